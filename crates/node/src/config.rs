@@ -8,6 +8,7 @@ use kvorum_cluster::Addresses;
 
 /// The highest level that this program can apply.
 pub const LEVEL_MAX: u16 = kvorum_kv::LEVEL_MAX as u16;
+pub use kvorum_kv::LEVEL_FIRST;
 
 /// Everything that a node is told at its start. Times are in ticks.
 #[derive(Clone, Debug)]

@@ -27,6 +27,9 @@ pub enum Effect {
         /// The bytes; a multiple of the sector size.
         frame: Bytes,
     },
+    /// What is written from here on cannot be read by programs that know only lower levels: note it in the
+    /// directory, durably, before anything that follows.
+    RaiseLevel(u32),
     /// Make the file of this segment, new or recycled, and answer with `Event::SegmentReady`.
     PrepareSegment {
         /// The segment.

@@ -35,7 +35,7 @@ mod shared;
 pub mod start;
 pub mod status;
 
-pub use config::{Config, GroupSpec, LEVEL_MAX, Member};
+pub use config::{Config, GroupSpec, LEVEL_FIRST, LEVEL_MAX, Member};
 pub use effect::{Discarded, Effect, Level, Link, Note, StopReason};
 pub use event::{Control, Door, Event};
 pub use log::{BatchSeq, SegmentId};

@@ -11,10 +11,11 @@ use kvorum_base::{GroupId, Index, NodeId, ReplicaId, Term, UnixMillis};
 use kvorum_clients::listeners::Message as Published;
 use kvorum_raft::{Body, Entry, Message};
 
-use crate::config::Config;
+use crate::config::{Config, LEVEL_FIRST, LEVEL_MAX};
 use crate::effect::{Effect, Level, Link};
+use crate::format::entry;
 use crate::format::manager::ManagerMessage;
-use crate::format::moves::MoveMessage;
+use crate::format::moves::{MoveMessage, MoveNote};
 use crate::format::peer::{self, Ask, PeerHeader, PeerMessage, Wish};
 use crate::limits::FRAME_BYTES_TARGET;
 use crate::node::Node;
@@ -324,13 +325,12 @@ impl Peers {
         self.primaries.get(&group).copied()
     }
 
-    /// The highest level that all nodes of the cluster can apply; `None` while one was not heard.
-    ///
-    /// All of them and not the members of one group: slots move from any group to any other, and a replica may
-    /// be made on any node.
-    pub(crate) fn common_level(&self) -> Option<u16> {
-        let mut levels = self.peers.values().map(|peer| peer.level);
-        levels.try_fold(self.header.level, |least, level| Some(least.min(level?)))
+    /// The highest level that this node and all others that count can apply; `None` while one was not heard.
+    pub(crate) fn common_level(&self, counts: impl Fn(NodeId) -> bool) -> Option<u16> {
+        let mut others = self.peers.iter().filter(|(node, _)| counts(**node));
+        others.try_fold(self.header.level, |least, (_, peer)| {
+            Some(least.min(peer.level?))
+        })
     }
 
     /// Whether a node can apply entries of this level, as far as was heard.
@@ -349,6 +349,21 @@ fn frame_count(messages: &[PeerMessage]) -> usize {
         before < FRAME_BYTES_TARGET
     });
     fits.count()
+}
+
+/// The lowest level that a program has to know to read a message.
+fn level_of(message: &PeerMessage) -> u32 {
+    let level = match message {
+        PeerMessage::Raft { message, .. } => {
+            message_entries(message).filter_map(entry::level).max()
+        }
+        PeerMessage::Move(message) => match message.note {
+            MoveNote::Piece { level, .. } => Some(level),
+            _ => None,
+        },
+        _ => None,
+    };
+    level.unwrap_or(LEVEL_FIRST)
 }
 
 fn message_entries(message: &Message) -> impl Iterator<Item = &Entry> {
@@ -387,6 +402,16 @@ impl Node {
             self.shared.counters.frames_malformed += 1;
             return;
         };
+        let level_max = self.shared.config.level_max;
+        if level_max < LEVEL_MAX
+            && messages
+                .iter()
+                .any(|said| level_of(said) > level_max.into())
+        {
+            // What it stands for an older program would not have been able to read.
+            self.shared.counters.frames_malformed += 1;
+            return;
+        }
         let now_tick = self.shared.now_tick;
         self.shared.clocks.heard(from, header.wall, now_tick);
         self.shared.peers.heard(from, &header, now_tick);

@@ -176,6 +176,19 @@ impl Shared {
         };
     }
 
+    /// The highest level that every node can apply which takes part: `None` while that is not known.
+    ///
+    /// Not only the members of one group: slots move from any shard to any other, and a replica may be made on
+    /// any node. One that is dead and has no replica any more holds nothing up.
+    pub(crate) fn common_level(&self, members: &BTreeMap<ReplicaId, NodeId>) -> Option<u16> {
+        let is_alive =
+            |node| self.peers.silent_ticks(node, self.now_tick) < self.config.node_dead_ticks;
+        let is_member = |node| members.values().any(|member| *member == node);
+        let has_replicas = |node| self.crowds.contains_key(&node) || is_member(node);
+        self.peers
+            .common_level(|node| has_replicas(node) || is_alive(node))
+    }
+
     /// The node that leads a group, as far as known here; for where to send something, never to decide.
     pub(crate) fn primary_of(&self, group: GroupId) -> Option<NodeId> {
         let here = self.primaries.get(&group).copied();

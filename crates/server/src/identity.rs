@@ -8,17 +8,21 @@
 //! The file is text, for people to read in an emergency:
 //!
 //! ```text
-//! kvorum manifest 3              the format; a newer one is refused
+//! kvorum manifest 4              the format; a newer one is refused
 //! crc32c 1a2b3c4d                over all bytes after this line
 //! { "state": "started", ... }    JSON: Manifest
 //! ```
+//!
+//! Format 4 is format 3 of a directory with data of a higher level (see `kvorum_kv::level`): programs that know
+//! only format 3 would take its log for damaged, so they must not start on it. Until the level is raised the
+//! file stays as they know it, and an upgrade can be undone.
 //!
 //! A node is *prepared* before it is *started*. Between the two lies the decision that every named node
 //! is prepared; only a started node ever takes part in anything.
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use kvorum_base::crc::crc32c;
@@ -26,7 +30,7 @@ use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{ClusterId, GroupId, NodeId, ReplicaId, SlotSet};
 use kvorum_cluster as founding;
 use kvorum_cluster::MANAGER;
-use kvorum_node::GroupSpec;
+use kvorum_node::{GroupSpec, LEVEL_FIRST};
 use serde::{Deserialize, Serialize};
 
 use crate::config::Advertised;
@@ -36,8 +40,10 @@ use kvorum_secret::{Secret, from_hex, random, random_id, to_hex};
 
 /// Name of the manifest in the data directory.
 pub const MANIFEST_FILE: &str = "MANIFEST";
-/// The format written, and the newest that is read.
-const FORMAT: u32 = 3;
+/// The newest format that is read.
+const FORMAT: u32 = 4;
+/// The oldest one, of directories whose data has the first level.
+const FORMAT_FIRST: u32 = 3;
 const TITLE: &str = "kvorum manifest ";
 const CHECKSUM: &str = "crc32c ";
 
@@ -324,8 +330,65 @@ pub struct Manifest {
     pub log_salt: u64,
     /// The cluster's secret, 64 hexadecimal digits.
     pub secret: String,
+    /// The highest level of any data in the directory.
+    #[serde(default = "level_first", skip_serializing_if = "is_level_first")]
+    pub level: u32,
     /// The cluster.
     pub plan: Plan,
+}
+
+fn level_first() -> u32 {
+    LEVEL_FIRST
+}
+
+fn is_level_first(level: &u32) -> bool {
+    *level == LEVEL_FIRST
+}
+
+/// The manifest of a running node, in which it notes what programs that start later must know.
+pub struct KeptManifest {
+    dir: PathBuf,
+    manifest: Manifest,
+}
+
+impl KeptManifest {
+    /// Of the manifest that is in this directory.
+    #[must_use]
+    pub fn new(dir: &Path, manifest: Manifest) -> Self {
+        Self {
+            dir: dir.to_owned(),
+            manifest,
+        }
+    }
+
+    /// There is a log from now on: durable before anything is promised on it.
+    ///
+    /// # Errors
+    /// If the file cannot be written.
+    pub fn log_has_begun(&mut self) -> Result<(), String> {
+        if self.manifest.log_begun {
+            return Ok(());
+        }
+        self.manifest.log_begun = true;
+        self.store()
+    }
+
+    /// There is data of this level from now on: durable before the data is.
+    ///
+    /// # Errors
+    /// If the file cannot be written.
+    pub fn level_is_raised(&mut self, level: u32) -> Result<(), String> {
+        if self.manifest.level >= level {
+            return Ok(());
+        }
+        self.manifest.level = level;
+        self.store()
+    }
+
+    fn store(&self) -> Result<(), String> {
+        let stored = self.manifest.store(&self.dir);
+        stored.map_err(|error| format!("cannot write the manifest: {error}"))
+    }
 }
 
 /// Why a directory cannot be used. The text says what to do.
@@ -348,6 +411,7 @@ impl Manifest {
             node,
             log_salt: random_id(),
             secret: secret.to_hex(),
+            level: LEVEL_FIRST,
             plan,
         }
     }
@@ -437,7 +501,11 @@ impl Manifest {
     fn encode(&self) -> Vec<u8> {
         let mut body = serde_json::to_vec_pretty(self).expect("a manifest can be written as JSON");
         body.push(b'\n');
-        let mut text = format!("{TITLE}{FORMAT}\n{CHECKSUM}{:08x}\n", crc32c(&body)).into_bytes();
+        let format = match self.level {
+            LEVEL_FIRST => FORMAT_FIRST,
+            _ => FORMAT,
+        };
+        let mut text = format!("{TITLE}{format}\n{CHECKSUM}{:08x}\n", crc32c(&body)).into_bytes();
         text.extend_from_slice(&body);
         text
     }
@@ -457,10 +525,10 @@ impl Manifest {
                  start that version again"
             ));
         }
-        if format < FORMAT {
+        if format < FORMAT_FIRST {
             return Err(format!(
                 "it was written by a kvorum before the first release (format {format}, this one reads \
-                 {FORMAT}): take the data out with the version that wrote it"
+                 {FORMAT_FIRST} and {FORMAT}): take the data out with the version that wrote it"
             ));
         }
         let (checksum, body) = split_line(rest).ok_or(damaged)?;
@@ -555,7 +623,7 @@ mod tests {
     #[test]
     fn another_format_is_refused_by_name() {
         let text = String::from_utf8(manifest().encode()).expect("text");
-        for (other, word) in [("manifest 4", "newer"), ("manifest 2", "before")] {
+        for (other, word) in [("manifest 5", "newer"), ("manifest 2", "before")] {
             let other = text.replacen("manifest 3", other, 1);
             let refused = Manifest::parse(other.as_bytes()).expect_err("refused");
             assert!(refused.contains(word), "{refused}");

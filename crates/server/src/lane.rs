@@ -49,6 +49,7 @@ use crate::clients::{Clients, write};
 use crate::disk::startup::Started;
 use crate::disk::sync_policy::Turn;
 use crate::disk::{Append, Disk};
+use crate::identity::KeptManifest;
 use crate::mail::{DiskReport, Mail};
 use crate::metrics::Metrics;
 use crate::peers::Peers;
@@ -66,9 +67,6 @@ pub(crate) const SCRATCH_BYTES: usize = 256 << 10;
 const EVENT_INTERVAL: u32 = 1024;
 /// How often the status is published.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
-
-/// To be done after the log's first sync and before anything is promised on it. An error ends the lane.
-pub type FirstSync = Box<dyn FnOnce() -> Result<(), String>>;
 
 /// Why a lane ended.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -107,8 +105,8 @@ pub struct Parts {
     pub publish: Box<dyn Fn(&Node)>,
     /// Passes the shard manager's answers on.
     pub managed: Box<dyn Fn(u64, Answer)>,
-    /// Notes durably that the log was begun: to be done before anything is promised on it.
-    pub first_sync: Option<FirstSync>,
+    /// The directory's manifest.
+    pub manifest: KeptManifest,
 }
 
 /// One lane, shared by its tasks on its one thread.
@@ -156,7 +154,7 @@ pub(crate) struct Core {
     published: Instant,
     publish_to: Box<dyn Fn(&Node)>,
     managed: Box<dyn Fn(u64, Answer)>,
-    first_sync: Option<FirstSync>,
+    manifest: KeptManifest,
     end: Option<End>,
 }
 
@@ -214,7 +212,7 @@ impl Lane {
             published: Instant::now(),
             publish_to: parts.publish,
             managed: parts.managed,
-            first_sync: parts.first_sync,
+            manifest: parts.manifest,
             end: None,
         };
         let lane = Rc::new(Self {
@@ -478,7 +476,7 @@ impl Core {
     /// Hands in that a batch is durable.
     fn synced(&mut self, upto: BatchSeq) {
         self.synced_in_turn = true;
-        if let Some(Err(error)) = self.first_sync.take().map(|note| note()) {
+        if let Err(error) = self.manifest.log_has_begun() {
             self.end = Some(End::Broken(error));
             return;
         }
@@ -563,6 +561,11 @@ impl Core {
     fn carry_out(&mut self, lane: &Rc<Lane>, effect: Effect) {
         match effect {
             Effect::Append { .. } => unreachable!("appends are carried out by the caller"),
+            Effect::RaiseLevel(level) => {
+                if let Err(error) = self.manifest.level_is_raised(level) {
+                    self.end = Some(End::Broken(error));
+                }
+            }
             Effect::PrepareSegment { segment } => self.disk.prepare(segment),
             Effect::FreeSegment { segment } => self.disk.free(segment),
             Effect::Send { to, link, frame } => self.send(lane, to, link, frame),

@@ -4,7 +4,6 @@
 //! identity, recovery. Nothing is written before all of those that another process could contradict. A new
 //! node then waits, reachable by HTTP only, until `kvorum ctl init` makes it part of a cluster.
 
-use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,8 +21,8 @@ use crate::disk::bulk::SNAPSHOT_DIR;
 use crate::disk::faults::Faults;
 use crate::disk::segments::SegmentFiles;
 use crate::disk::{Disk, DiskOptions, startup};
-use crate::identity::{Manifest, State};
-use crate::lane::{End, FirstSync, Parts, run};
+use crate::identity::{KeptManifest, Manifest, State};
+use crate::lane::{End, Parts, run};
 use crate::lock::DirectoryLock;
 use crate::logs::Logs;
 use crate::mail::Mailbox;
@@ -228,7 +227,7 @@ fn run_lane(
             publish_to.publish(NodeStatus::from(&node.status()), node.cluster());
         }),
         managed: Box::new(move |token, answer| answer_to.managed(token, answer)),
-        first_sync: note_log_begun(&settings.dir, manifest),
+        manifest: KeptManifest::new(&settings.dir, manifest.clone()),
     };
     run(parts).map_err(|error| format!("the lane cannot start: {error}"))
 }
@@ -242,21 +241,4 @@ fn give_memory_back() {
         drop(std::hint::black_box(Vec::<u8>::with_capacity(8 << 20)));
     };
     let _ = std::thread::Builder::new().spawn(nudge);
-}
-
-/// What remembers that there is a log from now on, if the manifest does not know it yet.
-fn note_log_begun(dir: &Path, manifest: &Manifest) -> Option<FirstSync> {
-    if manifest.log_begun {
-        return None;
-    }
-    let begun = Manifest {
-        log_begun: true,
-        ..manifest.clone()
-    };
-    let dir = dir.to_owned();
-    Some(Box::new(move || {
-        begun
-            .store(&dir)
-            .map_err(|error| format!("cannot write the manifest: {error}"))
-    }))
 }

@@ -405,6 +405,16 @@ pub fn content(entry: &Entry) -> Content<'_> {
     }
 }
 
+/// The level that this entry raises its group to, if it does.
+///
+/// # Panics
+/// If its data is not an encoded entry.
+#[must_use]
+pub fn level(entry: &Entry) -> Option<u32> {
+    let payload = &entry.data[HEADER_BYTES..];
+    (entry.data[KIND_AT] == LEVEL).then(|| u32::from(u16::from_le_bytes([payload[0], payload[1]])))
+}
+
 /// The clock that this entry carries; zero if it says nothing about time.
 ///
 /// # Panics

@@ -16,6 +16,7 @@
 //! | 7 | cancelled | move |
 //! | 8 | dropped | move |
 //! | 9 | forget | the moves below this one |
+//! | 10 | stage, of a source whose level is above 1 | the level, then as kind 2 |
 //!
 //! Between the primaries of the two groups, in a frame: source of the message, its target (groups), a kind
 //! and its fields.
@@ -27,6 +28,7 @@
 //! | 3 | ask | move, 1 byte: refuse? |
 //! | 4 | state | move, 1 byte: unknown 0; staging 1, then attempt, next; broken 2, then attempt; |
 //! | | | received 3; refused 4 |
+//! | 5 | piece, of a source whose level is above 1 | the level, then as kind 1 |
 //!
 //! All moves of a group, in the header of a snapshot:
 //!
@@ -46,6 +48,7 @@ use bytes::Bytes;
 use kvorum_base::cursor::{put_block, put_varint};
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{GroupId, Malformed, MoveId, Reader, Slot, SlotSet, UnixMillis};
+use kvorum_kv::LEVEL_FIRST;
 
 use super::{put_slots, read_flag, read_slots};
 use crate::moves::state::{Ended, Incoming, Moves, Outgoing, Sealed};
@@ -53,6 +56,8 @@ use crate::moves::state::{Ended, Incoming, Moves, Outgoing, Sealed};
 /// A piece of the stream from the source to the target.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Piece<'a> {
+    /// The level of the source when it made the piece: a target of a lower one does not understand it.
+    pub level: u32,
     /// The move.
     pub id: MoveId,
     /// The stream.
@@ -154,7 +159,12 @@ pub fn put_entry(out: &mut Vec<u8>, entry: &MoveEntry<'_>) {
             put_slots(out, slots);
         }
         MoveEntry::Stage(piece) => {
-            out.push(2);
+            if piece.level == LEVEL_FIRST {
+                out.push(2);
+            } else {
+                out.push(10);
+                put_varint(out, u64::from(piece.level));
+            }
             put_piece(out, piece);
         }
         MoveEntry::Sealed { id, attempt } => {
@@ -201,9 +211,10 @@ fn read_whole(reader: &mut Reader<'_>) -> Result<Whole, Malformed> {
     })
 }
 
-/// Appends a piece: to an entry, or to a message that carries it there.
+/// Appends a piece: to an entry, or to a message that carries it there. Its level stands before it, there.
 pub fn put_piece(out: &mut Vec<u8>, piece: &Piece<'_>) {
     let Piece {
+        level: _,
         id,
         attempt,
         number,
@@ -218,11 +229,11 @@ pub fn put_piece(out: &mut Vec<u8>, piece: &Piece<'_>) {
     out.extend_from_slice(bytes);
 }
 
-/// Reads a piece up to the reader's end.
+/// Reads a piece of a source with this level, up to the reader's end.
 ///
 /// # Errors
 /// If the bytes are no piece.
-pub fn read_piece<'a>(reader: &mut Reader<'a>) -> Result<Piece<'a>, Malformed> {
+pub fn read_piece<'a>(reader: &mut Reader<'a>, level: u32) -> Result<Piece<'a>, Malformed> {
     let id = read_move(reader)?;
     let attempt = read_attempt(reader)?;
     let number = super::read_count(reader, "number of the piece")?;
@@ -233,6 +244,7 @@ pub fn read_piece<'a>(reader: &mut Reader<'a>) -> Result<Piece<'a>, Malformed> {
     };
     let bytes = reader.take(reader.remaining(), "bytes of the piece")?;
     Ok(Piece {
+        level,
         id,
         attempt,
         number,
@@ -240,6 +252,14 @@ pub fn read_piece<'a>(reader: &mut Reader<'a>) -> Result<Piece<'a>, Malformed> {
         slots,
         bytes,
     })
+}
+
+/// A level that is written only where it is not the first.
+fn read_level(reader: &mut Reader<'_>) -> Result<u32, Malformed> {
+    match u32::try_from(reader.varint("level")?) {
+        Ok(level) if level > LEVEL_FIRST => Ok(level),
+        _ => Err(reader.malformed("level")),
+    }
 }
 
 fn read_move(reader: &mut Reader<'_>) -> Result<MoveId, Malformed> {
@@ -263,7 +283,11 @@ pub fn read_entry<'a>(reader: &mut Reader<'a>) -> Result<MoveEntry<'a>, Malforme
             to: GroupId(reader.varint("target group")?),
             slots: read_slots(reader)?,
         },
-        2 => MoveEntry::Stage(read_piece(reader)?),
+        2 => MoveEntry::Stage(read_piece(reader, LEVEL_FIRST)?),
+        10 => {
+            let level = read_level(reader)?;
+            MoveEntry::Stage(read_piece(reader, level)?)
+        }
         3 => MoveEntry::Sealed {
             id: read_move(reader)?,
             attempt: read_attempt(reader)?,
@@ -309,6 +333,8 @@ pub struct MoveMessage {
 pub enum MoveNote {
     /// The next piece of the stream.
     Piece {
+        /// The level of the source.
+        level: u32,
         /// How many bytes all of the slots have.
         room: u64,
         /// The piece, encoded.
@@ -369,8 +395,13 @@ pub fn message_bytes(message: &MoveMessage) -> usize {
 pub fn put_message(out: &mut Vec<u8>, message: &MoveMessage) {
     put_numbers(out, &[message.from.0, message.to.0]);
     match &message.note {
-        MoveNote::Piece { room, bytes } => {
-            out.push(1);
+        MoveNote::Piece { level, room, bytes } => {
+            if *level == LEVEL_FIRST {
+                out.push(1);
+            } else {
+                out.push(5);
+                put_varint(out, u64::from(*level));
+            }
             put_varint(out, *room);
             put_block(out, bytes);
         }
@@ -409,7 +440,11 @@ pub fn read_message(reader: &mut Reader<'_>) -> Result<MoveMessage, Malformed> {
     let from = GroupId(reader.varint("source of the message")?);
     let to = GroupId(reader.varint("target of the message")?);
     let note = match reader.u8("kind of a move's message")? {
-        1 => MoveNote::Piece {
+        kind @ (1 | 5) => MoveNote::Piece {
+            level: match kind {
+                1 => LEVEL_FIRST,
+                _ => read_level(reader)?,
+            },
             room: reader.varint("bytes of the slots")?,
             bytes: Bytes::copy_from_slice(reader.block("piece")?),
         },

@@ -33,6 +33,7 @@ use kvorum_resp::Args;
 use crate::clients::held::Held;
 use crate::config::Config;
 use crate::effect::{Discarded, Effect, Level};
+use crate::format::entry;
 use crate::limits::HOME_ENTRIES_BEHIND_MAX;
 use crate::moves::driver::Driver;
 use crate::replicas::members::Changing;
@@ -80,6 +81,8 @@ pub(crate) struct Group {
     /// The last node heard to lead, for redirects; never used for a decision.
     pub(crate) primary_hint: Option<NodeId>,
     next_checkpoint_tick: u64,
+    /// The highest level of its state and of any entry in its log: who cannot apply that is sent neither.
+    level: u32,
     /// Where this replica has proposed a higher level last, as primary.
     level_proposed: Option<(Term, Index)>,
     /// Bytes of entries that are committed and not applied, as of the last look.
@@ -134,6 +137,10 @@ impl Group {
         let (last_recorded, last_term) = (raft.last_index(), raft.term());
         let held = raft.entries(raft.base_index().next()..=last_recorded);
         let cached_bytes = held.map(|entry| entry.data.len() as u64).sum();
+        let held = raft.entries(raft.base_index().next()..=last_recorded);
+        let of_state = state.as_ref().map(|state| state.keyspace.level());
+        let level = held.filter_map(entry::level).chain(of_state).max();
+        let level = level.unwrap_or(LEVEL_FIRST);
         Self {
             id,
             replica: raft.id(),
@@ -153,6 +160,7 @@ impl Group {
             is_wanted: true,
             primary_hint: None,
             next_checkpoint_tick: 0,
+            level,
             level_proposed: None,
             unapplied_bytes: 0,
             awaits_whole: false,
@@ -429,7 +437,14 @@ impl Group {
 
     fn carry_out(&mut self, effect: raft::Effect, shared: &mut Shared, effects: &mut Vec<Effect>) {
         match effect {
-            raft::Effect::Persist { seq, what } => self.persist(seq, what, shared),
+            raft::Effect::Persist { seq, what } => {
+                if let Persist::Append(entries) = &what
+                    && let Some(level) = entries.iter().filter_map(entry::level).max()
+                {
+                    self.raise_level(level, effects);
+                }
+                self.persist(seq, what, shared);
+            }
             raft::Effect::Send { to, message } => {
                 if let Some(node) = self
                     .node_of(to)
@@ -470,18 +485,22 @@ impl Group {
         }
     }
 
-    /// Whether a node's program can read what a message carries. An older one, put back after the level was
-    /// raised, would drop all that comes along with it, of other groups too.
+    /// What this replica holds from here on has this level.
+    fn raise_level(&mut self, level: u32, effects: &mut Vec<Effect>) {
+        if level > self.level {
+            self.level = level;
+            effects.push(Effect::RaiseLevel(level));
+        }
+    }
+
+    /// Whether a node's program can read what a message carries. An older one, put back when the level was about
+    /// to be raised, would drop all that comes along with it, of other groups too.
     fn is_understood(&self, node: NodeId, message: &raft::Message, shared: &Shared) -> bool {
         let carries = matches!(
             message.body,
             raft::Body::Append { .. } | raft::Body::Chunk(_)
         );
-        let level = self
-            .state
-            .as_ref()
-            .map_or(LEVEL_FIRST, |state| state.keyspace.level());
-        !carries || shared.peers.can_apply(node, level)
+        !carries || shared.peers.can_apply(node, self.level)
     }
 
     fn persist(&mut self, seq: raft::PersistSeq, what: Persist, shared: &mut Shared) {

@@ -136,7 +136,7 @@ impl Group {
         if !self.leading() || is_proposed || !shared.log.writable() {
             return;
         }
-        let common = shared.peers.common_level();
+        let common = shared.common_level(&self.raft.membership().nodes);
         if let Some(common) = common.filter(|common| u32::from(*common) > level) {
             let entry = |term, index, clock| encode_level(term, index, clock, common);
             // A refused one is made up for at the next tick.

@@ -422,6 +422,9 @@ impl Group {
             Ok(loaded) if (loaded.header.index, loaded.header.term) != (id.index, id.term) => {
                 self.staging_failed(id, "it is of another index than it was sent for", shared);
             }
+            Ok(loaded) if loaded.keyspace.level() > u32::from(shared.config.level_max) => {
+                self.staging_failed(id, "a newer program made it", shared);
+            }
             Ok(loaded) => {
                 let mut state = State::from(loaded);
                 state.keyspace.set_planted(shared.config.planted);
@@ -451,6 +454,7 @@ impl Group {
         let number = shared.new_snapshot_number();
         let whole = state.whole().expect("a state that was received is whole");
         let header = header_of(self.id, whole);
+        self.raise_level(state.keyspace.level(), effects);
         effects.push(store(self.id, number, header, whole, true));
         // A snapshot of the old state is of no use any more. One that is still being written is dropped
         // when it is reported.

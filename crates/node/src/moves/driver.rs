@@ -179,8 +179,8 @@ impl Group {
             return;
         }
         match &message.note {
-            MoveNote::Piece { room, bytes } => {
-                self.piece_arrived(from, message.from, (*room, bytes), shared);
+            MoveNote::Piece { level, room, bytes } => {
+                self.piece_arrived(from, message.from, (*level, *room, bytes), shared);
             }
             MoveNote::Finish(whole) => self.finish_arrived(from, message.from, *whole, shared),
             MoveNote::Ask { id, refuse } => {

@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use kvorum_base::cursor::put_block;
 use kvorum_base::{Bug, GroupId, MoveId, NodeId, Slot, SlotSet};
-use kvorum_kv::{Delta, Frozen};
+use kvorum_kv::{Delta, Frozen, LEVEL_FIRST};
 
 use super::state::{Outgoing, Sealed};
 use crate::format::delta::put_change;
@@ -148,6 +148,8 @@ impl Source {
             return None;
         }
         let piece = Piece {
+            // Said by the message that carries it.
+            level: LEVEL_FIRST,
             id,
             attempt: self.attempt,
             number: self.next,
@@ -285,7 +287,10 @@ impl Group {
         shared: &mut Shared,
     ) {
         let keyspace = &mut self.state.as_mut().expect("a primary has a state").keyspace;
-        let room = keyspace.slots_bytes(&out.slots);
+        let (room, level) = (keyspace.slots_bytes(&out.slots), keyspace.level());
+        if !shared.peers.can_apply(node, level) {
+            return;
+        }
         // What goes around the bytes of a piece, the slots of the first one above all, has its room too.
         let entry_bytes_max = shared.config.log.entry_bytes_max as usize;
         let bytes_max = MOVE_PIECE_BYTES.min(entry_bytes_max / 2);
@@ -326,9 +331,10 @@ impl Group {
             source.progress_tick = shared.now_tick;
             pieces = source.unconfirmed.iter().cloned().collect();
         }
+        // The level of now: a piece that was made at a lower one is understood at this one as well.
         for bytes in pieces {
             shared.counters.move_bytes += bytes.len() as u64;
-            self.tell(node, out.to, MoveNote::Piece { room, bytes }, shared);
+            self.tell(node, out.to, MoveNote::Piece { level, room, bytes }, shared);
         }
     }
 

@@ -21,6 +21,9 @@
 //! - *refused* is B's other word, and final: the move can never be received after it.
 //! - *dropped*, *returned*: A knows B's word, and frees the slots, or serves them again.
 //!
+//! A source whose level is above that of the target says more than the target understands: such a piece is not
+//! staged.
+//!
 //! What is staged lies in hidden slots of B's keyspace: so it is in snapshots and counted as memory, and
 //! showing it costs nothing.
 
@@ -221,6 +224,7 @@ impl Moves {
 
     fn stage(&mut self, keyspace: &mut Keyspace, piece: Piece<'_>) -> bool {
         let Piece {
+            level,
             id,
             attempt,
             number,
@@ -228,7 +232,7 @@ impl Moves {
             slots,
             bytes,
         } = piece;
-        if self.is_over(id) {
+        if self.is_over(id) || level > keyspace.level() {
             return false;
         }
         if number == 0

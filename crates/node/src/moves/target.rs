@@ -30,10 +30,10 @@ impl Group {
         &mut self,
         node: NodeId,
         source: GroupId,
-        (room, bytes): (u64, &Bytes),
+        (level, room, bytes): (u32, u64, &Bytes),
         shared: &mut Shared,
     ) {
-        let Ok(piece) = read_piece(&mut Reader::new(bytes)) else {
+        let Ok(piece) = read_piece(&mut Reader::new(bytes), level) else {
             shared.counters.frames_malformed += 1;
             return;
         };
@@ -62,6 +62,15 @@ impl Group {
         }
         if self.raft.uncommitted_bytes() > MOVE_UNCOMMITTED_BYTES {
             return;
+        }
+        if level
+            > self
+                .state
+                .as_ref()
+                .map_or(0, |state| state.keyspace.level())
+        {
+            // Its own level is about to be raised, since all programs know it. Until then the piece comes again.
+            return self.tell_progress(node, source, id, shared);
         }
         // What is staged is refused nothing when it is applied: it has to be what the source has. So it is
         // looked at before each piece whether there is any room, since the slots grow while they are sent.

@@ -298,7 +298,8 @@ impl Bench {
                 }
                 Effect::Continue if self.is_patient => {}
                 Effect::Again | Effect::Continue => self.turn(id),
-                Effect::Pause(_) | Effect::Resume(_) | Effect::Peers(_) => {}
+                Effect::Pause(_) | Effect::Resume(_) | Effect::Peers(_) | Effect::RaiseLevel(_) => {
+                }
             }
         }
     }

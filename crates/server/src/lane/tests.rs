@@ -13,7 +13,7 @@ use crate::disk::bulk::SNAPSHOT_DIR;
 use crate::disk::faults::Faults;
 use crate::disk::segments::SegmentFiles;
 use crate::disk::{DiskOptions, startup};
-use crate::identity::{Manifest, Plan, Shape};
+use crate::identity::{KeptManifest, Manifest, Plan, Shape};
 use crate::mail::Mailbox;
 use crate::testing::TempDir;
 use kvorum_secret::Secret;
@@ -91,7 +91,7 @@ fn rig_in(dir: TempDir, max_clients: u32, segment_bytes: u32) -> Rig {
         members: manifest.peers(),
         publish: Box::new(|_| {}),
         managed: Box::new(|_, _| ()),
-        first_sync: None,
+        manifest: KeptManifest::new(dir.path(), manifest),
     };
     let lane = runtime
         .block_on(async { Lane::start(parts) })

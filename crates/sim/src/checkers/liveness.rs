@@ -1,6 +1,7 @@
 //! After the storm: all live nodes come to the same state.
 
 use kvorum_base::{GroupId, Index};
+use kvorum_kv::LEVEL_MAX;
 use kvorum_node::Node;
 
 /// What a node must agree on with the others.
@@ -12,6 +13,8 @@ pub struct Position {
     pub last: Index,
     /// Its state.
     pub hash: u64,
+    /// The state's level.
+    pub level: u32,
     /// Whether it knows who leads.
     pub has_leader: bool,
 }
@@ -25,17 +28,19 @@ pub fn position(node: &Node, group: GroupId) -> Option<Position> {
         applied,
         last: replica.raft.last_index(),
         hash: keyspace.state_hash(),
+        level: keyspace.level(),
         has_leader: replica.raft.leader().is_some(),
     })
 }
 
-/// Whether these nodes stand at the same place with nothing left to do.
+/// Whether these nodes stand at the same place with nothing left to do, an upgrade included.
 #[must_use]
 pub fn has_converged(positions: &[Option<Position>]) -> bool {
     let Some(Some(first)) = positions.first() else {
         return false;
     };
     first.has_leader
+        && first.level == LEVEL_MAX
         && first.applied == first.last
         && positions.iter().all(|position| *position == Some(*first))
 }

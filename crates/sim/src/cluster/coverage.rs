@@ -154,6 +154,10 @@ marks! {
     ViewsElsewhere = "pinned views that a node did not have",
     /// The write of a writer that was replaced was refused.
     WritesFenced = "writes kept out by a fence",
+    /// An older program was replaced by the newer one.
+    Upgrades = "nodes upgraded",
+    /// A node began to hold data that the older program cannot read.
+    LevelsRaised = "levels raised",
     /// Connections were broken under clients.
     Disconnects = "disconnects",
 }

@@ -24,12 +24,15 @@ use kvorum_base::{Bug, ConnId, Epoch, GroupId, NodeId, Prng};
 use kvorum_node::log::Recovery;
 use kvorum_node::start::Snapshots;
 use kvorum_node::status::Counters;
-use kvorum_node::{BatchSeq, Config, Control, Door, Effect, Node, SegmentId};
+use kvorum_node::{
+    BatchSeq, Config, Control, Door, Effect, LEVEL_FIRST, LEVEL_MAX, Node, SegmentId,
+};
 
 use super::Cluster;
 use super::client::{Connection, Listener, Server, Unread};
 use super::coverage::Mark;
 use super::options::node_id;
+use super::upgrades;
 use crate::disk::{Disk, FileName};
 use crate::world::{Time, ms};
 use storage::read_snapshots;
@@ -72,6 +75,8 @@ struct SyncedFrame {
 
 struct Process {
     node: Node,
+    /// The highest level that its program knows.
+    program: u16,
     life: u64,
     inbox: VecDeque<Incoming>,
     is_turn_due: bool,
@@ -106,6 +111,8 @@ struct State {
     remembered: Option<Arc<kvorum_cluster::State>>,
     /// What happens around the next sync.
     ambush: Option<End>,
+    /// The highest level of its data, as its directory says: an older program must not start there.
+    level: u32,
 }
 
 /// One machine.
@@ -153,6 +160,7 @@ impl Host {
                 wall_offset_ms: 0,
                 remembered: None,
                 ambush: None,
+                level: LEVEL_FIRST,
             }),
             awaits_repair: RefCell::default(),
         }
@@ -237,6 +245,11 @@ impl Host {
 
     /// Starts a process from what the disk holds. Nothing happens if one runs.
     pub fn start(self: &Rc<Self>) {
+        self.start_program(None);
+    }
+
+    /// The same with a program that knows this level, or with the one that happens to be there.
+    fn start_program(self: &Rc<Self>, program: Option<u16>) {
         let cluster = self.cluster();
         let mut state = self.state.borrow_mut();
         let returns = cluster.options.planted.has(Bug::WipedNodeReturns);
@@ -246,6 +259,10 @@ impl Host {
         state.lives += 1;
         let life = state.lives;
         let mut config = cluster.config(self.index, life);
+        let level = state.level;
+        let program =
+            program.unwrap_or_else(|| upgrades::program(&cluster, level, &mut state.prng));
+        config.level_max = program;
         if cluster.options.seats() {
             config.known.clone_from(&state.remembered);
         }
@@ -256,6 +273,7 @@ impl Host {
         cluster.trace(|| format!("node {}: life {life} begins", node_id(self.index)));
         state.process = Some(Process {
             node,
+            program,
             life,
             inbox: VecDeque::new(),
             is_turn_due: false,
@@ -361,6 +379,19 @@ impl Host {
         }
     }
 
+    /// Whether its process is of an older program.
+    pub(super) fn runs_older_program(&self) -> bool {
+        let state = self.state.borrow();
+        let process = state.process.as_ref();
+        process.is_some_and(|process| process.program < LEVEL_MAX)
+    }
+
+    /// Ends the process and starts one of the newer program in its place.
+    pub(super) fn replace_program(self: &Rc<Self>) {
+        self.end(End::Killed);
+        self.start_program(Some(LEVEL_MAX));
+    }
+
     /// Ends the process for good and empties its directory.
     pub(super) fn wipe(self: &Rc<Self>) {
         self.end(End::PowerCut);
@@ -373,6 +404,7 @@ impl Host {
         state.synced.clear();
         state.is_begun = false;
         state.remembered = None;
+        state.level = LEVEL_FIRST;
         (state.is_wiped, state.is_lost) = (true, true);
     }
 

@@ -9,6 +9,7 @@
 //! - [`router`]: a router and the machine under it;
 //! - [`workload`]: what clients ask for; `transactions` and `jobs` are parts of it;
 //! - [`schedule`]: what goes wrong, and when;
+//! - `upgrades`: two programs in one cluster;
 //! - [`judge`]: what is checked meanwhile;
 //! - [`manager`]: slots move, replicas, shards and nodes come and go;
 //! - [`scenario`]: one seed from its beginning to the verdict;
@@ -30,6 +31,7 @@ pub mod router;
 pub mod scenario;
 pub mod schedule;
 mod transactions;
+mod upgrades;
 pub mod workload;
 
 use std::cell::{Cell, RefCell};

@@ -131,6 +131,8 @@ pub struct Options {
     /// Whether a shard manager, if there is anything for it to do, is a group of the nodes. See
     /// [`Options::seats`].
     pub is_seated: bool,
+    /// Whether the cluster is made by an older program and upgraded meanwhile.
+    pub upgrades: bool,
     /// How many routers there are.
     pub routers: usize,
     /// The dangers that it meets.
@@ -193,6 +195,7 @@ impl Options {
             changes,
             shards: draw_shards(seed),
             is_seated: draw_seated(seed),
+            upgrades: draw_upgrades(seed),
             routers: draw_routers(seed),
             dangers,
             storm: Duration::from_secs(60),
@@ -313,6 +316,11 @@ fn draw_changes(seed: u64) -> bool {
 /// others orders are stranger than any plan, since chance gives them.
 fn draw_seated(seed: u64) -> bool {
     Prng::new(seed ^ 0x5365_6174_6564_0001).chance(1, 2)
+}
+
+/// In half of the seeds two programs share the cluster for a while.
+fn draw_upgrades(seed: u64) -> bool {
+    Prng::new(seed ^ 0x5570_6772_6164_0001).chance(1, 2)
 }
 
 /// In half of the seeds there are routers, and half of the clients use them.

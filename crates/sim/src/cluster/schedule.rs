@@ -15,6 +15,7 @@ use super::Cluster;
 use super::coverage::Mark;
 use super::host::{End, Host, Incoming};
 use super::options::{Danger, GROUP, node_id};
+use super::upgrades;
 use crate::disk::Conduct;
 use crate::net::Weather;
 use crate::world::{Time, ms};
@@ -24,6 +25,7 @@ const DAY_MS: u64 = 86_400_000;
 
 /// Begins the storm; it goes on until [`calm`].
 pub fn start(cluster: &Rc<Cluster>) {
+    upgrades::start(cluster);
     if cluster.options.dangers.is_empty() {
         return;
     }
@@ -47,6 +49,7 @@ pub fn calm(cluster: &Rc<Cluster>) {
         host.resume();
         host.forget_ambush();
         host.start();
+        upgrades::upgrade(cluster, &host);
     }
     for router in cluster.routers() {
         router.resume();

@@ -198,6 +198,18 @@ impl Host {
                 }
                 // Every machine can be reached by its number.
                 Effect::Peers(_) => {}
+                Effect::RaiseLevel(level) => {
+                    cluster.hit(Mark::LevelsRaised);
+                    let node = node_id(self.index);
+                    let program = state.process.as_ref().map(|process| process.program);
+                    if program.is_some_and(|program| level > program.into()) {
+                        let text = format!(
+                            "node {node} keeps data of level {level}, {program:?} is known"
+                        );
+                        cluster.fail("levels", text);
+                    }
+                    state.level = state.level.max(level);
+                }
                 Effect::Again | Effect::Continue => self.schedule_turn(state),
                 Effect::Managed { token, answer } => cluster.managed(token, *answer),
                 Effect::Note(note) => {
