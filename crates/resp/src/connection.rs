@@ -18,7 +18,7 @@
 use std::collections::VecDeque;
 
 use crate::args::Args;
-use crate::input::{Input, Scratch};
+use crate::input::{Input, Place, Scratch};
 use crate::limits::{InputLimits, OUTPUT_BYTES_MAX, REPLY_BYTES_MAX, REPLY_TOO_LONG};
 use crate::modes::{Mode, Modes, ReplyMode};
 use crate::outbuf::OutBuf;
@@ -90,7 +90,8 @@ impl Connection {
     /// The next request that is whole, and moves `data` behind it; `None` once `data` is used up.
     /// Every request that is given out must be answered by [`Connection::reply`].
     ///
-    /// Bytes that are not a request are answered here, as the last reply of the connection.
+    /// Bytes that are not a request are answered here, as the last reply of the connection. A request that is
+    /// too large is answered here as well, and the connection goes on.
     #[inline]
     pub fn next_request_or_reply<'s, 'd: 's>(
         &mut self,
@@ -106,20 +107,36 @@ impl Connection {
             self.hold(data);
             return None;
         }
-        match self.input.next(limits, self.authenticated, data, scratch) {
-            Ok(Some(args)) => {
-                let seq = self.number();
-                Some(Request { seq, args })
-            }
-            Ok(None) => None,
-            Err(error) => {
-                *data = &[];
-                let seq = self.number();
-                self.close_after(seq);
-                self.reply(seq, |replies| replies.error_bytes(&error.text()));
-                None
+        loop {
+            match self
+                .input
+                .next_place(limits, self.authenticated, data, scratch)
+            {
+                Ok(Some(Place::Dropped)) => self.refuse_oversize(limits),
+                Ok(place) => {
+                    let args = place?.args(scratch)?;
+                    let seq = self.number();
+                    return Some(Request { seq, args });
+                }
+                Err(error) => {
+                    *data = &[];
+                    let seq = self.number();
+                    self.close_after(seq);
+                    self.reply(seq, |replies| replies.error_bytes(&error.text()));
+                    return None;
+                }
             }
         }
+    }
+
+    /// Answers a request that was too large. A transaction must not run without it.
+    #[cold]
+    fn refuse_oversize(&mut self, limits: &InputLimits) {
+        if let Some(transaction) = self.transaction() {
+            transaction.refuse();
+        }
+        let seq = self.number();
+        self.reply(seq, |replies| replies.error(&limits.refusal()));
     }
 
     /// Keeps the rest of a read for later, without looking at it: there are too many requests

@@ -15,6 +15,7 @@ use crate::args::Args;
 use crate::error::ProtocolError;
 use crate::inline;
 use crate::limits::{InputLimits, SCRATCH_BYTES_MAX, SIZED_BULK_BYTES_MIN};
+use crate::oversize::Oversize;
 use crate::parse::{Progress, Rules, Step};
 
 /// Memory for the request at hand, one for all connections of a thread.
@@ -54,6 +55,8 @@ struct Partial {
     /// Its arguments so far.
     ranges: Vec<Range<u32>>,
     progress: Progress,
+    /// What is left of it if it is too large; then nothing of it is kept.
+    oversize: Option<Oversize>,
 }
 
 /// Where one connection is in its input.
@@ -63,9 +66,23 @@ pub struct Input {
 }
 
 /// Where the bytes of a finished request lie.
-enum Place {
-    Borrowed { end: usize },
+pub(crate) enum Place<'d> {
+    Borrowed(&'d [u8]),
     Scratch,
+    /// The request was too large.
+    Dropped,
+}
+
+impl<'d> Place<'d> {
+    /// The arguments of the request.
+    #[inline]
+    pub(crate) fn args(self, scratch: &'d Scratch) -> Option<Args<'d>> {
+        match self {
+            Self::Borrowed(bytes) => Some(Args::new(bytes, &scratch.ranges)),
+            Self::Scratch => Some(Args::new(&scratch.bytes, &scratch.ranges)),
+            Self::Dropped => None,
+        }
+    }
 }
 
 impl Input {
@@ -91,8 +108,7 @@ impl Input {
     /// two requests of one read.
     ///
     /// # Errors
-    /// If the bytes are not a request. There is no way on from there: the input must not be used
-    /// again.
+    /// If the bytes are not a request, or one that is too large. The input must not be used again.
     #[inline]
     pub fn next<'s, 'd: 's>(
         &mut self,
@@ -101,26 +117,35 @@ impl Input {
         data: &mut &'d [u8],
         scratch: &'s mut Scratch,
     ) -> Result<Option<Args<'s>>, ProtocolError> {
+        let place = self.next_place(limits, authenticated, data, scratch)?;
+        let args = place.map(|place| place.args(scratch).ok_or(ProtocolError::TooBigRequest));
+        args.transpose()
+    }
+
+    /// The same for a connection, which goes on behind a request that is too large.
+    #[inline]
+    pub(crate) fn next_place<'d>(
+        &mut self,
+        limits: &InputLimits,
+        authenticated: bool,
+        data: &mut &'d [u8],
+        scratch: &mut Scratch,
+    ) -> Result<Option<Place<'d>>, ProtocolError> {
         let rules = Rules {
             limits,
             authenticated,
         };
         while !data.is_empty() {
             scratch.reset();
-            let whole: &'d [u8] = data;
             let place = if self.partial.is_none() {
                 self.in_place(rules, data, scratch)?
             } else {
                 self.continued(rules, data, scratch)?
             };
             match place {
-                Some(Place::Borrowed { end }) => {
-                    return Ok(Some(Args::new(&whole[..end], &scratch.ranges)));
-                }
-                Some(Place::Scratch) if !scratch.ranges.is_empty() => {
-                    return Ok(Some(Args::new(&scratch.bytes, &scratch.ranges)));
-                }
-                Some(Place::Scratch) | None => {}
+                Some(Place::Scratch) if scratch.ranges.is_empty() => {}
+                Some(place) => return Ok(Some(place)),
+                None => {}
             }
         }
         Ok(None)
@@ -128,19 +153,25 @@ impl Input {
 
     /// Parses a request that starts with `data`; keeps it if it is unfinished.
     #[inline]
-    fn in_place(
+    fn in_place<'d>(
         &mut self,
         rules: Rules<'_>,
-        data: &mut &[u8],
+        data: &mut &'d [u8],
         scratch: &mut Scratch,
-    ) -> Result<Option<Place>, ProtocolError> {
+    ) -> Result<Option<Place<'d>>, ProtocolError> {
         let mut progress = Progress::new();
         let step = progress.advance(data, rules, &mut scratch.ranges)?;
         let end = progress.at;
         match step {
             Step::Request => {
+                let (request, rest) = data.split_at(end);
+                *data = rest;
+                Ok(Some(Place::Borrowed(request)))
+            }
+            Step::Oversize => {
                 *data = &data[end..];
-                Ok(Some(Place::Borrowed { end }))
+                self.drop_rest(progress);
+                Ok(None)
             }
             Step::Inline => {
                 inline::split(&data[..end], &mut scratch.bytes, &mut scratch.ranges)?;
@@ -156,12 +187,24 @@ impl Input {
                     bytes: Vec::new(),
                     ranges: scratch.ranges.clone(),
                     progress,
+                    oversize: None,
                 };
                 partial.take(data, data.len());
                 self.partial = Some(Box::new(partial));
                 Ok(None)
             }
         }
+    }
+
+    /// Keeps nothing of a request that is too large, and passes over the rest of it from here on.
+    #[cold]
+    fn drop_rest(&mut self, progress: Progress) {
+        self.partial = Some(Box::new(Partial {
+            bytes: Vec::new(),
+            ranges: Vec::new(),
+            progress,
+            oversize: Some(progress.rest()),
+        }));
     }
 
     /// Adds as much of `data` to the unfinished request as belongs to it, until it is whole.
@@ -171,10 +214,17 @@ impl Input {
         rules: Rules<'_>,
         data: &mut &[u8],
         scratch: &mut Scratch,
-    ) -> Result<Option<Place>, ProtocolError> {
+    ) -> Result<Option<Place<'static>>, ProtocolError> {
         let Some(partial) = &mut self.partial else {
             return Ok(None);
         };
+        if let Some(oversize) = &mut partial.oversize {
+            if !oversize.pass(data)? {
+                return Ok(None);
+            }
+            self.partial = None;
+            return Ok(Some(Place::Dropped));
+        }
         let mut step = Step::Incomplete;
         while step == Step::Incomplete && !data.is_empty() {
             let count = partial.progress.wants(&partial.bytes, data);
@@ -183,6 +233,7 @@ impl Input {
                 bytes,
                 ranges,
                 progress,
+                oversize: _,
             } = &mut **partial;
             step = progress.advance(bytes, rules, ranges)?;
         }
@@ -205,6 +256,10 @@ impl Input {
             Step::Inline => {
                 inline::split(&partial.bytes, &mut scratch.bytes, &mut scratch.ranges)?;
                 Ok(Some(Place::Scratch))
+            }
+            Step::Oversize => {
+                self.drop_rest(partial.progress);
+                Ok(None)
             }
             Step::Ignored | Step::Incomplete => Ok(None),
         }

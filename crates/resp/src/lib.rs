@@ -33,6 +33,7 @@ pub mod limits;
 mod modes;
 pub mod number;
 pub mod outbuf;
+mod oversize;
 mod parse;
 pub mod reason;
 pub mod replies;

@@ -21,8 +21,12 @@ pub const SIZED_BULK_BYTES_MIN: usize = 64 * 1024;
 /// More than this a lane's scratch does not keep from one request to the next, in bytes.
 pub const SCRATCH_BYTES_MAX: usize = 64 * 1024;
 
-/// What one request may be. Refused with a protocol error, which closes the connection: a request
-/// that is not read to its end leaves nothing that could be read behind it.
+/// How many bytes of a request that is too large are read and dropped: the longest value that Redis takes. A
+/// request that announces more is refused at once with a protocol error, which closes the connection.
+pub const DROPPED_BYTES_MAX: usize = 512 << 20;
+
+/// What one request may be. A larger one is read, dropped and answered with an error that names the limits;
+/// the connection goes on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct InputLimits {
     /// Its arguments, the name included.
@@ -32,6 +36,23 @@ pub struct InputLimits {
     pub bulk_bytes_max: u32,
     /// All of it, headers included, in bytes.
     pub request_bytes_max: u32,
+}
+
+impl InputLimits {
+    /// The reply to a request that is larger.
+    pub(crate) fn refusal(&self) -> String {
+        let size = |bytes: u32| match bytes.is_multiple_of(1 << 20) {
+            true => format!("{} MiB", bytes >> 20),
+            false => format!("{bytes} bytes"),
+        };
+        format!(
+            "ERR the request is too large and was not run: a value has at most {} (proto-max-bulk-len), \
+             a request at most {} and {} arguments",
+            size(self.bulk_bytes_max),
+            size(self.request_bytes_max),
+            self.args_max
+        )
+    }
 }
 
 impl Default for InputLimits {

@@ -13,9 +13,11 @@ use std::ops::Range;
 
 use crate::error::ProtocolError;
 use crate::limits::{
-    InputLimits, LINE_BYTES_MAX, UNAUTHENTICATED_ARGS_MAX, UNAUTHENTICATED_BULK_BYTES_MAX,
+    DROPPED_BYTES_MAX, InputLimits, LINE_BYTES_MAX, UNAUTHENTICATED_ARGS_MAX,
+    UNAUTHENTICATED_BULK_BYTES_MAX,
 };
 use crate::number::parse_integer;
+use crate::oversize::Oversize;
 
 /// What holds for the next request.
 #[derive(Clone, Copy)]
@@ -46,6 +48,8 @@ pub(crate) enum Step {
     Request,
     /// The bytes up to [`Progress::at`] are an inline request, with its line end.
     Inline,
+    /// The header before [`Progress::at`] announces more than a request may have.
+    Oversize,
 }
 
 /// How far one request is understood. Positions count from its first byte.
@@ -100,6 +104,9 @@ impl Progress {
                 return Ok(Step::Ignored);
             }
             self.stage = Stage::Header;
+            if self.missing > rules.limits.args_max {
+                return Ok(Step::Oversize);
+            }
         }
         loop {
             let len = match self.stage {
@@ -112,7 +119,12 @@ impl Progress {
                     if bytes[header] != b'$' {
                         return Err(ProtocolError::ExpectedBulk(bytes[header]));
                     }
-                    rules.bulk_length(self.at, len)?
+                    let len = rules.bulk_length(len)?;
+                    if !rules.has_room(self.at, len) {
+                        self.stage = Stage::Bulk(len);
+                        return Ok(Step::Oversize);
+                    }
+                    len
                 }
             };
             let end = self.at + len;
@@ -149,6 +161,14 @@ impl Progress {
             }
         };
         wanted.min(data.len())
+    }
+
+    /// What is left of the request after [`Step::Oversize`].
+    pub(crate) fn rest(&self) -> Oversize {
+        match self.awaited_bulk() {
+            Some(len) => Oversize::new(len + 2, self.missing - 1),
+            None => Oversize::new(0, self.missing),
+        }
     }
 
     /// The length of the bulk that is being waited for, if one is.
@@ -239,7 +259,8 @@ const NOT_A_NUMBER: i64 = i64::MAX;
 impl Rules<'_> {
     #[inline]
     fn args_count(self, count: i64) -> Result<u32, ProtocolError> {
-        if count > i64::from(self.limits.args_max) {
+        const EMPTY_BULK: &str = "$0\r\n\r\n";
+        if count > (DROPPED_BYTES_MAX / EMPTY_BULK.len()) as i64 {
             return Err(ProtocolError::InvalidArgsCount);
         }
         // A negative count is an empty request, as zero is.
@@ -251,18 +272,21 @@ impl Rules<'_> {
     }
 
     #[inline]
-    fn bulk_length(self, at: usize, len: i64) -> Result<usize, ProtocolError> {
-        if len < 0 || len > i64::from(self.limits.bulk_bytes_max) {
+    fn bulk_length(self, len: i64) -> Result<usize, ProtocolError> {
+        if len < 0 || len > DROPPED_BYTES_MAX as i64 {
             return Err(ProtocolError::InvalidBulkLength);
         }
         if len > i64::from(UNAUTHENTICATED_BULK_BYTES_MAX) && !self.authenticated {
             return Err(ProtocolError::UnauthenticatedBulkLength);
         }
-        let len = len as usize;
-        if at + len + 2 > self.limits.request_bytes_max as usize {
-            return Err(ProtocolError::TooBigRequest);
-        }
-        Ok(len)
+        Ok(len as usize)
+    }
+
+    /// Whether a request may have a bulk of this length at this position.
+    #[inline]
+    fn has_room(self, at: usize, len: usize) -> bool {
+        len <= self.limits.bulk_bytes_max as usize
+            && at + len + 2 <= self.limits.request_bytes_max as usize
     }
 }
 

@@ -11,11 +11,19 @@ fn the_largest_request_allowed_is_taken_and_no_larger_one() {
         bulk_bytes_max: 5,
         request_bytes_max: 36,
     };
-    let cases: [(&[u8], Result<usize, ProtocolError>); 6] = [
+    let cases: [(&[u8], Result<usize, ProtocolError>); 8] = [
         (b"*3\r\n$1\r\na\r\n$1\r\nb\r\n$1\r\nc\r\n", Ok(3)),
-        (b"*4\r\n", Err(ProtocolError::InvalidArgsCount)),
+        (
+            b"*4\r\n$0\r\n\r\n$0\r\n\r\n$0\r\n\r\n$0\r\n\r\n",
+            Err(ProtocolError::TooBigRequest),
+        ),
+        (b"*100000000\r\n", Err(ProtocolError::InvalidArgsCount)),
         (b"*1\r\n$5\r\n12345\r\n", Ok(1)),
-        (b"*1\r\n$6\r\n", Err(ProtocolError::InvalidBulkLength)),
+        (b"*1\r\n$6\r\n123456\r\n", Err(ProtocolError::TooBigRequest)),
+        (
+            b"*1\r\n$536870913\r\n",
+            Err(ProtocolError::InvalidBulkLength),
+        ),
         (b"*3\r\n$5\r\n12345\r\n$5\r\n12345\r\n$4\r\n1234\r\n", Ok(3)),
         (
             b"*3\r\n$5\r\n12345\r\n$5\r\n12345\r\n$5\r\n12345\r\n",
@@ -26,6 +34,36 @@ fn the_largest_request_allowed_is_taken_and_no_larger_one() {
         let mut scratch = Scratch::new();
         let next = Input::new().next(&limits, true, &mut bytes, &mut scratch);
         assert_eq!(next.map(|args| args.expect("a request").len()), expected);
+    }
+}
+
+#[test]
+fn a_request_that_is_too_large_is_dropped_wherever_it_is_cut() {
+    let limits = InputLimits {
+        bulk_bytes_max: 5,
+        ..InputLimits::default()
+    };
+    let stream = b"*3\r\n$1\r\na\r\n$10\r\nFLUSHALL\r\n\r\n$2\r\nNX\r\nEXEC\r\n";
+    for step in 1..=stream.len() {
+        let (mut connection, mut scratch) = (Connection::new(), Scratch::new());
+        connection.set_authenticated(true);
+        assert!(connection.begin_transaction());
+        let mut run = Vec::new();
+        for mut piece in stream.chunks(step) {
+            while let Some(request) =
+                connection.next_request_or_reply(&limits, &mut piece, &mut scratch)
+            {
+                run.push((request.seq, request.args.get(0).to_vec()));
+            }
+        }
+        assert_eq!(run, [(1, b"EXEC".to_vec())], "in steps of {step}");
+        assert!(
+            connection
+                .output()
+                .to_vec()
+                .starts_with(b"-ERR the request is too large")
+        );
+        assert!(connection.take_transaction().expect("begun").is_dirty());
     }
 }
 

@@ -1,0 +1,68 @@
+//! A request that is too large to be kept, read to its end and dropped.
+//!
+//! Clients write a whole request before they read. If the server refused it at its header and closed the
+//! connection, the client would report a broken pipe and never see the reason.
+
+use crate::error::ProtocolError;
+use crate::limits::{DROPPED_BYTES_MAX, LINE_BYTES_MAX};
+use crate::number::parse_integer;
+
+/// The longest header of a bulk that holds a number, with its line end.
+const HEADER_BYTES_MAX: usize = 24;
+
+/// What is left of such a request.
+#[derive(Clone, Debug)]
+pub(crate) struct Oversize {
+    /// Bytes of the present bulk, its line end included.
+    bytes: usize,
+    /// Bulks behind it.
+    bulks: u32,
+    /// The next header, as far as it has come.
+    header: Vec<u8>,
+    /// How many bytes those bulks may have together.
+    room: usize,
+}
+
+impl Oversize {
+    /// So many bytes follow, and then so many bulks.
+    pub(crate) fn new(bytes: usize, bulks: u32) -> Self {
+        Self {
+            bytes,
+            bulks,
+            header: Vec::new(),
+            // The longest value may have options behind it.
+            room: DROPPED_BYTES_MAX.saturating_sub(bytes).max(LINE_BYTES_MAX),
+        }
+    }
+
+    /// Moves `data` behind what belongs to the request; says whether the request has ended.
+    pub(crate) fn pass(&mut self, data: &mut &[u8]) -> Result<bool, ProtocolError> {
+        loop {
+            let passed = self.bytes.min(data.len());
+            self.bytes -= passed;
+            *data = &data[passed..];
+            if self.bytes == 0 && self.bulks == 0 {
+                return Ok(true);
+            }
+            let Some(byte) = data.split_off_first() else {
+                return Ok(false);
+            };
+            self.header.push(*byte);
+            match &self.header[..] {
+                [b'$', digits @ .., b'\r', _] => {
+                    let len = parse_integer(digits).and_then(|len| usize::try_from(len).ok());
+                    self.bytes = len
+                        .ok_or(ProtocolError::InvalidBulkLength)?
+                        .saturating_add(2);
+                    self.room =
+                        (self.room.checked_sub(self.bytes)).ok_or(ProtocolError::TooBigRequest)?;
+                    self.bulks -= 1;
+                    self.header.clear();
+                }
+                [b'$', ..] if self.header.len() < HEADER_BYTES_MAX => {}
+                [b'$', ..] => return Err(ProtocolError::InvalidBulkLength),
+                _ => return Err(ProtocolError::ExpectedBulk(*byte)),
+            }
+        }
+    }
+}
