@@ -1,5 +1,6 @@
 //! HELLO, AUTH and RESET: how a connection begins, and begins anew.
 
+use kvorum_kv::REDIS_VERSION;
 use kvorum_kv::printed;
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Connection, Outcome, Replies, Version};
@@ -7,9 +8,6 @@ use kvorum_resp::{Args, Connection, Outcome, Replies, Version};
 use crate::SYNTAX;
 use crate::command::check_name;
 use crate::profile::Profile;
-
-/// The version of Redis whose replies these are.
-pub const REDIS_VERSION: &str = "7.2.4";
 
 /// HELLO, with the password that is asked for, and the mode and role that are told: checks it, does what its
 /// options say, and replies in the version just agreed on. If anything is wrong nothing is changed.

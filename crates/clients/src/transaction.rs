@@ -9,7 +9,7 @@
 //! older than all that its client reads next.
 
 use kvorum_kv::command::table;
-use kvorum_kv::{NodeCommand, Run, Spec, keys_of};
+use kvorum_kv::{NodeCommand, Run, Spec};
 use kvorum_resp::{Args, ArgsBuf, Connection, Replies, TransactionLimits, replay_stored};
 
 /// Said to EXEC where a command was refused when it was queued.
@@ -245,7 +245,7 @@ pub fn exec_spec() -> &'static Spec {
 pub enum Transaction {
     /// The request of [`exec_spec`].
     Request(ArgsBuf),
-    /// It is about no key: the replies of its commands, in the stored form.
+    /// No shard has a part in it: the replies of its commands, in the stored form.
     Answered(Vec<Vec<u8>>),
 }
 
@@ -274,13 +274,11 @@ pub fn take(
     }
     let queued = transaction.into_queued();
     push_number(&mut request, queued.len() as u64);
-    let (mut answers, mut has_messages) = (Vec::new(), false);
+    let mut answers = Vec::new();
     let mut room = ANSWERS_BYTES_MAX;
     for args in queued.iter().map(ArgsBuf::as_args) {
         let spec = kvorum_kv::find(args).map_err(|_| ABORTED)?;
-        let is_message = spec.is_message();
-        has_messages |= is_message;
-        if spec.is_read() || spec.is_write() || is_message {
+        if spec.is_read() || spec.is_write() || spec.is_message() {
             push_number(&mut request, args.len() as u64);
             args.iter().for_each(|word| request.push(word));
         } else {
@@ -302,11 +300,10 @@ pub fn take(
             answers.push(reply);
         }
     }
-    let has_keys = keys_of(exec_spec(), request.as_args()).next().is_some();
-    Ok(if has_keys || has_messages {
-        Transaction::Request(request)
-    } else {
+    Ok(if watched.is_empty() && answers.len() == queued.len() {
         Transaction::Answered(answers)
+    } else {
+        Transaction::Request(request)
     })
 }
 

@@ -7,8 +7,10 @@
 
 use kvorum_base::UnixMillis;
 
+use crate::collection::Kind;
 use crate::keyspace::Keyspace;
 use crate::position::Located;
+use crate::value::ValueRef;
 
 impl Keyspace {
     /// The largest clock of any applied entry.
@@ -20,15 +22,22 @@ impl Keyspace {
     /// Takes the clock of an entry, before its commands. A clock never steps back.
     pub fn advance_clock(&mut self, clock: UnixMillis) {
         if clock > self.clock {
+            self.since_clock = self.told_clock() - clock;
             self.clock = clock;
-            self.since_clock = 0;
         }
     }
 
     /// Notes how many milliseconds ago the clock was logged, for TTL and PTTL: on an idle shard they
-    /// would stand still. No part of the state; a larger logged clock sets it to zero.
+    /// would stand still. No part of the state. The estimate wavers, so a lower one is ignored: a time to live
+    /// never grows.
     pub fn set_since_clock(&mut self, since_clock_ms: u64) {
-        self.since_clock = since_clock_ms;
+        self.since_clock = self.since_clock.max(since_clock_ms);
+    }
+
+    /// The latest time by which this replica may have told a time to live.
+    #[must_use]
+    pub fn told_clock(&self) -> UnixMillis {
+        self.clock + self.since_clock
     }
 
     /// The clock that TTL is told by. A read in the log goes by the log alone: its reply may be kept, the
@@ -36,7 +45,7 @@ impl Keyspace {
     pub(crate) fn reading_clock(&self) -> UnixMillis {
         match self.chance.is_logged() {
             true => self.clock,
-            false => self.clock + self.since_clock,
+            false => self.told_clock(),
         }
     }
 
@@ -93,13 +102,18 @@ impl Keyspace {
             return false;
         }
         // Where hashes collide the smallest key goes first, as on every other replica.
-        let key: Vec<u8> = self
+        let entry = self
             .keys
             .range(position)
             .take_while(|item| item.position == position)
             .find(|item| item.value.deadline() == Some(deadline))
-            .map(|item| item.value.key().to_vec())
+            .map(|item| &item.value)
             .unwrap_or_else(|| panic!("no key at {position:?} ends at {deadline}"));
+        let key = entry.key().to_vec();
+        if matches!(entry.value(), ValueRef::Collection(held) if held.kind() == Kind::Stream) {
+            // Consumers that wait for it are told that their group is gone.
+            self.aftermath.touched.push(key.clone());
+        }
         let key = &key[..];
         self.note_expired(key);
         self.remove(Located { key, position })

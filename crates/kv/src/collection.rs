@@ -3,8 +3,8 @@
 //! | type | an element's key | its value | order |
 //! |---|---|---|---|
 //! | list | - | the element | as the client made it |
-//! | set | hash 4, member | - | of the hash, then the member |
-//! | hash | hash 4, field | the value | of the hash, then the field |
+//! | set | hash 4, member | - | as they came ([`order`]); if many, of the hash, then the member |
+//! | hash | hash 4, field | the value | likewise |
 //! | sorted set | score 8, member | - | of the score, then the member |
 //! | stream | id, or what [`stream`] says | fields with values | of the id, then all else |
 //!
@@ -18,6 +18,7 @@
 //! A collection that fits is one leaf, and lies beside its key like a short string.
 
 mod edit;
+pub(crate) mod order;
 pub(crate) mod score;
 pub(crate) mod stream;
 
@@ -29,6 +30,7 @@ use crate::position::Locator;
 use crate::tree::{Element, Node, Row, Tree};
 
 pub(crate) use edit::Edit;
+pub(crate) use order::Finder;
 
 /// What kind of collection.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -161,7 +163,9 @@ impl Collection {
         self.elements.check();
         let view = self.view();
         assert!(view.fits(locator, 0, view.len(), &[]));
-        if self.kind != Kind::List {
+        if view.is_listed() {
+            assert!(view.stays_sound(0, 0, &[]), "a member twice");
+        } else if self.kind != Kind::List {
             let mut keys = view.elements.iter().map(|element| element.key);
             let mut last = keys.next();
             for key in keys {
@@ -285,6 +289,9 @@ impl<'a> CollectionRef<'a> {
         }
         if self.kind == Kind::List {
             return true;
+        }
+        if self.is_listed() {
+            return self.stays_sound(place, end, fresh);
         }
         let mut last = (place.checked_sub(1)).and_then(|place| self.elements.get(place));
         let next = self.elements.get(end);

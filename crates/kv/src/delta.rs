@@ -315,16 +315,18 @@ fn row_of(entry: &Entry) -> Option<Row<'_>> {
 
 /// What is said of a key that holds a collection, and what of its elements.
 fn collection_change<'a>(old: Option<&Entry>, new: &'a Entry) -> (Change<'a>, VecDeque<Splice>) {
-    let number = |entry: &Entry| entry.value().type_number();
+    // The two forms of a hash or set have no order in common, so one that changed its form is sent whole.
+    let form = |entry: &Entry| match entry.value() {
+        ValueRef::String(_) => None,
+        ValueRef::Collection(collection) => Some((collection.kind(), collection.is_listed())),
+    };
     let row = row_of(new).unwrap_or(Row::EMPTY);
-    let before = old
-        .filter(|old| number(old) == number(new))
-        .and_then(row_of);
+    let before = old.filter(|old| form(old) == form(new)).and_then(row_of);
     if let Some(before) = before {
         let splices = splices(before, row);
         let goes = splices.front().map_or(0, |splice| splice.removed);
-        let splices = match new.value() {
-            ValueRef::Collection(set) if set.kind() == Kind::SortedSet => removals_first(&splices),
+        let splices = match form(new) {
+            Some((Kind::SortedSet, _) | (_, true)) => removals_first(&splices),
             _ => splices,
         };
         if goes < before.len() {
@@ -339,8 +341,8 @@ fn collection_change<'a>(old: Option<&Entry>, new: &'a Entry) -> (Change<'a>, Ve
     (Change::Key(key_item(new)), splices(Row::EMPTY, row))
 }
 
-/// The same in two rounds. A member whose score changes goes from one place to another, and must not be in
-/// both at any time.
+/// The same in two rounds. A member whose score changes, or that leaves a listed collection and comes again,
+/// goes from one place to another, and must not be in both at any time.
 fn removals_first(splices: &VecDeque<Splice>) -> VecDeque<Splice> {
     let mut passed = 0;
     let removals = splices.iter().map(|splice| {

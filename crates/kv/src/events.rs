@@ -2,7 +2,10 @@
 //!
 //! Nobody keeps it and no replica needs it: the host of a keyspace has it noted while somebody listens, and
 //! takes it after each entry. What happened is told by what a key was and is, and by the name of the
-//! command; so a new command needs nothing here unless Redis has another word for it.
+//! command; so a new command needs nothing here unless Redis has another word for it. A command notes by
+//! itself only what cannot be seen from outside ([`Keyspace::note_besides`]).
+
+use std::collections::BTreeSet;
 
 use kvorum_base::UnixMillis;
 use kvorum_resp::Args;
@@ -21,11 +24,30 @@ pub struct KeyEvent {
     pub name: Vec<u8>,
 }
 
+/// The events that were noted.
+#[derive(Default, Debug)]
+pub(crate) struct Events {
+    noted: Vec<KeyEvent>,
+    /// Those that follow the events of the running command.
+    besides: Vec<KeyEvent>,
+}
+
 /// What a key is before or after a command: its version and when it ends.
 type Look = Option<(u64, Option<UnixMillis>)>;
 
-/// Changes of consumer groups, which Redis tells nobody.
-const UNTOLD: &[&str] = &["xreadgroup", "xack", "xclaim", "xautoclaim"];
+/// Commands whose events do not follow from a change of the key. Of consumer groups Redis tells only new
+/// consumers, and XSETID is told even if it changes nothing.
+const UNTOLD: &[&str] = &[
+    "xreadgroup",
+    "xack",
+    "xclaim",
+    "xautoclaim",
+    "xgroup|createconsumer",
+    "xsetid",
+];
+
+/// Commands that change a key as often as they name it.
+const TOLD_EACH_TIME: &[&str] = &["lmove", "mset", "msetnx"];
 
 /// The word of Redis for what a logged command does to its key of this number, where that is not the
 /// command's name.
@@ -80,13 +102,14 @@ impl Keyspace {
     /// Has events noted from now on, or not any more.
     pub fn note_events(&mut self, is_wanted: bool) {
         if self.events.is_some() != is_wanted {
-            self.events = is_wanted.then(Vec::new);
+            self.events = is_wanted.then(Events::default);
         }
     }
 
     /// What was noted since it was last asked.
     pub fn take_events(&mut self) -> Vec<KeyEvent> {
-        self.events.as_mut().map(std::mem::take).unwrap_or_default()
+        let events = self.events.as_mut();
+        events.map_or_else(Vec::new, |events| std::mem::take(&mut events.noted))
     }
 
     /// A key has come to its end.
@@ -94,10 +117,18 @@ impl Keyspace {
         self.note("expired".to_owned(), name);
     }
 
+    /// The running command does something besides its main change, or without any change.
+    pub(crate) fn note_besides(&mut self, event: &str, name: &[u8]) {
+        if let Some(events) = &mut self.events {
+            let (event, name) = (event.to_owned(), name.to_vec());
+            events.besides.push(KeyEvent { event, name });
+        }
+    }
+
     fn note(&mut self, event: String, name: &[u8]) {
         if let Some(events) = &mut self.events {
             let name = name.to_vec();
-            events.push(KeyEvent { event, name });
+            events.noted.push(KeyEvent { event, name });
         }
     }
 
@@ -113,7 +144,7 @@ impl Keyspace {
             && spec.group != Group::Scripting;
         let is_told = self.events.is_some() && spec.is_write() && is_whole;
         let looks = || keys_of_applied(spec, args).map(|name| self.look_at(name));
-        (is_told && !UNTOLD.contains(&spec.name)).then(|| looks().collect())
+        is_told.then(|| looks().collect())
     }
 
     /// Notes what a command has done to its keys.
@@ -124,11 +155,18 @@ impl Keyspace {
             // An element is told to be there before it is told to be gone.
             keys.reverse();
         }
+        if UNTOLD.contains(&spec.name) {
+            keys.clear();
+        }
+        let mut told = BTreeSet::new();
         for (at, (name, before)) in keys {
             let after = self.look_at(name);
-            if *before != after {
-                self.note_change(spec, args, (at, name), (*before, after));
+            if *before != after && (TOLD_EACH_TIME.contains(&spec.name) || told.insert(name)) {
+                self.note_change(spec, args, (at, name), after);
             }
+        }
+        if let Some(Events { noted, besides }) = &mut self.events {
+            noted.append(besides);
         }
     }
 
@@ -137,7 +175,7 @@ impl Keyspace {
         spec: &Spec,
         args: Args<'_>,
         (at, name): (usize, &[u8]),
-        (before, after): (Look, Look),
+        after: Look,
     ) {
         let is_deadline = matches!(spec.name, "expire" | "pexpire" | "pexpireat" | "getex");
         match after {
@@ -152,13 +190,7 @@ impl Keyspace {
             }
             Some((_, None)) if is_deadline => self.note("persist".to_owned(), name),
             Some(_) if is_deadline => self.note("expire".to_owned(), name),
-            Some((_, deadline)) => {
-                self.note(word_for(spec, args, at), name);
-                let was = before.and_then(|(_, deadline)| deadline);
-                if deadline.is_some() && deadline != was && spec.name != "rename" {
-                    self.note("expire".to_owned(), name);
-                }
-            }
+            Some(_) => self.note(word_for(spec, args, at), name),
         }
     }
 }

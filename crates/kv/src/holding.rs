@@ -7,6 +7,7 @@ use crate::collection::{Collection, Edit, Kind};
 use crate::directory::Item;
 use crate::entry::Entry;
 use crate::keyspace::Keyspace;
+use crate::level::Rule;
 use crate::position::Located;
 use crate::value::ValueRef;
 
@@ -20,9 +21,11 @@ impl Keyspace {
         change: impl FnOnce(&mut Edit<'_>) -> R,
     ) -> R {
         let slot = at.position.slot();
+        let keeps_order = self.follows(Rule::MembersInOrder);
         let order = |entry: &Entry| entry.compare(at.key);
         let Some(entry) = self.keys.find_mut(at.position, order) else {
-            let mut edit = Edit::new(Collection::new(kind), &self.locator);
+            let mut edit =
+                Edit::new(Collection::new(kind), &self.locator).keeping_order(keeps_order);
             let result = change(&mut edit);
             self.spent.add(edit.spent());
             let (collection, garbage, _) = edit.finish();
@@ -35,7 +38,7 @@ impl Keyspace {
             return result;
         };
         let (before, mut version) = (entry.weight(), entry.version());
-        let mut edit = Edit::new(entry.take_collection(), &self.locator);
+        let mut edit = Edit::new(entry.take_collection(), &self.locator).keeping_order(keeps_order);
         let result = change(&mut edit);
         self.spent.add(edit.spent());
         let (collection, garbage, is_changed) = edit.finish();

@@ -18,13 +18,14 @@ use kvorum_base::name::parts_of;
 use kvorum_base::planted::{Bug, Planted};
 use kvorum_base::{SessionId, Slot, SlotSet, UnixMillis};
 
+use crate::aftermath::Aftermath;
 use crate::budget::Spent;
 use crate::chance::Chance;
 use crate::databases::Databases;
 use crate::deadlines::Deadlines;
 use crate::directory::{Bucket, Directory, Walk};
 use crate::entry::{Entry, Weight};
-use crate::events::KeyEvent;
+use crate::events::Events;
 use crate::fences::{self, Fences};
 use crate::hash;
 use crate::level::LEVEL_FIRST;
@@ -78,7 +79,9 @@ pub struct Keyspace {
     /// The logical bytes from which on commands are refused that need memory: no part of the state.
     pub(crate) ceiling: u64,
     /// What became of keys, while somebody wants to know: no part of the state.
-    pub(crate) events: Option<Vec<KeyEvent>>,
+    pub(crate) events: Option<Events>,
+    /// What the node has to see to: no part of the state.
+    pub(crate) aftermath: Aftermath,
     /// How often chance was asked: no part of the state.
     pub(crate) chance: Chance,
     /// What runs scripts: no part of the state.
@@ -152,6 +155,7 @@ impl Keyspace {
             spent: Spent::default(),
             ceiling: u64::MAX,
             events: None,
+            aftermath: Aftermath::default(),
             chance: Chance::default(),
             scripts: Scripts::default(),
             lookups: Cell::default(),

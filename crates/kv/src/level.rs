@@ -7,7 +7,9 @@
 //!
 //! Two kinds of change need a level: whatever moves the state (values, versions, the order of elements, what a
 //! script sees and where it is stopped), and whatever is written in a way that older programs cannot read.
-//! A reply that nothing keeps, such as an error's text, needs none.
+//! Scripts see replies and sessions keep them, so even the text of an error is of the first kind.
+//!
+//! Each difference between two levels is a [`Rule`], and code asks for the rule, never for a number.
 
 use crate::keyspace::Keyspace;
 
@@ -17,7 +19,36 @@ pub const LEVEL_FIRST: u32 = 1;
 /// The highest level that this program applies.
 pub const LEVEL_MAX: u32 = 2;
 
+/// A behaviour that the first level does not have.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Rule {
+    /// Small hashes and sets keep the order of their members, in payloads of DUMP too.
+    MembersInOrder,
+    /// BYLEX compares members whatever their scores are.
+    LexOverScores,
+    /// Scripts behave as in Redis 7.2 instead of 7.0: version, numbers as arguments, the limit of `unpack`,
+    /// blocking commands, SORT of a set.
+    ScriptsOf72,
+    /// The timeout of a blocking command may be hexadecimal.
+    HexTimeouts,
+}
+
+impl Rule {
+    /// Whether the rule holds at a level.
+    pub(crate) fn holds_at(self, level: u32) -> bool {
+        let since = match self {
+            Self::MembersInOrder | Self::LexOverScores | Self::ScriptsOf72 | Self::HexTimeouts => 2,
+        };
+        level >= since
+    }
+}
+
 impl Keyspace {
+    /// Whether a rule holds here.
+    pub(crate) fn follows(&self, rule: Rule) -> bool {
+        rule.holds_at(self.level)
+    }
+
     /// The level by which commands are applied.
     #[must_use]
     pub fn level(&self) -> u32 {
@@ -31,5 +62,6 @@ impl Keyspace {
     pub fn raise_level(&mut self, level: u32) {
         assert!(level <= LEVEL_MAX, "level {level} of a newer program");
         self.level = self.level.max(level);
+        self.scripts.forget_machine();
     }
 }

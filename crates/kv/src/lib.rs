@@ -34,8 +34,9 @@
 //!
 //! What it deliberately does not do: it does not know which slots are owned here, who is leader, or how
 //! much memory a machine has; whoever applies asks or tells that first. It holds everything in memory, and
-//! evicts nothing. One database, no SELECT. A command that waits finds nothing here, and is run again.
+//! evicts nothing. A database is a part of a key's name. A command that waits finds nothing here, and is run again.
 
+mod aftermath;
 mod budget;
 mod chance;
 mod clock;
@@ -73,11 +74,13 @@ pub mod view;
 mod warm;
 pub mod work;
 
+pub use aftermath::Aftermath;
 pub use collection::{Collection, CollectionRef, Kind};
 pub use command::scan::{cursor_in, scan_within};
 pub use command::spec::{
     Keys, ListenCommand, NodeCommand, Run, ScriptCommand, SlowCommand, Spec, Spread, Waits,
 };
+pub use command::wait_numbers;
 pub use command::{
     Command, CrossSlot, NO_VIEW, NOT_DONE, Refusal, TOO_MANY_CLIENTS, answers_of, apply, begin,
     begin_waiting, cursor_of, find, finds_nothing, flushed_at_once, go_on_waiting, keys_of,
@@ -93,7 +96,7 @@ pub use level::{LEVEL_FIRST, LEVEL_MAX};
 pub use limits::{KEYS_REPLY_BYTES_MAX, OUT_OF_MEMORY, TOO_MANY_KEYS, WORK_UNITS_PER_TURN};
 pub use load::{LoadError, Loader};
 pub use pinned::PinnedItem;
-pub use script::{Aftermath, check_script, digest};
+pub use script::{REDIS_VERSION, check_script, digest};
 pub use session::{Recorded, Token};
 pub use value::{Text, Value, ValueRef};
 pub use view::{Item, KeyItem, MetaItem, SessionItem, SlotItem, View};

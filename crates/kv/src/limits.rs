@@ -17,6 +17,13 @@ pub(crate) const INLINE_BYTES_MAX: usize = 1024;
 /// The longest key of such an entry: its length is one byte.
 pub(crate) const INLINE_KEY_BYTES_MAX: usize = 255;
 
+/// How many members a hash or set has at most that keeps their order: a search from the front takes about two
+/// microseconds then. A larger one is sorted by hashes, and nobody is told.
+pub(crate) const LISTED_MEMBERS_MAX: u64 = 512;
+
+/// How many bytes its elements have at most: 64 KiB of members and values, and their lengths and hashes.
+pub(crate) const LISTED_BYTES_MAX: u64 = 64 * 1024 + 8 * LISTED_MEMBERS_MAX;
+
 /// How many entries a bucket holds at most: the unit of copying under a view.
 pub(crate) const BUCKET_ITEMS_MAX: usize = 256;
 
@@ -68,6 +75,10 @@ pub(crate) const SCRIPT_BYTES_MAX: usize = 512 << 20;
 /// How deep calls and blocks of a script may lie in each other. A level takes up to 800 bytes of the stack,
 /// of which a thread has 2 MiB. Beyond that a call fails with "stack overflow", as in Lua.
 pub(crate) const SCRIPT_LEVELS_MAX: u32 = 1500;
+
+/// How many arguments and results one call of `unpack` or `string.byte` has together, as in Redis. Programs try
+/// it out and go by what they find. Beyond it the call fails in Lua's words.
+pub(crate) const SCRIPT_CALL_VALUES_MAX: usize = 8000;
 
 /// How long the reply of a script may be: as long as the longest value. Told by an error in its place.
 pub(crate) const SCRIPT_REPLY_BYTES_MAX: usize = VALUE_BYTES_MAX + 1024;
@@ -195,6 +206,9 @@ pub(crate) const STRING_BYTES_PER_UNIT: u64 = 4;
 
 /// What an element takes that is looked at among its neighbours, in units.
 pub(crate) const ELEMENT_UNITS: u64 = 20;
+
+/// What an element takes that a search from the front passes, in units.
+pub(crate) const PASSED_UNITS: u64 = 3;
 
 /// What an element takes that is looked for, or sorted, in units.
 pub(crate) const PLACE_UNITS: u64 = 200;

@@ -211,6 +211,7 @@ impl Keyspace {
             row_ends: _,
             clock,
             since_clock: _,
+            aftermath: _,
             level,
             next_session,
             open_sessions,

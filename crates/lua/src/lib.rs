@@ -51,8 +51,17 @@ pub struct Limits {
     /// How deep calls, blocks and expressions may lie in each other. Each level takes up to a kilobyte of the
     /// thread's stack.
     pub levels: u32,
+    /// How many arguments and results one call of `unpack` or `string.byte` has together, if that is limited.
+    pub call_values: Option<usize>,
     /// Where `math.random` begins: 48 bits.
     pub seed: u64,
+}
+
+impl Limits {
+    /// Whether a call has no room for so many arguments and results.
+    fn overflows(&self, values: usize) -> bool {
+        self.call_values.is_some_and(|most| values > most)
+    }
 }
 
 /// A script that can be run.

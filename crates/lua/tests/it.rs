@@ -7,6 +7,7 @@ use kvorum_base::script::{Command, Runner, run_folder};
 use kvorum_lua::{Ended, Limits, Machine, Script, Value};
 
 const LIMITS: Limits = Limits {
+    call_values: None,
     units: 50_000_000,
     bytes: 64 << 20,
     levels: 1000,

@@ -19,8 +19,8 @@ pub const ENTRY_OVERHEAD_BYTES: usize = 64;
 /// link waiting for the acknowledgement would cost more than it saves.
 pub const BATCH_BYTES_EAGER: usize = 64 << 10;
 
-/// Proposed and not yet committed bytes in one group. Beyond it writes are refused with TRYAGAIN:
-/// they have not happened. Without it a primary that lost its followers collects writes until it is
+/// Proposed and not yet committed bytes in one group. Beyond it writes are held, and a router's are refused
+/// with TRYAGAIN. Without it a primary that lost its followers collects writes until it is
 /// out of memory.
 pub const UNCOMMITTED_BYTES_MAX: u64 = 128 << 20;
 
@@ -88,8 +88,8 @@ pub const EXPIRED_UNITS: u64 = 500;
 /// Bytes of replies that are written in one such unit.
 pub const TOLD_BYTES_PER_UNIT: u64 = 4;
 
-/// Bytes of committed entries that a primary has not applied. Beyond it writes are refused with TRYAGAIN:
-/// they have not happened. A few bytes can ask for much work, and what waits for it is in memory.
+/// Bytes of committed entries that a primary has not applied. Beyond it writes are held, and a router's are
+/// refused with TRYAGAIN. A few bytes can ask for much work, and what waits for it is in memory.
 pub const UNAPPLIED_BYTES_MAX: u64 = 256 << 20;
 
 /// Bytes of changes in one piece of a move. Each is an entry of the target's log: larger ones would make its
@@ -161,7 +161,7 @@ pub const FRAME_BYTES_TARGET: usize = 4 << 20;
 pub const SNAPSHOT_CACHE_FACTOR: u64 = 4;
 
 /// A primary keeps in memory what its own disk has not got, also when the others have committed it. Above
-/// so many times [`LOG_CACHE_BYTES`] writes are refused with TRYAGAIN: they have not happened. Without it a
+/// so many times [`LOG_CACHE_BYTES`] writes are held, and a router's are refused with TRYAGAIN. Without it a
 /// primary whose disk is slower than the others' collects entries until it is out of memory.
 pub const UNSYNCED_CACHE_FACTOR: u64 = 4;
 

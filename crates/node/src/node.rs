@@ -266,9 +266,7 @@ impl Node {
     }
 
     fn tick(&mut self, effects: &mut Vec<Effect>) {
-        self.shared.now_tick += 1;
-        self.shared.refill_move_allowance();
-        self.shared.table.set_now(self.shared.now_tick);
+        self.shared.tick();
         let states = self.groups.iter().filter_map(|group| group.state.as_ref());
         let used = states.map(|state| state.keyspace.logical_bytes()).sum();
         self.shared.peers.set_memory_used(used);
@@ -283,6 +281,7 @@ impl Node {
                 group.tick(&mut self.shared, effects);
             }
             self.tick_manager();
+            self.greet_peers();
         }
         self.refuse_overdue_held();
         self.shared.table.answer_overdue();

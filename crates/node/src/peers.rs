@@ -4,7 +4,7 @@
 //! Votes and heartbeats have a link of their own: behind a large entry on a slow network they would
 //! come too late, and a healthy primary would be voted out.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use kvorum_base::{GroupId, Index, NodeId, ReplicaId, Term, UnixMillis};
@@ -19,6 +19,7 @@ use crate::format::moves::{MoveMessage, MoveNote};
 use crate::format::peer::{self, Ask, PeerHeader, PeerMessage, Wish};
 use crate::limits::FRAME_BYTES_TARGET;
 use crate::node::Node;
+use crate::shared::Shared;
 
 /// One peer.
 #[derive(Debug, Default)]
@@ -35,6 +36,10 @@ struct Peer {
     /// The highest level that it can apply, once heard.
     level: Option<u16>,
     lost: bool,
+    /// Whether a frame was sent to it since the last round of greetings.
+    is_spoken_to: bool,
+    /// Whether it gets a frame in this turn even if there is no message.
+    is_greeted: bool,
 }
 
 /// All other nodes.
@@ -225,7 +230,8 @@ impl Peers {
             ];
             for (link, messages) in links {
                 let mut rest = messages.as_slice();
-                while !rest.is_empty() {
+                peer.is_spoken_to |= !rest.is_empty();
+                while std::mem::take(&mut peer.is_greeted) || !rest.is_empty() {
                     let (frame, behind) = rest.split_at(frame_count(rest));
                     let frame = peer::encode(&self.header, frame);
                     self.frames_sent += 1;
@@ -395,6 +401,45 @@ fn link_of(body: &Body) -> Link {
 }
 
 impl Node {
+    /// Sends an empty frame now and then to the nodes that got no other. Two nodes that only follow have nothing
+    /// to say to each other, and yet each must know whether the other lives and which level it can apply.
+    pub(crate) fn greet_peers(&mut self) {
+        let Shared {
+            config,
+            peers,
+            now_tick,
+            ..
+        } = &mut self.shared;
+        let every_ticks = u64::from(config.election_ticks_min).div_ceil(2);
+        if u32::from(config.level_max) > LEVEL_FIRST && now_tick.is_multiple_of(every_ticks) {
+            for peer in peers.peers.values_mut() {
+                peer.is_greeted = !std::mem::take(&mut peer.is_spoken_to);
+            }
+        }
+    }
+
+    /// The nodes to which cluster clients should send nothing: silent for two elections, or out of service.
+    pub(crate) fn failed_nodes(&self) -> BTreeSet<NodeId> {
+        let Shared {
+            config,
+            peers,
+            now_tick,
+            ..
+        } = &self.shared;
+        let mut states = self.groups.iter().filter_map(|group| group.state.as_ref());
+        let all_greet = states.any(|state| state.keyspace.level() > LEVEL_FIRST);
+        let has_failed = |(node, peer): &(&NodeId, &Peer)| {
+            // A program of the first level does not greet, so its silence says nothing.
+            let greets = peer
+                .level
+                .map_or(all_greet, |level| u32::from(level) > LEVEL_FIRST);
+            let silent_ticks = peers.silent_ticks(**node, *now_tick);
+            peer.lost || greets && silent_ticks > 2 * u64::from(config.election_ticks_max)
+        };
+        let failed = peers.peers.iter().filter(has_failed);
+        failed.map(|(node, _)| *node).collect()
+    }
+
     /// Takes in one frame of a peer.
     pub(crate) fn peer_frame(&mut self, from: NodeId, frame: &Bytes) {
         self.shared.counters.frames_received += 1;
@@ -408,7 +453,7 @@ impl Node {
                 .iter()
                 .any(|said| level_of(said) > level_max.into())
         {
-            // What it stands for an older program would not have been able to read.
+            // This node stands for an older program, which could not have read the frame.
             self.shared.counters.frames_malformed += 1;
             return;
         }

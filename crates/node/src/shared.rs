@@ -16,9 +16,10 @@ use crate::clock::Clocks;
 use crate::config::{Config, Member};
 use crate::effect::{Effect, Level, Note};
 use crate::format::moves::MoveMessage;
-use crate::limits::{MOVE_BYTES_BESIDE_CLIENTS, TOLD_BYTES_PER_UNIT};
+use crate::limits::TOLD_BYTES_PER_UNIT;
 use crate::log::Log;
 use crate::manager::Manager;
+use crate::moves::bandwidth::Bandwidth;
 use crate::moves::order::MoveOrders;
 use crate::peers::Peers;
 use crate::status::{self, Counters};
@@ -69,11 +70,7 @@ pub(crate) struct Shared {
     pub(crate) next_snapshot_number: u64,
     /// The shard manager's state, the newest that was heard of.
     pub(crate) cluster: Option<Arc<kvorum_cluster::State>>,
-    /// Bytes of moves that may be sent before the next tick.
-    pub(crate) move_allowance: u64,
-    /// Whether clients asked for something in about each of the last ticks.
-    is_busy: bool,
-    asked_before: u64,
+    pub(crate) bandwidth: Bandwidth,
     /// All shards: at first those that the cluster was made with, then as the shard manager has it.
     pub(crate) shards: BTreeMap<GroupId, KnownShard>,
     /// How many replicas of them each node has.
@@ -116,9 +113,7 @@ impl Shared {
             apply_units: 0,
             read_units: 0,
             cluster: None,
-            move_allowance: 0,
-            is_busy: false,
-            asked_before: 0,
+            bandwidth: Bandwidth::default(),
             crowds: crowds_of(&shards),
             shards,
             learnt_epoch: Epoch::ZERO,
@@ -157,23 +152,12 @@ impl Shared {
         self.crowds.get(&node).copied().unwrap_or(1)
     }
 
-    /// What may be sent of moves in this tick. What was not sent is not saved up for long.
-    pub(crate) fn refill_move_allowance(&mut self) {
-        const SAVED_TICKS: u64 = 10;
-        if self.now_tick.is_multiple_of(SAVED_TICKS) {
-            let asked = self.counters.reads + self.counters.writes;
-            self.is_busy = asked - self.asked_before >= SAVED_TICKS;
-            self.asked_before = asked;
-        }
-        let beside_clients = MOVE_BYTES_BESIDE_CLIENTS * self.config.tick_ms / 1000;
-        let limit = self.config.move_bytes_per_tick;
-        self.move_allowance = match limit.or(self.is_busy.then_some(beside_clients)) {
-            None => u64::MAX,
-            Some(bytes) => self
-                .move_allowance
-                .saturating_add(bytes)
-                .min(SAVED_TICKS * bytes),
-        };
+    /// Time has gone on.
+    pub(crate) fn tick(&mut self) {
+        self.now_tick += 1;
+        let requests = self.counters.reads + self.counters.writes;
+        self.bandwidth.tick(&self.config, self.now_tick, requests);
+        self.table.set_now(self.now_tick);
     }
 
     /// The highest level that every node can apply which takes part: `None` while that is not known.

@@ -244,7 +244,9 @@ fn raft_of(
         election_ticks_max: config.election_ticks_max,
         heartbeat_ticks: config.heartbeat_ticks,
         append_bytes_max: config.append_bytes_max,
-        uncommitted_bytes_max: limits::UNCOMMITTED_BYTES_MAX as usize,
+        // Batches wait at the limit, so consensus refuses none.
+        uncommitted_bytes_max: limits::UNCOMMITTED_BYTES_MAX as usize
+            + config.log.entry_bytes_max as usize,
         planted: config.planted,
         ..kvorum_raft::Config::new(replica, encode_raft)
     };

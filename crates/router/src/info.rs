@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use kvorum_clients::figures;
-use kvorum_clients::handshake::REDIS_VERSION;
+use kvorum_kv::REDIS_VERSION;
 use kvorum_resp::Args;
 
 use crate::status::Status;

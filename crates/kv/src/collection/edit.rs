@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use super::{Collection, CollectionRef, Kind, SMALL_ELEMENTS_MAX, score};
-use crate::limits::{PLACE_UNITS, SPLICE_UNITS};
+use super::{Collection, CollectionRef, Finder, Kind, SMALL_ELEMENTS_MAX, order, score};
+use crate::limits::{PASSED_UNITS, PLACE_UNITS, SPLICE_UNITS};
 use crate::position::Locator;
 use crate::tree::{Elements, Node, Tree, put};
 
@@ -18,6 +18,9 @@ const REBUILD_PART: u64 = 2;
 pub(crate) struct Edit<'a> {
     collection: Collection,
     locator: &'a Locator,
+    /// Whether a listed collection takes new members in the order in which they come.
+    keeps_order: bool,
+    finder: Finder,
     /// What was let go and is large.
     garbage: Vec<Node>,
     is_changed: bool,
@@ -30,9 +33,19 @@ impl<'a> Edit<'a> {
         Self {
             collection,
             locator,
+            keeps_order: false,
+            finder: Finder::default(),
             garbage: Vec::new(),
             is_changed: false,
             spent: 0,
+        }
+    }
+
+    /// Says whether a listed collection takes new members in the order in which they come.
+    pub(crate) fn keeping_order(self, keeps_order: bool) -> Self {
+        Self {
+            keeps_order,
+            ..self
         }
     }
 
@@ -68,6 +81,7 @@ impl<'a> Edit<'a> {
             return;
         }
         self.is_changed = true;
+        self.finder = Finder::default();
         let before = self.view();
         let (len, was_small) = (before.len(), before.is_small());
         // Taken out of the other tree one by one a million members would take seconds. It is derived:
@@ -152,27 +166,57 @@ impl<'a> Edit<'a> {
     /// Puts in a member of a set, or gives a field of a hash its value; says whether it is new.
     pub(crate) fn put(&mut self, member: &[u8], value: &[u8]) -> bool {
         let key = self.locator.member(member);
-        let place = self.collection.elements.row().search(&key);
+        let is_listed = self.keeps_order && self.view().is_listed();
+        let place = match is_listed {
+            true => self
+                .place_of(&key)
+                .ok_or_else(|| self.view().place_for(&key)),
+            false => self.view().row().search(&key),
+        };
         if place.is_ok() && self.collection.kind == Kind::Set {
             return false;
         }
         let mut fresh = Vec::with_capacity(key.len() + value.len() + 8);
         put(&mut fresh, &key, value);
         match place {
-            Ok(place) => self.splice(place, 1, &fresh),
+            Ok(place) => {
+                // All members stay in their places.
+                let finder = std::mem::take(&mut self.finder);
+                self.splice(place, 1, &fresh);
+                self.finder = finder;
+            }
             Err(place) => self.splice(place, 0, &fresh),
+        }
+        if is_listed && !self.view().is_listed() {
+            self.sort();
         }
         place.is_err()
     }
 
     /// Takes out a member of a set or a field of a hash; says whether it was there.
     pub(crate) fn take_out(&mut self, member: &[u8]) -> bool {
-        let key = self.locator.member(member);
-        let Ok(place) = self.collection.elements.row().search(&key) else {
+        let Some(place) = self.place_of(&self.locator.member(member)) else {
             return false;
         };
         self.splice(place, 1, &[]);
         true
+    }
+
+    fn place_of(&mut self, key: &[u8]) -> Option<u64> {
+        if self.keeps_order && self.view().is_listed() {
+            self.spent += self.view().len() * PASSED_UNITS;
+        }
+        self.finder.place(self.view(), key)
+    }
+
+    /// Sorts a hash or set that has just outgrown the listed form.
+    fn sort(&mut self) {
+        let (row, len) = (self.view().row(), self.view().len());
+        if !row.iter().is_sorted_by_key(|element| element.key) {
+            let sorted = order::arranged(self.collection.kind, row.iter().collect(), false);
+            self.splice(0, len, &sorted);
+        }
+        self.count_places(len);
     }
 
     /// Puts a list's elements at a place, the first one first.

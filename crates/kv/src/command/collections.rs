@@ -3,7 +3,8 @@
 //!
 //! A walk's cursor is a member's hash, a place in an order that every replica has. So members that are there
 //! all the time come out exactly once, however the collection grows and shrinks meanwhile, and wherever it
-//! moves. Members of one hash come out together. A small collection comes out whole, as Redis does it.
+//! moves. Members of one hash come out together. A small collection comes out whole, as Redis does it, and
+//! so does what a listed one has behind the cursor.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +12,8 @@ use kvorum_base::Prng;
 use kvorum_resp::number::{parse_integer, put_double};
 use kvorum_resp::{Args, Replies};
 
-use crate::collection::{CollectionRef, HASH_BYTES, Kind, SMALL_ELEMENTS_MAX, score};
+use crate::collection::order::hash_in;
+use crate::collection::{CollectionRef, Finder, HASH_BYTES, Kind, SMALL_ELEMENTS_MAX, score};
 use crate::command::encode::Encoder;
 use crate::command::refusal::{
     INVALID_CURSOR, MUST_BE_POSITIVE, NOT_A_LONG, NOT_AN_INTEGER, OUT_OF_RANGE, Refusal,
@@ -19,8 +21,10 @@ use crate::command::refusal::{
 };
 use crate::glob;
 use crate::keyspace::{Found, Keyspace};
+use crate::level::Rule;
 use crate::limits::{
-    COMBINED_ELEMENTS_MAX, PLACE_UNITS, RANDOM_MEMBERS_MAX, SCAN_COUNT_MAX, SORTED_BYTES_MAX,
+    COMBINED_ELEMENTS_MAX, PASSED_UNITS, PLACE_UNITS, RANDOM_MEMBERS_MAX, SCAN_COUNT_MAX,
+    SORTED_BYTES_MAX,
 };
 use crate::position::Located;
 use crate::tree::Element;
@@ -73,6 +77,19 @@ pub(super) fn settle<'a>(
     let at = keyspace.locate(key);
     let len = held(keyspace.settled(at), kind, replies)?.len();
     Some((at, len))
+}
+
+/// The element of a hash or set that has this member.
+pub(super) fn find_member<'a>(
+    keyspace: &Keyspace,
+    finder: &Finder,
+    within: CollectionRef<'a>,
+    member: &[u8],
+) -> Option<Element<'a>> {
+    if keyspace.follows(Rule::MembersInOrder) && within.is_listed() {
+        keyspace.spent.add(within.len() * PASSED_UNITS);
+    }
+    finder.find(within, &keyspace.locator.member(member))
 }
 
 /// Encodes a write as it was requested: its arguments are facts already, or Redis looks at the key before
@@ -258,9 +275,13 @@ pub(super) fn scan(keyspace: &Keyspace, args: Args<'_>, kind: Kind, replies: &mu
     };
     match options {
         Ok(options) => {
-            let looked_at = options.count.clamp(SMALL_ELEMENTS_MAX, SCAN_COUNT_MAX);
+            let is_listed = keyspace.follows(Rule::MembersInOrder) && collection.is_listed();
+            let looked_at = match is_listed {
+                true => collection.len(),
+                false => options.count.clamp(SMALL_ELEMENTS_MAX, SCAN_COUNT_MAX),
+            };
             keyspace.spent.on_elements(looked_at.min(collection.len()));
-            walk(collection, cursor, &options, replies);
+            walk(collection, is_listed, cursor, &options, replies);
         }
         Err(refusal) => refusal.reply(replies),
     }
@@ -304,11 +325,13 @@ impl<'a> Options<'a> {
 
 fn walk(
     collection: CollectionRef<'_>,
+    is_listed: bool,
     cursor: u64,
     options: &Options<'_>,
     replies: &mut Replies<'_>,
 ) {
-    let is_whole = collection.is_small();
+    let is_small = collection.is_small();
+    let is_whole = is_listed || is_small;
     let by_score = collection.kind() == Kind::SortedSet && is_whole;
     let row = collection
         .members()
@@ -330,7 +353,11 @@ fn walk(
     let mut found: Vec<(&[u8], Element<'_>)> = Vec::new();
     let mut steps = glob::STEPS_AT_ONCE;
     for element in row.range(from, row.len()) {
-        let hash = if by_score { 0 } else { hash_of(element) };
+        let hash = if by_score { 0 } else { hash_in(element.key) };
+        if is_listed && u64::from(hash) < cursor && !is_small {
+            // An earlier call told it, when the collection was larger.
+            continue;
+        }
         if looked_at >= count && last != Some(hash) {
             next = hash;
             break;
@@ -384,12 +411,6 @@ fn tell_found(
             Kind::Set | Kind::List | Kind::Stream => {}
         }
     }
-}
-
-fn hash_of(element: Element<'_>) -> u32 {
-    let mut hash = [0; HASH_BYTES];
-    hash.copy_from_slice(&element.key[..HASH_BYTES]);
-    u32::from_be_bytes(hash)
 }
 
 #[cfg(test)]

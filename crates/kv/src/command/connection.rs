@@ -5,7 +5,9 @@ use kvorum_resp::{Args, Replies};
 
 use crate::command::introspect::help;
 use crate::command::refusal::{SYNTAX, printed};
-use crate::command::spec::{Categories, Flags, Group, Keys, NodeCommand, Pure, SlowCommand, Spec};
+use crate::command::spec::{
+    Categories, Flags, Group, Keys, NodeCommand, ON_ALL_NODES, Pure, SlowCommand, Spec,
+};
 
 const ANYTIME: Flags = Flags::NOSCRIPT.with(Flags::LOADING).with(Flags::STALE);
 const BEFORE_AUTH: Flags = ANYTIME
@@ -86,7 +88,6 @@ pub(super) const SPECS: &[Spec] = &[
             "Tells whether the node is a primary.",
         ),
     connection(Spec::node("wait", 3, NodeCommand::Wait))
-        .flags(Flags::NOSCRIPT)
         .tips(&["request_policy:all_shards", "response_policy:agg_min"])
         .docs(
             Group::Generic,
@@ -186,7 +187,7 @@ const CLIENT: &[Spec] = &[
         .flags(Flags::ADMIN)
         .docs(
             Group::Connection,
-            "2.9.50",
+            "3.0.0",
             "Lets the clients of this node wait for a time, all or those that write.",
         ),
     client("client|reply", 3, NodeCommand::ClientReply).docs(
@@ -194,16 +195,16 @@ const CLIENT: &[Spec] = &[
         "3.2.0",
         "Turns replies on or off.",
     ),
-    client("client|setinfo", 4, NodeCommand::ClientSetinfo).docs(
-        Group::Connection,
-        "7.2.0",
-        "Notes the client library's name or version.",
-    ),
-    client("client|setname", 3, NodeCommand::ClientSetname).docs(
-        Group::Connection,
-        "2.6.9",
-        "Names the connection.",
-    ),
+    client("client|setinfo", 4, NodeCommand::ClientSetinfo)
+        .tips(ON_ALL_NODES)
+        .docs(
+            Group::Connection,
+            "7.2.0",
+            "Notes the client library's name or version.",
+        ),
+    client("client|setname", 3, NodeCommand::ClientSetname)
+        .tips(ON_ALL_NODES)
+        .docs(Group::Connection, "2.6.9", "Names the connection."),
     tracking("client|tracking", -3, no_tracking).docs(
         Group::Connection,
         "6.0.0",
@@ -236,12 +237,11 @@ const CONFIG: &[Spec] = &[
     Spec::pure("config|help", 2, help)
         .flags(LOADING_STALE)
         .docs(Group::Server, "5.0.0", "Lists the subcommands."),
-    config("config|resetstat", 2, NodeCommand::ConfigResetstat).docs(
-        Group::Server,
-        "2.0.0",
-        "Sets counters back to zero.",
-    ),
+    config("config|resetstat", 2, NodeCommand::ConfigResetstat)
+        .tips(ON_ALL_NODES)
+        .docs(Group::Server, "2.0.0", "Sets counters back to zero."),
     Spec::pure("config|rewrite", 2, no_rewrite)
+        .tips(ON_ALL_NODES)
         .flags(ANYTIME.with(Flags::ADMIN))
         .docs(
             Group::Server,
@@ -249,7 +249,7 @@ const CONFIG: &[Spec] = &[
             "Refused: what a node's file says is what holds.",
         ),
     config("config|set", -4, NodeCommand::ConfigSet)
-        .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
+        .tips(ON_ALL_NODES)
         .docs(Group::Server, "2.0.0", "Changes settings."),
 ];
 
@@ -273,7 +273,7 @@ const SLOWLOG: &[Spec] = &[
         ])
         .docs(Group::Server, "2.2.12", "Counts the entries of that list."),
     slowlog("slowlog|reset", 2, SlowCommand::SlowlogReset)
-        .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
+        .tips(ON_ALL_NODES)
         .complexity("O(N) with the number of entries")
         .docs(Group::Server, "2.2.12", "Empties it."),
 ];
@@ -311,7 +311,7 @@ const LATENCY: &[Spec] = &[
         NodeCommand::Slow(SlowCommand::LatencyReset),
     )
     .flags(ANYTIME.with(Flags::ADMIN))
-    .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
+    .tips(&["request_policy:all_nodes", "response_policy:agg_sum"])
     .docs(Group::Server, "2.8.13", "Forgets events: there is none."),
 ];
 
@@ -363,11 +363,9 @@ const CLUSTER: &[Spec] = &[
         "3.0.0",
         "Tells the node's id.",
     ),
-    cluster("cluster|myshardid", 2, NodeCommand::ClusterMyshardid).docs(
-        Group::Cluster,
-        "7.2.0",
-        "Tells the id of the node's shard.",
-    ),
+    cluster("cluster|myshardid", 2, NodeCommand::ClusterMyshardid)
+        .tips(NONDETERMINISTIC)
+        .docs(Group::Cluster, "7.2.0", "Tells the id of the node's shard."),
     cluster("cluster|nodes", 2, NodeCommand::ClusterNodes)
         .tips(NONDETERMINISTIC)
         .docs(Group::Cluster, "3.0.0", "Lists the nodes, a line each."),
@@ -380,9 +378,11 @@ const CLUSTER: &[Spec] = &[
     not_by_clients("cluster|set-config-epoch", 3),
     not_by_clients("cluster|setslot", -4),
     cluster("cluster|shards", 2, NodeCommand::ClusterShards)
+        .flags(Flags::LOADING)
         .tips(NONDETERMINISTIC)
         .docs(Group::Cluster, "7.0.0", "Lists the shards and their nodes."),
     cluster("cluster|slots", 2, NodeCommand::ClusterSlots)
+        .flags(Flags::LOADING)
         .tips(NONDETERMINISTIC)
         .deprecated("7.0.0", "`CLUSTER SHARDS`")
         .docs(Group::Cluster, "3.0.0", "Lists which slots are where."),

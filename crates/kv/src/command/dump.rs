@@ -5,7 +5,8 @@
 //! ```
 //!
 //! The type is [`ValueRef::type_number`]; a string's value is its bytes, and [`payload`] has those of
-//! collections. A payload of Redis is told from damage, since whoever sends one wants to move from there.
+//! collections. The version is 2 for a listed payload and else 1. A payload of Redis is told from damage, since
+//! a client that sends one wants to move from there.
 
 use kvorum_base::crc::crc32c;
 use kvorum_base::cursor::Reader;
@@ -13,12 +14,14 @@ use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
 use crate::collection::Kind;
+use crate::command::collections::member_of;
 use crate::command::encode::{Encoder, Ends, RELATIVE_MS_MAX};
 use crate::command::payload;
 use crate::command::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX, fixed};
 use crate::command::spec::{Categories, Flags, Group, ONE_KEY, Spec};
 use crate::command::strings::lifetime;
 use crate::keyspace::{Keyspace, Lifetime};
+use crate::level::Rule;
 use crate::limits::{COMBINED_ELEMENTS_MAX, VALUE_BYTES_MAX};
 use crate::value::{Fresh, ValueRef};
 
@@ -27,6 +30,7 @@ const RESTORE: u16 = 75;
 
 const MARK: &[u8] = b"kvorum";
 const VERSION: u8 = 1;
+const VERSION_LISTED: u8 = 2;
 const CRC_BYTES: usize = 4;
 
 /// The most bytes of a value that is dumped: its payload is an argument of RESTORE, and may be as long as the
@@ -75,15 +79,19 @@ fn dump(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
         }
         ValueRef::String(text) => {
             keyspace.spent.on_bytes(2 * text.as_bytes().len());
-            replies.bulk(&payload_of(kind, text.as_bytes()));
+            replies.bulk(&payload_of(VERSION, kind, text.as_bytes()));
         }
         ValueRef::Collection(collection) => {
             let len = collection.len().min(COMBINED_ELEMENTS_MAX);
             keyspace.spent.on_places(len);
-            match payload::dumped(collection, DUMPED_BYTES_MAX) {
+            let is_listed = keyspace.follows(Rule::MembersInOrder)
+                && collection.is_listed()
+                && !collection.row().iter().map(member_of).is_sorted();
+            let version = if is_listed { VERSION_LISTED } else { VERSION };
+            match payload::dumped(collection, is_listed, DUMPED_BYTES_MAX) {
                 Some(value) => {
                     keyspace.spent.on_bytes(2 * value.len());
-                    replies.bulk(&payload_of(kind, &value));
+                    replies.bulk(&payload_of(version, kind, &value));
                 }
                 None => TOO_LARGE.reply(replies),
             }
@@ -91,8 +99,8 @@ fn dump(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     }
 }
 
-fn payload_of(kind: u8, value: &[u8]) -> Vec<u8> {
-    let mut payload = [MARK, &[VERSION, kind], value].concat();
+fn payload_of(version: u8, kind: u8, value: &[u8]) -> Vec<u8> {
+    let mut payload = [MARK, &[version, kind], value].concat();
     payload.extend_from_slice(&crc32c(&payload).to_le_bytes());
     payload
 }
@@ -103,15 +111,16 @@ fn collection_of(kind: u8) -> Option<Kind> {
 }
 
 /// What a payload holds: its type and the bytes of the value.
-fn checked(payload: &[u8]) -> Result<(u8, &[u8]), Refusal> {
+fn checked(payload: &[u8], takes_listed: bool) -> Result<(u8, &[u8]), Refusal> {
     let content = payload.strip_prefix(MARK).and_then(|rest| {
         let (content, crc) = rest.split_last_chunk::<CRC_BYTES>()?;
         let len = payload.len() - CRC_BYTES;
         let is_whole = crc32c(&payload[..len]) == u32::from_le_bytes(*crc);
         let (head, value) = content.split_first_chunk::<2>()?;
-        (is_whole && head[0] == VERSION).then_some((head[1], value))
+        let is_known = head[0] == VERSION || takes_listed && head[0] == VERSION_LISTED;
+        (is_whole && is_known).then_some((*head, value))
     });
-    let Some((kind, value)) = content else {
+    let Some(([version, kind], value)) = content else {
         return Err(Refusal::new(match is_of_redis(payload) {
             true => {
                 "ERR this is a payload of Redis, which kvorum does not read: 'kvorum ctl import' copies a \
@@ -121,7 +130,8 @@ fn checked(payload: &[u8]) -> Result<(u8, &[u8]), Refusal> {
         }));
     };
     let is_valid = match collection_of(kind) {
-        None => kind == 1,
+        None => (version, kind) == (VERSION, 1),
+        Some(kind) if version == VERSION_LISTED => payload::is_valid_listed(kind, value),
         Some(kind) => payload::is_valid(kind, value),
     };
     if is_valid && value.len() <= VALUE_BYTES_MAX {
@@ -153,8 +163,9 @@ fn resolve_restore(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal>
     let (replaces, is_absolute) = parse_options(args)?;
     let flags = if replaces { restore::REPLACE } else { 0 };
     let mut head = vec![flags, 0];
-    let checked =
-        ends_of(args.get(2), is_absolute).and_then(|ends| Ok((ends, checked(args.get(3))?)));
+    let takes_listed = out.follows(Rule::MembersInOrder);
+    let checked = ends_of(args.get(2), is_absolute)
+        .and_then(|ends| Ok((ends, checked(args.get(3), takes_listed)?)));
     out.begin(RESTORE, 3).argument(args.get(1));
     match &checked {
         Ok((ends, (kind, value))) => {
@@ -234,7 +245,8 @@ fn apply_restore(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<
         keyspace.put(at, Fresh::Text(args.get(2)), lifetime);
         return replies.ok();
     };
-    let elements = payload::elements(kind, args.get(2), &keyspace.locator);
+    let keeps_order = keyspace.follows(Rule::MembersInOrder);
+    let elements = payload::elements(kind, args.get(2), &keyspace.locator, keeps_order);
     keyspace.put_elements(at, kind, &elements);
     // They were sorted for it.
     let len = keyspace.collection_len(at);
@@ -247,10 +259,15 @@ fn apply_restore(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<
 
 /// Any bytes either are refused or are what DUMP tells of what they hold. For fuzzing; panics on a find.
 pub fn fuzz(data: &[u8]) {
-    if let Ok((kind, value)) = checked(data) {
-        assert_eq!(payload_of(kind, value), data, "a payload has one form");
+    if let Ok((kind, value)) = checked(data, true) {
+        let version = data[MARK.len()];
+        assert_eq!(
+            payload_of(version, kind, value),
+            data,
+            "a payload has one form"
+        );
         if let Some(kind) = collection_of(kind) {
-            payload::fuzz(kind, value);
+            payload::fuzz(kind, version == VERSION_LISTED, value);
         }
     }
 }
@@ -258,6 +275,19 @@ pub fn fuzz(data: &[u8]) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn checked(payload: &[u8]) -> Result<(u8, &[u8]), Refusal> {
+        super::checked(payload, true)
+    }
+
+    #[test]
+    fn a_listed_payload_has_each_member_of_a_set_once() {
+        let listed = |kind, value| checked(&payload_of(VERSION_LISTED, kind, value)).is_ok();
+        assert!(listed(3, b"\x01b\x01a"));
+        assert!(!listed(3, b"\x01b\x01a\x01b"));
+        assert!(!listed(3, b""));
+        assert!(!listed(2, b"\x01b\x01a"));
+    }
 
     #[test]
     fn a_payload_has_these_bytes() {
@@ -310,7 +340,7 @@ mod tests {
             ),
             (0, b"\x01a"),
         ] {
-            let refusal = checked(&payload_of(kind, value)).expect_err("no value");
+            let refusal = checked(&payload_of(VERSION, kind, value)).expect_err("no value");
             assert_eq!(refusal.text(), b"ERR Bad data format", "{kind} {value:?}");
         }
     }
@@ -323,7 +353,7 @@ mod tests {
             // Small numbers are lengths that fit.
             let most = [4, 256][prng.index(2)];
             let rest: Vec<u8> = (0..len).map(|_| prng.below(most) as u8).collect();
-            let mut data = [MARK, &[VERSION, prng.below(8) as u8], &rest].concat();
+            let mut data = [MARK, &[prng.range(1, 2) as u8, prng.below(8) as u8], &rest].concat();
             if prng.chance(1, 2) {
                 data.extend_from_slice(&crc32c(&data).to_le_bytes());
             }

@@ -16,6 +16,7 @@ use kvorum_resp::Args;
 
 use crate::command::spec::Keys;
 use crate::command::{range_of, told};
+use crate::level::{LEVEL_MAX, Rule};
 
 /// How many arguments are found without allocating.
 const FEW: usize = 8;
@@ -26,6 +27,7 @@ pub struct Encoder<'a> {
     out: &'a mut Vec<u8>,
     /// What to put around the command: an operation and the head of its first argument.
     wrapping: Option<(u16, &'a [u8])>,
+    level: u32,
 }
 
 impl<'a> Encoder<'a> {
@@ -33,7 +35,19 @@ impl<'a> Encoder<'a> {
         Self {
             out,
             wrapping: None,
+            level: LEVEL_MAX,
         }
+    }
+
+    /// For a command of a script. A client's command is checked once, by the primary, and is a fact for all
+    /// replicas; that of a script is checked by each replica, so by the level of the keyspace.
+    pub(super) fn at_level(self, level: u32) -> Self {
+        Self { level, ..self }
+    }
+
+    /// Whether a rule holds for the arguments.
+    pub(super) fn follows(&self, rule: Rule) -> bool {
+        rule.holds_at(self.level)
     }
 
     /// An encoder whose command becomes the arguments of another operation, behind one that holds
@@ -42,6 +56,7 @@ impl<'a> Encoder<'a> {
         Encoder {
             out: self.out,
             wrapping: Some((operation, head)),
+            level: self.level,
         }
     }
 

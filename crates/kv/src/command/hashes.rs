@@ -3,9 +3,9 @@
 use kvorum_resp::number::{parse_integer, put_integer};
 use kvorum_resp::{Args, Replies};
 
-use crate::collection::{CollectionRef, Kind};
+use crate::collection::{CollectionRef, Finder, Kind};
 use crate::command::collections::{
-    Draws, as_it_is, integer, look, member_of, scan, settle, take_out,
+    Draws, as_it_is, find_member, integer, look, member_of, scan, settle, take_out,
 };
 use crate::command::encode::{Encoder, number};
 use crate::command::refusal::{
@@ -304,7 +304,7 @@ fn apply_hincrbyfloat(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Rep
 }
 
 fn value_of<'a>(keyspace: &Keyspace, hash: CollectionRef<'a>, field: &[u8]) -> Option<&'a [u8]> {
-    let found = hash.row().find(&keyspace.locator.member(field));
+    let found = find_member(keyspace, &Finder::default(), hash, field);
     found.map(|element| element.value)
 }
 
@@ -324,8 +324,10 @@ fn hget(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
 fn hmget(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     if let Some(hash) = look(keyspace, args.get(1), Kind::Hash, replies) {
         replies.array(args.len() - 2);
+        let finder = Finder::default();
         for field in args.iter().skip(2) {
-            tell(value_of(keyspace, hash, field), replies);
+            let found = find_member(keyspace, &finder, hash, field);
+            tell(found.map(|element| element.value), replies);
         }
     }
 }

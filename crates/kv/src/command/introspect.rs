@@ -24,12 +24,12 @@ const COMMAND: &[Spec] = &[
         "7.0.0",
         "Tells what commands are for.",
     ),
-    command("command|getkeys", -4, getkeys).docs(
+    command("command|getkeys", -3, getkeys).docs(
         Group::Server,
         "2.8.13",
         "Finds the keys in a request.",
     ),
-    command("command|getkeysandflags", -4, getkeysandflags).docs(
+    command("command|getkeysandflags", -3, getkeysandflags).docs(
         Group::Server,
         "7.0.0",
         "Finds the keys in a request, and what happens to them.",
@@ -305,7 +305,7 @@ fn document(spec: &Spec, replies: &mut Replies<'_>) {
 /// COMMAND LIST [FILTERBY (MODULE name | ACLCAT category | PATTERN pattern)].
 fn list(args: Args<'_>, replies: &mut Replies<'_>) {
     let wanted: Vec<&'static str> = match args.len() {
-        2 => table::all().map(|spec| spec.name).collect(),
+        2 => with_subcommands().map(|spec| spec.name).collect(),
         5 if args.get(2).eq_ignore_ascii_case(b"filterby") => {
             match filtered(args.get(3), args.get(4)) {
                 Some(names) => names,
@@ -320,10 +320,14 @@ fn list(args: Args<'_>, replies: &mut Replies<'_>) {
     }
 }
 
+fn with_subcommands() -> impl Iterator<Item = &'static Spec> {
+    table::all().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands))
+}
+
 /// The names, subcommands' among them, that a filter leaves; `None` if there is no such filter.
 fn filtered(filter: &[u8], value: &[u8]) -> Option<Vec<&'static str>> {
     let is = |name: &[u8]| filter.eq_ignore_ascii_case(name);
-    let every = table::all().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands));
+    let every = with_subcommands();
     if is(b"module") {
         Some(Vec::new())
     } else if is(b"pattern") {
@@ -405,7 +409,7 @@ fn keys_in(args: Args<'_>) -> Result<(&'static Spec, Vec<&[u8]>), Refusal> {
         ));
     }
     let keys: Vec<&[u8]> = keys_of(spec, request).collect();
-    if keys.is_empty() {
+    if keys.is_empty() && !spec.flags.has(Flags::NO_MANDATORY_KEYS) {
         return Err(Refusal::new("ERR Invalid arguments specified for command"));
     }
     Ok((spec, keys))

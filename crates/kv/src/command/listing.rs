@@ -42,7 +42,11 @@ pub(super) const SPECS: &[Spec] = &[
         .complexity("O(N) in the number of all keys"),
     Spec::read(RANDOMKEY, "randomkey", 1, randomkey)
         .categories(Categories::KEYSPACE)
-        .tips(&["request_policy:all_shards", "nondeterministic_output"])
+        .tips(&[
+            "request_policy:all_shards",
+            "response_policy:special",
+            "nondeterministic_output",
+        ])
         .docs(Group::Generic, "1.0.0", "Tells some key."),
 ];
 

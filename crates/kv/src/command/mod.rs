@@ -59,7 +59,7 @@ use kvorum_resp::{Args, Replies};
 
 use crate::command::encode::Decoded;
 use crate::command::refusal::OUT_OF_MEMORY;
-use crate::command::spec::{Keys, Run, Spec};
+use crate::command::spec::{Keys, Run, Spec, Spread};
 use crate::command::transaction::takes_memory;
 use crate::keyspace::Keyspace;
 use crate::limits::{BEGIN_UNITS, COMMAND_UNITS, KEY_BYTES_MAX, KEYLESS_UNITS};
@@ -75,6 +75,7 @@ pub use crate::command::sweep::{
 };
 pub use crate::command::transaction::{answers_of, needs_memory, take_messages};
 pub use crate::command::view::{NO_VIEW, named_view, read_view};
+pub use crate::command::waiting::wait_numbers;
 
 /// The command of a request: the subcommand, where it has one. Name, number of arguments and lengths
 /// of keys are right.
@@ -159,6 +160,13 @@ pub fn resolve(spec: &Spec, args: Args<'_>, out: &mut Vec<u8>) -> Result<(), Ref
         out.truncate(before);
     }
     result
+}
+
+/// The encoded form of a script's write.
+pub(crate) fn resolve_at(level: u32, spec: &Spec, args: Args<'_>) -> Result<Vec<u8>, Refusal> {
+    let mut encoded = Vec::new();
+    resolve_into(spec, args, &mut Encoder::new(&mut encoded).at_level(level))?;
+    Ok(encoded)
 }
 
 fn resolve_into(spec: &Spec, args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
@@ -325,6 +333,10 @@ pub(crate) fn run(spec: &Spec, keyspace: &mut Keyspace, args: Args<'_>, replies:
             if let Some(before) = before {
                 keyspace.note_changes(spec, args, &before);
             }
+            if spec.keys == Keys::None {
+                keyspace.aftermath.removed_unnamed |=
+                    spec.spread() == Spread::All || sweep::is_logged_sweep(spec);
+            }
         }
         Run::Read(read) => {
             keyspace.set_reading_in_log(true);
@@ -366,11 +378,6 @@ pub fn keys_of_encoded(command: &[u8]) -> Vec<Vec<u8>> {
         .keys()
         .map(<[u8]>::to_vec)
         .collect()
-}
-
-/// The keys of a request of KVORUM.EXEC.
-fn keys_of_transaction(args: Args<'_>) -> KeysOf<'_> {
-    KeysOf::new(Keys::Transaction, args, 0)
 }
 
 /// The positions of the keys among so many arguments: the first, the one behind the last, and the distance.

@@ -33,7 +33,9 @@ pub fn named(spec: &Spec, args: Args<'_>, database: u8) -> Result<Option<ArgsBuf
     }
     let is_of_keys = spec.is_of_shards() || matches!(spec.run, Run::Node(NodeCommand::Watch));
     let is_own = |key| is_its_own_name(database, key);
-    if !is_of_keys || keys_of(spec, args).all(is_own) {
+    // A script in a transaction must learn its database even if nothing names a key.
+    let tells_database = spec.keys == Keys::Transaction && database != 0;
+    if !is_of_keys || !tells_database && keys_of(spec, args).all(is_own) {
         return Ok(None);
     }
     match spec.keys {

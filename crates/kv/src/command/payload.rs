@@ -8,24 +8,31 @@
 //! stream       what it is made of, key and value of each element, likewise, by rising keys
 //! ```
 //!
-//! Nothing of how a collection lies in memory is in it: members stand there in an order that only this
-//! cluster has. So a payload is good anywhere, and equal collections have equal ones. That members rise also
-//! proves that none comes twice, before anything is made of them: a payload may come from anybody.
+//! No keyed hash is in it, so a payload is good in any cluster. That members rise also proves that none comes
+//! twice, before anything is made of them: a payload may come from anybody.
+//!
+//! A *listed* payload has the members of a small hash or set in their own order instead.
+
+use std::collections::BTreeSet;
 
 use kvorum_base::Malformed;
 use kvorum_base::cursor::{Reader, put_block};
 
-use crate::collection::{Collection, CollectionRef, Edit, Kind, score};
+use crate::collection::{Collection, CollectionRef, Edit, Kind, order, score};
 use crate::command::collections::member_of;
 use crate::command::encode::number;
-use crate::limits::COMBINED_ELEMENTS_MAX;
+use crate::limits::{COMBINED_ELEMENTS_MAX, LISTED_MEMBERS_MAX};
 use crate::position::Locator;
 use crate::tree::{Element, put};
 
 const SCORE_BYTES: usize = 8;
 
 /// The bytes of a collection; `None` if they or its elements are more than RESTORE takes.
-pub(super) fn dumped(collection: CollectionRef<'_>, bytes_max: usize) -> Option<Vec<u8>> {
+pub(super) fn dumped(
+    collection: CollectionRef<'_>,
+    is_listed: bool,
+    bytes_max: usize,
+) -> Option<Vec<u8>> {
     if collection.len() > COMBINED_ELEMENTS_MAX {
         return None;
     }
@@ -38,7 +45,7 @@ pub(super) fn dumped(collection: CollectionRef<'_>, bytes_max: usize) -> Option<
             Kind::Stream => (element.key, element),
         })
         .collect();
-    if kind != Kind::List {
+    if kind != Kind::List && !is_listed {
         elements.sort_unstable_by_key(|(member, _)| *member);
     }
     let mut bytes = Vec::new();
@@ -94,10 +101,22 @@ pub(super) fn is_valid(kind: Kind, bytes: &[u8]) -> bool {
     is_collection && (kind != Kind::Stream || is_stream(bytes))
 }
 
+/// The same for a listed payload.
+pub(super) fn is_valid_listed(kind: Kind, bytes: &[u8]) -> bool {
+    let (mut reader, mut seen) = (Reader::new(bytes), BTreeSet::new());
+    while !reader.is_empty() {
+        let is_new = read(kind, &mut reader).is_ok_and(|(member, _)| seen.insert(member));
+        if !is_new || seen.len() as u64 > LISTED_MEMBERS_MAX {
+            return false;
+        }
+    }
+    matches!(kind, Kind::Hash | Kind::Set) && !seen.is_empty()
+}
+
 /// Whether elements of a stream in their order are a whole one: their parts tell of each other.
 fn is_stream(bytes: &[u8]) -> bool {
     let locator = Locator::new([0; 16]);
-    let leaf = elements(Kind::Stream, bytes, &locator);
+    let leaf = elements(Kind::Stream, bytes, &locator, false);
     if !CollectionRef::empty(Kind::Stream).fits(&locator, 0, 0, &leaf) {
         return false;
     }
@@ -107,7 +126,7 @@ fn is_stream(bytes: &[u8]) -> bool {
 }
 
 /// The elements of bytes that are valid, as they lie in a leaf.
-pub(super) fn elements(kind: Kind, bytes: &[u8], locator: &Locator) -> Vec<u8> {
+pub(super) fn elements(kind: Kind, bytes: &[u8], locator: &Locator, keeps_order: bool) -> Vec<u8> {
     let mut reader = Reader::new(bytes);
     let mut elements: Vec<(Vec<u8>, &[u8])> = Vec::new();
     while let Ok((member, more)) = read(kind, &mut reader) {
@@ -117,6 +136,10 @@ pub(super) fn elements(kind: Kind, bytes: &[u8], locator: &Locator) -> Vec<u8> {
             Kind::SortedSet => (score::key(f64::from_bits(number(more)), member), &[]),
             Kind::Stream => (member.to_vec(), more),
         });
+    }
+    if matches!(kind, Kind::Hash | Kind::Set) {
+        let elements = elements.iter().map(|(key, value)| Element { key, value });
+        return order::arranged(kind, elements.collect(), keeps_order);
     }
     if kind != Kind::List {
         elements.sort_unstable();
@@ -129,11 +152,13 @@ pub(super) fn elements(kind: Kind, bytes: &[u8], locator: &Locator) -> Vec<u8> {
 }
 
 /// Valid bytes make a sound collection, which has the same bytes. For fuzzing; panics on a find.
-pub(super) fn fuzz(kind: Kind, bytes: &[u8]) {
+pub(super) fn fuzz(kind: Kind, is_listed: bool, bytes: &[u8]) {
     let locator = Locator::new([7; 16]);
-    let leaf = elements(kind, bytes, &locator);
+    let leaf = elements(kind, bytes, &locator, true);
     let is_sound = CollectionRef::empty(kind).fits(&locator, 0, 0, &leaf);
     assert!(is_sound, "elements of a {kind:?} in order");
-    let again = dumped(CollectionRef::of_leaf(kind, &leaf), usize::MAX);
-    assert_eq!(again.as_deref(), Some(bytes), "a {kind:?} has one form");
+    if !is_listed {
+        let again = dumped(CollectionRef::of_leaf(kind, &leaf), false, usize::MAX);
+        assert_eq!(again.as_deref(), Some(bytes), "a {kind:?} has one form");
+    }
 }

@@ -133,6 +133,38 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     (&["msetnx", "rename", "renamenx", "copy"], ONE_SLOT),
     (&["bitcount", "bitpos"], IN_STEPS),
     (
+        &["set", "append", "setrange"],
+        "A value has at most 32 MiB.",
+    ),
+    (
+        &["hgetall", "hkeys", "hvals", "hscan", "smembers", "sscan"],
+        "Up to 512 members and 64 KiB come in the order in which they were added; a set of integers comes \
+         sorted. A larger collection has an order of the cluster's own, and keeps it when it shrinks.",
+    ),
+    (
+        &[
+            "zrangebylex",
+            "zrevrangebylex",
+            "zlexcount",
+            "zremrangebylex",
+        ],
+        "Scores may differ if the members rise with them. If they do not, the range is one run of members: up \
+         to 128 members the one that Redis finds.",
+    ),
+    (
+        &["ttl", "pttl"],
+        "Never grows between two reads at one node. Two nodes can differ by as much as their clocks do.",
+    ),
+    (
+        &["cluster|slots", "cluster|nodes", "cluster|shards"],
+        "A node that is silent for two election timeouts is marked `fail` in `NODES` and `SHARDS`, and `SLOTS` \
+         leaves its replicas out.",
+    ),
+    (
+        &["latency|histogram"],
+        "Subcommands are counted under their command.",
+    ),
+    (
         &["lcs"],
         "The keys are in one slot. A long one goes on in steps while other commands run, and is refused in \
          `MULTI` or a session.",
@@ -339,7 +371,8 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
         "Each replica runs the script, with the same result. It is ended after about a fifth of a second of \
          work or 512 MiB; what it had written stays. A key that the request does not name may be used if \
          the shard has it. `TIME` is the clock of the log, whose microseconds are there to tell scripts \
-         apart; `PUBLISH` replies 0; what is about the node or the connection (`INFO`) is not there, nor \
+         apart; `PUBLISH` and `WAIT` reply 0; blocking commands do not wait; \
+         what is about the node or the connection (`INFO`) is not there, nor \
          are coroutines. An error that begins as those of nodes do (`MOVED`, `TRYAGAIN`, `NOAUTH` and the \
          like) gets `ERR` in front.",
     ),

@@ -30,7 +30,11 @@ const COUNT_DEFAULT: u64 = 10;
 /// The commands.
 pub(super) const SPECS: &[Spec] = &[Spec::read(SCAN, "scan", -2, scan)
     .categories(Categories::KEYSPACE)
-    .tips(&["nondeterministic_output", "request_policy:special"])
+    .tips(&[
+        "nondeterministic_output",
+        "request_policy:special",
+        "response_policy:special",
+    ])
     .docs(
         Group::Generic,
         "2.8.0",

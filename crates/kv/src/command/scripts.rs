@@ -14,7 +14,9 @@ use kvorum_resp::{Args, Replies};
 use crate::command::encode::Encoder;
 use crate::command::introspect::help;
 use crate::command::refusal::{NOT_AN_INTEGER, Refusal, fixed};
-use crate::command::spec::{Categories, Flags, Group, Keys, NodeCommand, ScriptCommand, Spec};
+use crate::command::spec::{
+    Categories, Flags, Group, Keys, NodeCommand, ON_ALL_NODES, ScriptCommand, Spec,
+};
 use crate::keyspace::Keyspace;
 use crate::limits::SCRIPT_TEXT_BYTES_MAX;
 use crate::script::{self, Access, Asked};
@@ -41,8 +43,6 @@ const KEYS: Keys = Keys::Counted {
     at: 2,
     has_target: false,
 };
-
-const ON_ALL_NODES: &[&str] = &["request_policy:all_nodes", "response_policy:all_succeeded"];
 
 const UNKNOWN_USE: &str =
     "We cannot tell how the keys will be used so we assume the worst, RW and UPDATE";

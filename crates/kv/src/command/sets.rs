@@ -1,13 +1,14 @@
-//! Sets: members, each once. All sets have one order, so what several have in common is found by it.
+//! Sets: members, each once. A small result of several has its members in the order that Redis gives it.
 
 use std::collections::BTreeSet;
 
 use kvorum_resp::{Args, Replies};
 
-use crate::collection::{CollectionRef, Kind};
+use crate::collection::order::{arranged, integer_in};
+use crate::collection::{CollectionRef, Finder, Kind};
 use crate::command::collections::{
-    Draws, TOO_MUCH_REMOVED, amount, as_it_is, at_least, check_work, distinct, is_looked_for, look,
-    may_take_out, member_of, scan, settle, take_out,
+    Draws, TOO_MUCH_REMOVED, amount, as_it_is, at_least, check_work, distinct, find_member,
+    is_looked_for, look, may_take_out, member_of, scan, settle, take_out,
 };
 use crate::command::encode::Encoder;
 use crate::command::lists::NUMKEYS;
@@ -17,7 +18,9 @@ use crate::command::spec::{
     TWO_KEYS,
 };
 use crate::keyspace::Keyspace;
-use crate::tree::put;
+use crate::level::Rule;
+use crate::limits::LISTED_MEMBERS_MAX;
+use crate::tree::Element;
 
 const SADD: u16 = 145;
 const SREM: u16 = 146;
@@ -284,7 +287,7 @@ fn apply_smove(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_
 }
 
 fn has(keyspace: &Keyspace, set: CollectionRef<'_>, member: &[u8]) -> bool {
-    set.row().search(&keyspace.locator.member(member)).is_ok()
+    find_member(keyspace, &Finder::default(), set, member).is_some()
 }
 
 fn sismember(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
@@ -296,8 +299,10 @@ fn sismember(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
 fn smismember(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     if let Some(set) = look(keyspace, args.get(1), Kind::Set, replies) {
         replies.array(args.len() - 2);
+        let finder = Finder::default();
         for member in args.iter().skip(2) {
-            replies.integer(i64::from(has(keyspace, set, member)));
+            let found = find_member(keyspace, &finder, set, member);
+            replies.integer(i64::from(found.is_some()));
         }
     }
 }
@@ -339,24 +344,37 @@ fn sets<'a>(
     Some(sets)
 }
 
-/// The elements' keys of what becomes of several sets, in the order of a set; no more than so many.
-fn combined<'a>(sets: &[CollectionRef<'a>], operation: u8, most: usize) -> Vec<&'a [u8]> {
-    let has = |set: &CollectionRef<'_>, key: &[u8]| set.row().search(key).is_ok();
+/// The elements' keys of what becomes of several sets; of an intersection no more than so many.
+fn combined<'a>(
+    keyspace: &Keyspace,
+    sets: &[CollectionRef<'a>],
+    operation: u8,
+    most: usize,
+) -> Vec<&'a [u8]> {
     let Some((first, others)) = sets.split_first() else {
         return Vec::new();
     };
+    let finders: Vec<Finder> = sets.iter().map(|_| Finder::default()).collect();
+    let has = |at: usize, key: &[u8]| finders[at].place(sets[at], key).is_some();
     let keys = |set: &CollectionRef<'a>| set.row().iter().map(|element| element.key);
-    match operation {
+    let keeps_order = |found: &[&[u8]]| {
+        keyspace.follows(Rule::MembersInOrder) && found.len() as u64 <= LISTED_MEMBERS_MAX
+    };
+    let mut found: Vec<&[u8]> = match operation {
+        UNION if others.is_empty() => return keys(first).collect(),
         UNION => {
             let mut all: Vec<&[u8]> = sets.iter().flat_map(keys).collect();
-            if !others.is_empty() {
-                all.sort_unstable();
-                all.dedup();
+            all.sort_unstable();
+            all.dedup();
+            if !keeps_order(&all) {
+                return all;
             }
-            all
+            let mut seen = BTreeSet::new();
+            let new = sets.iter().flat_map(keys).filter(|key| seen.insert(*key));
+            new.take(all.len()).collect()
         }
         DIFFERENCE if is_looked_for(first.len(), others.iter().map(|set| set.len())) => keys(first)
-            .filter(|key| !others.iter().any(|set| has(set, key)))
+            .filter(|key| !(1..sets.len()).any(|at| has(at, key)))
             .collect(),
         DIFFERENCE => {
             let mut taken: Vec<&[u8]> = others.iter().flat_map(keys).collect();
@@ -366,17 +384,21 @@ fn combined<'a>(sets: &[CollectionRef<'a>], operation: u8, most: usize) -> Vec<&
         }
         _ => {
             let smallest = sets.iter().min_by_key(|set| set.len()).unwrap_or(first);
-            keys(smallest)
-                .filter(|key| sets.iter().all(|set| has(set, key)))
-                .take(most)
-                .collect()
+            let common = keys(smallest).filter(|key| (0..sets.len()).all(|at| has(at, key)));
+            return common.take(most).collect();
         }
+    };
+    if keeps_order(&found) {
+        // As if they were added one by one: integers stand by their values until another member comes.
+        let integers = found.iter().map_while(|key| integer_in(key)).count();
+        found[..integers].sort_by_cached_key(|key| integer_in(key));
     }
+    found
 }
 
 fn tell<const OPERATION: u8>(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     if let Some(sets) = sets(keyspace, args.skip(1), (OPERATION, true), replies) {
-        let found = combined(&sets, OPERATION, usize::MAX);
+        let found = combined(keyspace, &sets, OPERATION, usize::MAX);
         replies.set(found.len());
         for key in found {
             replies.bulk(&key[crate::collection::HASH_BYTES..]);
@@ -392,11 +414,11 @@ fn apply_store<const OPERATION: u8>(
     let Some(sets) = sets(keyspace, args.skip(1), (OPERATION, false), replies) else {
         return;
     };
-    let found = combined(&sets, OPERATION, usize::MAX);
-    let (mut elements, count) = (Vec::new(), found.len());
-    for key in found {
-        put(&mut elements, key, b"");
-    }
+    let found = combined(keyspace, &sets, OPERATION, usize::MAX);
+    let count = found.len();
+    let elements = found.into_iter().map(|key| Element { key, value: b"" });
+    let keeps_order = keyspace.follows(Rule::MembersInOrder);
+    let elements = arranged(Kind::Set, elements.collect(), keeps_order);
     let at = keyspace.locate(args.get(0));
     keyspace.put_elements(at, Kind::Set, &elements);
     replies.integer(count as i64);
@@ -407,7 +429,7 @@ fn sintercard(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
         Err(refusal) => refusal.reply(replies),
         Ok((keys, limit)) => {
             if let Some(sets) = sets(keyspace, keys, (INTERSECTION, true), replies) {
-                let found = combined(&sets, INTERSECTION, limit);
+                let found = combined(keyspace, &sets, INTERSECTION, limit);
                 replies.integer(found.len() as i64);
             }
         }

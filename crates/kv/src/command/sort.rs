@@ -16,14 +16,15 @@ use kvorum_base::name::{database_of, name_of};
 use kvorum_base::slot::{slot_of, slot_of_key};
 use kvorum_resp::{Args, Replies};
 
-use crate::collection::{CollectionRef, Kind, score};
-use crate::command::collections::{as_it_is, integer, member_of};
+use crate::collection::{CollectionRef, Finder, Kind, score};
+use crate::command::collections::{as_it_is, find_member, integer, member_of};
 use crate::command::encode::Encoder;
 use crate::command::refusal::{Refusal, SYNTAX, WRONG_TYPE, fixed};
 use crate::command::spec::{Categories, Flags, Group, KeyHint, Keys, ONE_KEY, Spec};
 use crate::command::stored_key;
 use crate::command::strings::reply_text;
 use crate::keyspace::Keyspace;
+use crate::level::Rule;
 use crate::limits::{COMBINED_ELEMENTS_MAX, KEY_BYTES_MAX, SORTED_BYTES_MAX};
 use crate::tree::{Element, put};
 use crate::value::{Text, ValueRef};
@@ -283,7 +284,7 @@ impl<'k> Looker<'k> {
         let found = match (value, pattern.field) {
             (Some(ValueRef::String(text)), None) => Some(text),
             (Some(ValueRef::Collection(hash)), Some(field)) if hash.kind() == Kind::Hash => {
-                let element = hash.row().find(&self.keyspace.locator.member(field));
+                let element = find_member(self.keyspace, &Finder::default(), hash, field);
                 element.map(|element| Text::Inline(element.value))
             }
             _ => None,
@@ -448,7 +449,8 @@ fn results<'k>(
         }
         Some(_) => return Err(WRONG_TYPE),
     };
-    if request.is_unsorted && stores && source.kind() == Kind::Set {
+    let is_scripted = keyspace.scripts.is_running() && keyspace.follows(Rule::ScriptsOf72);
+    if request.is_unsorted && (stores || is_scripted) && source.kind() == Kind::Set {
         // A set has no order that could be kept, so Redis gives it one.
         (request.is_unsorted, request.is_text, request.by) = (false, true, None);
     }

@@ -16,6 +16,7 @@ use crate::tree::Element;
 
 mod blocking;
 mod combining;
+mod lex;
 mod ranges;
 
 pub(super) use blocking::SPECS as BLOCKING;

@@ -310,6 +310,10 @@ impl Family {
     }
 }
 
+/// The tips of a command that a cluster client sends to every node.
+pub(super) const ON_ALL_NODES: &[&str] =
+    &["request_policy:all_nodes", "response_policy:all_succeeded"];
+
 impl Spec {
     /// How it concerns several shards if it has no keys: what its tips tell proxies.
     #[must_use]

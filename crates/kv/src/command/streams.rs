@@ -185,7 +185,14 @@ fn edit<R>(
     at: Located<'_>,
     change: impl FnOnce(&mut StreamEdit<'_, '_>) -> R,
 ) -> R {
-    keyspace.edit_collection(at, Kind::Stream, |edit| change(&mut StreamEdit::new(edit)))
+    let (result, made_consumer) = keyspace.edit_collection(at, Kind::Stream, |edit| {
+        let mut stream = StreamEdit::new(edit);
+        (change(&mut stream), stream.made_consumer())
+    });
+    if made_consumer {
+        keyspace.note_besides("xgroup-createconsumer", at.key);
+    }
+    result
 }
 
 fn resolve_xadd(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
@@ -221,11 +228,17 @@ fn apply_xadd(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
         }
         let id = wanted.behind(last, now).ok_or(ID_TOO_SMALL)?;
         stream.add(id, pairs);
-        stream.trim(options.surplus(stream.view()));
-        Ok(id)
+        let surplus = options.surplus(stream.view());
+        stream.trim(surplus);
+        Ok((id, surplus))
     });
     match added {
-        Ok(id) => tell_id(id, replies),
+        Ok((id, surplus)) => {
+            if surplus > 0 {
+                keyspace.note_besides("xtrim", at.key);
+            }
+            tell_id(id, replies);
+        }
         Err(refusal) => refusal.reply(replies),
     }
 }
@@ -351,6 +364,7 @@ fn apply_xsetid(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'
         }
         stream.set_head(head);
     });
+    keyspace.note_besides("xsetid", at.key);
     replies.ok();
 }
 

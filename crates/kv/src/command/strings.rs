@@ -138,7 +138,6 @@ pub(super) const SPECS: &[Spec] = &[
     ))
     .flags(Flags::DENYOOM)
     .keys(KEYS_AND_VALUES, &["OW", "insert"])
-    .tips(&["request_policy:multi_shard", "response_policy:agg_min"])
     .docs(
         Group::String,
         "1.0.1",
@@ -409,7 +408,7 @@ fn apply_set(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>)
     let flags = options.u8("flags").unwrap_or(0);
     let ends = Ends::logged(&mut options);
     if flags == 0 && ends != Ends::AsBefore {
-        keyspace.put(at, value, lifetime(keyspace, ends));
+        put_until(keyspace, at, value, ends);
         return replies.ok();
     }
     let old = keyspace.settled(at);
@@ -430,7 +429,15 @@ fn apply_set(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>)
         replies.null();
     }
     if is_met {
-        keyspace.put(at, value, lifetime(keyspace, ends));
+        put_until(keyspace, at, value, ends);
+    }
+}
+
+fn put_until(keyspace: &mut Keyspace, at: Located<'_>, value: Fresh<'_>, ends: Ends) {
+    let lifetime = lifetime(keyspace, ends);
+    keyspace.put(at, value, lifetime);
+    if let Lifetime::Until(_) = lifetime {
+        keyspace.note_besides("expire", at.key);
     }
 }
 
@@ -499,6 +506,8 @@ fn apply_getex(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_
         keyspace.remove(at);
     } else if deadline != old_deadline {
         keyspace.set_deadline(at, deadline);
+    } else if deadline.is_some() {
+        keyspace.note_besides("expire", at.key);
     }
 }
 

@@ -12,7 +12,8 @@
 //! that of no list. Otherwise the commands are run one after the other, and the reply is the list of their
 //! replies. A command that fails has its error there, and the others are run all the same, as in Redis. All
 //! keys, of watches and commands, are in one shard: no other group need agree. Whoever lets the request in
-//! sees to that, and what is in one slot stays together when slots move.
+//! sees to that, and what is in one slot stays together when slots move. A transaction whose commands name no
+//! key (a script may name none) runs in the shard that gets it, as such a command does alone.
 //!
 //! All of it is one step on every replica, and nothing else happens meanwhile. So there is a most that a
 //! transaction may do ([`TRANSACTION_UNITS_MAX`]): the commands behind that are answered with an error, and
@@ -36,7 +37,7 @@ use crate::command::refusal::Refusal;
 use crate::command::renaming::is_copy;
 use crate::command::spec::{ALL_KEYS, Categories, Flags, Group, Keys, NodeCommand, Spec};
 use crate::command::streams::makes_consumer;
-use crate::command::{KeysOf, find, keys_of_transaction, name_of, resolve, run, table};
+use crate::command::{KeysOf, find, name_of, resolve, run, table};
 use crate::keyspace::Keyspace;
 use crate::limits::{KEPT_REPLY_BYTES_MAX, TRANSACTION_COMMANDS_MAX, TRANSACTION_UNITS_MAX};
 
@@ -317,7 +318,7 @@ fn malformed() -> Refusal {
 
 fn resolve_exec(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     let parts = Parts::of(args).ok_or_else(malformed)?;
-    if keys_of_transaction(args).next().is_none() {
+    if parts.watched.is_empty() && parts.commands().next().is_none() {
         return Err(Refusal::new("ERR a transaction has no slot without a key"));
     }
     if parts.commands.len() > TRANSACTION_COMMANDS_MAX {

@@ -11,15 +11,16 @@ use kvorum_base::name::{DATABASES, key_of};
 use kvorum_base::slot::slot_of;
 use kvorum_base::{Slot, SlotSet};
 use kvorum_lua::{Heap, HostCall, Native, Value, number};
-use kvorum_resp::number::parse_integer;
+use kvorum_resp::number::{parse_integer, put_double};
 use kvorum_resp::{Args, ArgsBuf, Replies, Version};
 
 use crate::command::spec::{Flags, Group, Keys, NodeCommand, Run, Spec};
 use crate::command::{self, keys_of, table};
 use crate::command::{listing, naming};
 use crate::keyspace::Keyspace;
+use crate::level::Rule;
 use crate::limits::{COMMAND_UNITS, KEY_BYTES_MAX, SCRIPT_REPLY_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::script::{Access, Asked, digest, values};
+use crate::script::{Access, Asked, REDIS_VERSION, digest, values};
 
 /// The functions, by their numbers.
 const FUNCTIONS: &[&str] = &[
@@ -47,18 +48,38 @@ const CONSTANTS: &[(&str, f64)] = &[
     ("REPL_SLAVE", 2.0),
     ("REPL_REPLICA", 2.0),
     ("REPL_ALL", 3.0),
-    // 7.0.15, whose behaviour this is.
-    ("REDIS_VERSION_NUM", 458_767.0),
+];
+
+/// Commands that scripts may run only under [`Rule::ScriptsOf72`]. They do not wait there.
+const BLOCKING: &[&str] = &[
+    "blpop",
+    "brpop",
+    "blmove",
+    "brpoplpush",
+    "bzpopmin",
+    "bzpopmax",
+    "wait",
 ];
 
 /// The library.
-pub(super) fn library() -> Vec<(&'static str, &'static str, Value)> {
+pub(super) fn library(keyspace: &Keyspace) -> Vec<(&'static str, &'static str, Value)> {
     let functions = FUNCTIONS.iter().enumerate();
     let functions = functions.map(|(at, name)| (*name, Value::Native(Native::Host(at as u16))));
     let constants = CONSTANTS
         .iter()
         .map(|(name, value)| (*name, (*value).into()));
-    let version = [("REDIS_VERSION", "7.0.15".into())];
+    let version = match keyspace.follows(Rule::ScriptsOf72) {
+        true => REDIS_VERSION,
+        false => "7.0.15",
+    };
+    let parts = version
+        .split('.')
+        .filter_map(|part| part.parse::<f64>().ok());
+    let number = parts.fold(0.0, |number, part| number * 256.0 + part);
+    let version = [
+        ("REDIS_VERSION_NUM", number.into()),
+        ("REDIS_VERSION", version.into()),
+    ];
     let all = functions.chain(constants).chain(version);
     all.map(|(name, value)| ("redis", name, value)).collect()
 }
@@ -177,13 +198,14 @@ impl<'a> Calls<'a> {
 
     /// Runs a command and gives its stored reply.
     fn run(&mut self, arguments: &[Value], heap: &mut Heap) -> Result<Vec<u8>, Vec<u8>> {
-        let words = words_of(arguments)?;
+        let is_of_72 = self.keyspace().follows(Rule::ScriptsOf72);
+        let words = words_of(arguments, is_of_72)?;
         heap.take(words.as_args().payload_bytes());
         self.keyspace().spent.add(COMMAND_UNITS);
         self.keyspace()
             .spent
             .on_bytes(words.as_args().payload_bytes());
-        let spec = admitted(words.as_args())?;
+        let spec = admitted(words.as_args(), is_of_72)?;
         if self.only_reads && (spec.is_write() || spec.is_message()) {
             let text = b"ERR Write commands are not allowed from read-only scripts.";
             return Err(text.to_vec());
@@ -227,12 +249,11 @@ impl<'a> Calls<'a> {
             }
             (Access::Reads(keyspace), _) => command::read(spec, words, keyspace, replies),
             (Access::Everything(keyspace), Run::Write { .. }) => {
-                let mut encoded = Vec::new();
-                command::resolve(spec, words, &mut encoded)
+                let encoded = command::resolve_at(keyspace.level(), spec, words)
                     .map_err(|refusal| refusal.text().to_vec())?;
                 let unnamed = keys_of(spec, words).filter(|key| !self.named.contains(key));
                 let unnamed: Vec<Vec<u8>> = unnamed.map(<[u8]>::to_vec).collect();
-                keyspace.scripts.touched.extend(unnamed);
+                keyspace.aftermath.touched.extend(unnamed);
                 // What is told of it goes by the command that it became.
                 command::apply(keyspace, &encoded, replies);
             }
@@ -278,6 +299,11 @@ impl<'a> Calls<'a> {
                 replies.bulk((ms / 1000).to_string().as_bytes());
                 replies.bulk((ms % 1000 * 1000 + self.us).to_string().as_bytes());
             }
+            NodeCommand::Wait => {
+                command::wait_numbers(words.as_args())?;
+                // Replicas would count differently.
+                replies.integer(0);
+            }
             NodeCommand::Select => {
                 let database = parse_integer(words.as_args().get(1));
                 let database =
@@ -290,7 +316,7 @@ impl<'a> Calls<'a> {
             }
             _ => {
                 if let Access::Everything(keyspace) = &mut self.access {
-                    keyspace.scripts.sent.push(words);
+                    keyspace.aftermath.messages.push(words);
                 }
                 // Who hears it is known when the script is done.
                 replies.integer(0);
@@ -301,7 +327,7 @@ impl<'a> Calls<'a> {
 }
 
 /// The words of a command.
-fn words_of(arguments: &[Value]) -> Result<ArgsBuf, Vec<u8>> {
+fn words_of(arguments: &[Value], is_of_72: bool) -> Result<ArgsBuf, Vec<u8>> {
     if arguments.is_empty() {
         return Err(b"ERR Please specify at least one argument for this redis lib call".to_vec());
     }
@@ -316,6 +342,12 @@ fn words_of(arguments: &[Value]) -> Result<ArgsBuf, Vec<u8>> {
     for argument in arguments {
         match argument {
             Value::Text(text) => words.push(text),
+            Value::Number(number) if is_of_72 => {
+                let mut digits = Vec::new();
+                // Plus zero, since minus zero is written as zero.
+                put_double(&mut digits, number + 0.0);
+                words.push(&digits);
+            }
             Value::Number(number) => words.push(number::general(*number, 17, false).as_bytes()),
             _ => {
                 let text = b"ERR Lua redis lib command arguments must be strings or integers";
@@ -327,12 +359,13 @@ fn words_of(arguments: &[Value]) -> Result<ArgsBuf, Vec<u8>> {
 }
 
 /// The command of a request, if scripts may run it.
-fn admitted(words: Args<'_>) -> Result<&'static Spec, Vec<u8>> {
+fn admitted(words: Args<'_>, is_of_72: bool) -> Result<&'static Spec, Vec<u8>> {
     let refuse = |text: &str| Err(text.as_bytes().to_vec());
     let Some(spec) = table::of_request(words) else {
         return refuse("ERR Unknown Redis command called from script");
     };
-    if !spec.takes(words.len()) {
+    let wanted_more_in_70 = words.len() == 3 && spec.name.starts_with("command|getkeys");
+    if !spec.takes(words.len()) || !is_of_72 && wanted_more_in_70 {
         return refuse("ERR Wrong number of args calling Redis command from script");
     }
     let is_known_here = match spec.run {
@@ -340,7 +373,7 @@ fn admitted(words: Args<'_>) -> Result<&'static Spec, Vec<u8>> {
             spec.is_message()
                 || matches!(
                     command,
-                    NodeCommand::Ping | NodeCommand::Time | NodeCommand::Select
+                    NodeCommand::Ping | NodeCommand::Time | NodeCommand::Select | NodeCommand::Wait
                 )
         }
         Run::Container => false,
@@ -348,7 +381,8 @@ fn admitted(words: Args<'_>) -> Result<&'static Spec, Vec<u8>> {
         Run::Pure(_) => spec.name == "echo",
         _ => spec.group != Group::Kvorum,
     };
-    if spec.flags.has(Flags::NOSCRIPT) || !is_known_here {
+    let is_too_new = !is_of_72 && BLOCKING.contains(&spec.name);
+    if spec.flags.has(Flags::NOSCRIPT) || is_too_new || !is_known_here {
         return refuse("ERR This Redis command is not allowed from script");
     }
     command::find(words).map_err(|refusal| refusal.text().to_vec())

@@ -21,16 +21,20 @@ use std::collections::BTreeMap;
 use kvorum_base::Slot;
 use kvorum_base::slot::slot_of;
 use kvorum_lua::{Failure, Limits, Machine, Script, Value};
-use kvorum_resp::{ArgsBuf, Replies, replay_stored};
+use kvorum_resp::{Replies, replay_stored};
 use sha1::{Digest, Sha1};
 
 use crate::command::scripts::TOO_LONG;
 use crate::keyspace::Keyspace;
+use crate::level::Rule;
 use crate::limits::{
-    KEPT_SCRIPTS_BYTES_MAX, SCRIPT_BYTES_MAX, SCRIPT_LEVELS_MAX, SCRIPT_TEXT_BYTES_MAX,
-    SCRIPT_UNITS_MAX,
+    KEPT_SCRIPTS_BYTES_MAX, SCRIPT_BYTES_MAX, SCRIPT_CALL_VALUES_MAX, SCRIPT_LEVELS_MAX,
+    SCRIPT_TEXT_BYTES_MAX, SCRIPT_UNITS_MAX,
 };
 use crate::script::calls::Calls;
+
+/// The version of Redis that HELLO, INFO and scripts tell. Scripts can store it, so another one needs a level.
+pub const REDIS_VERSION: &str = "7.2.4";
 
 /// What it takes to find an element of a reply, to write it and to read it again.
 const REPLIED_ELEMENT_UNITS: u64 = 200;
@@ -38,16 +42,25 @@ const REPLIED_ELEMENT_UNITS: u64 = 200;
 /// How a script is called in errors.
 const CHUNK: &str = "user_script";
 
-/// What runs scripts, and what they leave for others to do.
+/// What runs scripts.
 #[derive(Default, Debug)]
 pub(crate) struct Scripts {
     machine: RefCell<Option<Box<Machine>>>,
     /// Those that were read, by a hash of their text.
     read: RefCell<BTreeMap<u64, Kept>>,
-    /// Messages that they have sent: PUBLISH and SPUBLISH.
-    sent: Vec<ArgsBuf>,
-    /// The names of keys that they have changed without being told of them.
-    touched: Vec<Vec<u8>>,
+    is_running: Cell<bool>,
+}
+
+impl Scripts {
+    /// Whether the running command is one of a script.
+    pub(crate) fn is_running(&self) -> bool {
+        self.is_running.get()
+    }
+
+    /// Has the next script make a machine: its library depends on the level.
+    pub(crate) fn forget_machine(&mut self) {
+        self.machine.take();
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -82,25 +95,7 @@ impl Access<'_> {
     }
 }
 
-/// What scripts have done that the host of the keyspace has to see to.
-#[derive(Default, Debug)]
-pub struct Aftermath {
-    /// Messages to whoever listens, as requests of PUBLISH and SPUBLISH.
-    pub messages: Vec<ArgsBuf>,
-    /// The names of changed keys that the requests did not name.
-    pub touched: Vec<Vec<u8>>,
-}
-
 impl Keyspace {
-    /// What scripts have done since this was last asked, if there is anything to see to.
-    pub fn take_aftermath(&mut self) -> Option<Aftermath> {
-        let Scripts { sent, touched, .. } = &mut self.scripts;
-        (!sent.is_empty() || !touched.is_empty()).then(|| Aftermath {
-            messages: std::mem::take(sent),
-            touched: std::mem::take(touched),
-        })
-    }
-
     /// The script of a text: read now, or before.
     fn script_of(&self, text: &[u8]) -> Result<Kept, String> {
         let hash = self.locator.draw(text);
@@ -129,7 +124,7 @@ impl Keyspace {
         machine.unwrap_or_else(|| {
             let mut secret = [0; 16];
             secret[..8].copy_from_slice(&self.locator.draw(b"tables of scripts").to_le_bytes());
-            Box::new(Machine::new(secret, &calls::library()))
+            Box::new(Machine::new(secret, &calls::library(self)))
         })
     }
 }
@@ -208,8 +203,13 @@ pub(crate) fn run(mut access: Access<'_>, asked: &Asked<'_>, replies: &mut Repli
         units: SCRIPT_UNITS_MAX,
         bytes: SCRIPT_BYTES_MAX,
         levels: SCRIPT_LEVELS_MAX,
+        call_values: access
+            .keyspace()
+            .follows(Rule::ScriptsOf72)
+            .then_some(SCRIPT_CALL_VALUES_MAX),
         seed: seed.next_u64(),
     };
+    access.keyspace().scripts.is_running.set(true);
     let mut calls = Calls::new(access, asked, kept.only_reads, slot);
     let version = Cell::new(calls.version());
     let ended = machine.run(
@@ -238,6 +238,7 @@ pub(crate) fn run(mut access: Access<'_>, asked: &Asked<'_>, replies: &mut Repli
     let (keyspace, by_commands) = (calls.keyspace(), calls.spent());
     // What commands did is counted already.
     keyspace.spent.add(spent.saturating_sub(by_commands));
+    keyspace.scripts.is_running.set(false);
     keyspace.scripts.machine.replace(Some(machine));
     match reply {
         Ok(reply) => {

@@ -23,9 +23,12 @@ What holds for all of them:
   several slots or shards is not one step; each part is.
 - **Errors.** Redis's own words. Besides, `-UNKNOWN`: the write may have happened or not, and nobody retries
   it for you. `TRYAGAIN`, `CLUSTERDOWN`, `MOVED`, `OOM` and `MISCONF` say that it has not happened.
-- **Limits.** A key has at most 64 KiB, a value 32 MiB. A command that would hold up all others goes on in
+- **Limits.** A key has at most 64 KiB, a value 32 MiB, a request 64 MiB. A larger request of up to 512 MiB is
+  read, dropped and answered with an error. A command that would hold up all others goes on in
   steps, or is refused with the reason. So does a transaction: what is behind a fifth of a second of work is
   not run.
+- **Overload.** A node that is behind with its writes holds further ones until it has room, so a pipeline
+  keeps its order.
 - **Memory.** Where a node has as much data as it may have (`maxmemory`), commands that need more are
   refused with `OOM`, in the middle of a pipeline or a transaction too. Nothing is evicted.
 - **Time.** A key ends when the clock in the log has passed its time, on all replicas alike.

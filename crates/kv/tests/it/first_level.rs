@@ -94,3 +94,18 @@ fn scripts_do_what_the_first_release_does() {
     });
     assert_eq!(checksum(requests), 1606067487);
 }
+
+#[test]
+fn scripts_tell_the_version_of_hello_once_the_level_is_raised() {
+    let mut keyspace = keyspace_of_level(LEVEL_FIRST, 0);
+    let words = ["EVAL", SCRIPTS[0], "0"].iter().collect();
+    assert_eq!(
+        request(&mut keyspace, &words),
+        b"*2\r\n$6\r\n7.0.15\r\n:458767\r\n"
+    );
+    keyspace.raise_level(kvorum_kv::LEVEL_MAX);
+    assert_eq!(
+        request(&mut keyspace, &words),
+        b"*2\r\n$5\r\n7.2.4\r\n:459268\r\n"
+    );
+}

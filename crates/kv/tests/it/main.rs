@@ -12,6 +12,7 @@ mod first_level;
 mod loading;
 mod model;
 mod moving;
+mod order;
 #[cfg(feature = "planted")]
 mod planted;
 mod scripting;

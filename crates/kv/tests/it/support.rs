@@ -71,7 +71,9 @@ pub(crate) fn target(slots: &SlotSet) -> Keyspace {
     for slot in slots.iter() {
         served.remove(slot);
     }
-    Keyspace::serving(SECRET, served, SessionId(1))
+    let mut target = Keyspace::serving(SECRET, served, SessionId(1));
+    target.raise_level(LEVEL_MAX);
+    target
 }
 
 /// What a move sends: bytes of elements, and how many changes.

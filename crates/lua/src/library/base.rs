@@ -379,7 +379,7 @@ fn unpack(run: &mut Run<'_>, arguments: &Arguments<'_>) -> Result<Results, Failu
         return Ok(Results::None);
     }
     let count = end.abs_diff(begin) as usize;
-    if count >= UNPACKED_MAX {
+    if count >= UNPACKED_MAX || run.limits.overflows(arguments.values.len() + count + 1) {
         return Err("too many results to unpack".into());
     }
     run.take(count * size_of::<Value>())?;

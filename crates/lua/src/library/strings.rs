@@ -71,6 +71,9 @@ fn byte(run: &mut Run<'_>, arguments: &Arguments<'_>) -> Result<Results, Failure
     let text = arguments.text(0)?;
     let begin = arguments.integer_or(1, 1)?;
     let part = range(begin, arguments.integer_or(2, begin)?, text.len());
+    if run.limits.overflows(arguments.values.len() + part.len()) {
+        return Err("stack overflow (string slice too long)".into());
+    }
     run.take(part.len() * size_of::<Value>())?;
     let bytes = text[part].iter().map(|byte| f64::from(*byte).into());
     Ok(Results::Many(bytes.collect()))

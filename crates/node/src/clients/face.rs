@@ -10,10 +10,13 @@
 //! Replicas may be left out ([`Config::announces_replicas`]). Some clients remember only those whom the last
 //! map named; they then find nobody to ask when the only primary dies.
 //!
+//! A node that has failed is marked in CLUSTER NODES and SHARDS, and its replicas are left out of CLUSTER SLOTS,
+//! which has no marks: clients read from every replica that it names.
+//!
 //! Who is primary is soft state: the highest term heard of wins, and nothing is ever decided by it.
 //! A wrong answer costs the client one redirect.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kvorum_base::slot::{SLOT_COUNT, slot_of_key};
@@ -57,6 +60,7 @@ pub(crate) struct ShardFacts {
 pub(crate) struct Facts<'a> {
     pub(crate) config: &'a Config,
     pub(crate) shards: &'a [ShardFacts],
+    pub(crate) failed: BTreeSet<NodeId>,
     /// Through which port it is looked at: that says which of its roles the node answers for.
     pub(crate) door: Door,
     /// The state that has a slot here, if one has.
@@ -233,12 +237,21 @@ impl Facts<'_> {
         }
     }
 
+    /// What a line adds to the role of a node, and what it says of the link.
+    fn health(&self, node: NodeId) -> (&'static str, &'static str) {
+        match self.failed.contains(&node) {
+            true => (",fail", "disconnected"),
+            false => ("", "connected"),
+        }
+    }
+
     /// `id host:port@bus flags primary ping pong epoch link slots`.
     fn node_line(&self, node: NodeId, member: &Member) -> String {
         let name = node_name(self.config.cluster, node);
         let terms = self.shards.iter().map(|shard| shard.term);
+        let (fail, link) = self.health(node);
         let mut line = format!(
-            "{name} {}:{}@{} {}master - 0 0 {} connected",
+            "{name} {}:{}@{} {}master{fail} - 0 0 {} {link}",
             member.host,
             member.port,
             member.peer_port,
@@ -259,8 +272,9 @@ impl Facts<'_> {
     /// The same for a replica, which has no slots of its own.
     fn replica_line(&self, replica: &Replica<'_>) -> String {
         let (name, member) = (&replica.name, replica.member);
+        let (fail, link) = self.health(replica.node);
         format!(
-            "{name} {}:{}@{} {}slave {} 0 0 {} connected",
+            "{name} {}:{}@{} {}slave{fail} {} 0 0 {} {link}",
             member.replica_host,
             member.replica_port,
             member.peer_port,
@@ -276,6 +290,7 @@ impl Facts<'_> {
 #[derive(Default, Debug)]
 pub(crate) struct Faces {
     made_of: Vec<ShardFacts>,
+    failed: BTreeSet<NodeId>,
     replies: BTreeMap<(NodeCommand, Door, u8), Vec<u8>>,
 }
 
@@ -295,7 +310,8 @@ impl Faces {
                 ..shard
             })
             .collect();
-        if made_of != self.made_of {
+        if made_of != self.made_of || facts.failed != self.failed {
+            self.failed.clone_from(&facts.failed);
             self.replies.clear();
             self.made_of = made_of;
         }
@@ -322,7 +338,8 @@ fn slots(facts: &Facts<'_>, replies: &mut Replies<'_>) {
     runs.sort_by_key(|(run, _, _)| *run);
     replies.array(runs.len());
     for ((first, last), shard, (node, member)) in runs {
-        let replicas = facts.replicas_of(shard);
+        let mut replicas = facts.replicas_of(shard);
+        replicas.retain(|replica| !facts.failed.contains(&replica.node));
         replies.array(3 + replicas.len());
         replies.integer(i64::from(first));
         replies.integer(i64::from(last));
@@ -360,13 +377,15 @@ fn shards(facts: &Facts<'_>, replies: &mut Replies<'_>) {
         replies.array(usize::from(primary.is_some()) + replicas.len());
         if let Some((node, member)) = primary {
             let name = node_name(facts.config.cluster, node);
-            let is_online = shard.primary_known;
+            let is_online = shard.primary_known && !facts.failed.contains(&node);
             let about = (&*name, "master", is_online);
             shard_member(shard, about, &member.host, member.port, replies);
         }
-        for Replica { name, member, .. } in &replicas {
-            // Of a replica it is not known here how it does: it is asked, and then answers or does not.
-            let about = (&**name, "replica", true);
+        for Replica {
+            name, member, node, ..
+        } in &replicas
+        {
+            let about = (&**name, "replica", !facts.failed.contains(node));
             let (host, port) = (&member.replica_host, member.replica_port);
             shard_member(shard, about, host, port, replies);
         }

@@ -7,7 +7,7 @@ use kvorum_base::slot::slot_of;
 use kvorum_base::{Bug, ConnId, MoveId, NodeId, Slot, SlotSet};
 use kvorum_clients::{listeners, monitor, transaction};
 use kvorum_kv::command::spec::Flags;
-use kvorum_kv::{CrossSlot, Keys, NodeCommand, OUT_OF_MEMORY, Refusal, Run, Spec};
+use kvorum_kv::{CrossSlot, Keys, NodeCommand, Refusal, Run, Spec};
 use kvorum_resp::{Args, ArgsBuf, InputLimits, Replies, Request};
 
 use super::connections::Client;
@@ -17,10 +17,7 @@ use crate::event::Door;
 use crate::format::entry::EntryBuilder;
 use crate::group::Group;
 use crate::group::batch::ReplyTo;
-use crate::limits::{
-    READS_BYTES_MAX, UNAPPLIED_BYTES_MAX, UNCOMMITTED_BYTES_MAX, UNSYNCED_CACHE_FACTOR,
-    VALUE_BYTES_MAX,
-};
+use crate::limits::VALUE_BYTES_MAX;
 use crate::moves::state::Whereabouts;
 use crate::node::Node;
 
@@ -29,7 +26,7 @@ use crate::node::Node;
 pub(super) enum Passed {
     /// Answered, or in a group's hands.
     Yes,
-    /// No primary is known: it waits, and so does what comes behind it.
+    /// No primary is known, or its group has no room: it waits, and so does what comes behind it.
     Wait,
 }
 
@@ -50,18 +47,8 @@ pub(crate) const INPUT_LIMITS: InputLimits = InputLimits {
     request_bytes_max: (VALUE_BYTES_MAX * 2) as u32,
 };
 
-/// Said where too much waits for the replicas. Nothing was proposed.
-pub(crate) const BUSY: &str = "TRYAGAIN too many bytes of writes wait for the replicas";
-const BUSY_READING: &str = "TRYAGAIN too many bytes of reads wait here; nothing was read";
-
 /// Said of a slot that is just being moved. Nothing was done.
 pub(crate) const MOVING: &str = "TRYAGAIN the slot is being moved to another shard";
-
-/// Said where too much waits for this node's own disk. Nothing was proposed.
-const DISK_BEHIND: &str = "TRYAGAIN too many bytes of writes wait for the disk of this node";
-
-/// Said where too much is committed and waits to be applied. Nothing was proposed.
-const BEHIND: &str = "TRYAGAIN too many bytes of writes wait to be carried out";
 
 /// Why a command does not get into a batch.
 enum LogRefusal {
@@ -372,11 +359,8 @@ impl Node {
                 _ => Passed::Wait,
             };
         }
-        if spec.is_write()
-            && let Some(text) = self.write_refusal(at, kvorum_kv::needs_memory(spec, args))
-        {
-            self.refuse_request(client, seq, text.as_bytes());
-            return Passed::Yes;
+        if let Some(passed) = self.turn_away(client, seq, at, spec, args) {
+            return passed;
         }
         let reply_to = ReplyTo {
             conn: client.profile.conn,
@@ -530,49 +514,6 @@ impl Node {
         client.unanswered_reads -= taken;
     }
 
-    /// Why writes are refused at the moment, if they are. None of these has been proposed.
-    pub(super) fn write_refusal(&self, at: usize, needs_memory: bool) -> Option<&'static str> {
-        let group = &self.groups[at];
-        if !self.shared.log.writable() {
-            return Some(
-                "MISCONF the disk of this node has no room for the log; reads go on, and writes \
-                 will once there is room",
-            );
-        }
-        let waiting =
-            group.batches.unproposed_bytes() as u64 + group.raft.uncommitted_bytes() as u64;
-        if waiting >= UNCOMMITTED_BYTES_MAX {
-            return Some(BUSY);
-        }
-        let unsynced_bytes_max = self.shared.config.log_cache_bytes * UNSYNCED_CACHE_FACTOR;
-        if self.shared.log.pending_bytes() as u64 >= unsynced_bytes_max {
-            return Some(DISK_BEHIND);
-        }
-        if group.unapplied_bytes >= UNAPPLIED_BYTES_MAX {
-            return Some(BEHIND);
-        }
-        if needs_memory && self.memory_is_full(group) {
-            return Some(OUT_OF_MEMORY);
-        }
-        None
-    }
-
-    /// Whether a node of the group's replicas has as much as it may have: it must apply what this one
-    /// proposes, and would be killed. This only saves the way through the log: what is on it already is not
-    /// seen here, so the entry says how much there may be.
-    fn memory_is_full(&self, group: &Group) -> bool {
-        let own = self.shared.config.memory_bytes_max;
-        let states = self.groups.iter().filter_map(|group| group.state.as_ref());
-        let used = || {
-            states
-                .map(|state| state.keyspace.logical_bytes())
-                .sum::<u64>()
-        };
-        let mut members = group.raft.membership().nodes.values();
-        own.is_some_and(|limit| used() >= limit)
-            || members.any(|node| !self.shared.peers.has_room(*node, 0))
-    }
-
     fn read(
         &mut self,
         client: &mut Client,
@@ -581,13 +522,6 @@ impl Node {
         spec: &'static Spec,
         args: Args<'_>,
     ) {
-        if self.groups[at].reads.bytes() > READS_BYTES_MAX {
-            return match reply_to.is_part {
-                true => (self.shared.table.gathers)
-                    .answer(reply_to, |replies| replies.error(BUSY_READING)),
-                false => self.refuse_request(client, reply_to.seq, BUSY_READING.as_bytes()),
-            };
-        }
         let group = &mut self.groups[at];
         let behind_write = !client.is_router
             && client.last_write(group.id) > group.batches.resolved()
@@ -616,7 +550,8 @@ impl Node {
     pub(crate) fn retry_held(&mut self) {
         let mut freed = Vec::new();
         let mut blocked = None;
-        for held in self.shared.held.take() {
+        self.look_for_room();
+        for mut held in self.shared.held.take() {
             let Some(mut client) = self.shared.table.take(held.conn) else {
                 continue;
             };
@@ -625,7 +560,7 @@ impl Node {
             // Behind a request that waits again the later ones of its connection wait too.
             let waits = blocked == Some(held.conn)
                 || self.pass(&mut client, held.seq, held.spec, held.args.as_args()) == Passed::Wait;
-            client.held_since = None;
+            held.since_tick = client.held_since.take().unwrap_or(held.since_tick);
             self.shared.table.put_back(client);
             if waits {
                 blocked = Some(held.conn);

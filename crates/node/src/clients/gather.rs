@@ -307,13 +307,10 @@ impl Node {
         {
             return Passed::Wait;
         }
-        let needs_memory = kvorum_kv::needs_memory(spec, args);
-        let refusal = |at: &usize| self.write_refusal(*at, needs_memory);
-        if spec.is_write()
-            && let Some(text) = led.iter().find_map(refusal)
-        {
-            self.refuse_request(client, seq, text.as_bytes());
-            return Passed::Yes;
+        for &at in led {
+            if let Some(passed) = self.turn_away(client, seq, at, spec, args) {
+                return passed;
+            }
         }
         let reply_to = ReplyTo {
             conn: client.profile.conn,

@@ -1,4 +1,4 @@
-//! Requests that cannot go on yet: their shard has no known primary at the moment.
+//! Requests that cannot go on yet: their shard has no known primary at the moment, or is overloaded.
 //!
 //! Nothing of them has been proposed, so they can be sent anywhere once a primary is known: here, or to
 //! another node by a redirect. A client sees a failover as a pause instead of an error. Behind a held

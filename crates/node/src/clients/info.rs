@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use kvorum_base::NodeId;
 use kvorum_clients::figures::{self, human};
-use kvorum_clients::handshake::REDIS_VERSION;
+use kvorum_kv::REDIS_VERSION;
 use kvorum_resp::Replies;
 
 use crate::config::Member;

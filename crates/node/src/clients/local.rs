@@ -3,7 +3,6 @@
 use kvorum_base::{Slot, UnixMillis};
 use kvorum_clients::{Profile, command, handshake, listeners, slow, waiting};
 use kvorum_kv::{NodeCommand, Spread};
-use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Outcome, Replies};
 
 use super::connections::Client;
@@ -307,23 +306,9 @@ fn role(node: &Node, client: &mut Client, seq: u32) -> Outcome {
     })
 }
 
-/// How many replicas WAIT wants, and for how many milliseconds.
-fn wait_numbers(args: Args<'_>) -> Result<(u64, u64), &'static str> {
-    /// With any clock of the next hundred years added, Redis's end of the wait is still an `i64`.
-    const TIMEOUT_MS_MAX: i64 = i64::MAX - (1 << 42);
-    let wanted = parse_integer(args.get(1)).ok_or("ERR value is not an integer or out of range")?;
-    let timeout =
-        parse_integer(args.get(2)).ok_or("ERR timeout is not an integer or out of range")?;
-    match timeout {
-        ..0 => Err("ERR timeout is negative"),
-        0..=TIMEOUT_MS_MAX => Ok((wanted.max(0) as u64, timeout as u64)),
-        _ => Err("ERR timeout is out of range"),
-    }
-}
-
 /// WAIT: how many replicas, this one not counted, have the connection's writes on their disks.
 fn wait(node: &mut Node, client: &mut Client, seq: u32, args: Args<'_>) -> Option<Outcome> {
-    let (wanted, timeout_ms) = match wait_numbers(args) {
+    let (wanted, timeout_ms) = match kvorum_kv::wait_numbers(args) {
         Ok(numbers) => numbers,
         Err(text) => return Some((client.connection).reply(seq, |replies| replies.error(text))),
     };
@@ -376,6 +361,7 @@ fn cluster(
     let facts = Facts {
         config: &node.shared.config,
         shards: &shards,
+        failed: node.failed_nodes(),
         door,
         keyspace: &keyspace,
     };
@@ -389,6 +375,7 @@ fn cluster_map(node: &mut Node, client: &mut Client, seq: u32, command: NodeComm
     let facts = Facts {
         config: &node.shared.config,
         shards: &shards,
+        failed: node.failed_nodes(),
         door: client.door,
         keyspace: &|slot| node.keyspace_of(slot),
     };

@@ -17,6 +17,7 @@
 //! - [`config_command`], [`info`]: these commands; what a router has as well is in [`kvorum_clients`];
 //! - [`face`]: the face of a Redis Cluster.
 
+mod admission;
 pub(crate) mod blocking;
 pub(crate) mod config_command;
 pub(crate) mod connections;

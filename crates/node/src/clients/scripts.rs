@@ -36,8 +36,10 @@ impl Table {
 
     /// Wakes those who wait for keys that scripts have changed, and sends the scripts' messages where the
     /// primary is.
-    pub(crate) fn see_to_scripts(&mut self, left: &Aftermath, is_primary: bool) {
-        if !self.lines.is_empty() {
+    pub(crate) fn see_to(&mut self, left: &Aftermath, is_primary: bool) {
+        if left.removed_unnamed {
+            self.lines.stir_all();
+        } else if !self.lines.is_empty() {
             self.lines.stir(left.touched.iter().map(|name| &name[..]));
         }
         for words in left.messages.iter().filter(|_| is_primary) {

@@ -59,9 +59,8 @@ impl Node {
         if group.raft.transferring() || self.stopping.is_some() {
             return Passed::Wait;
         }
-        if let Some(text) = self.write_refusal(at, kvorum_kv::needs_memory(spec, args)) {
-            self.refuse_request(client, seq, text.as_bytes());
-            return Passed::Yes;
+        if let Some(passed) = self.turn_away(client, seq, at, spec, args) {
+            return passed;
         }
         let reply_to = ReplyTo {
             conn: client.profile.conn,

@@ -203,11 +203,7 @@ impl Group {
         state.keyspace.set_ceiling(commands.ceiling());
         let left = commands.clone().skip(state.begun);
         let (count, is_done) = run_commands(state, left, waiting, shared);
-        shared.table.tell_of_keys(state.keyspace.take_events());
-        if let Some(left) = state.keyspace.take_aftermath() {
-            let is_primary = self.raft.is_leader();
-            shared.table.see_to_scripts(&left, is_primary);
-        }
+        tell_clients(&mut state.keyspace, self.raft.is_leader(), shared);
         if !self.raft.is_leader() {
             shared.counters.replicated += count as u64;
         }
@@ -257,7 +253,7 @@ impl Group {
         let mut units = ENTRY_UNITS + entry.data.len() as u64 * ENTRY_UNITS_PER_BYTE;
         if let Some(state) = &mut self.state {
             let removed = state.keyspace.remove_expired(EXPIRED_PER_ENTRY) as u64;
-            shared.table.tell_of_keys(state.keyspace.take_events());
+            tell_clients(&mut state.keyspace, self.raft.is_leader(), shared);
             shared.counters.expired_keys += removed;
             units += removed * EXPIRED_UNITS;
         }
@@ -380,6 +376,14 @@ impl Group {
                     .report_divergence(*node, self.id, *replica, index, hash);
             }
         }
+    }
+}
+
+/// Passes on what was applied to the clients that listen or wait.
+fn tell_clients(keyspace: &mut Keyspace, is_primary: bool, shared: &mut Shared) {
+    shared.table.tell_of_keys(keyspace.take_events());
+    if let Some(left) = keyspace.take_aftermath() {
+        shared.table.see_to(&left, is_primary);
     }
 }
 

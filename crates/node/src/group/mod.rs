@@ -17,6 +17,7 @@ pub(crate) mod apply;
 mod asking;
 pub(crate) mod batch;
 pub(crate) mod checkpoint;
+mod level;
 mod propose;
 pub(crate) mod reads;
 pub mod snapshot;
@@ -85,6 +86,8 @@ pub(crate) struct Group {
     level: u32,
     /// Where this replica has proposed a higher level last, as primary.
     level_proposed: Option<(Term, Index)>,
+    /// Whether there was room when the held requests were last tried: then all of them are let in.
+    pub(crate) admits_held: bool,
     /// Bytes of entries that are committed and not applied, as of the last look.
     pub(crate) unapplied_bytes: u64,
     /// Somebody needs the state as of an index, and it was between two: until the next tick no entry is
@@ -162,6 +165,7 @@ impl Group {
             next_checkpoint_tick: 0,
             level,
             level_proposed: None,
+            admits_held: false,
             unapplied_bytes: 0,
             awaits_whole: false,
             checkpoint_due: None,
@@ -372,7 +376,6 @@ impl Group {
         self.ask_again(shared);
         self.propose_clock(shared);
         self.propose_checkpoint(shared);
-        self.propose_level(shared);
         self.drive_orders(shared);
         self.maybe_ask_for_state(shared);
         if let Some(state) = &mut self.state {
@@ -387,6 +390,7 @@ impl Group {
     /// Brings what came in this turn as far as it goes without new events and without touching the state.
     pub(crate) fn agree(&mut self, shared: &mut Shared, effects: &mut Vec<Effect>) {
         loop {
+            self.propose_level(shared);
             self.propose_due(shared);
             self.ask_for_reads(shared);
             if !self.drain_raft(shared, effects) {
@@ -483,24 +487,6 @@ impl Group {
                 self.stage(snapshot, seq, last, &data, shared, effects);
             }
         }
-    }
-
-    /// What this replica holds from here on has this level.
-    fn raise_level(&mut self, level: u32, effects: &mut Vec<Effect>) {
-        if level > self.level {
-            self.level = level;
-            effects.push(Effect::RaiseLevel(level));
-        }
-    }
-
-    /// Whether a node's program can read what a message carries. An older one, put back when the level was about
-    /// to be raised, would drop all that comes along with it, of other groups too.
-    fn is_understood(&self, node: NodeId, message: &raft::Message, shared: &Shared) -> bool {
-        let carries = matches!(
-            message.body,
-            raft::Body::Append { .. } | raft::Body::Chunk(_)
-        );
-        !carries || shared.peers.can_apply(node, self.level)
     }
 
     fn persist(&mut self, seq: raft::PersistSeq, what: Persist, shared: &mut Shared) {

@@ -8,8 +8,8 @@ use kvorum_raft::ProposeRefused;
 use super::Group;
 use super::batch::ReplyTo;
 use crate::clients::face;
-use crate::clients::gate::BUSY;
-use crate::format::entry::{EntryBuilder, encode_checkpoint, encode_level, encode_request};
+use crate::format::entry::{EntryBuilder, encode_checkpoint, encode_request};
+use crate::limits::UNCOMMITTED_BYTES_MAX;
 use crate::shared::Shared;
 
 impl Group {
@@ -24,6 +24,7 @@ impl Group {
         }
         // While the leadership is handed over they wait as well: soon it is clear who leads.
         while !self.raft.transferring()
+            && (self.raft.uncommitted_bytes() as u64) < UNCOMMITTED_BYTES_MAX
             && let Some(batch) = self.batches.take_due(self.raft.commit(), shared.now_tick)
         {
             let number = batch.number;
@@ -36,7 +37,6 @@ impl Group {
                     self.batches
                         .proposed(number, index, term, batch.replies, shared.now_tick);
                 }
-                Err(ProposeRefused::Busy) => refuse_busy(&batch.replies, shared),
                 Err(_) => self.refuse(&batch.replies, shared),
             }
         }
@@ -69,7 +69,9 @@ impl Group {
         shared: &Shared,
         encode: impl FnOnce(Term, Index, UnixMillis) -> Bytes,
     ) -> Result<Index, ProposeRefused> {
-        let clock = self.entry_clock(shared);
+        // Not before what a read was told, or the time to live that a transaction reads would grow.
+        let told = self.state.as_ref().map(|state| state.keyspace.told_clock());
+        let clock = self.entry_clock(shared).max(told.unwrap_or_default());
         let data = encode(self.raft.term(), self.raft.next_index(), clock);
         self.raft.propose(data)
     }
@@ -125,26 +127,6 @@ impl Group {
         let _ = self.propose_entry(shared, encode_checkpoint);
     }
 
-    /// Raises the level by which entries are applied, once every node's program knows the next one; also while
-    /// clients write without a pause.
-    pub(super) fn propose_level(&mut self, shared: &Shared) {
-        let Some(state) = &self.state else { return };
-        let level = state.keyspace.level();
-        let is_proposed = self
-            .level_proposed
-            .is_some_and(|(term, index)| term == self.raft.term() && index > state.applied);
-        if !self.leading() || is_proposed || !shared.log.writable() {
-            return;
-        }
-        let common = shared.common_level(&self.raft.membership().nodes);
-        if let Some(common) = common.filter(|common| u32::from(*common) > level) {
-            let entry = |term, index, clock| encode_level(term, index, clock, common);
-            // A refused one is made up for at the next tick.
-            let index = self.propose_entry(shared, entry).ok();
-            self.level_proposed = index.map(|index| (self.raft.term(), index));
-        }
-    }
-
     /// Whether nothing is on its way through the log.
     fn unlogged(&self) -> bool {
         self.batches.is_idle() && self.raft.commit() == self.raft.last_index()
@@ -166,12 +148,5 @@ impl Group {
             let text = face::redirect(&shared.config, write.slot, primary);
             shared.table.answer(*write, |replies| replies.error(&text));
         }
-    }
-}
-
-/// Tells these clients that their commands did not happen and may be sent again.
-fn refuse_busy(refused: &[ReplyTo], shared: &mut Shared) {
-    for write in refused {
-        shared.table.answer(*write, |replies| replies.error(BUSY));
     }
 }

@@ -9,6 +9,7 @@
 //! The driver never decides anything: it proposes entries and sends messages, again and again, until the
 //! state says that the move is over. A new primary starts with nothing but the state and the orders.
 
+pub(crate) mod bandwidth;
 pub(crate) mod driver;
 pub mod order;
 mod source;

@@ -51,6 +51,8 @@ pub(crate) struct Source {
     rounds: u32,
     /// All of the last round is in pieces.
     is_made: bool,
+    /// The level of the source when it made the last piece.
+    level: u32,
     /// The number of the next piece.
     next: u64,
     /// Pieces that the target has not confirmed, from number `next - unconfirmed.len()` on.
@@ -79,6 +81,7 @@ impl Source {
             passed: None,
             rounds: 0,
             is_made: false,
+            level: LEVEL_FIRST,
             next: 0,
             unconfirmed: VecDeque::new(),
             heard_tick: 0,
@@ -120,7 +123,7 @@ impl Source {
         &mut self,
         id: MoveId,
         out: &Outgoing,
-        from: GroupId,
+        (from, level): (GroupId, u32),
         bytes_max: usize,
     ) -> Option<Bytes> {
         let before = self.stream.len();
@@ -144,12 +147,13 @@ impl Source {
         let taken = self.stream.len().min(bytes_max);
         let bytes: Vec<u8> = self.stream.drain(..taken).collect();
         self.is_made = self.round_is_last && self.is_round_over();
-        if bytes.is_empty() && self.next > 0 {
+        // A new level is worth an empty piece: the target must have that level before it gets the slots.
+        if bytes.is_empty() && self.next > 0 && self.level == level {
             return None;
         }
+        self.level = level;
         let piece = Piece {
-            // Said by the message that carries it.
-            level: LEVEL_FIRST,
+            level,
             id,
             attempt: self.attempt,
             number: self.next,
@@ -161,6 +165,24 @@ impl Source {
         put_piece(&mut encoded, &piece);
         self.next += 1;
         Some(Bytes::from(encoded))
+    }
+
+    /// The pieces that are to be sent again, since the target has not confirmed them in time.
+    fn overdue(&mut self, somebody_waits: bool, shared: &mut Shared) -> Vec<Bytes> {
+        let (now_tick, bandwidth) = (shared.now_tick, &mut shared.bandwidth);
+        if self.unconfirmed.is_empty() {
+            self.progress_tick = now_tick;
+        }
+        let may_send = somebody_waits || bandwidth.has_room();
+        if now_tick - self.progress_tick <= MOVE_RETRY_TICKS || !may_send {
+            return Vec::new();
+        }
+        self.progress_tick = now_tick;
+        // Not in debt: a target that is down for an hour would leave one that stops all later moves.
+        if bandwidth.has_room() {
+            bandwidth.spend(self.unconfirmed.iter().map(Bytes::len).sum());
+        }
+        self.unconfirmed.iter().cloned().collect()
     }
 
     /// The end of it: all views that it has.
@@ -293,14 +315,14 @@ impl Group {
         }
         // What goes around the bytes of a piece, the slots of the first one above all, has its room too.
         let entry_bytes_max = shared.config.log.entry_bytes_max as usize;
-        let bytes_max = MOVE_PIECE_BYTES.min(entry_bytes_max / 2);
-        let mut pieces = Vec::new();
+        let bytes_max = shared.bandwidth.piece_bytes_max().min(entry_bytes_max / 2);
         let is_last = out.sealed.is_some();
         // What writers wait for is never held up.
         let somebody_waits = is_last || source.rounds >= MOVE_ROUNDS_FREE;
+        let mut pieces = source.overdue(somebody_waits, shared);
         while source.unconfirmed.len() < MOVE_WINDOW
             && !source.is_made
-            && (somebody_waits || shared.move_allowance > 0)
+            && (somebody_waits || shared.bandwidth.has_room())
         {
             if source.is_round_over() {
                 // Another round is worth it once the one before has arrived, and if it was not small.
@@ -314,22 +336,16 @@ impl Group {
                 (source.round_is_last, source.round_bytes) = (is_last, 0);
                 source.round_tick = shared.now_tick;
             }
-            let piece = source.next_piece(id, out, self.id, bytes_max);
+            let piece = source.next_piece(id, out, (self.id, level), bytes_max);
             if let Some(passed) = source.passed.take() {
                 keyspace.let_go(passed);
             }
             if let Some(bytes) = piece {
                 source.sent_bytes += bytes.len() as u64;
-                shared.move_allowance = shared.move_allowance.saturating_sub(bytes.len() as u64);
+                shared.bandwidth.spend(bytes.len());
                 source.unconfirmed.push_back(bytes.clone());
                 pieces.push(bytes);
             }
-        }
-        if source.unconfirmed.is_empty() {
-            source.progress_tick = shared.now_tick;
-        } else if shared.now_tick - source.progress_tick > MOVE_RETRY_TICKS {
-            source.progress_tick = shared.now_tick;
-            pieces = source.unconfirmed.iter().cloned().collect();
         }
         // The level of now: a piece that was made at a lower one is understood at this one as well.
         for bytes in pieces {

@@ -436,3 +436,32 @@ fn drop_all(keyspace: &mut Keyspace, slots: &SlotSet) {
         keyspace.drop_slot(slot);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::format::moves::{put_entry, read_entry};
+
+    #[test]
+    fn a_piece_of_a_higher_level_is_staged_only_when_the_target_has_that_level() {
+        let stage = MoveEntry::Stage(Piece {
+            level: 2,
+            id: MoveId(5),
+            attempt: 1,
+            number: 0,
+            from: GroupId(3),
+            slots: Some(SlotSet::all()),
+            bytes: &[],
+        });
+        let mut bytes = Vec::new();
+        put_entry(&mut bytes, &stage);
+        assert_eq!(bytes[..6], [10, 2, 5, 1, 0, 3]);
+        let mut keyspace = Keyspace::serving([7; 16], SlotSet::none(), kvorum_base::SessionId(1));
+        for level in [1, 2] {
+            keyspace.raise_level(level);
+            let entry = read_entry(&mut kvorum_base::Reader::new(&bytes)).expect("an entry");
+            let is_staged = Moves::default().apply(&mut keyspace, entry, Planted::default());
+            assert_eq!(is_staged, level == 2);
+        }
+    }
+}

@@ -63,12 +63,8 @@ impl Group {
         if self.raft.uncommitted_bytes() > MOVE_UNCOMMITTED_BYTES {
             return;
         }
-        if level
-            > self
-                .state
-                .as_ref()
-                .map_or(0, |state| state.keyspace.level())
-        {
+        let own_level = self.state.as_ref().map(|state| state.keyspace.level());
+        if Some(level) > own_level {
             // Its own level is about to be raised, since all programs know it. Until then the piece comes again.
             return self.tell_progress(node, source, id, shared);
         }

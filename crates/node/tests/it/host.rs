@@ -58,6 +58,8 @@ pub(crate) struct Bench {
     /// How far wall clocks are behind, in milliseconds.
     behind: BTreeMap<NodeId, u64>,
     snapshot_after: u64,
+    /// The highest level that nodes know which start from now on.
+    program: u16,
     cache: u64,
     /// The most logical bytes of each node.
     pub(crate) memory: Option<u64>,
@@ -145,6 +147,7 @@ impl Bench {
             unready: Vec::new(),
             wall: 1_000_000,
             behind: BTreeMap::new(),
+            program: 1,
             snapshot_after: 1 << 20,
             cache: 1 << 20,
             memory: None,
@@ -187,6 +190,7 @@ impl Bench {
         let config = Config {
             memory_bytes_max: self.memory,
             turn_units: self.turn_units,
+            level_max: self.program,
             ..config(id, nodes, self.snapshot_after, self.cache)
         };
         let host = self.hosts.get_mut(&id).expect("a host");
@@ -481,6 +485,7 @@ impl Runner for Bench {
         match command.name.as_str() {
             "nodes" => self.make(command.number(0)?),
             "snapshot-after" => self.snapshot_after = command.number(0)?,
+            "program" => self.program = command.number(0)? as u16,
             "cache" => self.cache = command.number(0)?,
             "tick" => self.tick(command.number(0)?),
             // NAME NODE LINE ...: inline requests, all in one read. A client called `replica-` and more

@@ -1,5 +1,5 @@
 //! A slot has one owner at most, whatever moves where and whoever fails meanwhile; and for each slot the
-//! logged clock goes on where it was.
+//! logged clock goes on where it was, and the level never falls.
 //!
 //! What counts is what a group has decided as far as anybody has applied it: a replica that is behind may
 //! still believe that it serves a slot, and nothing comes of it.
@@ -8,34 +8,38 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kvorum_base::{GroupId, Index, Slot, SlotSet, UnixMillis};
+use kvorum_kv::Keyspace;
 use kvorum_node::moves::state::Moves;
 
 /// What the newest state of each group says.
 #[derive(Default, Debug)]
 pub struct Owners {
-    groups: BTreeMap<GroupId, (Index, Arc<SlotSet>)>,
+    groups: BTreeMap<GroupId, (Index, Arc<SlotSet>, u32)>,
+    /// The level at which a slot was last seen served by the group that gives it away.
+    levels: BTreeMap<Slot, u32>,
     /// The clock at which a slot was sealed by the group that gives it away.
     given: BTreeMap<Slot, UnixMillis>,
 }
 
 impl Owners {
-    /// A replica of a group has applied this much, and then serves these slots.
+    /// A replica of a group has applied this much, and then has this keyspace.
     ///
     /// # Errors
-    /// If another group serves one of them too, or the clock of one steps back.
+    /// If another group serves one of them too, or the clock or level of one steps back.
     pub fn observe(
         &mut self,
         group: GroupId,
         applied: Index,
-        served: &Arc<SlotSet>,
-        clock: UnixMillis,
+        keyspace: &Keyspace,
         moves: &Moves,
     ) -> Result<(), String> {
-        let (newest, known) = self.groups.entry(group).or_default();
+        let (served, clock, level) = (keyspace.served(), keyspace.clock(), keyspace.level());
+        let (newest, known, known_level) = self.groups.entry(group).or_default();
         if applied <= *newest {
             return Ok(());
         }
         *newest = applied;
+        let level_before = std::mem::replace(known_level, level);
         for out in moves.outgoing.values() {
             if let Some(sealed) = out.sealed {
                 let slots = out.slots.iter();
@@ -46,7 +50,16 @@ impl Owners {
             return Ok(());
         }
         let before = std::mem::replace(known, Arc::clone(served));
+        let gone = before.iter().filter(|slot| !served.contains(*slot));
+        self.levels.extend(gone.map(|slot| (slot, level_before)));
         for slot in served.iter().filter(|slot| !before.contains(*slot)) {
+            if let Some(then) = self.levels.remove(&slot)
+                && level < then
+            {
+                return Err(format!(
+                    "slot {slot} moves from level {then} to level {level}"
+                ));
+            }
             if let Some(then) = self.given.remove(&slot)
                 && clock < then
             {
@@ -55,7 +68,7 @@ impl Owners {
                 ));
             }
         }
-        for (other, (_, others)) in &self.groups {
+        for (other, (_, others, _)) in &self.groups {
             if *other != group && others.meets(served) {
                 let slot = served.iter().find(|slot| others.contains(*slot));
                 return Err(format!(

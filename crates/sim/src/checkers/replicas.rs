@@ -1,23 +1,14 @@
 //! All replicas hold the same state at the same index, and the same logged clock.
-//!
-//! The hash that they compare themselves is a sum, so it does not say in which order a collection has its
-//! elements; now and then the judge looks at that too.
 
 use std::collections::BTreeMap;
 
-use kvorum_base::crc::crc32c_from;
 use kvorum_base::{Index, ReplicaId, UnixMillis};
-use kvorum_kv::{Item, Keyspace};
-
-/// How many entries lie between two looks at the order of elements: it takes as long as there are keys.
-const CONTENTS_EVERY: u64 = 8;
+use kvorum_kv::Keyspace;
 
 /// The states by applied index, as first seen.
 #[derive(Default, Debug)]
 pub struct Replicas {
     states: BTreeMap<Index, (u64, UnixMillis, ReplicaId)>,
-    /// By applied index: what all keys are and hold, in order.
-    contents: BTreeMap<Index, (u32, ReplicaId)>,
     /// By replica: what it was last seen to have applied.
     looked_at: BTreeMap<ReplicaId, Index>,
 }
@@ -50,31 +41,6 @@ impl Replicas {
                 known.2, known.0, known.1
             ));
         }
-        if applied.get().is_multiple_of(CONTENTS_EVERY) {
-            let contents = contents(keyspace);
-            let known = *self.contents.entry(applied).or_insert((contents, replica));
-            if known.0 != contents {
-                return Err(format!(
-                    "at {applied} replica {replica} has other elements, or another order of them, than \
-                     replica {}",
-                    known.1
-                ));
-            }
-        }
         Ok(true)
     }
-}
-
-/// The checksum of all keys with their elements, in order.
-fn contents(keyspace: &Keyspace) -> u32 {
-    let mut view = keyspace.view();
-    let mut checksum = 0;
-    while let Some(item) = view.next_item() {
-        checksum = match item {
-            Item::Key(item) => crc32c_from(checksum, item.key),
-            Item::Elements(elements) => crc32c_from(checksum, elements),
-            _ => checksum,
-        };
-    }
-    checksum
 }

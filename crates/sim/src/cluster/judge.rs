@@ -329,7 +329,7 @@ impl Judge {
                 group.ended.extend(ended.map(|(id, how)| (*id, *how)));
             }
             self.owners
-                .observe(id, applied, keyspace.served(), keyspace.clock(), moves)
+                .observe(id, applied, keyspace, moves)
                 .map_err(named("one-owner"))?;
         }
         self.check_clock(index, keyspace.clock().get())

@@ -12,11 +12,20 @@ use crate::tree::put;
 #[derive(Debug)]
 pub(crate) struct StreamEdit<'e, 'l> {
     edit: &'e mut Edit<'l>,
+    made_consumer: bool,
 }
 
 impl<'e, 'l> StreamEdit<'e, 'l> {
     pub(crate) fn new(edit: &'e mut Edit<'l>) -> Self {
-        Self { edit }
+        Self {
+            edit,
+            made_consumer: false,
+        }
+    }
+
+    /// Whether a consumer was made.
+    pub(crate) fn made_consumer(&self) -> bool {
+        self.made_consumer
     }
 
     /// The stream as it is now.
@@ -122,6 +131,7 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
         if let Some(consumer) = self.view().consumer(group, name) {
             return consumer;
         }
+        self.made_consumer = true;
         // One more than the largest number that is there: whoever had it before has left nothing.
         let row = self.view().row;
         let numbered = of_group(group, HELD);

@@ -13,7 +13,7 @@ use crate::command::collections::{as_it_is, settle};
 use crate::command::encode::Encoder;
 use crate::command::refusal::Refusal;
 use crate::command::spec::{Flags, Group, Keys, Spec, TWO_KEYS};
-use crate::command::waiting::{FOR_COUNTED_LISTS, FOR_LISTS, FOR_SOURCE, milliseconds};
+use crate::command::waiting::{FOR_COUNTED_LISTS, FOR_LISTS, FOR_SOURCE, check_timeout};
 use crate::keyspace::Keyspace;
 
 const BLPOP: u16 = 240;
@@ -36,7 +36,6 @@ pub(in crate::command) const SPECS: &[Spec] = &[
     LISTS
         .write(BLPOP, "blpop", -3, resolve_pop::<BLPOP>, apply_pop::<false>)
         .waits(FOR_LISTS)
-        .flags(Flags::NOSCRIPT)
         .keys(KEYS_AND_TIME, TAKES)
         .docs(
             Group::List,
@@ -47,7 +46,6 @@ pub(in crate::command) const SPECS: &[Spec] = &[
     LISTS
         .write(BRPOP, "brpop", -3, resolve_pop::<BRPOP>, apply_pop::<TAIL>)
         .waits(FOR_LISTS)
-        .flags(Flags::NOSCRIPT)
         .keys(KEYS_AND_TIME, TAKES)
         .docs(
             Group::List,
@@ -58,7 +56,7 @@ pub(in crate::command) const SPECS: &[Spec] = &[
     LISTS
         .write(0, "blmove", 6, resolve_blmove, moving::apply_lmove)
         .waits(FOR_SOURCE)
-        .flags(Flags::DENYOOM.with(Flags::NOSCRIPT))
+        .flags(Flags::DENYOOM)
         .keys(TWO_KEYS, &["RW", "insert"])
         .first_key(TAKES)
         .docs(
@@ -69,7 +67,7 @@ pub(in crate::command) const SPECS: &[Spec] = &[
     LISTS
         .write(0, "brpoplpush", 4, resolve_brpoplpush, moving::apply_lmove)
         .waits(FOR_SOURCE)
-        .flags(Flags::DENYOOM.with(Flags::NOSCRIPT))
+        .flags(Flags::DENYOOM)
         .keys(TWO_KEYS, &["RW", "insert"])
         .first_key(TAKES)
         .deprecated("6.2.0", "`BLMOVE` with the `RIGHT` and `LEFT` arguments")
@@ -92,7 +90,7 @@ pub(in crate::command) const SPECS: &[Spec] = &[
 ];
 
 fn resolve_pop<const OPERATION: u16>(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    milliseconds(args.get(args.len() - 1))?;
+    check_timeout(args.get(args.len() - 1), out)?;
     as_it_is::<OPERATION>(args, out)
 }
 
@@ -116,18 +114,18 @@ fn apply_pop<const IS_TAIL: bool>(
 
 fn resolve_blmove(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     let ends = [is_tail(args.get(3))?, is_tail(args.get(4))?];
-    milliseconds(args.get(5))?;
+    check_timeout(args.get(5), out)?;
     encode_move(args, ends, out)
 }
 
 fn resolve_brpoplpush(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    milliseconds(args.get(3))?;
+    check_timeout(args.get(3), out)?;
     encode_move(args, [TAIL, !TAIL], out)
 }
 
 /// What is wrong with the rest is told before what is wrong with the time, as Redis does.
 fn resolve_blmpop(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    let checked = milliseconds(args.get(1));
+    let checked = check_timeout(args.get(1), out);
     resolve_lmpop(args.skip(1), out)?;
-    checked.map(drop)
+    checked
 }

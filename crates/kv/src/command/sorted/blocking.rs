@@ -10,7 +10,7 @@ use crate::command::encode::Encoder;
 use crate::command::lists::{KEYS_AND_TIME, TIME_AND_COUNTED_KEYS};
 use crate::command::refusal::Refusal;
 use crate::command::spec::{Flags, Group, Spec};
-use crate::command::waiting::{FOR_COUNTED_SORTED_SETS, FOR_SORTED_SETS, milliseconds};
+use crate::command::waiting::{FOR_COUNTED_SORTED_SETS, FOR_SORTED_SETS, check_timeout};
 use crate::keyspace::Keyspace;
 
 const BZPOPMIN: u16 = 242;
@@ -26,7 +26,7 @@ pub(in crate::command) const SPECS: &[Spec] = &[
         apply_pop::<false>,
     )
     .waits(FOR_SORTED_SETS)
-    .flags(Flags::NOSCRIPT.with(Flags::FAST))
+    .flags(Flags::FAST)
     .keys(KEYS_AND_TIME, TAKES)
     .docs(
         Group::SortedSet,
@@ -42,7 +42,7 @@ pub(in crate::command) const SPECS: &[Spec] = &[
         apply_pop::<MAX>,
     )
     .waits(FOR_SORTED_SETS)
-    .flags(Flags::NOSCRIPT.with(Flags::FAST))
+    .flags(Flags::FAST)
     .keys(KEYS_AND_TIME, TAKES)
     .docs(
         Group::SortedSet,
@@ -63,7 +63,7 @@ pub(in crate::command) const SPECS: &[Spec] = &[
 ];
 
 fn resolve_pop<const OPERATION: u16>(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    milliseconds(args.get(args.len() - 1))?;
+    check_timeout(args.get(args.len() - 1), out)?;
     as_it_is::<OPERATION>(args, out)
 }
 
@@ -91,7 +91,7 @@ fn apply_pop<const IS_MAX: bool>(
 
 /// What is wrong with the rest is told before what is wrong with the time, as Redis does.
 fn resolve_bzmpop(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    let checked = milliseconds(args.get(1));
+    let checked = check_timeout(args.get(1), out);
     resolve_zmpop(args.skip(1), out)?;
-    checked.map(drop)
+    checked
 }

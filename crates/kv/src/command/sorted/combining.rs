@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use kvorum_resp::{Args, Replies};
 
 use super::{SORTED_SETS, TELLS, parse_score, tell_pairs};
-use crate::collection::{CollectionRef, Kind, score};
+use crate::collection::{CollectionRef, Finder, Kind, score};
 use crate::command::collections::{
     as_it_is, at_least, check_work, integer, is_looked_for, member_of,
 };
@@ -155,14 +155,14 @@ impl Aggregate {
 }
 
 /// A set to be combined, in the place in which it was named.
-#[derive(Clone, Copy)]
 struct Source<'a> {
     set: CollectionRef<'a>,
+    finder: Finder,
     weight: f64,
 }
 
 impl<'a> Source<'a> {
-    fn members(self) -> impl Iterator<Item = (&'a [u8], f64)> {
+    fn members(&self) -> impl Iterator<Item = (&'a [u8], f64)> {
         let is_scored = self.set.kind() == Kind::SortedSet;
         let scored = self.set.row().iter().map(move |element| {
             if is_scored {
@@ -178,17 +178,17 @@ impl<'a> Source<'a> {
     }
 
     /// No number for an infinity of no weight: what becomes of it is up to whoever aggregates.
-    fn weighed(self, score: f64) -> f64 {
+    fn weighed(&self, score: f64) -> f64 {
         // Plus zero, since minus zero is none.
         self.weight * score + 0.0
     }
 
-    fn score_of(self, locator: &Locator, member: &[u8]) -> Option<f64> {
+    fn score_of(&self, locator: &Locator, member: &[u8]) -> Option<f64> {
         if self.set.kind() == Kind::SortedSet {
             let score = self.set.score_of(locator, member);
             return score.map(|score| self.weighed(score));
         }
-        let found = self.set.row().find(&locator.member(member));
+        let found = self.finder.place(self.set, &locator.member(member));
         found.map(|_| self.weighed(1.0))
     }
 }
@@ -237,7 +237,11 @@ impl<'a> Request<'a> {
                 }
                 Some(_) => return Err(WRONG_TYPE),
             };
-            request.sources.push(Source { set, weight: 1.0 });
+            request.sources.push(Source {
+                set,
+                finder: Finder::default(),
+                weight: 1.0,
+            });
         }
         request.parse_options(args.skip(1 + keys.len()), operation)?;
         let sets = request.sources.iter().map(|source| source.set);
@@ -281,7 +285,7 @@ impl<'a> Request<'a> {
 
     /// The members that only the first set has.
     fn difference(&self, locator: &Locator) -> Vec<(&'a [u8], f64)> {
-        let (first, others) = (self.sources[0], &self.sources[1..]);
+        let (first, others) = (&self.sources[0], &self.sources[1..]);
         if is_looked_for(first.set.len(), others.iter().map(|other| other.set.len())) {
             let has = |other: &Source<'_>, member: &[u8]| other.score_of(locator, member).is_some();
             let is_left = |member: &[u8]| !others.iter().any(|other| has(other, member));
@@ -313,7 +317,7 @@ impl<'a> Request<'a> {
             ZDIFF | ZDIFFSTORE => self.difference(locator),
             _ => {
                 self.sources.sort_by_key(|source| source.set.len());
-                let (first, others) = (self.sources[0], &self.sources[1..]);
+                let (first, others) = (&self.sources[0], &self.sources[1..]);
                 let most = if self.limit == 0 {
                     u64::MAX
                 } else {

@@ -1,14 +1,14 @@
-//! Parts of a sorted set: by places, by scores, or by bytes of members that share one score.
+//! Parts of a sorted set: by places, by scores, or by the bytes of members ([`super::lex`]).
 //!
-//! Whatever is asked for is one run of places, which the tree finds by its two ends. Where scores differ,
-//! a range by bytes means nothing, in Redis as here.
+//! Whatever is asked for is one run of places, which the tree finds by its two ends.
 
 use std::ops::Range;
 
 use kvorum_resp::{Args, Replies};
 
+use super::lex::{self, Bytes};
 use super::{SORTED_SETS, TELLS, tell_elements};
-use crate::collection::{Kind, score};
+use crate::collection::{Kind, SMALL_ELEMENTS_MAX, score};
 use crate::command::collections::{
     TOO_MUCH_AT_ONCE, TOO_MUCH_REMOVED, as_it_is, integer, look, may_take_out, settle,
 };
@@ -17,6 +17,7 @@ use crate::command::lists::places_of;
 use crate::command::refusal::{Refusal, SYNTAX, fixed};
 use crate::command::spec::{Flags, Group, ONE_KEY, Resolve, Spec, TWO_KEYS};
 use crate::keyspace::Keyspace;
+use crate::level::Rule;
 use crate::limits::COMBINED_ELEMENTS_MAX;
 use crate::tree::{Element, Row, put};
 
@@ -34,7 +35,6 @@ const ZRANGEBYLEX: u16 = 197;
 const ZREVRANGEBYLEX: u16 = 198;
 
 const NO_SCORES: Refusal = fixed("ERR min or max is not a float");
-const NO_BYTES: Refusal = fixed("ERR min or max not valid string range item");
 const LIMIT_OF_PLACES: Refusal =
     fixed("ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX");
 const SCORES_OF_BYTES: Refusal =
@@ -205,14 +205,6 @@ struct Score {
     is_outside: bool,
 }
 
-/// One end of a range of bytes.
-#[derive(Clone, Copy, Debug)]
-enum Bytes<'a> {
-    First,
-    Last,
-    Member { member: &'a [u8], is_outside: bool },
-}
-
 /// The ends of a range, the lower one first.
 #[derive(Clone, Copy, Debug)]
 enum Ends<'a> {
@@ -252,38 +244,6 @@ impl Score {
     }
 }
 
-impl<'a> Bytes<'a> {
-    fn parse(text: &'a [u8]) -> Result<Self, Refusal> {
-        match text {
-            b"-" => Ok(Self::First),
-            b"+" => Ok(Self::Last),
-            [bracket @ (b'[' | b'('), member @ ..] => Ok(Self::Member {
-                member,
-                is_outside: *bracket == b'(',
-            }),
-            _ => Err(NO_BYTES),
-        }
-    }
-
-    fn place(self, row: Row<'_>, is_end: bool) -> u64 {
-        match self {
-            Self::First => 0,
-            Self::Last => row.len(),
-            Self::Member { member, is_outside } => {
-                let first = row
-                    .get(0)
-                    .map_or(&[][..], |first| &first.key[..score::SCORE_BYTES]);
-                let mut key = [first, member].concat();
-                if is_outside != is_end {
-                    // The next member that there can be.
-                    key.push(0);
-                }
-                row.search(&key).unwrap_or_else(|place| place)
-            }
-        }
-    }
-}
-
 impl<'a> Ends<'a> {
     fn parse(by: u8, low: &'a [u8], high: &'a [u8]) -> Result<Self, Refusal> {
         Ok(match by {
@@ -293,8 +253,14 @@ impl<'a> Ends<'a> {
         })
     }
 
-    /// The places between the ends, by rising scores.
-    fn places(self, row: Row<'_>, is_falling: bool) -> Range<u64> {
+    /// The places between the ends, by rising scores. The caller passes over the first `offset` of them.
+    fn places(
+        self,
+        keyspace: &Keyspace,
+        row: Row<'_>,
+        is_falling: bool,
+        offset: u64,
+    ) -> Range<u64> {
         let (start, end) = match self {
             Self::Places(start, end) => {
                 let Range { start, end } = places_of(start, end, row.len());
@@ -304,6 +270,14 @@ impl<'a> Ends<'a> {
                 }
             }
             Self::Scores(low, high) => (low.place(row, false), high.place(row, true)),
+            Self::Bytes(low, high)
+                if keyspace.follows(Rule::LexOverScores) && lex::scores_differ(row) =>
+            {
+                keyspace
+                    .spent
+                    .on_elements(row.len().min(SMALL_ELEMENTS_MAX));
+                lex::over_scores(row, (low, high), is_falling, offset)
+            }
             Self::Bytes(low, high) => (low.place(row, false), high.place(row, true)),
         };
         if start < end { start..end } else { 0..0 }
@@ -369,8 +343,10 @@ impl<'a> Request<'a> {
     }
 
     /// The places that are asked for, by rising scores.
-    fn places(&self, row: Row<'_>) -> Range<u64> {
-        let Range { start, end } = self.ends.places(row, self.is_falling);
+    fn places(&self, keyspace: &Keyspace, row: Row<'_>) -> Range<u64> {
+        let Range { start, end } =
+            self.ends
+                .places(keyspace, row, self.is_falling, self.offset.max(0) as u64);
         if let Ends::Places(..) = self.ends {
             // As in Redis, which lets a limit of -1 pass here and takes no notice of the offset.
             return start..end;
@@ -401,7 +377,7 @@ fn tell<const BY: u8, const IS_FALLING: bool>(
         Err(refusal) => return refusal.reply(replies),
     };
     if let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) {
-        let Range { start, end } = request.places(set.row());
+        let Range { start, end } = request.places(keyspace, set.row());
         keyspace.spent.on_elements(end - start);
         let mut elements: Vec<Element<'_>> = set.row().range(start, end).collect();
         if request.is_falling {
@@ -423,7 +399,7 @@ fn apply_zrangestore(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Repl
     let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) else {
         return;
     };
-    let Range { start, end } = request.places(set.row());
+    let Range { start, end } = request.places(keyspace, set.row());
     if end - start > COMBINED_ELEMENTS_MAX {
         return TOO_MUCH_AT_ONCE.reply(replies);
     }
@@ -443,7 +419,7 @@ fn count<const BY: u8>(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replie
         Err(refusal) => return refusal.reply(replies),
     };
     if let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) {
-        let Range { start, end } = ends.places(set.row(), false);
+        let Range { start, end } = ends.places(keyspace, set.row(), false, 0);
         replies.integer((end - start) as i64);
     }
 }
@@ -466,7 +442,7 @@ fn apply_removal<const BY: u8>(keyspace: &mut Keyspace, args: Args<'_>, replies:
     let Some(set) = look(keyspace, args.get(0), Kind::SortedSet, replies) else {
         return;
     };
-    let Range { start, end } = ends.places(set.row(), false);
+    let Range { start, end } = ends.places(keyspace, set.row(), false, 0);
     if !may_take_out(end - start, set.len()) {
         return TOO_MUCH_REMOVED.reply(replies);
     }

@@ -1,0 +1,104 @@
+//! Whether a group has room for another request.
+//!
+//! A full disk and full memory last, so the write is refused. Overload passes, so the request is held, and its
+//! connection is not read meanwhile. A refusal would break the order of a pipeline:
+//!
+//! 1. A cluster client sends two writes of one key. The first is answered with TRYAGAIN.
+//! 2. The group catches up and takes the second.
+//! 3. The client sends the first again, and it overwrites the second.
+//!
+//! A router keeps the order itself and shares its link among clients, so it is told TRYAGAIN at once.
+
+use kvorum_kv::{OUT_OF_MEMORY, Spec};
+use kvorum_resp::Args;
+
+use super::connections::Client;
+use super::gate::Passed;
+use crate::group::Group;
+use crate::limits::{
+    READS_BYTES_MAX, UNAPPLIED_BYTES_MAX, UNCOMMITTED_BYTES_MAX, UNSYNCED_CACHE_FACTOR,
+};
+use crate::node::Node;
+
+const DISK_FULL: &str = "MISCONF the disk of this node has no room for the log; reads go on, and writes \
+     will once there is room";
+const REPLICAS_BEHIND: &str = "TRYAGAIN too many bytes of writes wait for the replicas";
+const DISK_BEHIND: &str = "TRYAGAIN too many bytes of writes wait for the disk of this node";
+const APPLY_BEHIND: &str = "TRYAGAIN too many bytes of writes wait to be carried out";
+const READS_BEHIND: &str = "TRYAGAIN too many bytes of reads wait here; nothing was read";
+
+impl Node {
+    /// Refuses or holds a request for which a group has no room; `None` if it may go on.
+    pub(super) fn turn_away(
+        &mut self,
+        client: &mut Client,
+        seq: u32,
+        at: usize,
+        spec: &Spec,
+        args: Args<'_>,
+    ) -> Option<Passed> {
+        let group = &self.groups[at];
+        let text = if !spec.is_write() {
+            let is_full = group.reads.bytes() > READS_BYTES_MAX;
+            if is_full && !client.is_router {
+                return Some(Passed::Wait);
+            }
+            is_full.then_some(READS_BEHIND)?
+        } else if !self.shared.log.writable() {
+            DISK_FULL
+        } else if kvorum_kv::needs_memory(spec, args) && self.memory_is_full(group) {
+            OUT_OF_MEMORY
+        } else if client.is_router {
+            self.overload(group)?
+        } else {
+            self.overload(group)?;
+            if let Some(since_tick) = &mut client.held_since {
+                if group.admits_held {
+                    return None;
+                }
+                // The deadline is for a shard without a primary, and this one has a primary.
+                *since_tick = self.shared.now_tick;
+            }
+            return Some(Passed::Wait);
+        };
+        self.refuse_request(client, seq, text.as_bytes());
+        Some(Passed::Yes)
+    }
+
+    /// Notes which groups have room, before held requests are tried. Such a group takes all of them: they are in
+    /// memory already, and else the first few connections could take the room every time.
+    pub(super) fn look_for_room(&mut self) {
+        for at in 0..self.groups.len() {
+            self.groups[at].admits_held = self.overload(&self.groups[at]).is_none();
+        }
+    }
+
+    /// What a group's writes wait for, if too many do.
+    fn overload(&self, group: &Group) -> Option<&'static str> {
+        let uncommitted = group.batches.unproposed_bytes() + group.raft.uncommitted_bytes();
+        let unsynced_bytes_max = self.shared.config.log_cache_bytes * UNSYNCED_CACHE_FACTOR;
+        if uncommitted as u64 >= UNCOMMITTED_BYTES_MAX {
+            Some(REPLICAS_BEHIND)
+        } else if self.shared.log.pending_bytes() as u64 >= unsynced_bytes_max {
+            Some(DISK_BEHIND)
+        } else {
+            (group.unapplied_bytes >= UNAPPLIED_BYTES_MAX).then_some(APPLY_BEHIND)
+        }
+    }
+
+    /// Whether a node of the group's replicas has as much as it may have: it must apply what this one
+    /// proposes, and would be killed. This only saves the way through the log: what is on it already is not
+    /// seen here, so the entry says how much there may be.
+    fn memory_is_full(&self, group: &Group) -> bool {
+        let own = self.shared.config.memory_bytes_max;
+        let states = self.groups.iter().filter_map(|group| group.state.as_ref());
+        let used = || {
+            states
+                .map(|state| state.keyspace.logical_bytes())
+                .sum::<u64>()
+        };
+        let mut members = group.raft.membership().nodes.values();
+        own.is_some_and(|limit| used() >= limit)
+            || members.any(|node| !self.shared.peers.has_room(*node, 0))
+    }
+}

@@ -1,0 +1,57 @@
+//! Raising a group's level ([`kvorum_kv::level`]), and keeping what follows from older programs.
+
+use kvorum_base::NodeId;
+use kvorum_raft as raft;
+
+use super::Group;
+use crate::effect::Effect;
+use crate::format::entry::encode_level;
+use crate::shared::Shared;
+
+impl Group {
+    /// Raises the level by which entries are applied, once every node's program knows the next one; the entry goes before
+    /// waiting writes, so no load holds it up and a new cluster applies its first write at the new level.
+    pub(super) fn propose_level(&mut self, shared: &Shared) {
+        let Some(state) = &self.state else { return };
+        let level = state.keyspace.level();
+        if level >= u32::from(shared.config.level_max) {
+            return;
+        }
+        let is_proposed = self
+            .level_proposed
+            .is_some_and(|(term, index)| term == self.raft.term() && index > state.applied);
+        if !self.leading() || is_proposed || !shared.log.writable() {
+            return;
+        }
+        let common = shared.common_level(&self.raft.membership().nodes);
+        if let Some(common) = common.filter(|common| u32::from(*common) > level) {
+            let entry = |term, index, clock| encode_level(term, index, clock, common);
+            // A refused one is made up for in the next turn.
+            let index = self.propose_entry(shared, entry).ok();
+            self.level_proposed = index.map(|index| (self.raft.term(), index));
+        }
+    }
+
+    /// What this replica holds from here on has this level.
+    pub(super) fn raise_level(&mut self, level: u32, effects: &mut Vec<Effect>) {
+        if level > self.level {
+            self.level = level;
+            effects.push(Effect::RaiseLevel(level));
+        }
+    }
+
+    /// Whether a node's program can read what a message carries. An older one, put back when the level was about
+    /// to be raised, would drop all that comes along with it, of other groups too.
+    pub(super) fn is_understood(
+        &self,
+        node: NodeId,
+        message: &raft::Message,
+        shared: &Shared,
+    ) -> bool {
+        let carries = matches!(
+            message.body,
+            raft::Body::Append { .. } | raft::Body::Chunk(_)
+        );
+        !carries || shared.peers.can_apply(node, self.level)
+    }
+}

@@ -1,0 +1,63 @@
+//! How many bytes of moves a node may send: one account for all of its groups.
+//!
+//! A piece leaves whenever the account is above zero, and a round that clients wait for leaves in any case. What
+//! they take beyond the account is a debt, which later ticks pay back. So the limit holds as a mean.
+
+use crate::config::Config;
+use crate::limits::{MOVE_BYTES_BESIDE_CLIENTS, MOVE_PIECE_BYTES};
+
+/// For how many ticks unused bandwidth is saved up.
+const SAVED_TICKS: u64 = 10;
+
+/// The account.
+#[derive(Debug, Default)]
+pub(crate) struct Bandwidth {
+    /// What each tick adds; `None` without a limit.
+    bytes_per_tick: Option<u64>,
+    balance: i64,
+    /// Whether clients asked for something in about each of the last ticks.
+    is_busy: bool,
+    requests_before: u64,
+}
+
+impl Bandwidth {
+    /// A tick has passed; clients have sent so many requests since the start.
+    pub(crate) fn tick(&mut self, config: &Config, now_tick: u64, requests: u64) {
+        if now_tick.is_multiple_of(SAVED_TICKS) {
+            self.is_busy = requests - self.requests_before >= SAVED_TICKS;
+            self.requests_before = requests;
+        }
+        let beside_clients = MOVE_BYTES_BESIDE_CLIENTS * config.tick_ms / 1000;
+        self.bytes_per_tick =
+            (config.move_bytes_per_tick).or(self.is_busy.then_some(beside_clients));
+        let added = self.bytes_per_tick.unwrap_or(u64::MAX);
+        self.balance = self
+            .balance
+            .saturating_add_unsigned(added)
+            .min(self.saved_max());
+    }
+
+    /// Whether a piece may leave.
+    pub(crate) fn has_room(&self) -> bool {
+        self.balance > 0
+    }
+
+    /// How large a piece may be: under a low limit a full one would be a second's worth.
+    pub(crate) fn piece_bytes_max(&self) -> usize {
+        self.saved_max().min(MOVE_PIECE_BYTES as i64) as usize
+    }
+
+    /// So many bytes have left.
+    pub(crate) fn spend(&mut self, bytes: usize) {
+        self.balance -= bytes as i64;
+    }
+
+    fn saved_max(&self) -> i64 {
+        let saved = self
+            .bytes_per_tick
+            .map(|bytes| bytes.saturating_mul(SAVED_TICKS));
+        saved
+            .and_then(|saved| i64::try_from(saved).ok())
+            .unwrap_or(i64::MAX)
+    }
+}
