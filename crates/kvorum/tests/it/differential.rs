@@ -9,11 +9,10 @@
 //! reasons, in [`permitted`] and beside the few requests that are compared as a whole (SCAN, counts of
 //! keys, the table of commands).
 //!
-//! kvorum speaks as Redis 7.2 does; distributions carry 7.0 as well. Where the two differ, the request
-//! is not sent at random: see [`table`].
+//! The Redis is of version 7.2, as which kvorum speaks.
 //!
 //! `KVORUM_SEED` repeats one seed, `KVORUM_DIFFERENTIAL_REQUESTS` says how many requests each gets.
-//! Without a `redis-server` there is nothing to compare with: the tests say so and pass, except where
+//! Without that `redis-server` there is nothing to compare with: the tests say so and pass, except where
 //! `KVORUM_CI` is set.
 
 mod bits;
@@ -31,26 +30,25 @@ mod table;
 mod transactions;
 
 use std::collections::BTreeMap;
+use std::process::Command;
 
-use crate::process::{TempDir, my_turn};
+use crate::clients::{self, ignored};
+use crate::process::{PATIENCE, TempDir, my_turn};
 use run::Run;
-use servers::Servers;
 pub(crate) use servers::start_redis;
+use servers::{Came, Link, Servers};
 
 const SEEDS: [u64; 3] = [1, 2, 3];
 const REQUESTS_EACH: u64 = 15_000;
 
 /// Both servers, or nothing where there is only one.
 fn both(dir: &TempDir, is_router: bool) -> Option<Servers> {
-    let servers = Servers::start(dir, is_router);
-    if servers.is_none() {
-        assert!(
-            std::env::var_os("KVORUM_CI").is_none(),
-            "there is no redis-server on the PATH"
-        );
-        println!("ignored: there is no redis-server on the PATH to compare with");
+    let version = clients::run(Command::new("redis-server").arg("--version"));
+    if !version.is_ok_and(|version| version.contains(" v=7.2.")) {
+        ignored("there is no redis-server 7.2 on the PATH to compare with");
+        return None;
     }
-    servers
+    Servers::start(dir, is_router)
 }
 
 fn number_of(name: &str) -> Option<u64> {
@@ -90,6 +88,31 @@ fn compare(is_router: bool) {
         found.extend(run.into_differences());
     }
     report(&found.into_values().collect::<Vec<_>>());
+}
+
+#[test]
+fn written_cases_are_answered_as_redis_answers_them() {
+    let _turn = my_turn();
+    let dir = TempDir::new();
+    let Some(servers) = both(&dir, true) else {
+        return;
+    };
+    let mut links = servers.ports.map(Link::connect);
+    let mut found = Vec::new();
+    let lines = include_str!("differential/cases.txt").lines();
+    for line in lines.filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        let [redis, kvorum] = links.each_mut().map(|link| {
+            link.send(format!("{line}\r\n").as_bytes());
+            match link.next(PATIENCE) {
+                Came::Reply(reply) => reply.escape_ascii().to_string(),
+                other => panic!("{line}: {other:?}"),
+            }
+        });
+        if redis != kvorum {
+            found.push(format!("{line}\n  redis  {redis}\n  kvorum {kvorum}"));
+        }
+    }
+    report(&found);
 }
 
 #[test]

@@ -4,6 +4,7 @@
 //! The tests take turns: several clusters at once on a small machine would only measure each other.
 
 mod addresses;
+mod bandwidth;
 mod bench;
 mod browser;
 mod churn;
@@ -29,6 +30,7 @@ mod metrics;
 mod moves;
 mod nodes;
 mod once;
+mod oversize;
 mod pauses;
 mod process;
 mod programs;
@@ -41,4 +43,5 @@ mod scripting;
 mod stock;
 mod strangers;
 mod tools;
+mod upgrade;
 mod waiting;

@@ -9,12 +9,14 @@ use kvorum_server::control::client::get;
 use kvorum_server::control::init::InitState;
 use kvorum_server::control::status::{GroupStatus, ProcessStatus};
 
-use crate::process::{Running, TempDir, free_port, kvorum, succeeds, wait_for};
+use crate::process::{BUILT, Running, TempDir, free_port, program, succeeds, wait_for};
 
 /// A node, and how to start it again.
 pub(crate) struct Node {
     pub(crate) dir: PathBuf,
     pub(crate) port: u16,
+    /// The version that its next start runs.
+    pub(crate) program: PathBuf,
     arguments: Vec<String>,
     environment: Vec<(String, String)>,
     running: Option<Running>,
@@ -32,10 +34,21 @@ impl Node {
         arguments: &[&str],
         environment: &[(&str, &str)],
     ) -> Self {
+        Self::start_program(Path::new(BUILT), dir, port, arguments, environment)
+    }
+
+    pub(crate) fn start_program(
+        program: &Path,
+        dir: PathBuf,
+        port: u16,
+        arguments: &[&str],
+        environment: &[(&str, &str)],
+    ) -> Self {
         let owned = |pair: &(&str, &str)| (pair.0.to_owned(), pair.1.to_owned());
         let mut node = Self {
             dir,
             port,
+            program: program.to_owned(),
             arguments: arguments.iter().map(|&word| word.to_owned()).collect(),
             environment: environment.iter().map(owned).collect(),
             running: None,
@@ -72,7 +85,7 @@ impl Node {
             .expect("a log file");
         let listen = format!("127.0.0.1:{}", self.port);
         let environment = self.environment.iter().map(|(name, value)| (name, value));
-        let child = kvorum(&["node", "--listen", &listen, "--dir"])
+        let child = program(&self.program, &["node", "--listen", &listen, "--dir"])
             .arg(&self.dir)
             .args(&self.arguments)
             .env("KVORUM_TEST_FAULTS", faults_of(&self.dir))

@@ -96,3 +96,9 @@ fn celery_does_its_jobs() {
         python(&["celery[redis]==5.7.0", "packaging==26.3"]),
     );
 }
+
+#[test]
+fn dramatiq_does_its_jobs() {
+    let packages = ["dramatiq==1.18.0", "redis==5.3.1"];
+    runs("dramatiq_jobs.py", python(&packages));
+}

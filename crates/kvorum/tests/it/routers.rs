@@ -11,7 +11,9 @@ use crate::clients::{converse_and_kill, ignored, node_js, python, redis_cli, run
 use crate::crowd::everything_is_answered_after_the_end;
 use crate::load::{Load, Manner};
 use crate::nodes::{Node, cluster, cluster_with, primary, signal, wait_for_one_state};
-use crate::process::{Running, TempDir, free_port, kvorum, my_turn, refused, wait_for};
+use crate::process::{
+    BUILT, Running, TempDir, free_port, kvorum, my_turn, program, refused, wait_for,
+};
 use crate::resp::{Client, Reply, bulk, ok};
 
 /// A router, and what it logged.
@@ -24,19 +26,24 @@ pub(crate) struct Router {
 impl Router {
     /// Starts one in front of these nodes and waits until it reaches them.
     pub(crate) fn start(dir: &TempDir, nodes: &[Node], more: &[&str]) -> Self {
+        Self::start_program(Path::new(BUILT), dir, nodes, more)
+    }
+
+    /// The same with any version of the program.
+    pub(crate) fn start_program(path: &Path, dir: &TempDir, nodes: &[Node], more: &[&str]) -> Self {
         let port = free_port(1);
         let log = dir.path().join(format!("router-{port}.log"));
-        let running = Self::spawn(port, nodes, more, &log);
+        let running = Self::spawn(path, port, nodes, more, &log);
         let router = Self { port, log, running };
         router.wait_until_ready();
         router
     }
 
-    fn spawn(port: u16, nodes: &[Node], more: &[&str], log: &Path) -> Running {
+    fn spawn(path: &Path, port: u16, nodes: &[Node], more: &[&str], log: &Path) -> Running {
         let addresses = nodes.iter().map(|node| format!("127.0.0.1:{}", node.port));
         let addresses: Vec<String> = addresses.collect();
         let log = fs::OpenOptions::new().create(true).append(true).open(log);
-        let child = kvorum(&["router", "--listen", &format!("127.0.0.1:{port}")])
+        let child = program(path, &["router", "--listen", &format!("127.0.0.1:{port}")])
             .args(["--cluster", &addresses.join(",")])
             .args(more)
             .stdout(Stdio::null())
@@ -56,7 +63,7 @@ impl Router {
     pub(crate) fn kill_and_restart(&mut self, nodes: &[Node]) {
         self.running.child.kill().expect("killed");
         self.running.child.wait().expect("its end");
-        self.running = Self::spawn(self.port, nodes, &[], &self.log);
+        self.running = Self::spawn(Path::new(BUILT), self.port, nodes, &[], &self.log);
         self.wait_until_ready();
     }
 

@@ -6,7 +6,7 @@ use crate::process::PATIENCE;
 /// The channel that says that a request is over.
 const END: &str = "end";
 
-/// One after the other; all keys have one tag. What Redis tells and kvorum does not: that XADD has trimmed.
+/// One after the other; all keys have one tag.
 const REQUESTS: &str = "
 SET {t}a 1
 SETEX {t}a 100 1
@@ -110,6 +110,33 @@ XGROUP DESTROY {t}e g
 XSETID {t}e 5-1
 XDEL {t}e 1-1
 XTRIM {t}e MAXLEN 0
+XADD {t}e MAXLEN 1 6-1 f v
+XADD {t}e MAXLEN 1 7-1 f v
+XGROUP CREATE {t}e g 0
+XREADGROUP GROUP g first STREAMS {t}e >
+XREADGROUP GROUP g first STREAMS {t}e >
+XCLAIM {t}e g second 0 7-1
+XAUTOCLAIM {t}e g third 0 0
+XGROUP CREATECONSUMER {t}e g third
+XGROUP SETID {t}e g 7-1
+XSETID {t}e 7-1
+SUNIONSTORE {t}y {t}y {t}none
+PFMERGE {t}f2 {t}f2 {t}f
+ZUNIONSTORE {t}g 2 {t}g {t}p
+SORT {t}m STORE {t}m
+LTRIM {t}m 0 -1
+LSET {t}m 0 1
+BLPOP {t}m {t}m 1
+SET {t}a 1 PXAT 99999999999999
+SET {t}a 1 PXAT 99999999999999
+GETEX {t}a PXAT 99999999999999
+PEXPIREAT {t}a 99999999999999
+SET {t}a 1 KEEPTTL
+EVAL redis.call('RESTORE',KEYS[1],90000,redis.call('DUMP',KEYS[1]),'REPLACE') 1 {t}a
+EVAL redis.call('RESTORE',KEYS[1],1,redis.call('DUMP',KEYS[1]),'REPLACE','ABSTTL') 1 {t}a
+MSET {t}a 1 {t}a 2
+BITOP OR {t}a {t}a {t}a
+DEL {t}a {t}a
 EVAL redis.call('SETEX',KEYS[1],100,1)redis.call('INCR',KEYS[1])redis.call('UNLINK',KEYS[1]) 1 {t}a
 ";
 

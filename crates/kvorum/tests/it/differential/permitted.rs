@@ -1,8 +1,9 @@
 //! What two replies to one request may differ in. Everything else must be the same, byte for byte.
 //!
-//! Not sent at random, since kvorum means to differ from a Redis 7.0:
+//! Not sent at random, since kvorum means to differ from Redis:
 //!
-//! - Requests of more than a million arguments: kvorum has a limit, Redis has had none since 7.0.
+//! - Requests of more than a million arguments: kvorum has a limit, Redis has none.
+//! - A value over the limit: kvorum reads it to its end before it answers, and keeps the connection.
 //! - A zero byte in a line of the protocol or behind an option's name: Redis takes what is before it for the
 //!   whole, in a line even waits for ever.
 //! - Hexadecimal operands of INCRBYFLOAT, which kvorum does not take.

@@ -1,24 +1,11 @@
 //! The table of commands, as COMMAND tells it: what kvorum says of a command is what Redis says.
 //!
-//! Redis 7.2 says some things otherwise than 7.0 does: [`SINCE_7_2`]. Not compared: which commands there
-//! are, what they are for in words, arguments and history in COMMAND DOCS, and kvorum's own commands.
+//! Not compared: which commands there are, what they are for in words, arguments and history in COMMAND DOCS,
+//! and kvorum's own commands.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::servers::{Link, Servers, Value};
-
-/// What is not in a Redis 7.0, or said otherwise there.
-const SINCE_7_2: &[&str] = &[
-    "client|no-touch",
-    "client|setinfo",
-    "cluster|myshardid",
-    // They tell scores, too.
-    "zrank",
-    "zrevrank",
-];
-
-/// Commands that Redis calls deprecated only since 7.2.
-const DEPRECATED_SINCE_7_2: &[&str] = &["setnx", "setex", "psetex", "quit"];
 
 /// The parts of a command's description, with the names that are told.
 const PARTS: [&str; 9] = [
@@ -54,7 +41,7 @@ pub(super) fn differences(servers: &Servers) -> Vec<String> {
                 found.push(format!("{name} is refused without a reason: {refusal}"));
             }
         }
-        for name in kvorum.keys().filter(|name| !is_new(name)) {
+        for name in kvorum.keys().filter(|name| !is_own(name)) {
             let [redis, kvorum] = links.each_mut().map(|link| documented(link, name));
             if redis != kvorum {
                 found.push(format!("docs of {name}: redis {redis:?} kvorum {kvorum:?}"));
@@ -64,17 +51,24 @@ pub(super) fn differences(servers: &Servers) -> Vec<String> {
     }
     let count = Value::of(&links[1].ask(&["COMMAND", "COUNT"])).text();
     let listed = Value::of(&links[1].ask(&["COMMAND", "LIST"]));
-    if listed.elements().len().to_string() != count {
+    let listed: BTreeSet<String> = listed.elements().iter().map(Value::text).collect();
+    let commands = listed.iter().filter(|name| !name.contains('|')).count();
+    if commands.to_string() != count {
         found.push(format!(
-            "COMMAND COUNT says {count}, COMMAND LIST {}",
-            listed.elements().len()
+            "COMMAND COUNT says {count}, COMMAND LIST {commands}"
         ));
+    }
+    if !listed
+        .iter()
+        .eq(described(&links[1].ask(&["COMMAND"])).keys())
+    {
+        found.push("COMMAND LIST lacks commands or subcommands".to_owned());
     }
     found
 }
 
-fn is_new(name: &str) -> bool {
-    name.starts_with("kvorum.") || SINCE_7_2.contains(&name)
+fn is_own(name: &str) -> bool {
+    name.starts_with("kvorum.")
 }
 
 /// All commands and subcommands of an answer to COMMAND, by name.
@@ -93,7 +87,7 @@ fn compare(
     kvorum: &BTreeMap<String, Value>,
     found: &mut Vec<String>,
 ) {
-    for (name, ours) in kvorum.iter().filter(|(name, _)| !is_new(name)) {
+    for (name, ours) in kvorum.iter().filter(|(name, _)| !is_own(name)) {
         let Some(theirs) = redis.get(name) else {
             found.push(format!("{name} is no command of Redis"));
             continue;
@@ -126,17 +120,13 @@ fn documented(link: &mut Link, name: &str) -> Vec<(String, String)> {
     let Some(fields) = reply.elements().get(1) else {
         return Vec::new();
     };
-    let own = if DEPRECATED_SINCE_7_2.contains(&name) {
-        &["since", "group"][..]
-    } else {
-        &[
-            "since",
-            "group",
-            "doc_flags",
-            "deprecated_since",
-            "replaced_by",
-        ]
-    };
+    let own = [
+        "since",
+        "group",
+        "doc_flags",
+        "deprecated_since",
+        "replaced_by",
+    ];
     let pairs = fields.elements().chunks(2);
     pairs
         .map(|pair| (pair[0].text(), told(&pair[1])))
@@ -173,7 +163,7 @@ fn lists(links: &mut [Link; 2], kvorum: &BTreeMap<String, Value>, found: &mut Ve
             let reply = Value::of(&link.ask(&["COMMAND", "LIST", "FILTERBY", kind, value]));
             let names = reply.elements().iter().map(Value::text);
             names
-                .filter(|name| kvorum.contains_key(name) && !is_new(name))
+                .filter(|name| kvorum.contains_key(name) && !is_own(name))
                 .collect::<BTreeSet<String>>()
         });
         if names[0] != names[1] {

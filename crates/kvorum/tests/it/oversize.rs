@@ -1,0 +1,28 @@
+//! A value over the limit, from a client that writes all of a request before it reads.
+
+use crate::nodes::cluster;
+use crate::process::{PATIENCE, TempDir, my_turn};
+use crate::resp::{Client, Reply, ok};
+use crate::routers::Router;
+
+#[test]
+fn a_value_over_the_limit_is_answered_and_the_connection_goes_on() {
+    let _turn = my_turn();
+    let dir = TempDir::new();
+    let nodes = cluster(&dir, 1);
+    let router = Router::start(&dir, &nodes, &[]);
+    let value = "v".repeat(100 << 20);
+    for port in [nodes[0].port, router.port] {
+        let mut client = Client::connect_patient(port, PATIENCE).expect("connected");
+        let mut ask = |words: &[&str]| client.ask(words).expect("a reply");
+        assert_eq!(ask(&["MULTI"]), ok());
+        ask(&["SET", "k", "small"]);
+        let refusal = ask(&["SET", "k", &value, "EX", "100"]);
+        assert!(
+            matches!(&refusal, Reply::Error(text) if text.contains("32 MiB")),
+            "{refusal:?}"
+        );
+        assert!(matches!(ask(&["EXEC"]), Reply::Error(text) if text.starts_with("EXECABORT")));
+        assert_eq!(ask(&["GET", "k"]), Reply::Bulk(None));
+    }
+}

@@ -1,0 +1,190 @@
+//! A cluster of the first release is upgraded node by node, under load.
+//!
+//! `KVORUM_RELEASED` names the program of that release; `.ci/released` makes it. Without it the test says that it
+//! was left out.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use crate::clients::{ignored, run};
+use crate::load::{Load, Manner};
+use crate::moves::{orders, wait_until_settled};
+use crate::nodes::Node;
+use crate::process::{BUILT, PATIENCE, TempDir, free_port, my_turn, program, wait_for};
+use crate::resp::{Client, Reply, bulk};
+use crate::routers::Router;
+
+/// A key of each of the three shards.
+const TAGS: [&str; 3] = ["b", "c", "a"];
+
+/// Stores what depends on the level, so that replicas would diverge if they went by their programs. Tells
+/// whether the fields are in the order in which they came.
+const PROBE: &str = "
+    local fields = {}
+    for number = 1, 30 do
+        fields[number] = 'f' .. number
+        redis.call('hset', KEYS[1], fields[number], 3.14)
+    end
+    local in_order = table.concat(redis.call('hkeys', KEYS[1])) == table.concat(fields)
+    redis.call('hset', KEYS[1], 'version', redis.REDIS_VERSION)
+    return redis.REDIS_VERSION .. ' ' .. redis.call('hget', KEYS[1], 'f1') .. ' ' .. tostring(in_order)";
+const OLD: &str = "7.0.15 3.1400000000000001 false";
+const NEW: &str = "7.2.4 3.14 true";
+
+struct Prober {
+    client: Client,
+    keys: Vec<String>,
+}
+
+impl Prober {
+    /// A load begins with keys that are absent.
+    fn remove_other_keys(&mut self) {
+        let Ok(Reply::List(keys)) = self.client.ask(&["KEYS", "*"]) else {
+            panic!("no list of keys");
+        };
+        for key in keys {
+            if let Reply::Bulk(Some(key)) = key
+                && !self.keys.contains(&key)
+            {
+                self.client.ask(&["DEL", &key]).expect("a reply");
+            }
+        }
+    }
+
+    /// Whether all shards behave like this.
+    fn all_say(&mut self, expected: &str) -> bool {
+        TAGS.iter().all(|tag| {
+            let key = format!("{{{tag}}}{}", self.keys.len());
+            let reply = self
+                .client
+                .ask(&["EVAL", PROBE, "1", &key])
+                .expect("a reply");
+            assert!(reply == bulk(OLD) || reply == bulk(NEW), "{reply:?}");
+            self.keys.push(key);
+            reply == bulk(expected)
+        })
+    }
+}
+
+fn replace(node: &mut Node, program: &Path, load: &Load) {
+    node.signal("-TERM");
+    assert!(node.end().success(), "{}", node.said());
+    load.wait_for_more(100);
+    node.program = program.to_owned();
+    node.restart();
+    node.wait_until_ready();
+    load.wait_for_more(300);
+}
+
+/// Waits until the replicas of each shard have applied the same; then their states must be equal.
+fn assert_equal_replicas(nodes: &[Node]) {
+    wait_for("replicas that have applied the same", || {
+        let mut hashes: BTreeMap<_, BTreeSet<String>> = BTreeMap::new();
+        for node in nodes {
+            for group in node.status()?.status?.groups {
+                hashes
+                    .entry((group.group, group.applied))
+                    .or_default()
+                    .insert(group.state_hash);
+            }
+        }
+        assert!(
+            hashes.values().all(|hashes| hashes.len() == 1),
+            "{hashes:?}"
+        );
+        (hashes.len() == TAGS.len()).then_some(())
+    });
+    for said in nodes.iter().map(Node::said) {
+        assert!(!said.contains("disagree"), "{said}");
+    }
+}
+
+/// Does something under load. No request may fail, and no replica diverge.
+fn under_load(
+    nodes: &mut [Node],
+    ports: &[u16],
+    prober: &mut Prober,
+    act: impl FnOnce(&mut [Node], &Load, &mut Prober),
+) {
+    prober.remove_other_keys();
+    let manner = Manner {
+        patience: PATIENCE,
+        ..Manner::default()
+    };
+    let load = Load::start(ports, &[manner]);
+    load.wait_for_more(300);
+    act(nodes, &load, prober);
+    let told = load.finish();
+    assert!(
+        told.complaints().is_empty() && told.unknown() == 0,
+        "{told:?}"
+    );
+    told.judge(ports);
+    assert_equal_replicas(nodes);
+    for key in &prober.keys {
+        assert_eq!(
+            prober.client.ask(&["HLEN", key]).expect("a reply"),
+            Reply::Integer(31)
+        );
+    }
+}
+
+#[test]
+fn released_nodes_are_upgraded_one_by_one_under_load() {
+    let Some(released) = std::env::var_os("KVORUM_RELEASED").map(PathBuf::from) else {
+        return ignored("the upgrade was left out: set KVORUM_RELEASED=$(.ci/released)");
+    };
+    let _turn = my_turn();
+    let (dir, port, built) = (TempDir::new(), free_port(3), Path::new(BUILT));
+    let mut nodes = [0, 1, 2].map(|number| {
+        let dir = dir.path().join(format!("node-{number}"));
+        Node::start_program(&released, dir, port + number, &[], &[])
+    });
+    let all = nodes.each_ref().map(Node::http).join(",");
+    run(&mut program(
+        &released,
+        &["ctl", "init", "--nodes", &all, "--shards", "3"],
+    ))
+    .expect("a cluster");
+    nodes.iter().for_each(Node::wait_until_ready);
+    let routers = [&released, built].map(|path| Router::start_program(path, &dir, &nodes, &[]));
+    let ports = routers.each_ref().map(|router| router.port);
+    let client = Client::connect_patient(ports[1], PATIENCE).expect("connected");
+    let mut prober = Prober {
+        client,
+        keys: Vec::new(),
+    };
+
+    under_load(&mut nodes, &ports, &mut prober, |nodes, load, prober| {
+        // Until the last node is new, the operator can go back.
+        for (at, path) in [(0, built), (0, &released), (0, built), (1, built)] {
+            replace(&mut nodes[at], path, load);
+            assert!(prober.all_say(OLD));
+        }
+        orders(nodes, &["shards", "move", "3290-3310", "shard-3"]);
+        orders(nodes, &["shards", "move", "15490-15510", "shard-1"]);
+        wait_until_settled(nodes);
+        assert!(prober.all_say(OLD));
+    });
+    // The replicas were compared in between: a restart applies the log anew and would hide a divergence.
+    under_load(&mut nodes, &ports, &mut prober, |nodes, load, prober| {
+        replace(&mut nodes[2], built, load);
+        wait_for("the new behaviour", || prober.all_say(NEW).then_some(()));
+        orders(nodes, &["shards", "move", "3290-3310", "shard-2"]);
+        wait_until_settled(nodes);
+    });
+
+    // From now on the released program refuses the directory, and leaves it as it is.
+    nodes[0].program = released;
+    nodes[0].spawn();
+    assert!(!nodes[0].end().success());
+    assert!(
+        nodes[0].said().contains("newer kvorum"),
+        "{}",
+        nodes[0].said()
+    );
+    nodes[0].program = built.to_owned();
+    nodes[0].restart();
+    nodes[0].wait_until_ready();
+    assert_equal_replicas(&nodes);
+}
