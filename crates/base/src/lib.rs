@@ -7,6 +7,7 @@
 //! - [`cursor`]: reading binary formats without panics;
 //! - [`crc`]: CRC32C, with a seed;
 //! - [`name`]: keys of several databases, as names;
+//! - [`size`]: numbers of bytes as operators write them;
 //! - [`slot`]: key to slot, as every Redis Cluster client computes it;
 //! - [`slots`]: sets of slots;
 //! - [`script`]: scenarios as readable text files with their expected traces (for tests).
@@ -18,6 +19,7 @@ pub mod name;
 pub mod planted;
 pub mod prng;
 pub mod script;
+pub mod size;
 pub mod slot;
 pub mod slots;
 

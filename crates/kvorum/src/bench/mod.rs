@@ -84,13 +84,10 @@ pub(crate) struct RunOptions {
     #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = value_parser!(u64).range(1..))]
     keys: u64,
     /// Bytes of a key
-    #[arg(long, value_name = "N", default_value_t = 16, value_parser = value_parser!(u32).range(13..=1024))]
+    #[arg(long, value_name = "SIZE", default_value_t = 16, value_parser = size::<13, 1024>)]
     key_size: u32,
     /// Bytes of a value
-    #[arg(
-        long, value_name = "N", default_value_t = 100,
-        value_parser = value_parser!(u32).range(1..=33_554_432)
-    )]
+    #[arg(long, value_name = "SIZE", default_value_t = 100, value_parser = size::<1, 33_554_432>)]
     value_size: u32,
     /// Which keys are asked for: all alike, or some far more often (Zipf, exponent 0.99)
     #[arg(long, value_enum, default_value_t = Distribution::Uniform)]
@@ -141,4 +138,9 @@ pub(crate) fn run(options: Options) -> Result<(), String> {
         Command::Scale(options) => scale::run(&options),
         Command::Chart(options) => scale::redraw(&options),
     }
+}
+
+/// A number of bytes within these bounds.
+fn size<const LEAST: u32, const MOST: u32>(text: &str) -> Result<u32, String> {
+    kvorum_base::size::parse_size(text, LEAST.into()..=MOST.into()).map(|bytes| bytes as u32)
 }

@@ -267,21 +267,9 @@ fn parse_param(text: &str) -> Result<(String, String), String> {
     Ok((name.to_owned(), value.to_owned()))
 }
 
-/// A number of bytes; K, M and G are powers of 1024.
+/// A number of bytes, at least one.
 fn parse_size(text: &str) -> Result<u64, String> {
-    let (digits, shift) = match text.char_indices().last() {
-        Some((at, 'k' | 'K')) => (&text[..at], 10),
-        Some((at, 'm' | 'M')) => (&text[..at], 20),
-        Some((at, 'g' | 'G')) => (&text[..at], 30),
-        _ => (text, 0),
-    };
-    let number: u64 = digits
-        .parse()
-        .map_err(|_| "a size is a number, with K, M or G".to_owned())?;
-    number
-        .checked_mul(1 << shift)
-        .filter(|size| *size > 0)
-        .ok_or("out of range".to_owned())
+    kvorum_base::size::parse_size(text, 1..=u64::MAX)
 }
 
 /// Seconds as milliseconds, from 0.1 to a day.
@@ -301,7 +289,7 @@ mod tests {
     fn sizes_and_times() {
         assert_eq!(parse_size("16M"), Ok(16 << 20));
         assert_eq!(parse_size("12"), Ok(12));
-        for bad in ["", "M", "-1", "0", "1T", "99999999999G"] {
+        for bad in ["", "M", "-1", "0", "1X", "99999999999G"] {
             assert!(parse_size(bad).is_err(), "{bad}");
         }
         assert_eq!(parse_seconds("0.5"), Ok(500));

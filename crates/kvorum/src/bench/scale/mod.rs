@@ -70,9 +70,9 @@ pub(crate) struct ScaleOptions {
     /// Bytes of a value
     #[arg(
         long,
-        value_name = "N",
+        value_name = "SIZE",
         default_value_t = 100,
-        value_parser = value_parser!(u32).range(1..=1_048_576)
+        value_parser = super::size::<1, 1_048_576>
     )]
     value_size: u32,
     /// Give every node so much of a processor, by a control group of the kernel (needs root); at most 1
