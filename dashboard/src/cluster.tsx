@@ -3,6 +3,7 @@
 import type { Group, Node, Overview, Replica, Router, Shard } from "./api";
 import { Edges, type Edge } from "./edges";
 import { bytes, compact, count, duration, list, some } from "./format";
+import { movesOf } from "./moves";
 import { headline, isHeard, standing, troubles } from "./words";
 
 export function ClusterPage({ overview }: { overview: Overview }) {
@@ -67,7 +68,7 @@ function Picture({ overview }: { overview: Overview }) {
         </div>
         <ul className="shards">
           {shards.map((shard) => (
-            <ShardCard key={shard.shard} shard={shard} />
+            <ShardCard key={shard.shard} shard={shard} moves={movesOf(overview, shard.shard)} />
           ))}
         </ul>
       </div>
@@ -119,11 +120,11 @@ function colour(replica: Replica): string {
   return replica.role === "primary" ? "orange" : "blue";
 }
 
-function ShardCard({ shard }: { shard: Shard }) {
+function ShardCard({ shard, moves }: { shard: Shard; moves: string }) {
   const primary = shard.replicas.filter((replica) => replica.role === "primary");
   const others = shard.replicas.filter((replica) => replica.role !== "primary");
   return (
-    <li className="card shard" data-anchor={`shard ${shard.shard}`}>
+    <li className={moves ? "card shard moving" : "card shard"} data-anchor={`shard ${shard.shard}`}>
       <Edges edges={heartbeatsOf(shard)} />
       <header>
         <h3>{shard.name}</h3>
@@ -142,6 +143,7 @@ function ShardCard({ shard }: { shard: Shard }) {
       </div>
       <footer>
         {compact(shard.keys)} {shard.keys === 1 ? "key" : "keys"} · {bytes(shard.bytes)}
+        {moves && <span className="moves">{moves}</span>}
       </footer>
     </li>
   );

@@ -2,6 +2,7 @@
 import { useId, useState } from "react";
 import type { Move, Overview, Shard, Slots } from "./api";
 import { bytes, count, duration, some } from "./format";
+import { movesOf, nameOf } from "./moves";
 import { SLOTS, slotOf } from "./slot";
 
 /** The map has so many slots in a row. */
@@ -27,7 +28,7 @@ export function SlotsPage({ overview }: { overview: Overview }) {
         <SlotMap slots={overview.slots} wanted={wanted} />
         <Finder shards={overview.shards} slots={overview.slots} value={key} onChange={setKey} />
       </section>
-      <Shards shards={overview.shards} />
+      <Shards overview={overview} />
       <Moves overview={overview} />
     </>
   );
@@ -118,7 +119,7 @@ function placeOf(shard: Shard | undefined): string {
   return shard && shard.primary !== null ? `, primary on node ${shard.primary}` : "";
 }
 
-function Shards({ shards }: { shards: Shard[] }) {
+function Shards({ overview }: { overview: Overview }) {
   return (
     <section aria-labelledby="shards-title">
       <h2 id="shards-title">Shards</h2>
@@ -141,13 +142,14 @@ function Shards({ shards }: { shards: Shard[] }) {
           </tr>
         </thead>
         <tbody>
-          {shards.map((shard) => (
+          {overview.shards.map((shard) => (
             <tr key={shard.shard}>
               <th scope="row">
                 <svg className="swatch" viewBox="0 0 1 1" aria-hidden="true">
                   <rect className={colourOf(shard.shard)} width="1" height="1" />
                 </svg>
                 {shard.name}
+                <span className="moves">{movesOf(overview, shard.shard)}</span>
               </th>
               <td className="number">{count(shard.slots)}</td>
               <td className="number">{count(shard.keys)}</td>
@@ -162,8 +164,6 @@ function Shards({ shards }: { shards: Shard[] }) {
 }
 
 function Moves({ overview }: { overview: Overview }) {
-  const nameOf = (id: number | null) =>
-    overview.shards.find((shard) => shard.shard === id)?.name ?? (id === null ? "nobody" : `shard ${id}`);
   return (
     <section aria-labelledby="moves-title">
       <h2 id="moves-title">Moves</h2>
@@ -172,7 +172,7 @@ function Moves({ overview }: { overview: Overview }) {
         {overview.moves.map((move) => (
           <li key={move.id}>
             <p>
-              {some(move.slots, "slot")} from {nameOf(move.from)} to {nameOf(move.to)}
+              {some(move.slots, "slot")} from {nameOf(overview, move.from)} to {nameOf(overview, move.to)}
             </p>
             <progress
               aria-label={`Move ${move.id}`}

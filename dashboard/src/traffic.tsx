@@ -49,23 +49,33 @@ export function TrafficPage() {
           <Line {...LINE} dataKey="replicated" name="replication" stroke="var(--replication)" />
         </Chart>
       </section>
-      {points.some((point) => point.read_latency ?? point.write_latency) && (
-        <section aria-labelledby="latency-title">
-          <h2 id="latency-title">Latency</h2>
-          <Chart points={points} write={latency}>
-            <Line {...LINE} dataKey="read_latency.p50_us" name="reads, median" stroke="var(--reads)" />
-            <Line {...LINE} {...RARE} dataKey="read_latency.p99_us" name="reads, 99%" stroke="var(--reads)" />
-            <Line {...LINE} dataKey="write_latency.p50_us" name="writes, median" stroke="var(--writes)" />
-            <Line {...LINE} {...RARE} dataKey="write_latency.p99_us" name="writes, 99%" stroke="var(--writes)" />
-          </Chart>
-        </section>
-      )}
+      <Latencies points={points} />
     </>
   );
 }
 
+const PERCENTILES = [
+  { field: "p50_us", title: "Latency, median" },
+  { field: "p99_us", title: "Latency, 99th percentile" },
+] as const;
+
+/** Each percentile has its own chart and scale: beside the slowest requests the median would lie on the axis. */
+export function Latencies({ points }: { points: TrafficPoint[] }) {
+  if (!points.some((point) => point.read_latency ?? point.write_latency)) {
+    return null;
+  }
+  return PERCENTILES.map(({ field, title }) => (
+    <section key={field} aria-labelledby={`${field}-title`}>
+      <h2 id={`${field}-title`}>{title}</h2>
+      <Chart points={points} write={latency}>
+        <Line {...LINE} dataKey={`read_latency.${field}`} name="reads" stroke="var(--reads)" />
+        <Line {...LINE} dataKey={`write_latency.${field}`} name="writes" stroke="var(--writes)" />
+      </Chart>
+    </section>
+  ));
+}
+
 const LINE = { type: "monotone", dot: false, strokeWidth: 2, isAnimationActive: false } as const;
-const RARE = { strokeDasharray: "4 4", strokeWidth: 1.5 } as const;
 
 function Figure({ name, kind, value }: { name: string; kind: string; value: number | undefined }) {
   return (

@@ -6,7 +6,7 @@ import { drawAll, type Box } from "../src/edges";
 import { bytes, duration, latency } from "../src/format";
 import { NoJobs } from "../src/jobs";
 import { SlotsPage, pieces } from "../src/slots";
-import { join, minutes } from "../src/traffic";
+import { Latencies, join, minutes } from "../src/traffic";
 import { sampleBenchmarks, sampleJob, sampleJobs, sampleOverview, sampleTraffic } from "./samples";
 
 test("the cluster's page names everything that the node has said", () => {
@@ -25,6 +25,25 @@ test("the slots' page covers all slots, and shows what moves", () => {
   expect(shown).toBe(16384);
   const page = renderToStaticMarkup(<SlotsPage overview={sampleOverview} />);
   expect(page).toContain("64 slots from shard-1 to shard-2");
+});
+
+test("both shards of a move are marked, and none without a move", () => {
+  for (const Page of [ClusterPage, SlotsPage]) {
+    const twice = { ...sampleOverview, moves: sampleOverview.moves.flatMap((move) => [move, { ...move, id: 9 }]) };
+    const page = renderToStaticMarkup(<Page overview={twice} />);
+    expect(page.match(/(sends|receives) [^<]*/g)).toEqual([
+      "sends 128 slots to shard-2",
+      "receives 128 slots from shard-1",
+    ]);
+    const calm = renderToStaticMarkup(<Page overview={{ ...sampleOverview, moves: [] }} />);
+    expect(calm).not.toMatch(/sends|receives|moving/);
+  }
+});
+
+test("the median and the 99th percentile have a chart each", () => {
+  const page = renderToStaticMarkup(<Latencies points={sampleTraffic.points} />);
+  expect(page).toMatch(/median.*class="chart".*99th percentile.*class="chart"/);
+  expect(renderToStaticMarkup(<Latencies points={[]} />)).toBe("");
 });
 
 test("points are joined once, and old ones go", () => {

@@ -3,9 +3,9 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use crate::nodes::cluster;
+use crate::nodes::{Node, cluster, primary, wait_for_one_state};
 use crate::process::{TempDir, my_turn, wait_for};
-use crate::resp::{Client, Reply, ok};
+use crate::resp::{Client, Reply, ask, ok};
 use crate::routers::Router;
 
 /// The page under `/metrics`.
@@ -120,4 +120,32 @@ fn a_router_counts_as_a_node_does() {
         assert_eq!(figure(&page, name), Some(expected), "{name} in\n{page}");
     }
     assert!(info(&mut client, "commandstats").contains("cmdstat_set:calls=10,usec="));
+}
+
+#[test]
+fn replaying_the_own_log_is_no_replication() {
+    let _turn = my_turn();
+    let dir = TempDir::new();
+    let mut nodes = cluster(&dir, 2);
+    // Of two nodes both have an acknowledged write on their disks.
+    let write = |port| {
+        wait_for("a write", || {
+            (ask(port, &["SET", "a", "1"]).ok()? == ok()).then_some(())
+        });
+    };
+    let replicated = |node: &Node| {
+        wait_for("the counter", || {
+            figure(&page(&node.http())?, "kvorum_replicated_total")
+        })
+    };
+    write(nodes[0].port);
+    let replica = 1 - primary(&nodes);
+    nodes[replica].restart();
+    wait_for_one_state(&nodes);
+    assert_eq!(replicated(&nodes[replica]), 0.0);
+    let before: f64 = nodes.iter().map(replicated).sum();
+    write(nodes[0].port);
+    wait_for("a new write to count", || {
+        (nodes.iter().map(replicated).sum::<f64>() > before).then_some(())
+    });
 }

@@ -204,7 +204,7 @@ impl Group {
         let left = commands.clone().skip(state.begun);
         let (count, is_done) = run_commands(state, left, waiting, shared);
         tell_clients(&mut state.keyspace, self.raft.is_leader(), shared);
-        if !self.raft.is_leader() {
+        if !self.raft.is_leader() && entry.index > self.last_recovered {
             shared.counters.replicated += count as u64;
         }
         if !is_done {

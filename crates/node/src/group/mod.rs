@@ -121,6 +121,8 @@ pub(crate) struct Group {
     applied_bytes: u64,
     /// Up to where `unapplied_bytes` has the entries.
     counted_commit: Index,
+    /// The last entry that came from this node's own disk at the start: applying those is no replication.
+    last_recovered: Index,
     /// For the counters.
     last_recorded: Index,
     last_term: Term,
@@ -183,6 +185,7 @@ impl Group {
             trim_above: 0,
             applied_bytes: 0,
             counted_commit: Index::ZERO,
+            last_recovered: last_recorded,
             last_recorded,
             last_term,
         }
