@@ -2,6 +2,7 @@
 
 mod bench;
 mod ctl;
+mod environment;
 mod link;
 mod mr;
 mod places;
@@ -9,7 +10,7 @@ mod up;
 
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 use kvorum_server::config::NodeOptions;
 use kvorum_server::router::RouterOptions;
 
@@ -60,9 +61,19 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    let result = match Arguments::parse().command {
-        Command::Node(options) => return kvorum_server::process::run_node(*options, mr::pages),
-        Command::Router(options) => return kvorum_server::router::run_router(options),
+    let command = Arguments::parse().command;
+    let warnings = environment::warnings(&Arguments::command());
+    // Nodes and routers write them into their logs, which may be JSON.
+    if !matches!(command, Command::Node(_) | Command::Router(_)) {
+        for warning in &warnings {
+            eprintln!("kvorum: warning: {warning}");
+        }
+    }
+    let result = match command {
+        Command::Node(options) => {
+            return kvorum_server::process::run_node(*options, &warnings, mr::pages);
+        }
+        Command::Router(options) => return kvorum_server::router::run_router(options, &warnings),
         Command::Up(options) => up::run(options),
         Command::Ctl(options) => {
             end_with_the_reader();

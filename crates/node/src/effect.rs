@@ -28,7 +28,7 @@ pub enum Effect {
         frame: Bytes,
     },
     /// What is written from here on cannot be read by programs that know only lower levels: note it in the
-    /// directory, durably, before anything that follows.
+    /// directory, durably, before the next `Effect::Append` is written.
     RaiseLevel(u32),
     /// Make the file of this segment, new or recycled, and answer with `Event::SegmentReady`.
     PrepareSegment {

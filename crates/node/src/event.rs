@@ -63,6 +63,11 @@ pub enum Event<'a> {
         /// The last such batch.
         upto: BatchSeq,
     },
+    /// The disk has no room for a log batch. The shell writes it again until it can say `Event::Synced`.
+    NoRoom {
+        /// The batch.
+        batch: BatchSeq,
+    },
     /// The segment asked for by `Effect::PrepareSegment` can be written: the file exists in its full
     /// size and its directory entry is durable.
     SegmentReady {

@@ -116,6 +116,7 @@ impl Node {
             Event::Peer { from, frame } => self.peer_frame(from, &frame),
             Event::PeerReset { node } => self.peer_reset(node),
             Event::Synced { upto } => self.synced(upto, effects),
+            Event::NoRoom { batch } => self.shared.log.no_room_for(batch),
             Event::SegmentReady { segment } => self.shared.log.segment_ready(segment),
             Event::SegmentRefused { segment } => self.shared.log.segment_refused(segment),
             Event::SnapshotStored {

@@ -8,16 +8,17 @@
 //! Whoever reaches an open port can read and write everything. So a node that listens beyond
 //! loopback needs a password for its clients and a secret for its peers, and does not start without.
 
-use std::fmt;
+mod values;
+
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::str::FromStr;
 
 use serde::Deserialize;
 
 use crate::identity::split_address;
 use crate::memory;
 use kvorum_secret::Secret;
+pub use values::{Listen, LogFormat, LogLevel, Size, SyncMode};
 
 /// Distance from a node's client port to its port for replica reads, where not said otherwise.
 pub const REPLICA_PORT_OFFSET: u16 = 50;
@@ -40,21 +41,21 @@ pub struct NodeOptions {
     pub dir: Option<PathBuf>,
 
     /// Address for clients [default: 127.0.0.1:7001]
-    #[arg(long, env = "KVORUM_LISTEN", value_name = "ADDR")]
-    pub listen: Option<SocketAddr>,
+    #[arg(long, env = "KVORUM_LISTEN", value_name = "HOST:PORT")]
+    pub listen: Option<Listen>,
 
     /// Address for clients that read from replicas: connections there only read [default: --listen with
     /// port + 50]
-    #[arg(long, env = "KVORUM_REPLICA_LISTEN", value_name = "ADDR")]
-    pub replica_listen: Option<SocketAddr>,
+    #[arg(long, env = "KVORUM_REPLICA_LISTEN", value_name = "HOST:PORT")]
+    pub replica_listen: Option<Listen>,
 
     /// Address for the other nodes [default: --listen with port + 100]
-    #[arg(long, env = "KVORUM_PEER_LISTEN", value_name = "ADDR")]
-    pub peer_listen: Option<SocketAddr>,
+    #[arg(long, env = "KVORUM_PEER_LISTEN", value_name = "HOST:PORT")]
+    pub peer_listen: Option<Listen>,
 
     /// Address for HTTP: health, metrics, status, administration [default: --listen with port + 200]
-    #[arg(long, env = "KVORUM_HTTP", value_name = "ADDR")]
-    pub http: Option<SocketAddr>,
+    #[arg(long, env = "KVORUM_HTTP", value_name = "HOST:PORT")]
+    pub http: Option<Listen>,
 
     /// Host (or host:port) under which clients reach this node, and other nodes unless said
     /// otherwise [default: what it listens on]
@@ -112,7 +113,8 @@ pub struct NodeOptions {
     #[arg(long, env = "KVORUM_ELECTION_MS", value_name = "MS")]
     pub election_ms: Option<u64>,
 
-    /// HTTP addresses of nodes of a running cluster: a new node asks them to be taken in
+    /// HTTP addresses of nodes of a running cluster: a new node asks them to be taken in, until one does or
+    /// `kvorum ctl init` makes it part of a new cluster
     #[arg(
         long,
         env = "KVORUM_JOIN",
@@ -171,19 +173,9 @@ impl NodeOptions {
         };
         let listen = options
             .listen
-            .unwrap_or_else(|| SocketAddr::from(([127, 0, 0, 1], 7001)));
-        let beside = |given: Option<SocketAddr>, offset: u16, name: &str| match given {
-            Some(address) => Ok(address),
-            None => listen
-                .port()
-                .checked_add(offset)
-                .map(|port| SocketAddr::new(listen.ip(), port))
-                .ok_or_else(|| {
-                    format!(
-                        "--{name} must be given: port {} + {offset} is too large",
-                        listen.port()
-                    )
-                }),
+            .unwrap_or_else(|| SocketAddr::from(([127, 0, 0, 1], 7001)).into());
+        let beside = |given: Option<Listen>, offset: u16, flag: &str| {
+            given.map_or_else(|| listen.beside(offset, flag), Ok)
         };
         let replica_listen = beside(
             options.replica_listen,
@@ -198,20 +190,20 @@ impl NodeOptions {
             .map(Secret::read)
             .transpose()?;
         let advertised = Advertised {
-            client: advertise(&[&options.advertise], listen, "advertise")?,
+            client: advertise(&[&options.advertise], &listen, "advertise")?,
             replica: advertise(
                 &[&options.advertise_replica, &host_of(&options.advertise)],
-                replica_listen,
+                &replica_listen,
                 "advertise-replica",
             )?,
             peer: advertise(
                 &[&options.advertise_peer, &host_of(&options.advertise)],
-                peer_listen,
+                &peer_listen,
                 "advertise-peer",
             )?,
             http: advertise(
                 &[&options.advertise_http, &host_of(&options.advertise)],
-                http,
+                &http,
                 "advertise-http",
             )?,
         };
@@ -219,10 +211,10 @@ impl NodeOptions {
             dir: options
                 .dir
                 .unwrap_or_else(|| PathBuf::from("kvorum-data/node")),
-            listen,
-            replica_listen,
-            peer_listen,
-            http,
+            listen: listen.address,
+            replica_listen: replica_listen.address,
+            peer_listen: peer_listen.address,
+            http: http.address,
             advertised,
             hide_replicas: options.hide_replicas,
             password: options.password.filter(|password| !password.is_empty()),
@@ -395,6 +387,19 @@ impl Settings {
     }
 }
 
+/// Warns of a password that was copied from an example. The process starts all the same: the other nodes of
+/// its cluster may have that password too.
+pub(crate) fn warn_of_placeholder(password: Option<&str>) {
+    let word = password.unwrap_or_default().to_lowercase();
+    let word = word.replace([' ', '-', '_', '<', '>'], "");
+    if ["changeme", "password", "..."].contains(&word.as_str()) {
+        tracing::warn!(
+            "the password is a placeholder from an example and guards nothing: give all nodes and routers \
+             one of your own (make one: openssl rand -hex 16)"
+        );
+    }
+}
+
 /// Where others reach a node: `host:port` each; the host may be a name.
 #[derive(Clone, PartialEq, Eq, Debug, serde::Serialize, Deserialize)]
 pub struct Advertised {
@@ -442,9 +447,10 @@ impl Advertised {
     }
 }
 
-/// The first given of these, completed with the port listened on.
-fn advertise(given: &[&Option<String>], listen: SocketAddr, name: &str) -> Result<String, String> {
-    let Some(text) = given.iter().find_map(|text| text.as_deref()) else {
+/// The first given of these, or else the host listened on, completed with the port listened on.
+fn advertise(given: &[&Option<String>], listen: &Listen, name: &str) -> Result<String, String> {
+    let (host, listen) = (listen.name.as_deref(), listen.address);
+    let Some(text) = given.iter().find_map(|text| text.as_deref()).or(host) else {
         return if listen.ip().is_unspecified() {
             Err(format!(
                 "listening on {listen} does not say where others reach this node: give --{name} HOST"
@@ -484,120 +490,6 @@ fn host_of(text: &Option<String>) -> Option<String> {
     let host = text.rsplit_once(':').map_or(text, |(host, _)| host);
     Some(host.trim_matches(['[', ']']).to_owned())
 }
-
-/// A number of bytes, written `1048576`, `64kb`, `512mb` or `4gb` (powers of 1024).
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
-#[serde(try_from = "SizeText")]
-pub struct Size(pub u64);
-
-#[derive(Deserialize)]
-#[serde(untagged)]
-enum SizeText {
-    Number(u64),
-    Text(String),
-}
-
-impl TryFrom<SizeText> for Size {
-    type Error = String;
-    fn try_from(text: SizeText) -> Result<Self, String> {
-        match text {
-            SizeText::Number(bytes) => Ok(Self(bytes)),
-            SizeText::Text(text) => text.parse(),
-        }
-    }
-}
-
-impl FromStr for Size {
-    type Err = String;
-    fn from_str(text: &str) -> Result<Self, String> {
-        let lower = text.trim().to_ascii_lowercase();
-        let digits = lower.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-        let shift = match &lower[digits.len()..] {
-            "" | "b" => 0,
-            "k" | "kb" => 10,
-            "m" | "mb" => 20,
-            "g" | "gb" => 30,
-            "t" | "tb" => 40,
-            _ => return Err(format!("{text} is not a size such as 512mb or 4gb")),
-        };
-        digits
-            .parse::<u64>()
-            .ok()
-            .and_then(|number| number.checked_mul(1 << shift))
-            .map(Self)
-            .ok_or_else(|| format!("{text} is not a size such as 512mb or 4gb"))
-    }
-}
-
-macro_rules! words {
-    ($(#[$doc:meta])* $name:ident { $($(#[$variant_doc:meta])* $variant:ident = $word:literal,)* }) => {
-        $(#[$doc])*
-        #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
-        #[serde(try_from = "String")]
-        pub enum $name {
-            $($(#[$variant_doc])* $variant,)*
-        }
-
-        impl FromStr for $name {
-            type Err = String;
-            fn from_str(text: &str) -> Result<Self, String> {
-                match text {
-                    $($word => Ok(Self::$variant),)*
-                    _ => Err(format!("{text} is not one of: {}", [$($word),*].join(", "))),
-                }
-            }
-        }
-
-        impl TryFrom<String> for $name {
-            type Error = String;
-            fn try_from(text: String) -> Result<Self, String> {
-                text.parse()
-            }
-        }
-
-        impl fmt::Display for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str(match self {
-                    $(Self::$variant => $word,)*
-                })
-            }
-        }
-    };
-}
-
-words!(
-    /// Where the log is synced.
-    SyncMode {
-        /// Decided batch by batch.
-        Auto = "auto",
-        /// Always on the helper thread.
-        Helper = "helper",
-        /// Always on the lane's own thread.
-        Inline = "inline",
-    }
-);
-words!(
-    /// How important a log line is.
-    LogLevel {
-        /// Something is broken.
-        Error = "error",
-        /// An operator should look.
-        Warn = "warn",
-        /// Part of normal work.
-        Info = "info",
-        /// For developers.
-        Debug = "debug",
-    }
-);
-words!(
-    /// How log lines look.
-    LogFormat {
-        /// For people.
-        Text = "text",
-        /// One JSON object a line.
-        Json = "json",
-    }
-);
 
 #[cfg(test)]
 mod tests {
@@ -645,6 +537,12 @@ mod tests {
         let mut sample = options(include_str!("../../../deploy/node.toml"));
         let secret = sample.secret_file.take();
         assert!(secret.is_some(), "without it no other machine is let in");
+        let refused = sample
+            .clone()
+            .settle()
+            .expect_err("it comes without a password");
+        assert!(refused.contains("Set a password"), "{refused}");
+        sample.password = Some("the operator's".to_owned());
         let settings = sample.settle().expect("settings");
         assert_eq!(settings.advertised.peer, "node-1.example:7101");
         assert!(settings.beyond_loopback());
@@ -692,11 +590,17 @@ mod tests {
     }
 
     #[test]
-    fn sizes() {
-        assert_eq!("64kb".parse(), Ok(Size(65536)));
-        assert_eq!("3".parse(), Ok(Size(3)));
-        for bad in ["", "mb", "1.5gb", "-1", "9999999999tb", "5 parsecs"] {
-            assert!(bad.parse::<Size>().is_err(), "{bad}");
+    fn a_name_that_is_listened_on_is_advertised() {
+        let mut named = options("password = \"x\"\nhttp = \"localhost:80\"");
+        named.listen = Some(Listen {
+            address: SocketAddr::from(([10, 0, 0, 1], 7001)),
+            name: Some("db1".to_owned()),
+        });
+        let advertised = named.settle().expect("settings").advertised;
+        assert_eq!(advertised.peer, "db1:7101");
+        assert_eq!(advertised.http, "127.0.0.1:80");
+        for bad in ["localhost", "7001", ":7001", "::1", "localhost:70000"] {
+            assert!(bad.parse::<Listen>().expect_err(bad).contains("HOST:PORT"));
         }
     }
 }

@@ -346,6 +346,7 @@ fn is_level_first(level: &u32) -> bool {
 }
 
 /// The manifest of a running node, in which it notes what programs that start later must know.
+#[derive(Debug)]
 pub struct KeptManifest {
     dir: PathBuf,
     manifest: Manifest,
@@ -365,29 +366,31 @@ impl KeptManifest {
     ///
     /// # Errors
     /// If the file cannot be written.
-    pub fn log_has_begun(&mut self) -> Result<(), String> {
+    pub fn log_has_begun(&mut self) -> io::Result<()> {
         if self.manifest.log_begun {
             return Ok(());
         }
-        self.manifest.log_begun = true;
-        self.store()
+        self.change(|manifest| manifest.log_begun = true)
     }
 
     /// There is data of this level from now on: durable before the data is.
     ///
     /// # Errors
     /// If the file cannot be written.
-    pub fn level_is_raised(&mut self, level: u32) -> Result<(), String> {
+    pub fn level_is_raised(&mut self, level: u32) -> io::Result<()> {
         if self.manifest.level >= level {
             return Ok(());
         }
-        self.manifest.level = level;
-        self.store()
+        self.change(|manifest| manifest.level = level)
     }
 
-    fn store(&self) -> Result<(), String> {
-        let stored = self.manifest.store(&self.dir);
-        stored.map_err(|error| format!("cannot write the manifest: {error}"))
+    /// A change counts only once it is durable, so a call that failed can be repeated.
+    fn change(&mut self, change: impl FnOnce(&mut Manifest)) -> io::Result<()> {
+        let mut changed = self.manifest.clone();
+        change(&mut changed);
+        changed.store(&self.dir)?;
+        self.manifest = changed;
+        Ok(())
     }
 }
 
@@ -577,25 +580,7 @@ fn no_data(dir: &Path) -> Result<(), Refusal> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::TempDir;
-
-    fn addresses(port: u16) -> Advertised {
-        Advertised {
-            client: format!("127.0.0.1:{port}"),
-            replica: format!("127.0.0.1:{}", port + 50),
-            peer: format!("127.0.0.1:{}", port + 100),
-            http: format!("127.0.0.1:{}", port + 200),
-        }
-    }
-
-    fn manifest() -> Manifest {
-        let shape = Shape {
-            shards: 3,
-            replicas: 2,
-        };
-        let plan = Plan::draw(vec![addresses(7001), addresses(7002)], shape);
-        Manifest::prepared(2, plan, &Secret::new([7; 32]))
-    }
+    use crate::testing::{TempDir, addresses, manifest};
 
     #[test]
     fn a_manifest_comes_back() {

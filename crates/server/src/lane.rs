@@ -49,7 +49,6 @@ use crate::clients::{Clients, write};
 use crate::disk::startup::Started;
 use crate::disk::sync_policy::Turn;
 use crate::disk::{Append, Disk};
-use crate::identity::KeptManifest;
 use crate::mail::{DiskReport, Mail};
 use crate::metrics::Metrics;
 use crate::peers::Peers;
@@ -105,8 +104,6 @@ pub struct Parts {
     pub publish: Box<dyn Fn(&Node)>,
     /// Passes the shard manager's answers on.
     pub managed: Box<dyn Fn(u64, Answer)>,
-    /// The directory's manifest.
-    pub manifest: KeptManifest,
 }
 
 /// One lane, shared by its tasks on its one thread.
@@ -154,7 +151,6 @@ pub(crate) struct Core {
     published: Instant,
     publish_to: Box<dyn Fn(&Node)>,
     managed: Box<dyn Fn(u64, Answer)>,
-    manifest: KeptManifest,
     end: Option<End>,
 }
 
@@ -212,7 +208,6 @@ impl Lane {
             published: Instant::now(),
             publish_to: parts.publish,
             managed: parts.managed,
-            manifest: parts.manifest,
             end: None,
         };
         let lane = Rc::new(Self {
@@ -449,6 +444,7 @@ impl Core {
                 self.disk.reported();
                 return self.synced(upto);
             }
+            Mail::Disk(DiskReport::NoRoom(batch)) => Event::NoRoom { batch },
             Mail::Disk(DiskReport::SegmentReady(segment)) => Event::SegmentReady { segment },
             Mail::Disk(DiskReport::SegmentRefused(segment)) => {
                 tracing::error!(%segment, "the disk is full: there is no room for the next log segment");
@@ -476,10 +472,6 @@ impl Core {
     /// Hands in that a batch is durable.
     fn synced(&mut self, upto: BatchSeq) {
         self.synced_in_turn = true;
-        if let Err(error) = self.manifest.log_has_begun() {
-            self.end = Some(End::Broken(error));
-            return;
-        }
         self.node.step(Event::Synced { upto }, &mut self.effects);
         if !self.stale_snapshots.is_empty() && self.node.wal().is_started() {
             for (group, number) in std::mem::take(&mut self.stale_snapshots) {
@@ -534,8 +526,9 @@ impl Core {
         }
         let mut again = std::mem::take(&mut self.ends_again) || !self.effects.is_empty();
         if let Some(append) = inline {
-            match self.disk.append_here(&append) {
-                Ok(upto) => self.synced(upto),
+            match self.disk.append_here(append) {
+                Ok(Some(upto)) => self.synced(upto),
+                Ok(None) => {}
                 Err(error) => self.end = Some(End::Broken(error)),
             }
             if self.end.is_some() {
@@ -561,11 +554,7 @@ impl Core {
     fn carry_out(&mut self, lane: &Rc<Lane>, effect: Effect) {
         match effect {
             Effect::Append { .. } => unreachable!("appends are carried out by the caller"),
-            Effect::RaiseLevel(level) => {
-                if let Err(error) = self.manifest.level_is_raised(level) {
-                    self.end = Some(End::Broken(error));
-                }
-            }
+            Effect::RaiseLevel(level) => self.disk.raise_level(level),
             Effect::PrepareSegment { segment } => self.disk.prepare(segment),
             Effect::FreeSegment { segment } => self.disk.free(segment),
             Effect::Send { to, link, frame } => self.send(lane, to, link, frame),

@@ -12,7 +12,7 @@
 //! - `web`, `signals`: what is under that thread, and under the router's;
 //! - [`metrics`], [`logs`], `usage`: what it says about itself.
 //!
-//! Three rules hold everywhere here. A failed write or sync of the log ends the process without
+//! Three rules hold everywhere here. A failed sync of the log ends the process without
 //! another word to anybody. Nothing waits without a bound: queues drop or refuse. And a message to the
 //! operator says what to do.
 

@@ -50,10 +50,11 @@ impl DirectoryLock {
             }
             Err(TryLockError::Error(error)) => return Err(failed(error)),
         }
-        file.set_len(0)
+        // A full disk may have no room for the pid, and the lock holds without it.
+        let _ = file
+            .set_len(0)
             .and_then(|()| file.rewind())
-            .map_err(failed)?;
-        writeln!(file, "{}", std::process::id()).map_err(failed)?;
+            .and_then(|()| writeln!(file, "{}", std::process::id()));
         Ok(Self { _file: file })
     }
 }

@@ -27,6 +27,8 @@ pub enum Mail {
 pub enum DiskReport {
     /// Every batch up to this one is durable.
     Synced(BatchSeq),
+    /// This batch found no room; `Synced` follows when there is some.
+    NoRoom(BatchSeq),
     /// The segment's file is there and durable.
     SegmentReady(SegmentId),
     /// There is no room for the segment's file.

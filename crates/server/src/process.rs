@@ -4,6 +4,7 @@
 //! identity, recovery. Nothing is written before all of those that another process could contradict. A new
 //! node then waits, reachable by HTTP only, until `kvorum ctl init` makes it part of a cluster.
 
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,17 +14,17 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::Notify;
 
 use crate::clients::accept::{Bound, bind};
-use crate::config::{NodeOptions, Settings};
+use crate::config::{NodeOptions, Settings, warn_of_placeholder};
 use crate::control::jobs::ReadJobs;
 use crate::control::status::NodeStatus;
-use crate::control::{Shared, http};
+use crate::control::{Shared, http, join};
 use crate::disk::bulk::SNAPSHOT_DIR;
 use crate::disk::faults::Faults;
 use crate::disk::segments::SegmentFiles;
 use crate::disk::{Disk, DiskOptions, startup};
-use crate::identity::{KeptManifest, Manifest, State};
+use crate::identity::{KeptManifest, MANIFEST_FILE, Manifest, State};
 use crate::lane::{End, Parts, run};
-use crate::lock::DirectoryLock;
+use crate::lock::{DirectoryLock, LOCK_FILE};
 use crate::logs::Logs;
 use crate::mail::Mailbox;
 use crate::peers::handshake::Identity;
@@ -32,9 +33,13 @@ use crate::peers::handshake::Identity;
 pub(crate) const DESCRIPTORS_BESIDE_CLIENTS: u64 = 256;
 
 /// Runs a node to its end. `jobs` makes what reads the jobs of MapReduce out of this node's store, for its
-/// pages.
+/// pages. Its log begins with `warnings`.
 #[must_use]
-pub fn run_node(options: NodeOptions, jobs: impl FnOnce(&Settings) -> Arc<ReadJobs>) -> ExitCode {
+pub fn run_node(
+    options: NodeOptions,
+    warnings: &[String],
+    jobs: impl FnOnce(&Settings) -> Arc<ReadJobs>,
+) -> ExitCode {
     let settings = match options.settle() {
         Ok(settings) => settings,
         Err(error) => return refuse(&error),
@@ -44,6 +49,7 @@ pub fn run_node(options: NodeOptions, jobs: impl FnOnce(&Settings) -> Arc<ReadJo
         Ok(logs) => logs,
         Err(error) => return refuse(&format!("cannot start a thread: {error}")),
     };
+    warn_of_settings(warnings, settings.password.as_deref());
     let jobs = jobs(&settings);
     let end = start(settings, &logs, jobs);
     let code = match end {
@@ -76,6 +82,14 @@ pub(crate) fn die_of_panics() {
     }));
 }
 
+/// Logs what is doubtful in the settings and no reason to refuse the start.
+pub(crate) fn warn_of_settings(warnings: &[String], password: Option<&str>) {
+    for warning in warnings {
+        tracing::warn!("{warning}");
+    }
+    warn_of_placeholder(password);
+}
+
 pub(crate) fn refuse(text: &str) -> ExitCode {
     eprintln!("kvorum: {text}");
     ExitCode::FAILURE
@@ -86,6 +100,10 @@ fn start(settings: Settings, logs: &Logs, jobs: Arc<ReadJobs>) -> Result<End, St
     let ports = Ports::bind(&settings)?;
     let manifest = Manifest::load(&settings.dir).map_err(|refusal| refusal.0)?;
     check_secret(&settings, manifest.as_ref())?;
+    match &manifest {
+        Some(manifest) => join::check_cluster(&settings, manifest)?,
+        None => warn_of_foreign_files(&settings.dir),
+    }
     let clients_max = raise_descriptors(settings.max_clients);
 
     let (shared, starts) = Shared::new(settings, manifest.clone());
@@ -93,6 +111,11 @@ fn start(settings: Settings, logs: &Logs, jobs: Arc<ReadJobs>) -> Result<End, St
         .map_err(|error| format!("cannot start the HTTP interface: {error}"))?;
     if manifest.is_none() && !shared.settings.join.is_empty() {
         shared.join(&shared.settings.join)?;
+    } else if let Some(manifest) = manifest
+        .as_ref()
+        .filter(|manifest| shared.was_taken_in(manifest))
+    {
+        shared.finish_joining(manifest.plan.cluster)?;
     } else if manifest.is_none_or(|manifest| manifest.state == State::Prepared) {
         let (dir, http) = (shared.dir.display(), shared.settings.http);
         tracing::info!("{dir} is a new node: waiting for `kvorum ctl init --nodes {http},...`");
@@ -145,6 +168,24 @@ fn check_secret(settings: &Settings, manifest: Option<&Manifest>) -> Result<(), 
             settings.peer_listen, settings.http
         )),
         _ => Ok(()),
+    }
+}
+
+/// A new node among other files has probably been given the wrong directory. It touches none of them, so it
+/// starts. What file systems put into an empty volume does not count.
+fn warn_of_foreign_files(dir: &Path) {
+    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
+    let mut names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
+    let expected = [LOCK_FILE, MANIFEST_FILE, join::NUMBER_FILE, "lost+found"];
+    let is_foreign = |name: &String| {
+        !name.starts_with('.') && !expected.contains(&name.trim_end_matches(".tmp"))
+    };
+    if let Some(name) = names.find(is_foreign) {
+        tracing::warn!(
+            "{} holds other files, such as {name:?}, and no node: a new, empty node begins beside them and \
+             reads none of them. If that is not meant, stop it and give another --dir",
+            dir.display()
+        );
     }
 }
 
@@ -201,8 +242,16 @@ fn run_lane(
         snapshot_bandwidth: settings.snapshot_bandwidth,
         faults,
     };
-    let disk = Disk::start(files, &snapshots, options, shared.metrics.clone(), &mailbox)
-        .map_err(|error| format!("cannot start the disk threads: {error}"))?;
+    let kept = KeptManifest::new(&settings.dir, manifest.clone());
+    let disk = Disk::start(
+        files,
+        kept,
+        &snapshots,
+        options,
+        shared.metrics.clone(),
+        &mailbox,
+    )
+    .map_err(|error| format!("cannot start the disk threads: {error}"))?;
     shared.begin_to_remember()?;
     shared.lane_runs(&mailbox);
     shared.announce_itself(manifest)?;
@@ -227,7 +276,6 @@ fn run_lane(
             publish_to.publish(NodeStatus::from(&node.status()), node.cluster());
         }),
         managed: Box::new(move |token, answer| answer_to.managed(token, answer)),
-        manifest: KeptManifest::new(&settings.dir, manifest.clone()),
     };
     run(parts).map_err(|error| format!("the lane cannot start: {error}"))
 }

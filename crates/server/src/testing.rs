@@ -3,6 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use kvorum_secret::Secret;
+
+use crate::config::Advertised;
+use crate::identity::{Manifest, Plan, Shape};
+
 /// A directory below the system's temporary one, removed when dropped.
 #[derive(Debug)]
 pub(crate) struct TempDir(PathBuf);
@@ -27,4 +32,24 @@ impl Drop for TempDir {
     fn drop(&mut self) {
         let _ = std::fs::remove_dir_all(&self.0);
     }
+}
+
+/// The addresses of a node with this port for clients.
+pub(crate) fn addresses(port: u16) -> Advertised {
+    Advertised {
+        client: format!("127.0.0.1:{port}"),
+        replica: format!("127.0.0.1:{}", port + 50),
+        peer: format!("127.0.0.1:{}", port + 100),
+        http: format!("127.0.0.1:{}", port + 200),
+    }
+}
+
+/// The manifest of the second of two nodes.
+pub(crate) fn manifest() -> Manifest {
+    let shape = Shape {
+        shards: 3,
+        replicas: 2,
+    };
+    let plan = Plan::draw(vec![addresses(7001), addresses(7002)], shape);
+    Manifest::prepared(2, plan, &Secret::new([7; 32]))
 }

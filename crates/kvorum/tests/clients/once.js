@@ -1,15 +1,20 @@
-// Counts up three keys over a connection that loses the first reply to each. Argument: the port.
+// Counts up three keys over a connection that loses the first reply to each. Arguments: the port, plain or cluster.
 
 const assert = require('node:assert');
 const Redis = require('ioredis');
 
 async function main() {
   const port = Number(process.argv[2]);
+  const isCluster = process.argv[3] === 'cluster';
+  const connect = (options) =>
+    isCluster ? new Redis.Cluster([{ host: '127.0.0.1', port }], options) : new Redis(port, options);
   // With the settings it comes with the library repeats it, and says nothing.
-  const client = new Redis(port);
+  const client = connect({});
   assert.equal(await client.incr('by-default'), 2);
   // Told not to, it says that it does not know.
-  const careful = new Redis(port, { maxRetriesPerRequest: 0, autoResendUnfulfilledCommands: false });
+  const careful = connect(
+    isCluster ? { retryDelayOnFailover: 0 } : { maxRetriesPerRequest: 0, autoResendUnfulfilledCommands: false },
+  );
   careful.on('error', () => {});
   await assert.rejects(careful.incr('as-advised'));
   // Through a session repeating is harmless.

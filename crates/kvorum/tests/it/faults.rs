@@ -11,7 +11,7 @@ use crate::resp::{Client, Reply, ask, bulk, ok};
 #[test]
 fn a_failed_sync_ends_the_node_without_another_word() {
     let _turn = my_turn();
-    for fault in ["sync-fail", "write-fail"] {
+    for fault in ["sync-fail", "sync-full", "write-fail"] {
         let dir = TempDir::new();
         let mut node = cluster(&dir, 1).remove(0);
         let mut client = Client::connect(node.port).expect("connected");
@@ -35,11 +35,15 @@ fn a_failed_sync_ends_the_node_without_another_word() {
 /// Its heartbeats would go on for ever: the shard would live at the speed of a disk that hangs.
 #[test]
 fn a_primary_whose_disk_hangs_hands_over() {
+    hands_over_at("sync-hang");
+}
+
+fn hands_over_at(fault: &str) {
     let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = cluster(&dir, 3);
     let old = primary(&nodes);
-    nodes[old].fault("sync-hang");
+    nodes[old].fault(fault);
     let mut client = Client::connect(nodes[old].port).expect("connected");
     // Two of three have it: it may well be acknowledged.
     let _ = client.ask(&["SET", "a", "1"]);
@@ -78,6 +82,59 @@ fn slow_disks_make_slow_writes_and_nothing_else() {
     wait_for_one_state(&nodes);
 }
 
+fn wait_until_full(node: &Node) {
+    wait_for("the status to say that the disk is full", || {
+        node.status()?.status.filter(|status| status.disk_full)
+    });
+}
+
+/// A file system that copies on write needs room even to overwrite a segment.
+#[test]
+fn a_write_into_a_segment_waits_for_room() {
+    let _turn = my_turn();
+    for sync in ["helper", "inline"] {
+        let dir = TempDir::new();
+        let mut node = cluster_with(&dir, 1, |_| Vec::new(), &[("KVORUM_SYNC", sync)]).remove(0);
+        let port = node.port;
+        let set = |key| {
+            wait_for(key, || {
+                (ask(port, &["SET", key, "1"]).ok()? == ok()).then_some(())
+            })
+        };
+        set("before");
+        node.fault("write-full");
+        let mut caught = Client::connect(port).expect("connected");
+        caught.send(&["SET", "caught", "1"]).expect("sent");
+        wait_until_full(&node);
+        let refusal = ask(port, &["SET", "refused", "1"]).expect("a reply");
+        assert!(
+            matches!(&refusal, Reply::Error(text) if text.starts_with("MISCONF")),
+            "{refusal:?}"
+        );
+        let value = |key| ask(port, &["GET", key]).expect("a reply");
+        assert_eq!(
+            [value("before"), value("caught")],
+            [bulk("1"), Reply::Bulk(None)]
+        );
+
+        node.fault("");
+        let told = caught.reply().expect("a reply");
+        set("after");
+        node.restart();
+        node.wait_until_ready();
+        assert_eq!(
+            [value("after"), value("refused")],
+            [bulk("1"), Reply::Bulk(None)]
+        );
+        assert!(told != ok() || value("caught") == bulk("1"));
+    }
+}
+
+#[test]
+fn a_primary_without_room_hands_over_and_catches_up_later() {
+    hands_over_at("write-full");
+}
+
 /// Writes until that is refused; how many fitted, and the refusal.
 fn fill(node: &Node, value: &str) -> (usize, String) {
     let mut client = Client::connect(node.port).expect("connected");
@@ -113,12 +170,7 @@ fn a_full_disk_refuses_writes_serves_reads_and_passes() {
     let reads = |node: &Node| ask(node.port, &["GET", &last]).expect("a reply");
     assert_eq!(reads(&node), bulk(&value));
     assert_eq!(node.ended(), None, "it runs");
-    let is_full = |node: &Node| {
-        wait_for("the status to say so", || {
-            node.status()?.status.filter(|status| status.disk_full)
-        });
-    };
-    is_full(&node);
+    wait_until_full(&node);
     node.fault("more-disk-bytes 2000000");
     wait_for("a write", || {
         (ask(node.port, &["SET", "after", &value]).ok()? == ok()).then_some(())

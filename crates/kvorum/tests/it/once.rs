@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 
 use crate::clients::{converse, ignored, node_js, python};
-use crate::nodes::{cluster, primary};
-use crate::process::{TempDir, my_turn};
+use crate::nodes::Node;
+use crate::process::{TempDir, free_port, my_turn, succeeds};
 use crate::resp::{Reply, ask, bulk};
 
 /// A connection ends instead of bringing a reply to the first request in which one of these occurs.
@@ -69,17 +69,22 @@ impl Lossy {
 /// The keys of the scripts.
 const KEYS: [&str; 3] = ["by-default", "as-advised", "by-session"];
 
-fn counts(script: Result<Command, String>) {
+/// `kind` is that of the client: `plain` or `cluster`.
+fn counts(script: Result<Command, String>, kind: &str) {
     let _turn = my_turn();
     let mut script = match script {
         Ok(script) => script,
         Err(reason) => return ignored(&reason),
     };
     let dir = TempDir::new();
-    let nodes = cluster(&dir, 3);
-    let port = nodes[primary(&nodes)].port;
+    let port = free_port(1);
     let (lossy, way) = Lossy::to(port, &KEYS);
-    converse(script.arg(way.to_string()), |_| None);
+    // A cluster client goes where the node says that it is.
+    let advertise = ["--advertise", &format!("127.0.0.1:{way}")];
+    let node = Node::start_with(dir.path().join("node"), port, &advertise, &[]);
+    succeeds(&["ctl", "init", "--nodes", &node.http()]);
+    node.wait_until_ready();
+    converse(script.arg(way.to_string()).arg(kind), |_| None);
     assert!(
         lossy.left.lock().expect("no panic").is_empty(),
         "each lost a reply"
@@ -88,7 +93,7 @@ fn counts(script: Result<Command, String>) {
     assert_eq!(
         value("by-default"),
         bulk("2"),
-        "what the table of settings in the README is about"
+        "what the table of settings in docs/CLIENTS.md is about"
     );
     assert_eq!(value("as-advised"), bulk("1"));
     assert_eq!(value("by-session"), bulk("1"));
@@ -97,10 +102,12 @@ fn counts(script: Result<Command, String>) {
 
 #[test]
 fn redis_py_repeats_a_write_and_a_session_does_not() {
-    counts(python("once.py"));
+    counts(python("once.py"), "plain");
+    counts(python("once.py"), "cluster");
 }
 
 #[test]
 fn ioredis_repeats_a_write_and_a_session_does_not() {
-    counts(node_js("once.js"));
+    counts(node_js("once.js"), "plain");
+    counts(node_js("once.js"), "cluster");
 }

@@ -3,7 +3,7 @@
 use std::process::Stdio;
 
 use crate::nodes::Node;
-use crate::process::{TempDir, free_port, my_turn, refused};
+use crate::process::{TempDir, free_port, kvorum, my_turn, refused};
 
 #[test]
 fn beyond_loopback_a_password_and_a_secret_are_needed() {
@@ -54,8 +54,7 @@ fn a_command_whose_reader_has_left_ends_without_a_word() {
     let _turn = my_turn();
     let dir = TempDir::new();
     let node = Node::start(dir.path().join("node"), free_port(1));
-    let mut ctl = std::process::Command::new(env!("CARGO_BIN_EXE_kvorum"));
-    ctl.args(["ctl", "--cluster", &node.http(), "status"]);
+    let mut ctl = kvorum(&["ctl", "--cluster", &node.http(), "status"]);
     let ctl = ctl.stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut ctl = ctl.spawn().expect("ctl starts");
     drop(ctl.stdout.take());

@@ -26,7 +26,8 @@
 //!
 //! - A segment is reported ready when the file has its full size and its directory entry is durable.
 //! - The directory is synced before its segments are listed at a start.
-//! - After the first failed write or sync nothing is reported as synced any more; the process ends.
+//! - A write that finds no room is reported, and repeated with the same bytes until there is room.
+//! - After any other failed write or any failed sync nothing is reported as synced; the process ends.
 //! - A segment is freed by renaming or removing its file, in the order of the effects.
 
 use std::fmt;

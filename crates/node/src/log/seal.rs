@@ -264,6 +264,7 @@ impl Log {
             return;
         }
         self.outstanding = None;
+        self.waits_for_room = false;
         if !self.started && self.recovered_left == 0 {
             self.started = true;
             done.push(Durable::Started);

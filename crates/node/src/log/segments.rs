@@ -159,6 +159,8 @@ pub struct Log {
     /// Where the batch before the next one stands.
     pub(super) previous: Spot,
     pub(super) outstanding: Option<BatchSeq>,
+    /// The outstanding batch found no room on the disk.
+    pub(super) waits_for_room: bool,
     /// What the outstanding batch makes durable.
     pub(super) outcome: Vec<Durable>,
     /// How many pending records are recovered ones to be written again.
@@ -211,6 +213,7 @@ impl Log {
             next: resume.next,
             previous: resume.previous,
             outstanding: None,
+            waits_for_room: false,
             outcome: Vec::new(),
             recovered_left: 0,
             started: false,
@@ -299,6 +302,11 @@ impl Log {
         }
     }
 
+    /// The disk counts as full until this batch is synced. Any but the outstanding one is ignored.
+    pub fn no_room_for(&mut self, batch: BatchSeq) {
+        self.waits_for_room |= self.outstanding == Some(batch);
+    }
+
     /// Asks for a refused segment once more, with the next [`Self::seal`]. Room can appear at any time,
     /// so the node does this every second or so. Until the answer the disk counts as full: otherwise
     /// each question would let writes in, at the cost of what is kept for elections.
@@ -311,7 +319,7 @@ impl Log {
     /// Whether there is room for more entries. What is queued counts as written.
     #[must_use]
     pub fn room(&self) -> Room {
-        if self.refused || self.closed {
+        if self.refused || self.waits_for_room || self.closed {
             return Room::None;
         }
         let written = self.current.map_or(self.options.segment_bytes, |c| c.at) as usize;

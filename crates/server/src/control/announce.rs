@@ -121,7 +121,9 @@ impl Shared {
                 }) => return tracing::error!("the cluster does not take this node back: {reason}"),
                 Err(error) if error != complaint => {
                     tracing::warn!(
-                        "cannot tell the cluster where this node is, trying on: {error}"
+                        "cannot tell the cluster where this node is, trying on: {error}. If most nodes have \
+                         new addresses, start them at their old ones and move one at a time; nodes that \
+                         --advertise names may all move at once"
                     );
                     complaint = error;
                 }

@@ -91,9 +91,28 @@ async fn healthz(State(shared): App) -> Response {
     }
 }
 
-/// Whether clients get answers here.
-async fn readyz(State(shared): App) -> Response {
+/// Whether this node works and has no replica of a shard. One that stands at the addresses of another member
+/// is no spare: that member is gone, and its shards may lack a replica.
+fn is_spare(shared: &Shared) -> bool {
+    let (Some((_, status)), Some(cluster)) = (shared.published(), shared.cluster()) else {
+        return false;
+    };
+    let peer = &shared.settings.advertised.peer;
+    let here = cluster
+        .nodes()
+        .iter()
+        .filter(|(_, node)| node.addresses.peer.to_string() == *peer);
+    let works = status.lost.is_none() && !status.stopping;
+    works && status.groups.is_empty() && here.map(|(id, _)| id.get()).eq([status.node])
+}
+
+/// Whether clients get answers here. With `?allow=spare` a spare node passes too: a rolling update waits for
+/// each node, and would wait for that one for ever.
+async fn readyz(State(shared): App, uri: Uri) -> Response {
     shared.status_now().await;
+    if uri.query() == Some("allow=spare") && is_spare(&shared) {
+        return text(StatusCode::OK, "spare\n".to_owned());
+    }
     match readiness(&shared) {
         Ok(()) => text(StatusCode::OK, "ready\n".to_owned()),
         Err(reason) => text(StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),

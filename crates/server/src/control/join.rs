@@ -9,12 +9,16 @@
 //!
 //! The number is durable before anybody hears of it. So a node that dies on the way asks again under the
 //! same number and gets the same id; and an empty directory is always another node, whatever flags it is
-//! started with. Once there is a manifest `--join` says nothing any more.
+//! started with. Once there is a manifest, `--join` only checks that the directory is of the cluster named.
+//!
+//! All nodes may have the same flags, as the pods of a StatefulSet do. The first ones then ask each other in
+//! vain, until `kvorum ctl init` makes a cluster of them.
 
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, ToSocketAddrs};
 use std::path::Path;
-use std::time::Duration;
+use std::sync::mpsc::channel;
+use std::time::{Duration, Instant};
 
 use kvorum_base::NodeId;
 use kvorum_cluster::{Command, Reply};
@@ -22,17 +26,19 @@ use serde::{Deserialize, Serialize};
 
 use super::announce::capacity;
 use super::cluster::{Failure, unexpected};
-use super::init::{Commit, Prepare};
+use super::init::{Commit, InitState, Prepare};
 use super::{Phase, Shared, client};
-use crate::config::Advertised;
+use crate::config::{Advertised, Settings};
 use crate::disk::replace_file;
-use crate::identity::{Plan, PlannedNode};
+use crate::identity::{Manifest, Plan, PlannedNode};
 use kvorum_secret::random_id;
 
 /// Name of the file with the directory's number, until there is a manifest.
-const NUMBER_FILE: &str = "JOINING";
+pub(crate) const NUMBER_FILE: &str = "JOINING";
 /// Between two tries.
 const RETRY: Duration = Duration::from_secs(1);
+/// How long a restart waits to hear of which cluster the nodes of `--join` are. All of them may be down.
+const CHECK_PATIENCE: Duration = Duration::from_secs(3);
 
 /// A new node asks to be taken in.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -99,7 +105,8 @@ impl Shared {
         })
     }
 
-    /// Asks nodes of a cluster to be taken in, until one does, and takes part.
+    /// Asks nodes of a cluster to be taken in, until one does, and takes part. Stops asking when `kvorum ctl
+    /// init` makes this node part of a new cluster.
     ///
     /// # Errors
     /// If the directory cannot be written, or what was said cannot be believed.
@@ -112,12 +119,14 @@ impl Shared {
             memory: self.settings.max_memory.unwrap_or(0),
             needs_secret: self.settings.secret.is_none(),
         };
-        let path = "/api/v1/admin/join";
-        let secret = self.settings.secret.as_ref();
         let mut said = String::new();
-        let joined: Joined = loop {
-            match client::ask_any(nodes, |node| client::post(node, path, &join, secret)) {
-                Ok(joined) => break joined,
+        let joined = loop {
+            match client::ask_any(&each_address(nodes), |node| self.ask_to_join(node, &join)) {
+                Ok(Some(joined)) => break joined,
+                Ok(None) => {
+                    self.forget_number();
+                    return Ok(());
+                }
                 Err(errors) if errors != said => {
                     tracing::warn!("cannot join yet, trying on: {errors}");
                     said = errors;
@@ -132,11 +141,100 @@ impl Shared {
             plan: joined.plan,
             secret: joined.secret,
         })?;
+        self.finish_joining(cluster)
+    }
+
+    /// Asks one node; `None` if this node has become a founder of a cluster.
+    ///
+    /// A founder that joined as well would be in its cluster twice. The order prevents that:
+    /// 1. The other node says that it has started.
+    /// 2. No node starts before all founders are prepared.
+    /// 3. So a node that is still new after that answer is no founder.
+    fn ask_to_join(&self, node: &str, join: &Join) -> Result<Option<Joined>, client::Error> {
+        let cluster = cluster_of(node);
+        if !matches!(self.phase(), Phase::Uninitialised) {
+            return Ok(None);
+        }
+        cluster?;
+        let secret = self.settings.secret.as_ref();
+        client::post(node, "/api/v1/admin/join", join, secret).map(Some)
+    }
+
+    /// Whether this manifest was written by a join that was interrupted before its last step.
+    #[must_use]
+    pub fn was_taken_in(&self, manifest: &Manifest) -> bool {
+        let number = drawn_number(&self.dir).ok().flatten();
+        let member = manifest.plan.member(manifest.node);
+        member.is_some_and(|member| Some(member.directory) == number)
+    }
+
+    /// Takes part in the cluster that has taken this node in.
+    ///
+    /// # Errors
+    /// If the directory cannot be written.
+    pub fn finish_joining(&self, cluster: u64) -> Result<(), String> {
         self.commit(&Commit { cluster })?;
-        // The manifest has the number from here on.
-        let _ = std::fs::remove_file(self.dir.join(NUMBER_FILE));
+        self.forget_number();
         Ok(())
     }
+
+    /// The manifest has the directory's number from here on.
+    fn forget_number(&self) {
+        let _ = std::fs::remove_file(self.dir.join(NUMBER_FILE));
+    }
+}
+
+/// Refuses a directory if the nodes of `--join` that answer are all of other clusters: the node would serve
+/// its old data and join nothing.
+pub(crate) fn check_cluster(settings: &Settings, manifest: &Manifest) -> Result<(), String> {
+    let (answer, answers) = channel();
+    for node in settings.join.iter().cloned() {
+        let answer = answer.clone();
+        let ask = move || cluster_of(&node).map(|cluster| answer.send((node, cluster)));
+        std::thread::Builder::new()
+            .spawn(ask)
+            .map_err(|error| format!("cannot start a thread: {error}"))?;
+    }
+    drop(answer);
+    let (own, begin) = (manifest.plan.cluster_name(), Instant::now());
+    let mut verdict = Ok(());
+    while let Ok((node, cluster)) =
+        answers.recv_timeout(CHECK_PATIENCE.saturating_sub(begin.elapsed()))
+    {
+        if cluster == own {
+            return Ok(());
+        }
+        verdict = Err(format!(
+            "{} is node {} of cluster {own}, but --join {node} is of another cluster, {cluster}. To join that \
+             one, give an empty --dir; to go on in the directory's own, leave --join out",
+            settings.dir.display(),
+            manifest.node
+        ));
+    }
+    verdict
+}
+
+/// The name of the cluster in which the node at this HTTP address takes part.
+fn cluster_of(node: &str) -> Result<String, client::Error> {
+    let answer: InitState = client::get(node, "/api/v1/init")?;
+    match answer.plan {
+        Some(plan) if answer.state == "started" => Ok(plan.cluster_name()),
+        _ => Err(format!("{node} belongs to no cluster yet (`kvorum ctl init` makes one)").into()),
+    }
+}
+
+/// These nodes, and each address of a name that has several. The name alone leads to the first address that
+/// accepts a connection, which may be this node's own every time.
+fn each_address(nodes: &[String]) -> Vec<String> {
+    let mut all = nodes.to_vec();
+    for found in nodes.iter().filter_map(|node| node.to_socket_addrs().ok()) {
+        if found.len() > 1 {
+            all.extend(found.map(|address| address.to_string()));
+        }
+    }
+    // Name servers shuffle their answers, and the same failures in another order would be logged again.
+    all[nodes.len()..].sort();
+    all
 }
 
 fn add(plan: &mut Plan, node: NodeId, directory: u64, addresses: Advertised) {
@@ -154,19 +252,25 @@ fn add(plan: &mut Plan, node: NodeId, directory: u64, addresses: Advertised) {
     }
 }
 
+/// The directory's number, if one was drawn.
+fn drawn_number(dir: &Path) -> io::Result<Option<u64>> {
+    match std::fs::read_to_string(dir.join(NUMBER_FILE)) {
+        Ok(text) => Ok(u64::from_str_radix(text.trim(), 16).ok()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
 /// The directory's number: drawn once.
 fn directory_number(dir: &Path) -> io::Result<u64> {
-    let path = dir.join(NUMBER_FILE);
-    let known = match std::fs::read_to_string(&path) {
-        Ok(text) => u64::from_str_radix(text.trim(), 16).ok(),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-        Err(error) => return Err(error),
-    };
-    if let Some(number) = known.filter(|number| *number != 0) {
+    if let Some(number) = drawn_number(dir)?.filter(|number| *number != 0) {
         return Ok(number);
     }
     let number = random_id();
-    replace_file(&path, format!("{number:016x}\n").as_bytes())?;
+    replace_file(
+        &dir.join(NUMBER_FILE),
+        format!("{number:016x}\n").as_bytes(),
+    )?;
     Ok(number)
 }
 

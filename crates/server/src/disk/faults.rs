@@ -1,7 +1,8 @@
 //! A disk that misbehaves on purpose, for tests of real processes.
 //!
 //! With `KVORUM_TEST_FAULTS=FILE` in the environment the file is read before each write and sync of
-//! the log. It holds one word a line: `write-fail`, `sync-fail`, `sync-hang`, or `sync-delay-ms N`. A
+//! the log. It holds one word a line: `write-fail` or `sync-fail` for a broken disk, `write-full` or
+//! `sync-full` for one without room, `sync-hang`, or `sync-delay-ms N`. A
 //! test changes the file while the process runs. `KVORUM_TEST_DISK_BYTES=N` makes the disk full once
 //! the log's segments and the snapshots would take more than N bytes, and what the file has behind
 //! `more-disk-bytes`. Without these variables nothing is read and nothing goes wrong.
@@ -58,6 +59,8 @@ impl Faults {
     pub fn before_write(&self) -> io::Result<()> {
         if self.says("write-fail") {
             Err(io::Error::from_raw_os_error(EIO))
+        } else if self.says("write-full") {
+            Err(io::ErrorKind::StorageFull.into())
         } else {
             Ok(())
         }
@@ -79,6 +82,8 @@ impl Faults {
         }
         if self.says("sync-fail") {
             Err(io::Error::from_raw_os_error(EIO))
+        } else if self.says("sync-full") {
+            Err(io::ErrorKind::StorageFull.into())
         } else {
             Ok(())
         }

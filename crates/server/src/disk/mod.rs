@@ -6,26 +6,22 @@
 //!   ([`segments`]).
 //! - The **bulk thread** writes snapshot files, slowly ([`bulk`]).
 //!
-//! The first failed write or sync of the log is the last thing these threads do. A kernel reports a
-//! lost write once and then forgets it: the next sync would "succeed" for both. So nothing is retried,
-//! [`DiskReport::Failed`] goes to the lane, and the process ends without another reply.
-//!
-//! A full disk is met only where room is taken: while a segment or a snapshot is made. A batch goes
-//! into blocks that were written before, so it cannot run out of room halfway.
+//! A write that finds no room is repeated until there is some (`writer`). Any other failed write of the log,
+//! and every failed sync of it, is the last thing these threads do: [`DiskReport::Failed`] goes to the lane,
+//! and the process ends without another reply.
 
 pub mod bulk;
 pub mod faults;
 pub mod segments;
 pub mod startup;
 pub mod sync_policy;
+mod writer;
 
 use std::io;
-use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::time::Instant;
+use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_base::GroupId;
@@ -34,11 +30,16 @@ use kvorum_node::group::snapshot::SnapshotWriter;
 use kvorum_node::{BatchSeq, SegmentId};
 
 use crate::config::SyncMode;
+use crate::identity::KeptManifest;
 use crate::mail::{DiskReport, Mail, Mailbox};
 use crate::metrics::Metrics;
 use faults::Faults;
 use segments::SegmentFiles;
 use sync_policy::{SyncPolicy, Turn, Where};
+use writer::{LogWriter, Unwritten};
+
+/// Between two attempts at what found no room on the disk.
+const ROOM_PAUSE: Duration = Duration::from_millis(100);
 
 /// One batch of the log.
 #[derive(Debug)]
@@ -51,51 +52,6 @@ pub struct Append {
     pub upto: BatchSeq,
     /// Its bytes.
     pub frame: Bytes,
-}
-
-/// Writes batches and syncs them, on whichever thread.
-#[derive(Debug)]
-struct LogWriter {
-    files: Arc<SegmentFiles>,
-    faults: Faults,
-    metrics: Arc<Metrics>,
-    /// Set by the first failure; asserted before each write.
-    failed: AtomicBool,
-}
-
-impl LogWriter {
-    /// Writes and syncs; the nanoseconds that it took.
-    fn append(&self, append: &Append) -> Result<u64, String> {
-        assert!(
-            !self.failed.load(Ordering::Acquire),
-            "a write after a failed one"
-        );
-        let begin = Instant::now();
-        self.write_and_sync(append).map_err(|error| {
-            self.failed.store(true, Ordering::Release);
-            format!(
-                "writing batch {} to log segment {} failed: {error}",
-                append.upto, append.segment
-            )
-        })?;
-        let nanos = u64::try_from(begin.elapsed().as_nanos()).unwrap_or(u64::MAX);
-        self.metrics.synced(append.frame.len() as u64, nanos);
-        Ok(nanos)
-    }
-
-    fn write_and_sync(&self, append: &Append) -> io::Result<()> {
-        let file = self.files.file(append.segment)?;
-        let end = u64::from(append.offset) + append.frame.len() as u64;
-        assert!(
-            end <= self.files.segment_bytes(),
-            "batch {} ends at {end}, behind the end of its segment",
-            append.upto
-        );
-        self.faults.before_write()?;
-        file.write_all_at(&append.frame, u64::from(append.offset))?;
-        self.faults.before_sync()?;
-        file.sync_data()
-    }
 }
 
 /// What the segments thread is asked.
@@ -125,23 +81,24 @@ impl Disk {
     /// If a thread cannot be started.
     pub fn start(
         files: SegmentFiles,
+        manifest: KeptManifest,
         snapshots: &Path,
         options: DiskOptions,
         metrics: Arc<Metrics>,
         mailbox: &Mailbox,
     ) -> io::Result<Self> {
         let files = Arc::new(files);
-        let writer = Arc::new(LogWriter {
-            files: files.clone(),
-            faults: options.faults.clone(),
-            metrics: metrics.clone(),
-            failed: AtomicBool::new(false),
-        });
+        let writer = Arc::new(LogWriter::new(
+            files.clone(),
+            manifest,
+            options.faults.clone(),
+            metrics.clone(),
+        ));
         let (appends, log_jobs) = channel();
         let (segments, segment_jobs) = channel();
         let (log_writer, log_mailbox) = (writer.clone(), mailbox.clone());
         spawn("kvorum-log", move || {
-            run_log(&log_writer, &log_jobs, &log_mailbox);
+            log_writer.run(&log_jobs, &log_mailbox);
         })?;
         let (segment_files, segment_mailbox) = (files, mailbox.clone());
         spawn("kvorum-segments", move || {
@@ -179,21 +136,40 @@ impl Disk {
         if self.policy.choose(turn) == Where::Inline && self.outstanding == 0 {
             return Some(append);
         }
-        self.outstanding += 1;
-        let _ = self.appends.send(append);
+        self.hand_to_log_thread(append);
         None
     }
 
-    /// Writes and syncs here and now; the batch that is durable when this returns.
+    fn hand_to_log_thread(&mut self, append: Append) {
+        self.outstanding += 1;
+        let _ = self.appends.send(append);
+    }
+
+    /// Writes and syncs here and now; the batch that is durable when this returns. `None` if there is no
+    /// room: the log thread waits for some, and a report follows.
     ///
     /// # Errors
     /// If that failed: the process must end.
-    pub fn append_here(&mut self, append: &Append) -> Result<BatchSeq, String> {
+    pub fn append_here(&mut self, append: Append) -> Result<Option<BatchSeq>, String> {
         assert_eq!(self.outstanding, 0, "batches are written in their order");
-        let nanos = self.writer.append(append)?;
-        self.writer.metrics.inline_syncs.one();
-        self.policy.observe(nanos);
-        Ok(append.upto)
+        match self.writer.append(&append) {
+            Ok(nanos) => {
+                self.writer.metrics.inline_syncs.one();
+                self.policy.observe(nanos);
+                Ok(Some(append.upto))
+            }
+            Err(Unwritten::NoRoom(_)) => {
+                self.hand_to_log_thread(append);
+                Ok(None)
+            }
+            Err(Unwritten::Failed(error)) => Err(error),
+        }
+    }
+
+    /// Has the manifest note this level, durably, before the next batch is written. A snapshot of that level
+    /// may be stored earlier: no program reads it before a batch refers to it.
+    pub fn raise_level(&self, level: u32) {
+        self.writer.raise_level(level);
     }
 
     /// Notes that clients were answered without waiting for the disk.
@@ -255,18 +231,6 @@ fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> io::Result<()> {
         .name(name.to_owned())
         .spawn(run)
         .map(drop)
-}
-
-fn run_log(writer: &LogWriter, jobs: &Receiver<Append>, mailbox: &Mailbox) {
-    while let Ok(append) = jobs.recv() {
-        match writer.append(&append) {
-            Ok(_) => mailbox.send(Mail::Disk(DiskReport::Synced(append.upto))),
-            Err(error) => {
-                mailbox.send(Mail::Disk(DiskReport::Failed(error)));
-                return;
-            }
-        }
-    }
 }
 
 fn run_segments(files: &SegmentFiles, jobs: &Receiver<SegmentJob>, mailbox: &Mailbox) {
@@ -353,8 +317,8 @@ pub fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::TempDir;
-    use std::time::Duration;
+    use crate::identity::Manifest;
+    use crate::testing::{TempDir, manifest};
     use tokio::sync::Notify;
 
     const BYTES: u64 = 8192;
@@ -376,8 +340,9 @@ mod tests {
             faults,
         };
         let snapshots = dir.path().join(bulk::SNAPSHOT_DIR);
-        let disk =
-            Disk::start(files, &snapshots, options, Arc::default(), &mailbox).expect("started");
+        let kept = KeptManifest::new(dir.path(), manifest());
+        let disk = Disk::start(files, kept, &snapshots, options, Arc::default(), &mailbox)
+            .expect("started");
         disk.prepare(SegmentId(1));
         let rig = Rig { disk, mail, dir };
         assert!(matches!(
@@ -397,6 +362,19 @@ mod tests {
                 Mail::Disk(report) => report,
                 other => panic!("{other:?}"),
             }
+        }
+
+        /// Hands a batch over as the lane does, and expects it to find no room.
+        fn finds_no_room(&mut self, number: u64) {
+            if let Some(here) = self.disk.begin(append(number), Turn::default()) {
+                assert_eq!(self.disk.append_here(here), Ok(None));
+            }
+            assert!(matches!(self.report(), DiskReport::NoRoom(upto) if upto.0 == number));
+        }
+
+        fn is_written(&self, number: u8) -> bool {
+            let path = segments::path_of(self.dir.path(), 0, SegmentId(1));
+            std::fs::read(path).expect("bytes")[512 * usize::from(number)] == number
         }
 
         fn fault(&self, text: &str) {
@@ -434,7 +412,7 @@ mod tests {
             .disk
             .begin(append(1), Turn::default())
             .expect("to be done here");
-        assert_eq!(rig.disk.append_here(&here), Ok(BatchSeq(1)));
+        assert_eq!(rig.disk.append_here(here), Ok(Some(BatchSeq(1))));
         rig.disk.outstanding = 1;
         assert!(
             rig.disk.begin(append(2), Turn::default()).is_none(),
@@ -463,10 +441,47 @@ mod tests {
             .expect("to be done here");
         assert!(
             rig.disk
-                .append_here(&here)
+                .append_here(here)
                 .expect_err("failed")
                 .contains("segment 1")
         );
+    }
+
+    #[test]
+    fn a_write_without_room_is_repeated() {
+        for mode in [SyncMode::Helper, SyncMode::Inline] {
+            let mut rig = rig(mode);
+            rig.fault("write-full");
+            rig.finds_no_room(1);
+            rig.fault("");
+            assert!(matches!(rig.report(), DiskReport::Synced(BatchSeq(1))));
+            assert!(rig.is_written(1));
+        }
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_batch_waits_until_the_manifest_has_room() {
+        for (mode, level) in [
+            (SyncMode::Helper, 2),
+            (SyncMode::Inline, 2),
+            (SyncMode::Helper, 1),
+        ] {
+            let mut rig = rig(mode);
+            let temporary = rig.dir.path().join("MANIFEST.tmp");
+            std::os::unix::fs::symlink("/dev/full", &temporary).expect("a link");
+            rig.disk.raise_level(level);
+            rig.finds_no_room(1);
+            // A higher level is noted before the batch, the beginning of the log after it.
+            assert_eq!(rig.is_written(1), level == 1);
+            std::fs::remove_file(temporary).expect("removed");
+            assert!(matches!(rig.report(), DiskReport::Synced(BatchSeq(1))));
+            let stored = Manifest::load(rig.dir.path())
+                .expect("read")
+                .expect("there");
+            assert_eq!((stored.level, stored.log_begun), (level, true));
+            assert!(rig.is_written(1));
+        }
     }
 
     #[test]

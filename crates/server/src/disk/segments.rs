@@ -24,7 +24,7 @@ use kvorum_node::SegmentId;
 use rustix::io::Errno;
 
 use super::faults::Faults;
-use super::{make_dir, sync_dir};
+use super::{ROOM_PAUSE, make_dir, sync_dir};
 
 /// Files that are kept for another use; more are removed.
 const FREE_FILES_MAX: usize = 4;
@@ -153,7 +153,8 @@ impl SegmentFiles {
         let reused = self.lock().free.pop();
         let path = self.path("wal", segment);
         match reused {
-            Some(old) => std::fs::rename(self.path("free", old), &path)?,
+            Some(old) => std::fs::rename(self.path("free", old), &path)
+                .inspect_err(|_| self.lock().free.push(old))?,
             None => self.fill(segment, &path)?,
         }
         sync_dir(&self.dir)?;
@@ -186,11 +187,22 @@ impl SegmentFiles {
         filled
     }
 
-    /// Takes a segment's file back, for another use or for good.
+    /// Takes a segment's file back, for another use or for good. Waits where even that needs room.
     ///
     /// # Errors
     /// As the system says.
     pub fn free(&self, segment: SegmentId) -> io::Result<()> {
+        while let Err(error) = self.keep_or_remove(segment) {
+            if !is_full(&error) {
+                return Err(error);
+            }
+            std::thread::sleep(ROOM_PAUSE);
+        }
+        // Oldest first must also hold for the names on the disk.
+        sync_dir(&self.dir)
+    }
+
+    fn keep_or_remove(&self, segment: SegmentId) -> io::Result<()> {
         let mut state = self.lock();
         // The log thread may hold the file a moment longer: it never writes there any more.
         state.open.remove(&segment);
@@ -198,15 +210,23 @@ impl SegmentFiles {
         if state.free.len() < FREE_FILES_MAX
             && std::fs::metadata(&path)?.len() == self.segment_bytes
         {
-            std::fs::rename(path, self.path("free", segment))?;
-            state.free.push(segment);
-        } else {
-            std::fs::remove_file(path)?;
+            match std::fs::rename(&path, self.path("free", segment)) {
+                Err(error) if is_full(&error) => {}
+                renamed => return renamed.map(|()| state.free.push(segment)),
+            }
+        }
+        std::fs::remove_file(path)?;
+        self.faults.give_room(self.segment_bytes);
+        Ok(())
+    }
+
+    /// Gives the room of one file that is kept for another use back to the disk, if there is such a file.
+    pub fn remove_a_free_file(&self) {
+        let is_removed =
+            |old: &mut SegmentId| std::fs::remove_file(self.path("free", *old)).is_ok();
+        if self.lock().free.pop_if(is_removed).is_some() {
             self.faults.give_room(self.segment_bytes);
         }
-        drop(state);
-        // Oldest first must also hold for the names on the disk.
-        sync_dir(&self.dir)
     }
 
     fn path(&self, kind: &str, segment: SegmentId) -> PathBuf {
@@ -360,6 +380,9 @@ mod tests {
             files.free(SegmentId(number)).expect("freed");
         }
         assert_eq!(names(&dir).len(), FREE_FILES_MAX);
+        files.remove_a_free_file();
+        files.make(SegmentId(8)).expect("made of another one");
+        assert_eq!(names(&dir).len(), FREE_FILES_MAX - 1);
     }
 
     #[test]

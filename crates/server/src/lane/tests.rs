@@ -69,7 +69,9 @@ fn rig_in(dir: TempDir, max_clients: u32, segment_bytes: u32) -> Rig {
         snapshot_bandwidth: 1 << 30,
         faults,
     };
-    let disk = Disk::start(files, &snapshots, options, metrics.clone(), &mailbox).expect("a disk");
+    let kept = KeptManifest::new(dir.path(), manifest.clone());
+    let disk =
+        Disk::start(files, kept, &snapshots, options, metrics.clone(), &mailbox).expect("a disk");
     let any = || bind(SocketAddr::from(([127, 0, 0, 1], 0)), "listen").expect("a port");
     let clients = any();
     let address = clients.address;
@@ -91,7 +93,6 @@ fn rig_in(dir: TempDir, max_clients: u32, segment_bytes: u32) -> Rig {
         members: manifest.peers(),
         publish: Box::new(|_| {}),
         managed: Box::new(|_, _| ()),
-        manifest: KeptManifest::new(dir.path(), manifest),
     };
     let lane = runtime
         .block_on(async { Lane::start(parts) })

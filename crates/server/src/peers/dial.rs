@@ -23,6 +23,10 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 const HANDSHAKES_MAX: u32 = 64;
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(5);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
+/// A link ends when TCP has not delivered its bytes for so long. Keep-alive watches only idle links: without
+/// this, a node that vanished and is back at another address would not be dialled for a quarter of an hour.
+#[cfg(target_os = "linux")]
+const UNDELIVERED_MAX: Duration = Duration::from_secs(10);
 
 /// Another node and where it is.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -70,6 +74,8 @@ async fn dial(identity: &Identity, peer: &PeerAddress, link: Link) -> Result<Tcp
         .map_err(|_| "connecting took too long".to_owned())?
         .map_err(|error| error.to_string())?;
     tune(&stream, KEEPALIVE_IDLE, KEEPALIVE_INTERVAL);
+    #[cfg(target_os = "linux")]
+    let _ = socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(UNDELIVERED_MAX));
     timeout(
         PATIENCE,
         handshake::dial(&mut stream, identity, peer.node, link),

@@ -26,13 +26,13 @@ use kvorum_router::{Config, Router};
 use crate::clients::accept::bind;
 use crate::lane::TICK;
 use crate::logs::Logs;
-use crate::process::{die_of_panics, raise_descriptors, refuse};
+use crate::process::{die_of_panics, raise_descriptors, refuse, warn_of_settings};
 
 pub use options::{RouterOptions, RouterSettings};
 
-/// Runs a router to its end.
+/// Runs a router to its end. Its log begins with `warnings`.
 #[must_use]
-pub fn run_router(options: RouterOptions) -> ExitCode {
+pub fn run_router(options: RouterOptions, warnings: &[String]) -> ExitCode {
     let settings = match options.settle() {
         Ok(settings) => settings,
         Err(error) => return refuse(&error),
@@ -42,6 +42,7 @@ pub fn run_router(options: RouterOptions) -> ExitCode {
         Ok(logs) => logs,
         Err(error) => return refuse(&format!("cannot start a thread: {error}")),
     };
+    warn_of_settings(warnings, settings.password.as_deref());
     let end = start(&settings, &logs);
     if let Err(error) = end {
         logs.flush();

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use clap::Args;
 
-use crate::config::{LogFormat, LogLevel};
+use crate::config::{Listen, LogFormat, LogLevel};
 
 /// Options of `kvorum router`.
 #[derive(Args, Clone, Debug)]
@@ -13,7 +13,8 @@ pub struct RouterOptions {
     #[arg(
         long,
         env = "KVORUM_ROUTER_LISTEN",
-        value_name = "IP:PORT",
+        value_name = "HOST:PORT",
+        value_parser = listen_address,
         default_value = "127.0.0.1:7379"
     )]
     pub listen: SocketAddr,
@@ -30,7 +31,7 @@ pub struct RouterOptions {
     pub cluster: Vec<String>,
 
     /// Address for HTTP: health and metrics [default: --listen with port + 1]
-    #[arg(long, env = "KVORUM_ROUTER_HTTP", value_name = "IP:PORT")]
+    #[arg(long, env = "KVORUM_ROUTER_HTTP", value_name = "HOST:PORT", value_parser = listen_address)]
     pub http: Option<SocketAddr>,
 
     /// Password of the nodes, which clients must give as well; needed to listen beyond loopback (prefer the
@@ -78,6 +79,10 @@ pub struct RouterOptions {
     /// Stop, as on SIGTERM, when standard input ends: for a parent that must not leave processes behind
     #[arg(long, hide = true)]
     pub stop_with_stdin: bool,
+}
+
+fn listen_address(text: &str) -> Result<SocketAddr, String> {
+    text.parse().map(|listen: Listen| listen.address)
 }
 
 /// The settings of a router, complete and checked.

@@ -1,0 +1,42 @@
+//! Variables of the environment that look like settings and are none.
+//!
+//! A misspelt flag is an error, but a misspelt variable would be ignored without a word. It gets a warning
+//! and no more, since other programs may set variables that begin with `KVORUM_`.
+
+use clap::Command;
+
+/// One sentence for each `KVORUM_` variable that no command of the program reads. Values are left out: one
+/// may be a password.
+pub(crate) fn warnings(program: &Command) -> Vec<String> {
+    let warning = |name: &str, value: &str| {
+        let is_unknown = name.starts_with("KVORUM_")
+            && !is_read_by(program, name)
+            && !is_for_tests(name)
+            && !is_service_link(name, value);
+        is_unknown.then(|| {
+            format!("the variable {name:?} is no setting of kvorum and is ignored: --help names each flag's")
+        })
+    };
+    std::env::vars_os()
+        .filter_map(|(name, value)| warning(&name.to_string_lossy(), &value.to_string_lossy()))
+        .collect()
+}
+
+fn is_read_by(command: &Command, name: &str) -> bool {
+    let mut variables = command.get_arguments().filter_map(clap::Arg::get_env);
+    variables.any(|variable| variable == name)
+        || command
+            .get_subcommands()
+            .any(|below| is_read_by(below, name))
+}
+
+fn is_for_tests(name: &str) -> bool {
+    name.starts_with("KVORUM_TEST_") || name == "KVORUM_CI"
+}
+
+/// Whether Kubernetes has set it, for a service whose name begins with `kvorum`.
+fn is_service_link(name: &str, value: &str) -> bool {
+    name.ends_with("_SERVICE_HOST")
+        || name.contains("_SERVICE_PORT")
+        || (name.contains("_PORT") && (name.contains("_TCP") || value.starts_with("tcp://")))
+}

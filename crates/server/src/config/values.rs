@@ -1,0 +1,171 @@
+//! The kinds of values that settings have. A flag, the environment and the file spell each in the same way.
+
+use std::fmt;
+use std::net::{SocketAddr, ToSocketAddrs};
+use std::str::FromStr;
+
+use kvorum_base::size::parse_size;
+use serde::Deserialize;
+
+use crate::identity::split_address;
+
+/// An address to listen on, written `HOST:PORT`. A name is looked up once, when it is read.
+#[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
+#[serde(try_from = "String")]
+pub struct Listen {
+    /// What the socket is bound to: of several addresses of a name, the first of IPv4.
+    pub address: SocketAddr,
+    /// The host's name, if it has one under which other machines can reach the socket.
+    pub name: Option<String>,
+}
+
+impl Listen {
+    /// The port at this distance on the same host, as the default of `flag`.
+    pub(super) fn beside(&self, offset: u16, flag: &str) -> Result<Self, String> {
+        let port = self.address.port();
+        let too_large = || format!("--{flag} must be given: port {port} + {offset} is too large");
+        let mut beside = self.clone();
+        beside
+            .address
+            .set_port(port.checked_add(offset).ok_or_else(too_large)?);
+        Ok(beside)
+    }
+}
+
+impl From<SocketAddr> for Listen {
+    fn from(address: SocketAddr) -> Self {
+        Self {
+            address,
+            name: None,
+        }
+    }
+}
+
+impl FromStr for Listen {
+    type Err = String;
+    fn from_str(text: &str) -> Result<Self, String> {
+        if let Ok(address) = text.parse::<SocketAddr>() {
+            return Ok(address.into());
+        }
+        let (host, port) = split_address(text)
+            .ok()
+            .filter(|(host, _)| !host.contains(':'))
+            .ok_or_else(|| {
+                format!("{text} is not HOST:PORT, such as localhost:7001 or [::1]:7001")
+            })?;
+        let address = (host, port)
+            .to_socket_addrs()
+            .map_err(|error| format!("cannot find the host {host}: {error}"))?
+            .min_by_key(SocketAddr::is_ipv6)
+            .ok_or_else(|| format!("the host {host} has no address"))?;
+        let is_reachable = !address.ip().is_loopback() && !address.ip().is_unspecified();
+        let name = is_reachable.then(|| host.to_owned());
+        Ok(Self { address, name })
+    }
+}
+
+impl TryFrom<String> for Listen {
+    type Error = String;
+    fn try_from(text: String) -> Result<Self, String> {
+        text.parse()
+    }
+}
+
+/// A number of bytes, written `1048576`, `64kb`, `512mb` or `4gb` (powers of 1024).
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
+#[serde(try_from = "SizeText")]
+pub struct Size(pub u64);
+
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum SizeText {
+    Number(u64),
+    Text(String),
+}
+
+impl TryFrom<SizeText> for Size {
+    type Error = String;
+    fn try_from(text: SizeText) -> Result<Self, String> {
+        match text {
+            SizeText::Number(bytes) => Ok(Self(bytes)),
+            SizeText::Text(text) => text.parse(),
+        }
+    }
+}
+
+impl FromStr for Size {
+    type Err = String;
+    fn from_str(text: &str) -> Result<Self, String> {
+        parse_size(text, 0..=u64::MAX).map(Self)
+    }
+}
+
+macro_rules! words {
+    ($(#[$doc:meta])* $name:ident { $($(#[$variant_doc:meta])* $variant:ident = $word:literal,)* }) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
+        #[serde(try_from = "String")]
+        pub enum $name {
+            $($(#[$variant_doc])* $variant,)*
+        }
+
+        impl FromStr for $name {
+            type Err = String;
+            fn from_str(text: &str) -> Result<Self, String> {
+                match text {
+                    $($word => Ok(Self::$variant),)*
+                    _ => Err(format!("{text} is not one of: {}", [$($word),*].join(", "))),
+                }
+            }
+        }
+
+        impl TryFrom<String> for $name {
+            type Error = String;
+            fn try_from(text: String) -> Result<Self, String> {
+                text.parse()
+            }
+        }
+
+        impl fmt::Display for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str(match self {
+                    $(Self::$variant => $word,)*
+                })
+            }
+        }
+    };
+}
+
+words!(
+    /// Where the log is synced.
+    SyncMode {
+        /// Decided batch by batch.
+        Auto = "auto",
+        /// Always on the helper thread.
+        Helper = "helper",
+        /// Always on the lane's own thread.
+        Inline = "inline",
+    }
+);
+words!(
+    /// How important a log line is.
+    LogLevel {
+        /// Something is broken.
+        Error = "error",
+        /// An operator should look.
+        Warn = "warn",
+        /// Part of normal work.
+        Info = "info",
+        /// For developers.
+        Debug = "debug",
+    }
+);
+words!(
+    /// How log lines look.
+    LogFormat {
+        /// For people.
+        Text = "text",
+        /// One JSON object a line.
+        Json = "json",
+    }
+);

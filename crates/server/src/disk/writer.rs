@@ -1,0 +1,151 @@
+//! Making a batch of the log durable, with what the manifest must say before and after it.
+//!
+//! A segment's blocks were all written before, but a file system that copies on write (btrfs, ZFS, XFS with
+//! reflinks) needs new ones to overwrite them. A *write* that finds no room has lost nothing: the batch is
+//! still in memory, and is written again, whole and at the same place. A crash in between leaves a torn
+//! batch, as any crash may. The manifest is written anew from its first byte at each attempt.
+//!
+//! A *sync* of the log that fails is never repeated, whatever its reason. A kernel reports a lost write once
+//! and then forgets it: the next sync would "succeed" for both.
+
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::mpsc::Receiver;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Instant;
+
+use kvorum_node::LEVEL_FIRST;
+
+use super::faults::Faults;
+use super::segments::{SegmentFiles, is_full};
+use super::{Append, ROOM_PAUSE};
+use crate::identity::KeptManifest;
+use crate::mail::{DiskReport, Mail, Mailbox};
+use crate::metrics::Metrics;
+
+/// Why a batch is not durable, with a sentence for the operator.
+#[derive(Debug)]
+pub(super) enum Unwritten {
+    /// The same batch may be tried again.
+    NoRoom(String),
+    /// The process must end.
+    Failed(String),
+}
+
+/// Writes batches and syncs them, on the log thread or on the lane's, one at a time.
+#[derive(Debug)]
+pub(super) struct LogWriter {
+    files: Arc<SegmentFiles>,
+    manifest: Mutex<KeptManifest>,
+    /// The level that the manifest must have before the next batch is written. It stands outside the mutex:
+    /// the lane must not wait for a sync that hangs.
+    level: AtomicU32,
+    faults: Faults,
+    pub(super) metrics: Arc<Metrics>,
+    /// Set by the first failure; asserted before each write.
+    failed: AtomicBool,
+}
+
+impl LogWriter {
+    pub(super) fn new(
+        files: Arc<SegmentFiles>,
+        manifest: KeptManifest,
+        faults: Faults,
+        metrics: Arc<Metrics>,
+    ) -> Self {
+        Self {
+            files,
+            manifest: Mutex::new(manifest),
+            level: AtomicU32::new(LEVEL_FIRST),
+            faults,
+            metrics,
+            failed: AtomicBool::new(false),
+        }
+    }
+
+    pub(super) fn raise_level(&self, level: u32) {
+        self.level.fetch_max(level, Ordering::AcqRel);
+    }
+
+    /// The log thread: reports each batch, until one fails.
+    pub(super) fn run(&self, appends: &Receiver<Append>, mailbox: &Mailbox) {
+        for append in appends {
+            if let Err(error) = self.append_when_there_is_room(&append, mailbox) {
+                return mailbox.send(Mail::Disk(DiskReport::Failed(error)));
+            }
+            mailbox.send(Mail::Disk(DiskReport::Synced(append.upto)));
+        }
+    }
+
+    fn append_when_there_is_room(&self, append: &Append, mailbox: &Mailbox) -> Result<(), String> {
+        let mut has_waited = false;
+        while let Err(unwritten) = self.append(append) {
+            match unwritten {
+                Unwritten::Failed(error) => return Err(error),
+                Unwritten::NoRoom(_) if has_waited => {}
+                Unwritten::NoRoom(error) => {
+                    tracing::error!("{error}. Writes are refused until there is room on the disk");
+                    mailbox.send(Mail::Disk(DiskReport::NoRoom(append.upto)));
+                    has_waited = true;
+                }
+            }
+            self.files.remove_a_free_file();
+            std::thread::sleep(ROOM_PAUSE);
+        }
+        if has_waited {
+            tracing::info!("the disk has room again");
+        }
+        Ok(())
+    }
+
+    /// One attempt to write and sync; the nanoseconds that it took.
+    pub(super) fn append(&self, append: &Append) -> Result<u64, Unwritten> {
+        assert!(
+            !self.failed.load(Ordering::Acquire),
+            "a write after a failed one"
+        );
+        let mut manifest = self.manifest.lock().unwrap_or_else(PoisonError::into_inner);
+        let of_manifest = |error| self.write_error("the manifest", &error);
+        let level = self.level.load(Ordering::Acquire);
+        manifest.level_is_raised(level).map_err(of_manifest)?;
+        let begin = Instant::now();
+        self.write_and_sync(append)?;
+        let nanos = u64::try_from(begin.elapsed().as_nanos()).unwrap_or(u64::MAX);
+        manifest.log_has_begun().map_err(of_manifest)?;
+        self.metrics.synced(append.frame.len() as u64, nanos);
+        Ok(nanos)
+    }
+
+    fn write_and_sync(&self, append: &Append) -> Result<(), Unwritten> {
+        let batch = || format!("batch {} to log segment {}", append.upto, append.segment);
+        let of_write = |error| self.write_error(&batch(), &error);
+        let of_sync = |error| self.fail(format!("syncing {} failed: {error}", batch()));
+        let file = self.files.file(append.segment).map_err(of_write)?;
+        let offset = u64::from(append.offset);
+        let end = offset + append.frame.len() as u64;
+        assert!(
+            end <= self.files.segment_bytes(),
+            "batch {} ends at {end}, behind the end of its segment",
+            append.upto
+        );
+        self.faults.before_write().map_err(of_write)?;
+        file.write_all_at(&append.frame, offset).map_err(of_write)?;
+        self.faults.before_sync().map_err(of_sync)?;
+        file.sync_data().map_err(of_sync)
+    }
+
+    fn write_error(&self, what: &str, error: &io::Error) -> Unwritten {
+        let text = format!("writing {what} failed: {error}");
+        if is_full(error) {
+            Unwritten::NoRoom(text)
+        } else {
+            self.fail(text)
+        }
+    }
+
+    fn fail(&self, text: String) -> Unwritten {
+        self.failed.store(true, Ordering::Release);
+        Unwritten::Failed(text)
+    }
+}

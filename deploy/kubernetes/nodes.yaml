@@ -1,0 +1,101 @@
+# The nodes of a cluster. docs/KUBERNETES.md has the commands.
+
+apiVersion: v1
+kind: Service
+metadata:
+  name: kvorum-nodes
+spec:
+  clusterIP: None
+  # A node is ready only after it has reached the others by name, so names must not wait for readiness.
+  publishNotReadyAddresses: true
+  selector: { app: kvorum-node }
+  ports:
+    - { name: clients, port: 7001 }
+    - { name: replica-reads, port: 7051 }
+    - { name: peers, port: 7101 }
+    - { name: http, port: 7201 }
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: kvorum
+spec:
+  serviceName: kvorum-nodes
+  replicas: 3
+  # One node alone has no majority and is never ready, so the second must not wait for the first.
+  podManagementPolicy: Parallel
+  # In a rolling update a node gets this time to catch up before the next one stops.
+  minReadySeconds: 30
+  selector:
+    matchLabels: { app: kvorum-node }
+  template:
+    metadata:
+      labels: { app: kvorum-node }
+    spec:
+      enableServiceLinks: false
+      automountServiceAccountToken: false
+      securityContext: { runAsNonRoot: true, runAsUser: 1000, fsGroup: 1000, seccompProfile: { type: RuntimeDefault } }
+      # Handing over and flushing take up to 20 seconds.
+      terminationGracePeriodSeconds: 30
+      topologySpreadConstraints:
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector: { matchLabels: { app: kvorum-node } }
+      containers:
+        - name: node
+          image: kvorum
+          imagePullPolicy: IfNotPresent
+          securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: { drop: [ALL] } }
+          args:
+            - node
+            - --dir=/data/node
+            - --listen=0.0.0.0:7001
+            # The name stays when the pod gets another address.
+            - --advertise=$(POD).kvorum-nodes.$(NAMESPACE).svc
+            # A pod with an empty volume joins the cluster, or waits for init.yaml while there is none.
+            - --join=kvorum-nodes:7201
+            - --secret-file=/etc/kvorum/secret
+          env:
+            - name: POD
+              valueFrom: { fieldRef: { fieldPath: metadata.name } }
+            - name: NAMESPACE
+              valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
+            - name: KVORUM_PASSWORD
+              valueFrom: { secretKeyRef: { name: kvorum, key: password } }
+          # A node takes data up to half of its limit.
+          resources:
+            requests: { cpu: 500m, memory: 2Gi }
+            limits: { memory: 2Gi }
+          # It passes while the node waits for a cluster, loads its data or lacks a majority: a restart helps with none.
+          livenessProbe:
+            httpGet: { path: /healthz, port: 7201 }
+            timeoutSeconds: 5
+            failureThreshold: 6
+          # A node without data, such as a drained one, must not hold up a rolling update.
+          readinessProbe:
+            httpGet: { path: "/readyz?allow=spare", port: 7201 }
+            periodSeconds: 2
+          volumeMounts:
+            - { name: data, mountPath: /data }
+            - { name: secret, mountPath: /etc/kvorum, readOnly: true }
+      volumes:
+        - name: secret
+          secret: { secretName: kvorum }
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: { storage: 10Gi }
+---
+# A shard of three replicas survives the loss of one.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: kvorum-nodes
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: { app: kvorum-node }

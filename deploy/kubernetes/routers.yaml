@@ -1,0 +1,56 @@
+# The routers, and the address that programs use: redis://:PASSWORD@kvorum:7379
+
+apiVersion: v1
+kind: Service
+metadata:
+  name: kvorum
+spec:
+  selector: { app: kvorum-router }
+  ports:
+    - { name: clients, port: 7379 }
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: kvorum-router
+spec:
+  replicas: 2
+  selector:
+    matchLabels: { app: kvorum-router }
+  template:
+    metadata:
+      labels: { app: kvorum-router }
+    spec:
+      enableServiceLinks: false
+      automountServiceAccountToken: false
+      securityContext: { runAsNonRoot: true, runAsUser: 1000, fsGroup: 1000, seccompProfile: { type: RuntimeDefault } }
+      containers:
+        - name: router
+          image: kvorum
+          imagePullPolicy: IfNotPresent
+          securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: { drop: [ALL] } }
+          args:
+            - router
+            - --listen=0.0.0.0:7379
+            - --cluster=kvorum-0.kvorum-nodes:7001,kvorum-1.kvorum-nodes:7001,kvorum-2.kvorum-nodes:7001
+          env:
+            - name: KVORUM_PASSWORD
+              valueFrom: { secretKeyRef: { name: kvorum, key: password } }
+          resources:
+            requests: { cpu: 100m, memory: 128Mi }
+          livenessProbe:
+            httpGet: { path: /healthz, port: 7380 }
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: { path: /readyz, port: 7380 }
+            periodSeconds: 2
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: kvorum-routers
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: { app: kvorum-router }
