@@ -58,6 +58,7 @@ pub(super) enum Incoming {
     Peer { from: NodeId, frame: Bytes },
     PeerReset(NodeId),
     Synced(BatchSeq),
+    NoRoom(BatchSeq),
     SegmentReady(SegmentId),
     SegmentRefused(SegmentId),
     SnapshotStored(GroupId, u64, Result<u64, String>),

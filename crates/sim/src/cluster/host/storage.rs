@@ -41,6 +41,13 @@ impl Host {
         let now = cluster.world.now();
         let due = (now + state.disk.sync_time()).max(state.hangs_until);
         let (host, life) = (Rc::clone(self), state.lives);
+        // Every second batch that meets a hanging disk waits for room instead. The disk holds the same in
+        // both cases, any part of the batch; but the node is told, and refuses writes.
+        if state.hangs_until > now && upto.0.is_multiple_of(2) {
+            let host = Rc::clone(self);
+            let tell = move || host.deliver(life, Incoming::NoRoom(upto));
+            cluster.world.after(Duration::ZERO, tell);
+        }
         if let Some(end) = state.ambush.take() {
             self.strike_before(state, due, end);
         }

@@ -319,6 +319,7 @@ impl Process {
             Incoming::Peer { from, frame } => Event::Peer { from, frame },
             Incoming::PeerReset(node) => Event::PeerReset { node },
             Incoming::Synced(upto) => Event::Synced { upto },
+            Incoming::NoRoom(batch) => Event::NoRoom { batch },
             Incoming::SegmentReady(segment) => Event::SegmentReady { segment },
             Incoming::SegmentRefused(segment) => Event::SegmentRefused { segment },
             Incoming::SnapshotStored(group, number, result) => Event::SnapshotStored {
