@@ -14,12 +14,20 @@ pub(crate) fn warnings(program: &Command) -> Vec<String> {
             && !is_for_tests(name)
             && !is_service_link(name, value);
         is_unknown.then(|| {
-            format!("the variable {name:?} is no setting of kvorum and is ignored: --help names each flag's")
+            format!(
+                "the variable {name:?} is no setting and is ignored: --help lists the variables"
+            )
         })
     };
     std::env::vars_os()
         .filter_map(|(name, value)| warning(&name.to_string_lossy(), &value.to_string_lossy()))
         .collect()
+}
+
+/// Whether this process is a worker of a job on this machine, whose `mr run` has given the warnings.
+pub(crate) fn is_local_worker() -> bool {
+    let words = std::env::args_os().skip(1).take(3);
+    words.eq(["mr", "worker", "--job"])
 }
 
 fn is_read_by(command: &Command, name: &str) -> bool {

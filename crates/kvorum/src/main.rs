@@ -64,7 +64,8 @@ fn main() -> ExitCode {
     let command = Arguments::parse().command;
     let warnings = environment::warnings(&Arguments::command());
     // Nodes and routers write them into their logs, which may be JSON.
-    if !matches!(command, Command::Node(_) | Command::Router(_)) {
+    if !matches!(command, Command::Node(_) | Command::Router(_)) && !environment::is_local_worker()
+    {
         for warning in &warnings {
             eprintln!("kvorum: warning: {warning}");
         }

@@ -13,9 +13,9 @@
 //! { "state": "started", ... }    JSON: Manifest
 //! ```
 //!
-//! Format 4 is format 3 of a directory with data of a higher level (see `kvorum_kv::level`): programs that know
-//! only format 3 would take its log for damaged, so they must not start on it. Until the level is raised the
-//! file stays as they know it, and an upgrade can be undone.
+//! Format 4 is format 3 of a directory with data of a higher level (see `kvorum_kv::level`): programs that
+//! know only format 3 would take its log for damaged, so they must not start on it. Until the level is raised
+//! the file stays as they know it, and an upgrade can be undone.
 //!
 //! A node is *prepared* before it is *started*. Between the two lies the decision that every named node
 //! is prepared; only a started node ever takes part in anything.

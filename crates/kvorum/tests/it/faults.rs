@@ -99,7 +99,7 @@ fn a_write_into_a_segment_waits_for_room() {
         let set = |key| {
             wait_for(key, || {
                 (ask(port, &["SET", key, "1"]).ok()? == ok()).then_some(())
-            })
+            });
         };
         set("before");
         node.fault("write-full");

@@ -10,7 +10,7 @@ use std::time::Duration;
 use kvorum_server::control::client::get;
 use kvorum_server::control::status::ProcessStatus;
 
-use crate::clients::run;
+use crate::clients::{ignored, run};
 use crate::membership::join;
 use crate::moves::picture;
 use crate::nodes::{Node, cluster};
@@ -43,6 +43,9 @@ fn wait_for_status(node: &Pod, members: usize, has_data: bool) {
 
 #[test]
 fn pods_start_in_any_order_and_come_back_at_other_addresses() {
+    if let Err(reason) = run(Command::new("redis-cli").arg("--version")) {
+        return ignored(&reason);
+    }
     in_namespaces(|dir, network| {
         let mut pods = Pods::new(dir, network);
         let router = pods.start_router();

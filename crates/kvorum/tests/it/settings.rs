@@ -48,12 +48,17 @@ fn doubtful_settings_are_named_and_the_node_starts() {
     let said = first_lines("lost+found", &usual);
     assert!(!said.contains("WARN"), "{said}");
 
-    let tool = kvorum(&["mr", "apps"])
+    let dir = TempDir::new();
+    fs::write(dir.path().join("in"), "a b\n").expect("written");
+    let mut job = kvorum(&["mr", "run", "--app=wc", "--input=in", "--output=out"]);
+    let job = job
+        .current_dir(dir.path())
         .env("KVORUM_PORT", "7001")
         .output()
         .expect("run");
-    assert!(tool.status.success());
-    assert!(String::from_utf8_lossy(&tool.stderr).contains("KVORUM_PORT"));
+    let said = String::from_utf8_lossy(&job.stderr);
+    assert!(job.status.success(), "{said}");
+    assert_eq!(said.matches("KVORUM_PORT").count(), 1, "{said}");
 }
 
 #[test]
