@@ -4,6 +4,7 @@
 //! nothing works here that would not work on three machines. They stop when this process does, however
 //! that ends: each holds the other end of a pipe as its standard input.
 
+mod readiness;
 mod router;
 
 use std::fs::OpenOptions;
@@ -15,9 +16,10 @@ use clap::Args;
 use kvorum_server::config::{HTTP_PORT_OFFSET, PEER_PORT_OFFSET, REPLICA_PORT_OFFSET};
 use kvorum_server::control::client::get;
 use kvorum_server::control::status::ProcessStatus;
-use kvorum_server::identity::{Manifest, Plan, Shape};
+use kvorum_server::identity::{Manifest, Plan, Shape, split_address};
 use tokio::signal::unix::{SignalKind, signal};
 
+use self::readiness::Ready;
 use self::router::RouterProcess;
 use crate::ctl::init::make_cluster;
 
@@ -29,6 +31,8 @@ pub(crate) const REPLICAS_DEFAULT: u16 = 3;
 const ANSWER_PATIENCE: Duration = Duration::from_secs(60);
 /// How long until there is a primary; loading a large directory takes its time.
 const READY_PATIENCE: Duration = Duration::from_secs(600);
+/// After so long the operator is told what the cluster waits for.
+const SILENT_PATIENCE: Duration = Duration::from_secs(10);
 /// How long the nodes may take to end before they are killed.
 const STOP_PATIENCE: Duration = Duration::from_secs(30);
 /// How long the router may take to end before it is killed: a little more than a request may.
@@ -177,10 +181,12 @@ pub(crate) fn check(options: &Options) -> Result<(), String> {
             options.port
         ));
     }
+    let mut is_made = false;
     for number in 1..=options.nodes + 1 {
         let dir = node_dir(&options.dir, number);
         if number > options.nodes {
-            if dir.join(kvorum_server::identity::MANIFEST_FILE).exists() {
+            // Beside a cluster of the right size it is a node that joined later.
+            if !is_made && dir.join(kvorum_server::identity::MANIFEST_FILE).exists() {
                 return Err(format!(
                     "{} holds a cluster of more than {} nodes: start it with its own --nodes",
                     options.dir.display(),
@@ -194,6 +200,7 @@ pub(crate) fn check(options: &Options) -> Result<(), String> {
         }
         let manifest = Manifest::load(&dir).map_err(|refusal| refusal.to_string())?;
         let Some(manifest) = manifest else { continue };
+        is_made = true;
         let made_with = manifest.plan.members.len();
         if made_with != usize::from(options.nodes) {
             return Err(format!(
@@ -269,17 +276,21 @@ impl Cluster {
 
     /// Starts everything and watches it, until it fails.
     async fn live(&mut self) -> Result<(), String> {
-        self.begin().await?;
+        let Ready {
+            http,
+            client,
+            notes,
+        } = self.begin().await?;
+        for note in notes {
+            println!("{note}");
+        }
         println!("ready");
         let client = match self.options.router_port {
-            0 => format!("redis-cli -c -p {}", self.options.port + 1),
+            0 => format!("redis-cli -c -p {}", split_address(&client)?.1),
             port => format!("redis-cli -p {port}"),
         };
-        println!(
-            "{client}   talks to it; kvorum ctl status --cluster {}   says how it does",
-            self.nodes[0].http()
-        );
-        println!("dashboard   http://{}/", self.nodes[0].http());
+        println!("{client}   talks to it; kvorum ctl status --cluster {http}   says how it does");
+        println!("dashboard   http://{http}/");
         loop {
             tokio::time::sleep(LOOK).await;
             self.look()?;
@@ -287,7 +298,7 @@ impl Cluster {
     }
 
     /// Starts everything; returns when clients get answers.
-    pub(crate) async fn begin(&mut self) -> Result<(), String> {
+    pub(crate) async fn begin(&mut self) -> Result<Ready, String> {
         for place in 0..self.nodes.len() {
             self.start(place)?;
         }
@@ -298,7 +309,7 @@ impl Cluster {
         let http: Vec<String> = self.nodes.iter().map(Node::http).collect();
         // One machine, and the nodes answer at once: this does not hold the loop for long.
         make_cluster(&http, self.options.shape(), None)?;
-        self.wait_until_ready().await
+        self.wait_until_ready(&http).await
     }
 
     /// The processes of the nodes that run, with their addresses for clients and for HTTP.
@@ -361,42 +372,26 @@ impl Cluster {
         Ok(())
     }
 
-    async fn wait_until_ready(&mut self) -> Result<(), String> {
+    async fn wait_until_ready(&mut self, http: &[String]) -> Result<Ready, String> {
         let begin = Instant::now();
-        for place in 0..self.nodes.len() {
-            loop {
-                let status = get::<ProcessStatus>(&self.nodes[place].http(), "/api/v1/status");
-                if status.as_ref().is_ok_and(|status| status.ready) {
-                    break;
-                }
-                if let Some(reason) = status.as_ref().ok().and_then(lost) {
-                    // It never will be. The others are a cluster without it.
-                    println!(
-                        "node {} is out of service: {reason}",
-                        self.nodes[place].number
-                    );
-                    break;
-                }
-                if begin.elapsed() > READY_PATIENCE {
-                    let reason = status
-                        .map_or_else(String::from, |status| status.reason.unwrap_or_default());
-                    return Err(format!(
-                        "node {} is not ready: {reason}",
-                        self.nodes[place].number
-                    ));
-                }
-                self.nobody_may_end()?;
-                tokio::time::sleep(LOOK).await;
-            }
-        }
-        while let Some(Err(reason)) = self.router.as_ref().map(RouterProcess::ready) {
+        let mut said = String::new();
+        loop {
+            let router = self.router.as_ref().map_or(Ok(()), RouterProcess::ready);
+            let reason = match (readiness::check(http), router) {
+                (Ok(ready), Ok(())) => return Ok(ready),
+                (Ok(_), Err(reason)) => format!("the router is not ready: {reason}"),
+                (Err(reason), _) => reason,
+            };
             if begin.elapsed() > READY_PATIENCE {
-                return Err(format!("the router is not ready: {reason}"));
+                return Err(reason);
+            }
+            if begin.elapsed() > SILENT_PATIENCE && reason != said {
+                self.say(&format!("waiting: {reason}"));
+                said = reason;
             }
             self.nobody_may_end()?;
             tokio::time::sleep(LOOK).await;
         }
-        Ok(())
     }
 
     /// While the cluster is starting a process that ends has something to say.
@@ -540,11 +535,6 @@ impl Node {
         self.ended();
         self.child.is_some()
     }
-}
-
-/// Why a node has lost its promises, if it has.
-fn lost(status: &ProcessStatus) -> Option<&str> {
-    status.status.as_ref()?.lost.as_deref()
 }
 
 /// A command as somebody can type it.

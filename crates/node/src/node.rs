@@ -701,6 +701,8 @@ impl Node {
             commands: figures.commands(),
             refusals: figures.refusals(),
             batches: self.shared.batches.clone(),
+            level_max: config.level_max,
+            peers: peers.status(self.shared.now_tick),
             counters,
             moves: self
                 .groups

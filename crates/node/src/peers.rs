@@ -20,6 +20,7 @@ use crate::format::peer::{self, Ask, PeerHeader, PeerMessage, Wish};
 use crate::limits::FRAME_BYTES_TARGET;
 use crate::node::Node;
 use crate::shared::Shared;
+use crate::status::PeerStatus;
 
 /// One peer.
 #[derive(Debug, Default)]
@@ -305,6 +306,16 @@ impl Peers {
         peer.map_or(0, |peer| {
             now_tick - peer.heard_tick.unwrap_or(peer.known_tick)
         })
+    }
+
+    /// What was heard from each of them.
+    pub(crate) fn status(&self, now_tick: u64) -> Vec<PeerStatus> {
+        let peers = self.peers.iter().map(|(node, peer)| PeerStatus {
+            node: *node,
+            silent_ticks: self.silent_ticks(*node, now_tick),
+            level_max: peer.level,
+        });
+        peers.collect()
     }
 
     /// Whether a node has said that it lost promises.

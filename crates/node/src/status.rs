@@ -63,12 +63,27 @@ pub struct Status {
     pub batches: Batches,
     /// What only ever grows.
     pub counters: Counters,
+    /// The highest level that this node can apply.
+    pub level_max: u16,
+    /// What it has heard from the other nodes.
+    pub peers: Vec<PeerStatus>,
     /// Moves from groups that this node leads.
     pub moves: Vec<MoveStatus>,
     /// The replica of the shard manager, if one is here.
     pub manager: Option<GroupStatus>,
     /// The shards that have a replica here.
     pub groups: Vec<GroupStatus>,
+}
+
+/// What a node has heard from another node.
+#[derive(Clone, Copy, Debug)]
+pub struct PeerStatus {
+    /// The other node.
+    pub node: NodeId,
+    /// Ticks since it was last heard; if never, since it is known here.
+    pub silent_ticks: u64,
+    /// The highest level that it can apply; `None` if it was never heard.
+    pub level_max: Option<u16>,
 }
 
 /// How large the batches of writes were.
@@ -222,6 +237,8 @@ pub struct GroupStatus {
     pub primary: Option<NodeId>,
     /// The slots that it serves: first and last of each run.
     pub slots: Vec<(u16, u16)>,
+    /// The level by which it applies entries.
+    pub level: u32,
     /// The term.
     pub term: u64,
     /// The commit index.

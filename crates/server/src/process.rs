@@ -222,6 +222,7 @@ fn run_lane(
     peers: Bound,
     max_clients: u32,
 ) -> Result<End, String> {
+    shared.check_no_duplicate(manifest)?;
     let settings = &shared.settings;
     let mail_wake = Arc::new(Notify::new());
     let (mailbox, mail) = Mailbox::new(mail_wake.clone());

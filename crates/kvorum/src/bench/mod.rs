@@ -23,6 +23,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, value_parser};
+use kvorum_server::control::ports::client_address;
 
 use self::keys::Distribution;
 
@@ -134,7 +135,12 @@ fn slots(text: &str) -> Result<RangeInclusive<u16>, String> {
 /// Measures and prints.
 pub(crate) fn run(options: Options) -> Result<(), String> {
     match options.command {
-        Command::Run(options) => run::run(&options),
+        Command::Run(mut options) => {
+            for address in &mut options.address {
+                *address = client_address(address)?;
+            }
+            run::run(&options)
+        }
         Command::Scale(options) => scale::run(&options),
         Command::Chart(options) => scale::redraw(&options),
     }

@@ -1,4 +1,4 @@
-//! `kvorum ctl shards|nodes|moves|primary|config`: the shard manager, asked and ordered.
+//! `kvorum ctl shards|moves|primary|config`: the shard manager, asked and ordered.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -9,6 +9,7 @@ use kvorum_server::control::client;
 use kvorum_server::control::cluster::{Carried, ConfigPicture, Given, Issuer, Order, Picture};
 use kvorum_server::control::status::{MoveStatus, ProcessStatus};
 
+use super::survey::entrances;
 use crate::up::REPLICAS_DEFAULT;
 
 #[derive(Subcommand)]
@@ -47,31 +48,10 @@ pub(super) enum Shards {
 }
 
 #[derive(Subcommand)]
-pub(super) enum Nodes {
-    /// List the nodes
-    List,
-    /// Put a node's replicas elsewhere and give it no more
-    Drain {
-        /// The node
-        node: u64,
-    },
-    /// Let a drained node have replicas again
-    Undrain {
-        /// The node
-        node: u64,
-    },
-    /// Forget a node that is drained, dead or damaged and has no replica any more
-    Remove {
-        /// The node
-        node: u64,
-    },
-}
-
-#[derive(Subcommand)]
 pub(super) enum Moves {
     /// List the open moves
     List,
-    /// End a move without moving, if that can still be
+    /// Cancel a move, if it is not too late
     Cancel {
         /// Its number
         id: u64,
@@ -124,9 +104,9 @@ impl Access {
     }
 }
 
-pub(super) fn shards(nodes: &[String], command: Shards, access: &Access) -> Result<(), String> {
+pub(super) fn shards(named: &[String], command: Shards, access: &Access) -> Result<(), String> {
     let order = match command {
-        Shards::List => return show(nodes, access, print_shards),
+        Shards::List => return list_shards(&entrances(named)?, access),
         Shards::Add { names, replicas } => Order::AddShards {
             names: match names.is_empty() {
                 true => vec![None],
@@ -134,7 +114,7 @@ pub(super) fn shards(nodes: &[String], command: Shards, access: &Access) -> Resu
             },
             replicas: match replicas {
                 Some(replicas) => replicas,
-                None => replicas_default(nodes)?,
+                None => replicas_default(&entrances(named)?)?,
             },
         },
         Shards::Remove { shard } => Order::RemoveShard { shard },
@@ -145,46 +125,7 @@ pub(super) fn shards(nodes: &[String], command: Shards, access: &Access) -> Resu
         Shards::Rebalance => Order::Rebalance,
         Shards::Replicas { shard, replicas } => Order::SetReplicas { shard, replicas },
     };
-    give(nodes, &order, access)
-}
-
-pub(super) fn nodes(nodes: &[String], command: &Nodes, access: &Access) -> Result<(), String> {
-    let order = match *command {
-        Nodes::List => return show(nodes, access, print_nodes),
-        Nodes::Drain { node } => Order::DrainNode {
-            node,
-            draining: true,
-        },
-        Nodes::Undrain { node } => Order::DrainNode {
-            node,
-            draining: false,
-        },
-        Nodes::Remove { node } => {
-            let others = others_than(node, nodes)?;
-            return give(&others, &Order::RemoveNode { node }, access);
-        }
-    };
-    give(nodes, &order, access)
-}
-
-/// Those of these nodes that are not this one, or else the others of the cluster, if it has any. A node that
-/// is forgotten hears nothing any more, not even the answer to that order.
-fn others_than(node: u64, nodes: &[String]) -> Result<Vec<String>, String> {
-    let is_it = |http: &str| {
-        let status = client::get::<ProcessStatus>(http, "/api/v1/status");
-        let status = status.ok().and_then(|status| status.status);
-        status.is_some_and(|status| status.node == node)
-    };
-    let mut others: Vec<String> = nodes.iter().filter(|http| !is_it(http)).cloned().collect();
-    if others.is_empty() {
-        let known = picture(nodes)?.nodes.into_iter();
-        let known = known.filter(|known| known.node != node);
-        others = known.map(|known| known.http).collect();
-    }
-    Ok(match others.is_empty() {
-        true => nodes.to_vec(),
-        false => others,
-    })
+    give(&entrances(named)?, &order, access)
 }
 
 pub(super) fn moves(nodes: &[String], command: &Moves, access: &Access) -> Result<(), String> {
@@ -229,12 +170,12 @@ pub(super) fn picture(nodes: &[String]) -> Result<Picture, String> {
     client::ask_any(nodes, |node| client::get(node, "/api/v1/cluster"))
 }
 
-fn show(nodes: &[String], access: &Access, print: fn(&Picture)) -> Result<(), String> {
+fn list_shards(nodes: &[String], access: &Access) -> Result<(), String> {
     let picture = picture(nodes)?;
     if access.json {
         return print_json(&picture);
     }
-    print(&picture);
+    print_shards(&picture);
     Ok(())
 }
 
@@ -243,27 +184,20 @@ const GIVES_MAX: usize = 3;
 
 /// Gives an order, through whichever node takes it. It has an issuer, so that it can be given again where
 /// nobody knows what became of it, and happens once.
-fn give(nodes: &[String], order: &Order, access: &Access) -> Result<(), String> {
+pub(super) fn give(nodes: &[String], order: &Order, access: &Access) -> Result<(), String> {
     let secret = access.secret()?;
-    // Whoever shows the picture can be reached.
-    let reached = |node: &&String| client::get::<Picture>(node, "/api/v1/cluster").is_ok();
-    let able: Vec<String> = nodes.iter().filter(reached).cloned().collect();
-    if able.is_empty() {
-        let all = nodes.join(", ");
-        return Err(format!("none of {all} answers as a node of a cluster"));
-    }
     let secret = secret.as_ref();
     let nothing = serde_json::json!({});
     let open = |node: &str| client::post(node, "/api/v1/admin/issuer", &nothing, secret);
-    let Issuer { issuer } = client::ask_any(&able, open)?;
+    let Issuer { issuer } = client::ask_any(nodes, open)?;
     let given = Given {
         issuer: Some(issuer),
         order: order.clone(),
     };
-    let mut tries = able
+    let mut tries = nodes
         .iter()
         .cycle()
-        .take(GIVES_MAX.max(able.len()))
+        .take(GIVES_MAX.max(nodes.len()))
         .peekable();
     let carried: Carried = loop {
         let node = tries.next().expect("at least one");
@@ -320,20 +254,11 @@ pub(super) fn print_shards(picture: &Picture) {
     }
 }
 
-fn print_nodes(picture: &Picture) {
-    for node in &picture.nodes {
-        println!(
-            "  node {}  {}  {} replicas  clients {}  http {}",
-            node.node, node.state, node.replicas, node.client, node.http
-        );
-    }
-}
-
 /// The open moves, with how far they are as far as the nodes that send them answer.
 fn list_moves(nodes: &[String], access: &Access) -> Result<(), String> {
     let picture = picture(nodes)?;
     let asked = picture.nodes.iter().filter_map(|node| {
-        let status: ProcessStatus = client::get(&node.http, "/api/v1/status").ok()?;
+        let status: ProcessStatus = client::get_soon(&node.http, "/api/v1/status").ok()?;
         status.status
     });
     let progress: BTreeMap<u64, MoveStatus> = asked

@@ -1,34 +1,39 @@
 //! `kvorum ctl`: the operator's side.
 
 mod cluster;
+mod headline;
 mod import;
 pub(crate) mod init;
+mod nodes;
 mod picture;
 mod recover;
 mod status;
+pub(crate) mod survey;
 mod wal;
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use kvorum_secret::Secret;
+use kvorum_server::control::ports::http_address;
 use kvorum_server::identity::Shape;
 
+use self::survey::entrances;
 use crate::up::REPLICAS_DEFAULT;
 
 /// The group of the shard manager.
-const MANAGER: u64 = 0;
+pub(crate) const MANAGER: u64 = 0;
 
 #[derive(Args)]
 pub(crate) struct Options {
-    /// HTTP addresses of some nodes of a running cluster: the others are found through them
+    /// Client or HTTP addresses of some nodes or routers of a running cluster: the other nodes are found
+    /// through them [default: 127.0.0.1:7201,127.0.0.1:7202,127.0.0.1:7203]
     #[arg(
         long,
         global = true,
         env = "KVORUM_CLUSTER",
         value_name = "ADDR,...",
-        value_delimiter = ',',
-        default_value = "127.0.0.1:7201"
+        value_delimiter = ','
     )]
     cluster: Vec<String>,
     #[command(subcommand)]
@@ -54,7 +59,7 @@ enum Command {
     /// List, drain and remove nodes
     Nodes {
         #[command(subcommand)]
-        command: cluster::Nodes,
+        command: nodes::Nodes,
         #[command(flatten)]
         access: cluster::Access,
     },
@@ -101,7 +106,7 @@ enum Command {
 
 #[derive(Args)]
 struct InitOptions {
-    /// HTTP addresses of all nodes of the new cluster
+    /// Client or HTTP addresses of all nodes of the new cluster
     #[arg(long, value_name = "ADDR,...", value_delimiter = ',', required = true)]
     nodes: Vec<String>,
     /// Shards of the new cluster
@@ -139,7 +144,7 @@ enum WalCommand {
 
 pub(crate) fn run(options: Options) -> Result<(), String> {
     let Options {
-        cluster: nodes,
+        cluster: named,
         command,
     } = options;
     match command {
@@ -154,7 +159,12 @@ pub(crate) fn run(options: Options) -> Result<(), String> {
                 shards: options.shards,
                 replicas: options.replicas.unwrap_or(nodes.min(REPLICAS_DEFAULT)),
             };
-            let made = init::make_cluster(&options.nodes, shape, secret.as_ref())?;
+            let http: Vec<String> = options
+                .nodes
+                .iter()
+                .map(|node| http_address(node))
+                .collect();
+            let made = init::make_cluster(&http, shape, secret.as_ref())?;
             if options.json {
                 println!(
                     "{}",
@@ -174,14 +184,20 @@ pub(crate) fn run(options: Options) -> Result<(), String> {
             }
             Ok(())
         }
-        Command::Status(options) => status::run(&nodes, options.replicas, options.json),
-        Command::Shards { command, access } => cluster::shards(&nodes, command, &access),
-        Command::Nodes { command, access } => cluster::nodes(&nodes, &command, &access),
-        Command::Moves { command, access } => cluster::moves(&nodes, &command, &access),
-        Command::Primary { command, access } => cluster::primary(&nodes, command, &access),
-        Command::Config { command, access } => cluster::config(&nodes, &command, &access),
-        Command::Recover(options) => recover::run(&nodes, &options),
-        Command::Import(options) => import::run(&nodes, &options),
+        Command::Status(options) => status::run(&named, options.replicas, options.json),
+        Command::Shards { command, access } => cluster::shards(&named, command, &access),
+        Command::Nodes { command, access } => nodes::run(&named, &command, &access),
+        Command::Moves { command, access } => {
+            cluster::moves(&entrances(&named)?, &command, &access)
+        }
+        Command::Primary { command, access } => {
+            cluster::primary(&entrances(&named)?, command, &access)
+        }
+        Command::Config { command, access } => {
+            cluster::config(&entrances(&named)?, &command, &access)
+        }
+        Command::Recover(options) => recover::run(&entrances(&named)?, &options),
+        Command::Import(options) => import::run(&named, &options),
         Command::Wal(WalCommand::Dump { dir }) => wal::dump(&dir),
     }
 }

@@ -1,74 +1,25 @@
 //! The cluster on one screen: the shard manager, the shards, the nodes.
 
-use std::collections::BTreeMap;
-
 use kvorum_server::control::cluster::Picture;
 use kvorum_server::control::status::{FollowerStatus, GroupStatus};
 
 use super::MANAGER;
-use super::status::Answer;
+use super::headline::SILENT_MS;
+use super::survey::{Answer, Group, Survey};
 
-/// A replica that was not heard from for so long is not called in step.
-const SILENT_MS: u64 = 1000;
-
-/// Prints what the nodes' answers and the shard manager's state say together.
-pub(super) fn print(answers: &[Answer], manager: Option<&Picture>) {
-    print_header(answers, manager);
-    let mut groups: BTreeMap<u64, Vec<&GroupStatus>> = BTreeMap::new();
-    for status in answers.iter().filter_map(|answer| answer.status.as_ref()) {
-        let node = status.status.iter();
-        for group in node.flat_map(|node| node.manager.iter().chain(&node.groups)) {
-            groups.entry(group.group).or_default().push(group);
-        }
+/// Prints a line for each group and each node.
+pub(super) fn print(survey: &Survey) {
+    for (id, group) in &survey.groups() {
+        println!("  {}", line_of(*id, group, survey.picture.as_ref()));
     }
-    for (id, replicas) in &groups {
-        println!("  {}", line_of(*id, replicas, manager));
+    for (node, member) in &survey.members {
+        println!("  {}", member_line(survey, *node, member));
     }
-    let is_led = |replicas: &Vec<&GroupStatus>| replicas.iter().any(|one| one.role == "leader");
-    if !groups.values().all(is_led) {
-        println!(
-            "  what has no primary for long may have lost its majority: see kvorum ctl recover"
-        );
-    }
-    for answer in answers {
-        println!("  {}", node_of(answer, manager));
-    }
-}
-
-fn print_header(answers: &[Answer], manager: Option<&Picture>) {
-    let statuses = || answers.iter().filter_map(|answer| answer.status.as_ref());
-    let Some(cluster) = statuses().find_map(|status| status.cluster.as_ref()) else {
-        println!("no cluster yet");
-        return;
-    };
-    let Some(manager) = manager else {
-        println!("cluster {cluster}: no node knows the shard manager's state");
-        return;
-    };
-    let down = answers
-        .iter()
-        .filter(|answer| answer.status.is_none())
-        .count();
-    let doing = match (manager.moves.len(), manager.orders.len()) {
-        (0, 0) if down > 0 => format!("{down} DOWN"),
-        (0, 0) if manager.settled => "everything is where it should be".to_owned(),
-        (0, 0) => "something is missing".to_owned(),
-        (0, orders) => format!("open orders: {orders}"),
-        (moves, orders) => format!("open moves: {moves}, other open orders: {orders}"),
-    };
-    println!(
-        "cluster {cluster}: {} nodes, {} shards, config {}, {doing}",
-        manager.nodes.len(),
-        manager.shards.len(),
-        manager.config
-    );
 }
 
 /// A group: what it has, and who has it.
-fn line_of(id: u64, replicas: &[&GroupStatus], manager: Option<&Picture>) -> String {
-    // A deposed primary may not know it yet: the one with the highest term is.
-    let leading = replicas.iter().filter(|replica| replica.role == "leader");
-    let leader = leading.max_by_key(|replica| replica.term);
+fn line_of(id: u64, group: &Group<'_>, manager: Option<&Picture>) -> String {
+    let (leader, newest) = (group.primary(), group.newest());
     let shard = manager.and_then(|manager| manager.shards.iter().find(|shard| shard.shard == id));
     let mut line = match (id, shard) {
         (MANAGER, _) => "shard manager".to_owned(),
@@ -76,11 +27,16 @@ fn line_of(id: u64, replicas: &[&GroupStatus], manager: Option<&Picture>) -> Str
         (_, Some(shard)) => format!("shard {id} {} ({})", shard.name, shard.state),
         (_, None) => format!("shard {id}"),
     };
-    let newest = leader.or_else(|| replicas.iter().max_by_key(|replica| replica.applied));
     if id != MANAGER {
         let slots = shard.map_or(0, |shard| shard.slots);
-        let (keys, bytes) = newest.map_or((0, 0), |newest| (newest.keys, newest.logical_bytes));
-        line.push_str(&format!("  {slots} slots  {keys} keys  {}", amount(bytes)));
+        line.push_str(&format!("  {slots} slots"));
+        if let Some(newest) = newest {
+            line.push_str(&format!(
+                "  {} keys  {}",
+                newest.keys,
+                amount(newest.logical_bytes)
+            ));
+        }
     }
     match leader {
         None => line.push_str("  NO PRIMARY"),
@@ -115,39 +71,48 @@ fn follower_of(leader: &GroupStatus, follower: &FollowerStatus) -> String {
     format!("{}{how}", follower.node)
 }
 
-fn node_of(answer: &Answer, manager: Option<&Picture>) -> String {
-    let row =
-        manager.and_then(|manager| manager.nodes.iter().find(|node| node.http == answer.http));
-    let named = |id: Option<u64>| id.map_or_else(|| "node ?".to_owned(), |id| format!("node {id}"));
-    match &answer.status {
-        None => {
-            let why = answer.error.as_deref().unwrap_or_default();
-            format!(
-                "{}  http {}  DOWN: {why}",
-                named(row.map(|row| row.node)),
-                answer.http
-            )
+/// A node of the cluster: where it is, and how it does.
+pub(super) fn member_line(survey: &Survey, node: u64, member: &Answer) -> String {
+    let state = match survey.known(node) {
+        _ if survey.is_drained(node) => "  drained".to_owned(),
+        Some(known) if known.state != "in" => format!("  {}", known.state),
+        _ => String::new(),
+    };
+    let Some(status) = &member.status else {
+        let down = survey.down(member).unwrap_or_default();
+        return format!("node {node}  http {}{state}  {down}", member.http);
+    };
+    let health = match &status.reason {
+        _ if survey.is_spare(node) => "holds no data".to_owned(),
+        None => "ready".to_owned(),
+        Some(reason) => format!("not ready: {reason}"),
+    };
+    let (client, http) = (&status.addresses.client, &status.addresses.http);
+    format!(
+        "node {node}  {client}  http {http}  pid {}{state}  {health}",
+        status.pid
+    )
+}
+
+/// A named address at which no node of the cluster is.
+pub(super) fn outsider_line(survey: &Survey, outsider: &Answer) -> String {
+    let Some(status) = &outsider.status else {
+        return outsider.error.clone().unwrap_or_default();
+    };
+    let what = match (outsider.cluster(), outsider.node) {
+        (Some(other), _) if !survey.is_own(outsider) => {
+            format!("belongs to another cluster, {other}")
         }
-        Some(status) => {
-            let id = status.status.as_ref().map(|node| node.node);
-            let state = row.map_or("", |row| row.state.as_str());
-            let state = if matches!(state, "in" | "") {
-                String::new()
-            } else {
-                format!("  {state}")
-            };
-            let health = match &status.reason {
-                None => "ready".to_owned(),
-                Some(reason) => format!("not ready: {reason}"),
-            };
-            let (client, http, pid) =
-                (&status.addresses.client, &status.addresses.http, status.pid);
-            format!(
-                "{}  {client}  http {http}  pid {pid}{state}  {health}",
-                named(id)
-            )
+        (Some(_), Some(node)) if survey.answers(node) => {
+            format!("is a second process of node {node}. Stop the one whose directory is a copy.")
         }
-    }
+        (Some(_), Some(node)) => format!("was node {node}, which is removed. Stop it."),
+        _ => format!(
+            "not ready: {}",
+            status.reason.as_deref().unwrap_or_default()
+        ),
+    };
+    format!("{}  pid {}  {what}", outsider.http, status.pid)
 }
 
 /// Bytes for a reader.

@@ -18,7 +18,7 @@ use serde::Serialize;
 
 use super::MANAGER;
 use super::cluster::{Access, picture, print_json};
-use super::status::ask_all;
+use super::survey::Survey;
 
 /// How long a group without a primary may take to elect one before it counts as lost.
 const ELECTION_PATIENCE: Duration = Duration::from_secs(5);
@@ -197,10 +197,8 @@ fn look(nodes: &[String], only: Option<&str>) -> Result<Vec<Group>, String> {
             return Err(format!("there is no shard {only}"));
         }
     }
-    for status in ask_all(nodes)
-        .into_iter()
-        .filter_map(|answer| answer.status)
-    {
+    let survey = Survey::take(nodes);
+    for status in survey.running().cloned() {
         let http = status.addresses.http;
         let status = status.status.unwrap_or_default();
         if status.lost.is_some() {

@@ -12,7 +12,7 @@ use crate::process::{Running, TempDir, free_port, kvorum, my_turn, wait_for};
 use crate::resp::{Reply, ask, bulk};
 
 /// A running `kvorum up`.
-struct Up {
+pub(crate) struct Up {
     running: Running,
     output: std::path::PathBuf,
     port: u16,
@@ -25,22 +25,22 @@ impl Up {
     }
 
     fn start_with(dir: &TempDir, port: u16, nodes: u16, more: &[&str]) -> Self {
+        let plain = ["--shards", "1", "--router-port", "0"];
+        let up = Self::launch(dir, port, nodes, &[&plain, more].concat());
+        let dashboard = format!("dashboard   http://127.0.0.1:{}/", port + 201);
+        wait_for("the dashboard's address, which is the last line", || {
+            (up.said().lines().last() == Some(&dashboard)).then_some(())
+        });
+        up
+    }
+
+    /// Starts it, and waits until it says "ready".
+    pub(crate) fn launch(dir: &TempDir, port: u16, nodes: u16, more: &[&str]) -> Self {
         let output = dir.path().join("up.out");
         let file = fs::File::create(&output).expect("a file");
         let (port_text, nodes_text) = (port.to_string(), nodes.to_string());
         let data = dir.path().join("data");
-        let arguments = [
-            "up",
-            "--shards",
-            "1",
-            "--router-port",
-            "0",
-            "--port",
-            &port_text,
-            "--nodes",
-            &nodes_text,
-            "--dir",
-        ];
+        let arguments = ["up", "--port", &port_text, "--nodes", &nodes_text, "--dir"];
         let child = kvorum(&arguments)
             .arg(data)
             .args(more)
@@ -62,19 +62,15 @@ impl Up {
             );
             up.said().lines().any(|line| line == "ready").then_some(())
         });
-        let dashboard = format!("dashboard   http://127.0.0.1:{}/", port + 201);
-        wait_for("the dashboard's address, which is the last line", || {
-            (up.said().lines().last() == Some(&dashboard)).then_some(())
-        });
         up
     }
 
-    fn said(&self) -> String {
+    pub(crate) fn said(&self) -> String {
         fs::read_to_string(&self.output).expect("its output")
     }
 
     /// Ctrl-C.
-    fn interrupt(mut self) {
+    pub(crate) fn interrupt(mut self) {
         signal("-INT", self.running.child.id());
         let status = wait_for("the end", || {
             self.running.child.try_wait().expect("a status")
@@ -82,7 +78,7 @@ impl Up {
         assert!(status.success(), "{status}: {}", self.said());
     }
 
-    fn status(&self, node: u16) -> Option<ProcessStatus> {
+    pub(crate) fn status(&self, node: u16) -> Option<ProcessStatus> {
         get(
             &format!("127.0.0.1:{}", self.port + 200 + node),
             "/api/v1/status",
@@ -120,7 +116,7 @@ impl Up {
 }
 
 /// Asks until something other than a refusal comes; the port is of any node.
-fn eventually(port: u16, words: &[&str]) -> Reply {
+pub(crate) fn eventually(port: u16, words: &[&str]) -> Reply {
     wait_for("a reply", || match ask(port, words) {
         Ok(Reply::Error(_)) | Err(_) => None,
         Ok(reply) => Some(reply),

@@ -13,7 +13,7 @@ use kvorum_secret::Secret;
 /// `--cluster` a job is one of this machine.
 #[derive(Args)]
 pub(crate) struct SiteOptions {
-    /// Work with a cluster: clients' addresses of its nodes or routers
+    /// Work with a cluster: client or HTTP addresses of its nodes or routers
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
     cluster: Vec<String>,
     /// The cluster's password, if it has one

@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 use crate::error::{Error, Result};
 
 /// How long a connection may take, and a reply.
-const CONNECT_PATIENCE: Duration = Duration::from_secs(2);
-const REPLY_PATIENCE: Duration = Duration::from_secs(5);
+pub(super) const CONNECT_PATIENCE: Duration = Duration::from_secs(2);
+pub(super) const REPLY_PATIENCE: Duration = Duration::from_secs(5);
 /// Between two tries.
 const PAUSE: Duration = Duration::from_millis(30);
 /// Nothing that is kept here is longer: the store's own limit of a value, and room.
@@ -240,7 +240,7 @@ fn senseless(command: &str, reply: &Reply) -> Error {
 }
 
 fn connect(at: &str, password: Option<&str>) -> io::Result<BufReader<TcpStream>> {
-    let stream = dial(at, CONNECT_PATIENCE)?;
+    let stream = super::ports::dial_client_port(at)?;
     stream.set_read_timeout(Some(REPLY_PATIENCE))?;
     stream.set_write_timeout(Some(REPLY_PATIENCE))?;
     let mut link = BufReader::new(stream);

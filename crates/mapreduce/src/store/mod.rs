@@ -24,6 +24,7 @@
 pub(crate) mod client;
 pub(crate) mod jobs;
 pub(crate) mod pages;
+mod ports;
 pub(crate) mod tenure;
 
 use std::time::Duration;
@@ -45,7 +46,7 @@ pub(crate) const INDEX: &str = "{mr}:jobs";
 /// Where the store is.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct StoreOptions {
-    /// Clients' addresses of nodes or routers of the cluster that keeps the jobs
+    /// Client or HTTP addresses of nodes or routers of the cluster that keeps the jobs
     #[arg(
         long,
         value_name = "HOST:PORT,...",

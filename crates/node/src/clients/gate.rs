@@ -140,6 +140,10 @@ impl Node {
         }
         let spec = match kvorum_kv::find(args) {
             Ok(spec) => spec,
+            Err(_) if links::asks_for_api(args) => {
+                let text = links::http_port_refusal(&self.shared.config);
+                return self.refuse_unrun(client, seq, args, text.as_bytes());
+            }
             Err(refusal) => return self.refuse_unrun(client, seq, args, refusal.text()),
         };
         client.stamp = figures.stamp(spec);

@@ -18,6 +18,7 @@ use kvorum_kv::Spec;
 use kvorum_resp::{Args, ArgsBuf, Outcome};
 
 use super::connections::Client;
+use crate::config::Config;
 use crate::group::Group;
 
 /// Said on a router's link where another client would be held.
@@ -45,6 +46,18 @@ fn linked(client: &mut Client, args: Args<'_>) -> Result<(), &'static str> {
     }
     client.is_router = true;
     Ok(())
+}
+
+/// Whether a request is the first line of an HTTP request for the API.
+pub(super) fn asks_for_api(args: Args<'_>) -> bool {
+    args.len() == 3 && args.get(1).starts_with(b"/api/") && args.get(2) == b"HTTP/1.1"
+}
+
+/// The reply to such a request. `kvorum ctl` and `--join` read the port from its end.
+pub(super) fn http_port_refusal(config: &Config) -> String {
+    let own = config.members.get(&config.node);
+    let port = own.map_or(0, |own| own.http_port);
+    format!("ERR this port is for Redis clients; HTTP is on port {port}")
 }
 
 /// The routers that have links here, by the address of their HTTP interface: the host that the link comes

@@ -689,6 +689,7 @@ impl Group {
             leading: self.leading(),
             primary: self.primary(),
             slots: self.served().runs().collect(),
+            level: keyspace.map_or(kvorum_kv::LEVEL_FIRST, Keyspace::level),
             term: self.raft.term().get(),
             commit: self.raft.commit().get(),
             applied: self.state.as_ref().map_or(0, |state| state.applied.get()),

@@ -14,6 +14,7 @@ use kvorum_cluster::{Addresses, Capacity, Command, Refusal, Reply};
 use serde::{Deserialize, Serialize};
 
 use super::cluster::{Failure, unexpected};
+use super::standing::Standing;
 use super::{Shared, client};
 use crate::config::Advertised;
 use crate::identity::Manifest;
@@ -96,6 +97,18 @@ impl Shared {
             let Some(state) = self.cluster() else {
                 continue;
             };
+            match self.standing(&state, manifest) {
+                Standing::Member => {}
+                Standing::Removed => return,
+                // Both would announce their addresses in turn, for ever.
+                Standing::Duplicate(text) => {
+                    if text != complaint {
+                        tracing::error!("{text}");
+                        complaint = text;
+                    }
+                    continue;
+                }
+            }
             let is_known = state.nodes().get(&node).is_none_or(|known| {
                 known.addresses == *addresses && known.capacity == capacity(said.memory)
             });

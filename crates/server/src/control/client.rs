@@ -1,6 +1,6 @@
 //! Asking a node's HTTP interface, from the command line: one request, one answer, no keeping alive.
 
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
@@ -10,8 +10,8 @@ use serde::de::DeserializeOwned;
 use super::admin::{PROOF_HEADER, prove};
 use kvorum_secret::Secret;
 
-/// How long connecting may take.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// How long connecting may take, and an answer that needs no other node.
+pub(super) const PATIENCE: Duration = Duration::from_secs(5);
 /// How long an answer may take: longer than a node waits for the shard manager, so that what it then says is
 /// heard.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(40);
@@ -23,6 +23,8 @@ const ANSWER_BYTES_MAX: u64 = 64 << 20;
 pub struct Error {
     /// Whether the node has understood and said no: asked again it says the same.
     pub is_refusal: bool,
+    /// The error reply, if a port for Redis clients has answered.
+    pub(super) redis_reply: Option<String>,
     text: String,
 }
 
@@ -34,8 +36,11 @@ impl std::fmt::Display for Error {
 
 impl From<String> for Error {
     fn from(text: String) -> Self {
-        let is_refusal = false;
-        Self { is_refusal, text }
+        Self {
+            is_refusal: false,
+            redis_reply: None,
+            text,
+        }
     }
 }
 
@@ -50,7 +55,21 @@ impl From<Error> for String {
 /// # Errors
 /// If the node cannot be reached, or says no; then with what it said.
 pub fn get<T: DeserializeOwned>(address: &str, path: &str) -> Result<T, Error> {
-    read(address, &request(address, "GET", path, b"", None)?)
+    read(
+        address,
+        &request(address, "GET", path, b"", None, ANSWER_PATIENCE)?,
+    )
+}
+
+/// Asks for a page that a process answers by itself, and gives up on a process that hangs within seconds.
+///
+/// # Errors
+/// As for [`get`].
+pub fn get_soon<T: DeserializeOwned>(address: &str, path: &str) -> Result<T, Error> {
+    read(
+        address,
+        &request(address, "GET", path, b"", None, PATIENCE)?,
+    )
 }
 
 /// Gives an order, with a proof if there is a secret to make one with.
@@ -64,7 +83,10 @@ pub fn post<T: DeserializeOwned>(
     secret: Option<&Secret>,
 ) -> Result<T, Error> {
     let body = serde_json::to_vec(body).map_err(|error| error.to_string())?;
-    read(address, &request(address, "POST", path, &body, secret)?)
+    read(
+        address,
+        &request(address, "POST", path, &body, secret, ANSWER_PATIENCE)?,
+    )
 }
 
 /// Asks one of these nodes after the other, until one has an answer.
@@ -96,6 +118,7 @@ fn request(
     path: &str,
     body: &[u8],
     secret: Option<&Secret>,
+    patience: Duration,
 ) -> Result<Vec<u8>, Error> {
     let proof = match secret {
         Some(secret) => format!("{PROOF_HEADER}: {}\r\n", prove(secret, path, body)),
@@ -106,13 +129,25 @@ fn request(
          content-type: application/json\r\ncontent-length: {}\r\n{proof}\r\n",
         body.len()
     );
-    let answer = exchange(address, head.as_bytes(), body)
-        .map_err(|error| format!("cannot ask {address}: {error}"))?;
+    let request = [head.as_bytes(), body].concat();
+    let answer = exchange(address, &request, patience).map_err(|error| match error.kind() {
+        std::io::ErrorKind::WouldBlock => {
+            format!("{address} does not answer within {} s", patience.as_secs())
+        }
+        _ => format!("cannot ask {address}: {error}"),
+    })?;
     body_of(address, &answer).map(<[u8]>::to_vec)
 }
 
 /// What was asked for, if an answer has it.
 fn body_of<'a>(address: &str, answer: &'a [u8]) -> Result<&'a [u8], Error> {
+    if let Some(reply) = answer.strip_prefix(b"-") {
+        return Err(Error {
+            redis_reply: Some(String::from_utf8_lossy(reply).trim().to_owned()),
+            ..format!("{address} is a port for Redis clients: give the HTTP address of a node")
+                .into()
+        });
+    }
     let (status, body) =
         parse(answer).ok_or_else(|| format!("{address} does not answer like a kvorum node"))?;
     if (200..300).contains(&status) {
@@ -124,20 +159,32 @@ fn body_of<'a>(address: &str, answer: &'a [u8]) -> Result<&'a [u8], Error> {
         false => format!("{address}: {reason}"),
     };
     let is_refusal = (400..500).contains(&status);
-    Err(Error { is_refusal, text })
+    Err(Error {
+        is_refusal,
+        ..text.into()
+    })
 }
 
-fn exchange(address: &str, head: &[u8], body: &[u8]) -> std::io::Result<Vec<u8>> {
+/// Sends a request and reads the answer. Of another protocol than HTTP it reads one line: such a server
+/// keeps the connection open.
+pub(super) fn exchange(
+    address: &str,
+    request: &[u8],
+    patience: Duration,
+) -> std::io::Result<Vec<u8>> {
     let mut last_error = std::io::Error::from(std::io::ErrorKind::NotFound);
     for target in address.to_socket_addrs()? {
         match TcpStream::connect_timeout(&target, PATIENCE) {
             Ok(mut stream) => {
-                stream.set_read_timeout(Some(ANSWER_PATIENCE))?;
+                stream.set_read_timeout(Some(patience))?;
                 stream.set_write_timeout(Some(PATIENCE))?;
-                stream.write_all(head)?;
-                stream.write_all(body)?;
+                stream.write_all(request)?;
+                let mut stream = BufReader::new(stream.take(ANSWER_BYTES_MAX));
                 let mut answer = Vec::new();
-                stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer)?;
+                stream.read_until(b'\n', &mut answer)?;
+                if answer.starts_with(b"HTTP/") {
+                    stream.read_to_end(&mut answer)?;
+                }
                 return Ok(answer);
             }
             Err(error) => last_error = error,

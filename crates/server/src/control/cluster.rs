@@ -24,6 +24,8 @@ use super::{Shared, lock};
 
 /// How long an order may take. The core gives it up sooner.
 const ORDER_PATIENCE: Duration = Duration::from_secs(30);
+/// A drained node that has been silent for so long is removed without waiting for it.
+const SILENT_MS_MIN: u64 = 2000;
 
 /// What an operator can order.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -50,7 +52,7 @@ pub enum Order {
     },
     /// Even the slots out.
     Rebalance,
-    /// End a move without moving, if that can still be.
+    /// Cancel a move, if it is not too late.
     CancelMove {
         /// Its number.
         id: u64,
@@ -280,7 +282,7 @@ impl Shared {
     ///
     /// # Errors
     /// If it was refused, not done, or nobody knows.
-    pub async fn carry_out(&self, given: &Given) -> Result<Carried, Failure> {
+    pub async fn carry_out(self: &Arc<Self>, given: &Given) -> Result<Carried, Failure> {
         let state = self
             .cluster()
             .ok_or("this node has heard nothing of the shard manager yet: try again")
@@ -289,12 +291,38 @@ impl Shared {
             once: given.issuer.map(|issuer| (IssuerId(issuer), 1)),
             command: given.order.command(&state)?,
         };
+        if let Command::RemoveNode { node } = request.command {
+            self.maybe_declare_dead(&state, node).await?;
+        }
         match self.manage(request).await? {
             Reply::Refused(refusal) => Err(Failure::Refused(format!("refused: {refusal}"))),
             reply => Ok(Carried {
                 text: text_of(&reply),
             }),
         }
+    }
+
+    /// Declares a node dead that is drained and silent. The shard manager waits for a living node to delete its
+    /// old replicas, so the operator could otherwise not remove this one before `--node-dead-ms` has passed.
+    async fn maybe_declare_dead(
+        self: &Arc<Self>,
+        state: &State,
+        node: NodeId,
+    ) -> Result<(), Failure> {
+        let mut shards = state.shards().values();
+        let is_awaited = state.node_state(node) == Some(cluster::NodeState::Draining)
+            && shards.all(|shard| shard.replica_on(node).is_none())
+            && state.orders_for_node(node).next().is_some();
+        if !is_awaited {
+            return Ok(());
+        }
+        let look = self.look().await;
+        let mut nodes = look.overview.nodes.iter();
+        if nodes.any(|view| view.node == node.get() && view.silent_ms >= SILENT_MS_MIN) {
+            let witnesses = Vec::new();
+            self.manage(Command::ReportDead { node, witnesses }).await?;
+        }
+        Ok(())
     }
 
     /// Has the shard manager know somebody who may give one order.
@@ -320,6 +348,7 @@ impl Shared {
         &self,
         control: impl FnOnce(u64) -> Control,
     ) -> Result<Reply, Failure> {
+        self.check_member()?;
         let (token, answered) = {
             let mut orders = lock(&self.orders);
             orders.next += 1;
@@ -491,6 +520,20 @@ pub struct MovePicture {
     pub slots: u32,
     /// Whether it was asked to end.
     pub cancelled: bool,
+}
+
+impl Picture {
+    /// Orders pictures by age. After a recovery the shard manager may have fewer entries than before.
+    #[must_use]
+    pub fn newness(&self) -> (usize, u64) {
+        (self.recoveries.len(), self.applied)
+    }
+
+    /// The node with this id, if it is a member.
+    #[must_use]
+    pub fn node(&self, node: u64) -> Option<&NodePicture> {
+        self.nodes.iter().find(|known| known.node == node)
+    }
 }
 
 impl From<&State> for Picture {

@@ -120,6 +120,7 @@ async fn readyz(State(shared): App, uri: Uri) -> Response {
 }
 
 fn readiness(shared: &Shared) -> Result<(), String> {
+    shared.check_member()?;
     match (shared.phase(), shared.published()) {
         (Phase::Uninitialised, _) => {
             Err("a new node: make a cluster of it with `kvorum ctl init`".to_owned())
@@ -178,6 +179,7 @@ pub(super) async fn process_status(shared: &Shared) -> ProcessStatus {
         addresses: shared.settings.advertised.clone(),
         ready: readiness.is_ok(),
         reason: readiness.err(),
+        removed: shared.check_member().is_err(),
         status: published,
     }
 }
@@ -203,18 +205,17 @@ fn members(shared: &Shared, plan: Option<Plan>) -> Vec<Member> {
 
 /// The cluster as the shard manager knows it.
 async fn cluster(State(shared): App) -> Response {
-    shared.status_from_now().await;
-    match shared.cluster() {
-        Some(state) => axum::Json(Picture::from(&*state)).into_response(),
-        None => nothing_heard(),
+    match current_state(&shared).await {
+        Ok(state) => axum::Json(Picture::from(&*state)).into_response(),
+        Err(reason) => text(StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
     }
 }
 
 /// A config by its number, the newest without one.
 async fn config(State(shared): App, Query(wanted): Query<ConfigQuery>) -> Response {
-    shared.status_from_now().await;
-    let Some(state) = shared.cluster() else {
-        return nothing_heard();
+    let state = match current_state(&shared).await {
+        Ok(state) => state,
+        Err(reason) => return text(StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
     };
     match ConfigPicture::of(&state, wanted.number) {
         Ok(config) => axum::Json(config).into_response(),
@@ -222,9 +223,12 @@ async fn config(State(shared): App, Query(wanted): Query<ConfigQuery>) -> Respon
     }
 }
 
-fn nothing_heard() -> Response {
-    let reason = "this node has heard nothing of the shard manager yet\n";
-    text(StatusCode::SERVICE_UNAVAILABLE, reason.to_owned())
+/// The shard manager's state. A removed node has only an outdated one.
+async fn current_state(shared: &Shared) -> Result<Arc<kvorum_cluster::State>, String> {
+    shared.check_member()?;
+    shared.status_from_now().await;
+    let unheard = || "this node has heard nothing of the shard manager yet".to_owned();
+    shared.cluster().ok_or_else(unheard)
 }
 
 async fn cluster_order(State(shared): App, Admitted { what, .. }: Admitted<Given>) -> Response {

@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 use super::announce::capacity;
 use super::cluster::{Failure, unexpected};
 use super::init::{Commit, InitState, Prepare};
-use super::{Phase, Shared, client};
+use super::{Phase, Shared, client, ports};
 use crate::config::{Advertised, Settings};
 use crate::disk::replace_file;
 use crate::identity::{Manifest, Plan, PlannedNode};
@@ -157,7 +157,13 @@ impl Shared {
         }
         cluster?;
         let secret = self.settings.secret.as_ref();
-        client::post(node, "/api/v1/admin/join", join, secret).map(Some)
+        client::post(
+            &ports::find_node(node)?.0,
+            "/api/v1/admin/join",
+            join,
+            secret,
+        )
+        .map(Some)
     }
 
     /// Whether this manifest was written by a join that was interrupted before its last step.
@@ -216,7 +222,7 @@ pub(crate) fn check_cluster(settings: &Settings, manifest: &Manifest) -> Result<
 
 /// The name of the cluster in which the node at this HTTP address takes part.
 fn cluster_of(node: &str) -> Result<String, client::Error> {
-    let answer: InitState = client::get(node, "/api/v1/init")?;
+    let answer: InitState = client::get(&ports::find_node(node)?.0, "/api/v1/init")?;
     match answer.plan {
         Some(plan) if answer.state == "started" => Ok(plan.cluster_name()),
         _ => Err(format!("{node} belongs to no cluster yet (`kvorum ctl init` makes one)").into()),

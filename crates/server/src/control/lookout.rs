@@ -4,7 +4,7 @@
 //! HTTP, and the routers that have links to them. It does so only while somebody looks, and then at most
 //! twice a second, however many look: whoever comes between gets what the last look has seen.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -13,6 +13,7 @@ use tokio::sync::Mutex;
 use super::admin::unix_ms;
 use super::ask::{Answer, Question, ask_all};
 use super::overview::{Heard, Overview, Sources};
+use super::ports::STATUS_PATH;
 use super::routers::Routers;
 use super::status::ProcessStatus;
 use super::{Shared, http};
@@ -24,12 +25,12 @@ const AGE: Duration = Duration::from_millis(450);
 const GAP_MAX: Duration = Duration::from_secs(10);
 
 const OF_NODES: Question<'static> = Question {
-    path: "/api/v1/status",
+    path: STATUS_PATH,
     bytes_max: 16 << 20,
 };
 /// A router says less: a few hundred bytes of each command that it has seen.
 const OF_ROUTERS: Question<'static> = Question {
-    path: "/api/v1/status",
+    path: STATUS_PATH,
     bytes_max: 512 << 10,
 };
 
@@ -83,7 +84,7 @@ impl Shared {
         look
     }
 
-    /// The HTTP interfaces of all other nodes.
+    /// The HTTP interfaces of all other nodes, each once: a new node may have the address of a dead one.
     pub(super) fn http_of_others(&self, own: &ProcessStatus) -> Vec<String> {
         let Some(state) = self.cluster() else {
             return Vec::new();
@@ -93,9 +94,11 @@ impl Shared {
             .nodes()
             .iter()
             .filter(|(node, _)| Some(node.get()) != id);
-        others
+        let mut addresses: BTreeSet<String> = others
             .map(|(_, node)| node.addresses.http.to_string())
-            .collect()
+            .collect();
+        addresses.remove(&own.addresses.http);
+        addresses.into_iter().collect()
     }
 }
 

@@ -20,12 +20,14 @@ pub mod jobs;
 pub mod join;
 mod lookout;
 pub mod overview;
+pub mod ports;
 pub mod recover;
 pub mod remembered;
 mod routers;
 #[cfg(test)]
 mod samples;
 mod shares;
+mod standing;
 pub mod status;
 pub mod traffic;
 
@@ -69,6 +71,8 @@ pub struct Shared {
     cluster: Mutex<Option<Arc<kvorum_cluster::State>>>,
     /// What is kept for the next life; from when this node takes part.
     memory: OnceLock<Memory>,
+    /// What to tell the operator, once this node has learned that it was removed.
+    removal: OnceLock<String>,
     /// What went through this node lately.
     history: Mutex<History>,
     /// What went through the cluster, as it was last asked for.
@@ -130,6 +134,7 @@ impl Shared {
             published: Mutex::new(None),
             cluster: Mutex::default(),
             memory: OnceLock::new(),
+            removal: OnceLock::new(),
             history: Mutex::default(),
             traffic: LastTraffic::default(),
             lookout: Lookout::default(),

@@ -13,7 +13,7 @@ use kvorum_cluster::{MANAGER, MoveId, State};
 use serde::{Deserialize, Serialize};
 
 use super::cluster::{Picture, ShardPicture};
-use super::status::{GroupStatus, MoveStatus, ProcessStatus};
+use super::status::{GroupStatus, MoveStatus, ProcessStatus, last_heard};
 use crate::router::http::RouterReport;
 
 /// Most characters of a reason that a router gives. It may be anybody's.
@@ -83,7 +83,7 @@ pub struct NodeView {
     pub answers: bool,
     /// For how long it has not, in milliseconds.
     pub silent_ms: u64,
-    /// Whether clients get answers there.
+    /// Whether clients get answers there; a node that is meant to hold no data redirects them.
     pub ready: bool,
     /// Why it does not answer, or clients get no answers.
     pub reason: Option<String>,
@@ -107,6 +107,8 @@ pub struct NodeView {
 pub struct GroupView {
     /// The node of its primary, if one is known.
     pub primary: Option<u64>,
+    /// The level by which it applies entries, if a replica answers.
+    pub level: Option<u32>,
     /// The term.
     pub term: u64,
     /// The last entry that is committed.
@@ -237,7 +239,7 @@ impl Sources<'_> {
         let Some(state) = self.manager else {
             return blank;
         };
-        let (picture, said) = (Picture::from(state), Said::by(self.nodes));
+        let (picture, said) = (Picture::from(state), Said::by(self.nodes, own));
         let shards = picture.shards.iter().map(|shard| said.shard(state, shard));
         let moves = state.moves().iter();
         Overview {
@@ -269,10 +271,16 @@ impl Sources<'_> {
             let heard = self.nodes.iter().find(|heard| heard.http == known.http);
             let said = all_said.nodes.get(&known.node);
             let status = said.and_then(|said| said.status.as_ref());
+            let is_spare = known.replicas == 0 && said.is_some_and(|said| said.holds_no_data());
+            let silent_ms = || {
+                let by_peers = last_heard(known.node, all_said.nodes.values().copied());
+                let by_looks = heard.map_or(0, |heard| heard.silent_ms);
+                by_peers.map_or(0, |peer| peer.silent_ms).max(by_looks)
+            };
             let reason = match (said, heard.map(|heard| &heard.answer)) {
-                (Some(said), _) => said.reason.clone(),
+                (Some(said), _) => said.reason.clone().filter(|_| !is_spare),
                 (None, Some(Err(reason))) => Some(reason.clone()),
-                (None, Some(Ok(_))) => Some("another process answers at its address".to_owned()),
+                (None, Some(Ok(other))) => Some(address_taken(other, self.own.cluster.as_deref())),
                 (None, None) => Some("it was not asked yet".to_owned()),
             };
             let links = status.map_or(0, |status| {
@@ -282,10 +290,8 @@ impl Sources<'_> {
                 node: known.node,
                 state: known.state.clone(),
                 answers: said.is_some(),
-                silent_ms: heard
-                    .filter(|_| said.is_none())
-                    .map_or(0, |heard| heard.silent_ms),
-                ready: said.is_some_and(|said| said.ready),
+                silent_ms: said.map_or_else(silent_ms, |_| 0),
+                ready: is_spare || said.is_some_and(|said| said.ready),
                 reason,
                 client: known.client.clone(),
                 http: known.http.clone(),
@@ -296,6 +302,20 @@ impl Sources<'_> {
             }
         });
         nodes.collect()
+    }
+}
+
+/// Why a node of this cluster counts as down although a process answers at its address.
+#[must_use]
+pub fn address_taken(by: &ProcessStatus, cluster: Option<&str>) -> String {
+    match by.node() {
+        Some(node) if by.cluster.as_deref() == cluster => {
+            format!("node {node} has its address now")
+        }
+        _ if by.cluster.is_none() => {
+            "a node with an empty directory has its address now".to_owned()
+        }
+        _ => "another process answers at its address".to_owned(),
     }
 }
 
@@ -311,11 +331,14 @@ struct Said<'a> {
 }
 
 impl<'a> Said<'a> {
-    fn by(nodes: &'a [Heard<ProcessStatus>]) -> Self {
+    fn by(nodes: &'a [Heard<ProcessStatus>], own: &ProcessStatus) -> Self {
         let mut all = Self::default();
         for said in nodes.iter().filter_map(|heard| heard.answer.as_ref().ok()) {
+            let Some(node) = said.node().filter(|_| said.cluster == own.cluster) else {
+                continue;
+            };
+            all.nodes.entry(node).or_insert(said);
             let Some(status) = &said.status else { continue };
-            all.nodes.entry(status.node).or_insert(said);
             for group in status.manager.iter().chain(&status.groups) {
                 let replicas = all.replicas.entry(group.group).or_default();
                 replicas.push((status.node, group));
@@ -368,6 +391,7 @@ impl<'a> Said<'a> {
         let replicas = state.shards().get(&id).map(|shard| shard.replicas.values());
         let view = GroupView {
             primary,
+            level: newest.map(|newest| newest.level),
             term: newest.map_or(0, |newest| newest.term),
             commit: newest.map_or(0, |newest| newest.commit),
             recovered: newest.is_some_and(|newest| newest.recovered),

@@ -89,6 +89,7 @@ fn replica(group: u64, node: u64) -> GroupStatus {
         }
         .to_owned(),
         primary: Some(primary),
+        level: 2,
         term: 4,
         commit: 5230,
         applied: 5230,
@@ -125,6 +126,7 @@ fn process(node: u64, state: &State) -> ProcessStatus {
         addresses: address(node),
         ready: true,
         reason: None,
+        removed: false,
         status: Some(NodeStatus {
             node,
             uptime_ms: 754_000,

@@ -2,12 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use kvorum_node::LEVEL_FIRST;
 use kvorum_node::status::{Counters, Status};
 use serde::{Deserialize, Serialize};
 
 use crate::config::Advertised;
 use crate::control::figures::{Figures, Spread};
 use crate::lane::TICK;
+
+/// Why a node without a replica of any shard is not ready. It is no fault.
+const HOLDS_NO_DATA: &str = "this node holds no data: it is drained or has just joined";
 
 /// One node.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -46,6 +50,11 @@ pub struct NodeStatus {
     pub memory_max_bytes: u64,
     /// When the last snapshot was stored in this life, in Unix milliseconds; 0 for never.
     pub last_snapshot_ms: u64,
+    /// The highest level that its program can apply.
+    #[serde(default = "level_first")]
+    pub level_max: u32,
+    /// What it has heard from the other nodes.
+    pub peers: Vec<PeerStatus>,
     /// Moves from shards that this node leads.
     pub moves: Vec<MoveStatus>,
     /// The replica of the shard manager, if one is here.
@@ -54,6 +63,40 @@ pub struct NodeStatus {
     pub groups: Vec<GroupStatus>,
     /// What only ever grows, by name.
     pub counters: BTreeMap<String, u64>,
+}
+
+/// A program that reports no level knows only the first.
+fn level_first() -> u32 {
+    LEVEL_FIRST
+}
+
+/// What a node has heard from another node.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PeerStatus {
+    /// The other node.
+    pub node: u64,
+    /// Milliseconds since it was last heard; if never, since it is known here.
+    pub silent_ms: u64,
+    /// The highest level that its program can apply; `None` if it was never heard.
+    pub level_max: Option<u32>,
+}
+
+/// The latest news that these processes have of another node.
+///
+/// A process that started after the node fell silent knows only a part of the silence. So it counts only if
+/// no process has heard the node, and then the longest part is the best.
+pub fn last_heard<'a>(
+    node: u64,
+    processes: impl Iterator<Item = &'a ProcessStatus>,
+) -> Option<&'a PeerStatus> {
+    let statuses = processes.filter_map(|process| process.status.as_ref());
+    let (heard, unheard): (Vec<_>, Vec<_>) = statuses
+        .flat_map(|status| &status.peers)
+        .filter(|peer| peer.node == node)
+        .partition(|peer| peer.level_max.is_some());
+    let latest = heard.into_iter().min_by_key(|peer| peer.silent_ms);
+    latest.or_else(|| unheard.into_iter().max_by_key(|peer| peer.silent_ms))
 }
 
 /// How large batches of writes were; each is an entry of a log.
@@ -170,6 +213,9 @@ pub struct GroupStatus {
     pub primary: Option<u64>,
     /// The slots that it serves: first and last of each run.
     pub slots: Vec<(u16, u16)>,
+    /// The level by which it applies entries.
+    #[serde(default = "level_first")]
+    pub level: u32,
     /// The term.
     pub term: u64,
     /// The commit index.
@@ -227,6 +273,11 @@ pub struct FollowerStatus {
 impl From<&Status> for NodeStatus {
     fn from(status: &Status) -> Self {
         let tick_ms = TICK.as_millis() as u64;
+        let peers = status.peers.iter().map(|peer| PeerStatus {
+            node: peer.node.get(),
+            silent_ms: peer.silent_ticks * tick_ms,
+            level_max: peer.level_max.map(u32::from),
+        });
         Self {
             node: status.node.get(),
             incarnation: status.incarnation,
@@ -251,6 +302,8 @@ impl From<&Status> for NodeStatus {
             },
             memory_max_bytes: status.memory_bytes_max.unwrap_or(0),
             last_snapshot_ms: status.last_snapshot_ms,
+            level_max: status.level_max.into(),
+            peers: peers.collect(),
             moves: status.moves.iter().map(MoveStatus::from).collect(),
             manager: status.manager.as_ref().map(GroupStatus::from),
             groups: status.groups.iter().map(GroupStatus::from).collect(),
@@ -320,6 +373,7 @@ impl From<&kvorum_node::status::GroupStatus> for GroupStatus {
             role: group.role.to_owned(),
             primary: group.primary.map(kvorum_base::NodeId::get),
             slots: group.slots.clone(),
+            level: group.level,
             term: group.term,
             commit: group.commit,
             applied: group.applied,
@@ -356,12 +410,12 @@ impl NodeStatus {
             return Err("stopping".to_owned());
         }
         if self.groups.is_empty() {
-            return Err("no group has a replica here yet".to_owned());
+            return Err(HOLDS_NO_DATA.to_owned());
         }
         match self.groups.iter().find(|group| group.primary.is_none()) {
             // A start writes what it found once more before it promises anything.
             Some(_) if self.disk_full => Err("the disk is full".to_owned()),
-            Some(group) => Err(format!("group {} has no primary", group.group)),
+            Some(group) => Err(format!("shard {} has no primary", group.group)),
             None => Ok(()),
         }
     }
@@ -386,8 +440,29 @@ pub struct ProcessStatus {
     pub ready: bool,
     /// If not, why.
     pub reason: Option<String>,
+    /// Whether it has learned that it was removed from the cluster.
+    #[serde(default)]
+    pub removed: bool,
     /// What the lane last said of itself.
     pub status: Option<NodeStatus>,
+}
+
+impl ProcessStatus {
+    /// Which node this process is. While it loads its data, that is the newest member at its addresses.
+    #[must_use]
+    pub fn node(&self) -> Option<u64> {
+        let members = self.members.iter();
+        let here = members.filter(|member| member.addresses == self.addresses);
+        let running = self.status.as_ref().map(|status| status.node);
+        running.or_else(|| here.map(|member| member.node).max())
+    }
+
+    /// Whether it is a working member without a replica of any shard.
+    #[must_use]
+    pub fn holds_no_data(&self) -> bool {
+        let reason = self.status.as_ref().and_then(|status| status.ready().err());
+        !self.removed && reason.as_deref() == Some(HOLDS_NO_DATA)
+    }
 }
 
 /// One node of the cluster.

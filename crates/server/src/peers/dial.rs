@@ -2,14 +2,15 @@
 
 use std::cell::Cell;
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use kvorum_base::NodeId;
+use kvorum_cluster::NodeState;
 use kvorum_node::Link;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 
-use super::handshake::{self, Identity};
+use super::handshake::{self, Dialer, Identity};
 use crate::clients::accept::tune;
 use crate::lane::Lane;
 
@@ -19,6 +20,9 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// wait long for its peers.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// A link that ends sooner counts as a failed attempt: two processes with one id would otherwise take the link
+/// from each other as fast as they can.
+const LIFE_MIN: Duration = Duration::from_secs(1);
 /// Strangers that may be in the middle of a handshake.
 const HANDSHAKES_MAX: u32 = 64;
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(5);
@@ -51,21 +55,31 @@ pub(crate) async fn dial_for_ever(
             Ok(stream) => {
                 let ended = lane.core().link_up(&lane, peer.node, link, stream);
                 last_error.clear();
+                let began = Instant::now();
                 let _ = ended.await;
-                pause = PAUSE_MIN;
+                if began.elapsed() >= LIFE_MIN {
+                    pause = PAUSE_MIN;
+                    continue;
+                }
             }
             Err(error) => {
-                // Once for each reason: a node that is down for an hour fills no log.
+                if is_news(&lane, Some(peer.node), &error) {
+                    tracing::warn!(peer = %peer.node, address = peer.address, "no link: {error}");
+                }
                 if error != last_error {
                     lane.metrics().peer_handshakes_failed.one();
-                    tracing::warn!(peer = %peer.node, address = peer.address, ?link, "no link: {error}");
                     last_error = error;
                 }
-                sleep(pause).await;
-                pause = (pause * 2).min(PAUSE_MAX);
             }
         }
+        sleep(pause).await;
+        pause = (pause * 2).min(PAUSE_MAX);
     }
+}
+
+fn is_news(lane: &Lane, dialled: Option<NodeId>, text: &str) -> bool {
+    let journal = &mut lane.core().peers.journal;
+    journal.is_news(dialled, text, Instant::now())
 }
 
 async fn dial(identity: &Identity, peer: &PeerAddress, link: Link) -> Result<TcpStream, String> {
@@ -93,7 +107,10 @@ pub(crate) async fn accept_peers(lane: Rc<Lane>, identity: Rc<Identity>, listene
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => {
-                tracing::warn!("cannot accept a peer: {error}");
+                let text = format!("cannot accept a peer: {error}");
+                if is_news(&lane, None, &text) {
+                    tracing::warn!("{text}");
+                }
                 sleep(Duration::from_millis(50)).await;
                 continue;
             }
@@ -114,15 +131,28 @@ pub(crate) async fn accept_peers(lane: Rc<Lane>, identity: Rc<Identity>, listene
 
 async fn answer(lane: &Rc<Lane>, identity: &Identity, mut stream: TcpStream) {
     tune(&stream, KEEPALIVE_IDLE, KEEPALIVE_INTERVAL);
-    let from = stream.peer_addr();
-    let known = |node: NodeId| node < identity.node && lane.core().mesh.knows(node);
-    match timeout(PATIENCE, handshake::accept(&mut stream, identity, known)).await {
+    let from = stream.peer_addr().ok().map(|from| from.ip().to_string());
+    let judge = |node: NodeId| {
+        let core = lane.core();
+        match core.node.cluster().and_then(|state| state.node_state(node)) {
+            _ if node < identity.node && core.mesh.knows(node) => Dialer::Member,
+            Some(NodeState::Gone) => Dialer::Removed,
+            _ => Dialer::Unknown,
+        }
+    };
+    match timeout(PATIENCE, handshake::accept(&mut stream, identity, judge)).await {
         Ok(Ok((node, link))) => {
             lane.core().link_up(lane, node, link, stream);
         }
         Ok(Err(error)) => {
             lane.metrics().peer_handshakes_failed.one();
-            tracing::warn!(?from, "a peer's connection was refused: {error}");
+            let text = match error.kind() {
+                std::io::ErrorKind::PermissionDenied => error.to_string(),
+                _ => format!("A connection to the peer port ended in its handshake: {error}"),
+            };
+            if is_news(lane, None, &text) {
+                tracing::warn!(from, "{text}");
+            }
         }
         Err(_) => lane.metrics().peer_handshakes_failed.one(),
     }

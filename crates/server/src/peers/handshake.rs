@@ -45,6 +45,17 @@ pub struct Identity {
     pub secret: Secret,
 }
 
+/// What the acceptor knows of the node that dials.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Dialer {
+    /// It may dial this node.
+    Member,
+    /// It was removed from the cluster.
+    Removed,
+    /// Neither.
+    Unknown,
+}
+
 /// Convinces the node at the other end, and is convinced.
 ///
 /// # Errors
@@ -92,33 +103,21 @@ pub async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
     }
 }
 
-/// The other side of [`dial`]. `known` says whether a node may dial us.
+/// The other side of [`dial`]. `judge` says whether a node may dial us.
 ///
 /// # Errors
 /// If the connection ends, or the other side cannot prove itself.
 pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     identity: &Identity,
-    known: impl Fn(NodeId) -> bool,
+    judge: impl Fn(NodeId) -> Dialer,
 ) -> io::Result<(NodeId, Link)> {
     let mut hello = [0; HELLO_LEN];
     stream.read_exact(&mut hello).await?;
     let claim = Claim::read(&hello)?;
-    let refusal = if claim.version != VERSION {
-        Some((REFUSED_VERSION, "another version of the peer protocol"))
-    } else if claim.cluster != identity.cluster {
-        Some((REFUSED_CLUSTER, "another cluster"))
-    } else if claim.to != identity.node || !known(claim.from) {
-        Some((
-            REFUSED_NODE,
-            "not meant for this node, or from an unknown one",
-        ))
-    } else {
-        None
-    };
-    if let Some((status, reason)) = refusal {
+    if let Some((status, reason)) = claim.refusal(identity, judge(claim.from)) {
         stream.write_all(&[status]).await?;
-        return Err(refused(reason));
+        return Err(refused(&reason));
     }
     let nonce: [u8; NONCE_LEN] = random();
     let mut answer = vec![OK];
@@ -133,7 +132,10 @@ pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
         .verify("kvorum dialer", &[&hello, &nonce], &proof)
     {
         stream.write_all(&[REFUSED_PROOF]).await?;
-        return Err(refused("it does not know the cluster's secret"));
+        return Err(refused(&format!(
+            "Refused node {}: it does not know the cluster's secret.",
+            claim.from
+        )));
     }
     stream.write_all(&[OK]).await?;
     Ok((claim.from, claim.link))
@@ -150,7 +152,8 @@ struct Claim {
 
 impl Claim {
     fn read(hello: &[u8; HELLO_LEN]) -> io::Result<Self> {
-        let malformed = |_| refused("its first bytes are not those of a kvorum node");
+        let malformed =
+            |_| refused("Refused a connection: the peer port is for kvorum nodes only.");
         let mut reader = Reader::new(hello);
         if reader.take(MAGIC.len(), "magic").map_err(malformed)? != MAGIC {
             return Err(malformed(reader.malformed("magic")));
@@ -166,6 +169,33 @@ impl Claim {
             from: NodeId(reader.u64("from").map_err(malformed)?),
             to: NodeId(reader.u64("to").map_err(malformed)?),
         })
+    }
+
+    /// The status for the dialer and the line for the operator, if this claim is refused.
+    fn refusal(&self, identity: &Identity, dialer: Dialer) -> Option<(u8, String)> {
+        let Self { from, to, .. } = self;
+        let (status, reason) = match dialer {
+            _ if self.version != VERSION => (
+                REFUSED_VERSION,
+                "it speaks another version of the peer protocol. Run the same program on all nodes.",
+            ),
+            _ if self.cluster != identity.cluster => (
+                REFUSED_CLUSTER,
+                "it belongs to another cluster, which has a node at this address. Remove that node there.",
+            ),
+            Dialer::Removed => (REFUSED_NODE, "it was removed from this cluster. Stop it."),
+            _ if *to != identity.node => {
+                let text = format!(
+                    "Refused a link to node {to}: node {} has its address now. If node {to} is gone for good, \
+                     drain and remove it with `kvorum ctl nodes`.",
+                    identity.node
+                );
+                return Some((REFUSED_NODE, text));
+            }
+            Dialer::Unknown => (REFUSED_NODE, "this node has not heard of it yet."),
+            Dialer::Member => return None,
+        };
+        Some((status, format!("Refused node {from}: {reason}")))
     }
 }
 
@@ -193,6 +223,13 @@ mod tests {
         }
     }
 
+    fn judge(node: NodeId) -> Dialer {
+        match node {
+            NodeId(2) => Dialer::Member,
+            _ => Dialer::Unknown,
+        }
+    }
+
     /// Node 2 dials; both results.
     fn meet(
         dialer: Identity,
@@ -206,7 +243,7 @@ mod tests {
             let (mut near, mut far) = tokio::io::duplex(1024);
             tokio::join!(
                 async move { dial(&mut near, &dialer, NodeId(to), Link::Bulk).await },
-                async move { accept(&mut far, &acceptor, |node| node == NodeId(2)).await },
+                async move { accept(&mut far, &acceptor, judge).await },
             )
         })
     }
@@ -277,7 +314,7 @@ mod tests {
             let (status, accepted) =
                 tokio::join!(
                     thief,
-                    async move { accept(&mut far, &acceptor, |_| true).await }
+                    async move { accept(&mut far, &acceptor, judge).await }
                 );
             assert_eq!(status, REFUSED_PROOF);
             accepted.expect_err("refused");

@@ -5,6 +5,7 @@ use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
+use std::time::Instant;
 
 use bytes::{Buf, Bytes};
 use kvorum_base::NodeId;
@@ -18,6 +19,7 @@ use tokio::task::AbortHandle;
 use super::dial::PeerAddress;
 use super::frames::Frames;
 use super::handshake::link_number;
+use super::journal::REPLACED;
 use crate::lane::{Core, Lane};
 
 /// Pieces written at once.
@@ -103,7 +105,7 @@ impl Core {
     ) -> oneshot::Receiver<()> {
         let key = (node, link_number(link));
         if let Some(serial) = self.peers.links.get(&key).map(|old| old.serial) {
-            self.link_down(node, link, serial, "replaced by a new connection");
+            self.link_down(node, link, serial, REPLACED);
         }
         let (read, socket) = stream.into_split();
         let serial = self.peers.next_serial();
@@ -122,7 +124,9 @@ impl Core {
         if let Some(out) = self.peers.links.get_mut(&key) {
             out.reader = Some(task.abort_handle());
         }
-        tracing::info!(peer = %node, ?link, "link up");
+        if self.peers.journal.link_up(node, Instant::now()) {
+            tracing::info!(peer = %node, ?link, "link up");
+        }
         ended
     }
 
@@ -141,7 +145,12 @@ impl Core {
             reader.abort();
         }
         self.metrics.peer_resets.one();
-        tracing::info!(peer = %node, ?link, "link down: {reason}");
+        let (journal, now) = (&mut self.peers.journal, Instant::now());
+        if let Some(warning) = journal.link_down(node, reason, now) {
+            tracing::warn!(peer = %node, "{warning}");
+        } else if journal.is_steady(node, now) {
+            tracing::info!(peer = %node, ?link, "link down: {reason}");
+        }
         self.step(Event::PeerReset { node });
     }
 

@@ -9,6 +9,7 @@
 pub mod dial;
 pub(crate) mod frames;
 pub mod handshake;
+mod journal;
 pub mod link;
 pub(crate) mod mesh;
 
@@ -18,6 +19,7 @@ use kvorum_base::NodeId;
 use kvorum_node::Link;
 
 use handshake::link_number;
+use journal::Journal;
 use link::LinkOut;
 
 /// The links to all other nodes.
@@ -26,6 +28,7 @@ pub(crate) struct Peers {
     links: BTreeMap<(NodeId, u8), LinkOut>,
     /// Tells a link from the one that replaced it.
     next_serial: u64,
+    journal: Journal,
 }
 
 impl Peers {
@@ -33,6 +36,7 @@ impl Peers {
         Self {
             links: BTreeMap::new(),
             next_serial: 1,
+            journal: Journal::default(),
         }
     }
 

@@ -17,6 +17,7 @@ use tokio::task::AbortHandle;
 use super::hub::{Core, Hub};
 use crate::clients::accept::tune;
 use crate::clients::write::write_out;
+use crate::control::ports::client_address_of_http;
 
 /// How long a node may take to accept a connection.
 const DIAL_PATIENCE: Duration = Duration::from_secs(1);
@@ -41,20 +42,24 @@ impl Drop for LinkSocket {
 
 /// Connects to a node and tells the brain how that went.
 pub(crate) async fn dial(hub: Rc<Hub>, link: LinkId, address: String) {
-    let connecting = tokio::time::timeout(DIAL_PATIENCE, TcpStream::connect(&address));
+    let learned = hub.core().client_addresses.get(&address).cloned();
+    let target = learned.unwrap_or_else(|| address.clone());
+    let connecting = tokio::time::timeout(DIAL_PATIENCE, TcpStream::connect(target));
     let reason = match connecting.await {
-        Ok(Ok(stream)) => return connected(&hub, link, stream),
+        Ok(Ok(stream)) => return connected(&hub, link, address, stream),
         Ok(Err(error)) => error.to_string(),
         Err(_) => "it does not answer".to_owned(),
     };
+    // The node may come back with another port for clients.
+    hub.core().client_addresses.remove(&address);
     let reason = &reason;
     hub.core().step(Event::LinkDown { link, reason });
 }
 
-fn connected(hub: &Rc<Hub>, link: LinkId, stream: TcpStream) {
+fn connected(hub: &Rc<Hub>, link: LinkId, address: String, stream: TcpStream) {
     tune(&stream, KEEPALIVE, KEEPALIVE);
     let (read, socket) = stream.into_split();
-    let task = tokio::task::spawn_local(read_link(hub.clone(), link, read));
+    let task = tokio::task::spawn_local(read_link(hub.clone(), link, address, read));
     let socket = LinkSocket {
         socket,
         reader: task.abort_handle(),
@@ -70,8 +75,29 @@ fn connected(hub: &Rc<Hub>, link: LinkId, stream: TcpStream) {
 }
 
 /// Reads until the link ends.
-async fn read_link(hub: Rc<Hub>, link: LinkId, mut socket: OwnedReadHalf) {
+async fn read_link(hub: Rc<Hub>, link: LinkId, address: String, mut socket: OwnedReadHalf) {
+    // No Redis reply begins like "HTTP/1.1 400".
+    let mut first = [0];
+    if socket.peek(&mut first).await.is_ok() && first == *b"H" {
+        return learn_client_address(&hub, link, address).await;
+    }
     std::future::poll_fn(|context| poll_read(&mut hub.core(), link, &mut socket, context)).await;
+}
+
+/// Ends a link that leads to an HTTP interface, and asks there where the next one should go.
+async fn learn_client_address(hub: &Hub, link: LinkId, http: String) {
+    let asked = http.clone();
+    let found = tokio::task::spawn_blocking(move || client_address_of_http(&asked)).await;
+    let mut core = hub.core();
+    let reason = match found.unwrap_or_else(|error| Err(error.to_string())) {
+        Ok(client) => {
+            let reason = format!("the node takes clients at {client}");
+            core.client_addresses.insert(http, client);
+            reason
+        }
+        Err(reason) => reason,
+    };
+    core.link_broke(link, &reason);
 }
 
 fn poll_read(

@@ -43,6 +43,8 @@ pub(crate) struct Core {
     pub(crate) scratch: Box<[u8]>,
     pub(crate) clients: Clients,
     pub(crate) links: BTreeMap<LinkId, LinkSocket>,
+    /// The address for clients behind each address that turned out to be an HTTP interface.
+    pub(crate) client_addresses: BTreeMap<String, String>,
     pub(crate) shared: Arc<Shared>,
     /// Clients paused although all of their output was taken.
     drained: Vec<ConnId>,
@@ -97,6 +99,7 @@ impl Hub {
             scratch: vec![0; SCRATCH_BYTES].into_boxed_slice(),
             clients: Clients::new(),
             links: BTreeMap::new(),
+            client_addresses: BTreeMap::new(),
             shared: shared.clone(),
             drained: Vec::new(),
             dead: Vec::new(),

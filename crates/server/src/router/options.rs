@@ -19,8 +19,8 @@ pub struct RouterOptions {
     )]
     pub listen: SocketAddr,
 
-    /// Nodes of the cluster, by their addresses for clients. One is enough, and more are better: the others
-    /// are found by asking these
+    /// Nodes of the cluster, by their client or HTTP addresses. One is enough, and more are better: the
+    /// others are found by asking these
     #[arg(
         long,
         env = "KVORUM_ROUTER_CLUSTER",

@@ -195,7 +195,7 @@ fn measure_size(options: &ScaleOptions, settings: &Settings, nodes: u16) -> Resu
     let mut slices = settings.slice.map(|_| Slices::new()).transpose()?;
     let point = runtime
         .block_on(cluster.begin())
-        .and_then(|()| load(settings, &cluster, slices.as_mut()));
+        .and_then(|_| load(settings, &cluster, slices.as_mut()));
     runtime.block_on(cluster.stop());
     drop(slices);
     let _ = std::fs::remove_dir_all(&dir);

@@ -18,13 +18,14 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use kvorum_server::control::ports::client_address;
 use tokio::time::sleep;
 
 use self::kind::words_of;
 use self::report::{Progress, Report, name_of};
 use self::source::{Address, Head, Load, NO_KEY, Reader, Record, Source};
 use self::target::{Put, Target, is_too_long};
-use super::status::ask_all;
+use super::survey::Survey;
 
 /// How often keys are copied or compared again that were written or ended meanwhile, and the pause before a
 /// comparison.
@@ -80,17 +81,14 @@ pub(super) struct Options {
 
 /// Copies, compares, prints.
 pub(super) fn run(cluster: &[String], options: &Options) -> Result<(), String> {
-    let mut to = options.to.clone();
+    let named = options.to.iter().map(|address| client_address(address));
+    let mut to = named.collect::<Result<Vec<_>, _>>()?;
     if to.is_empty() {
-        let answers = ask_all(cluster);
-        let nodes = answers.into_iter().filter_map(|answer| answer.status);
-        to.extend(nodes.map(|node| node.addresses.client));
-    }
-    if to.is_empty() {
-        return Err(format!(
-            "no node answers at {}: name a router or a node with --to",
-            cluster.join(", ")
-        ));
+        let survey = Survey::take(cluster);
+        survey
+            .entrances()
+            .map_err(|error| format!("{error}. Or name a router or a node with --to"))?;
+        to.extend(survey.running().map(|node| node.addresses.client.clone()));
     }
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

@@ -1,0 +1,105 @@
+//! `kvorum ctl nodes`: list, drain and remove nodes.
+
+use clap::Subcommand;
+use kvorum_server::control::cluster::Order;
+
+use super::cluster::{Access, give, print_json};
+use super::survey::Survey;
+
+#[derive(Subcommand)]
+pub(super) enum Nodes {
+    /// List the nodes
+    List,
+    /// Put a node's replicas elsewhere and give it no more
+    Drain {
+        /// The node
+        node: u64,
+    },
+    /// Let a drained node have replicas again
+    Undrain {
+        /// The node
+        node: u64,
+    },
+    /// Forget a node that is drained, dead or damaged and has no replica any more
+    Remove {
+        /// The node
+        node: u64,
+    },
+}
+
+pub(super) fn run(named: &[String], command: &Nodes, access: &Access) -> Result<(), String> {
+    let survey = Survey::take(named);
+    let entrances = survey.entrances()?;
+    match *command {
+        Nodes::List => list(&survey, access),
+        Nodes::Drain { node } | Nodes::Undrain { node } => {
+            let draining = matches!(command, Nodes::Drain { .. });
+            note_shared_address(&survey, node);
+            give(&entrances, &Order::DrainNode { node, draining }, access)
+        }
+        Nodes::Remove { node } => remove(&survey, entrances, node, access),
+    }
+}
+
+fn list(survey: &Survey, access: &Access) -> Result<(), String> {
+    let picture = survey
+        .picture
+        .as_ref()
+        .ok_or("no node knows the shard manager's state yet: try again")?;
+    if access.json {
+        return print_json(picture);
+    }
+    for node in &picture.nodes {
+        let down = survey
+            .member(node.node)
+            .and_then(|member| survey.down(member));
+        let down = down.map_or_else(String::new, |down| format!("  {down}"));
+        println!(
+            "  node {}  {}  {} replicas  clients {}  http {}{down}",
+            node.node, node.state, node.replicas, node.client, node.http
+        );
+    }
+    Ok(())
+}
+
+fn remove(
+    survey: &Survey,
+    mut entrances: Vec<String>,
+    node: u64,
+    access: &Access,
+) -> Result<(), String> {
+    note_shared_address(survey, node);
+    let running = survey.member(node).filter(|member| member.status.is_some());
+    // A removed node hears nothing any more, not even the answer to this order.
+    if let Some(running) = running.filter(|_| entrances.len() > 1) {
+        entrances.retain(|http| *http != running.http);
+    }
+    give(&entrances, &Order::RemoveNode { node }, access)?;
+    if let Some(status) = running.and_then(|running| running.status.as_ref()) {
+        eprintln!(
+            "Node {node} still runs at {} (pid {}). Stop it.",
+            status.addresses.client, status.pid
+        );
+    }
+    Ok(())
+}
+
+/// Tells the old node from the new one, if an order is about one of two nodes at one address.
+fn note_shared_address(survey: &Survey, node: u64) {
+    let Some(meant) = survey.known(node) else {
+        return;
+    };
+    let all = survey.picture.iter().flat_map(|picture| &picture.nodes);
+    let here = all.filter(|known| known.http == meant.http);
+    let (running, down): (Vec<u64>, Vec<u64>) = here
+        .map(|known| known.node)
+        .partition(|node| survey.answers(*node));
+    if let Some(new) = running.first() {
+        for old in down {
+            eprintln!(
+                "Node {old} is down. The process at its address {} is node {new}.",
+                meant.client
+            );
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! When the nodes of `kvorum up` count as ready.
+//!
+//! The operator may have changed the cluster since it was made. A node that is drained, removed or damaged
+//! never serves, and is not waited for. A node that joined later is not started here, and matters only if a
+//! shard has no primary without it.
+
+use crate::ctl::MANAGER;
+use crate::ctl::survey::Survey;
+
+/// A cluster that serves all keys.
+pub(crate) struct Ready {
+    /// The HTTP address of a node that is a working member.
+    pub(super) http: String,
+    /// Its address for clients.
+    pub(super) client: String,
+    /// A line for each node that does not serve.
+    pub(super) notes: Vec<String>,
+}
+
+/// Asks the nodes with these HTTP addresses, node 1 first; the error says what the cluster waits for.
+pub(super) fn check(own: &[String]) -> Result<Ready, String> {
+    let survey = Survey::take(own);
+    let later = survey.members.range(own.len() as u64 + 1..);
+    let absent = later.filter(|(_, member)| member.status.is_none());
+    let absent: Vec<String> = absent
+        .map(|(node, _)| format!("node {node} joined later and is not running: start it with its own `kvorum node` command"))
+        .collect();
+    let waiting = |reason: String| [&[reason], &absent[..]].concat().join("; ");
+    if survey.picture.is_none() {
+        return Err(waiting(
+            "no node knows the shard manager's state".to_owned(),
+        ));
+    }
+    let mut notes = Vec::new();
+    for node in 1..=own.len() as u64 {
+        notes.extend(
+            note_on(&survey, node)
+                .map_err(|reason| waiting(format!("node {node} is not ready: {reason}")))?,
+        );
+    }
+    let mut groups = survey.needed_groups().into_iter();
+    let unled = groups.find(|(id, group)| *id != MANAGER && group.primary().is_none());
+    // If all nodes run, only a recovery can help such a shard, and that needs the cluster running.
+    if let Some((shard, _)) = unled.filter(|_| !absent.is_empty()) {
+        return Err(waiting(format!("shard {shard} has no primary")));
+    }
+    let best = survey.running().min_by_key(|status| !status.ready);
+    let best = best.ok_or_else(|| waiting("no node answers".to_owned()))?;
+    notes.extend(absent);
+    Ok(Ready {
+        http: best.addresses.http.clone(),
+        client: best.addresses.client.clone(),
+        notes,
+    })
+}
+
+/// Nothing for a node that serves, a line for one that never will, and an error for one that is waited for.
+fn note_on(survey: &Survey, node: u64) -> Result<Option<String>, String> {
+    let Some(member) = survey.member(node) else {
+        return Ok(Some(format!("node {node} was removed from the cluster")));
+    };
+    let Some(status) = &member.status else {
+        return Err(member.error.clone().unwrap_or_default());
+    };
+    if let Some(reason) = status
+        .status
+        .as_ref()
+        .and_then(|status| status.lost.as_ref())
+    {
+        return Ok(Some(format!("node {node} is out of service: {reason}")));
+    }
+    match (survey.is_spare(node), survey.is_drained(node)) {
+        (true, true) => Ok(Some(format!("node {node} is drained and holds no data"))),
+        (true, false) => Ok(Some(format!("node {node} holds no data"))),
+        (false, _) => status.reason.clone().map_or(Ok(None), Err),
+    }
+}

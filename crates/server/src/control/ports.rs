@@ -1,0 +1,120 @@
+//! From one port of a process to another.
+//!
+//! A node or a router has a port for clients and a port for HTTP. Every tool accepts both, and finds the one
+//! that it needs here. The HTTP interface names the port for clients in its status. A node's port for clients
+//! names the HTTP port in its reply to an HTTP request; for routers and older nodes the default is tried.
+
+use serde::Deserialize;
+
+use super::client::{self, Error};
+use super::status::ProcessStatus;
+use crate::config::HTTP_PORT_OFFSET;
+use crate::identity::split_address;
+use crate::router::http::RouterReport;
+
+/// The page on which a node or a router describes itself.
+pub const STATUS_PATH: &str = "/api/v1/status";
+/// How far the default HTTP port is from the port for clients: a node's, a router's.
+const HTTP_OFFSETS: [u16; 2] = [HTTP_PORT_OFFSET, 1];
+
+/// What answers on that page.
+#[derive(Deserialize)]
+#[serde(untagged, expecting = "it is no kvorum node and no router")]
+enum Process {
+    Node(Box<ProcessStatus>),
+    Router(Box<RouterReport>),
+}
+
+impl Process {
+    /// Its address for clients, given its HTTP address.
+    fn client_address(&self, http: &str) -> String {
+        match self {
+            Self::Node(node) => node.addresses.client.clone(),
+            Self::Router(router) => with_port(http, router.port),
+        }
+    }
+}
+
+/// The HTTP address and the status of the node at an address of either kind. A router leads to one of its
+/// nodes.
+///
+/// # Errors
+/// If no node answers there.
+pub fn find_node(address: &str) -> Result<(String, ProcessStatus), Error> {
+    let as_node = |address: &str| match find_process(address).ok()? {
+        (http, Process::Node(status)) => Some((http, *status)),
+        (_, Process::Router(_)) => None,
+    };
+    match find_process(address)? {
+        (http, Process::Node(status)) => Ok((http, *status)),
+        (_, Process::Router(router)) => {
+            let mut linked = router.nodes.iter().filter(|node| node.links > 0);
+            let found = linked.find_map(|node| as_node(&node.address));
+            found.ok_or_else(|| format!("the router at {address} reaches no node").into())
+        }
+    }
+}
+
+/// The HTTP address of a node that may belong to no cluster yet: its port for clients is closed until then.
+/// An address at which nothing answers stays as it is.
+#[must_use]
+pub fn http_address(address: &str) -> String {
+    let found = find_process(address).ok();
+    let found = found.or_else(|| at_default_port(address, HTTP_PORT_OFFSET));
+    found.map_or_else(|| address.to_owned(), |(http, _)| http)
+}
+
+/// The address for clients that an address of either kind stands for. Any Redis may be there, so HTTP is sent
+/// only to a server that has spoken it. An address at which nothing answers stays as it is.
+///
+/// # Errors
+/// If an HTTP server answers that is no node and no router.
+pub fn client_address(address: &str) -> Result<String, String> {
+    match client::exchange(address, b"*1\r\n$4\r\nPING\r\n", client::PATIENCE) {
+        Ok(answer) if answer.starts_with(b"HTTP/") => client_address_of_http(address),
+        _ => Ok(address.to_owned()),
+    }
+}
+
+/// The address for clients of the process with this HTTP address.
+pub(crate) fn client_address_of_http(http: &str) -> Result<String, String> {
+    match client::get_soon::<Process>(http, STATUS_PATH) {
+        Ok(process) => Ok(process.client_address(http)),
+        Err(_) => Err(format!(
+            "{http} is an HTTP server, but does not answer like a kvorum node"
+        )),
+    }
+}
+
+fn find_process(address: &str) -> Result<(String, Process), Error> {
+    let error = match client::get_soon(address, STATUS_PATH) {
+        Ok(process) => return Ok((address.to_owned(), process)),
+        Err(error) => error,
+    };
+    let Some(reply) = &error.redis_reply else {
+        return Err(error);
+    };
+    let named = reply.rsplit_once("HTTP is on port ");
+    if let Some(port) = named.and_then(|(_, port)| port.parse().ok()) {
+        let http = with_port(address, port);
+        return client::get_soon(&http, STATUS_PATH).map(|process| (http, process));
+    }
+    let mut offsets = HTTP_OFFSETS.into_iter();
+    offsets
+        .find_map(|offset| at_default_port(address, offset))
+        .ok_or(error)
+}
+
+/// The process at a default HTTP port, if it confirms that the given port is its port for clients.
+fn at_default_port(client: &str, offset: u16) -> Option<(String, Process)> {
+    let (_, port) = split_address(client).ok()?;
+    let http = with_port(client, port.checked_add(offset)?);
+    let process: Process = client::get_soon(&http, STATUS_PATH).ok()?;
+    let confirmed = split_address(&process.client_address(&http)).ok()?.1;
+    (confirmed == port).then_some((http, process))
+}
+
+fn with_port(address: &str, port: u16) -> String {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    format!("{host}:{port}")
+}
