@@ -94,10 +94,8 @@ impl Shared {
         let mut complaint = String::new();
         loop {
             std::thread::sleep(LOOK);
-            let Some(state) = self.cluster() else {
-                continue;
-            };
-            match self.standing(&state, manifest) {
+            let state = self.cluster();
+            match self.standing(state.as_deref(), manifest) {
                 Standing::Member => {}
                 Standing::Removed => return,
                 // Both would announce their addresses in turn, for ever.
@@ -109,6 +107,7 @@ impl Shared {
                     continue;
                 }
             }
+            let Some(state) = state else { continue };
             let is_known = state.nodes().get(&node).is_none_or(|known| {
                 known.addresses == *addresses && known.capacity == capacity(said.memory)
             });

@@ -47,10 +47,12 @@ impl Shared {
     }
 
     /// Finds out what this process is to the cluster; `state` is the newest that the links have brought.
-    pub(super) fn standing(&self, state: &State, manifest: &Manifest) -> Standing {
+    pub(super) fn standing(&self, state: Option<&State>, manifest: &Manifest) -> Standing {
+        let Some(state) = state else {
+            return self.standing_of_newcomer(manifest);
+        };
         let known_at = match state.node_state(NodeId(manifest.node)) {
-            // The state is older than this node.
-            None => return Standing::Member,
+            None => return self.standing_of_newcomer(manifest),
             Some(NodeState::Gone) => return self.removed(&Picture::from(state), manifest),
             Some(_) => match self.maybe_ask_others(state, manifest) {
                 None => http_of(state, manifest),
@@ -64,6 +66,26 @@ impl Shared {
         duplicate.map_or(Standing::Member, Standing::Duplicate)
     }
 
+    /// The same for a node that has seen no state with itself in it. It cannot tell a state before its joining
+    /// from one after its removal, so it believes only a primary that has applied its whole log.
+    fn standing_of_newcomer(&self, manifest: &Manifest) -> Standing {
+        if self.metrics.peer_links.get() > 0 {
+            return Standing::Member;
+        }
+        let current = manifest.plan.members.iter().find_map(|member| {
+            let http = &member.addresses.http;
+            let manager = process_at(http, manifest)?.status?.manager?;
+            let is_current = manager.role == "leader" && manager.applied == manager.last;
+            is_current.then(|| picture_at(http))?
+        });
+        match current {
+            Some(picture) if picture.node(manifest.node).is_none() => {
+                self.removed(&picture, manifest)
+            }
+            _ => Standing::Member,
+        }
+    }
+
     /// A newer state from another node, if this one has links to fewer than half of them.
     fn maybe_ask_others(&self, state: &State, manifest: &Manifest) -> Option<Picture> {
         let nodes = state.nodes().iter();
@@ -75,7 +97,7 @@ impl Shared {
         let own = Picture::from(state).newness();
         others.find_map(|(_, node)| {
             let http = node.addresses.http.to_string();
-            let picture: Picture = client::get_soon(&http, "/api/v1/cluster").ok()?;
+            let picture = picture_at(&http)?;
             (picture.newness() > own && process_at(&http, manifest).is_some()).then_some(picture)
         })
     }
@@ -114,6 +136,10 @@ impl Shared {
 fn http_of(state: &State, manifest: &Manifest) -> Option<String> {
     let own = state.nodes().get(&NodeId(manifest.node))?;
     Some(own.addresses.http.to_string())
+}
+
+fn picture_at(http: &str) -> Option<Picture> {
+    client::get_soon(http, "/api/v1/cluster").ok()
 }
 
 /// The process at an address, if it belongs to this cluster.
