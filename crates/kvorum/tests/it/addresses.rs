@@ -8,6 +8,7 @@ use crate::moves::{orders, picture, wait_until_settled};
 use crate::nodes::{Node, cluster};
 use crate::process::{TempDir, free_port, my_turn, wait_for};
 use crate::resp::{ask, bulk, ok};
+use crate::standing::{ALL_WELL, wait_for_ctl, wait_for_status};
 
 #[test]
 fn a_node_remembers_those_that_joined() {
@@ -42,6 +43,22 @@ fn a_node_remembers_those_that_joined() {
     for node in &nodes[..3] {
         node.wait_until_ready();
     }
+}
+
+#[test]
+fn a_node_that_was_down_learns_of_a_primary_that_joined_meanwhile() {
+    let _turn = my_turn();
+    let dir = TempDir::new();
+    let mut nodes = cluster(&dir, 3);
+    let third = nodes[2].http();
+    nodes[1].kill();
+    let _fourth = join(&dir, &nodes, "four", &[]);
+    wait_for_ctl(&third, &["nodes", "drain", "2"], &["done"]);
+    wait_for_status(&third, &["drained  DOWN"]);
+    wait_for_ctl(&third, &["primary", "transfer", "0", "4"], &["\n"]);
+    wait_for_status(&third, &["shard manager  primary on node 4"]);
+    nodes[1].restart();
+    wait_for_status(&third, &[ALL_WELL, "drained  holds no data"]);
 }
 
 #[test]

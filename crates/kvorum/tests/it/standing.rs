@@ -18,7 +18,7 @@ pub(crate) const ALL_WELL: &str = "everything is where it should be";
 const SOME_ATTEMPTS: Duration = Duration::from_secs(2);
 
 /// Repeats a command of `kvorum ctl` until it prints all these texts.
-fn wait_for_ctl(cluster: &str, words: &[&str], texts: &[&str]) -> String {
+pub(crate) fn wait_for_ctl(cluster: &str, words: &[&str], texts: &[&str]) -> String {
     let begin = std::time::Instant::now();
     loop {
         let output = kvorum(&["ctl", "--cluster", cluster])

@@ -73,6 +73,9 @@ impl Node {
         if now.is_multiple_of(REPORT_TICKS) || is_news {
             self.report();
         }
+        if now.is_multiple_of(2 * REPORT_TICKS) {
+            self.maybe_seek_state();
+        }
         self.give_up_asks();
     }
 
@@ -94,6 +97,7 @@ impl Node {
                 for node in &report.lost {
                     self.peer_lost(*node);
                 }
+                self.maybe_pass_state_on(from, report.held);
                 let reports = &mut self.shared.manager.reports;
                 reports.insert(from, (report, now));
             }

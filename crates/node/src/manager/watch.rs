@@ -13,7 +13,7 @@ use kvorum_cluster::limits::{MOVE_BYTES_MAX, MOVE_SLOTS_MAX};
 
 use super::MANAGER;
 use crate::format::manager::{Led, ManagerMessage, Report};
-use crate::limits::{LARGE_SLOTS_MAX, STATE_RETRY_TICKS};
+use crate::limits::{LARGE_SLOTS_MAX, REPORT_TICKS, STATE_RETRY_TICKS};
 use crate::node::Node;
 
 /// What was sent to those who watch: how new it was, and when.
@@ -83,6 +83,38 @@ impl Node {
                 let reports = &mut self.shared.manager.reports;
                 reports.insert(own, (report, now));
             }
+        }
+    }
+
+    /// Reports to all nodes while no primary is heard, so that one with a newer state sends it. Otherwise:
+    ///
+    /// 1. Node 2 is down while node 4 joins and becomes the manager's primary.
+    /// 2. Node 2 returns. Only node 4 would tell it of node 4, over a link that node 2 has to dial.
+    pub(super) fn maybe_seek_state(&mut self) {
+        let shared = &self.shared;
+        let is_heard = |node| shared.peers.silent_ticks(node, shared.now_tick) < 2 * REPORT_TICKS;
+        if shared.primary_of(MANAGER).is_some_and(is_heard) {
+            return;
+        }
+        let report = self.own_report();
+        for node in self.shared.config.members.keys() {
+            let message = ManagerMessage::Report(report.clone());
+            self.shared.peers.send_manager(*node, message);
+        }
+    }
+
+    /// Sends the state to a node that holds an older one and reports here although the primary is elsewhere.
+    pub(super) fn maybe_pass_state_on(&mut self, to: NodeId, held: Index) {
+        let shared = &mut self.shared;
+        let primary = shared.primary_of(MANAGER);
+        if primary.is_some_and(|primary| primary != shared.config.node)
+            && let Some(state) = shared
+                .cluster
+                .as_ref()
+                .filter(|state| state.newness() > held)
+        {
+            let message = ManagerMessage::State(state.encode().into());
+            shared.peers.send_manager(to, message);
         }
     }
 
