@@ -28,8 +28,8 @@ impl Keyspace {
     }
 
     /// Notes how many milliseconds ago the clock was logged, for TTL and PTTL: on an idle shard they
-    /// would stand still. No part of the state. The estimate wavers, so a lower one is ignored: a time to live
-    /// never grows.
+    /// would stand still. No part of the state. The estimate wavers, so a lower one is ignored: a time to
+    /// live never grows.
     pub fn set_since_clock(&mut self, since_clock_ms: u64) {
         self.since_clock = self.since_clock.max(since_clock_ms);
     }

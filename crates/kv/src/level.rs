@@ -5,8 +5,8 @@
 //! the cluster knows the next one. What a program did at a level it does there for ever, and a keyspace never
 //! goes back. Reads go by the level too, or a client would be told two things by two nodes.
 //!
-//! Two kinds of change need a level: whatever moves the state (values, versions, the order of elements, what a
-//! script sees and where it is stopped), and whatever is written in a way that older programs cannot read.
+//! Two kinds of change need a level: whatever moves the state (values, versions, the order of elements, what
+//! a script sees and where it is stopped), and whatever is written in a way that older programs cannot read.
 //! Scripts see replies and sessions keep them, so even the text of an error is of the first kind.
 //!
 //! Each difference between two levels is a [`Rule`], and code asks for the rule, never for a number.

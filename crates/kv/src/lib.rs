@@ -34,7 +34,8 @@
 //!
 //! What it deliberately does not do: it does not know which slots are owned here, who is leader, or how
 //! much memory a machine has; whoever applies asks or tells that first. It holds everything in memory, and
-//! evicts nothing. A database is a part of a key's name. A command that waits finds nothing here, and is run again.
+//! evicts nothing. A database is a part of a key's name. A command that waits finds nothing here, and is run
+//! again.
 
 mod aftermath;
 mod budget;

@@ -76,8 +76,8 @@ pub(crate) const SCRIPT_BYTES_MAX: usize = 512 << 20;
 /// of which a thread has 2 MiB. Beyond that a call fails with "stack overflow", as in Lua.
 pub(crate) const SCRIPT_LEVELS_MAX: u32 = 1500;
 
-/// How many arguments and results one call of `unpack` or `string.byte` has together, as in Redis. Programs try
-/// it out and go by what they find. Beyond it the call fails in Lua's words.
+/// How many arguments and results one call of `unpack` or `string.byte` has together, as in Redis. Programs
+/// try it out and go by what they find. Beyond it the call fails in Lua's words.
 pub(crate) const SCRIPT_CALL_VALUES_MAX: usize = 8000;
 
 /// How long the reply of a script may be: as long as the longest value. Told by an error in its place.

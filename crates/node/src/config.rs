@@ -68,8 +68,8 @@ pub struct Config {
     /// How many bytes of moves are sent in a tick by all groups here; `None` for as many as the targets take,
     /// or [`crate::limits::MOVE_BYTES_BESIDE_CLIENTS`] beside clients.
     pub move_bytes_per_tick: Option<u64>,
-    /// The highest level that this node says it can apply: that of the program, or lower to stand for an older
-    /// one.
+    /// The highest level that this node says it can apply: that of the program, or lower to stand for an
+    /// older one.
     pub level_max: u16,
     /// The bug of this node, in a build for the simulator.
     pub planted: Planted,

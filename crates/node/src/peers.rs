@@ -412,8 +412,9 @@ fn link_of(body: &Body) -> Link {
 }
 
 impl Node {
-    /// Sends an empty frame now and then to the nodes that got no other. Two nodes that only follow have nothing
-    /// to say to each other, and yet each must know whether the other lives and which level it can apply.
+    /// Sends an empty frame now and then to the nodes that got no other. Two nodes that only follow have
+    /// nothing to say to each other, and yet each must know whether the other lives and which level it can
+    /// apply.
     pub(crate) fn greet_peers(&mut self) {
         let Shared {
             config,

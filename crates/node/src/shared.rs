@@ -162,8 +162,8 @@ impl Shared {
 
     /// The highest level that every node can apply which takes part: `None` while that is not known.
     ///
-    /// Not only the members of one group: slots move from any shard to any other, and a replica may be made on
-    /// any node. One that is dead and has no replica any more holds nothing up.
+    /// Not only the members of one group: slots move from any shard to any other, and a replica may be made
+    /// on any node. One that is dead and has no replica any more holds nothing up.
     pub(crate) fn common_level(&self, members: &BTreeMap<ReplicaId, NodeId>) -> Option<u16> {
         let is_alive =
             |node| self.peers.silent_ticks(node, self.now_tick) < self.config.node_dead_ticks;

@@ -113,8 +113,8 @@ pub struct NodeOptions {
     #[arg(long, env = "KVORUM_ELECTION_MS", value_name = "MS")]
     pub election_ms: Option<u64>,
 
-    /// Client or HTTP addresses of nodes of a running cluster: a new node asks them to be taken in, until one does or
-    /// `kvorum ctl init` makes it part of a new cluster
+    /// Client or HTTP addresses of nodes of a running cluster: a new node asks them to be taken in, until one
+    /// does or `kvorum ctl init` makes it part of a new cluster
     #[arg(
         long,
         env = "KVORUM_JOIN",

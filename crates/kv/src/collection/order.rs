@@ -1,8 +1,8 @@
 //! The order of the members of a hash or a set, and how one is found.
 //!
-//! A small collection is *listed*: its members stand in the order in which they came, as programs know it from
-//! Redis, and a search begins at the front. A set of integers stands by their values. A larger collection is
-//! sorted by the keyed hash of its members.
+//! A small collection is *listed*: its members stand in the order in which they came, as programs know it
+//! from Redis, and a search begins at the front. A set of integers stands by their values. A larger
+//! collection is sorted by the keyed hash of its members.
 //!
 //! The form follows from the number and the bytes of the elements alone, so no flag is stored or sent. A
 //! collection is sorted at the moment it outgrows the listed form. One that shrinks stays as it stands, since
@@ -83,8 +83,8 @@ impl CollectionRef<'_> {
         among_integers().unwrap_or_else(|| self.len())
     }
 
-    /// Whether a listed collection is sound after a splice from outside: it has no member twice, and is sorted
-    /// if it has outgrown the form.
+    /// Whether a listed collection is sound after a splice from outside: it has no member twice, and is
+    /// sorted if it has outgrown the form.
     pub(super) fn stays_sound(self, place: u64, end: u64, fresh: &[u8]) -> bool {
         let row = self.row();
         let all = row.range(0, place).chain(Elements::new(fresh));

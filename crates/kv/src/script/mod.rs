@@ -33,7 +33,8 @@ use crate::limits::{
 };
 use crate::script::calls::Calls;
 
-/// The version of Redis that HELLO, INFO and scripts tell. Scripts can store it, so another one needs a level.
+/// The version of Redis that HELLO, INFO and scripts tell. Scripts can store it, so another one needs a
+/// level.
 pub const REDIS_VERSION: &str = "7.2.4";
 
 /// What it takes to find an element of a reply, to write it and to read it again.

@@ -1,8 +1,8 @@
 //! Finding a cluster's nodes from the addresses that the operator has named.
 //!
 //! An address does not say which node answers there: a new node may have the address of a dead one, and a
-//! removed node still answers with the cluster as it last knew it. So all nodes are asked, the newest state of
-//! the shard manager says who the members are, and a process is matched to a member by cluster and id.
+//! removed node still answers with the cluster as it last knew it. So all nodes are asked, the newest state
+//! of the shard manager says who the members are, and a process is matched to a member by cluster and id.
 
 use std::collections::{BTreeMap, BTreeSet};
 

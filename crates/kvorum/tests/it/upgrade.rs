@@ -1,7 +1,7 @@
 //! A cluster of the first release is upgraded node by node, under load.
 //!
-//! `KVORUM_RELEASED` names the program of that release; `.ci/released` makes it. Without it the test says that it
-//! was left out.
+//! `KVORUM_RELEASED` names the program of that release; `.ci/released` makes it. Without it the test says
+//! that it was left out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

@@ -1,7 +1,7 @@
 //! Whether a group has room for another request.
 //!
-//! A full disk and full memory last, so the write is refused. Overload passes, so the request is held, and its
-//! connection is not read meanwhile. A refusal would break the order of a pipeline:
+//! A full disk and full memory last, so the write is refused. Overload passes, so the request is held, and
+//! its connection is not read meanwhile. A refusal would break the order of a pipeline:
 //!
 //! 1. A cluster client sends two writes of one key. The first is answered with TRYAGAIN.
 //! 2. The group catches up and takes the second.
@@ -65,8 +65,8 @@ impl Node {
         Some(Passed::Yes)
     }
 
-    /// Notes which groups have room, before held requests are tried. Such a group takes all of them: they are in
-    /// memory already, and else the first few connections could take the room every time.
+    /// Notes which groups have room, before held requests are tried. Such a group takes all of them: they are
+    /// in memory already, and else the first few connections could take the room every time.
     pub(super) fn look_for_room(&mut self) {
         for at in 0..self.groups.len() {
             self.groups[at].admits_held = self.overload(&self.groups[at]).is_none();

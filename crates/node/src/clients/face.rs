@@ -10,8 +10,8 @@
 //! Replicas may be left out ([`Config::announces_replicas`]). Some clients remember only those whom the last
 //! map named; they then find nobody to ask when the only primary dies.
 //!
-//! A node that has failed is marked in CLUSTER NODES and SHARDS, and its replicas are left out of CLUSTER SLOTS,
-//! which has no marks: clients read from every replica that it names.
+//! A node that has failed is marked in CLUSTER NODES and SHARDS, and its replicas are left out of CLUSTER
+//! SLOTS, which has no marks: clients read from every replica that it names.
 //!
 //! Who is primary is soft state: the highest term heard of wins, and nothing is ever decided by it.
 //! A wrong answer costs the client one redirect.

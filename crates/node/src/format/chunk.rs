@@ -72,8 +72,9 @@ use crate::moves::state::Moves;
 use crate::replicas::Taken;
 
 const MAGIC: &[u8; 4] = b"KVSN";
-/// The version of the pieces of a keyspace with this level. Programs that know only the first level would read
-/// a state of a higher one, and take the next entries for something else than they are: so they must refuse it.
+/// The version of the pieces of a keyspace with this level. Programs that know only the first level would
+/// read a state of a higher one, and take the next entries for something else than they are: so they must
+/// refuse it.
 fn version_at(level: u32) -> u8 {
     if level == LEVEL_FIRST { 1 } else { 2 }
 }

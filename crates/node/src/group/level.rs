@@ -9,8 +9,9 @@ use crate::format::entry::encode_level;
 use crate::shared::Shared;
 
 impl Group {
-    /// Raises the level by which entries are applied, once every node's program knows the next one; the entry goes before
-    /// waiting writes, so no load holds it up and a new cluster applies its first write at the new level.
+    /// Raises the level by which entries are applied, once every node's program knows the next one; the entry
+    /// goes before waiting writes, so no load holds it up and a new cluster applies its first write at the
+    /// new level.
     pub(super) fn propose_level(&mut self, shared: &Shared) {
         let Some(state) = &self.state else { return };
         let level = state.keyspace.level();
@@ -40,8 +41,8 @@ impl Group {
         }
     }
 
-    /// Whether a node's program can read what a message carries. An older one, put back when the level was about
-    /// to be raised, would drop all that comes along with it, of other groups too.
+    /// Whether a node's program can read what a message carries. An older one, put back when the level was
+    /// about to be raised, would drop all that comes along with it, of other groups too.
     pub(super) fn is_understood(
         &self,
         node: NodeId,

@@ -1,7 +1,7 @@
 //! How many bytes of moves a node may send: one account for all of its groups.
 //!
-//! A piece leaves whenever the account is above zero, and a round that clients wait for leaves in any case. What
-//! they take beyond the account is a debt, which later ticks pay back. So the limit holds as a mean.
+//! A piece leaves whenever the account is above zero, and a round that clients wait for leaves in any case.
+//! What they take beyond the account is a debt, which later ticks pay back. So the limit holds as a mean.
 
 use crate::config::Config;
 use crate::limits::{MOVE_BYTES_BESIDE_CLIENTS, MOVE_PIECE_BYTES};

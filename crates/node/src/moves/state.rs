@@ -21,8 +21,8 @@
 //! - *refused* is B's other word, and final: the move can never be received after it.
 //! - *dropped*, *returned*: A knows B's word, and frees the slots, or serves them again.
 //!
-//! A source whose level is above that of the target says more than the target understands: such a piece is not
-//! staged.
+//! A source whose level is above that of the target says more than the target understands: such a piece is
+//! not staged.
 //!
 //! What is staged lies in hidden slots of B's keyspace: so it is in snapshots and counted as memory, and
 //! showing it costs nothing.

@@ -65,7 +65,8 @@ impl Group {
         }
         let own_level = self.state.as_ref().map(|state| state.keyspace.level());
         if Some(level) > own_level {
-            // Its own level is about to be raised, since all programs know it. Until then the piece comes again.
+            // Its own level is about to be raised, since all programs know it. Until then the piece comes
+            // again.
             return self.tell_progress(node, source, id, shared);
         }
         // What is staged is refused nothing when it is applied: it has to be what the source has. So it is

@@ -302,8 +302,9 @@ impl Shared {
         }
     }
 
-    /// Declares a node dead that is drained and silent. The shard manager waits for a living node to delete its
-    /// old replicas, so the operator could otherwise not remove this one before `--node-dead-ms` has passed.
+    /// Declares a node dead that is drained and silent. The shard manager waits for a living node to delete
+    /// its old replicas, so the operator could otherwise not remove this one before `--node-dead-ms` has
+    /// passed.
     async fn maybe_declare_dead(
         self: &Arc<Self>,
         state: &State,

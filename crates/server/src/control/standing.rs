@@ -1,9 +1,9 @@
 //! Whether this process still is the node that its directory says.
 //!
-//! It is not if the operator has removed the node, or if another process runs from a copy of the directory. The
-//! links bring neither news: the other nodes close their links to a removed node, and dial only one address for
-//! each id. So a node that lacks most of its links asks the others over HTTP. Their answers decide what this node
-//! tells the operator, never what a replica does.
+//! It is not if the operator has removed the node, or if another process runs from a copy of the directory.
+//! The links bring neither news: the other nodes close their links to a removed node, and dial only one
+//! address for each id. So a node that lacks most of its links asks the others over HTTP. Their answers
+//! decide what this node tells the operator, never what a replica does.
 
 use kvorum_base::NodeId;
 use kvorum_cluster::{NodeState, State};
@@ -66,8 +66,8 @@ impl Shared {
         duplicate.map_or(Standing::Member, Standing::Duplicate)
     }
 
-    /// The same for a node that has seen no state with itself in it. It cannot tell a state before its joining
-    /// from one after its removal, so it believes only a primary that has applied its whole log.
+    /// The same for a node that has seen no state with itself in it. It cannot tell a state before its
+    /// joining from one after its removal, so it believes only a primary that has applied its whole log.
     fn standing_of_newcomer(&self, manifest: &Manifest) -> Standing {
         if self.metrics.peer_links.get() > 0 {
             return Standing::Member;

@@ -20,8 +20,8 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// wait long for its peers.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
-/// A link that ends sooner counts as a failed attempt: two processes with one id would otherwise take the link
-/// from each other as fast as they can.
+/// A link that ends sooner counts as a failed attempt: two processes with one id would otherwise take the
+/// link from each other as fast as they can.
 const LIFE_MIN: Duration = Duration::from_secs(1);
 /// Strangers that may be in the middle of a handshake.
 const HANDSHAKES_MAX: u32 = 64;

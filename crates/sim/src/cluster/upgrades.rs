@@ -1,9 +1,9 @@
 //! Two programs in one cluster, while it is upgraded.
 //!
-//! In half of the seeds the cluster is made by an older program: nodes that know only the first level. After a
-//! while operators put the newer one in its place, node by node, and whatever ends in between may come back with
-//! either, as long as its directory allows: an upgrade can be undone until the level is raised. What an older
-//! program would have to refuse must not be asked of it.
+//! In half of the seeds the cluster is made by an older program: nodes that know only the first level. After
+//! a while operators put the newer one in its place, node by node, and whatever ends in between may come back
+//! with either, as long as its directory allows: an upgrade can be undone until the level is raised. What an
+//! older program would have to refuse must not be asked of it.
 
 use std::rc::Rc;
 

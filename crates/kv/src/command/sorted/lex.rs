@@ -1,8 +1,8 @@
 //! Ranges of a sorted set by the bytes of its members (BYLEX).
 //!
 //! They are meant for members of one score. Programs also use them where members rise with their scores, and
-//! get the members between the ends. Where members do not rise, the range is one run of such members: in a small
-//! set the one that Redis finds.
+//! get the members between the ends. Where members do not rise, the range is one run of such members: in a
+//! small set the one that Redis finds.
 
 use crate::collection::{SMALL_ELEMENTS_MAX, score};
 use crate::command::refusal::{Refusal, fixed};
