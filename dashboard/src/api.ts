@@ -113,6 +113,12 @@ export interface Job {
   standing?: Standing | null;
   end?: End | null;
   partitions?: Partition[];
+  logs?: AttemptLog[];
+}
+
+export interface AttemptLog {
+  attempt: string;
+  text: string;
 }
 
 export interface Standing {

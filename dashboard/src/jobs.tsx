@@ -1,6 +1,6 @@
 // MapReduce jobs: how far they are, what went wrong on the way, and whether the work was evenly spread.
 import { useState } from "react";
-import type { Job, Node, Partition, Standing } from "./api";
+import type { AttemptLog, Job, Node, Partition, Standing } from "./api";
 import { bytes, count, duration, some } from "./format";
 import { usePolled } from "./live";
 
@@ -129,7 +129,29 @@ function Details({ job }: { job: string }) {
         </dl>
       )}
       <Skew partitions={answer.partitions ?? []} />
+      <Logs job={job} logs={answer.logs ?? []} />
     </>
+  );
+}
+
+/** What tasks wrote to their standard error, and why attempts failed. */
+export function Logs({ job, logs }: { job: string; logs: AttemptLog[] }) {
+  if (logs.length === 0) {
+    return null;
+  }
+  return (
+    <section>
+      <h3>Logs</h3>
+      <p className="quiet">
+        These are the ends of the last logs. <code>kvorum mr logs {job} --cluster HOST:PORT</code> prints all.
+      </p>
+      {logs.map((log) => (
+        <div key={log.attempt}>
+          <p className="quiet">{log.attempt}</p>
+          <pre>{log.text}</pre>
+        </div>
+      ))}
+    </section>
   );
 }
 

@@ -4,7 +4,7 @@ import { othersOf, rowsOf } from "../src/benchmarks";
 import { ClusterPage } from "../src/cluster";
 import { drawAll, type Box } from "../src/edges";
 import { bytes, duration, latency } from "../src/format";
-import { NoJobs } from "../src/jobs";
+import { Logs, NoJobs } from "../src/jobs";
 import { SlotsPage, pieces } from "../src/slots";
 import { Latencies, join, minutes } from "../src/traffic";
 import { sampleBenchmarks, sampleJob, sampleJobs, sampleOverview, sampleTraffic } from "./samples";
@@ -76,6 +76,12 @@ test("a job in a list is the same job by itself", () => {
   const listed = sampleJobs.find((job) => job.job === sampleJob.job);
   expect(sampleJob).toMatchObject(listed ?? { job: "one of the list" });
   expect(sampleJob.partitions?.length).toBe(sampleJob.standing?.reduces_done);
+});
+
+test("the log of a task is shown as text", () => {
+  const page = renderToStaticMarkup(<Logs job="wc-1" logs={[{ attempt: "m-00000-1-1", text: "in <module>" }]} />);
+  expect(page).toContain("m-00000-1-1");
+  expect(page).toContain("<pre>in &lt;module&gt;</pre>");
 });
 
 test("the first job goes to a node that answers, where clients go", () => {

@@ -18,6 +18,7 @@ pub struct App {
     pub(crate) params: Vec<(&'static str, &'static str)>,
     pub(crate) in_order: bool,
     pub(crate) reducers: Option<u32>,
+    pub(crate) built_in: bool,
 }
 
 impl App {
@@ -38,6 +39,7 @@ impl App {
             params: Vec::new(),
             in_order: false,
             reducers: None,
+            built_in: false,
         }
     }
 
@@ -55,7 +57,7 @@ impl App {
         self
     }
 
-    /// With a parameter, `--param NAME=...`, and what it is for.
+    /// With a parameter, `--param NAME=...`, and what it is for. A job with any other is refused.
     #[must_use]
     pub fn param(mut self, name: &'static str, about: &'static str) -> Self {
         self.params.push((name, about));

@@ -7,6 +7,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+/// The counter of bad records that were left out.
+pub(crate) const SKIPPED_RECORDS: &str = "bad_records_skipped";
+
 /// Sums by name, in the order of their names. Adding saturates.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(transparent)]

@@ -1,9 +1,12 @@
 //! What can go wrong in a task, in the words of whoever has to mend it.
 
 use std::fmt;
-use std::io;
+use std::io::{self, Write};
 
 use crate::coordinator::AttemptId;
+
+/// What a message shows of a record or a key.
+const EXCERPT_BYTES: usize = 200;
 
 /// Why a task, or a job, did not go on.
 #[derive(Debug)]
@@ -19,6 +22,10 @@ pub enum Error {
     BadRecord(String),
     /// A function, or what the user asked for, does not work.
     Function(String),
+    /// Another attempt would fail in the same way, so there is none.
+    Lasting(String),
+    /// A command has ended with a failure. A record may be the cause.
+    Command(String),
     /// The output of a map is gone or damaged; the map must run again.
     InputLost {
         /// Whose output.
@@ -46,6 +53,16 @@ impl Error {
         Self::BadRecord(message.into())
     }
 
+    /// The same error with the place of the record or the key that a function was given. A bad record is
+    /// past skipping then. A command reads ahead, so its failure does not belong to this place.
+    pub(crate) fn at(self, place: impl fmt::Display) -> Self {
+        match self {
+            Self::BadRecord(message) => Self::Lasting(format!("{message}, at {place}")),
+            Self::Function(message) => Self::Function(format!("{message}, at {place}")),
+            other => other,
+        }
+    }
+
     pub(crate) fn io(what: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
         let what = what.into();
         move |source| Self::Io { what, source }
@@ -56,7 +73,10 @@ impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Io { what, source } => write!(f, "{what}: {source}"),
-            Self::BadRecord(message) | Self::Function(message) => f.write_str(message),
+            Self::BadRecord(message)
+            | Self::Function(message)
+            | Self::Lasting(message)
+            | Self::Command(message) => f.write_str(message),
             Self::InputLost { input, reason, .. } => {
                 write!(f, "the output of {input} cannot be read: {reason}")
             }
@@ -72,4 +92,32 @@ impl std::error::Error for Error {
             _ => None,
         }
     }
+}
+
+/// The beginning of a record or a key, in quotes, for a message.
+pub(crate) fn excerpt(text: &[u8]) -> String {
+    let shown = String::from_utf8_lossy(&text[..text.len().min(EXCERPT_BYTES)]);
+    let more = if text.len() > EXCERPT_BYTES {
+        "..."
+    } else {
+        ""
+    };
+    format!("{shown:?}{more}")
+}
+
+/// Tells the user what the job goes on in spite of. A closed standard error is no reason to stop.
+pub(crate) fn warn(text: &str) {
+    let _ = writeln!(io::stderr(), "warning: {text}");
+}
+
+/// Runs a function of the user. A panic fails its attempt, not its worker.
+pub(crate) fn guarded<T>(run: impl FnOnce() -> Result<T>) -> Result<T> {
+    std::panic::catch_unwind(std::panic::AssertUnwindSafe(run)).unwrap_or_else(|panic| {
+        let text = panic
+            .downcast_ref::<String>()
+            .map(String::as_str)
+            .or_else(|| panic.downcast_ref::<&str>().copied())
+            .unwrap_or("no message");
+        Err(Error::new(format!("the function panicked: {text}")))
+    })
 }

@@ -6,11 +6,15 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use crate::coordinator::AttemptId;
-use crate::input::format::Format;
+use crate::input::format::{Cutter, Dialect, Format};
 use crate::input::split::Split;
 use crate::keys::write::Target;
 use crate::objects::output::Objects;
 use crate::shuffle::partition::Partitioner;
+
+/// In an output: the folder of the logs, and the file of the bad records that were left out.
+pub(crate) const LOGS: &str = "_logs";
+pub(crate) const SKIPPED: &str = "_SKIPPED";
 
 /// What runs: a function of this program, or executables.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -29,7 +33,40 @@ pub(crate) enum Program {
     },
 }
 
-/// A job. It does not change once it has begun: it is the first record of the journal.
+impl Program {
+    /// Its commands; an app has none.
+    pub(crate) fn commands(&self) -> impl Iterator<Item = &String> {
+        let commands = match self {
+            Self::App(_) => [None; 3],
+            Self::Streaming {
+                map,
+                reduce,
+                combine,
+            } => [Some(map), Some(reduce), combine.as_ref()],
+        };
+        commands.into_iter().flatten()
+    }
+}
+
+/// What a job was made from, for `--resume` to compare.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub(crate) struct Origin {
+    /// `--input`, as `input::name` encodes it.
+    pub(crate) inputs: Vec<String>,
+    /// `--reducers`; an app may have a number of its own.
+    pub(crate) reducers: Option<u32>,
+    /// A checksum of each file that a command names.
+    pub(crate) scripts: BTreeMap<String, u32>,
+}
+
+impl Origin {
+    fn is_unknown(&self) -> bool {
+        self.inputs.is_empty()
+    }
+}
+
+/// A job. It does not change once it has begun: it is the first record of the journal. Its seal is
+/// checked against this type written again, so a field that a record may lack is not written when it is empty.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Job {
     /// What runs.
@@ -67,6 +104,11 @@ pub(crate) struct Job {
     /// Where the results go if they are objects, and no files of the output directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) objects: Option<Objects>,
+    /// How the input files were saved.
+    #[serde(default, skip_serializing_if = "Dialect::is_default")]
+    pub(crate) dialect: Dialect,
+    #[serde(default, skip_serializing_if = "Origin::is_unknown")]
+    pub(crate) origin: Origin,
 }
 
 fn is_nowhere(path: &Path) -> bool {
@@ -74,6 +116,10 @@ fn is_nowhere(path: &Path) -> bool {
 }
 
 impl Job {
+    pub(crate) fn cutter(&self) -> Cutter {
+        Cutter::new(self.format, self.dialect.clone(), &self.params)
+    }
+
     /// For people: what runs.
     pub(crate) fn program_name(&self) -> &str {
         match &self.program {
@@ -95,6 +141,8 @@ pub(crate) fn part_name(reduce: u32) -> String {
 /// |---|---|
 /// | `part-00000` ... | outputs, once they are final |
 /// | `_SUCCESS` | written last: the report, with the winner of each output |
+/// | `_SKIPPED` | the bad records that were left out, if any were |
+/// | `_logs/` | the log of each attempt that has one, unless the record is in the store |
 /// | `_job/journal` | the record of the job, unless it is in the store |
 /// | `_job/id` | the name of the job in the store |
 /// | `_job/coordinator` | address and secret of the coordinator, for its workers |
@@ -138,6 +186,19 @@ impl Layout {
     /// The file of an attempt: the run file of a map, the output of a reduce.
     pub(crate) fn file(&self, attempt: AttemptId) -> PathBuf {
         self.files().join(attempt.to_string())
+    }
+
+    /// The bad records of an attempt at a map.
+    pub(crate) fn skipped_by(&self, attempt: AttemptId) -> PathBuf {
+        self.files().join(format!("{attempt}.skipped"))
+    }
+
+    pub(crate) fn skipped(&self) -> PathBuf {
+        self.output.join(SKIPPED)
+    }
+
+    pub(crate) fn logs(&self) -> PathBuf {
+        self.output.join(LOGS)
     }
 
     pub(crate) fn part(&self, reduce: u32) -> PathBuf {

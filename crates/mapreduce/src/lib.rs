@@ -6,10 +6,11 @@
 //! - `keys`: the keys of the store as input and output;
 //! - `objects`: inputs and results in object stores;
 //! - `shuffle`: from the pairs of a map to the sorted values of a reduce;
-//! - `function`, `app`, [`apps`], `streaming`: what runs;
+//! - `function`, `app`, [`apps`], `streaming`, `number`: what runs;
 //! - `worker`: a process that runs tasks, for one job or for those of a cluster;
 //! - `host`: the process that owns a job: journal, workers, renames;
 //! - `store`: jobs whose record is kept in kvorum, so that no process has to survive them;
+//! - `logs`: where the standard error of tasks is kept;
 //! - `secret`: who may take part;
 //! - [`command`]: the command line;
 //! - [`planted`]: bugs on purpose, for the coordinator's simulation.
@@ -25,6 +26,8 @@ mod host;
 mod input;
 mod job;
 mod keys;
+mod logs;
+mod number;
 mod objects;
 pub mod planted;
 mod proof;

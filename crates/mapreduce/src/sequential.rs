@@ -9,7 +9,7 @@ use crate::app::App;
 use crate::counters::Counters;
 use crate::error::{Error, Result};
 use crate::function::{Emit, Setup, Sink, ValueSource, Values};
-use crate::input::format::{Cutter, Format};
+use crate::input::format::{Cutter, Dialect, Format};
 use crate::input::list;
 use crate::input::read::records;
 use crate::input::split::{Plan, plan};
@@ -62,11 +62,12 @@ pub fn run(
     params: &BTreeMap<String, String>,
 ) -> Result<Vec<u8>> {
     let format = format.unwrap_or(app.format);
-    let files = list::files(inputs)?;
+    let files = list::files(&inputs.iter().map(Into::into).collect::<Vec<_>>(), None)?;
+    let dialect = Dialect::default().for_function(format, Some(app));
     let cut = Plan {
         format,
         workers: 1,
-        split_bytes: None,
+        split_bytes: Some(u64::MAX / 2),
         per_file: true,
     };
     let setup = Setup {
@@ -77,14 +78,14 @@ pub fn run(
     };
     let (mut pairs, mut lines, mut counters) =
         (Pairs::default(), Lines::default(), Counters::new());
-    for split in plan(&files, cut)? {
+    for split in plan(&files, &dialect, cut)? {
         let mut map = (app.map)(&setup)?;
         let mut out = Emit {
             sink: &mut pairs,
             counters: &mut counters,
         };
-        let mut cutter = Cutter::new(format, params.get("key"), params.get("value"));
-        records(&split, format, &mut cutter, MEMORY_BYTES, &mut |record| {
+        let mut cutter = Cutter::new(format, dialect.clone(), params);
+        records(&split, &mut cutter, MEMORY_BYTES, &mut |_, record| {
             map.map(&record?, &mut out)
         })?;
         map.finish(&mut out)?;

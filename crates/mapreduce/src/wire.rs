@@ -22,7 +22,7 @@ use crate::input::split::Split;
 use crate::job::Job;
 
 /// Both sides must speak the same version.
-pub(crate) const VERSION: u32 = 2;
+pub(crate) const VERSION: u32 = 3;
 /// A longer frame is refused: not even a job of a hundred thousand maps has one.
 const FRAME_BYTES_MAX: usize = 64 << 20;
 
@@ -49,6 +49,14 @@ pub(crate) enum ToCoordinator {
     Failed {
         attempt: AttemptId,
         error: String,
+        /// Whether another attempt would fail in the same way.
+        lasting: bool,
+    },
+    /// The log of an attempt so far, in the place of what was sent before.
+    Log {
+        attempt: AttemptId,
+        text: String,
+        warning: Option<String>,
     },
     InputLost {
         attempt: AttemptId,
@@ -77,10 +85,13 @@ pub(crate) enum ToWorker {
     Map {
         attempt: AttemptId,
         split: Split,
+        /// Whether its failure ends the job.
+        is_last: bool,
     },
     Reduce {
         attempt: AttemptId,
         inputs: Vec<Input>,
+        is_last: bool,
     },
     Abandon {
         attempt: AttemptId,

@@ -175,6 +175,53 @@ fn a_job_with_workers_that_keep_their_own_outputs() {
     });
 }
 
+#[test]
+fn logs_and_skipped_records_outlive_their_worker() {
+    let _turn = my_turn();
+    let mut farm = Farm::new(1);
+    let worker = farm.worker();
+    let (input, output, cluster) = (farm.path("few"), farm.path("out"), farm.cluster());
+    fs::write(&input, "good\nbad\n").expect("an input");
+    let said = kvorum(&["mr", "run", "--quiet", "--skip-bad", "1", "--reduce", "cat"])
+        .args(["--map", "echo hello >&2; awk '/bad/ { exit 1 }'"])
+        .args(["--input", &input, "--output", &output])
+        .args(["--cluster", &cluster, "--secret-file", &farm.secret])
+        .output()
+        .expect("it runs");
+    assert!(said.status.success() && said.stdout.is_empty(), "{said:?}");
+    assert!(said.stderr.starts_with(b"warning: bad records"), "{said:?}");
+    drop(worker);
+    let kept = fs::read_to_string(farm.path("out/_SKIPPED")).expect("skipped records");
+    assert!(kept.ends_with("\tbad\n"), "{kept}");
+    let job = farm.last_job(0);
+    let name = job["job"].as_str().expect("a name");
+    let logs = succeeds(&["mr", "logs", name, "--cluster", &cluster]);
+    assert!(
+        logs.starts_with("m-00000-") && logs.contains(": hello\n"),
+        "{logs}"
+    );
+    let page: Value = wait_for("the page", || {
+        get(&farm.nodes[0].http(), &format!("/api/v1/jobs/{name}")).ok()
+    });
+    assert!(
+        page["logs"][0]["text"].to_string().contains("hello"),
+        "{page}"
+    );
+}
+
+#[test]
+fn a_job_of_a_cluster_is_not_resumed_over_other_inputs() {
+    let _turn = my_turn();
+    let farm = Farm::new(1);
+    let _job = farm.job("out", &WC, "10");
+    farm.last_job(0);
+    fs::write(farm.path("in/new.txt"), "late\n").expect("an input");
+    let resume = ["mr", "run", "--resume", "--output", &farm.path("out")];
+    let site = ["--cluster", &farm.cluster(), "--secret-file", &farm.secret];
+    let told = refused(&[&resume[..], &site].concat());
+    assert!(told.contains("new.txt is new"), "{told}");
+}
+
 /// What a node's pages say about the only job, which is over.
 fn pages(http: &str, jobs: &[Value], report: &Value) {
     let listed: Vec<Value> = get(http, "/api/v1/jobs").expect("jobs");

@@ -212,16 +212,21 @@ fn a_job_writes_keys_while_slots_move_and_nodes_are_killed() {
 }
 
 #[test]
-fn a_router_is_no_place_to_read_views() {
+fn a_router_and_a_pattern_without_keys_are_no_input() {
     let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 1, 1, |_| Vec::new(), &[]);
     let router = Router::start(&dir, &nodes, &[]);
     let out = dir.path().join("out");
-    let input = format!("kv://127.0.0.1:{}/", router.port);
-    let words = ["mr", "run", "--app", "wc", "--input", &input, "--output"];
-    let said = refused(&[&words[..], &[out.to_str().expect("UTF-8")]].concat());
-    assert!(said.contains("name nodes of the cluster"), "{said}");
+    for (port, cause) in [
+        (router.port, "name nodes of the cluster"),
+        (nodes[0].port, "no key of the store matches"),
+    ] {
+        let input = format!("kv://127.0.0.1:{port}/?match=book:*");
+        let words = ["mr", "run", "--app", "wc", "--input", &input, "--output"];
+        let said = refused(&[&words[..], &[out.to_str().expect("UTF-8")]].concat());
+        assert!(said.contains(cause) && !out.exists(), "{said}");
+    }
 }
 
 /// How often the job below writes each of its keys, one value after the other.

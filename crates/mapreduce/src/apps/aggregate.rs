@@ -1,7 +1,9 @@
 //! Numbers by key: count, sum, min, max.
 
 use crate::error::{Error, Result};
-use crate::function::{Emit, Map, Record, Reduce, Setup, Values, number as whole_number};
+use crate::function::{Emit, Map, Record, Reduce, Setup, Values, decimal};
+use crate::input::table::SEPARATORS;
+use crate::number::Number;
 
 pub(super) struct Count;
 
@@ -15,31 +17,58 @@ impl Map for Count {
     }
 }
 
-/// Passes numbers on, once they were looked at.
-pub(super) struct Numbers {
-    whole: bool,
+/// The value of a record as a number. The refusal says what a table of this look needs.
+pub(super) fn number_of(record: &Record<'_>) -> Result<Number> {
+    Number::of_input(record.value).map_err(|error| {
+        let value = record.value.trim_ascii();
+        let separator = SEPARATORS
+            .iter()
+            .chain(b" ")
+            .find(|byte| record.key.contains(byte));
+        let has_digits = value.iter().any(u8::is_ascii_digit);
+        let advice = match separator {
+            Some(separator) if value.is_empty() => &format!(
+                "if {0:?} stands between the columns: --separator {0:?}; for titles: --header N",
+                char::from(*separator)
+            ),
+            _ if value.contains(&b'\t') => {
+                "choose one of several columns by --separator and --param value=N"
+            }
+            _ if has_digits => "write it like 1234.5, with a point and without groups or units",
+            _ => "--header N leaves out titles, --skip-bad N other records",
+        };
+        Error::bad_record(format!("{error} ({advice})"))
+    })
 }
 
-pub(super) fn whole(_: &Setup) -> Result<Numbers> {
-    Ok(Numbers { whole: true })
+/// Passes the terms of sums on, once they were looked at.
+pub(super) struct Terms;
+
+pub(super) fn terms(_: &Setup) -> Result<Terms> {
+    Ok(Terms)
 }
 
-pub(super) fn number(_: &Setup) -> Result<Numbers> {
-    Ok(Numbers { whole: false })
-}
-
-impl Map for Numbers {
+impl Map for Terms {
     fn map(&mut self, record: &Record<'_>, out: &mut Emit<'_>) -> Result<()> {
-        if self.whole {
-            let number = whole_number(record.value)?;
-            return match u64::try_from(number) {
-                // The table saturates; numbers that could get there go the long way.
-                Ok(small) if small < 1 << 32 => out.sum(record.key, small),
-                _ => out.pair(record.key, record.value),
-            };
+        match number_of(record)? {
+            // The table saturates; numbers that could get there go the long way.
+            Number::Small(small @ 0..0x1_0000_0000, 0) => out.sum(record.key, small as u64),
+            _ => out.pair(record.key, record.value),
         }
-        measure(record.value)?;
-        out.pair(record.key, record.value)
+    }
+}
+
+/// The same for the smallest and the largest, which may be infinite.
+pub(super) struct Bounds;
+
+pub(super) fn bounds(_: &Setup) -> Result<Bounds> {
+    Ok(Bounds)
+}
+
+impl Map for Bounds {
+    fn map(&mut self, record: &Record<'_>, out: &mut Emit<'_>) -> Result<()> {
+        Measure::of(number_of(record), record.value)?;
+        out.pair(record.key, record.value.trim_ascii())
     }
 }
 
@@ -51,11 +80,16 @@ pub(super) fn sum(_: &Setup) -> Result<Sum> {
 
 impl Reduce for Sum {
     fn reduce(&mut self, key: &[u8], values: &mut Values<'_>, out: &mut Emit<'_>) -> Result<()> {
-        let sum = values.sum()?;
-        match u64::try_from(sum) {
-            Ok(sum) => out.pair(key, crate::function::decimal(sum, &mut [0; 20])),
-            Err(_) => out.pair(key, sum.to_string().as_bytes()),
+        let mut sum = Number::ZERO;
+        while let Some(value) = values.next()? {
+            sum = sum.plus(&Number::parse(value)?);
         }
+        if let Number::Small(whole, 0) = sum
+            && let Ok(whole) = u64::try_from(whole)
+        {
+            return out.pair(key, decimal(whole, &mut [0; 20]));
+        }
+        out.pair(key, sum.to_string().as_bytes())
     }
 }
 
@@ -74,11 +108,11 @@ pub(super) fn max(_: &Setup) -> Result<Extreme> {
 
 impl Reduce for Extreme {
     fn reduce(&mut self, key: &[u8], values: &mut Values<'_>, out: &mut Emit<'_>) -> Result<()> {
-        let mut best: Option<(f64, Vec<u8>)> = None;
+        let mut best: Option<(Measure, Vec<u8>)> = None;
         while let Some(value) = values.next()? {
-            let measure = measure(value)?;
+            let measure = Measure::of(Number::parse(value), value)?;
             let better = best.as_ref().is_none_or(|(best, text)| {
-                let order = measure.total_cmp(best);
+                let order = measure.cmp(best);
                 let order = if self.largest { order.reverse() } else { order };
                 // Equal numbers, "1" and "1.0": the lesser text, whatever the order of arrival.
                 order.then_with(|| value.cmp(text)).is_lt()
@@ -92,11 +126,21 @@ impl Reduce for Extreme {
 }
 
 /// A decimal number, for comparing alone: what is kept is its text.
-fn measure(text: &[u8]) -> Result<f64> {
-    let parsed = std::str::from_utf8(text)
-        .ok()
-        .and_then(|text| text.trim().parse::<f64>().ok());
-    parsed.filter(|number| !number.is_nan()).ok_or_else(|| {
-        Error::bad_record(format!("not a number: {:?}", String::from_utf8_lossy(text)))
-    })
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Measure {
+    BelowAll,
+    Finite(Number),
+    AboveAll,
+}
+
+impl Measure {
+    fn of(number: Result<Number>, text: &[u8]) -> Result<Self> {
+        number.map(Self::Finite).or_else(
+            |error| match &text.trim_ascii().to_ascii_lowercase()[..] {
+                b"-inf" | b"-infinity" => Ok(Self::BelowAll),
+                b"inf" | b"infinity" | b"+inf" | b"+infinity" => Ok(Self::AboveAll),
+                _ => Err(error),
+            },
+        )
+    }
 }

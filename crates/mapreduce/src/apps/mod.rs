@@ -14,6 +14,9 @@ use crate::input::format::Format;
 pub fn built_in() -> Vec<App> {
     let mut apps = of_text();
     apps.extend(of_numbers());
+    for app in &mut apps {
+        app.built_in = true;
+    }
     apps
 }
 
@@ -38,7 +41,7 @@ fn of_text() -> Vec<App> {
 }
 
 fn of_numbers() -> Vec<App> {
-    let sum = "the sum of whole numbers by key";
+    let sum = "the exact sum of numbers by key";
     let (min, max) = ("the smallest number by key", "the largest number by key");
     let top = "the keys with the largest numbers, largest first";
     vec![
@@ -50,13 +53,13 @@ fn of_numbers() -> Vec<App> {
         )
         .combine(aggregate::sum)
         .format(Format::Kv),
-        App::new("sum", sum, aggregate::whole, aggregate::sum)
+        App::new("sum", sum, aggregate::terms, aggregate::sum)
             .combine(aggregate::sum)
             .format(Format::Kv),
-        App::new("min", min, aggregate::number, aggregate::min)
+        App::new("min", min, aggregate::bounds, aggregate::min)
             .combine(aggregate::min)
             .format(Format::Kv),
-        App::new("max", max, aggregate::number, aggregate::max)
+        App::new("max", max, aggregate::bounds, aggregate::max)
             .combine(aggregate::max)
             .format(Format::Kv),
         App::new("top-k", top, top::candidates, top::top)

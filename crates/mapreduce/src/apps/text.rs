@@ -1,9 +1,11 @@
 //! Words: counting them, and in which files they are.
 //!
 //! A word is a maximal run of letters: bytes of ASCII by a table, everything else as Unicode says
-//! (`Alphabetic`). What is not UTF-8 separates words.
+//! (`Alphabetic`). A combining mark belongs to the word before it. What is not UTF-8 separates words.
 
 use std::collections::BTreeSet;
+
+use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory};
 
 use crate::error::Result;
 use crate::function::{Emit, Map, Record, Reduce, Setup, Values};
@@ -26,7 +28,7 @@ const fn classes() -> [u8; 256] {
 }
 
 /// The letter that starts at `at` and is not ASCII: its length, or 0 if there is no letter.
-fn wide_letter(text: &[u8], at: usize) -> usize {
+fn wide_letter(text: &[u8], at: usize, in_word: bool) -> usize {
     let len = match text[at] {
         0xc2..=0xdf => 2,
         0xe0..=0xef => 3,
@@ -37,7 +39,8 @@ fn wide_letter(text: &[u8], at: usize) -> usize {
         .get(at..at + len)
         .and_then(|bytes| std::str::from_utf8(bytes).ok())
         .and_then(|text| text.chars().next());
-    if letter.is_some_and(char::is_alphabetic) {
+    let is_mark = |letter: char| letter.general_category_group() == GeneralCategoryGroup::Mark;
+    if letter.is_some_and(|letter| letter.is_alphabetic() || (in_word && is_mark(letter))) {
         len
     } else {
         0
@@ -53,7 +56,7 @@ pub(crate) fn each_word(text: &[u8], mut each: impl FnMut(&[u8]) -> Result<()>) 
             match CLASS[text[at] as usize] {
                 1 => at += 1,
                 0 => break,
-                _ => match wide_letter(text, at) {
+                _ => match wide_letter(text, at, at > start) {
                     0 => break,
                     len => at += len,
                 },

@@ -6,8 +6,10 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::apps::aggregate::number_of;
 use crate::error::{Error, Result};
-use crate::function::{Emit, Map, Record, Reduce, Setup, Values, number, split_pair};
+use crate::function::{Emit, Map, Record, Reduce, Setup, Values, split_pair};
+use crate::number::Number;
 
 /// No more than this: the best are held in memory.
 const K_MAX: usize = 1_000_000;
@@ -15,8 +17,8 @@ const K_MAX: usize = 1_000_000;
 /// The best so far, in the order of the output: the largest number first, then the lesser key.
 struct Best {
     k: usize,
-    ranked: BTreeSet<(Reverse<i128>, Vec<u8>)>,
-    numbers: BTreeMap<Vec<u8>, i128>,
+    ranked: BTreeSet<(Reverse<Number>, Vec<u8>)>,
+    numbers: BTreeMap<Vec<u8>, Number>,
 }
 
 impl Best {
@@ -35,10 +37,10 @@ impl Best {
         }
     }
 
-    fn add(&mut self, key: &[u8], amount: i128) {
+    fn add(&mut self, key: &[u8], amount: Number) {
         if self.ranked.len() >= self.k
             && let Some((Reverse(least), last)) = self.ranked.last()
-            && (Reverse(amount), key) > (Reverse(*least), last.as_slice())
+            && (Reverse(&amount), key) > (Reverse(least), last.as_slice())
         {
             return;
         }
@@ -46,9 +48,9 @@ impl Best {
             if *before >= amount {
                 return;
             }
-            self.ranked.remove(&(Reverse(*before), key.to_vec()));
+            self.ranked.remove(&(Reverse(before.clone()), key.to_vec()));
         }
-        self.numbers.insert(key.to_vec(), amount);
+        self.numbers.insert(key.to_vec(), amount.clone());
         self.ranked.insert((Reverse(amount), key.to_vec()));
         if self.ranked.len() > self.k
             && let Some((_, key)) = self.ranked.pop_last()
@@ -66,7 +68,7 @@ pub(super) fn candidates(setup: &Setup) -> Result<Candidates> {
 
 impl Map for Candidates {
     fn map(&mut self, record: &Record<'_>, _: &mut Emit<'_>) -> Result<()> {
-        self.0.add(record.key, number(record.value)?);
+        self.0.add(record.key, number_of(record)?);
         Ok(())
     }
 
@@ -91,7 +93,7 @@ impl Reduce for Top {
     fn reduce(&mut self, _: &[u8], values: &mut Values<'_>, out: &mut Emit<'_>) -> Result<()> {
         while let Some(value) = values.next()? {
             let (amount, key) = split_pair(value);
-            self.0.add(key, number(amount)?);
+            self.0.add(key, Number::parse(amount)?);
         }
         for (Reverse(amount), key) in &self.0.ranked {
             out.pair(key, amount.to_string().as_bytes())?;

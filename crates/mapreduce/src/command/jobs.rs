@@ -97,7 +97,7 @@ pub(crate) fn end(options: &KillOptions) -> Result<ExitCode> {
     print(&format!("{id} will end\n"))
 }
 
-fn json(value: &impl Serialize) -> Result<String> {
+pub(super) fn json(value: &impl Serialize) -> Result<String> {
     let text =
         serde_json::to_string_pretty(value).map_err(|error| Error::new(error.to_string()))?;
     Ok(text + "\n")

@@ -2,6 +2,7 @@
 //! apps of its own has it as its own, by [`main`].
 
 mod jobs;
+mod logs;
 mod run;
 mod site;
 
@@ -54,6 +55,8 @@ enum Command {
     List(jobs::ListOptions),
     /// Show one job of a cluster
     Status(jobs::StatusOptions),
+    /// Show what the tasks of a job wrote to their standard error, and why attempts failed
+    Logs(logs::LogsOptions),
     /// End a job of a cluster without a result
     Kill(jobs::KillOptions),
     /// Show what can be run
@@ -135,6 +138,7 @@ pub fn run(options: Options, mut apps: Vec<App>, prefix: &[&str]) -> Result<Exit
         Command::Coordinate(options) => coordinate(options),
         Command::List(options) => jobs::list(&options),
         Command::Status(options) => jobs::status(&options),
+        Command::Logs(options) => logs::show(&options),
         Command::Kill(options) => jobs::end(&options),
         Command::Apps { json } => show_apps(&apps, json),
     }

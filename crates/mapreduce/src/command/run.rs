@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 use std::io::Write as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
@@ -10,18 +10,19 @@ use clap::Args;
 use crate::app::App;
 use crate::command::print;
 use crate::command::site::SiteOptions;
-use crate::counters::Counters;
-use crate::error::{Error, Result};
+use crate::counters::{Counters, SKIPPED_RECORDS};
+use crate::error::{Error, Result, warn};
 use crate::host::connections::Door;
 use crate::host::desk;
-use crate::host::plan::difference;
 use crate::host::progress::Progress;
+use crate::host::resume::{self, Given};
 use crate::host::shared::{self, Site};
 use crate::host::workers::Recipe;
 use crate::host::{self, Report, Request};
-use crate::input::format::Format;
+use crate::input::format::{Dialect, Format};
 use crate::job::Program;
 use crate::keys::url::is_url;
+use crate::store::{PATIENCE, tenure};
 use crate::worker::serve::LOCAL_PURPOSE;
 use kvorum_secret::Secret;
 
@@ -50,10 +51,10 @@ pub(crate) struct Options {
     /// A command like --reduce, for parts of the map output
     #[arg(long, value_name = "COMMAND", requires = "map")]
     combine: Option<String>,
-    /// Files, patterns or directories; gzip and zstd are unpacked. Or keys of a store, as they are now:
-    /// kv://HOST:PORT/?match=PATTERN
+    /// Files, patterns or directories; gzip, zstd, bzip2, xz, lz4 and zip are unpacked. Or keys of a store,
+    /// as they are now: kv://HOST:PORT/?match=PATTERN
     #[arg(long, value_name = "PATH", num_args = 1..)]
-    input: Vec<String>,
+    input: Vec<PathBuf>,
     /// The directory for the results; it must not exist. Or keys of a store: kv://HOST:PORT/?prefix=PREFIX
     #[arg(long, value_name = "DIR")]
     output: PathBuf,
@@ -67,7 +68,10 @@ pub(crate) struct Options {
     /// How the input is cut into records: lines, whole (files), kv (KEY TAB VALUE), json (lines)
     #[arg(long)]
     format: Option<Format>,
-    /// A parameter of the functions; with --format json, key=FIELD and value=FIELD
+    #[command(flatten)]
+    dialect: Dialect,
+    /// A parameter of the functions; with --format json, key=FIELD and value=FIELD; with --separator,
+    /// key=COLUMN and value=COLUMN, from 1
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse_param)]
     param: Vec<(String, String)>,
     /// What each worker may use for sorting and merging
@@ -76,10 +80,10 @@ pub(crate) struct Options {
     /// About how much each map task reads [default: by the size of the input, 1M to 64M]
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     split_size: Option<u64>,
-    /// One map task for each file, however small
+    /// No two files share a map task, so mapreduce_map_input_file is always set; large files are still cut
     #[arg(long)]
     per_file: bool,
-    /// Leave out up to so many bad records of each map task, and count them
+    /// Leave out up to so many bad records of each map task, and keep them in _SKIPPED in the output
     #[arg(long, value_name = "N", default_value_t = 0)]
     skip_bad: u64,
     /// How often a task may fail before the job does
@@ -102,7 +106,7 @@ pub(crate) struct Options {
     /// Print the report as JSON, and no progress
     #[arg(long)]
     json: bool,
-    /// Show no progress
+    /// Print nothing but warnings and errors
     #[arg(long)]
     quiet: bool,
 }
@@ -112,27 +116,29 @@ pub(crate) fn run(mut options: Options, apps: &[App], prefix: &[&str]) -> Result
     let workers = options.workers.unwrap_or_else(processors);
     let output = options.output.clone();
     let progress = Progress::new(options.json || options.quiet);
-    let (resume, json) = (options.resume, options.json);
+    let (json, quiet, skip_bad) = (options.json, options.quiet, options.skip_bad);
+    let resumed = options.resume.then(|| given(&options));
     let (mut request, site) = request(options, workers)?;
     if let Some(request) = &mut request {
         request.keys = keys;
     }
-    if let Some(site) = site.site()? {
-        let resumed = resume.then_some(output.as_path());
-        let report = run_shared(&site, request, resumed, apps, progress)?;
-        return show(&report, json);
+    let site = site.site()?;
+    if let Some(given) = &resumed
+        && let Some(report) = host::finished(&output)?
+    {
+        resume::check_finished(given, &report)?;
+        return show(&report, json, quiet);
     }
-    if resume && let Some(report) = host::finished(&output)? {
-        return show(&report, json);
+    if let Some(site) = site {
+        let report = run_shared(&site, request, resumed.as_ref(), apps, progress, quiet)?;
+        return show(&report, json, quiet);
     }
     let folder = host::folder_of(&output);
-    let begun = if resume && folder.exists() {
-        let begun = host::resume(&output)?;
-        if let Some(request) = &request
-            && let Some(what) = difference(request, apps, &begun.job)?
-        {
-            return Err(Error::new(format!("the unfinished job differs in {what}")));
-        }
+    let begun = if let Some(given) = resumed.filter(|_| folder.exists()) {
+        let mut begun = host::resume(&output)?;
+        resume::check(&given, &begun.job)?;
+        // Maps that are done would have come to the same with a higher limit.
+        begun.job.bad_records_max = begun.job.bad_records_max.max(skip_bad);
         begun
     } else {
         host::begin(&request.ok_or_else(nothing_to_run)?, apps)?
@@ -147,31 +153,35 @@ pub(crate) fn run(mut options: Options, apps: &[App], prefix: &[&str]) -> Result
         purpose: LOCAL_PURPOSE.to_owned(),
     };
     match desk::run(begun, &door, (recipe, workers), progress)? {
-        Some(report) => show(&report, json),
+        Some(report) => show(&report, json, quiet),
         None => Err(Error::new("another coordinator works for this job")),
     }
 }
 
-/// A job with the workers of a cluster. With `resume`, goes on with the one in that output, if there is one.
+/// A job with the workers of a cluster. If `resumed`, goes on with the one in that output, if there is one.
 fn run_shared(
     site: &Site,
     request: Option<Request>,
-    resume: Option<&Path>,
+    resumed: Option<&Given>,
     apps: &[App],
     progress: Progress,
+    quiet: bool,
 ) -> Result<Report> {
-    if let Some(output) = resume {
-        if let Some(report) = host::finished(output)? {
-            return Ok(report);
-        }
-        if let Some(id) = shared::job_of(output)? {
-            return shared::follow(&id, site);
-        }
+    if let Some(given) = resumed
+        && let Some(id) = shared::job_of(&given.output)?
+    {
+        resume::check(
+            given,
+            &tenure::read(&mut site.store.open(PATIENCE), &id)?.job,
+        )?;
+        return shared::follow(&id, site);
     }
     let request = request.ok_or_else(nothing_to_run)?;
     let (begun, id) = shared::begin(request, apps, site)?;
-    // A closed standard error is no reason to stop.
-    let _ = writeln!(std::io::stderr(), "job {id}");
+    if !quiet {
+        // A closed standard error is no reason to stop.
+        let _ = writeln!(std::io::stderr(), "job {id}");
+    }
     shared::run(begun, &id, site, progress)
 }
 
@@ -187,16 +197,34 @@ fn nothing_to_run() -> Error {
     Error::new("what to run: --app, or --map and --reduce")
 }
 
+fn program(options: &Options) -> Option<Program> {
+    if let Some(app) = &options.app {
+        return Some(Program::App(app.clone()));
+    }
+    Some(Program::Streaming {
+        map: options.map.clone()?,
+        reduce: options.reduce.clone()?,
+        combine: options.combine.clone(),
+    })
+}
+
+fn given(options: &Options) -> Given {
+    Given {
+        program: program(options),
+        params: options.param.iter().cloned().collect(),
+        inputs: options.input.clone(),
+        output: options.output.clone(),
+        format: options.format,
+        dialect: options.dialect.clone(),
+        reducers: options.reducers,
+        per_file: options.per_file,
+    }
+}
+
 /// The request behind the flags, `None` if they name no program; and where it is to be run.
 fn request(options: Options, workers: u32) -> Result<(Option<Request>, SiteOptions)> {
-    let program = match (options.app, options.map, options.reduce) {
-        (Some(app), ..) => Program::App(app),
-        (None, Some(map), Some(reduce)) => Program::Streaming {
-            map,
-            reduce,
-            combine: options.combine,
-        },
-        _ => return Ok((None, options.site)),
+    let Some(program) = program(&options) else {
+        return Ok((None, options.site));
     };
     if options.input.is_empty() {
         return Err(Error::new("what to read: --input"));
@@ -208,6 +236,7 @@ fn request(options: Options, workers: u32) -> Result<(Option<Request>, SiteOptio
         output: options.output,
         keys: None,
         format: options.format,
+        dialect: options.dialect,
         reducers: options.reducers,
         workers: workers.max(1),
         split_bytes: options.split_size,
@@ -222,13 +251,22 @@ fn request(options: Options, workers: u32) -> Result<(Option<Request>, SiteOptio
     Ok((Some(request), options.site))
 }
 
-fn show(report: &Report, json: bool) -> Result<ExitCode> {
-    if !json {
-        return print(&describe(report));
+fn show(report: &Report, json: bool, quiet: bool) -> Result<ExitCode> {
+    if let Some(first) = report.skipped.first() {
+        let (count, file) = (
+            report.counters.get(SKIPPED_RECORDS),
+            report.output.join(first),
+        );
+        warn(&format!(
+            "bad records were left out ({count}): see {}",
+            file.display()
+        ));
     }
-    let text =
-        serde_json::to_string_pretty(report).map_err(|error| Error::new(error.to_string()))?;
-    print(&(text + "\n"))
+    match (json, quiet) {
+        (true, _) => print(&super::jobs::json(report)?),
+        (false, false) => print(&describe(report)),
+        (false, true) => Ok(ExitCode::SUCCESS),
+    }
 }
 
 /// A report for people.

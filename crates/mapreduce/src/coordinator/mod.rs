@@ -196,9 +196,15 @@ impl Coordinator {
                 worker,
                 attempt,
                 error,
+                lasting,
             } => {
                 self.ended(worker, attempt);
+                // An attempt that has lost its task has no say any more.
+                let ends_job = lasting && self.task(attempt.task).attempt(attempt).is_some();
                 self.give_up(attempt, &error, effects);
+                if ends_job {
+                    self.fail(format!("{} failed: {error}", attempt.task), effects);
+                }
             }
             Event::InputLost {
                 worker,
@@ -254,6 +260,21 @@ impl Coordinator {
     /// The winner of each reduce, once it is durable.
     pub fn winners(&self) -> impl Iterator<Item = Option<AttemptId>> {
         self.reduces.iter().map(Task::winner)
+    }
+
+    /// The durable winners of the maps, with what each has counted.
+    pub fn map_winners(&self) -> impl Iterator<Item = (AttemptId, &Counters)> {
+        self.maps
+            .iter()
+            .filter_map(|map| Some((map.winner()?, &map.counters)))
+    }
+
+    /// Whether one more failure of this task ends the job.
+    #[must_use]
+    pub fn is_at_last_attempt(&self, id: TaskId) -> bool {
+        self.tasks(id.phase)
+            .get(id.index as usize)
+            .is_some_and(|task| task.failures + 1 >= self.rules.attempts_max)
     }
 
     /// Where the output of this map attempt is served, if it has won and its worker keeps it.
@@ -613,10 +634,13 @@ impl Coordinator {
     /// Whether the job has such a task.
     #[must_use]
     pub fn knows(&self, id: TaskId) -> bool {
-        let tasks = match id.phase {
+        (id.index as usize) < self.tasks(id.phase).len()
+    }
+
+    fn tasks(&self, phase: Phase) -> &[Task] {
+        match phase {
             Phase::Map => &self.maps,
             Phase::Reduce => &self.reduces,
-        };
-        (id.index as usize) < tasks.len()
+        }
     }
 }

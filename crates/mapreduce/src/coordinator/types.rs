@@ -118,6 +118,8 @@ pub enum Event {
         attempt: AttemptId,
         /// Why.
         error: String,
+        /// Whether another attempt would fail in the same way: then the job ends.
+        lasting: bool,
     },
     /// A reduce cannot read the output of a map: it is gone or damaged.
     InputLost {

@@ -7,7 +7,7 @@ use std::sync::mpsc::Sender;
 use std::time::Duration;
 
 use crate::coordinator::WorkerId;
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, warn};
 use crate::host::sync_directory;
 use crate::job::Layout;
 use crate::proof;
@@ -123,7 +123,9 @@ fn serve(mut stream: TcpStream, worker: WorkerId, door: &Door, to: &Sender<Heard
             place,
         })) => {
             if version != wire::VERSION {
-                let reason = "the worker is of another version".to_owned();
+                let reason = "the worker is of another version than the coordinator".to_owned();
+                static TOLD: std::sync::Once = std::sync::Once::new();
+                TOLD.call_once(|| warn("a worker of another version gets no task: upgrade it"));
                 let _ = wire::send(&mut stream, &ToWorker::Refused(reason));
                 return;
             }

@@ -6,18 +6,19 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 use crate::coordinator::{AttemptId, Coordinator, Effect, Event, Outcome, Phase, Rules, WorkerId};
-use crate::counters::Counters;
+use crate::counters::{Counters, SKIPPED_RECORDS};
 use crate::error::{Error, Result};
 use crate::host::connections::{Door, Heard, listen, publish};
 use crate::host::ledger::Ledger;
 use crate::host::progress::Progress;
 use crate::host::results::Results;
 use crate::host::workers::{Recipe, Workers};
-use crate::host::{Begun, Report};
-use crate::input::split::Split;
+use crate::host::{Begun, Report, resume};
+use crate::input::split::{Piece, Split};
 use crate::job::Job;
 use crate::keys::view::Keeper;
 use crate::keys::write::Exporter;
+use crate::logs::{self, Logs};
 use crate::planted::Planted;
 use crate::store::jobs::{Finish, Standing};
 use crate::store::tenure::News;
@@ -47,6 +48,8 @@ struct Desk {
     connections: BTreeMap<WorkerId, Connection>,
     workers: Workers,
     progress: Progress,
+    logs: Logs,
+    checksums: BTreeMap<String, u32>,
     began: Instant,
     memory_bytes: u64,
     /// Makes keys of the results, if that is wanted.
@@ -85,6 +88,7 @@ pub(crate) fn run(
     }
     let results = Results::open(layout, job.objects.clone(), !records.is_empty())?;
     let workers = Workers::start(recipe, workers)?;
+    let checksums = resume::checksums(&job);
     let splits = std::mem::take(&mut job.splits);
     job.maps = splits.len() as u32;
     let keeper = Keeper::start(&splits);
@@ -113,18 +117,15 @@ pub(crate) fn run(
         connections: BTreeMap::new(),
         workers,
         progress,
+        logs: Logs::default(),
+        checksums,
         began: Instant::now(),
         memory_bytes: 0,
         events: Vec::new(),
         unsynced: None,
         outcome: None,
     };
-    if let Some(tenure) = desk.ledger.tenure() {
-        tenure.claim(desk.coordinator.epoch())?;
-    }
-    desk.carry_out(effects)?;
-    desk.settle()?;
-    desk.renew()?;
+    desk.take_office(effects)?;
     desk.serve(&heard)?;
     let report = desk.close()?;
     if let Some(keeper) = keeper.filter(|_| report.is_some()) {
@@ -145,6 +146,16 @@ fn rules(job: &Job) -> Rules {
 }
 
 impl Desk {
+    /// Claims the epoch, and carries out the first effects of the coordinator.
+    fn take_office(&mut self, effects: Vec<Effect>) -> Result<()> {
+        if let Some(tenure) = self.ledger.tenure() {
+            tenure.claim(self.coordinator.epoch())?;
+        }
+        self.carry_out(effects)?;
+        self.settle()?;
+        self.renew()
+    }
+
     fn serve(&mut self, heard: &Receiver<Heard>) -> Result<()> {
         let mut next_tick = Instant::now() + TICK;
         while self.outcome.is_none() {
@@ -230,6 +241,15 @@ impl Desk {
                     error: error.to_string(),
                 },
             }),
+            Heard::Said {
+                message:
+                    ToCoordinator::Log {
+                        attempt,
+                        text,
+                        warning,
+                    },
+                ..
+            } => self.keep_log(attempt, &text, warning),
             Heard::Said { worker, message } => {
                 if let Some(event) = self.event_of(worker, message) {
                     self.events.push(event);
@@ -240,11 +260,25 @@ impl Desk {
         }
     }
 
+    /// No result rests on a log, so the job goes on without one that cannot be written.
+    fn keep_log(&mut self, attempt: AttemptId, text: &str, warning: Option<String>) {
+        let kept = match self.ledger.tenure() {
+            Some(tenure) => self.logs.store(tenure.store(), attempt, text),
+            None => logs::write_file(self.results.layout(), attempt, text),
+        };
+        let lost = kept
+            .err()
+            .map(|error| format!("a log is not kept: {error}"));
+        for warning in warning.into_iter().chain(lost) {
+            self.logs.maybe_warn(&warning);
+        }
+    }
+
     /// A worker's word as an event; `None` if it speaks of what does not exist.
     fn event_of(&mut self, worker: WorkerId, message: ToCoordinator) -> Option<Event> {
         let known = |id: AttemptId| self.coordinator.knows(id.task).then_some(id);
         Some(match message {
-            ToCoordinator::Hello { .. } => return None,
+            ToCoordinator::Hello { .. } | ToCoordinator::Log { .. } => return None,
             ToCoordinator::Ask => Event::Ask(worker),
             ToCoordinator::Progress { attempt, units } => {
                 let attempt = known(attempt)?;
@@ -268,13 +302,18 @@ impl Desk {
                     counters,
                 }
             }
-            ToCoordinator::Failed { attempt, error } => {
+            ToCoordinator::Failed {
+                attempt,
+                error,
+                lasting,
+            } => {
                 let attempt = known(attempt)?;
                 let error = self.name_input(attempt, &error);
                 Event::Failed {
                     worker,
                     attempt,
                     error,
+                    lasting,
                 }
             }
             ToCoordinator::InputLost {
@@ -295,9 +334,15 @@ impl Desk {
         })
     }
 
-    /// An error with the input that it happened on.
+    /// An error with the input that it happened on, unless it names the place itself.
     fn name_input(&self, attempt: AttemptId, error: &str) -> String {
         let split = self.splits.get(attempt.task.index as usize);
+        let names = |piece: &Piece| {
+            [", line ", ", byte ", " is ", " changed "]
+                .iter()
+                .any(|behind| error.contains(&(piece.name() + behind)))
+        };
+        let split = split.filter(|split| !split.0.iter().any(names));
         match (attempt.task.phase, split) {
             (Phase::Map, Some(split)) => format!("{error}, at {}", split.describe()),
             _ => error.to_owned(),
@@ -352,15 +397,24 @@ impl Desk {
                     attempt,
                     inputs,
                 } => {
+                    let is_last = self.coordinator.is_at_last_attempt(attempt.task);
                     let message = match attempt.task.phase {
                         Phase::Map => {
                             let split = self.splits[attempt.task.index as usize].clone();
-                            ToWorker::Map { attempt, split }
+                            ToWorker::Map {
+                                attempt,
+                                split,
+                                is_last,
+                            }
                         }
                         Phase::Reduce => {
                             let inputs = inputs.into_iter().map(|input| self.input(input));
                             let inputs = inputs.collect();
-                            ToWorker::Reduce { attempt, inputs }
+                            ToWorker::Reduce {
+                                attempt,
+                                inputs,
+                                is_last,
+                            }
                         }
                     };
                     self.say(worker, &message);
@@ -430,9 +484,18 @@ impl Desk {
 
     /// Writes `_SUCCESS`.
     fn seal(&mut self) -> Result<()> {
-        self.results.seal(&self.report())?;
+        self.results.seal(&self.report(), &self.skipping())?;
         self.events.push(Event::Sealed);
         Ok(())
+    }
+
+    /// The winners of maps that have left out bad records.
+    fn skipping(&self) -> Vec<AttemptId> {
+        let winners = self.coordinator.map_winners();
+        winners
+            .filter(|(_, counters)| counters.get(SKIPPED_RECORDS) > 0)
+            .map(|(map, _)| map)
+            .collect()
     }
 
     fn report(&self) -> Report {
@@ -451,6 +514,8 @@ impl Desk {
             counters: status.counters,
             winners: winners.iter().map(AttemptId::to_string).collect(),
             files: winners.iter().map(|id| self.results.file(*id)).collect(),
+            skipped: self.results.skipped(&self.skipping()),
+            checksums: self.checksums.clone(),
         }
     }
 
@@ -484,8 +549,8 @@ impl Desk {
                 format!("{reason}\nThe job is over; remove {remains}"),
             )),
             Some(Outcome::Failed(reason)) => Err(Error::new(format!(
-                "{reason}\nWhat is done is kept: go on with run --resume --output {output}, or \
-                 remove {remains}"
+                "{reason}\nWhat is done is kept: go on with run --resume --output {output}, or, if \
+                 inputs or functions have to change, remove {remains}"
             ))),
             Some(Outcome::Deposed) | None => Err(Error::new("the job did not end")),
         }

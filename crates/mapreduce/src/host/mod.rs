@@ -10,6 +10,7 @@ pub(crate) mod ledger;
 pub(crate) mod plan;
 pub(crate) mod progress;
 pub(crate) mod results;
+pub(crate) mod resume;
 pub(crate) mod shared;
 pub(crate) mod workers;
 
@@ -24,7 +25,7 @@ use crate::app::App;
 use crate::coordinator::Record;
 use crate::counters::Counters;
 use crate::error::{Error, Result};
-use crate::input::format::Format;
+use crate::input::format::{Dialect, Format};
 use crate::job::{Job, Layout, Program};
 use crate::objects;
 use crate::objects::output::Objects;
@@ -39,11 +40,12 @@ use self::results::remove_folder;
 pub(crate) struct Request {
     pub(crate) program: Program,
     pub(crate) params: BTreeMap<String, String>,
-    pub(crate) inputs: Vec<String>,
+    pub(crate) inputs: Vec<PathBuf>,
     pub(crate) output: PathBuf,
     /// The URL of the keys that the results become, if they do.
     pub(crate) keys: Option<String>,
     pub(crate) format: Option<Format>,
+    pub(crate) dialect: Dialect,
     pub(crate) reducers: Option<u32>,
     pub(crate) workers: u32,
     pub(crate) split_bytes: Option<u64>,
@@ -85,6 +87,12 @@ pub(crate) struct Report {
     /// nothing.
     #[serde(default)]
     pub(crate) files: Vec<String>,
+    /// The names of the files in the output that hold the bad records that were left out.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) skipped: Vec<String>,
+    /// Checksums of what the job was made from, for `--resume` to compare.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) checksums: BTreeMap<String, u32>,
 }
 
 /// A job that is ready to be run.

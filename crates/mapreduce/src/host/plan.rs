@@ -7,22 +7,26 @@ use crate::counters::Counters;
 use crate::error::{Error, Result};
 use crate::function::{Emit, Setup, Sink};
 use crate::host::Request;
-use crate::input::format::{Cutter, Format};
-use crate::input::list;
+use crate::input::format::{Format, column_index};
 use crate::input::read::records;
 use crate::input::split::{self, Packing, Piece, Plan, Split};
-use crate::job::{Job, Program};
+use crate::input::{list, name, table};
+use crate::job::{Job, Origin, Program};
 use crate::keys::url::is_url;
 use crate::keys::view;
 use crate::keys::write::Target;
 use crate::sequential;
 use crate::shuffle::partition::{Partitioner, bounds_of};
+use crate::streaming::scripts;
 
 /// Places of the input that are looked at for the ranges of an ordered job, and how much at each.
 const SAMPLES: u64 = 200;
 const SAMPLE_BYTES: u64 = 16 << 10;
 /// Map tasks over keys for each worker, so that a slow one holds up little.
 const TASKS_PER_WORKER: u32 = 4;
+/// Files whose first rows are looked at before they are counted, and how many rows of each.
+const TABLES_CHECKED: usize = 100;
+const ROWS_CHECKED: usize = 20;
 /// Less memory has no room for the buffers.
 pub(crate) const MEMORY_BYTES_MIN: u64 = 4 << 20;
 
@@ -55,18 +59,47 @@ pub(crate) fn job(request: &Request, apps: &[App]) -> Result<Job> {
         output: PathBuf::new(),
         keys: request.keys.as_deref().map(Target::new).transpose()?,
         objects: None,
+        dialect: request
+            .dialect
+            .clone()
+            .for_function(format_of(request, app), app),
+        origin: Origin {
+            inputs: request
+                .inputs
+                .iter()
+                .map(|input| name::encode(input))
+                .collect(),
+            reducers: request.reducers,
+            scripts: scripts::checksums(request.program.commands()),
+        },
     };
+    check_dialect(request, &job)?;
     if let Some(app) = app {
         check_params(app, &job)?;
     }
     // The store keeps keys for this job from here on: what can be wrong was looked at before.
     job.splits = match &request.inputs[..] {
-        [input] if reads_keys(request) => view::take(input, request.workers * TASKS_PER_WORKER)?,
+        [input] if reads_keys(request) => {
+            view::take(&input.to_string_lossy(), request.workers * TASKS_PER_WORKER)?
+        }
         _ if reads_keys(request) => {
             return Err(Error::new("keys of a store are a job's only input"));
         }
-        _ => splits_of_files(request, job.format)?,
+        _ => splits_of_files(request, &job)?,
     };
+    if app.is_some_and(|app| app.built_in && app.name == "count")
+        && job.format == Format::Kv
+        && !reads_keys(request)
+    {
+        let fronts = job
+            .splits
+            .iter()
+            .flat_map(|split| &split.0)
+            .filter(|piece| piece.start == 0);
+        fronts
+            .take(TABLES_CHECKED)
+            .try_for_each(|piece| check_table(piece, request, &job))?;
+    }
     if let Some(app) = app
         && app.in_order
         && reducers > 1
@@ -85,18 +118,25 @@ fn app_of<'a>(request: &Request, apps: &'a [App]) -> Result<Option<&'a App>> {
 
 fn reads_keys(request: &Request) -> bool {
     let mut inputs = request.inputs.iter();
-    inputs.any(|input| is_url(Path::new(input)))
+    inputs.any(|input| is_url(input))
 }
 
 fn format_of(request: &Request, app: Option<&App>) -> Format {
     (request.format)
         .or(reads_keys(request).then_some(Format::Kv))
+        .or(request.dialect.separator.map(|_| Format::Kv))
         .or(app.map(|app| app.format))
         .unwrap_or(Format::Lines)
 }
 
-fn splits_of_files(request: &Request, format: Format) -> Result<Vec<Split>> {
-    let files = list::files(&request.inputs)?;
+fn splits_of_files(request: &Request, job: &Job) -> Result<Vec<Split>> {
+    let format = job.format;
+    // A command cannot see where one file ends and the next begins.
+    let needs_one_file = match &job.program {
+        Program::Streaming { map, .. } => format == Format::Whole || scripts::asks_for_file(map),
+        Program::App(_) => false,
+    };
+    let files = list::files(&request.inputs, None)?;
     if let Some(file) = files.iter().find(|file| file.starts_with(&request.output)) {
         return Err(Error::new(format!(
             "{} lies in the output directory",
@@ -105,30 +145,94 @@ fn splits_of_files(request: &Request, format: Format) -> Result<Vec<Split>> {
     }
     split::plan(
         &files,
+        &job.dialect,
         Plan {
             format,
             workers: request.workers,
             split_bytes: request.split_bytes,
-            per_file: request.per_file,
+            per_file: request.per_file || needs_one_file,
         },
     )
+}
+
+/// Refuses flags that would have no effect.
+fn check_dialect(request: &Request, job: &Job) -> Result<()> {
+    let dialect = &request.dialect;
+    if reads_keys(request) && !dialect.is_default() {
+        return Err(Error::new(
+            "--separator, --header and --encoding are for files, not for keys",
+        ));
+    }
+    if dialect.header.is_some() && job.format == Format::Whole {
+        return Err(Error::new("--header does not go with --format whole"));
+    }
+    if dialect.separator.is_none() {
+        return Ok(());
+    }
+    if job.format != Format::Kv {
+        return Err(Error::new("--separator goes only with --format kv"));
+    }
+    let mut columns = ["key", "value"]
+        .iter()
+        .filter_map(|name| job.params.get(*name));
+    columns.try_for_each(|number| column_index(number).map(drop))
+}
+
+/// Refuses a table whose separator or titles the user has not named. Other apps fail at its first row, but to
+/// `count` every line is a good record.
+fn check_table(piece: &Piece, request: &Request, job: &Job) -> Result<()> {
+    let (mut lines, mut values, mut numbers) = (Vec::new(), Vec::new(), Vec::new());
+    // The map will meet any error again.
+    let _ = records(
+        &Split(vec![place(piece, 0)]),
+        &mut job.cutter(),
+        MEMORY_BYTES_MIN as usize,
+        &mut |place, record| {
+            values.push(record?.value.to_vec());
+            lines.push(place.text.to_vec());
+            numbers.extend(place.line);
+            if lines.len() < ROWS_CHECKED {
+                Ok(())
+            } else {
+                Err(Error::Abandoned)
+            }
+        },
+    );
+    let name = piece.name();
+    if request.format.is_none()
+        && job.dialect.separator.is_none()
+        && let Some(separator) =
+            table::suspected_separator(&lines, name.to_lowercase().contains(".csv"))
+    {
+        return Err(Error::new(format!(
+            "{name} has no tabs and looks like a table: say --separator {separator:?}, or --format kv to \
+             count whole lines"
+        )));
+    }
+    match numbers[..table::suspected_titles(&values)].last() {
+        Some(line) if job.dialect.header.is_none() => Err(Error::new(format!(
+            "{name}, line {line} looks like titles: say --header {line}, or --header 0 to count them"
+        ))),
+        _ => Ok(()),
+    }
 }
 
 /// Makes each function once: a missing parameter or a wrong pattern is told before anything runs.
 fn check_params(app: &App, job: &Job) -> Result<()> {
     let known = |name: &str| {
         app.params.iter().any(|(param, _)| *param == name)
-            || (job.format == Format::Json && ["key", "value"].contains(&name))
+            || ((job.format == Format::Json || job.dialect.separator.is_some())
+                && ["key", "value"].contains(&name))
     };
-    if let Some(name) = job
-        .params
-        .keys()
-        .find(|name| !known(name) && !app.params.is_empty())
-    {
+    if let Some(name) = job.params.keys().find(|name| !known(name)) {
         let names: Vec<&str> = app.params.iter().map(|(name, _)| *name).collect();
-        let names = names.join(", ");
+        let others = match name.as_str() {
+            "key" | "value" => " without --format json or --separator".to_owned(),
+            _ if names.is_empty() => ", and no other of its own".to_owned(),
+            _ => format!(", but {}", names.join(", ")),
+        };
         return Err(Error::new(format!(
-            "{} has no parameter {name:?}, but {names}",
+            "{} has no parameter {name:?}{others}",
             app.name
         )));
     }
@@ -176,23 +280,17 @@ fn sample(app: &App, job: &Job) -> Result<Vec<Vec<u8>>> {
         let len = piece.end - piece.start;
         while next < before + len {
             let place = Split(vec![place(piece, next - before)]);
-            let mut cutter =
-                Cutter::new(job.format, job.params.get("key"), job.params.get("value"));
+            let mut cutter = job.cutter();
             let mut left = SAMPLE_BYTES as i64;
-            let read = records(
-                &place,
-                job.format,
-                &mut cutter,
-                64 << 20,
-                &mut |record| match record.and_then(|record| {
+            let read = records(&place, &mut cutter, 64 << 20, &mut |_, record| match record
+                .and_then(|record| {
                     left -= record.value.len() as i64 + 1;
                     map.map(&record, &mut out)
                 }) {
-                    Ok(()) | Err(Error::BadRecord(_)) if left > 0 => Ok(()),
-                    Ok(()) | Err(Error::BadRecord(_)) => Err(Error::Abandoned),
-                    Err(other) => Err(other),
-                },
-            );
+                Ok(()) | Err(Error::BadRecord(_)) if left > 0 => Ok(()),
+                Ok(()) | Err(Error::BadRecord(_)) => Err(Error::Abandoned),
+                Err(other) => Err(other),
+            });
             match read {
                 // `Abandoned` ends the reading of a packed file, which cannot be cut.
                 Ok(_) | Err(Error::Abandoned) => {}
@@ -216,22 +314,6 @@ fn place(piece: &Piece, offset: u64) -> Piece {
         end: (start + SAMPLE_BYTES).min(piece.end),
         ..piece.clone()
     }
-}
-
-/// Where a request differs from the job that it is to go on with.
-pub(crate) fn difference(
-    request: &Request,
-    apps: &[App],
-    begun: &Job,
-) -> Result<Option<&'static str>> {
-    let format = format_of(request, app_of(request, apps)?);
-    let differences = [
-        (request.program != begun.program, "the program"),
-        (request.params != begun.params, "a parameter"),
-        (format != begun.format, "the format"),
-    ];
-    let mut found = differences.iter().filter(|(differs, _)| *differs);
-    Ok(found.next().map(|(_, what)| *what))
 }
 
 /// The parent of a path, for making it and syncing it.

@@ -9,9 +9,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::coordinator::{AttemptId, Event, Phase};
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, warn};
 use crate::host::{Report, clear, sync_directory};
-use crate::job::{Layout, part_name};
+use crate::job::{Layout, SKIPPED, part_name};
+use crate::logs;
 use crate::objects::output::{Objects, release};
 
 /// The results of a running job.
@@ -40,6 +41,10 @@ impl Results {
             objects,
             there,
         })
+    }
+
+    pub(crate) fn layout(&self) -> &Layout {
+        &self.layout
     }
 
     /// The place as the user named it.
@@ -106,12 +111,47 @@ impl Results {
         }
     }
 
-    /// Writes `_SUCCESS`, after everything that it promises is durable.
-    pub(crate) fn seal(&self, report: &Report) -> Result<()> {
+    /// The names under which the bad records of these maps are found.
+    pub(crate) fn skipped(&self, maps: &[AttemptId]) -> Vec<String> {
+        match &self.objects {
+            Some(objects) => maps.iter().map(|map| objects.name(*map)).collect(),
+            None if maps.is_empty() => Vec::new(),
+            None => vec![SKIPPED.to_owned()],
+        }
+    }
+
+    /// Joins the bad records of these maps into one file.
+    fn join_skipped(&self, maps: &[AttemptId], epoch: u32) -> std::io::Result<()> {
+        let fresh = self.layout.job().join(format!("skipped-{epoch}"));
+        let mut all = fs::File::create(&fresh)?;
+        for map in maps {
+            match fs::File::open(self.layout.skipped_by(*map)) {
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+                    warn(&format!("the records that {map} skipped were not kept"))
+                }
+                file => drop(std::io::copy(&mut file?, &mut all)?),
+            }
+        }
+        all.sync_all()?;
+        fs::rename(fresh, self.layout.skipped())
+    }
+
+    /// Writes `_SUCCESS`, after everything that it promises is durable. `skipping` are the maps with bad records.
+    pub(crate) fn seal(&self, report: &Report, skipping: &[AttemptId]) -> Result<()> {
         let text =
             serde_json::to_vec_pretty(report).map_err(|error| Error::new(error.to_string()))?;
         if let Some(objects) = &self.objects {
+            for log in logs::in_folder(&self.layout)? {
+                objects.put_log(&log.attempt, log.text.into_bytes())?;
+            }
             return objects.seal(&report.files, text);
+        }
+        if !skipping.is_empty() && !self.layout.success().exists() {
+            self.join_skipped(skipping, report.epoch)
+                .map_err(Error::io(format!(
+                    "write {}",
+                    self.layout.skipped().display()
+                )))?;
         }
         sync_directory(self.layout.output())?;
         let path = self.layout.success();

@@ -57,11 +57,7 @@ pub(crate) fn begin(mut request: Request, apps: &[App], site: &Site) -> Result<(
     // Others work elsewhere: every name must mean the same to them.
     request.output = absolute(&request.output)?;
     for input in &mut request.inputs {
-        let path = absolute(Path::new(input))?;
-        *input = path
-            .to_str()
-            .map(str::to_owned)
-            .ok_or_else(|| Error::new(format!("the name of {input} is not UTF-8")))?;
+        *input = absolute(input)?;
     }
     let mut job = plan::job(&request, apps)?;
     job.output.clone_from(&request.output);
@@ -85,7 +81,7 @@ pub(crate) fn begin(mut request: Request, apps: &[App], site: &Site) -> Result<(
     Ok((begun, id))
 }
 
-fn absolute(path: &Path) -> Result<PathBuf> {
+pub(super) fn absolute(path: &Path) -> Result<PathBuf> {
     if keys::url::is_url(path) || objects::is_url(path) {
         return Ok(path.to_owned());
     }

@@ -1,12 +1,16 @@
 //! How an input file is cut into records.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
+use encoding_rs::{Encoding, UTF_8};
 use serde::{Deserialize, Serialize};
 
+use crate::app::App;
 use crate::error::{Error, Result};
 use crate::function::split_pair;
+use crate::input::{json, table};
 
 /// The format of all input files of a job.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -48,76 +52,165 @@ impl fmt::Display for Format {
     }
 }
 
+/// The encoding of an input that is not taken for text.
+const BYTES: &str = "bytes";
+
+/// How the files of a job were saved, as far as their first bytes cannot tell.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize, clap::Args)]
+pub(crate) struct Dialect {
+    /// The input is a table with this character between its columns, or `tab`; quotes are those of CSV
+    #[arg(long, value_name = "CHARACTER", value_parser = parse_separator)]
+    pub(crate) separator: Option<u8>,
+    /// Leave out the first line of each file, or the first N: the titles
+    #[arg(long, value_name = "N", num_args = 0..=1, default_missing_value = "1")]
+    pub(crate) header: Option<u64>,
+    /// The encoding of files without a byte order mark, such as windows-1252; `bytes` leaves marks, line
+    /// ends and binary data as they are [default: utf-8]
+    #[arg(long, value_name = "NAME", value_parser = parse_encoding)]
+    pub(crate) encoding: Option<String>,
+}
+
+impl Dialect {
+    /// The user's own functions get whole files as bytes, unless an encoding is named: they may be images.
+    pub(crate) fn for_function(mut self, format: Format, app: Option<&App>) -> Self {
+        if format == Format::Whole && !app.is_some_and(|app| app.built_in) {
+            self.encoding.get_or_insert_with(|| BYTES.to_owned());
+        }
+        self
+    }
+
+    pub(crate) fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+
+    pub(crate) fn is_bytes(&self) -> bool {
+        self.encoding.as_deref() == Some(BYTES)
+    }
+
+    /// The encoding, if it is not UTF-8.
+    pub(crate) fn foreign_encoding(&self) -> Option<&'static Encoding> {
+        Encoding::for_label(self.encoding.as_ref()?.as_bytes())
+            .filter(|encoding| *encoding != UTF_8)
+    }
+}
+
+fn parse_separator(text: &str) -> Result<u8, &'static str> {
+    match text.as_bytes() {
+        b"tab" | b"\\t" => Ok(b'\t'),
+        [byte] if !b"\"\r\n".contains(byte) => Ok(*byte),
+        _ => Err("a separator is `tab` or one ASCII character, but no quote and no line end"),
+    }
+}
+
+fn parse_encoding(text: &str) -> Result<String, &'static str> {
+    let known = |label: &str| Encoding::for_label_no_replacement(label.as_bytes());
+    match known(text).or_else(|| known(&text.replace('-', ""))) {
+        Some(encoding) => Ok(encoding.name().to_owned()),
+        None if text == BYTES => Ok(BYTES.to_owned()),
+        None => Err(
+            "an encoding is `bytes` or a name such as windows-1252, latin2, shift_jis, utf-16le",
+        ),
+    }
+}
+
 /// Tells the key and the value of one line.
 pub(crate) struct Cutter {
-    format: Format,
-    key: Option<Vec<String>>,
-    value: Option<Vec<String>>,
-    key_text: String,
-    value_text: String,
+    pub(crate) format: Format,
+    pub(crate) dialect: Dialect,
+    /// Fields of documents, or numbers of columns.
+    key: Option<String>,
+    value: Option<String>,
+    key_text: Vec<u8>,
+    value_text: Vec<u8>,
 }
 
 impl Cutter {
-    /// `key` and `value` name fields of JSON documents.
-    pub(crate) fn new(format: Format, key: Option<&String>, value: Option<&String>) -> Self {
-        let path = |name: Option<&String>| {
-            name.map(|name| name.split('.').map(str::to_owned).collect::<Vec<_>>())
-        };
+    pub(crate) fn new(format: Format, dialect: Dialect, params: &BTreeMap<String, String>) -> Self {
         Self {
             format,
-            key: path(key),
-            value: path(value),
-            key_text: String::new(),
-            value_text: String::new(),
+            dialect,
+            key: params.get("key").cloned(),
+            value: params.get("value").cloned(),
+            key_text: Vec::new(),
+            value_text: Vec::new(),
         }
+    }
+
+    /// Whether a line is no record: a blank line between documents, an empty row of a table.
+    pub(crate) fn is_blank(&self, line: &[u8]) -> bool {
+        let fills = |byte: &u8| {
+            byte.is_ascii_whitespace()
+                || self
+                    .dialect
+                    .separator
+                    .is_some_and(|separator| [separator, b'"'].contains(byte))
+        };
+        matches!(self.format, Format::Kv | Format::Json) && line.iter().all(fills)
     }
 
     /// Key and value of a line, or of a file.
+    #[inline]
     pub(crate) fn cut<'a>(&'a mut self, line: &'a [u8]) -> Result<(&'a [u8], &'a [u8])> {
-        match self.format {
-            Format::Lines | Format::Whole => Ok((&[], line)),
-            Format::Kv => Ok(split_pair(line)),
-            Format::Json if self.key.is_none() && self.value.is_none() => {
-                serde_json::from_slice::<serde::de::IgnoredAny>(line)
-                    .map_err(|error| bad_json(&error))?;
-                Ok((&[], line))
-            }
-            Format::Json => {
-                let document: serde_json::Value =
-                    serde_json::from_slice(line).map_err(|error| bad_json(&error))?;
-                if let Some(path) = &self.key {
-                    field(&document, path, &mut self.key_text)?;
-                }
-                let Some(path) = &self.value else {
-                    return Ok((self.key_text.as_bytes(), line));
-                };
-                field(&document, path, &mut self.value_text)?;
-                Ok((self.key_text.as_bytes(), self.value_text.as_bytes()))
-            }
+        match (self.format, self.dialect.separator) {
+            (Format::Lines | Format::Whole, _) => Ok((&[], line)),
+            (Format::Kv, None) => Ok(split_pair(line)),
+            (Format::Kv, Some(separator)) => self.cut_row(line, separator),
+            (Format::Json, _) => self.cut_document(line),
         }
     }
+
+    fn cut_document<'a>(&'a mut self, line: &'a [u8]) -> Result<(&'a [u8], &'a [u8])> {
+        if self.key.is_none() && self.value.is_none() {
+            json::parse::<serde::de::IgnoredAny>(line)?;
+            return Ok((&[], line));
+        }
+        let document = json::parse(line)?;
+        if let Some(path) = &self.key {
+            self.key_text = json::field(&document, path)?;
+        }
+        let Some(path) = &self.value else {
+            return Ok((&self.key_text, line));
+        };
+        self.value_text = json::field(&document, path)?;
+        Ok((&self.key_text, &self.value_text))
+    }
+
+    /// Unless parameters name columns, the first is the key and the others, with tabs, are the value.
+    fn cut_row(&mut self, line: &[u8], separator: u8) -> Result<(&[u8], &[u8])> {
+        let mut columns = table::columns(line, separator)?;
+        if columns.len() == 1 {
+            let separator = char::from(separator);
+            return Err(Error::bad_record(format!(
+                "the row has no {separator:?}: see --separator and --header"
+            )));
+        }
+        let index = |number: &str| match column_index(number)? {
+            index if index < columns.len() => Ok(index),
+            _ => Err(Error::bad_record(format!("the row has no column {number}"))),
+        };
+        let key = self.key.as_deref().map_or(Ok(0), index)?;
+        let value = self.value.as_deref().map(index).transpose()?;
+        let value = value.map(|value| columns[value].to_vec());
+        self.key_text = columns.remove(key).into_owned();
+        if self.key_text.contains(&b'\t') {
+            return Err(Error::bad_record("the key holds a tab"));
+        }
+        self.value_text = value.unwrap_or_else(|| columns.join(&b'\t'));
+        Ok((&self.key_text, &self.value_text))
+    }
 }
 
-fn bad_json(error: &serde_json::Error) -> Error {
-    Error::bad_record(format!("not a JSON document: {error}"))
-}
-
-/// The content of a field: a string without its quotes, anything else as JSON writes it.
-fn field(document: &serde_json::Value, path: &[String], text: &mut String) -> Result<()> {
-    let found = path
-        .iter()
-        .try_fold(document, |value, name| value.get(name));
-    text.clear();
-    match found {
-        Some(serde_json::Value::String(content)) => text.push_str(content),
-        Some(other) => text.push_str(&other.to_string()),
-        None => return Err(Error::bad_record(format!("no field {:?}", path.join(".")))),
-    }
-    if text.contains(['\t', '\n']) && !text.is_empty() {
-        // A key with a tab could not be told from key and value in the output.
-        *text = text.replace(['\t', '\n'], " ");
-    }
-    Ok(())
+/// The index of the column that a parameter names.
+pub(crate) fn column_index(number: &str) -> Result<usize> {
+    let index = number
+        .parse::<usize>()
+        .ok()
+        .and_then(|number| number.checked_sub(1));
+    index.ok_or_else(|| {
+        Error::new(format!(
+            "name a column by its number, from 1, not by {number:?}"
+        ))
+    })
 }
 
 #[cfg(test)]
@@ -126,8 +219,9 @@ mod tests {
 
     #[test]
     fn fields_of_documents() {
-        let (key, value) = ("user.name".to_owned(), "bytes".to_owned());
-        let mut cutter = Cutter::new(Format::Json, Some(&key), Some(&value));
+        let params = [("key", "user.name"), ("value", "bytes")]
+            .map(|(name, field)| (name.into(), field.into()));
+        let mut cutter = Cutter::new(Format::Json, Dialect::default(), &params.into());
         let cut = cutter
             .cut(br#"{"user":{"name":"ada\tl"},"bytes":12}"#)
             .expect("both fields");
@@ -137,7 +231,7 @@ mod tests {
             Err(Error::BadRecord(_))
         ));
         assert!(matches!(cutter.cut(b"{"), Err(Error::BadRecord(_))));
-        let mut cutter = Cutter::new(Format::Json, None, None);
+        let mut cutter = Cutter::new(Format::Json, Dialect::default(), &BTreeMap::new());
         assert_eq!(
             cutter.cut(b"[1]").expect("a document"),
             (&b""[..], &b"[1]"[..])

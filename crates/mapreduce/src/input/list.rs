@@ -1,66 +1,197 @@
-//! From what the user names to files: paths, globs, directories; and to objects, by their URLs.
+//! From what the user names to files: paths, patterns, folders; and to objects, by their URLs.
 
 use std::collections::BTreeSet;
+use std::ffi::OsStr;
 use std::fs;
+use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, warn};
+use crate::input::name::{fits, is_hidden, shown};
+use crate::job::Layout;
 use crate::objects;
 
-/// The files behind these names, each once. A directory stands for all files below it; names that begin
-/// with `_` or `.` are left out there, so that the output of one job can be the input of another. Names are
-/// kept in the order in which they were given, what a glob or a directory yields in the order of names.
-pub(crate) fn files(inputs: &[String]) -> Result<Vec<PathBuf>> {
-    let mut seen = BTreeSet::new();
-    let mut files = Vec::new();
+/// The files behind these names, each once, whatever names it has. A folder stands for all files below it.
+/// Folders and wildcards leave out hidden names, so that the output of one job can be the input of another,
+/// and the job's own `output`. Names are kept in the order in which they were given, what a pattern or a
+/// folder yields in the order of names.
+pub(crate) fn files(inputs: &[PathBuf], output: Option<&Path>) -> Result<Vec<PathBuf>> {
+    let mut walk = Walk {
+        output: output.and_then(identity),
+        ..Walk::default()
+    };
+    let mut urls = BTreeSet::new();
     for input in inputs {
-        let mut found = Vec::new();
-        if objects::is_url(Path::new(input)) {
-            found = objects::find(input)?;
+        walk.found = false;
+        let text = input.to_string_lossy();
+        if objects::is_url(input) {
+            for url in objects::find(&text, output)? {
+                let file = url.to_str().and_then(|url| url.strip_prefix("file://"));
+                let is_new = match file.and_then(|file| identity(Path::new(file))) {
+                    Some(identity) => walk.seen.insert(identity),
+                    None => urls.insert(url.clone()),
+                };
+                walk.found = true;
+                walk.files.extend(is_new.then_some(url));
+            }
+        } else if !input.exists() && text.contains(['*', '?', '[']) {
+            // A file whose real name has a star in it is meant before the pattern.
+            let mut paths = Vec::new();
+            expand(Path::new(""), &input.iter().collect::<Vec<_>>(), &mut paths)?;
+            paths.retain(|path| !text.ends_with('/') || path.is_dir());
+            paths.sort();
+            paths.iter().try_for_each(|path| walk.enter(path, false))?;
+        } else if inputs.len() > 1 && is_beside_results(input) {
+            // The shell has expanded `out/*`.
+            continue;
         } else {
-            for path in named(input)? {
-                walk(&path, &mut found)?;
+            walk.enter(input, true)?;
+        }
+        if !walk.found {
+            return Err(Error::new(format!("no input file is named by {text:?}")));
+        }
+    }
+    if walk.files.is_empty() {
+        return Err(Error::new("--input names no file with data"));
+    }
+    Ok(walk.files)
+}
+
+/// The refusal of a folder that holds only some results of a job.
+pub(crate) fn unfinished(folder: &str) -> Error {
+    Error::new(format!(
+        "{folder} holds the output of a job that has not succeeded: finish that job, or leave it out of \
+         --input"
+    ))
+}
+
+/// Device and inode.
+type Identity = (u64, u64);
+
+fn identity(path: &Path) -> Option<Identity> {
+    fs::metadata(path).ok().map(|meta| (meta.dev(), meta.ino()))
+}
+
+fn is_beside_results(path: &Path) -> bool {
+    let layout = Layout::new(path.parent().unwrap_or(path));
+    let own = [layout.success(), layout.logs(), layout.skipped()];
+    own.iter().any(|own| own == path) && layout.success().exists()
+}
+
+#[derive(Default)]
+struct Walk {
+    files: Vec<PathBuf>,
+    /// Folders too: links may lead in a circle.
+    seen: BTreeSet<Identity>,
+    output: Option<Identity>,
+    /// Whether the present name has led to anything, new or not.
+    found: bool,
+}
+
+impl Walk {
+    fn enter(&mut self, path: &Path, named: bool) -> Result<()> {
+        let folder = path.with_file_name(".");
+        if self.output.is_some() && identity(&folder) == self.output {
+            return Ok(());
+        }
+        if path.is_file() {
+            refuse_unfinished(path.parent().unwrap_or(&folder))?;
+        }
+        self.visit(path, named)
+    }
+
+    /// What has no content is an error if the user has `named` it, and is left out if not.
+    fn visit(&mut self, path: &Path, named: bool) -> Result<()> {
+        let meta = match fs::metadata(path) {
+            Ok(meta) => meta,
+            Err(error) if !named && path.is_symlink() && leads_nowhere(&error) => {
+                warn(&format!(
+                    "{} is left out: the link leads nowhere",
+                    shown(path)
+                ));
+                return Ok(());
+            }
+            Err(error) => return Err(Error::io(format!("input {}", shown(path)))(error)),
+        };
+        let identity = (meta.dev(), meta.ino());
+        if !meta.is_file() && !meta.is_dir() {
+            let what = format!("{} is a pipe, a socket or a device", shown(path));
+            if named {
+                return Err(Error::new(format!(
+                    "{what}, which cannot be read twice: save it to a file"
+                )));
+            }
+            warn(&format!("{what}, and is left out"));
+        } else if !self.seen.insert(identity) {
+            self.found = true;
+        } else if meta.is_file() {
+            self.found = true;
+            self.files.push(path.to_owned());
+        } else if Some(identity) != self.output {
+            refuse_unfinished(path)?;
+            for below in entries(path, |name| !is_hidden(name))? {
+                self.visit(&below, false)?;
             }
         }
-        if found.is_empty() {
-            return Err(Error::new(format!("no input file is named by {input:?}")));
+        Ok(())
+    }
+}
+
+fn leads_nowhere(error: &std::io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
+        || rustix::io::Errno::from_io_error(error) == Some(rustix::io::Errno::LOOP)
+}
+
+fn refuse_unfinished(folder: &Path) -> Result<()> {
+    let layout = Layout::new(folder);
+    if (layout.journal().exists() || layout.id().exists()) && !layout.success().exists() {
+        return Err(unfinished(&shown(folder)));
+    }
+    Ok(())
+}
+
+/// What is in a folder and is wanted, in the order of names.
+fn entries(folder: &Path, wanted: impl Fn(&str) -> bool) -> Result<Vec<PathBuf>> {
+    let failed = |error| Error::io(format!("list {}", shown(folder)))(error);
+    let mut paths = Vec::new();
+    for entry in fs::read_dir(folder.join(".")).map_err(failed)? {
+        let name = entry.map_err(failed)?.file_name();
+        if wanted(&name.to_string_lossy()) {
+            paths.push(folder.join(name));
         }
-        files.extend(found.into_iter().filter(|path| seen.insert(path.clone())));
     }
-    Ok(files)
+    paths.sort();
+    Ok(paths)
 }
 
-fn named(input: &str) -> Result<Vec<PathBuf>> {
-    let path = PathBuf::from(input);
-    // A file whose real name has a star in it is meant before the pattern.
-    if path.exists() || !input.contains(['*', '?', '[']) {
-        return Ok(vec![path]);
+/// The paths below `at` that fit the parts of a pattern. The walk of the crate `glob` would pass over names
+/// that are not UTF-8 without a word.
+fn expand(at: &Path, parts: &[&OsStr], found: &mut Vec<PathBuf>) -> Result<()> {
+    let Some((part, rest)) = parts.split_first() else {
+        found.extend(fs::symlink_metadata(at).is_ok().then(|| at.to_owned()));
+        return Ok(());
+    };
+    let text = part.to_string_lossy();
+    if !text.contains(['*', '?', '[']) || (!rest.is_empty() && at.join(part).is_dir()) {
+        return expand(&at.join(part), rest, found);
     }
-    let paths =
-        glob::glob(input).map_err(|error| Error::new(format!("the pattern {input:?}: {error}")))?;
-    let mut found = Vec::new();
-    for path in paths {
-        found.push(path.map_err(|error| Error::new(error.to_string()))?);
-    }
-    found.sort();
-    Ok(found)
-}
-
-fn walk(path: &Path, found: &mut Vec<PathBuf>) -> Result<()> {
-    let meta = fs::metadata(path).map_err(Error::io(format!("input {}", path.display())))?;
-    if !meta.is_dir() {
-        found.push(path.to_owned());
+    if !at.join(".").is_dir() {
         return Ok(());
     }
-    let entries = fs::read_dir(path).map_err(Error::io(format!("list {}", path.display())))?;
-    let mut below = Vec::new();
-    for entry in entries {
-        let entry = entry.map_err(Error::io(format!("list {}", path.display())))?;
-        let hidden = entry.file_name().to_string_lossy().starts_with(['_', '.']);
-        if !hidden {
-            below.push(entry.path());
+    let pattern = glob::Pattern::new(&text)
+        .map_err(|error| Error::new(format!("the pattern {text:?}: {error}")))?;
+    let descends = text == "**" && !rest.is_empty();
+    if descends {
+        expand(at, rest, found)?;
+    }
+    for path in entries(at, |name| fits(&pattern, name))? {
+        let is_above = |above: &Path| identity(&above.join(".")) == identity(&path);
+        if !descends {
+            expand(&path, rest, found)?;
+        } else if path.is_dir() && !at.ancestors().any(is_above) {
+            expand(&path, parts, found)?;
         }
     }
-    below.sort();
-    below.iter().try_for_each(|path| walk(path, found))
+    Ok(())
 }

@@ -1,7 +1,16 @@
-//! The input of a job: which files ([`list`]), cut how ([`split`]), read how ([`read`]), as what
-//! ([`format`]).
+//! The input of a job: which files ([`list`], [`name`]), cut how ([`split`], [`archive`]), their bytes
+//! ([`source`], [`stamp`]), the text in those ([`kind`], [`decode`]), and its records ([`read`], [`format`],
+//! [`table`], [`json`]).
 
+pub(crate) mod archive;
+pub(crate) mod decode;
 pub(crate) mod format;
+pub(crate) mod json;
+pub(crate) mod kind;
 pub(crate) mod list;
+pub(crate) mod name;
 pub(crate) mod read;
+pub(crate) mod source;
 pub(crate) mod split;
+pub(crate) mod stamp;
+pub(crate) mod table;

@@ -4,39 +4,81 @@
 //! line end: then a line that begins exactly at the piece's start is kept, and each line belongs to exactly
 //! one piece. The last line of a piece may reach into the next one.
 
-use std::fs::File;
-use std::io::{BufReader, Read, Seek, SeekFrom};
+use std::fmt;
+use std::io::{BufRead, BufReader, Read};
 
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, excerpt};
 use crate::function::Record;
-use crate::input::format::{Cutter, Format};
+use crate::input::format::{Cutter, Dialect, Format};
+use crate::input::kind::MARK;
+use crate::input::source::{self, failure};
 use crate::input::split::{Packing, Piece, Split};
+use crate::input::{archive, decode};
 use crate::keys;
-use crate::objects;
-use crate::objects::read::ObjectReader;
 
 /// What is read at once.
 const READ_BYTES_MAX: usize = 1 << 20;
 const READ_BYTES_MIN: usize = 64 << 10;
 
+/// Where a record stands, and what stands there.
+#[derive(Clone, Copy)]
+pub(crate) struct Place<'a> {
+    pub(crate) source: &'a str,
+    pub(crate) offset: u64,
+    /// From 1. Not known in a piece that begins in the middle of its file.
+    pub(crate) line: Option<u64>,
+    pub(crate) text: &'a [u8],
+}
+
+impl<'a> Place<'a> {
+    /// A file or a key that is one record.
+    pub(crate) fn whole(source: &'a str, text: &'a [u8]) -> Self {
+        Self {
+            source,
+            offset: 0,
+            line: None,
+            text,
+        }
+    }
+
+    /// The record with this key and value.
+    pub(crate) fn record(&self, (key, value): (&'a [u8], &'a [u8])) -> Record<'a> {
+        Record {
+            source: self.source,
+            offset: self.offset,
+            key,
+            value,
+        }
+    }
+}
+
+impl fmt::Display for Place<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (source, text) = (self.source, excerpt(self.text));
+        match self.line {
+            Some(line) => write!(f, "{source}, line {line}: {text}"),
+            None => write!(f, "{source}, byte {}: {text}", self.offset),
+        }
+    }
+}
+
 /// What to do with each record, or with the error that stands in its place. An error that it returns ends
 /// the reading.
-pub(crate) type EachRecord<'a> = dyn FnMut(Result<Record<'_>>) -> Result<()> + 'a;
+pub(crate) type EachRecord<'a> = dyn FnMut(&Place<'_>, Result<Record<'_>>) -> Result<()> + 'a;
 
 /// Calls `each` for every record of a split, in order. Returns how many bytes of content were read. Records
 /// beyond half of `memory_bytes` are errors.
 pub(crate) fn records(
     split: &Split,
-    format: Format,
     cutter: &mut Cutter,
     memory_bytes: usize,
     each: &mut EachRecord<'_>,
 ) -> Result<u64> {
     let mut bytes = 0;
     for piece in &split.0 {
-        bytes += match format {
+        bytes += match cutter.format {
             _ if keys::url::is_url(&piece.path) => {
-                keys::read::records(piece, format, memory_bytes / 2, cutter, each)?
+                keys::read::records(piece, memory_bytes / 2, cutter, each)?
             }
             Format::Whole => whole_file(piece, memory_bytes / 2, cutter, each)?,
             _ => lines(piece, memory_bytes, cutter, each)?,
@@ -45,26 +87,48 @@ pub(crate) fn records(
     Ok(bytes)
 }
 
-fn open(piece: &Piece) -> Result<Box<dyn Read>> {
-    let what = || format!("read {}", piece.path.display());
-    let from = piece.start.saturating_sub(1);
-    let bytes: Box<dyn Read> = if objects::is_url(&piece.path) {
-        Box::new(ObjectReader::open(&piece.path, from, piece.end)?)
-    } else {
-        let mut file = File::open(&piece.path).map_err(Error::io(what()))?;
-        file.seek(SeekFrom::Start(from))
-            .map_err(Error::io(what()))?;
-        Box::new(file)
+fn open(piece: &Piece, dialect: &Dialect) -> Result<Box<dyn Read>> {
+    let bytes: Box<dyn Read> = match &piece.member {
+        Some(member) => archive::open(piece, member)?,
+        None => source::open(piece, piece.start.saturating_sub(1), piece.end)?,
     };
-    Ok(match piece.packing {
-        Packing::Plain => bytes,
-        Packing::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(
-            BufReader::with_capacity(1 << 16, bytes),
-        )),
-        Packing::Zstd => {
-            Box::new(zstd::stream::read::Decoder::new(bytes).map_err(Error::io(what()))?)
+    if piece.packing == Packing::Plain {
+        return Ok(bytes);
+    }
+    let name = piece.name();
+    decode::content(bytes, &name, dialect).map_err(|error| failure(&name, 0, error))
+}
+
+/// The offset of the first line behind the titles. They may reach into any piece.
+fn header_end(piece: &Piece, dialect: &Dialect) -> Result<u64> {
+    let Some(lines @ 1..) = dialect.header else {
+        return Ok(0);
+    };
+    let mut front = piece.clone();
+    if piece.packing == Packing::Plain {
+        (front.start, front.end) = (0, 0);
+    }
+    let (mut text, mut end) = (BufReader::new(open(&front, dialect)?), 0);
+    for _ in 0..lines {
+        match text
+            .skip_until(b'\n')
+            .map_err(|error| failure(&piece.name(), end, error))?
+        {
+            0 => break,
+            len => end += len as u64,
         }
-    })
+    }
+    Ok(end)
+}
+
+/// A line without carriage returns at its end and without a byte order mark. Files that were joined by `cat`
+/// have marks in front of later lines too.
+fn clean(line: &[u8]) -> &[u8] {
+    let mut line = line.strip_prefix(MARK).unwrap_or(line);
+    while let [rest @ .., b'\r'] = line {
+        line = rest;
+    }
+    line
 }
 
 fn whole_file(
@@ -74,24 +138,34 @@ fn whole_file(
     each: &mut EachRecord<'_>,
 ) -> Result<u64> {
     let mut content = Vec::new();
-    let source = piece.path.to_str().unwrap_or_default();
-    let read = open(piece)?
+    let source = &piece.name();
+    let read = open(piece, &cutter.dialect)?
         .take(bytes_max as u64 + 1)
-        .read_to_end(&mut content)
-        .map_err(Error::io(format!("read {source}")))?;
+        .read_to_end(&mut content);
+    let read = read.map_err(|error| failure(source, content.len() as u64, error))?;
     if read > bytes_max {
-        each(Err(Error::bad_record(format!(
-            "{source} does not fit into half of the memory limit, {bytes_max} bytes"
-        ))))?;
+        let reason =
+            format!("{source} does not fit into half of the memory limit, {bytes_max} bytes");
+        each(
+            &Place::whole(source, &content),
+            Err(Error::bad_record(reason)),
+        )?;
         return Ok(read as u64);
     }
-    let (key, value) = cutter.cut(&content)?;
-    each(Ok(Record {
-        source,
-        offset: 0,
-        key,
-        value,
-    }))?;
+    let mut text = &content[..];
+    if !cutter.dialect.is_bytes() {
+        // A line feed takes the place of the return before it.
+        content.dedup_by(|byte, before| {
+            let is_end = (*before, *byte) == (b'\r', b'\n');
+            if is_end {
+                *before = b'\n';
+            }
+            is_end
+        });
+        text = content.strip_prefix(MARK).unwrap_or(&content);
+    }
+    let place = Place::whole(source, text);
+    each(&place, Ok(place.record((&[], text))))?;
     Ok(read as u64)
 }
 
@@ -109,6 +183,19 @@ struct Window {
 }
 
 impl Window {
+    fn open(piece: &Piece, dialect: &Dialect, memory_bytes: usize) -> Result<Self> {
+        let block = (memory_bytes / 16).clamp(READ_BYTES_MIN, READ_BYTES_MAX);
+        Ok(Self {
+            reader: open(piece, dialect)?,
+            bytes: vec![0; block],
+            used: 0,
+            filled: 0,
+            offset: piece.start.saturating_sub(1),
+            bytes_max: (memory_bytes / 4).max(block),
+            over: false,
+        })
+    }
+
     /// Moves the unused bytes to the front and reads more behind them.
     fn refill(&mut self) -> std::io::Result<()> {
         self.bytes.copy_within(self.used..self.filled, 0);
@@ -169,18 +256,13 @@ fn lines(
     cutter: &mut Cutter,
     each: &mut EachRecord<'_>,
 ) -> Result<u64> {
-    let source = piece.path.to_str().unwrap_or_default();
-    let what = || format!("read {source}");
-    let block = (memory_bytes / 16).clamp(READ_BYTES_MIN, READ_BYTES_MAX);
-    let mut window = Window {
-        reader: open(piece)?,
-        bytes: vec![0; block],
-        used: 0,
-        filled: 0,
-        offset: piece.start.saturating_sub(1),
-        bytes_max: (memory_bytes / 4).max(block),
-        over: false,
-    };
+    let source = &piece.name();
+    let (header_end, is_bytes) = (
+        header_end(piece, &cutter.dialect)?,
+        cutter.dialect.is_bytes(),
+    );
+    let mut window = Window::open(piece, &cutter.dialect, memory_bytes)?;
+    let mut line = (piece.start == 0).then_some(1);
     let end = if piece.packing == Packing::Plain {
         piece.end
     } else {
@@ -192,7 +274,10 @@ fn lines(
     let mut from = if piece.start > 0 { u64::MAX } else { 0 };
     while inside_foreign_line || window.offset < end {
         let offset = window.offset;
-        match window.line().map_err(|error| Error::io(what())(error))? {
+        match window
+            .line()
+            .map_err(|error| failure(source, offset, error))?
+        {
             None => break,
             Some(Ok((_, with_end))) if inside_foreign_line => {
                 inside_foreign_line = false;
@@ -200,27 +285,41 @@ fn lines(
                 from = from.min(window.offset);
             }
             Some(Ok((len, with_end))) => {
-                let line = &window.bytes[window.used..window.used + len];
-                let record = cutter.cut(line).map(|(key, value)| Record {
-                    source,
-                    offset,
-                    key,
-                    value,
-                });
-                each(record)?;
+                let text = &window.bytes[window.used..window.used + len];
+                let text = if is_bytes { text } else { clean(text) };
+                if offset >= header_end && !cutter.is_blank(text) {
+                    let place = Place {
+                        source,
+                        offset,
+                        line,
+                        text,
+                    };
+                    each(&place, cutter.cut(text).map(|pair| place.record(pair)))?;
+                }
                 window.consume(with_end);
             }
             Some(Err(part)) => {
-                if !inside_foreign_line {
-                    each(Err(Error::bad_record(format!(
-                        "{source}: the line at byte {offset} is longer than {part} bytes, a quarter \
-                         of the memory limit"
-                    ))))?;
+                if !inside_foreign_line && offset >= header_end {
+                    let text = &window.bytes[window.used..window.used + part];
+                    let reason = format!(
+                        "a line is longer than {part} bytes, a quarter of the memory limit"
+                    );
+                    each(
+                        &Place {
+                            source,
+                            offset,
+                            line,
+                            text,
+                        },
+                        Err(Error::bad_record(reason)),
+                    )?;
                 }
                 inside_foreign_line = true;
                 window.consume(part);
+                continue;
             }
         }
+        line = line.map(|line| line + 1);
     }
     Ok(window.offset.saturating_sub(from))
 }
@@ -264,11 +363,11 @@ mod tests {
             split_bytes: Some(split_bytes),
             per_file: false,
         };
-        let splits = plan(files, cut).expect("a plan");
+        let splits = plan(files, &Dialect::default(), cut).expect("a plan");
         let mut found = Vec::new();
-        let mut cutter = Cutter::new(format, None, None);
+        let mut cutter = Cutter::new(format, Dialect::default(), &[].into());
         for split in &splits {
-            records(split, format, &mut cutter, 4 << 20, &mut |record| {
+            records(split, &mut cutter, 4 << 20, &mut |_, record| {
                 found.push(record?.value.to_vec());
                 Ok(())
             })
@@ -336,28 +435,17 @@ mod tests {
         let mut content = vec![b'x'; 3 << 20];
         content.extend_from_slice(b"\nshort\n");
         let path = scratch.file("long", &content);
-        let mut cutter = Cutter::new(Format::Lines, None, None);
-        let splits = Split(vec![Piece {
-            path,
-            packing: Packing::Plain,
-            start: 0,
-            end: content.len() as u64,
-        }]);
+        let mut cutter = Cutter::new(Format::Lines, Dialect::default(), &[].into());
+        let splits = Split(vec![Piece::plain(path, content.len() as u64)]);
         let (mut bad, mut good) = (0, Vec::new());
-        records(
-            &splits,
-            Format::Lines,
-            &mut cutter,
-            4 << 20,
-            &mut |record| {
-                match record {
-                    Ok(record) => good.push(record.value.to_vec()),
-                    Err(Error::BadRecord(_)) => bad += 1,
-                    Err(other) => return Err(other),
-                }
-                Ok(())
-            },
-        )
+        records(&splits, &mut cutter, 4 << 20, &mut |_, record| {
+            match record {
+                Ok(record) => good.push(record.value.to_vec()),
+                Err(Error::BadRecord(_)) => bad += 1,
+                Err(other) => return Err(other),
+            }
+            Ok(())
+        })
         .expect("records");
         assert_eq!((bad, good), (1, vec![b"short".to_vec()]));
     }

@@ -4,15 +4,17 @@
 //! Compressed and whole files stay in one piece. Small files are packed into one split, in their order,
 //! so that a thousand of them are not a thousand tasks.
 
-use std::fs::File;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::error::{Error, Result};
-use crate::input::format::Format;
-use crate::objects;
+use crate::error::Result;
+use crate::input::archive::{self, Member};
+use crate::input::format::{Dialect, Format};
+use crate::input::kind::{Kind, ends_lines_with_return, refusal};
+use crate::input::name;
+use crate::input::source::{self, Head};
+use crate::input::stamp::Stamp;
 
 /// No split is smaller by itself: a task costs a few milliseconds.
 const SPLIT_BYTES_MIN: u64 = 1 << 20;
@@ -31,12 +33,15 @@ pub(crate) enum Packing {
     Gzip,
     /// zstd, of one or more frames.
     Zstd,
+    /// Any other packing, encoding or line end that has to be decoded from the start of the file.
+    Other,
 }
 
 /// A part of a file: the records that start in `start..end`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Piece {
     /// The file, as it was named.
+    #[serde(with = "name")]
     pub(crate) path: PathBuf,
     /// How it is packed. Then the piece is the whole file.
     pub(crate) packing: Packing,
@@ -44,6 +49,39 @@ pub(crate) struct Piece {
     pub(crate) start: u64,
     /// In bytes, not included.
     pub(crate) end: u64,
+    /// The state of the file when the job began. Keys of a store have none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) stamp: Option<Stamp>,
+    /// Which member, if the file is an archive.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) member: Option<Member>,
+}
+
+impl Piece {
+    /// All of a plain input of this size.
+    pub(crate) fn plain(path: PathBuf, size: u64) -> Self {
+        Self {
+            path,
+            packing: Packing::Plain,
+            start: 0,
+            end: size,
+            stamp: None,
+            member: None,
+        }
+    }
+
+    /// The file, or ARCHIVE/MEMBER.
+    pub(crate) fn full_path(&self) -> PathBuf {
+        match &self.member {
+            Some(member) => self.path.join(member.name.trim_start_matches('/')),
+            None => self.path.clone(),
+        }
+    }
+
+    /// The same for results and messages.
+    pub(crate) fn name(&self) -> String {
+        name::shown(&self.full_path())
+    }
 }
 
 /// What one map task reads.
@@ -52,15 +90,22 @@ pub(crate) struct Piece {
 pub(crate) struct Split(pub(crate) Vec<Piece>);
 
 impl Split {
+    /// Whether it is a part of a store, and no files.
+    pub(crate) fn reads_keys(&self) -> bool {
+        self.0
+            .iter()
+            .any(|piece| crate::keys::url::is_url(&piece.path))
+    }
+
     /// For people: which files.
     pub(crate) fn describe(&self) -> String {
         let Some(first) = self.0.first() else {
             return "nothing".to_owned();
         };
-        let name = first.path.display();
+        let name = first.name();
         match (self.0.len(), first.packing, first.start) {
             (1, Packing::Plain, start) => format!("{name}, bytes {start} to {}", first.end),
-            (1, ..) => name.to_string(),
+            (1, ..) => name,
             (count, ..) => format!("{name} and {} more files", count - 1),
         }
     }
@@ -73,21 +118,17 @@ pub(crate) struct Plan {
     pub(crate) workers: u32,
     /// About so many bytes for each split; by itself it depends on the input and the workers.
     pub(crate) split_bytes: Option<u64>,
-    /// Every file is a split of its own, whatever its size.
+    /// No two files share a split.
     pub(crate) per_file: bool,
 }
 
 /// Cuts these files.
-pub(crate) fn plan(files: &[PathBuf], plan: Plan) -> Result<Vec<Split>> {
+pub(crate) fn plan(files: &[PathBuf], dialect: &Dialect, plan: Plan) -> Result<Vec<Split>> {
     let mut wholes = Vec::new();
-    let mut heads = objects::heads(files.iter().filter(|path| objects::is_url(path)))?.into_iter();
-    for path in files {
-        let head = objects::is_url(path).then(|| heads.next()).flatten();
-        wholes.push(match head {
-            Some(head) => whole(path, head.size, &head.magic),
-            None => inspect(path)?,
-        });
-    }
+    source::heads(files, |path, head| {
+        wholes.extend(inspect(path, head, dialect)?);
+        Ok(())
+    })?;
     let total: u64 = wholes.iter().map(|piece| piece.end).sum();
     let share = total / (u64::from(plan.workers.max(1)) * SPLITS_PER_WORKER);
     let target = plan
@@ -98,17 +139,13 @@ pub(crate) fn plan(files: &[PathBuf], plan: Plan) -> Result<Vec<Split>> {
     let mut pack: Vec<Piece> = Vec::new();
     let mut packed = 0;
     for whole in wholes {
-        if plan.per_file {
-            splits.push(Split(vec![whole]));
-            continue;
-        }
         let divisible = whole.packing == Packing::Plain && plan.format != Format::Whole;
         if divisible && whole.end > target + target / 4 {
             close(&mut pack, &mut packed, &mut splits);
             splits.extend(cut(&whole, target));
             continue;
         }
-        if packed > 0 && packed + whole.end > target {
+        if plan.per_file || (packed > 0 && packed + whole.end > target) {
             close(&mut pack, &mut packed, &mut splits);
         }
         packed += whole.end;
@@ -140,41 +177,25 @@ fn cut(whole: &Piece, target: u64) -> impl Iterator<Item = Split> {
     })
 }
 
-fn inspect(path: &Path) -> Result<Piece> {
-    let what = || format!("input {}", path.display());
-    let mut file = File::open(path).map_err(Error::io(what()))?;
-    let meta = file.metadata().map_err(Error::io(what()))?;
-    if !meta.is_file() {
-        return Err(Error::new(format!("{} is not a file", path.display())));
-    }
-    if path.to_str().is_none() {
-        return Err(Error::new(format!(
-            "the name of {} is not UTF-8",
-            path.display()
-        )));
-    }
-    let mut magic = [0; 4];
-    let mut have = 0;
-    while have < magic.len() {
-        match file.read(&mut magic[have..]).map_err(Error::io(what()))? {
-            0 => break,
-            read => have += read,
+/// All of a file as one piece; of an archive, a piece for each member.
+fn inspect(path: &Path, head: Head, dialect: &Dialect) -> Result<Vec<Piece>> {
+    let mut piece = Piece::plain(path.to_owned(), head.stamp.size);
+    piece.stamp = Some(head.stamp);
+    let is_recoded = dialect.foreign_encoding().is_some() || ends_lines_with_return(&head.bytes);
+    piece.packing = match Kind::of(&head.bytes) {
+        Kind::Gzip => Packing::Gzip,
+        Kind::Zstd => Packing::Zstd,
+        Kind::Bzip2 | Kind::Xz | Kind::Lz4 => Packing::Other,
+        _ if dialect.is_bytes() => Packing::Plain,
+        Kind::Text if !is_recoded => Packing::Plain,
+        Kind::Text | Kind::Utf16(_) => Packing::Other,
+        Kind::Zip => {
+            return archive::members(&Piece {
+                packing: Packing::Other,
+                ..piece
+            });
         }
-    }
-    Ok(whole(path, meta.len(), &magic[..have]))
-}
-
-/// All of a file of this size that begins with these bytes.
-fn whole(path: &Path, size: u64, magic: &[u8]) -> Piece {
-    let packing = match magic {
-        [0x1f, 0x8b, ..] => Packing::Gzip,
-        [0x28, 0xb5, 0x2f, 0xfd] => Packing::Zstd,
-        _ => Packing::Plain,
+        Kind::Foreign(what) => return Err(refusal(&piece.name(), what)),
     };
-    Piece {
-        path: path.to_owned(),
-        packing,
-        start: 0,
-        end: size,
-    }
+    Ok(vec![piece])
 }

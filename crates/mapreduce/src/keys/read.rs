@@ -9,9 +9,8 @@ use super::open;
 use super::url::Url;
 use super::view::part_of;
 use crate::error::{Error, Result};
-use crate::function::Record;
 use crate::input::format::{Cutter, Format};
-use crate::input::read::EachRecord;
+use crate::input::read::{EachRecord, Place};
 use crate::input::split::Piece;
 use crate::store::client::{Reply, Store, Try};
 use crate::store::{BRIEFLY, PATIENCE};
@@ -23,7 +22,6 @@ const PAGE_KEYS: &str = "2000";
 /// what an index of words leads to. Returns how many bytes were read.
 pub(crate) fn records(
     piece: &Piece,
-    format: Format,
     bytes_max: usize,
     cutter: &mut Cutter,
     each: &mut EachRecord<'_>,
@@ -63,7 +61,7 @@ pub(crate) fn records(
             bytes += (key.len() + value.len()) as u64;
             let source = String::from_utf8_lossy(key);
             let line;
-            let cut = match format {
+            let cut = match cutter.format {
                 _ if !is_shown => Err(Error::bad_record(format!(
                     "{source} has more elements than a view shows at once"
                 ))),
@@ -77,12 +75,8 @@ pub(crate) fn records(
                     Ok((&b""[..], &line[..]))
                 }
             };
-            each(cut.map(|(key, value)| Record {
-                source: &source,
-                offset: 0,
-                key,
-                value,
-            }))?;
+            let place = Place::whole(&source, &value);
+            each(&place, cut.map(|pair| place.record(pair)))?;
         }
         if next == b"0" {
             return Ok(bytes);

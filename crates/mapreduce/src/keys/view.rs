@@ -16,8 +16,9 @@ use kvorum_secret::{random, to_hex};
 
 use super::url::Url;
 use super::{PAUSE, cover, look, open};
-use crate::error::Result;
-use crate::input::split::{Packing, Piece, Split};
+use crate::error::{Error, Result};
+use crate::input::format::{Cutter, Dialect, Format};
+use crate::input::split::{Piece, Split};
 use crate::store::BRIEFLY;
 use crate::store::client::{Reply, Store, Try};
 
@@ -31,7 +32,7 @@ const SAMPLE_BYTES: u64 = 16 << 10;
 /// Takes a view of all keys and cuts it into about so many map tasks.
 ///
 /// # Errors
-/// If the URL is wrong, or not every slot of the store has an owner that answers.
+/// If the URL is wrong, no key matches, or not every slot of the store has an owner that answers.
 pub(crate) fn take(input: &str, tasks: u32) -> Result<Vec<Split>> {
     let url = Url::parse(input, &["match"])?;
     let mut store = open(&url.nodes);
@@ -63,15 +64,33 @@ pub(crate) fn take(input: &str, tasks: u32) -> Result<Vec<Split>> {
                 .with("view", view.as_bytes())
                 .with("slots", slots.as_bytes())
                 .with("match", url.get("match").unwrap_or(b"*"));
-            splits.push(Split(vec![Piece {
-                path: PathBuf::from(part.to_string()),
-                packing: Packing::Plain,
-                start: 0,
-                end: SAMPLE_BYTES,
-            }]));
+            splits.push(Split(vec![Piece::plain(
+                PathBuf::from(part.to_string()),
+                SAMPLE_BYTES,
+            )]));
         }
     }
+    if let Err(error) = find_a_key(&splits, input) {
+        if let Some(keeper) = Keeper::start(&splits) {
+            keeper.let_go();
+        }
+        return Err(error);
+    }
     Ok(splits)
+}
+
+/// Reads up to the first key. A pattern without one is mistyped more often than meant.
+fn find_a_key(splits: &[Split], input: &str) -> Result<()> {
+    let mut cutter = Cutter::new(Format::Kv, Dialect::default(), &[].into());
+    for piece in splits.iter().flat_map(|split| &split.0) {
+        match super::read::records(piece, usize::MAX, &mut cutter, &mut |_, _| {
+            Err(Error::Abandoned)
+        }) {
+            Err(Error::Abandoned) => return Ok(()),
+            other => other?,
+        };
+    }
+    Err(Error::new(format!("no key of the store matches {input:?}")))
 }
 
 /// Cuts slots into stretches of so many each, the last one perhaps shorter. Between the ends of a stretch

@@ -6,33 +6,35 @@ use std::fs::File;
 use std::future::Future;
 use std::io::Read;
 use std::path::Path as FilePath;
-use std::sync::mpsc::{Receiver, channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
-use object_store::azure::MicrosoftAzureBuilder;
-use object_store::gcp::GoogleCloudStorageBuilder;
-use object_store::http::HttpBuilder;
-use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{
-    ClientOptions, GetOptions, GetRange, ObjectStore, ObjectStoreExt, PutMode, RetryConfig,
-    WriteMultipart,
+    GetOptions, GetRange, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, WriteMultipart,
 };
 use tokio::runtime::{Builder, Handle};
 
 use crate::error::{Error, Result};
+use crate::input::kind::HEAD_BYTES;
+use crate::input::source::Head;
+use crate::input::stamp::Stamp;
+use crate::objects::connect::connect;
 use crate::worker::pulse::Pulse;
 
-/// How long a request is repeated that fails for no reason of its own.
-const PATIENCE: Duration = Duration::from_secs(60);
 /// Objects are written in parts of this size, or larger ones if there would be too many.
 const PART_BYTES: u64 = 8 << 20;
 /// No store takes more than 10,000 parts.
 const PARTS_MAX: u64 = 9_000;
 /// Parts on their way at once.
 const PARTS_AT_ONCE: usize = 3;
+/// What a request may take, apart from the bytes that it sends.
+const REQUEST_PATIENCE: Duration = Duration::from_secs(60);
+/// The slowest link that an upload has time for.
+const BYTES_PER_SECOND_MIN: u64 = 16 << 10;
+/// How often a task that waits for its upload says so.
+const UPLOAD_LOOK: Duration = Duration::from_millis(50);
 
 /// An answer that is on its way.
 pub(crate) struct Coming<T>(Receiver<Result<T>>);
@@ -46,15 +48,6 @@ impl<T> Coming<T> {
         };
         self.0.recv().unwrap_or_else(ended)
     }
-}
-
-/// What an object is like.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Head {
-    /// In bytes.
-    pub(crate) size: u64,
-    /// Its first bytes, up to four.
-    pub(crate) magic: Vec<u8>,
 }
 
 /// What is in a folder, by names without the folder's.
@@ -78,8 +71,7 @@ impl Bucket {
         let store = match open.get(root) {
             Some(store) => Arc::clone(store),
             None => {
-                let store =
-                    connect(root).map_err(|error| Error::new(format!("{root}: {error}")))?;
+                let store = connect(root, REQUEST_PATIENCE)?;
                 open.insert(root.to_owned(), Arc::clone(&store));
                 store
             }
@@ -138,22 +130,25 @@ impl Bucket {
     /// What it is like.
     pub(crate) fn head(&self, key: &str) -> Coming<Head> {
         self.ask(key, async |store, path| {
-            match bytes_of(&store, &path, 0, 4).await {
-                Ok((magic, size)) => Ok(Head { size, magic }),
-                // An empty one has no first bytes to give.
-                Err(error) => match store.head(&path).await?.size {
-                    0 => Ok(Head {
-                        size: 0,
-                        magic: Vec::new(),
-                    }),
-                    _ => Err(error),
-                },
+            let error = match bytes_of(&store, &path, 0, HEAD_BYTES as u64).await {
+                Ok((bytes, stamp)) => return Ok(Head { stamp, bytes }),
+                Err(error) => error,
+            };
+            // An empty one has no first bytes to give. Some servers call every object empty in answer to HEAD.
+            let found = store.get(&path).await?;
+            let stamp = stamp_of(&found.meta);
+            if stamp.size > 0 || !found.bytes().await?.is_empty() {
+                return Err(error);
             }
+            Ok(Head {
+                stamp,
+                bytes: Vec::new(),
+            })
         })
     }
 
-    /// So many of its bytes from some offset, fewer at its end, and its size.
-    pub(crate) fn bytes(&self, key: &str, from: u64, len: u64) -> Coming<(Vec<u8>, u64)> {
+    /// So many of its bytes from some offset, fewer at its end, and its stamp.
+    pub(crate) fn bytes(&self, key: &str, from: u64, len: u64) -> Coming<(Vec<u8>, Stamp)> {
         self.ask(key, async move |store, path| {
             bytes_of(&store, &path, from, len).await
         })
@@ -185,14 +180,20 @@ impl Bucket {
         put.wait()
     }
 
-    /// Writes a file as an object: it is there when all of it is. Each part that was sent is some progress.
+    /// Writes a file as an object: it is there when all of it is. Each request has a time limit by its
+    /// size, so waiting for one counts as progress.
     pub(crate) fn put_file(&self, key: &str, file: &FilePath, pulse: &Arc<Pulse>) -> Result<()> {
         let what = || Error::io(format!("read {}", file.display()));
         let mut content = File::open(file).map_err(what())?;
         let size = content.metadata().map_err(what())?.len();
-        let pulse = Arc::clone(pulse);
-        let put = self.ask(key, async move |store, path| {
-            let part_bytes = PART_BYTES.max(size.div_ceil(PARTS_MAX));
+        let part_bytes = PART_BYTES.max(size.div_ceil(PARTS_MAX));
+        let seconds = size.min(part_bytes * PARTS_AT_ONCE as u64) / BYTES_PER_SECOND_MIN;
+        let mut patient = self.clone();
+        if seconds > 0 {
+            patient.store = connect(&self.root, REQUEST_PATIENCE + Duration::from_secs(seconds))?;
+        }
+        let wanted = Arc::clone(pulse);
+        let put = patient.ask(key, async move |store, path| {
             if size <= part_bytes {
                 let bytes = part(&mut content, size)?;
                 return store.put(&path, bytes.into()).await.map(drop);
@@ -202,7 +203,7 @@ impl Bucket {
             let mut left = size;
             while left > 0 {
                 upload.wait_for_capacity(PARTS_AT_ONCE).await?;
-                if pulse.advance(1).is_err() {
+                if wanted.beat().is_err() {
                     return upload.abort().await;
                 }
                 let bytes = part(&mut content, part_bytes.min(left))?;
@@ -211,7 +212,13 @@ impl Bucket {
             }
             upload.finish().await.map(drop)
         });
-        put.wait()
+        loop {
+            match put.0.recv_timeout(UPLOAD_LOOK) {
+                Ok(result) => return result,
+                Err(RecvTimeoutError::Timeout) => pulse.advance(1)?,
+                Err(RecvTimeoutError::Disconnected) => return put.wait(),
+            }
+        }
     }
 
     /// Has an object removed soon, if it is there. Nothing rests on it.
@@ -230,6 +237,8 @@ impl Bucket {
             objects: listed
                 .objects
                 .iter()
+                // Consoles mark a folder by an empty object, `NAME/`, which is listed in the folder itself.
+                .filter(|one| one.location.as_ref() != folder)
                 .filter_map(|one| name(&one.location))
                 .collect(),
             folders: listed.common_prefixes.iter().filter_map(name).collect(),
@@ -242,15 +251,42 @@ async fn bytes_of(
     path: &Path,
     from: u64,
     len: u64,
-) -> object_store::Result<(Vec<u8>, u64)> {
+) -> object_store::Result<(Vec<u8>, Stamp)> {
     let range = Some(GetRange::Bounded(from..from + len));
     let options = GetOptions {
         range,
         ..GetOptions::default()
     };
-    let found = store.get_opts(path, options).await?;
-    let size = found.meta.size;
-    Ok((found.bytes().await?.into(), size))
+    let no_ranges = || object_store::Error::NotSupported {
+        source: "the server ignores Range: download the file first".into(),
+    };
+    let found = store
+        .get_opts(path, options)
+        .await
+        .map_err(|error| match error {
+            object_store::Error::NotSupported { .. } => no_ranges(),
+            other => other,
+        })?;
+    let stamp = stamp_of(&found.meta);
+    let bytes = found.bytes().await?;
+    if bytes.len() as u64 != len.min(stamp.size.saturating_sub(from)) {
+        return Err(no_ranges());
+    }
+    Ok((bytes.into(), stamp))
+}
+
+/// A tag says more than a time, which may differ between the servers behind one name.
+fn stamp_of(meta: &ObjectMeta) -> Stamp {
+    let time = meta
+        .last_modified
+        .timestamp_nanos_opt()
+        .filter(|_| meta.e_tag.is_none());
+    Stamp {
+        size: meta.size,
+        modified_ns: time.unwrap_or(0),
+        device: 0,
+        identity: meta.e_tag.clone().unwrap_or_default(),
+    }
 }
 
 /// The next bytes of a file. The thread of all requests does this: there is one upload at a time.
@@ -262,54 +298,6 @@ fn part(file: &mut File, len: u64) -> object_store::Result<Vec<u8>> {
         source: Box::new(source),
     })?;
     Ok(bytes)
-}
-
-/// The store behind a root. Keys, regions and the like come from the environment, by the names that the tools
-/// of each store use.
-fn connect(root: &str) -> object_store::Result<Arc<dyn ObjectStore>> {
-    // All of TLS here uses one library for its ciphers. Another call finds it installed.
-    #[expect(
-        deprecated,
-        reason = "it knows no post-quantum exchange; what does takes a C compiler and minutes"
-    )]
-    let _ = rustls::crypto::ring::default_provider().install_default();
-    let retry = RetryConfig {
-        retry_timeout: PATIENCE,
-        ..RetryConfig::default()
-    };
-    let scheme = root.split("://").next().unwrap_or_default();
-    Ok(match scheme {
-        "s3" => {
-            let builder = AmazonS3Builder::from_env().with_url(root).with_retry(retry);
-            // Who gives an address without TLS means it.
-            let plain = [AmazonS3ConfigKey::Endpoint, AmazonS3ConfigKey::S3Endpoint]
-                .iter()
-                .filter_map(|key| builder.get_config_value(key))
-                .any(|endpoint| endpoint.starts_with("http://"));
-            let builder = if plain {
-                builder.with_allow_http(true)
-            } else {
-                builder
-            };
-            Arc::new(builder.build()?)
-        }
-        "gs" => {
-            let builder = GoogleCloudStorageBuilder::from_env().with_url(root);
-            Arc::new(builder.with_retry(retry).build()?)
-        }
-        "az" => {
-            let builder = MicrosoftAzureBuilder::from_env().with_url(root);
-            Arc::new(builder.with_retry(retry).build()?)
-        }
-        "file" => Arc::new(LocalFileSystem::new()),
-        _ => {
-            let options = ClientOptions::new().with_allow_http(scheme == "http");
-            let builder = HttpBuilder::new()
-                .with_url(root)
-                .with_client_options(options);
-            Arc::new(builder.with_retry(retry).build()?)
-        }
-    })
 }
 
 /// The thread that all requests of this process run on.

@@ -11,18 +11,22 @@ mod bucket;
 #[cfg(not(feature = "object-stores"))]
 #[path = "without.rs"]
 mod bucket;
+#[cfg(feature = "object-stores")]
+mod connect;
 pub(crate) mod output;
 pub(crate) mod read;
 
 use std::path::{Path, PathBuf};
 
 use crate::error::{Error, Result};
-use crate::objects::bucket::{Bucket, Head};
+use crate::input::source::Head;
+use crate::input::{list, name};
+use crate::objects::bucket::Bucket;
 
 /// What URLs of objects begin with.
 const SCHEMES: [&str; 6] = ["s3", "gs", "az", "http", "https", "file"];
 /// Objects that are looked at together.
-const HEADS_AT_ONCE: usize = 64;
+pub(crate) const HEADS_AT_ONCE: usize = 64;
 
 /// Whether this names an object, or a folder of them, and no file.
 pub(crate) fn is_url(name: &Path) -> bool {
@@ -47,8 +51,8 @@ fn below(folder: &str, name: &str) -> String {
 }
 
 /// The objects that a URL stands for, by the rules for files: itself, those that fit the pattern, or all in
-/// the folder of this name. In the order of their names.
-pub(crate) fn find(url: &str) -> Result<Vec<PathBuf>> {
+/// the folder of this name. In the order of their names, and without the job's own `output`.
+pub(crate) fn find(url: &str, output: Option<&Path>) -> Result<Vec<PathBuf>> {
     if url.contains("**") {
         let text = format!("{url}: name the folder before **, it stands for all that is in it");
         return Err(Error::new(text));
@@ -57,7 +61,19 @@ pub(crate) fn find(url: &str) -> Result<Vec<PathBuf>> {
     let parts: Vec<&str> = key.split('/').filter(|part| !part.is_empty()).collect();
     let is_pattern = |part: &&str| part.contains(['*', '?', '[']);
     let fixed = parts.iter().position(is_pattern).unwrap_or(parts.len());
-    if fixed == parts.len() && !url.ends_with('/') && bucket.size(&key)?.is_some() {
+    let size = if fixed == parts.len() && !url.ends_with('/') {
+        bucket.size(&key)?
+    } else {
+        None
+    };
+    // An empty object may be the marker of a folder with the same name.
+    let is_folder = || {
+        !url.starts_with("http")
+            && bucket
+                .list(&key)
+                .is_ok_and(|below| !below.objects.is_empty() || !below.folders.is_empty())
+    };
+    if size.is_some_and(|size| size > 0 || !is_folder()) {
         return Ok(vec![PathBuf::from(url)]);
     }
     let patterns = parts[fixed..].iter().map(|part| glob::Pattern::new(part));
@@ -65,7 +81,13 @@ pub(crate) fn find(url: &str) -> Result<Vec<PathBuf>> {
         .collect::<Result<_, _>>()
         .map_err(|error| Error::new(format!("the pattern {url:?}: {error}")))?;
     let mut found = Vec::new();
-    walk(&bucket, &parts[..fixed].join("/"), &patterns, &mut found)?;
+    walk(
+        &bucket,
+        &parts[..fixed].join("/"),
+        &patterns,
+        output,
+        &mut found,
+    )?;
     found.sort();
     let url_of = |key: &String| PathBuf::from(format!("{}/{key}", bucket.root()));
     Ok(found.iter().map(url_of).collect())
@@ -77,20 +99,32 @@ fn walk(
     bucket: &Bucket,
     folder: &str,
     patterns: &[glob::Pattern],
+    output: Option<&Path>,
     found: &mut Vec<String>,
 ) -> Result<()> {
-    let listing = bucket.list(folder)?;
-    let success = |name: &String| name == output::SUCCESS;
-    if patterns.is_empty() && listing.objects.iter().any(success) {
+    let url = format!("{}/{folder}", bucket.root());
+    if output == Some(Path::new(&url)) {
+        return Ok(());
+    }
+    let mut listing = bucket.list(folder)?;
+    let has = |wanted: &str| {
+        listing
+            .objects
+            .iter()
+            .chain(&listing.folders)
+            .any(|name| name == wanted)
+    };
+    if has(output::SUCCESS) {
         // Beside the result there may be what attempts have left that did not win.
         if let Some(names) = output::manifest(bucket, folder)? {
-            found.extend(names.iter().map(|name| below(folder, name)));
-            return Ok(());
+            listing.objects = names;
         }
+    } else if has(output::OWNER) && patterns.len() < 2 {
+        return Err(list::unfinished(&url));
     }
     let fits = |name: &str| match patterns.first() {
-        Some(pattern) => pattern.matches(name),
-        None => !name.starts_with(['_', '.']),
+        Some(pattern) => name::fits(pattern, name),
+        None => !name::is_hidden(name),
     };
     if patterns.len() < 2 {
         let names = listing.objects.iter().filter(|name| fits(name));
@@ -98,26 +132,19 @@ fn walk(
     }
     let rest = patterns.get(1..).unwrap_or_default();
     for name in listing.folders.iter().filter(|name| fits(name)) {
-        walk(bucket, &below(folder, name), rest, found)?;
+        walk(bucket, &below(folder, name), rest, output, found)?;
     }
     Ok(())
 }
 
-/// Sizes and first bytes of these objects, in their order.
+/// Stamps and first bytes of these objects, in their order.
 pub(crate) fn heads<'a>(urls: impl Iterator<Item = &'a PathBuf>) -> Result<Vec<Head>> {
-    let urls: Vec<&PathBuf> = urls.collect();
-    let mut heads = Vec::new();
-    for some in urls.chunks(HEADS_AT_ONCE) {
-        let mut coming = Vec::new();
-        for url in some {
-            let (bucket, key) = open(url.to_str().unwrap_or_default())?;
-            coming.push(bucket.head(&key));
-        }
-        for head in coming {
-            heads.push(head.wait()?);
-        }
+    let mut coming = Vec::new();
+    for url in urls {
+        let (bucket, key) = open(url.to_str().unwrap_or_default())?;
+        coming.push(bucket.head(&key));
     }
-    Ok(heads)
+    coming.into_iter().map(bucket::Coming::wait).collect()
 }
 
 #[cfg(all(test, feature = "object-stores"))]
@@ -161,26 +188,20 @@ mod tests {
         let cases: [(&str, &[&str]); 7] = [
             ("logs/a/1.txt", &["logs/a/1.txt"]),
             ("logs/a", &["logs/a/1.txt", "logs/a/2.gz"]),
-            (
-                "logs/*/1.txt",
-                &["logs/_hidden/1.txt", "logs/a/1.txt", "logs/b/1.txt"],
-            ),
+            ("logs/*/1.txt", &["logs/a/1.txt", "logs/b/1.txt"]),
             ("logs/b*", &["logs/b/1.txt", "logs/b/deep/3.txt"]),
             ("logs/[ab]/?.gz", &["logs/a/2.gz"]),
             ("done/", &["done/part-00000-x-1-2"]),
-            (
-                "done/part-*",
-                &["done/part-00000-x-1-1", "done/part-00000-x-1-2"],
-            ),
+            ("done/part-*", &["done/part-00000-x-1-2"]),
         ];
         for (name, expected) in cases {
-            let found = find(&format!("{base}/{name}")).expect("objects");
+            let found = find(&format!("{base}/{name}"), None).expect("objects");
             let expected = expected
                 .iter()
                 .map(|key| PathBuf::from(format!("{base}/{key}")));
             assert_eq!(found, expected.collect::<Vec<_>>(), "{name}");
         }
-        let error = find(&format!("{base}/logs/**/1.txt")).expect_err("refused");
+        let error = find(&format!("{base}/logs/**/1.txt"), None).expect_err("refused");
         assert!(error.to_string().contains("name the folder"), "{error}");
         std::fs::remove_dir_all(&root).expect("removed");
     }

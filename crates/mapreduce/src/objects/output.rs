@@ -4,6 +4,8 @@
 //! |---|---|
 //! | `part-00003-JOB-1-17` | what an attempt at reduce 3 made: written once, complete, never renamed |
 //! | `_job` | the name of the job that writes here; there while it runs |
+//! | `_SKIPPED-m-00003-1-4` | the bad records that an attempt at a map left out |
+//! | `_logs/m-00003-1-4` | the log of an attempt, once a job on one machine has succeeded |
 //! | `_SUCCESS` | written last: the report, which names the objects that are the result |
 //!
 //! An attempt that lost, or that wakes up long after the job is over, can only leave an object that
@@ -15,14 +17,15 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::coordinator::AttemptId;
+use crate::coordinator::{AttemptId, Phase};
 use crate::error::{Error, Result};
+use crate::job::{LOGS, SKIPPED};
 use crate::objects::bucket::Bucket;
 use crate::objects::{below, open};
 use crate::worker::pulse::Pulse;
 
 pub(crate) const SUCCESS: &str = "_SUCCESS";
-const OWNER: &str = "_job";
+pub(super) const OWNER: &str = "_job";
 
 /// Where the results of a job go.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -69,6 +72,17 @@ pub(crate) fn release(url: &str) -> Result<()> {
     }
 }
 
+/// The logs in this folder, with the names of their attempts.
+pub(crate) fn logs(url: &str) -> Result<Vec<(String, Vec<u8>)>> {
+    let (bucket, folder) = open(url)?;
+    let (folder, mut logs) = (below(&folder, LOGS), Vec::new());
+    for name in bucket.list(&folder)?.objects {
+        let text = bucket.content(&below(&folder, &name))?;
+        logs.push((name, text.unwrap_or_default()));
+    }
+    Ok(logs)
+}
+
 /// Results go only where nothing is.
 pub(crate) fn refuse_existing(url: &str) -> Result<()> {
     if url.starts_with("http") {
@@ -92,13 +106,16 @@ pub(crate) fn refuse_existing(url: &str) -> Result<()> {
 }
 
 impl Objects {
-    /// The name of what an attempt at a reduce makes.
+    /// The name of what an attempt makes: the result of a reduce, the skipped records of a map.
     pub(crate) fn name(&self, attempt: AttemptId) -> String {
         let AttemptId {
             task,
             epoch,
             number,
         } = attempt;
+        if task.phase == Phase::Map {
+            return format!("{SKIPPED}-{attempt}");
+        }
         format!("part-{:05}-{}-{epoch}-{number}", task.index, self.job)
     }
 
@@ -138,6 +155,12 @@ impl Objects {
         let (bucket, key) = self.key(&self.name(attempt))?;
         bucket.put_file(&key, file, pulse)?;
         pulse.beat()
+    }
+
+    /// Writes the log of an attempt, unless an earlier coordinator has.
+    pub(crate) fn put_log(&self, attempt: &str, text: Vec<u8>) -> Result<()> {
+        let (bucket, key) = self.key(&below(LOGS, attempt))?;
+        bucket.put_new(&key, text).map(drop)
     }
 
     /// Whether it is there.

@@ -1,9 +1,11 @@
 //! An object as a stream of bytes: a block is asked for while the one before is used.
 
-use std::io::{self, Read};
-use std::path::Path;
+use std::io::{self, Read, Seek, SeekFrom};
+use std::path::PathBuf;
 
 use crate::error::Result;
+use crate::input::split::Piece;
+use crate::input::stamp::Stamp;
 use crate::objects::bucket::{Bucket, Coming};
 use crate::objects::open;
 
@@ -16,27 +18,39 @@ const REST_BYTES: u64 = 64 << 10;
 pub(crate) struct ObjectReader {
     bucket: Bucket,
     key: String,
+    url: PathBuf,
+    /// What every answer must agree with.
+    stamp: Option<Stamp>,
+    /// The offset of `block`.
+    at: u64,
     /// Where the next request begins, and where what is surely wanted ends.
     next: u64,
     wanted: u64,
-    /// Not known before the first answer.
+    /// Without a stamp not known before the first answer.
     size: Option<u64>,
-    coming: Option<Coming<(Vec<u8>, u64)>>,
+    coming: Option<Coming<(Vec<u8>, Stamp)>>,
     block: Vec<u8>,
     used: usize,
 }
 
 impl ObjectReader {
     /// `wanted` is where the piece ends. The first request goes out at once.
-    pub(crate) fn open(url: &Path, from: u64, wanted: u64) -> Result<Self> {
-        let (bucket, key) = open(url.to_str().unwrap_or_default())?;
+    pub(crate) fn open(piece: &Piece, from: u64, wanted: u64) -> Result<Self> {
+        let (bucket, key) = open(piece.path.to_str().unwrap_or_default())?;
         let mut this = Self {
             bucket,
             key,
+            url: piece.path.clone(),
+            stamp: piece.stamp.clone(),
+            at: from,
             next: from,
             wanted,
             // An empty one is read without a question.
-            size: (wanted == 0).then_some(0),
+            size: piece
+                .stamp
+                .as_ref()
+                .map(|stamp| stamp.size)
+                .or((piece.end == 0).then_some(0)),
             coming: None,
             block: Vec::new(),
             used: 0,
@@ -67,8 +81,12 @@ impl Read for ObjectReader {
             let Some(coming) = self.coming.take() else {
                 return Ok(0);
             };
-            let (block, size) = coming.wait().map_err(io::Error::other)?;
-            (self.block, self.used, self.size) = (block, 0, Some(size));
+            let (block, now) = coming.wait().map_err(io::Error::other)?;
+            if let Some(stamp) = &self.stamp {
+                stamp.check(&now, &self.url).map_err(io::Error::other)?;
+            }
+            self.at += self.block.len() as u64;
+            (self.block, self.used, self.size) = (block, 0, Some(now.size));
             if self.next < self.wanted {
                 self.ask_ahead();
             }
@@ -78,5 +96,22 @@ impl Read for ObjectReader {
         into[..len].copy_from_slice(&have[..len]);
         self.used += len;
         Ok(len)
+    }
+}
+
+impl Seek for ObjectReader {
+    fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
+        let to = match to {
+            SeekFrom::Start(offset) => Some(offset),
+            SeekFrom::Current(by) => (self.at + self.used as u64).checked_add_signed(by),
+            SeekFrom::End(by) => self.size.and_then(|size| size.checked_add_signed(by)),
+        };
+        let to = to.ok_or(io::ErrorKind::InvalidInput)?;
+        if !(self.at..=self.at + self.block.len() as u64).contains(&to) {
+            self.block.clear();
+            (self.at, self.next, self.coming) = (to, to, None);
+        }
+        self.used = (to - self.at) as usize;
+        Ok(to)
     }
 }

@@ -4,6 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::error::{Error, Result};
+use crate::input::source::Head;
+use crate::input::stamp::Stamp;
 use crate::worker::pulse::Pulse;
 
 pub(crate) struct Coming<T>(T);
@@ -12,11 +14,6 @@ impl<T> Coming<T> {
     pub(crate) fn wait(self) -> Result<T> {
         Ok(self.0)
     }
-}
-
-pub(crate) struct Head {
-    pub(crate) size: u64,
-    pub(crate) magic: Vec<u8>,
 }
 
 pub(crate) struct Listing {
@@ -47,7 +44,7 @@ impl Bucket {
         match *self {}
     }
 
-    pub(crate) fn bytes(&self, _: &str, _: u64, _: u64) -> Coming<(Vec<u8>, u64)> {
+    pub(crate) fn bytes(&self, _: &str, _: u64, _: u64) -> Coming<(Vec<u8>, Stamp)> {
         match *self {}
     }
 

@@ -11,7 +11,7 @@
 use std::path::{Path, PathBuf};
 
 use crate::counters::Counters;
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, excerpt, guarded};
 use crate::function::{Emit, Reduce, Sink, ValueSource, Values, decimal};
 use crate::shuffle::merge::{Merge, Source, prefix_of};
 use crate::shuffle::partition::Partitioner;
@@ -169,7 +169,7 @@ impl<'a> MapBuffer<'a> {
                         let mut values = Values {
                             source: &mut memory,
                         };
-                        combine.reduce(key, &mut values, &mut out)?;
+                        reduce_key(combine.as_mut(), key, &mut values, &mut out)?;
                     }
                     combine.finish(&mut out)?;
                 }
@@ -248,7 +248,8 @@ pub(crate) fn reduce_all(
         key.extend_from_slice(merge.key());
         pulse.advance(1)?;
         let mut source = Counted { merge, pulse };
-        reduce.reduce(
+        reduce_key(
+            reduce,
             &key,
             &mut Values {
                 source: &mut source,
@@ -259,6 +260,17 @@ pub(crate) fn reduce_all(
     }
     reduce.finish(out)?;
     Ok(keys)
+}
+
+/// Calls a reduce function for one key, which its failure names.
+fn reduce_key(
+    reduce: &mut dyn Reduce,
+    key: &[u8],
+    values: &mut Values<'_>,
+    out: &mut Emit<'_>,
+) -> Result<()> {
+    guarded(|| reduce.reduce(key, values, out))
+        .map_err(|error| error.at(format_args!("the key {}", excerpt(key))))
 }
 
 /// The values of a merge, each of them a sign of life.
@@ -351,7 +363,7 @@ impl Sink for Combined<'_> {
         if self.last != key {
             if key < self.last.as_slice() || self.partitioner.of(key) != self.partition {
                 let key = String::from_utf8_lossy(key);
-                return Err(Error::new(format!(
+                return Err(Error::Lasting(format!(
                     "the combiner emitted {key:?} out of order: it may emit only keys it was given"
                 )));
             }

@@ -8,6 +8,7 @@ use crate::coordinator::{AttemptId, Phase, Record, Status};
 use crate::counters::Counters;
 use crate::error::{Error, Result};
 use crate::host::Report;
+use crate::logs::{self, AttemptLog};
 use crate::store::client::Store;
 use crate::store::tenure::{Tenure, epoch_of, lease_key, read};
 use crate::store::{INDEX, JobId};
@@ -122,6 +123,8 @@ pub(crate) struct Detail {
     #[serde(flatten)]
     pub(crate) seen: Seen,
     pub(crate) partitions: Vec<Partition>,
+    /// The ends of the last logs.
+    pub(crate) logs: Vec<AttemptLog>,
 }
 
 /// What is known about this job and its partitions.
@@ -132,7 +135,12 @@ pub(crate) fn inspect(store: &mut Store, id: &JobId) -> Result<Detail> {
     let seen = look(store, id)?;
     let records = read(store, id)?.records;
     let partitions = partitions_of(&records);
-    Ok(Detail { seen, partitions })
+    let logs = logs::for_page(store, id)?;
+    Ok(Detail {
+        seen,
+        partitions,
+        logs,
+    })
 }
 
 fn partitions_of(records: &[Record]) -> Vec<Partition> {

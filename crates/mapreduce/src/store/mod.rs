@@ -10,6 +10,7 @@
 //! | `{mr:JOB}:standing` | how far the job is, and where its coordinator listens; for display |
 //! | `{mr:JOB}:kill` | the job is to end |
 //! | `{mr:JOB}:end` | how it ended; written once |
+//! | `{mr:JOB}:log:ATTEMPT`, `{mr:JOB}:logs` | the log of an attempt; the attempts that have one |
 //! | `{mr}:jobs` | the names of all jobs, a line for each |
 //!
 //! **The places decide.** A coordinator writes each batch of records into the next place, on condition that

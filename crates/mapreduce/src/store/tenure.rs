@@ -125,6 +125,11 @@ impl Tenure {
         })
     }
 
+    /// The store and the name of the job, for keys that decide nothing.
+    pub(crate) fn store(&mut self) -> (&mut Store, &JobId) {
+        (&mut self.store, &self.id)
+    }
+
     /// Has the job found by those who look for work; a second time is harmless.
     pub(crate) fn list(&mut self) -> Result<()> {
         self.store

@@ -1,5 +1,7 @@
 //! A worker: a process that runs one task after the other.
 
+mod log;
+mod map;
 pub(crate) mod pulse;
 pub(crate) mod roam;
 pub(crate) mod serve;

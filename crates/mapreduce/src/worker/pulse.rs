@@ -5,14 +5,19 @@
 //! sort too. A long sort moves nothing; that is what the difference between a lease and a stall is for.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::error::{Error, Result};
+use crate::worker::log::Log;
 
 /// Shared between the task and the thread that speaks for it.
 #[derive(Debug, Default)]
 pub(crate) struct Pulse {
     units: AtomicU64,
     abandoned: AtomicBool,
+    /// Reads from the pipes of commands, by threads of their own.
+    stirs: AtomicU64,
+    log: Mutex<Log>,
 }
 
 impl Pulse {
@@ -39,7 +44,16 @@ impl Pulse {
     }
 
     pub(crate) fn units(&self) -> u64 {
-        self.units.load(Ordering::Relaxed)
+        self.units.load(Ordering::Relaxed) + self.stirs.load(Ordering::Relaxed)
+    }
+
+    /// A command has written something.
+    pub(crate) fn stir(&self) {
+        self.stirs.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn log(&self) -> MutexGuard<'_, Log> {
+        self.log.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Nobody waits for the attempt any more. Says whether that is new.

@@ -22,7 +22,6 @@ use crate::counters::Counters;
 use crate::error::{Error, Result};
 use crate::job::{Job, Layout};
 use crate::proof;
-use crate::streaming;
 use crate::wire::{self, ToCoordinator, ToWorker};
 use crate::worker::pulse::Pulse;
 use crate::worker::station::Station;
@@ -68,6 +67,15 @@ impl Shared {
     fn say(&self, message: &ToCoordinator) -> std::io::Result<()> {
         let mut stream = self.stream.lock().unwrap_or_else(PoisonError::into_inner);
         wire::send(&mut *stream, message)
+    }
+
+    /// Sends the log if it has changed. It stays locked meanwhile, so that no older text follows a newer one.
+    fn maybe_send_log(&self, attempt: AttemptId, pulse: &Pulse) {
+        let mut log = pulse.log();
+        if let Some(news) = log.news(attempt) {
+            // The next message finds out that the connection has ended.
+            let _ = self.say(&news);
+        }
     }
 
     fn at_work(&self) -> Option<(AttemptId, Arc<Pulse>)> {
@@ -204,7 +212,6 @@ pub(crate) fn session(
         std::thread::spawn(move || {
             let good = hear(&mut reader, &shared, &station, &tasks, lease);
             if at_end == AtEnd::Exit {
-                streaming::end_all();
                 std::process::exit(i32::from(!good));
             }
             shared.over.store(true, Ordering::SeqCst);
@@ -271,7 +278,6 @@ fn insist(pulse: Arc<Pulse>, patience: Duration) {
         // The task holds another reference until it is over.
         if Arc::strong_count(&pulse) > 1 {
             eprintln!("an abandoned task does not end; its worker does");
-            streaming::end_all();
             std::process::exit(1);
         }
     });
@@ -284,6 +290,7 @@ fn renew(shared: &Shared, pause: Duration) {
             return;
         }
         if let Some((attempt, pulse)) = shared.at_work() {
+            shared.maybe_send_log(attempt, &pulse);
             let units = pulse.units();
             if shared
                 .say(&ToCoordinator::Progress { attempt, units })
@@ -309,8 +316,13 @@ fn work(
         let Ok(order) = orders.recv() else {
             return Ok(());
         };
-        let attempt = match &order {
-            ToWorker::Map { attempt, .. } | ToWorker::Reduce { attempt, .. } => *attempt,
+        let (attempt, is_last) = match &order {
+            ToWorker::Map {
+                attempt, is_last, ..
+            }
+            | ToWorker::Reduce {
+                attempt, is_last, ..
+            } => (*attempt, *is_last),
             other => return Err(Error::new(format!("the coordinator said {other:?}"))),
         };
         let pulse = Arc::new(Pulse::default());
@@ -325,6 +337,7 @@ fn work(
             station,
             attempt,
             pulse: &pulse,
+            is_last,
         };
         let result = match &order {
             ToWorker::Map { split, .. } => task.map(split),
@@ -332,6 +345,19 @@ fn work(
             _ => continue,
         };
         shared.set_at_work(None);
+        if let Err(error) = &result
+            && !matches!(error, Error::Abandoned)
+        {
+            // Further lines repeat the standard error.
+            let error = error.to_string();
+            let first = error
+                .lines()
+                .next()
+                .unwrap_or_default()
+                .trim_end_matches("; it said:");
+            pulse.log().write(format!("failed: {first}\n").as_bytes());
+        }
+        shared.maybe_send_log(attempt, &pulse);
         drop(pulse);
         if let Some(report) = report(attempt, result, station)
             && shared.say(&report).is_err()
@@ -375,6 +401,7 @@ fn report(
         other => Some(ToCoordinator::Failed {
             attempt,
             error: other.to_string(),
+            lasting: matches!(other, Error::Lasting(_) | Error::BadRecord(_)),
         }),
     }
 }

@@ -73,6 +73,15 @@ impl Station {
         }
     }
 
+    /// The bad records of a map: where the coordinator finds them, unless they are sent to an object store.
+    pub(crate) fn skipped(&self, attempt: AttemptId) -> PathBuf {
+        if self.sends_results {
+            self.scratch(attempt, "skipped")
+        } else {
+            self.layout.skipped_by(attempt)
+        }
+    }
+
     /// A file that an attempt needs for itself.
     pub(crate) fn scratch(&self, attempt: AttemptId, what: &str) -> PathBuf {
         let name = format!("{attempt}.{what}");

@@ -1,24 +1,22 @@
-//! One attempt at one task, from its input to its complete file.
+//! One attempt at one task, from its input to its complete file. What only maps do is in `map`.
 
 use std::fs::File;
 use std::io::Write;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::app::App;
 use crate::coordinator::AttemptId;
 use crate::counters::Counters;
-use crate::error::{Error, Result};
-use crate::function::{Emit, Map, Reduce, Setup, Sink, ValueSource};
-use crate::input::format::Cutter;
-use crate::input::read::records;
+use crate::error::{Error, Result, excerpt, guarded};
+use crate::function::{Emit, Reduce, Setup, Sink, ValueSource};
 use crate::input::split::Split;
 use crate::job::{Job, Program};
-use crate::shuffle::buffer::{MapBuffer, reduce_all};
+use crate::shuffle::buffer::reduce_all;
 use crate::shuffle::merge::{Merge, Source};
 use crate::shuffle::run::{BLOCK_BYTES, RunFile, RunWriter, SegmentReader};
-use crate::streaming;
+use crate::streaming::search::{Search, Suspect};
+use crate::streaming::{Child, Combiner, Launch, put_line};
 use crate::wire::Input;
 use crate::worker::pulse::Pulse;
 use crate::worker::shelf::Fetcher;
@@ -30,6 +28,8 @@ const SEGMENT_BYTES: usize = 3 * BLOCK_BYTES;
 const FAN_IN_MAX: usize = 512;
 /// Bytes of output that are written at once.
 const OUTPUT_BYTES: usize = 256 << 10;
+/// The search for the key that a command fails on keeps the values of a key together, up to this size.
+const SUSPECT_BYTES: usize = 1 << 20;
 
 /// Everything that an attempt needs.
 pub(crate) struct Task<'a> {
@@ -38,33 +38,23 @@ pub(crate) struct Task<'a> {
     pub(crate) station: &'a Station,
     pub(crate) attempt: AttemptId,
     pub(crate) pulse: &'a Arc<Pulse>,
+    /// Whether its failure ends the job: then it is worth the time to look for the record.
+    pub(crate) is_last: bool,
 }
 
 impl Task<'_> {
-    /// Runs a map. Its run file is complete when this returns.
-    pub(crate) fn map(&self, split: &Split) -> Result<Counters> {
-        self.guarded(|| self.run_map(split))
-    }
-
     /// Runs a reduce over the outputs of these map attempts. Its output is complete and synced when this
     /// returns.
     pub(crate) fn reduce(&self, inputs: &[Input]) -> Result<Counters> {
-        self.guarded(|| self.run_reduce(inputs))
-    }
-
-    /// A function that panics fails its attempt, not its worker.
-    fn guarded(&self, run: impl FnOnce() -> Result<Counters>) -> Result<Counters> {
-        catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
-            let text = panic
-                .downcast_ref::<String>()
-                .map(String::as_str)
-                .or_else(|| panic.downcast_ref::<&str>().copied())
-                .unwrap_or("no message");
-            Err(Error::new(format!("the function panicked: {text}")))
+        guarded(|| match &self.job.program {
+            Program::App(name) => {
+                self.run_reduce(inputs, (self.app(name)?.reduce)(&self.setup())?.as_mut())
+            }
+            Program::Streaming { reduce, .. } => self.reduce_by_command(inputs, reduce),
         })
     }
 
-    fn setup(&self) -> Setup {
+    pub(super) fn setup(&self) -> Setup {
         Setup {
             params: self.job.params.clone(),
             index: self.attempt.task.index,
@@ -73,42 +63,16 @@ impl Task<'_> {
         }
     }
 
-    fn app(&self, name: &str) -> Result<&App> {
+    pub(super) fn app(&self, name: &str) -> Result<&App> {
         let found = self.apps.iter().find(|app| app.name == name);
         found.ok_or_else(|| Error::new(format!("this worker has no app {name:?}")))
     }
 
-    fn make_map(&self, split: &Split) -> Result<Box<dyn Map>> {
-        match &self.job.program {
-            Program::App(name) => (self.app(name)?.map)(&self.setup()),
-            Program::Streaming { map, .. } => {
-                let environment = streaming::environment(self.job, self.attempt, Some(split));
-                Ok(Box::new(streaming::Child::start(
-                    map,
-                    environment,
-                    self.job.format,
-                    self.pulse,
-                )?))
-            }
-        }
+    pub(super) fn launch(&self, command: &str, split: Option<&Split>) -> Launch {
+        Launch::new(command, self.job, self.attempt, split, self.pulse)
     }
 
-    fn make_reduce(&self) -> Result<Box<dyn Reduce>> {
-        match &self.job.program {
-            Program::App(name) => (self.app(name)?.reduce)(&self.setup()),
-            Program::Streaming { reduce, .. } => {
-                let environment = streaming::environment(self.job, self.attempt, None);
-                Ok(Box::new(streaming::Child::start(
-                    reduce,
-                    environment,
-                    self.job.format,
-                    self.pulse,
-                )?))
-            }
-        }
-    }
-
-    fn make_combine(&self) -> Result<Option<Box<dyn Reduce>>> {
+    pub(super) fn make_combine(&self) -> Result<Option<Box<dyn Reduce>>> {
         match &self.job.program {
             Program::App(name) => self
                 .app(name)?
@@ -117,73 +81,63 @@ impl Task<'_> {
                 .map(|make| make(&self.setup()))
                 .transpose(),
             Program::Streaming { combine, .. } => Ok(combine.as_ref().map(|command| {
-                let environment = streaming::environment(self.job, self.attempt, None);
-                let combiner =
-                    streaming::Combiner::new(command, environment, self.job.format, self.pulse);
-                Box::new(combiner) as Box<dyn Reduce>
+                Box::new(Combiner::new(self.launch(command, None))) as Box<dyn Reduce>
             })),
         }
     }
 
-    fn run_map(&self, split: &Split) -> Result<Counters> {
-        let job = self.job;
-        let memory = job.memory_bytes as usize;
-        let mut counters = Counters::new();
-        let mut buffer = MapBuffer::new(
-            &job.partitioner,
-            self.make_combine()?,
-            memory,
-            &self.station.file(self.attempt),
-            self.pulse,
-        );
-        let mut map = self.make_map(split)?;
-        let mut cutter = Cutter::new(job.format, job.params.get("key"), job.params.get("value"));
-        let (mut seen, mut bad) = (0i64, 0u64);
-        let mut out = Emit {
-            sink: &mut buffer,
-            counters: &mut counters,
+    /// Moves the attempt's file into the object store, if results go there.
+    pub(super) fn maybe_send(&self, file: &Path) -> Result<()> {
+        let Some(objects) = &self.job.objects else {
+            return Ok(());
         };
-        let bytes = records(split, job.format, &mut cutter, memory, &mut |record| {
-            self.pulse.advance(1)?;
-            seen += 1;
-            let mapped = record.and_then(|record| map.map(&record, &mut out));
-            match mapped {
-                Err(Error::BadRecord(reason)) => {
-                    bad += 1;
-                    if bad <= job.bad_records_max {
-                        return Ok(());
-                    }
-                    Err(Error::BadRecord(reason))
-                }
-                other => other,
-            }
-        })?;
-        map.finish(&mut out)?;
-        counters.add("map_input_records", seen);
-        counters.add("map_input_bytes", bytes as i64);
-        if bad > 0 {
-            counters.add("bad_records_skipped", bad as i64);
-        }
-        buffer.finish(&mut counters)?;
-        Ok(counters)
+        objects.put(self.attempt, file, self.pulse)?;
+        std::fs::remove_file(file).map_err(Error::io(format!("remove {}", file.display())))
     }
 
-    fn run_reduce(&self, inputs: &[Input]) -> Result<Counters> {
+    fn reduce_by_command(&self, inputs: &[Input], command: &str) -> Result<Counters> {
+        let launch = self.launch(command, None);
+        let first = self.run_reduce(inputs, &mut Child::start(&launch)?);
+        let (Err(Error::Command(reason)), true) = (&first, self.is_last) else {
+            return first;
+        };
+        let culprits = Search::run(&launch, 0, |search| {
+            let (mut merge, mut number) = (self.open_inputs(inputs, &mut Counters::new())?, 0);
+            while merge.next_key()? {
+                let (key, mut input) = (merge.key().to_vec(), Vec::new());
+                number += 1;
+                let suspect = |input| Suspect {
+                    number,
+                    input,
+                    place: format!("the key {}", excerpt(&key)),
+                };
+                while let Some(value) = merge.next_value()? {
+                    if input.len() > SUSPECT_BYTES {
+                        search.add(suspect(std::mem::take(&mut input)))?;
+                    }
+                    put_line(Some(&key), value, &mut input);
+                }
+                search.add(suspect(input))?;
+            }
+            Ok(())
+        })?;
+        match culprits.first() {
+            Some(culprit) => Err(Error::Lasting(format!("{}: {reason}", culprit.place))),
+            None => first,
+        }
+    }
+
+    fn run_reduce(&self, inputs: &[Input], reduce: &mut dyn Reduce) -> Result<Counters> {
         let mut counters = Counters::new();
         let mut merge = self.open_inputs(inputs, &mut counters)?;
         let mut output = OutputFile::create(self.station.file(self.attempt))?;
-        let mut reduce = self.make_reduce()?;
         let mut out = Emit {
             sink: &mut output,
             counters: &mut counters,
         };
-        let keys = reduce_all(reduce.as_mut(), &mut merge, &mut out, self.pulse)?;
+        let keys = reduce_all(reduce, &mut merge, &mut out, self.pulse)?;
         let (lines, bytes) = (output.lines, output.finish(self.pulse)?);
-        if let Some(objects) = &self.job.objects {
-            let file = self.station.file(self.attempt);
-            objects.put(self.attempt, &file, self.pulse)?;
-            std::fs::remove_file(&file).map_err(Error::io(format!("remove {}", file.display())))?;
-        }
+        self.maybe_send(&self.station.file(self.attempt))?;
         counters.add("reduce_input_keys", keys as i64);
         counters.add("reduce_output_lines", lines as i64);
         counters.add("reduce_output_bytes", bytes as i64);

@@ -150,6 +150,7 @@ fn a_task_that_fails_too_often_ends_the_job_with_its_last_error() {
         let attempt = desk.ask(ONE).expect("the map");
         let error = format!("error {round}");
         let effects = desk.step(Event::Failed {
+            lasting: false,
             worker: ONE,
             attempt,
             error,

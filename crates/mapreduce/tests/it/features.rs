@@ -224,14 +224,16 @@ fn a_function_that_panics_fails_its_attempts_and_names_the_input() {
     let error = place.refusal(&[&words[..], &["--input", "in"]].concat());
     assert!(error.contains("map 0 failed 3 times"), "{error}");
     assert!(
-        error.contains("panicked: an empty line at byte 4, at in/bad"),
+        error.contains("panicked: an empty line at byte 4, at in/bad, line 2"),
         "{error}"
     );
-    // What was done is kept, and once the input is mended the job goes on.
+    // The splits are those of the old file: going on would read a part of the new one.
     place.file("in/bad", b"one\nxxx\ntw\n");
-    let report = place.job(&["--resume", "--output", "out"]);
-    assert_eq!(report["epoch"], 2);
-    assert_eq!(place.lines("out"), ["one\t ", "tw\t", "xxx\t"]);
+    let error = place.refusal(&["--resume", "--output", "out"]);
+    assert!(
+        error.contains("in/bad had 9 bytes and has 11 now"),
+        "{error}"
+    );
 }
 
 #[test]

@@ -84,6 +84,36 @@ impl Place {
         String::from_utf8_lossy(&output.stderr).into_owned()
     }
 
+    /// Runs a quiet job into a fresh `out`, from `in` and with one worker unless the flags say otherwise.
+    /// `words` follow the flags and may hold spaces.
+    pub(crate) fn attempt(&self, flags: &str, words: &[&str]) -> Output {
+        let _ = fs::remove_dir_all(self.path("out"));
+        let mut all = vec!["run", "--quiet", "--output", "out"];
+        let defaults = [["--input", "in"], ["--workers", "1"]];
+        all.extend(
+            defaults
+                .iter()
+                .filter(|[flag, _]| !flags.contains(flag))
+                .flatten(),
+        );
+        all.extend(flags.split_whitespace());
+        self.run(&[&all, words].concat())
+    }
+
+    /// The sorted result of such a job.
+    pub(crate) fn result(&self, flags: &str, words: &[&str]) -> Vec<String> {
+        let said = self.attempt(flags, words);
+        assert!(said.status.success(), "{flags} {words:?}: {said:?}");
+        self.lines("out")
+    }
+
+    /// What such a job must fail with.
+    pub(crate) fn error(&self, flags: &str, words: &[&str]) -> String {
+        let said = self.attempt(flags, words);
+        assert_eq!(said.status.code(), Some(1), "{flags} {words:?}: {said:?}");
+        String::from_utf8_lossy(&said.stderr).into_owned()
+    }
+
     /// The output files of a job, one after the other.
     pub(crate) fn output(&self, name: &str) -> Vec<u8> {
         parts(&self.path(name))
@@ -166,6 +196,13 @@ impl Process {
 impl Drop for Process {
     fn drop(&mut self) {
         self.kill();
+    }
+}
+
+#[track_caller]
+pub(crate) fn assert_says(text: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(text.contains(part), "no {part:?} in: {text}");
     }
 }
 

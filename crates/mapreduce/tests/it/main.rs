@@ -1,10 +1,13 @@
 //! Tests of the engine from outside of the crate.
 
+mod commands;
 mod coordinator;
 mod features;
+mod inputs;
 mod jobs;
 mod kills;
 mod lab;
 mod objects;
+mod objects_odd;
 mod simulation;
 mod world;

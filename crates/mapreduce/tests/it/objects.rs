@@ -264,6 +264,9 @@ fn jobs_from_s3_to_s3() {
     server.put("books", b"");
     server.put("books/in/large%20one", &large);
     server.put("books/in/small.gz", &small);
+    // Markers of folders, as consoles write them.
+    server.put("books/in/", b"");
+    server.put("books/in/below/", b"");
     server.put("books/in/empty", b"");
     server.put("books/in/_hidden", b"hidden\n");
 

@@ -718,6 +718,7 @@ fn finish(
     let attempt = work.attempt;
     if failing {
         return Event::Failed {
+            lasting: false,
             worker,
             attempt,
             error: "bad luck".to_owned(),

@@ -1,0 +1,220 @@
+//! Whether `--resume` may go on: work that is done must be work that the job would do now.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use kvorum_base::crc::crc32c;
+use serde::Serialize;
+
+use crate::error::{Error, Result};
+use crate::host::Report;
+use crate::input::format::{Dialect, Format};
+use crate::input::stamp::Stamp;
+use crate::input::{list, name, source};
+use crate::job::{Job, Program};
+use crate::keys::url::is_url;
+use crate::streaming::scripts;
+
+/// Differences that a refusal lists.
+const LISTED_MAX: usize = 10;
+
+/// What the command line with `--resume` says about the job. What it leaves out is taken from the record.
+pub(crate) struct Given {
+    pub(crate) program: Option<Program>,
+    pub(crate) params: BTreeMap<String, String>,
+    pub(crate) inputs: Vec<PathBuf>,
+    pub(crate) output: PathBuf,
+    pub(crate) format: Option<Format>,
+    pub(crate) dialect: Dialect,
+    pub(crate) reducers: Option<u32>,
+    pub(crate) per_file: bool,
+}
+
+/// What decides the result of a job, apart from files: the text of each flag.
+type Flags = BTreeMap<&'static str, String>;
+
+impl Given {
+    /// The command line that says all about a job.
+    fn of(job: &Job) -> Self {
+        Self {
+            program: Some(job.program.clone()),
+            params: job.params.clone(),
+            inputs: job
+                .origin
+                .inputs
+                .iter()
+                .map(|input| name::decode(input))
+                .collect(),
+            output: PathBuf::new(),
+            format: Some(job.format),
+            dialect: job.dialect.clone(),
+            reducers: job.origin.reducers.or(Some(job.partitioner.count())),
+            per_file: false,
+        }
+    }
+
+    fn flags(&self) -> Flags {
+        let has_params = self.program.is_some() || !self.params.is_empty();
+        let keys = self.inputs.first().filter(|input| is_url(input));
+        let flags = [
+            ("the program", self.program.as_ref().map(text)),
+            ("a parameter", has_params.then(|| text(&self.params))),
+            ("the format", self.format.map(text)),
+            (
+                "--separator",
+                self.dialect.separator.map(char::from).map(text),
+            ),
+            ("--header", self.dialect.header.map(text)),
+            ("--encoding", self.dialect.encoding.as_ref().map(text)),
+            ("--reducers", self.reducers.map(text)),
+            // Other nodes may lead to the same keys.
+            (
+                "the keys",
+                keys.map(|url| {
+                    text(
+                        url.to_string_lossy()
+                            .split_once('?')
+                            .map(|(_, query)| query),
+                    )
+                }),
+            ),
+        ];
+        flags
+            .into_iter()
+            .filter_map(|(flag, value)| Some((flag, value?)))
+            .collect()
+    }
+}
+
+fn text(value: impl Serialize) -> String {
+    serde_json::to_string(&value).unwrap_or_default()
+}
+
+/// Refuses to go on with an unfinished job that differs.
+pub(crate) fn check(given: &Given, job: &Job) -> Result<()> {
+    let recorded = Given::of(job);
+    let (flags, mut differences) = (recorded.flags(), Vec::new());
+    // A record without inputs does not say which keys or how many reducers were asked for.
+    let is_known =
+        |flag: &str| !recorded.inputs.is_empty() || !matches!(flag, "the keys" | "--reducers");
+    for (flag, now) in given.flags() {
+        let before = flags.get(flag).map_or("not given", String::as_str);
+        if before != now && is_known(flag) {
+            differences.push(format!("{flag}: it was {before} and is {now} now"));
+        }
+    }
+    if given.per_file && job.splits.iter().any(|split| split.0.len() > 1) {
+        differences.push("--per-file: it was not given".to_owned());
+    }
+    for (script, before) in &job.origin.scripts {
+        if scripts::checksum(Path::new(script)).is_some_and(|now| now != *before) {
+            differences.push(format!("the content of {script}"));
+        }
+    }
+    let inputs = if given.inputs.is_empty() {
+        &recorded.inputs
+    } else {
+        &given.inputs
+    };
+    if inputs.first().is_some_and(|input| !is_url(input)) {
+        differences.extend(changed_files(job, &stamps_now(inputs, &given.output)?));
+    }
+    refuse("unfinished", differences, &given.output)
+}
+
+/// Checksums of what a job was made from, for its report: the record goes when the job has succeeded.
+pub(crate) fn checksums(job: &Job) -> BTreeMap<String, u32> {
+    if job.origin.inputs.is_empty() {
+        return BTreeMap::new();
+    }
+    let mut flags = Given::of(job).flags();
+    let pieces = job.splits.iter().flat_map(|split| &split.0);
+    flags.insert(
+        "an input",
+        text_of_stamps(pieces.filter_map(|piece| piece.stamp.as_ref())),
+    );
+    flags.insert("a script", text(&job.origin.scripts));
+    flags
+        .into_iter()
+        .map(|(flag, value)| (flag.to_owned(), crc32c(value.as_bytes())))
+        .collect()
+}
+
+/// Refuses to pass off the result of another job as that of this command line. Inputs may be deleted by now.
+pub(crate) fn check_finished(given: &Given, report: &Report) -> Result<()> {
+    if report.checksums.is_empty() {
+        return Ok(());
+    }
+    let mut flags = given.flags();
+    if let Ok(stamps) = stamps_now(&given.inputs, &given.output) {
+        flags.insert("an input", text_of_stamps(stamps.values()));
+    }
+    if let Some(program) = &given.program {
+        flags.insert("a script", text(scripts::checksums(program.commands())));
+    }
+    flags.retain(|flag, now| report.checksums.get(*flag) != Some(&crc32c(now.as_bytes())));
+    refuse(
+        "finished",
+        flags.into_keys().map(str::to_owned).collect(),
+        &given.output,
+    )
+}
+
+fn text_of_stamps<'a>(stamps: impl Iterator<Item = &'a Stamp>) -> String {
+    text(
+        stamps
+            .map(|stamp| (stamp.size, stamp.modified_ns, &stamp.identity))
+            .collect::<BTreeSet<_>>(),
+    )
+}
+
+/// One name for `in/a`, `./in/a` and `/data/in/a`.
+fn full(path: &Path) -> PathBuf {
+    super::shared::absolute(path).unwrap_or_else(|_| path.to_owned())
+}
+
+fn stamps_now(inputs: &[PathBuf], output: &Path) -> Result<BTreeMap<PathBuf, Stamp>> {
+    let mut stamps = BTreeMap::new();
+    source::heads(&list::files(inputs, Some(output))?, |path, head| {
+        stamps.insert(full(path), head.stamp);
+        Ok(())
+    })?;
+    Ok(stamps)
+}
+
+fn changed_files(job: &Job, now: &BTreeMap<PathBuf, Stamp>) -> Vec<String> {
+    let pieces = job.splits.iter().flat_map(|split| &split.0);
+    let before: BTreeMap<_, _> = pieces
+        .map(|piece| (full(&piece.path), &piece.stamp))
+        .collect();
+    let change = |path: &PathBuf| {
+        let change = match (before.get(path), now.get(path)) {
+            (Some(before), Some(now)) => before.as_ref()?.change(now)?,
+            (None, _) => "is new".to_owned(),
+            (_, None) => "is gone".to_owned(),
+        };
+        Some(format!("an input: {} {change}", name::shown(path)))
+    };
+    before
+        .keys()
+        .chain(now.keys())
+        .collect::<BTreeSet<_>>()
+        .into_iter()
+        .filter_map(change)
+        .collect()
+}
+
+fn refuse(state: &str, mut differences: Vec<String>, output: &Path) -> Result<()> {
+    if differences.is_empty() {
+        return Ok(());
+    }
+    if differences.len() > LISTED_MAX {
+        let more = differences.drain(LISTED_MAX..).count();
+        differences.push(format!("{more} more"));
+    }
+    Err(Error::new(format!(
+        "the {state} job differs in {}\nBegin the job anew: remove {}, or name another output",
+        differences.join("\n  and in "),
+        output.display()
+    )))
+}

@@ -1,0 +1,226 @@
+//! From stored bytes to text: layer after layer is unpacked, then the text becomes UTF-8 with line feeds.
+//!
+//! Every reader here ends only where its format says that it does. A file that is cut short is an error.
+
+use std::io::{self, BufRead, BufReader, Cursor, Read};
+
+use encoding_rs::{Decoder, DecoderResult};
+use flate2::bufread::GzDecoder;
+use lz4_flex::frame::FrameDecoder;
+
+use crate::input::format::Dialect;
+use crate::input::kind::{HEAD_BYTES, Kind, ends_lines_with_return, refusal};
+
+/// Layers of packing that are removed; a file can be made to unpack to itself.
+const LAYERS_MAX: usize = 4;
+const BUFFER_BYTES: usize = 64 << 10;
+/// The largest window that `zstd --long` writes.
+const ZSTD_WINDOW_LOG_MAX: u32 = 31;
+
+type Stream = BufReader<Box<dyn Read>>;
+
+/// The content of the input of this name.
+pub(crate) fn content(
+    mut bytes: Box<dyn Read>,
+    name: &str,
+    dialect: &Dialect,
+) -> io::Result<Box<dyn Read>> {
+    let refuse = |what| Err(io::Error::other(refusal(name, what)));
+    for _ in 0..=LAYERS_MAX {
+        let (kind, stream) = peek(bytes, Kind::of)?;
+        bytes = match kind {
+            Kind::Gzip => Box::new(Frames(Some(GzDecoder::new(stream)))),
+            Kind::Bzip2 => Box::new(Frames(Some(bzip2::bufread::BzDecoder::new(stream)))),
+            Kind::Lz4 => Box::new(Frames(Some(FrameDecoder::new(Unending(stream))))),
+            Kind::Xz => Box::new(lzma_rust2::XzReader::new(stream, true)),
+            Kind::Zstd => {
+                let mut decoder = zstd::stream::read::Decoder::with_buffer(stream)?;
+                decoder.window_log_max(ZSTD_WINDOW_LOG_MAX)?;
+                Box::new(decoder)
+            }
+            _ if dialect.is_bytes() => return Ok(Box::new(stream)),
+            Kind::Zip => return refuse("a zip archive inside a packed file"),
+            Kind::Foreign(what) => return refuse(what),
+            Kind::Utf16(encoding) => return text(stream, Some(encoding)),
+            Kind::Text => return text(stream, dialect.foreign_encoding()),
+        };
+    }
+    refuse("packed in too many layers")
+}
+
+/// What `judge` says about the first bytes, and all bytes.
+fn peek<T>(mut bytes: Box<dyn Read>, judge: fn(&[u8]) -> T) -> io::Result<(T, Stream)> {
+    let mut head = Vec::with_capacity(HEAD_BYTES);
+    bytes
+        .by_ref()
+        .take(HEAD_BYTES as u64)
+        .read_to_end(&mut head)?;
+    let verdict = judge(&head);
+    let all: Box<dyn Read> = Box::new(Cursor::new(head).chain(bytes));
+    Ok((verdict, BufReader::with_capacity(BUFFER_BYTES, all)))
+}
+
+fn text(
+    stream: Stream,
+    encoding: Option<&'static encoding_rs::Encoding>,
+) -> io::Result<Box<dyn Read>> {
+    let utf8: Box<dyn Read> = match encoding {
+        Some(encoding) => Box::new(Recoded {
+            stream,
+            decoder: Some(encoding.new_decoder()),
+            text: Cursor::default(),
+            offset: 0,
+        }),
+        None => Box::new(stream),
+    };
+    Ok(match peek(utf8, ends_lines_with_return)? {
+        (true, stream) => Box::new(Returns {
+            stream,
+            after_return: false,
+        }),
+        (false, stream) => Box::new(stream),
+    })
+}
+
+/// A decoder that reads one frame and no byte behind it.
+trait Frame: Read {
+    fn begin(stream: Stream) -> Self;
+    fn end(self) -> Stream;
+}
+
+impl Frame for GzDecoder<Stream> {
+    fn begin(stream: Stream) -> Self {
+        Self::new(stream)
+    }
+
+    fn end(self) -> Stream {
+        self.into_inner()
+    }
+}
+
+impl Frame for bzip2::bufread::BzDecoder<Stream> {
+    fn begin(stream: Stream) -> Self {
+        Self::new(stream)
+    }
+
+    fn end(self) -> Stream {
+        self.into_inner()
+    }
+}
+
+impl Frame for FrameDecoder<Unending> {
+    fn begin(stream: Stream) -> Self {
+        Self::new(Unending(stream))
+    }
+
+    fn end(self) -> Stream {
+        self.into_inner().0
+    }
+}
+
+/// Frame after frame, without the zeros that fill up blocks of tapes and disks between and behind them.
+struct Frames<F>(Option<F>);
+
+impl<F: Frame> Read for Frames<F> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        while let Some(frame) = &mut self.0 {
+            let read = frame.read(into)?;
+            if read > 0 || into.is_empty() {
+                return Ok(read);
+            }
+            if let Some(mut stream) = self.0.take().map(F::end)
+                && skip_zeros(&mut stream)?
+            {
+                self.0 = Some(F::begin(stream));
+            }
+        }
+        Ok(0)
+    }
+}
+
+/// Whether anything follows the zeros.
+fn skip_zeros(stream: &mut Stream) -> io::Result<bool> {
+    loop {
+        let bytes = match stream.fill_buf() {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+            bytes => bytes?,
+        };
+        match bytes.iter().take_while(|byte| **byte == 0).count() {
+            0 => return Ok(!bytes.is_empty()),
+            zeros => stream.consume(zeros),
+        }
+    }
+}
+
+/// Makes the end of the file an error: the decoder of lz4 takes it for the end of a frame.
+struct Unending(Stream);
+
+impl Read for Unending {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        match self.0.read(into)? {
+            0 if !into.is_empty() => Err(io::Error::other("an lz4 frame has no end")),
+            read => Ok(read),
+        }
+    }
+}
+
+/// Text of another encoding as UTF-8. What is no character there is an error, and is not replaced.
+struct Recoded {
+    stream: Stream,
+    /// `None` after the end.
+    decoder: Option<Decoder>,
+    text: Cursor<Vec<u8>>,
+    offset: usize,
+}
+
+impl Read for Recoded {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        while self.text.fill_buf()?.is_empty()
+            && let Some(decoder) = &mut self.decoder
+        {
+            let bytes = self.stream.fill_buf()?;
+            let (last, mut text) = (bytes.is_empty(), vec![0; BUFFER_BYTES]);
+            let (result, read, written) =
+                decoder.decode_to_utf8_without_replacement(bytes, &mut text, last);
+            self.stream.consume(read);
+            self.offset += read;
+            if matches!(result, DecoderResult::Malformed(..)) {
+                let (name, offset) = (decoder.encoding().name(), self.offset);
+                return Err(io::Error::other(format!(
+                    "no character of {name} before byte {offset}"
+                )));
+            }
+            text.truncate(written);
+            self.text = Cursor::new(text);
+            if last {
+                self.decoder = None;
+            }
+        }
+        self.text.read(into)
+    }
+}
+
+/// Text in which a carriage return ends a line, with a line feed behind it or without.
+struct Returns {
+    stream: Stream,
+    after_return: bool,
+}
+
+impl Read for Returns {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        loop {
+            let (read, mut kept) = (self.stream.read(into)?, 0);
+            for at in 0..read {
+                let byte = into[at];
+                if !(self.after_return && byte == b'\n') {
+                    into[kept] = if byte == b'\r' { b'\n' } else { byte };
+                    kept += 1;
+                }
+                self.after_return = byte == b'\r';
+            }
+            if kept > 0 || read == 0 {
+                return Ok(kept);
+            }
+        }
+    }
+}

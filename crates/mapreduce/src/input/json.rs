@@ -1,0 +1,87 @@
+//! Fields of JSON documents as text. No number loses a digit on the way.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use crate::error::{Error, Result};
+use crate::number::Number;
+
+/// A field that is nested more deeply is a bad record: each level takes room on the stack.
+const DEPTH_MAX: usize = 128;
+
+/// The fields of an object, not parsed yet.
+pub(crate) type Object<'a> = BTreeMap<String, &'a RawValue>;
+
+pub(crate) fn parse<'a, T: Deserialize<'a>>(text: &'a [u8]) -> Result<T> {
+    serde_json::from_slice(text).map_err(|error| {
+        let wanted = if error.is_data() {
+            "object"
+        } else {
+            "document"
+        };
+        Error::bad_record(format!("not a JSON {wanted} in one line: {error}"))
+    })
+}
+
+/// The content of the field `a.b`: a string without its quotes, anything else as compact JSON.
+pub(crate) fn field(document: &Object<'_>, path: &str) -> Result<Vec<u8>> {
+    let mut names = path.split('.');
+    let first = names.next().and_then(|name| document.get(name).copied());
+    let found = first.and_then(|first| {
+        names.try_fold(first, |value, name| {
+            parse::<Object<'_>>(value.get().as_bytes())
+                .ok()?
+                .remove(name)
+        })
+    });
+    let found = found.ok_or_else(|| Error::bad_record(format!("no field {path:?}")))?;
+    let text = if found.get().starts_with('"') {
+        // A key with a tab could not be told from key and value in the output.
+        parse::<String>(found.get().as_bytes())?.replace(['\t', '\n'], " ")
+    } else {
+        compact(found, 0)?
+    };
+    Ok(text.into_bytes())
+}
+
+/// One spelling for equal values, so that they are one key.
+fn compact(value: &RawValue, depth: usize) -> Result<String> {
+    let text = value.get().as_bytes();
+    let mut parts = Vec::new();
+    match text.first() {
+        _ if depth > DEPTH_MAX => Err(Error::bad_record("a field is nested too deeply")),
+        Some(b'[') => {
+            for item in parse::<Vec<&RawValue>>(text)? {
+                parts.push(compact(item, depth + 1)?);
+            }
+            Ok(format!("[{}]", parts.join(",")))
+        }
+        Some(b'{') => {
+            for (name, item) in parse::<Object<'_>>(text)? {
+                parts.push(format!(
+                    "{}:{}",
+                    serde_json::Value::from(name),
+                    compact(item, depth + 1)?
+                ));
+            }
+            Ok(format!("{{{}}}", parts.join(",")))
+        }
+        _ if text
+            .iter()
+            .all(|byte| byte.is_ascii_digit() || *byte == b'-') =>
+        {
+            Ok(value.get().to_owned())
+        }
+        Some(b'-' | b'0'..=b'9') => {
+            let exact = Number::of_input(text)?;
+            let short = parse::<serde_json::Value>(text).map(|double| double.to_string());
+            let short = short
+                .ok()
+                .filter(|short| Number::parse(short.as_bytes()).is_ok_and(|short| short == exact));
+            Ok(short.unwrap_or_else(|| exact.to_string()))
+        }
+        _ => Ok(parse::<serde_json::Value>(text)?.to_string()),
+    }
+}

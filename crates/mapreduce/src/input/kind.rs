@@ -1,0 +1,125 @@
+//! What a file holds, told by its first bytes. Its name has no say.
+
+use encoding_rs::{Encoding, UTF_16BE, UTF_16LE};
+
+use crate::error::Error;
+
+/// How much of a file is looked at.
+pub(crate) const HEAD_BYTES: usize = 8 << 10;
+/// The byte order mark of UTF-8.
+pub(crate) const MARK: &[u8] = b"\xef\xbb\xbf";
+
+/// Formats that a job does not read: where their signature stands, what it is, and their name.
+const FOREIGN: &[(usize, &[u8], &str)] = &[
+    (0, b"PAR1", "a Parquet file"),
+    (0, b"ORC", "an ORC file"),
+    (0, b"Obj\x01", "an Avro file"),
+    (0, b"ARROW1", "an Arrow file"),
+    (0, b"SEQ\x06", "a Hadoop sequence file"),
+    (0, b"SQLite format 3\0", "an SQLite database"),
+    (0, b"\xd0\xcf\x11\xe0", "an office document"),
+    (0, b"\x89PNG", "an image"),
+    (0, b"\xff\xd8\xff", "an image"),
+    (0, b"\x7fELF", "a program"),
+    (257, b"ustar", "a tar archive"),
+    (0, b"7z\xbc\xaf\x27\x1c", "a 7z archive"),
+    (0, b"Rar!\x1a\x07", "a RAR archive"),
+    (0, b"\x1f\x9d", "packed by compress"),
+    (0, b"\x5d\0\0", "packed by lzma"),
+    (0, b"LZIP\x01", "packed by lzip"),
+    (0, b"\x89LZO", "packed by lzop"),
+    (0, b"\x02\x21\x4c\x18", "packed in the legacy format of lz4"),
+    (4, b"sNaPpY", "packed by Snappy"),
+    (0, b"\xff\xfe\0\0", "UTF-32 text"),
+    (0, b"\0\0\xfe\xff", "UTF-32 text"),
+];
+
+/// The outermost layer of a file.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Kind {
+    Gzip,
+    Zstd,
+    Bzip2,
+    Xz,
+    Lz4,
+    Zip,
+    Utf16(&'static Encoding),
+    /// Text in UTF-8 or in any other encoding that keeps ASCII as it is.
+    Text,
+    /// Nothing that a job reads as text; with its name.
+    Foreign(&'static str),
+}
+
+impl Kind {
+    pub(crate) fn of(head: &[u8]) -> Self {
+        match head {
+            [0x1f, 0x8b, ..] => Self::Gzip,
+            // A frame with content, or a skippable one.
+            [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => Self::Zstd,
+            // The size of blocks, then a block or the end of an empty stream.
+            [b'B', b'Z', b'h', b'1'..=b'9', b'1', b'A', b'Y', ..]
+            | [b'B', b'Z', b'h', b'1'..=b'9', 0x17, ..] => Self::Bzip2,
+            [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => Self::Xz,
+            [0x04, 0x22, 0x4d, 0x18, ..] => Self::Lz4,
+            [b'P', b'K', 3, 4, ..] | [b'P', b'K', 5, 6, ..] => Self::Zip,
+            [b'%', b'P', b'D', b'F', b'-', b'1'..=b'2', b'.', ..] => {
+                Self::Foreign("a PDF document")
+            }
+            _ => Self::of_unpacked(head),
+        }
+    }
+
+    fn of_unpacked(head: &[u8]) -> Self {
+        let controls = head
+            .iter()
+            .filter(|byte| matches!(byte, 2..=6 | 14..=26))
+            .count();
+        let has_zero = head.contains(&0);
+        // Some signatures are words that a text may begin with.
+        let signed = FOREIGN.iter().find(|(at, signature, _)| {
+            head.get(*at..)
+                .is_some_and(|rest| rest.starts_with(signature))
+                && (has_zero || controls > 0 || !signature.iter().all(u8::is_ascii_graphic))
+        });
+        if let Some((.., name)) = signed {
+            Self::Foreign(name)
+        } else if let Some(encoding) = utf16(head) {
+            Self::Utf16(encoding)
+        } else if has_zero && controls * 32 > head.len() && !head.is_ascii() {
+            Self::Foreign("binary data")
+        } else {
+            Self::Text
+        }
+    }
+}
+
+/// UTF-16 by its mark. Without one, by the zero that most characters of a Latin text have on the same side.
+fn utf16(head: &[u8]) -> Option<&'static Encoding> {
+    let zeros = |side: usize| {
+        head.iter()
+            .skip(side)
+            .step_by(2)
+            .filter(|byte| **byte == 0)
+            .count()
+    };
+    let leans = |side: usize| zeros(side) * 4 > head.len() && zeros(1 - side) * 16 < zeros(side);
+    match head {
+        [0xff, 0xfe, ..] => Some(UTF_16LE),
+        [0xfe, 0xff, ..] => Some(UTF_16BE),
+        _ if leans(1) => Some(UTF_16LE),
+        _ => leans(0).then_some(UTF_16BE),
+    }
+}
+
+/// Whether the lines of a text end with a carriage return alone.
+pub(crate) fn ends_lines_with_return(head: &[u8]) -> bool {
+    head.trim_ascii_end().contains(&b'\r') && !head.contains(&b'\n')
+}
+
+/// The refusal of a file that is `what`.
+pub(crate) fn refusal(name: &str, what: &str) -> Error {
+    Error::Lasting(format!(
+        "{name} is {what}, which a job does not read as text: unpack or convert it, leave it out of \
+         --input, or pass its bytes on with --encoding bytes"
+    ))
+}

@@ -1,0 +1,54 @@
+//! File names as text. A name is any bytes, but JSON and messages are UTF-8.
+
+use std::ffi::OsString;
+use std::fmt::Write as _;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Deserializer, Serializer};
+
+/// For results and messages. A byte that is not UTF-8, a tab and a line end become `\xNN`: names stay
+/// different from each other, and stay in their column.
+pub(crate) fn shown(path: &Path) -> String {
+    let mut text = String::new();
+    for chunk in path.as_os_str().as_bytes().utf8_chunks() {
+        text.push_str(&chunk.valid().replace('\t', "\\x09").replace('\n', "\\x0A"));
+        for byte in chunk.invalid() {
+            let _ = write!(text, "\\x{byte:02X}");
+        }
+    }
+    text
+}
+
+/// Whether folders and wildcards leave this name out.
+pub(crate) fn is_hidden(name: &str) -> bool {
+    name.starts_with(['_', '.'])
+}
+
+/// Whether a name fits one part of a pattern. A hidden name fits only a part that begins like one.
+pub(crate) fn fits(pattern: &glob::Pattern, name: &str) -> bool {
+    pattern.matches(name) && (!is_hidden(name) || is_hidden(pattern.as_str()))
+}
+
+/// For the job's record. A name that is not UTF-8 is a zero, which no name has, and a character for each byte.
+pub(crate) fn encode(path: &Path) -> String {
+    let bytes = [0].iter().chain(path.as_os_str().as_bytes());
+    path.to_str()
+        .map_or_else(|| bytes.copied().map(char::from).collect(), str::to_owned)
+}
+
+/// The name that [`encode`] was given.
+pub(crate) fn decode(text: &str) -> PathBuf {
+    match text.strip_prefix('\0') {
+        Some(bytes) => OsString::from_vec(bytes.chars().map(|byte| byte as u8).collect()).into(),
+        None => text.into(),
+    }
+}
+
+pub(crate) fn serialize<S: Serializer>(path: &Path, to: S) -> Result<S::Ok, S::Error> {
+    to.serialize_str(&encode(path))
+}
+
+pub(crate) fn deserialize<'a, D: Deserializer<'a>>(from: D) -> Result<PathBuf, D::Error> {
+    String::deserialize(from).map(|text| decode(&text))
+}

@@ -1,0 +1,61 @@
+//! What tells one state of an input from another. All maps of a job must read the same state: parts of two
+//! give a result that belongs to neither.
+
+use std::fs::Metadata;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+
+use crate::error::{Error, Result};
+use crate::input::name::shown;
+
+/// Size, time and identity of a file or an object.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Stamp {
+    /// In bytes.
+    pub(crate) size: u64,
+    /// The last write, in nanoseconds since 1970.
+    pub(crate) modified_ns: i64,
+    /// The device of a file. Machines that share a file may number devices and inodes differently.
+    pub(crate) device: u64,
+    /// The inode of a file, the entity tag of an object.
+    pub(crate) identity: String,
+}
+
+impl Stamp {
+    pub(crate) fn of(meta: &Metadata) -> Self {
+        let seconds = meta.mtime().wrapping_mul(1_000_000_000);
+        Self {
+            size: meta.len(),
+            modified_ns: seconds.wrapping_add(meta.mtime_nsec()),
+            device: meta.dev(),
+            identity: meta.ino().to_string(),
+        }
+    }
+
+    /// What has happened to the input since this stamp, if anything.
+    pub(crate) fn change(&self, now: &Self) -> Option<String> {
+        if self.size != now.size {
+            Some(format!("had {} bytes and has {} now", self.size, now.size))
+        } else if self.device == now.device && self.identity != now.identity {
+            Some("was replaced".to_owned())
+        } else {
+            (self.modified_ns != now.modified_ns).then(|| "was written to".to_owned())
+        }
+    }
+
+    /// Refuses an input that has changed.
+    pub(crate) fn check(&self, now: &Self, path: &Path) -> Result<()> {
+        self.change(now)
+            .map_or(Ok(()), |change| Err(changed(path, &change)))
+    }
+}
+
+/// The error of a map whose input is not the one that the job began with.
+pub(crate) fn changed(path: &Path, change: &str) -> Error {
+    Error::Lasting(format!(
+        "{} changed after the job began: it {change}. Begin the job anew, on a copy if the file is in use",
+        shown(path)
+    ))
+}

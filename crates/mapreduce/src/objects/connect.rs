@@ -1,0 +1,134 @@
+//! The client of an object store, with the account that the environment names.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
+use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
+use object_store::http::HttpBuilder;
+use object_store::local::LocalFileSystem;
+use object_store::{ClientConfigKey, ClientOptions, ObjectStore, RetryConfig};
+
+use crate::error::{Error, Result};
+
+/// How long a request is repeated that fails for no reason of its own.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// The store behind a root. Keys, regions and the like come from the environment, by the names that the tools
+/// of each store use. A request may take `patience`, unless the environment sets another limit.
+pub(super) fn connect(root: &str, patience: Duration) -> Result<Arc<dyn ObjectStore>> {
+    build(root, patience).map_err(|error| Error::new(format!("{root}: {error}")))
+}
+
+fn build(root: &str, patience: Duration) -> object_store::Result<Arc<dyn ObjectStore>> {
+    // All of TLS here uses one library for its ciphers. Another call finds it installed.
+    #[expect(
+        deprecated,
+        reason = "it knows no post-quantum exchange; what does takes a C compiler and minutes"
+    )]
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let retry = RetryConfig {
+        retry_timeout: PATIENCE,
+        ..RetryConfig::default()
+    };
+    let scheme = root.split("://").next().unwrap_or_default();
+    let limit = |name: &str| variable(name).unwrap_or_else(|| format!("{}s", patience.as_secs()));
+    let timeout = ClientConfigKey::Timeout;
+    Ok(match scheme {
+        "s3" => {
+            let builder = AmazonS3Builder::from_env()
+                .with_config(AmazonS3ConfigKey::Client(timeout), limit("AWS_TIMEOUT"))
+                .with_url(root)
+                .with_retry(retry);
+            // Who gives an address without TLS means it.
+            let plain = [AmazonS3ConfigKey::Endpoint, AmazonS3ConfigKey::S3Endpoint]
+                .iter()
+                .filter_map(|key| builder.get_config_value(key))
+                .any(|endpoint| endpoint.starts_with("http://"));
+            let builder = if plain {
+                builder.with_allow_http(true)
+            } else {
+                builder
+            };
+            Arc::new(builder.build()?)
+        }
+        "gs" => {
+            let builder = GoogleCloudStorageBuilder::from_env()
+                .with_config(GoogleConfigKey::Client(timeout), limit("GOOGLE_TIMEOUT"))
+                .with_url(root);
+            Arc::new(builder.with_retry(retry).build()?)
+        }
+        "az" => {
+            let builder = azure()
+                .with_config(AzureConfigKey::Client(timeout), limit("AZURE_TIMEOUT"))
+                .with_url(root);
+            Arc::new(builder.with_retry(retry).build()?)
+        }
+        "file" => Arc::new(LocalFileSystem::new()),
+        _ => {
+            let options = ClientOptions::new()
+                .with_timeout(patience)
+                .with_allow_http(scheme == "http");
+            let builder = HttpBuilder::new()
+                .with_url(root)
+                .with_client_options(options);
+            Arc::new(builder.with_retry(retry).build()?)
+        }
+    })
+}
+
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+/// Adds the variables of Azure's command line to those that the library knows, which win.
+fn azure() -> MicrosoftAzureBuilder {
+    let connection = variable("AZURE_STORAGE_CONNECTION_STRING").unwrap_or_default();
+    let part = |wanted: &str| {
+        let mut parts = connection
+            .split(';')
+            .filter_map(|part| part.trim().split_once('='));
+        parts
+            .find(|(name, _)| name.eq_ignore_ascii_case(wanted))
+            .map(|(_, value)| value.to_owned())
+    };
+    let either = |name: &str, alone: &str| {
+        if connection.is_empty() {
+            variable(alone)
+        } else {
+            part(name)
+        }
+    };
+    let endpoint = part("BlobEndpoint").or_else(|| {
+        let scheme = part("DefaultEndpointsProtocol").unwrap_or_else(|| "https".to_owned());
+        Some(format!(
+            "{scheme}://{}.blob.{}",
+            part("AccountName")?,
+            part("EndpointSuffix")?
+        ))
+    });
+    // A connection string with a signature names the account only in its address.
+    let account = either("AccountName", "AZURE_STORAGE_ACCOUNT").or_else(|| {
+        let (_, host) = endpoint.as_ref()?.split_once("://")?;
+        host.split('.').next().map(str::to_owned)
+    });
+    let mut builder = MicrosoftAzureBuilder::from_env();
+    for (key, value) in [
+        (AzureConfigKey::AccountName, account),
+        (
+            AzureConfigKey::AccessKey,
+            either("AccountKey", "AZURE_STORAGE_KEY"),
+        ),
+        (AzureConfigKey::SasKey, part("SharedAccessSignature")),
+        (AzureConfigKey::Endpoint, endpoint),
+    ] {
+        if let (Some(value), None) = (value, builder.get_config_value(&key)) {
+            builder = builder.with_config(key, value);
+        }
+    }
+    match builder.get_config_value(&AzureConfigKey::Endpoint) {
+        Some(endpoint) if endpoint.starts_with("http://") => builder.with_allow_http(true),
+        _ => builder,
+    }
+}

@@ -1,0 +1,591 @@
+//! Functions that are executables, by the contract of Hadoop streaming, so that the same scripts run there.
+//!
+//! A command gets lines on its standard input and gives lines on its standard output; in both, key and value
+//! are told apart by the first tab. A map gets the input's lines (key TAB value if the format has keys); a
+//! reduce gets the pairs of its partition, sorted by key, one line for each value. What it writes is the
+//! output. The environment tells the task (`mapreduce_task_partition` and so on) and the job's parameters.
+//! On standard error, `reporter:counter:GROUP,COUNTER,AMOUNT` counts and `reporter:status:TEXT` is a
+//! status; anything else goes into the log, and is shown if the command fails.
+//!
+//! Three threads serve the three pipes. The task itself never blocks on a full pipe while the other one has
+//! something for it: otherwise a command that writes much before it reads on would stop both.
+
+mod group;
+mod pipes;
+pub(crate) mod scripts;
+pub(crate) mod search;
+mod shell;
+
+use std::ffi::OsString;
+use std::io::{self, PipeWriter, Write};
+use std::process::{Command, ExitStatus, Stdio};
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync_channel};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use self::group::Group;
+use self::pipes::{END, Errors, forward_lines, listen};
+use crate::coordinator::{AttemptId, Phase};
+use crate::error::{Error, Result};
+use crate::function::{Emit, Map, Record, Reduce, Values};
+use crate::input::format::Format;
+use crate::input::split::Split;
+use crate::job::Job;
+use crate::worker::pulse::Pulse;
+
+const BLOCK_BYTES: usize = 64 << 10;
+/// Blocks that wait in each direction.
+const BLOCKS: usize = 4;
+/// How often a command that has nothing to say is looked after: whether it is still wanted, whether it lives.
+const LOOK: Duration = Duration::from_millis(20);
+/// The variables about the file of a map. Hadoop has two names for the first.
+const FILE_VARIABLES: [&str; 4] = [
+    "mapreduce_map_input_file",
+    "map_input_file",
+    "mapreduce_map_input_start",
+    "mapreduce_map_input_length",
+];
+
+/// Names and values for the environment of a command.
+type Environment = Vec<(String, OsString)>;
+
+/// What a command may know about its task, under the names that Hadoop gives it.
+fn environment(job: &Job, attempt: AttemptId, split: Option<&Split>) -> Environment {
+    let letter = if attempt.task.phase == Phase::Map {
+        'm'
+    } else {
+        'r'
+    };
+    let task = format!("task_{letter}_{:06}", attempt.task.index);
+    let of_task = [
+        (
+            "mapreduce_task_attempt_id".to_owned(),
+            format!("attempt_{attempt}"),
+        ),
+        ("mapreduce_task_id".to_owned(), task),
+        (
+            "mapreduce_task_partition".to_owned(),
+            attempt.task.index.to_string(),
+        ),
+        (
+            "mapreduce_task_ismap".to_owned(),
+            (attempt.task.phase == Phase::Map).to_string(),
+        ),
+        ("mapreduce_job_maps".to_owned(), job.maps.to_string()),
+        (
+            "mapreduce_job_reduces".to_owned(),
+            job.partitioner.count().to_string(),
+        ),
+    ];
+    let mut environment = Vec::from(of_task.map(|(name, value)| (name, OsString::from(value))));
+    // Any one name would be wrong for most records of a split of several files.
+    if let Some([piece]) = split.map(|split| &split.0[..]) {
+        let file = piece.full_path().into_os_string();
+        let [start, len] =
+            [piece.start, piece.end - piece.start].map(|bytes| bytes.to_string().into());
+        environment.extend(FILE_VARIABLES.map(str::to_owned).into_iter().zip([
+            file.clone(),
+            file,
+            start,
+            len,
+        ]));
+    }
+    let clean = |name: &str| name.replace(|letter: char| !letter.is_ascii_alphanumeric(), "_");
+    environment.extend(
+        job.params
+            .iter()
+            .map(|(name, value)| (clean(name), value.into())),
+    );
+    environment
+}
+
+/// Everything that it takes to start a command, once or several times.
+#[derive(Clone, Default)]
+pub(crate) struct Launch {
+    command: String,
+    environment: Environment,
+    /// Whether a map's records have keys.
+    keyed: bool,
+    /// Whether the input is one whole file, to which nothing is added.
+    pub(crate) exact: bool,
+    /// Whether all workers are on this machine: then no other finds a program that this one lacks.
+    local: bool,
+    /// Whether the standard error goes into the log.
+    logged: bool,
+    deadline: Option<Instant>,
+    pulse: Arc<Pulse>,
+}
+
+impl Launch {
+    /// `split` is the input of a map.
+    pub(crate) fn new(
+        command: &str,
+        job: &Job,
+        attempt: AttemptId,
+        split: Option<&Split>,
+        pulse: &Arc<Pulse>,
+    ) -> Self {
+        let is_one_file = split.is_some_and(|split| split.0.len() == 1 && !split.reads_keys());
+        Self {
+            command: command.to_owned(),
+            environment: environment(job, attempt, split),
+            keyed: matches!(job.format, Format::Kv | Format::Json),
+            exact: job.format == Format::Whole && is_one_file,
+            local: job.output.as_os_str().is_empty(),
+            logged: true,
+            deadline: None,
+            pulse: Arc::clone(pulse),
+        }
+    }
+
+    /// Appends a record as a map gets it.
+    pub(crate) fn put(&self, record: &Record<'_>, input: &mut Vec<u8>) {
+        if self.exact {
+            input.extend_from_slice(record.value);
+        } else {
+            put_line(self.keyed.then_some(record.key), record.value, input);
+        }
+    }
+
+    /// Looks whether the command is still wanted.
+    fn beat(&self) -> Result<()> {
+        if self
+            .deadline
+            .is_some_and(|deadline| Instant::now() > deadline)
+        {
+            return Err(Error::Abandoned);
+        }
+        self.pulse.beat()
+    }
+
+    /// Whether a command that ended in this way has done its work.
+    fn judge(&self, status: ExitStatus, errors: &Errors) -> Result<()> {
+        let (how, code) = match &errors.failed_stage {
+            Some(code) => (
+                format!("a stage of its pipeline ended with exit status: {code}"),
+                code.parse().ok(),
+            ),
+            None if status.success() => return Ok(()),
+            None => (status.to_string(), status.code()),
+        };
+        let mut text = format!("{:?}: {how}", self.command);
+        if !errors.tail.is_empty() {
+            text.extend([
+                "; it said:\n",
+                String::from_utf8_lossy(&errors.tail).trim_end(),
+            ]);
+        }
+        Err(match code {
+            // The shell cannot find or run a program: no record is to blame.
+            Some(126 | 127) if self.local => Error::Lasting(text),
+            Some(126 | 127) => Error::new(text),
+            _ => Error::Command(text),
+        })
+    }
+}
+
+/// Appends a line of a command's input.
+pub(crate) fn put_line(key: Option<&[u8]>, value: &[u8], input: &mut Vec<u8>) {
+    if let Some(key) = key {
+        input.extend_from_slice(key);
+        input.push(b'\t');
+    }
+    input.extend_from_slice(value);
+    input.push(b'\n');
+}
+
+/// A running command: a map or a reduce.
+pub(crate) struct Child {
+    launch: Launch,
+    process: std::process::Child,
+    /// Ends what the shell has started when it is dropped.
+    _group: Group,
+    /// To the thread that writes; `None` once the input is closed.
+    input: Option<SyncSender<Vec<u8>>>,
+    block: Vec<u8>,
+    output: Receiver<Vec<u8>>,
+    forwarder: Option<JoinHandle<io::Result<()>>>,
+    listener: Option<JoinHandle<io::Result<Errors>>>,
+    stderr: PipeWriter,
+}
+
+impl Child {
+    pub(crate) fn start(launch: &Launch) -> Result<Self> {
+        Self::spawn(launch).map_err(Error::io(format!("start {:?}", launch.command)))
+    }
+
+    fn spawn(launch: &Launch) -> io::Result<Self> {
+        let (group, (errors, stderr)) = (Group::open()?, io::pipe()?);
+        let mut command = Command::new("sh");
+        for name in FILE_VARIABLES {
+            command.env_remove(name);
+        }
+        command
+            .arg("-c")
+            .arg(shell::watched(&launch.command))
+            .envs(launch.environment.clone())
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(stderr.try_clone()?);
+        let mut process = group.spawn(command)?;
+        let (input, blocks) = sync_channel::<Vec<u8>>(BLOCKS);
+        let (lines, output) = sync_channel(BLOCKS);
+        if let Some(mut stdin) = process.stdin.take() {
+            // A command that stops reading has seen enough; whether that is an error, its status tells.
+            std::thread::spawn(move || blocks.iter().try_for_each(|block| stdin.write_all(&block)));
+        }
+        let forwarder = process.stdout.take().map(|stdout| {
+            let pulse = Arc::clone(&launch.pulse);
+            std::thread::spawn(move || forward_lines(stdout, &lines, &pulse))
+        });
+        let (pulse, logged) = (Arc::clone(&launch.pulse), launch.logged);
+        let listener = Some(std::thread::spawn(move || listen(errors, &pulse, logged)));
+        Ok(Self {
+            launch: launch.clone(),
+            process,
+            _group: group,
+            input: Some(input),
+            block: Vec::new(),
+            output,
+            forwarder,
+            listener,
+            stderr,
+        })
+    }
+
+    fn maybe_hand_over(&mut self, out: &mut Emit<'_>) -> Result<()> {
+        if self.block.len() >= BLOCK_BYTES {
+            self.hand_over(out)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Gives the block to the writer, and takes what the command has written meanwhile.
+    fn hand_over(&mut self, out: &mut Emit<'_>) -> Result<()> {
+        let mut block = std::mem::take(&mut self.block);
+        while let Ok(lines) = self.output.try_recv() {
+            emit_lines(&lines, out)?;
+        }
+        while let Some(input) = &self.input {
+            match input.try_send(block) {
+                Ok(()) => return Ok(()),
+                Err(TrySendError::Disconnected(_)) => self.input = None,
+                Err(TrySendError::Full(back)) => {
+                    block = back;
+                    self.launch.beat()?;
+                    match self.output.recv_timeout(LOOK) {
+                        Ok(lines) => emit_lines(&lines, out)?,
+                        Err(RecvTimeoutError::Timeout) => {}
+                        // It has closed its output and may still read.
+                        Err(RecvTimeoutError::Disconnected) => {
+                            std::thread::sleep(Duration::from_millis(1));
+                        }
+                    }
+                    continue;
+                }
+            }
+            break;
+        }
+        Ok(())
+    }
+
+    fn end(&mut self, out: &mut Emit<'_>) -> Result<()> {
+        self.hand_over(out)?;
+        self.input = None;
+        loop {
+            self.launch.beat()?;
+            match self.output.recv_timeout(LOOK) {
+                Ok(lines) => emit_lines(&lines, out)?,
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => break,
+            }
+        }
+        let failed = |pipe: &str| Error::io(format!("read the standard {pipe} of a command"));
+        join(&mut self.forwarder).map_err(failed("output"))?;
+        let status = self.wait()?;
+        let errors = self.last_words().map_err(failed("error"))?;
+        self.launch.judge(status, &errors)?;
+        out.counters.merge(&errors.counters);
+        Ok(())
+    }
+
+    /// Waits until the standard error of a command that has ended is read.
+    fn last_words(&mut self) -> io::Result<Errors> {
+        if self.listener.is_some() {
+            // It fails only if the listener has ended, which then says why.
+            let _ = self.stderr.write_all(END.as_bytes());
+        }
+        join(&mut self.listener)
+    }
+
+    /// Waits for the end of a command that has closed its output, as long as somebody wants it.
+    fn wait(&mut self) -> Result<ExitStatus> {
+        let mut pause = Duration::from_micros(100);
+        loop {
+            let status = self.process.try_wait();
+            let what = || Error::io(format!("wait for {:?}", self.launch.command));
+            if let Some(status) = status.map_err(what())? {
+                return Ok(status);
+            }
+            self.launch.beat()?;
+            std::thread::sleep(pause);
+            pause = (pause * 2).min(LOOK);
+        }
+    }
+}
+
+impl Map for Child {
+    fn map(&mut self, record: &Record<'_>, out: &mut Emit<'_>) -> Result<()> {
+        self.launch.put(record, &mut self.block);
+        self.maybe_hand_over(out)
+    }
+
+    fn finish(&mut self, out: &mut Emit<'_>) -> Result<()> {
+        self.end(out)
+    }
+}
+
+impl Reduce for Child {
+    fn reduce(&mut self, key: &[u8], values: &mut Values<'_>, out: &mut Emit<'_>) -> Result<()> {
+        while let Some(value) = values.next()? {
+            put_line(Some(key), value, &mut self.block);
+            self.maybe_hand_over(out)?;
+        }
+        Ok(())
+    }
+
+    fn finish(&mut self, out: &mut Emit<'_>) -> Result<()> {
+        self.end(out)
+    }
+}
+
+impl Drop for Child {
+    fn drop(&mut self) {
+        // An abandoned attempt must not leave it behind.
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+        let _ = self.last_words();
+    }
+}
+
+/// What the thread that reads a pipe has come to.
+fn join<T>(thread: &mut Option<JoinHandle<io::Result<T>>>) -> io::Result<T> {
+    let result = thread.take().and_then(|thread| thread.join().ok());
+    result.unwrap_or_else(|| Err(io::Error::other("the pipe was not read to its end")))
+}
+
+/// A combiner: one process for each sorted part of a partition.
+pub(crate) struct Combiner {
+    launch: Launch,
+    child: Option<Child>,
+}
+
+impl Combiner {
+    pub(crate) fn new(launch: Launch) -> Self {
+        Self {
+            launch,
+            child: None,
+        }
+    }
+}
+
+impl Reduce for Combiner {
+    fn reduce(&mut self, key: &[u8], values: &mut Values<'_>, out: &mut Emit<'_>) -> Result<()> {
+        if self.child.is_none() {
+            self.child = Some(Child::start(&self.launch)?);
+        }
+        self.child
+            .as_mut()
+            .map_or(Ok(()), |child| child.reduce(key, values, out))
+    }
+
+    fn finish(&mut self, out: &mut Emit<'_>) -> Result<()> {
+        self.child.take().map_or(Ok(()), |mut child| child.end(out))
+    }
+}
+
+fn emit_lines(lines: &[u8], out: &mut Emit<'_>) -> Result<()> {
+    let lines = lines.strip_suffix(b"\n").unwrap_or(lines);
+    lines
+        .split(|byte| *byte == b'\n')
+        .try_for_each(|line| out.line(line))
+        // Skipping the record that is being read would drop output of other records.
+        .map_err(|error| match error {
+            Error::BadRecord(reason) => {
+                Error::Lasting(format!("the output of a command: {reason}"))
+            }
+            other => other,
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::counters::Counters;
+    use crate::function::Sink;
+
+    #[derive(Default)]
+    struct Lines(Vec<Vec<u8>>);
+
+    impl Sink for Lines {
+        fn pair(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
+            self.0.push([key, b"=", value].concat());
+            Ok(())
+        }
+    }
+
+    fn run(command: &str, records: usize) -> (Result<()>, Vec<Vec<u8>>, Counters) {
+        run_with(command, records, &Arc::default())
+    }
+
+    fn run_with(
+        command: &str,
+        records: usize,
+        pulse: &Arc<Pulse>,
+    ) -> (Result<()>, Vec<Vec<u8>>, Counters) {
+        let child = Child::start(&Launch {
+            command: command.to_owned(),
+            pulse: Arc::clone(pulse),
+            ..Launch::default()
+        });
+        let mut child = child.expect("a shell");
+        let (mut lines, mut counters) = (Lines::default(), Counters::new());
+        let mut out = Emit {
+            sink: &mut lines,
+            counters: &mut counters,
+        };
+        let value = vec![b'x'; 999];
+        let result = (0..records)
+            .try_for_each(|_| {
+                child.map(
+                    &Record {
+                        source: "",
+                        offset: 0,
+                        key: b"",
+                        value: &value,
+                    },
+                    &mut out,
+                )
+            })
+            .and_then(|()| Map::finish(&mut child, &mut out));
+        (result, lines.0, counters)
+    }
+
+    #[test]
+    fn much_goes_through_in_both_directions() {
+        // 8 MB each way: far more than pipes and channels hold.
+        let (result, lines, _) = run("cat", 8000);
+        result.expect("success");
+        assert_eq!(lines.len(), 8000);
+        assert!(lines.iter().all(|line| line.len() == 1000));
+    }
+
+    /// Whatever it is doing: it does not read, does not end, or only seems to have ended.
+    #[test]
+    fn a_command_that_nobody_waits_for_is_ended() {
+        let pulse: Arc<Pulse> = Arc::default();
+        pulse.abandon();
+        for (command, records) in [
+            ("exec sleep 1000", 8000),
+            ("exec sleep 1000", 0),
+            ("exec >&-; exec sleep 1000", 0),
+        ] {
+            let (result, ..) = run_with(command, records, &pulse);
+            assert!(matches!(result, Err(Error::Abandoned)), "{command}");
+        }
+    }
+
+    #[test]
+    fn counters_statuses_and_failures() {
+        let (result, _, counters) = run(
+            "cat >/dev/null; echo reporter:counter:words,bad,3 >&2; echo reporter:status:x >&2; \
+             echo reporter:counter:words,bad,4 >&2",
+            2,
+        );
+        result.expect("success");
+        assert_eq!(counters.get("words.bad"), 7);
+        let (result, ..) = run("cat >/dev/null; echo it hurts >&2; exit 3", 2);
+        let error = result.expect_err("a failure").to_string();
+        assert!(
+            error.contains("it hurts") && error.contains("exit status: 3"),
+            "{error}"
+        );
+    }
+
+    #[test]
+    fn a_failure_in_any_stage_is_one_of_the_command() {
+        for command in [
+            "false | cat",
+            "cat|sh -c 'exit 3'|cat",
+            "(cat; exit 1) | cat",
+            "exit 4 | cat",
+            "cat | grep '[' | cat",
+            "grep '['",
+            "false | grep x",
+            "exec 2>/dev/null; false | cat; true",
+            "if true; then false |\n cat; fi",
+            "{ printf x >&2; false | cat; } | cat",
+            "(set -e; false; true) | cat",
+            "sh -c 'kill -9 $$' | cat",
+            "f() { return 2; }; f | cat # |",
+            "false | head -n 1",
+            "set -eu; false | cat && true",
+            "cat |",
+            "| cat",
+            "echo 'a | b",
+        ] {
+            assert!(
+                matches!(run(command, 2).0, Err(Error::Command(_))),
+                "{command}"
+            );
+        }
+    }
+
+    #[test]
+    fn watched_commands_mean_what_they_say() {
+        for (command, expected) in [
+            ("yes | head -n 1", "y="),
+            ("grep none", ""),
+            ("set -eu; cat | LC_ALL=C grep none | cat", ""),
+            ("cat | grep -c none 2>&1", "0="),
+            ("(cat | grep none)", ""),
+            ("(trap '' PIPE; LC_ALL=C yes) | head -n 1", "y="),
+            ("grep none || echo no", "no="),
+            ("grep none && echo yes; echo end", "end="),
+            ("grep none; echo $?", "1="),
+            ("false | cat || true", ""),
+            ("! grep none", ""),
+            (
+                "if cat | grep -q none; then echo a; else echo b; fi | cat",
+                "b=",
+            ),
+            ("has() { grep none; }; has || echo no", "no="),
+            (
+                "echo 'a|b' \"c|$(echo \")\" | cat)\" \\|\\é | cat",
+                "a|b c|) |é=",
+            ),
+            ("case a in a|b) echo c;; esac | cat", "c="),
+            ("cat <<E | cat\na | b\nE", "a | b="),
+            ("for n in 1 done; do echo $n | cat; done | cat", "1=done="),
+            ("echo $((1|2)) | { { cat; } }", "3="),
+            ("sleep 1000 >/dev/null & echo a | cat", "a="),
+        ] {
+            let (result, lines, _) = run(command, 2);
+            result.expect(command);
+            assert_eq!(
+                String::from_utf8_lossy(&lines.concat()),
+                expected,
+                "{command}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_command_may_stop_reading() {
+        let (result, lines, _) = run("head -n 1", 8000);
+        result.expect("success");
+        assert_eq!(lines.len(), 1);
+    }
+}

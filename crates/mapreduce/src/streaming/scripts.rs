@@ -1,0 +1,99 @@
+//! The files that a command names: its scripts, and tables that it reads.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use kvorum_base::crc::crc32c;
+
+use crate::input::stamp::Stamp;
+use crate::streaming::shell::words;
+
+/// A larger file is no script. Its size and time stand for its content.
+const SCRIPT_BYTES_MAX: u64 = 8 << 20;
+/// What the names of the variables about a map's file have in common.
+const VARIABLES: [&str; 3] = ["map_input_file", "map_input_start", "map_input_length"];
+
+/// A checksum of each file that these commands name, by its path.
+pub(crate) fn checksums<'a>(commands: impl Iterator<Item = &'a String>) -> BTreeMap<String, u32> {
+    let files = commands.flat_map(|command| named(command));
+    files
+        .filter_map(|path| Some((path.to_str()?.to_owned(), checksum(&path)?)))
+        .collect()
+}
+
+/// `None` if the file cannot be read here.
+pub(crate) fn checksum(path: &Path) -> Option<u32> {
+    let stamp = Stamp::of(&path.metadata().ok()?);
+    if stamp.size > SCRIPT_BYTES_MAX {
+        return Some(crc32c(
+            format!("{} {}", stamp.size, stamp.modified_ns).as_bytes(),
+        ));
+    }
+    content(path).map(|content| crc32c(&content))
+}
+
+/// Whether a command, a script that it names, or one that this script names, asks for its input's name.
+pub(crate) fn asks_for_file(command: &str) -> bool {
+    mentions_variable(command, 2)
+}
+
+fn mentions_variable(text: &str, depth: u32) -> bool {
+    let mentions =
+        |script: Vec<u8>| mentions_variable(&String::from_utf8_lossy(&script), depth - 1);
+    // Words of tables and compiled programs are too many to look for.
+    let may_name = depth > 0 && text.len() < 64 << 10;
+    VARIABLES.iter().any(|name| text.contains(name))
+        || (may_name
+            && named(text)
+                .iter()
+                .filter_map(|path| content(path))
+                .any(mentions))
+}
+
+fn content(path: &Path) -> Option<Vec<u8>> {
+    let meta = path.metadata().ok()?;
+    (meta.is_file() && meta.len() <= SCRIPT_BYTES_MAX).then(|| std::fs::read(path).ok())?
+}
+
+/// The words that are files, or scripts on the `PATH`.
+fn named(command: &str) -> Vec<PathBuf> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let find = |word: &String| {
+        let value = word
+            .split_once('=')
+            .map_or(word.as_str(), |(_, value)| value);
+        let has_content = |file: &PathBuf| {
+            !file.starts_with("/dev")
+                && file
+                    .metadata()
+                    .is_ok_and(|meta| meta.is_file() && meta.len() > 0)
+        };
+        [expand(word), expand(value)]
+            .into_iter()
+            .find(has_content)
+            .or_else(|| {
+                let program = std::env::split_paths(&path)
+                    .map(|folder| folder.join(word))
+                    .find(has_content)?;
+                content(&program)?.starts_with(b"#!").then_some(program)
+            })
+    };
+    let mut words = words(command);
+    words.sort();
+    words.dedup();
+    words.iter().filter_map(find).collect()
+}
+
+/// A path with the value of the `~` or the `$NAME` that it begins with.
+fn expand(word: &str) -> PathBuf {
+    let (first, rest) = word.split_once('/').unwrap_or((word, ""));
+    let name = if first == "~" {
+        Some("HOME")
+    } else {
+        first.strip_prefix('$')
+    };
+    match name.and_then(|name| std::env::var_os(name.trim_matches(['{', '}']))) {
+        Some(value) => Path::new(&value).join(rest).components().collect(),
+        None => word.into(),
+    }
+}

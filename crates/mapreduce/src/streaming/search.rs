@@ -1,0 +1,168 @@
+//! Finding the records that a command fails on. It reads ahead, so the moment of its failure does not tell.
+//!
+//! The command runs again on batches of its input, and a batch that fails is halved until single records are
+//! left. Every run begins with the first good record: a command that reads titles from its first line would
+//! fail on every other half, and good records would be blamed.
+
+use std::time::{Duration, Instant};
+
+use crate::counters::Counters;
+use crate::error::{Error, Result};
+use crate::function::{Emit, Sink};
+use crate::streaming::{Child, Launch};
+
+/// What a batch holds in memory.
+const BATCH_BYTES: usize = 2 << 20;
+/// A command that fails on so many first records, and on none at all, fails on any input.
+const HOPELESS_RECORDS: usize = 8;
+/// How long a search may take that only makes a message better.
+const NAMING_PATIENCE: Duration = Duration::from_secs(20);
+
+/// A record as the command gets it.
+pub(crate) struct Suspect {
+    /// Its number in the task.
+    pub(crate) number: u64,
+    pub(crate) input: Vec<u8>,
+    /// For people: where it stands.
+    pub(crate) place: String,
+}
+
+/// A record that the command fails on.
+pub(crate) struct Culprit {
+    pub(crate) number: u64,
+    pub(crate) place: String,
+    pub(crate) reason: String,
+}
+
+/// A search at work. It stops whatever feeds it by [`Error::Abandoned`].
+pub(crate) struct Search {
+    launch: Launch,
+    culprits: Vec<Culprit>,
+    /// How many may be skipped; the search ends at the next one.
+    allowed: u64,
+    first_good: Option<Vec<u8>>,
+    batch: Vec<Suspect>,
+    batch_bytes: usize,
+}
+
+struct Nowhere;
+
+impl Sink for Nowhere {
+    fn pair(&mut self, _: &[u8], _: &[u8]) -> Result<()> {
+        Ok(())
+    }
+}
+
+impl Search {
+    /// The culprits among what `feed` adds, in their order: at most one more than `allowed`. None if the
+    /// command fails whatever it reads, or does not fail again.
+    pub(crate) fn run(
+        launch: &Launch,
+        allowed: u64,
+        feed: impl FnOnce(&mut Self) -> Result<()>,
+    ) -> Result<Vec<Culprit>> {
+        let deadline = (allowed == 0).then(|| Instant::now() + NAMING_PATIENCE);
+        let mut search = Self {
+            launch: Launch {
+                logged: false,
+                deadline,
+                ..launch.clone()
+            },
+            culprits: Vec::new(),
+            allowed,
+            first_good: None,
+            batch: Vec::new(),
+            batch_bytes: 0,
+        };
+        match feed(&mut search).and_then(|()| search.try_batch()) {
+            Ok(()) | Err(Error::Abandoned) => launch.pulse.beat()?,
+            Err(error) => return Err(error),
+        }
+        // A parser of whole files rightly fails on an empty one.
+        if search.first_good.is_none() && !launch.exact && !matches!(search.failure(&[]), Ok(None))
+        {
+            search.culprits.clear();
+        }
+        Ok(search.culprits)
+    }
+
+    pub(crate) fn add(&mut self, suspect: Suspect) -> Result<()> {
+        self.launch.pulse.advance(1)?;
+        if self.first_good.is_none() {
+            let before = self.culprits.len();
+            self.halve(std::slice::from_ref(&suspect))?;
+            // A command that cannot even start must not be run for every record that may be skipped.
+            if self.culprits.len() == HOPELESS_RECORDS && self.failure(&[])?.is_some() {
+                return Err(Error::Abandoned);
+            }
+            self.first_good = (self.culprits.len() == before).then_some(suspect.input);
+            return Ok(());
+        }
+        self.batch_bytes += suspect.input.len() + suspect.place.len() + size_of::<Suspect>();
+        self.batch.push(suspect);
+        if self.batch_bytes < BATCH_BYTES {
+            Ok(())
+        } else {
+            self.try_batch()
+        }
+    }
+
+    fn try_batch(&mut self) -> Result<()> {
+        let batch = std::mem::take(&mut self.batch);
+        self.batch_bytes = 0;
+        if batch.is_empty() {
+            Ok(())
+        } else {
+            self.halve(&batch)
+        }
+    }
+
+    fn halve(&mut self, suspects: &[Suspect]) -> Result<()> {
+        let Some(reason) = self.failure(suspects)? else {
+            return Ok(());
+        };
+        let [suspect] = suspects else {
+            let (front, back) = suspects.split_at(suspects.len() / 2);
+            return self.halve(front).and_then(|()| self.halve(back));
+        };
+        // The cause may lie outside, in a full disk or a service that is away: then the command fails without
+        // the record too, or does not fail twice.
+        if self.first_good.is_some() && self.failure(&[])?.is_some() {
+            self.culprits.clear();
+            return Err(Error::Abandoned);
+        }
+        if self.failure(suspects)?.is_some() {
+            self.culprits.push(Culprit {
+                number: suspect.number,
+                place: suspect.place.clone(),
+                reason,
+            });
+        }
+        if self.culprits.len() as u64 > self.allowed {
+            Err(Error::Abandoned)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// How the command fails on these records, if it does.
+    fn failure(&self, suspects: &[Suspect]) -> Result<Option<String>> {
+        self.launch.beat()?;
+        let mut child = Child::start(&self.launch)?;
+        for input in self
+            .first_good
+            .iter()
+            .chain(suspects.iter().map(|suspect| &suspect.input))
+        {
+            child.block.extend_from_slice(input);
+        }
+        match child.end(&mut Emit {
+            sink: &mut Nowhere,
+            counters: &mut Counters::new(),
+        }) {
+            Ok(()) => Ok(None),
+            Err(Error::Command(reason)) => Ok(Some(reason)),
+            Err(error) => Err(error),
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! The log of an attempt: the standard error of its commands, its warning, and why it failed.
+
+use std::collections::VecDeque;
+
+use crate::coordinator::AttemptId;
+use crate::wire::ToCoordinator;
+
+/// So much is kept of the beginning of a log, and as much of its end.
+const KEPT_BYTES: usize = 32 << 10;
+
+#[derive(Debug, Default)]
+pub(crate) struct Log {
+    head: Vec<u8>,
+    tail: VecDeque<u8>,
+    left_out: usize,
+    /// For the terminal of the user too.
+    warning: Option<String>,
+    changed: bool,
+}
+
+impl Log {
+    pub(crate) fn write(&mut self, text: &[u8]) {
+        let (head, tail) = text.split_at(text.len().min(KEPT_BYTES - self.head.len()));
+        self.head.extend_from_slice(head);
+        self.tail.extend(tail);
+        let excess = self.tail.len().saturating_sub(KEPT_BYTES);
+        self.tail.drain(..excess);
+        self.left_out += excess;
+        self.changed |= !text.is_empty();
+    }
+
+    pub(crate) fn warn(&mut self, warning: String) {
+        self.write(format!("warning: {warning}\n").as_bytes());
+        self.warning = Some(warning);
+    }
+
+    /// All of the log, if it has changed since the last call.
+    pub(crate) fn news(&mut self, attempt: AttemptId) -> Option<ToCoordinator> {
+        if !std::mem::take(&mut self.changed) {
+            return None;
+        }
+        let mut bytes = self.head.clone();
+        if self.left_out > 0 {
+            bytes.extend(format!("\n[{} bytes left out]\n", self.left_out).bytes());
+        }
+        bytes.extend(&self.tail);
+        let text = String::from_utf8_lossy(&bytes).into_owned();
+        Some(ToCoordinator::Log {
+            attempt,
+            text,
+            warning: self.warning.take(),
+        })
+    }
+}

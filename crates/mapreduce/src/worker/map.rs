@@ -1,0 +1,224 @@
+//! An attempt at a map: every record of its split is mapped, or is skipped and kept, or is named in the failure.
+
+use std::fs::File;
+use std::io::{BufWriter, Write};
+use std::path::PathBuf;
+
+use crate::counters::{Counters, SKIPPED_RECORDS};
+use crate::error::{Error, Result, guarded};
+use crate::function::{Emit, Map};
+use crate::input::format::Format;
+use crate::input::read::{EachRecord, Place, records};
+use crate::input::split::Split;
+use crate::job::Program;
+use crate::shuffle::buffer::MapBuffer;
+use crate::streaming::Child;
+use crate::streaming::search::{Culprit, Search, Suspect};
+use crate::worker::task::Task;
+
+/// In plain lines the encoding is checked at the start of a file, and then in one of so many lines: checking
+/// all would slow the fastest jobs down.
+const CHECKED_BYTES: u64 = 256 << 10;
+const CHECKED_EVERY: u64 = 64;
+
+impl Task<'_> {
+    /// Runs a map. Its run file is complete when this returns.
+    pub(crate) fn map(&self, split: &Split) -> Result<Counters> {
+        guarded(|| match &self.job.program {
+            Program::App(name) => {
+                self.map_all(split, (self.app(name)?.map)(&self.setup())?.as_mut(), &[])
+            }
+            Program::Streaming { map, .. } => self.map_by_command(split, map),
+        })
+    }
+
+    fn map_by_command(&self, split: &Split, command: &str) -> Result<Counters> {
+        let launch = self.launch(command, Some(split));
+        let allowed = self.job.bad_records_max;
+        let first = self.map_all(split, &mut Child::start(&launch)?, &[]);
+        if !matches!(first, Err(Error::Command(_))) || (allowed == 0 && !self.is_last) {
+            return first;
+        }
+        let culprits = Search::run(&launch, allowed, |search| {
+            let mut number = 0;
+            let read = self.read(split, &mut |place, record| {
+                number += 1;
+                let Ok(record) = record else {
+                    return Ok(());
+                };
+                let mut input = Vec::new();
+                launch.put(&record, &mut input);
+                search.add(Suspect {
+                    number,
+                    input,
+                    place: place.to_string(),
+                })
+            });
+            read.map(drop)
+        })?;
+        match culprits.last() {
+            None => first,
+            Some(last) if culprits.len() as u64 > allowed => {
+                Err(too_many(&last.reason, &last.place, allowed))
+            }
+            // A command that gets a whole file has nothing left to run on.
+            Some(_) if launch.exact => self.map_all(split, &mut Idle, &culprits),
+            Some(_) => self.map_all(split, &mut Child::start(&launch)?, &culprits),
+        }
+    }
+
+    fn read(&self, split: &Split, each: &mut EachRecord<'_>) -> Result<u64> {
+        records(
+            split,
+            &mut self.job.cutter(),
+            self.job.memory_bytes as usize,
+            each,
+        )
+    }
+
+    /// Maps the records of a split, but for the culprits.
+    fn map_all(
+        &self,
+        split: &Split,
+        map: &mut dyn Map,
+        mut culprits: &[Culprit],
+    ) -> Result<Counters> {
+        let job = self.job;
+        let mut counters = Counters::new();
+        let (combine, file) = (self.make_combine()?, self.station.file(self.attempt));
+        let mut buffer = MapBuffer::new(
+            &job.partitioner,
+            combine,
+            job.memory_bytes as usize,
+            &file,
+            self.pulse,
+        );
+        let mut skipped = Skipped {
+            path: self.station.skipped(self.attempt),
+            file: None,
+            count: 0,
+        };
+        let mut out = Emit {
+            sink: &mut buffer,
+            counters: &mut counters,
+        };
+        let (mut seen, mut checks_text) = (0, !job.dialect.is_bytes() && !split.reads_keys());
+        let bytes = self.read(split, &mut |place, record| {
+            self.pulse.advance(1)?;
+            seen += 1;
+            if checks_text
+                && (seen % CHECKED_EVERY == 0
+                    || place.offset < CHECKED_BYTES
+                    || job.format != Format::Lines)
+            {
+                checks_text = self.is_text(place);
+            }
+            let mapped = match culprits {
+                [culprit, rest @ ..] if culprit.number == seen => {
+                    culprits = rest;
+                    Err(Error::bad_record(&culprit.reason))
+                }
+                _ => record.and_then(|record| guarded(|| map.map(&record, &mut out))),
+            };
+            match mapped {
+                Ok(()) => Ok(()),
+                Err(Error::BadRecord(reason)) if skipped.count < job.bad_records_max => {
+                    let text = if job.format == Format::Whole {
+                        &[]
+                    } else {
+                        place.text
+                    };
+                    skipped.keep(&Place { text, ..*place }, &reason)
+                }
+                Err(Error::BadRecord(reason)) => {
+                    Err(too_many(&reason, &place.to_string(), skipped.count))
+                }
+                Err(error) => Err(error.at(place)),
+            }
+        })?;
+        map.finish(&mut out)?;
+        counters.add("map_input_records", seen as i64);
+        counters.add("map_input_bytes", bytes as i64);
+        buffer.finish(&mut counters)?;
+        if skipped.count > 0 {
+            counters.add(SKIPPED_RECORDS, skipped.count as i64);
+            skipped.sync()?;
+            self.maybe_send(&skipped.path)?;
+        }
+        Ok(counters)
+    }
+
+    /// Whether a record is UTF-8 text. If not, the user is warned.
+    fn is_text(&self, place: &Place<'_>) -> bool {
+        let is_text = str::from_utf8(place.text).is_ok() && !place.text.contains(&0);
+        if !is_text {
+            self.pulse.log().warn(format!(
+                "{place} is not UTF-8 text, and is read as it is: name its encoding, such as \
+                 --encoding windows-1252, or say --encoding bytes"
+            ));
+        }
+        is_text
+    }
+}
+
+/// The failure at a bad record that may not be skipped.
+fn too_many(reason: &str, place: &str, allowed: u64) -> Error {
+    Error::Lasting(match allowed {
+        0 => format!("{place}: {reason}"),
+        _ => format!("more bad records than --skip-bad {allowed}; {place}: {reason}"),
+    })
+}
+
+/// The map of a split whose only record is skipped.
+struct Idle;
+
+impl Map for Idle {
+    fn map(&mut self, _: &crate::Record<'_>, _: &mut Emit<'_>) -> Result<()> {
+        Ok(())
+    }
+}
+
+/// The bad records of an attempt, a line for each: FILE:OFFSET TAB reason TAB record.
+struct Skipped {
+    path: PathBuf,
+    file: Option<BufWriter<File>>,
+    count: u64,
+}
+
+impl Skipped {
+    fn keep(&mut self, place: &Place<'_>, reason: &str) -> Result<()> {
+        let failed = |error| Error::io(format!("write {}", self.path.display()))(error);
+        let file = match &mut self.file {
+            Some(file) => file,
+            none => none.insert(BufWriter::new(File::create(&self.path).map_err(failed)?)),
+        };
+        let flat = |text: &str| text.replace(['\t', '\r', '\n'], " ");
+        let mut line = format!(
+            "{}:{}\t{}\t",
+            flat(place.source),
+            place.offset,
+            flat(reason)
+        )
+        .into_bytes();
+        // The value of a key may have several lines.
+        line.extend(
+            place
+                .text
+                .split(|byte| *byte == b'\n')
+                .collect::<Vec<_>>()
+                .join(&b"\\n"[..]),
+        );
+        line.push(b'\n');
+        self.count += 1;
+        file.write_all(&line).map_err(failed)
+    }
+
+    /// Unlike a run file, this one is not made again if it is lost.
+    fn sync(&mut self) -> Result<()> {
+        let synced = self
+            .file
+            .iter_mut()
+            .try_for_each(|file| file.flush().and_then(|()| file.get_ref().sync_data()));
+        synced.map_err(Error::io(format!("write {}", self.path.display())))
+    }
+}

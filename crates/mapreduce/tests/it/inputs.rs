@@ -1,0 +1,315 @@
+//! Files as people have them: each gives the result of a clean file, or an error that names it.
+
+use std::ffi::OsStr;
+use std::fs;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::symlink;
+use std::path::Path;
+
+use crate::jobs::{Place, assert_says, my_turn};
+
+/// The sums of the table in `tests/packed`, which gzip, bzip2, xz, lz4, pzstd, zip and tar have written.
+const SUMS: [&str; 2] = ["fig\t3", "pear\t7"];
+
+pub(crate) fn packed(ending: &str) -> Vec<u8> {
+    let name = format!("tests/packed/table.{ending}");
+    fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join(name)).expect("a packed file")
+}
+
+fn utf16(text: &str, order: fn(u16) -> [u8; 2]) -> Vec<u8> {
+    text.encode_utf16().flat_map(order).collect()
+}
+
+#[test]
+fn packed_files_are_read_to_their_end_or_refused() {
+    let (_turn, place) = (my_turn(), Place::new());
+    for ending in ["gz", "bz2", "xz", "lz4", "zst", "zip"] {
+        let bytes = packed(ending);
+        place.file("in", &bytes);
+        assert_eq!(place.result("--app sum", &[]), SUMS, "{ending}");
+        place.file("in", &bytes[..bytes.len() - 8]);
+        let cause = if ending == "zip" {
+            "zip archive in"
+        } else {
+            "in is damaged or cut short"
+        };
+        assert_says(&place.error("--app sum --skip-bad 9", &[]), &[cause]);
+        if ending != "zip" {
+            let zeros = vec![0; if ending == "zst" { 0 } else { 512 }];
+            place.file("in", &[&bytes[..], &bytes, &zeros].concat());
+            assert_eq!(
+                place.result("--app sum", &[]),
+                ["fig\t6", "pear\t14"],
+                "{ending}"
+            );
+        }
+    }
+    place.file("in", &packed("zip"));
+    assert_eq!(
+        place.result("--app indexer", &[]),
+        ["fig\t1 in/a", "pear\t2 in/a,in/d/b"]
+    );
+}
+
+#[test]
+fn what_is_no_text_is_refused_by_its_first_bytes() {
+    let (_turn, place) = (my_turn(), Place::new());
+    for (bytes, kind) in [
+        (packed("tar.gz"), "in is a tar archive"),
+        ((0..=255).collect(), "in is binary data"),
+        (b"PAR1\x15\x04\x15\0word".to_vec(), "in is a Parquet file"),
+    ] {
+        place.file("in", &bytes);
+        assert_says(&place.error("--app wc", &[]), &[kind]);
+    }
+    assert_eq!(
+        place.result("--app wc --encoding bytes", &[]),
+        ["PAR\t1", "word\t1"]
+    );
+    place.file("in", b"ORCHARD\n");
+    assert_eq!(place.result("--app wc", &[]), ["ORCHARD\t1"]);
+}
+
+#[test]
+fn one_table_saved_in_many_ways_gives_one_result_or_names_the_cause() {
+    let (_turn, place) = (my_turn(), Place::new());
+    let clean = "café\t1.5\nfig\t3\ncafé\t2\n";
+    let windows = format!("\u{feff}{}", clean.replace('\n', "\r\n"));
+    let ways: [(Vec<u8>, &str); 10] = [
+        (clean.into(), ""),
+        (windows.clone().into(), ""),
+        (utf16(&windows, u16::to_le_bytes), ""),
+        (utf16(clean, u16::to_be_bytes), ""),
+        (clean.replace('\n', "\r").into(), ""),
+        (clean.replace('\n', "\n\n\t\n").into(), ""),
+        (
+            b"caf\xe9\t1.5\nfig\t3\ncaf\xe9\t2".into(),
+            "--encoding windows-1252",
+        ),
+        (
+            format!("Sales\n\nname\tprice\n{clean}").into(),
+            "--header 3",
+        ),
+        (clean.replace('\t', ";").into(), "--separator ;"),
+        (
+            "\"café\",\"1.5\"\n,\nfig, 3\ncafé,2\n".into(),
+            "--separator ,",
+        ),
+    ];
+    for (bytes, flags) in ways {
+        place.file("in", &bytes);
+        for (app, expected) in [
+            ("sum", ["café\t3.5", "fig\t3"]),
+            ("count", ["café\t2", "fig\t1"]),
+        ] {
+            let found = place.result(&format!("--app {app} --split-size 9 {flags}"), &[]);
+            assert_eq!(found, expected, "{bytes:?}");
+            if let Some((flag, _)) = flags.split_once(' ') {
+                let said = place.attempt(&format!("--app {app}"), &[]);
+                assert_says(&String::from_utf8_lossy(&said.stderr), &[flag]);
+                assert_eq!(said.status.success(), flag == "--encoding");
+            }
+        }
+    }
+    place.file("in", windows.as_bytes());
+    assert_eq!(
+        place
+            .result("--app grep --param pattern=^caf.*[52]$", &[])
+            .len(),
+        2
+    );
+    place.file("in", b"7,\"a, \"\"b\"\"\",2\n");
+    let columns = "--app sum --separator , --param key=2 --param value=3";
+    assert_eq!(place.result(columns, &[]), ["a, \"b\"\t2"]);
+}
+
+#[test]
+fn folders_and_patterns_yield_each_file_with_data_once() {
+    let (_turn, place) = (my_turn(), Place::new());
+    for name in ["in/a", "in/.a.swp", "in/_SUCCESS", "in/_old/a"] {
+        place.file(name, b"word\n");
+    }
+    fs::write(
+        place.path("in").join(OsStr::from_bytes(b"caf\xe9")),
+        "word\n",
+    )
+    .expect("a file");
+    fs::hard_link(place.path("in/a"), place.path("in/hard")).expect("a link");
+    for (target, link) in [
+        ("a", "in/soft"),
+        ("nowhere", "in/dangling"),
+        (".", "in/circle"),
+    ] {
+        symlink(target, place.path(link)).expect("a link");
+    }
+    rustix::fs::mkfifoat(
+        rustix::fs::CWD,
+        place.path("in/fifo"),
+        rustix::fs::Mode::RWXU,
+    )
+    .expect("a fifo");
+    for input in ["in", "in/*", "in/**/*", "in/a in/caf? ./in/a in/_SUCCESS"] {
+        let found = place.result(&format!("--app indexer --input {input}"), &[]);
+        assert_eq!(found, ["word\t2 in/a,in/caf\\xE9"], "{input}");
+    }
+    assert_eq!(
+        place.result("--app indexer --input in/.*", &[]),
+        ["word\t1 in/.a.swp"]
+    );
+    let said = place.attempt("--app wc", &[]).stderr;
+    assert_says(
+        &String::from_utf8_lossy(&said),
+        &["in/dangling is left out", "in/fifo is a pipe"],
+    );
+    assert_says(
+        &place.error("--app wc --input in/fifo", &[]),
+        &["in/fifo is a pipe"],
+    );
+
+    place.error(
+        "--map cat --reducers 2 --reduce",
+        &["test $mapreduce_task_partition = 0"],
+    );
+    fs::rename(place.path("out"), place.path("failed")).expect("renamed");
+    for input in ["failed", "failed/part-*", "failed/part-00000"] {
+        assert_says(
+            &place.error("--app wc --input", &[input]),
+            &["has not succeeded"],
+        );
+    }
+}
+
+#[test]
+fn numbers_are_exact() {
+    let (_turn, place) = (my_turn(), Place::new());
+    place.file(
+        "in",
+        b"id\t1700000000000000002\nid\t1700000000000000001\nx\t0.1\nx\t0.2\n",
+    );
+    assert_eq!(
+        place.result("--app sum", &[]),
+        ["id\t3400000000000000003", "x\t0.3"]
+    );
+    for app in ["max", "top-k"] {
+        assert_eq!(
+            place.result("--app", &[app]),
+            ["id\t1700000000000000002", "x\t0.2"]
+        );
+    }
+    place.file(
+        "in",
+        b"a\t-1700000000000000001\na\t-1700000000000000002\na\tinf\n",
+    );
+    assert_eq!(place.result("--app min", &[]), ["a\t-1700000000000000002"]);
+    let ids = [
+        "0.10000000000000000001",
+        "18446744073709551616",
+        "18446744073709551617",
+        "[18446744073709551617]",
+    ];
+    place.file(
+        "in",
+        ids.map(|id| format!("{{\"id\": {id}}}\n\n"))
+            .concat()
+            .as_bytes(),
+    );
+    assert_eq!(
+        place.result("--app count --format json --param key=id", &[]),
+        ids.map(|id| format!("{id}\t1"))
+    );
+}
+
+#[test]
+fn marks_belong_to_words_parameters_are_checked_and_quiet_is_quiet() {
+    let (_turn, place) = (my_turn(), Place::new());
+    place.file("in", "nai\u{308}ve हिन्दी \u{308}\n".as_bytes());
+    let said = place.attempt("--app wc", &[]);
+    assert!(said.stdout.is_empty() && said.stderr.is_empty(), "{said:?}");
+    assert_eq!(place.lines("out"), ["nai\u{308}ve\t1", "हिन्दी\t1"]);
+    assert_says(
+        &place.error("--app wc --param kee=a", &[]),
+        &["no parameter \"kee\""],
+    );
+}
+
+#[test]
+fn a_bad_record_is_named_at_the_first_attempt_or_kept() {
+    let (_turn, place) = (my_turn(), Place::new());
+    place.file("in/a", b"a\t1\n");
+    place.file("in/b", b"a\t1\n\nb\tn/a\n");
+    assert_says(
+        &place.error("--app sum", &[]),
+        &["map 0 failed: in/b, line 3: \"b\\tn/a\""],
+    );
+    assert_eq!(
+        fs::read_dir(place.path("out/_logs")).expect("logs").count(),
+        1
+    );
+    place.job(&["--resume", "--output", "out", "--skip-bad", "1"]);
+    assert_eq!(place.lines("out"), ["a\t2"]);
+    let kept = fs::read_to_string(place.path("out/_SKIPPED")).expect("skipped records");
+    assert!(
+        kept.starts_with("in/b:5\tnot a number") && kept.ends_with("\tb\tn/a\n"),
+        "{kept}"
+    );
+}
+
+#[test]
+fn an_input_that_changes_while_the_job_runs_fails_it() {
+    let (_turn, place) = (my_turn(), Place::new());
+    place.file("in/a", b"one\n");
+    for (change, told) in [
+        (": > in/b", "had 4 bytes and has 0 now"),
+        ("cp -p in/b new; mv new in/b", "was replaced"),
+        (
+            "echo six > in/b; touch -t 200101010000 in/b",
+            "was written to",
+        ),
+        ("rm in/b", "is gone"),
+    ] {
+        place.file("in/b", b"two\n");
+        assert_says(
+            &place.error("--per-file --reduce cat --map", &[change]),
+            &["in/b changed", told],
+        );
+    }
+    // More than pipes and buffers hold: the map is in the middle of it.
+    place.file("in/a", &b"a line of a log\n".repeat(200_000));
+    let error = place.error(
+        "--split-size 9M --reduce cat --map",
+        &["read line; : > in/a; cat"],
+    );
+    assert_says(&error, &["in/a changed"]);
+}
+
+#[test]
+fn resume_refuses_with_the_difference() {
+    let (_turn, place) = (my_turn(), Place::new());
+    place.file("in/a", b"one\n");
+    place.file("map.sh", b"cat\n");
+    let program = ["--map", "sh map.sh", "--reduce", "test -e go && cat"];
+    place.error("", &program);
+    let resume = ["--resume", "--output", "out"];
+    let refusal = |more: &[&str]| place.refusal(&[&resume, more].concat());
+    assert_says(
+        &refusal(&["--param", "n=1", "--reducers", "9"]),
+        &["a parameter", "is 9 now"],
+    );
+    place.file("map.sh", b"tac\n");
+    let new = place.file("in/b", b"two\n");
+    assert_says(&refusal(&[]), &["the content of map.sh", "in/b is new"]);
+    assert_says(&refusal(&["--input", "in/b"]), &["in/a is gone"]);
+    fs::remove_file(new).expect("removed");
+    place.file("map.sh", b"cat\n");
+    place.file("go", b"");
+    let whole = [&resume[..], &program, &["--input", "./in"]].concat();
+    for _ in 0..2 {
+        assert_eq!(place.job(&whole)["epoch"], 2);
+    }
+    assert_eq!(place.lines("out"), ["one\t"]);
+    place.file("in/a", b"other\n");
+    assert_says(
+        &place.refusal(&whole),
+        &["the finished job differs in an input"],
+    );
+}
