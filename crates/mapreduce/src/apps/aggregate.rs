@@ -34,6 +34,7 @@ pub(super) fn number_of(record: &Record<'_>) -> Result<Number> {
             _ if value.contains(&b'\t') => {
                 "choose one of several columns by --separator and --param value=N"
             }
+            _ if value.starts_with(b"\"") => "--separator tab removes quotes",
             _ if has_digits => "write it like 1234.5, with a point and without groups or units",
             _ => "--header N leaves out titles, --skip-bad N other records",
         };

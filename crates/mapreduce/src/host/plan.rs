@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use crate::app::App;
 use crate::counters::Counters;
-use crate::error::{Error, Result};
-use crate::function::{Emit, Setup, Sink};
+use crate::error::{Error, Result, warn};
+use crate::function::{Emit, Setup, Sink, split_pair};
 use crate::host::Request;
 use crate::input::format::{Format, column_index};
 use crate::input::read::records;
@@ -209,12 +209,21 @@ fn check_table(piece: &Piece, request: &Request, job: &Job) -> Result<()> {
              count whole lines"
         )));
     }
-    match numbers[..table::suspected_titles(&values)].last() {
-        Some(line) if job.dialect.header.is_none() => Err(Error::new(format!(
-            "{name}, line {line} looks like titles: say --header {line}, or --header 0 to count them"
-        ))),
-        _ => Ok(()),
+    let is_quoted = |line: &Vec<u8>| matches!(split_pair(line), ([b'"', .., b'"'], [_, ..]));
+    if request.format.is_none() && job.dialect.separator.is_none() && lines.iter().any(is_quoted) {
+        warn(&format!(
+            "{name} has keys in quotes: --separator tab removes them, --format kv keeps them"
+        ));
     }
+    if let Some(line) = numbers[..table::suspected_titles(&values)].last() {
+        let doubt = format!("{name}, line {line} looks like titles: say --header {line}");
+        match job.dialect.header {
+            None => return Err(Error::new(format!("{doubt}, or --header 0 to count them"))),
+            Some(0) => {}
+            Some(_) => warn(&doubt),
+        }
+    }
+    Ok(())
 }
 
 /// Makes each function once: a missing parameter or a wrong pattern is told before anything runs.

@@ -95,9 +95,7 @@ impl Walk {
         if self.output.is_some() && identity(&folder) == self.output {
             return Ok(());
         }
-        if path.is_file() {
-            refuse_unfinished(path.parent().unwrap_or(&folder))?;
-        }
+        refuse_unfinished(path.parent().unwrap_or(&folder))?;
         self.visit(path, named)
     }
 

@@ -16,7 +16,7 @@ const BATCH_BYTES: usize = 2 << 20;
 /// A command that fails on so many first records, and on none at all, fails on any input.
 const HOPELESS_RECORDS: usize = 8;
 /// How long a search may take that only makes a message better.
-const NAMING_PATIENCE: Duration = Duration::from_secs(20);
+const NAMING_PATIENCE: Duration = Duration::from_secs(120);
 
 /// A record as the command gets it.
 pub(crate) struct Suspect {

@@ -111,6 +111,12 @@ fn one_table_saved_in_many_ways_gives_one_result_or_names_the_cause() {
             }
         }
     }
+    place.file("in", b"Sales\nname\tprice\n\"a\"\t1\nb\t2\n");
+    let said = place.attempt("--app count --header", &[]).stderr;
+    assert_says(
+        &String::from_utf8_lossy(&said),
+        &["--header 2", "--separator tab"],
+    );
     place.file("in", windows.as_bytes());
     assert_eq!(
         place
@@ -171,7 +177,12 @@ fn folders_and_patterns_yield_each_file_with_data_once() {
         &["test $mapreduce_task_partition = 0"],
     );
     fs::rename(place.path("out"), place.path("failed")).expect("renamed");
-    for input in ["failed", "failed/part-*", "failed/part-00000"] {
+    for input in [
+        "failed",
+        "failed/part-*",
+        "failed/part-00000",
+        "failed/_job",
+    ] {
         assert_says(
             &place.error("--app wc --input", &[input]),
             &["has not succeeded"],

@@ -110,6 +110,9 @@ fn an_upload_may_take_longer_than_half_a_minute_and_than_a_stall() {
         if head.starts_with("put /books/out/part-") {
             std::thread::sleep(Duration::from_secs(31));
         }
+        if head.contains("?delete") {
+            return whole("<DeleteResult><Deleted><Key>out/_job</Key></Deleted></DeleteResult>");
+        }
         whole("<ListBucketResult></ListBucketResult>")
     });
     let place = Place::new();
