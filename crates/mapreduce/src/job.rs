@@ -66,7 +66,7 @@ impl Origin {
 }
 
 /// A job. It does not change once it has begun: it is the first record of the journal. Its seal is
-/// checked against this type written again, so a field that a record may lack is not written when it is empty.
+/// checked against this type written again, so a field that a record may lack is left out when empty.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Job {
     /// What runs.

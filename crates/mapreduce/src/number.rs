@@ -7,7 +7,8 @@ use bigdecimal::BigDecimal;
 
 use crate::error::{Error, Result, excerpt};
 
-/// Most characters of a number in the input, and its largest exponent. `1e999999999 + 1` would fill the memory.
+/// Most characters of a number in the input, and its largest exponent. `1e999999999 + 1` would
+/// fill the memory.
 const DIGITS_MAX: usize = 1000;
 
 /// A number. Equal values are equal, however they were written.

@@ -87,19 +87,7 @@ pub(crate) fn job(request: &Request, apps: &[App]) -> Result<Job> {
         }
         _ => splits_of_files(request, &job)?,
     };
-    if app.is_some_and(|app| app.built_in && app.name == "count")
-        && job.format == Format::Kv
-        && !reads_keys(request)
-    {
-        let fronts = job
-            .splits
-            .iter()
-            .flat_map(|split| &split.0)
-            .filter(|piece| piece.start == 0);
-        fronts
-            .take(TABLES_CHECKED)
-            .try_for_each(|piece| check_table(piece, request, &job))?;
-    }
+    maybe_check_tables(request, app, &job)?;
     if let Some(app) = app
         && app.in_order
         && reducers > 1
@@ -176,6 +164,23 @@ fn check_dialect(request: &Request, job: &Job) -> Result<()> {
         .iter()
         .filter_map(|name| job.params.get(*name));
     columns.try_for_each(|number| column_index(number).map(drop))
+}
+
+fn maybe_check_tables(request: &Request, app: Option<&App>, job: &Job) -> Result<()> {
+    if app.is_some_and(|app| app.built_in && app.name == "count")
+        && job.format == Format::Kv
+        && !reads_keys(request)
+    {
+        let fronts = job
+            .splits
+            .iter()
+            .flat_map(|split| &split.0)
+            .filter(|piece| piece.start == 0);
+        fronts
+            .take(TABLES_CHECKED)
+            .try_for_each(|piece| check_table(piece, request, job))?;
+    }
+    Ok(())
 }
 
 /// Refuses a table whose separator or titles the user has not named. Other apps fail at its first row, but to

@@ -127,7 +127,7 @@ impl Results {
         for map in maps {
             match fs::File::open(self.layout.skipped_by(*map)) {
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                    warn(&format!("the records that {map} skipped were not kept"))
+                    warn(&format!("the records that {map} skipped were not kept"));
                 }
                 file => drop(std::io::copy(&mut file?, &mut all)?),
             }
@@ -136,7 +136,8 @@ impl Results {
         fs::rename(fresh, self.layout.skipped())
     }
 
-    /// Writes `_SUCCESS`, after everything that it promises is durable. `skipping` are the maps with bad records.
+    /// Writes `_SUCCESS`, after everything that it promises is durable. `skipping` are the maps
+    /// with bad records.
     pub(crate) fn seal(&self, report: &Report, skipping: &[AttemptId]) -> Result<()> {
         let text =
             serde_json::to_vec_pretty(report).map_err(|error| Error::new(error.to_string()))?;

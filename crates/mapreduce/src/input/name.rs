@@ -30,7 +30,8 @@ pub(crate) fn fits(pattern: &glob::Pattern, name: &str) -> bool {
     pattern.matches(name) && (!is_hidden(name) || is_hidden(pattern.as_str()))
 }
 
-/// For the job's record. A name that is not UTF-8 is a zero, which no name has, and a character for each byte.
+/// For the job's record. A name that is not UTF-8 is a zero, which no name has, and a character
+/// for each byte.
 pub(crate) fn encode(path: &Path) -> String {
     let bytes = [0].iter().chain(path.as_os_str().as_bytes());
     path.to_str()

@@ -257,17 +257,12 @@ fn lines(
     each: &mut EachRecord<'_>,
 ) -> Result<u64> {
     let source = &piece.name();
-    let (header_end, is_bytes) = (
-        header_end(piece, &cutter.dialect)?,
-        cutter.dialect.is_bytes(),
-    );
+    let header_end = header_end(piece, &cutter.dialect)?;
+    let is_bytes = cutter.dialect.is_bytes();
     let mut window = Window::open(piece, &cutter.dialect, memory_bytes)?;
     let mut line = (piece.start == 0).then_some(1);
-    let end = if piece.packing == Packing::Plain {
-        piece.end
-    } else {
-        u64::MAX
-    };
+    let is_plain = piece.packing == Packing::Plain;
+    let end = if is_plain { piece.end } else { u64::MAX };
     // What precedes the first line end belongs to the piece before; so does the rest of a line too long.
     let mut inside_foreign_line = piece.start > 0;
     // Where the piece's own lines begin.

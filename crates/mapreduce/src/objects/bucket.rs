@@ -134,7 +134,8 @@ impl Bucket {
                 Ok((bytes, stamp)) => return Ok(Head { stamp, bytes }),
                 Err(error) => error,
             };
-            // An empty one has no first bytes to give. Some servers call every object empty in answer to HEAD.
+            // An empty one has no first bytes to give. Some servers call every object empty in
+            // answer to HEAD.
             let found = store.get(&path).await?;
             let stamp = stamp_of(&found.meta);
             if stamp.size > 0 || !found.bytes().await?.is_empty() {

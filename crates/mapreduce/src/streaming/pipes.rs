@@ -10,7 +10,8 @@ use crate::worker::pulse::Pulse;
 
 /// What a failure shows of the standard error.
 const TAIL_BYTES: usize = 4 << 10;
-/// The worker's own last line on the standard error. A process that has left the group may keep the pipe open.
+/// The worker's own last line on the standard error. A process that has left the group may keep
+/// the pipe open.
 pub(super) const END: &str = "kvorum-command-ended\n";
 
 /// What came on the standard error.

@@ -1,4 +1,5 @@
-//! An attempt at a map: every record of its split is mapped, or is skipped and kept, or is named in the failure.
+//! An attempt at a map: every record of its split is mapped, or is skipped and kept, or is named
+//! in the failure.
 
 use std::fs::File;
 use std::io::{BufWriter, Write};
@@ -18,7 +19,7 @@ use crate::worker::task::Task;
 
 /// In plain lines the encoding is checked at the start of a file, and then in one of so many lines: checking
 /// all would slow the fastest jobs down.
-const CHECKED_BYTES: u64 = 256 << 10;
+const CHECKED_BYTES: u64 = 16 << 10;
 const CHECKED_EVERY: u64 = 64;
 
 impl Task<'_> {

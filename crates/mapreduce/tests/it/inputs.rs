@@ -280,7 +280,10 @@ fn an_input_that_changes_while_the_job_runs_fails_it() {
     ] {
         place.file("in/b", b"two\n");
         assert_says(
-            &place.error("--per-file --reduce cat --map", &[change]),
+            &place.error(
+                "--per-file --reduce cat --map",
+                &[&format!("if read line; then {change}; fi")],
+            ),
             &["in/b changed", told],
         );
     }
