@@ -124,7 +124,8 @@ fn header_end(piece: &Piece, dialect: &Dialect) -> Result<u64> {
 /// A line without carriage returns at its end and without a byte order mark. Files that were joined by `cat`
 /// have marks in front of later lines too.
 fn clean(line: &[u8]) -> &[u8] {
-    let mut line = line.strip_prefix(MARK).unwrap_or(line);
+    let ([0xef, 0xbb, 0xbf, line @ ..] | line) = line;
+    let mut line = line;
     while let [rest @ .., b'\r'] = line {
         line = rest;
     }

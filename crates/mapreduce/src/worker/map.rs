@@ -110,7 +110,7 @@ impl Task<'_> {
             if checks_text
                 && (seen % CHECKED_EVERY == 0
                     || place.offset < CHECKED_BYTES
-                    || job.format != Format::Lines)
+                    || !matches!(job.format, Format::Lines))
             {
                 checks_text = self.is_text(place);
             }
