@@ -192,14 +192,25 @@ pub(crate) fn split_pair(line: &[u8]) -> (&[u8], &[u8]) {
     }
 }
 
+/// The way of nearly all numbers: up to 18 digits without a sign.
+pub(crate) fn count(text: &[u8]) -> Option<u64> {
+    if text.is_empty() || text.len() > 18 {
+        return None;
+    }
+    let mut count = 0;
+    for digit in text {
+        if !digit.is_ascii_digit() {
+            return None;
+        }
+        count = count * 10 + u64::from(digit - b'0');
+    }
+    Some(count)
+}
+
 /// A whole decimal number.
 pub(crate) fn number(text: &[u8]) -> Result<i128> {
-    // The way of nearly all: up to 18 digits without a sign.
-    if (1..=18).contains(&text.len()) && text.iter().all(u8::is_ascii_digit) {
-        let digits = text
-            .iter()
-            .fold(0u64, |sum, digit| sum * 10 + u64::from(digit - b'0'));
-        return Ok(i128::from(digits));
+    if let Some(count) = count(text) {
+        return Ok(i128::from(count));
     }
     let parsed = std::str::from_utf8(text)
         .ok()

@@ -1,7 +1,7 @@
 //! Numbers by key: count, sum, min, max.
 
 use crate::error::{Error, Result};
-use crate::function::{Emit, Map, Record, Reduce, Setup, Values, decimal};
+use crate::function::{self, Emit, Map, Record, Reduce, Setup, Values, decimal};
 use crate::input::table::SEPARATORS;
 use crate::number::Number;
 
@@ -81,15 +81,20 @@ pub(super) fn sum(_: &Setup) -> Result<Sum> {
 
 impl Reduce for Sum {
     fn reduce(&mut self, key: &[u8], values: &mut Values<'_>, out: &mut Emit<'_>) -> Result<()> {
-        let mut sum = Number::ZERO;
+        // Counts are added up apart, at the speed of integers. No key has the 10^20 that would overflow.
+        let (mut counts, mut others) = (0i128, None);
         while let Some(value) = values.next()? {
-            sum = sum.plus(&Number::parse(value)?);
+            match function::count(value) {
+                Some(count) => counts += i128::from(count),
+                None => others = Some(Number::parse(value)?.plus(&others.unwrap_or(Number::ZERO))),
+            }
         }
-        if let Number::Small(whole, 0) = sum
-            && let Ok(whole) = u64::try_from(whole)
+        if others.is_none()
+            && let Ok(sum) = u64::try_from(counts)
         {
-            return out.pair(key, decimal(whole, &mut [0; 20]));
+            return out.pair(key, decimal(sum, &mut [0; 20]));
         }
+        let sum = Number::Small(counts, 0).plus(&others.unwrap_or(Number::ZERO));
         out.pair(key, sum.to_string().as_bytes())
     }
 }
