@@ -1,7 +1,8 @@
 //! Every tool takes the client address and the HTTP address of a node or a router.
 
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 
+use crate::clients::{ignored, run};
 use crate::cluster::eventually;
 use crate::nodes::Node;
 use crate::process::{Running, TempDir, free_port, kvorum, my_turn, succeeds};
@@ -86,4 +87,38 @@ fn a_node_with_a_password_and_an_http_port_of_its_own_is_found() {
     succeeds(&["ctl", "init", "--nodes", &http]);
     wait_for_status(&client, &[ALL_WELL]);
     succeeds(&[&["mr", "list", "--cluster", &http][..], &password].concat());
+}
+
+/// The default ports are used in a network namespace, whose processes end with the script.
+#[test]
+fn ctl_without_an_address_tries_the_first_three_nodes() {
+    let _turn = my_turn();
+    let isolated = |script: &str| {
+        let mut command = Command::new("unshare");
+        command.args([
+            "-rnpf",
+            "sh",
+            "-ec",
+            &format!("ip link set lo up; {script}"),
+        ]);
+        command
+    };
+    if let Err(reason) = run(&mut isolated("true")) {
+        return ignored(&reason);
+    }
+    let script = r#"
+        "$0" node --dir node --listen 127.0.0.1:7003 2>node.log &
+        for try in $(seq 600); do
+            "$0" ctl init --nodes 127.0.0.1:7203 && "$0" ctl shards rebalance && exec "$0" ctl status
+            sleep 0.1
+        done
+        exit 1"#;
+    let dir = TempDir::new();
+    let mut command = isolated(script);
+    command
+        .arg(env!("CARGO_BIN_EXE_kvorum"))
+        .env_remove("KVORUM_CLUSTER");
+    let said = run(command.current_dir(dir.path())).expect("the order is carried out");
+    assert!(said.contains("node 1  127.0.0.1:7003"), "{said}");
+    assert!(!said.contains(":7201") && !said.contains("DOWN"), "{said}");
 }

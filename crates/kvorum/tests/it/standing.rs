@@ -4,10 +4,12 @@ use std::process::Command;
 use std::thread::sleep;
 use std::time::Duration;
 
+use kvorum_base::ClusterId;
 use kvorum_node::LEVEL_MAX;
 use kvorum_server::control::client::{get, post};
 use kvorum_server::control::cluster::Issuer;
 use kvorum_server::control::overview::Overview;
+use kvorum_server::control::remembered::recall;
 
 use crate::moves::orders;
 use crate::nodes::{Node, cluster};
@@ -61,6 +63,16 @@ fn joins(dir: &TempDir, port: u16, through: &Node) -> Node {
     )
 }
 
+/// Three nodes with a shard, and two that joined and hold no data.
+fn five_nodes(dir: &TempDir) -> Vec<Node> {
+    let mut nodes = cluster(dir, 3);
+    for count in ["4 nodes", "5 nodes"] {
+        nodes.push(joins(dir, free_port(1), &nodes[1]));
+        wait_for_status(&nodes[0].http(), &[count, ALL_WELL]);
+    }
+    nodes
+}
+
 #[test]
 fn status_follows_a_cluster_that_dies_node_by_node() {
     let _turn = my_turn();
@@ -92,12 +104,8 @@ fn status_follows_a_cluster_that_dies_node_by_node() {
 fn a_removed_node_names_the_others_and_costs_them_one_line() {
     let _turn = my_turn();
     let dir = TempDir::new();
-    let mut nodes = cluster(&dir, 3);
+    let nodes = five_nodes(&dir);
     let first = nodes[0].http();
-    for count in ["4 nodes", "5 nodes"] {
-        nodes.push(joins(&dir, free_port(1), &nodes[1]));
-        wait_for_status(&first, &[count, ALL_WELL]);
-    }
     // The node with the highest id dials no other, the one with the lowest dials all.
     for node in [5, 1] {
         remove(&first, node as u64);
@@ -161,15 +169,20 @@ fn a_new_node_at_the_address_of_a_dead_one_is_another_node() {
 fn a_copied_directory_is_refused_or_named_once() {
     let _turn = my_turn();
     let dir = TempDir::new();
-    let mut nodes = cluster(&dir, 3);
+    let mut nodes = five_nodes(&dir);
+    // Node 4 is copied: it dials node 5, and has no replica that two processes could break.
+    let id = ClusterId(nodes[3].init_state().plan.expect("a plan").cluster);
+    wait_for("node 4 to remember node 5", || {
+        recall(&nodes[3].dir, id).filter(|state| state.nodes().len() == 5)
+    });
     let (copy, port) = (dir.path().join("copy"), free_port(1));
-    nodes[0].kill();
+    nodes[3].kill();
     let copied = Command::new("cp")
         .arg("-r")
-        .args([&nodes[0].dir, &copy])
+        .args([&nodes[3].dir, &copy])
         .status();
     assert!(copied.expect("cp runs").success());
-    nodes[0].restart();
+    nodes[3].restart();
     let listen = format!("127.0.0.1:{port}");
     let said = refused(&[
         "node",
@@ -178,22 +191,22 @@ fn a_copied_directory_is_refused_or_named_once() {
         "--dir",
         copy.to_str().expect("a name"),
     ]);
-    assert!(said.contains("node 1 already runs at"), "{said}");
+    assert!(said.contains("node 4 already runs at"), "{said}");
 
     // While the original is down, the copy cannot be told from a node that has moved.
-    nodes[0].kill();
+    nodes[3].kill();
     let copy = Node::start(copy, port);
-    wait_for("the copy to run", || copy.group());
-    nodes[0].restart();
-    logs_once(&nodes[2], "Two processes connect as node 1");
-    let log = nodes[2].said();
+    wait_for("the copy to run", || copy.status()?.status);
+    nodes[3].restart();
+    logs_once(&nodes[4], "Two processes connect as node 4");
+    let log = nodes[4].said();
     let (_, after) = log.split_once("Two processes").expect("the line");
     let mut of_links = after
         .lines()
         .filter(|line| line.contains("link up") || line.contains("link down"));
-    assert!(!of_links.any(|line| line.contains("peer=1")), "{after}");
+    assert!(!of_links.any(|line| line.contains("peer=4")), "{after}");
     wait_for_status(
-        &[nodes[0].http(), copy.http()].join(","),
-        &["node 1 is RUNNING TWICE"],
+        &[nodes[3].http(), copy.http()].join(","),
+        &["node 4 is RUNNING TWICE"],
     );
 }

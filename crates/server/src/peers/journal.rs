@@ -80,7 +80,7 @@ impl Journal {
             return None;
         }
         ends.until = now + QUIET;
-        (!is_reported).then(|| match ends.replaced >= REPLACEMENTS_MAX {
+        (!is_reported).then(|| match ends.replaced > REPLACEMENTS_MAX / 2 {
             true => format!(
                 "Two processes connect as node {node}: one of them runs from a copy of its directory. Stop \
                  the copy."
