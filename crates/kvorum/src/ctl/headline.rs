@@ -248,14 +248,26 @@ mod tests {
             let group = |id: u64| json!({"group": id, "role": role, "voters": [1, 2, 3]});
             let status = changes.as_object().map(|changes| {
                 let mut status = json!({"node": node, "manager": group(0), "groups": [group(1)]});
-                status.as_object_mut().expect("fields").extend(changes.clone());
+                status
+                    .as_object_mut()
+                    .expect("fields")
+                    .extend(changes.clone());
                 let process = json!({
-                    "state": "started", "version": "", "pid": 1, "members": [], "ready": true, "status": status,
+                    "state": "started", "version": "", "pid": 1, "members": [], "ready": true,
+                    "status": status,
                     "addresses": {"client": "", "replica": "", "peer": "", "http": ""},
                 });
                 from_value(process).expect("a status")
             });
-            (node, Answer { http: String::new(), node: Some(node), status, error: None })
+            (
+                node,
+                Answer {
+                    http: String::new(),
+                    node: Some(node),
+                    status,
+                    error: None,
+                },
+            )
         });
         let mut picture = Picture {
             settled: true,

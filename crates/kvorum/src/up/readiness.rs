@@ -23,7 +23,9 @@ pub(super) fn check(own: &[String]) -> Result<Ready, String> {
     let later = survey.members.range(own.len() as u64 + 1..);
     let absent = later.filter(|(_, member)| member.status.is_none());
     let absent: Vec<String> = absent
-        .map(|(node, _)| format!("node {node} joined later and is not running: start it with its own `kvorum node` command"))
+        .map(|(node, _)| {
+            format!("node {node} joined later and is not running: start it with `kvorum node`")
+        })
         .collect();
     let waiting = |reason: String| [&[reason], &absent[..]].concat().join("; ");
     if survey.picture.is_none() {

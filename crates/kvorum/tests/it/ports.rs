@@ -2,7 +2,7 @@
 
 use std::process::{Command, Stdio};
 
-use crate::clients::{ignored, run};
+use crate::clients::run;
 use crate::cluster::eventually;
 use crate::nodes::Node;
 use crate::process::{Running, TempDir, free_port, kvorum, my_turn, succeeds};
@@ -104,7 +104,7 @@ fn ctl_without_an_address_tries_the_first_three_nodes() {
         command
     };
     if let Err(reason) = run(&mut isolated("true")) {
-        return ignored(&reason);
+        return println!("left out: this system gives no network namespace: {reason}");
     }
     let script = r#"
         "$0" node --dir node --listen 127.0.0.1:7003 2>node.log &

@@ -93,7 +93,7 @@ impl Node {
     pub(super) fn maybe_seek_state(&mut self) {
         let shared = &self.shared;
         let is_heard = |node| shared.peers.silent_ticks(node, shared.now_tick) < 2 * REPORT_TICKS;
-        if shared.primary_of(MANAGER).is_some_and(is_heard) {
+        if shared.cluster.is_none() || shared.primary_of(MANAGER).is_some_and(is_heard) {
             return;
         }
         let report = self.own_report();
