@@ -168,7 +168,7 @@ impl Maker {
             "LPUSH" | "RPUSH" | "LPUSHX" | "RPUSHX" => args.extend(self.members()),
             "LPOP" | "RPOP" if self.prng.chance(1, 2) => args.push(self.place()),
             "LINDEX" => args.push(self.place()),
-            "LSET" => args.extend([self.place(), self.member()]),
+            "LSET" => args.extend([self.short_place(), self.member()]),
             "LRANGE" | "LTRIM" => args.extend([self.place(), self.place()]),
             "LREM" => args.extend([self.signed_count(), self.member()]),
             "LINSERT" => {
@@ -198,6 +198,18 @@ impl Maker {
             return self.number();
         }
         (self.prng.below(14) as i64 - 5).to_string().into_bytes()
+    }
+
+    /// A place that is no number beyond 32 bits: LSET of Redis 7.2 cuts such a one off in a short list.
+    fn short_place(&mut self) -> Vec<u8> {
+        let place = self.place();
+        match kvorum_resp::number::parse_integer(&place) {
+            Some(number) => number
+                .clamp(i32::MIN.into(), i32::MAX.into())
+                .to_string()
+                .into_bytes(),
+            None => place,
+        }
     }
 
     /// A count whose sign says from which end: never the smallest number, which an old Redis takes.

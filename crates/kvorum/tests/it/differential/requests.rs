@@ -214,6 +214,16 @@ pub(super) fn is_for_cluster(args: &Args) -> bool {
     }
 }
 
+impl Request {
+    /// Whether it may be a login that fails. Redis 7.2 leaves the reply to one out if other replies wait to
+    /// be sent, so it must be the first of a pipeline.
+    pub(super) fn is_login(&self) -> bool {
+        self.args
+            .iter()
+            .any(|word| word.eq_ignore_ascii_case(b"auth"))
+    }
+}
+
 impl Maker {
     pub(super) fn new(seed: u64, for_router: bool) -> Self {
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
@@ -304,7 +314,7 @@ impl Maker {
     pub(super) fn exact(&mut self) -> Request {
         loop {
             let request = self.request();
-            if request.agree == Agree::Exact {
+            if request.agree == Agree::Exact && !request.is_login() {
                 return request;
             }
         }

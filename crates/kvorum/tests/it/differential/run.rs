@@ -116,6 +116,12 @@ impl<'a> Run<'a> {
     fn batch(&mut self) {
         let count = self.maker.prng.range(1, 120);
         let requests: Vec<Request> = (0..count).map(|_| self.maker.request()).collect();
+        for part in requests.chunk_by(|_, next| !next.is_login()) {
+            self.pipeline(part);
+        }
+    }
+
+    fn pipeline(&mut self, requests: &[Request]) {
         let bytes: Vec<u8> = requests
             .iter()
             .flat_map(|request| encoded(&request.args))
@@ -123,15 +129,15 @@ impl<'a> Run<'a> {
         for link in &mut self.links {
             link.send(&bytes);
         }
-        self.sent += count;
+        self.sent += requests.len() as u64;
         for Request { args, agree } in requests {
             let [redis, kvorum] = self.links.each_mut().map(|link| link.next(PATIENCE));
             let (Came::Reply(redis), Came::Reply(kvorum)) = (&redis, &kvorum) else {
                 let came = [&redis, &kvorum].map(|came| format!("{came:?}").into_bytes());
-                return self.differs(&args[0], &encoded(&args), &came[0], &came[1]);
+                return self.differs(&args[0], &encoded(args), &came[0], &came[1]);
             };
             if !agree.holds(redis, kvorum) {
-                return self.differs(&args[0], &encoded(&args), redis, kvorum);
+                return self.differs(&args[0], &encoded(args), redis, kvorum);
             }
         }
     }
