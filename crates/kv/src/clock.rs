@@ -9,6 +9,7 @@ use kvorum_base::UnixMillis;
 
 use crate::collection::Kind;
 use crate::keyspace::Keyspace;
+use crate::limits::CLOCK_WAVER_MS_MAX;
 use crate::position::Located;
 use crate::value::ValueRef;
 
@@ -22,22 +23,27 @@ impl Keyspace {
     /// Takes the clock of an entry, before its commands. A clock never steps back.
     pub fn advance_clock(&mut self, clock: UnixMillis) {
         if clock > self.clock {
-            self.since_clock = self.told_clock() - clock;
+            self.since_clock = self.steadied(clock) - clock;
             self.clock = clock;
         }
     }
 
     /// Notes how many milliseconds ago the clock was logged, for TTL and PTTL: on an idle shard they
-    /// would stand still. No part of the state. The estimate wavers, so a lower one is ignored: a time to
-    /// live never grows.
+    /// would stand still. No part of the state.
     pub fn set_since_clock(&mut self, since_clock_ms: u64) {
-        self.since_clock = self.since_clock.max(since_clock_ms);
+        self.since_clock = self.steadied(self.clock + since_clock_ms) - self.clock;
     }
 
-    /// The latest time by which this replica may have told a time to live.
+    /// An estimate of the time, but not before the last one by which this replica told a time to live:
+    /// estimates waver, and a time to live must not grow. A long step back is the correction of a wrong
+    /// clock, and counts.
     #[must_use]
-    pub fn told_clock(&self) -> UnixMillis {
-        self.clock + self.since_clock
+    pub fn steadied(&self, now: UnixMillis) -> UnixMillis {
+        let told = self.clock + self.since_clock;
+        match told - now {
+            1..=CLOCK_WAVER_MS_MAX => told,
+            _ => now,
+        }
     }
 
     /// The clock that TTL is told by. A read in the log goes by the log alone: its reply may be kept, the
@@ -45,7 +51,7 @@ impl Keyspace {
     pub(crate) fn reading_clock(&self) -> UnixMillis {
         match self.chance.is_logged() {
             true => self.clock,
-            false => self.told_clock(),
+            false => self.clock + self.since_clock,
         }
     }
 

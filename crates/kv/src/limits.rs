@@ -139,6 +139,9 @@ pub(crate) const LCS_TABLE_BYTES_MAX: u64 = VALUE_BYTES_MAX as u64;
 /// reply.
 pub(crate) const SORTED_BYTES_MAX: usize = 128 << 20;
 
+/// How far a replica's estimate of the time may step back without a time to live growing, in milliseconds.
+pub(crate) const CLOCK_WAVER_MS_MAX: u64 = 1000;
+
 /// How many keys RANDOMKEY passes over that have expired and are not removed yet.
 pub(crate) const EXPIRED_PASSED_MAX: usize = 1000;
 

@@ -440,6 +440,7 @@ impl Node {
         for group in &mut self.groups {
             let unknown = group.batches.take_all_pending();
             group.answer_unknown(&unknown, &mut self.shared);
+            group.refuse_unproposed(&mut self.shared);
         }
         self.refuse_all_held();
         self.shared.table.flush(effects);

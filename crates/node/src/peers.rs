@@ -438,8 +438,7 @@ impl Node {
             now_tick,
             ..
         } = &self.shared;
-        let mut states = self.groups.iter().filter_map(|group| group.state.as_ref());
-        let all_greet = states.any(|state| state.keyspace.level() > LEVEL_FIRST);
+        let all_greet = self.shared.level_in_use > LEVEL_FIRST;
         let has_failed = |(node, peer): &(&NodeId, &Peer)| {
             // A program of the first level does not greet, so its silence says nothing.
             let greets = peer

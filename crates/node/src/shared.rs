@@ -13,7 +13,7 @@ use crate::clients::held::HeldRequests;
 use crate::clients::long::LongReads;
 use crate::clients::pause::Pause;
 use crate::clock::Clocks;
-use crate::config::{Config, Member};
+use crate::config::{Config, LEVEL_FIRST, Member};
 use crate::effect::{Effect, Level, Note};
 use crate::format::moves::MoveMessage;
 use crate::limits::TOLD_BYTES_PER_UNIT;
@@ -71,6 +71,8 @@ pub(crate) struct Shared {
     /// The shard manager's state, the newest that was heard of.
     pub(crate) cluster: Option<Arc<kvorum_cluster::State>>,
     pub(crate) bandwidth: Bandwidth,
+    /// The highest level that any group is known to have.
+    pub(crate) level_in_use: u32,
     /// All shards: at first those that the cluster was made with, then as the shard manager has it.
     pub(crate) shards: BTreeMap<GroupId, KnownShard>,
     /// How many replicas of them each node has.
@@ -114,6 +116,7 @@ impl Shared {
             read_units: 0,
             cluster: None,
             bandwidth: Bandwidth::default(),
+            level_in_use: LEVEL_FIRST,
             crowds: crowds_of(&shards),
             shards,
             learnt_epoch: Epoch::ZERO,

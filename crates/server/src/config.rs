@@ -137,8 +137,8 @@ pub struct NodeOptions {
     #[arg(long, env = "KVORUM_SNAPSHOT_BANDWIDTH", value_name = "SIZE")]
     pub snapshot_bandwidth: Option<Size>,
 
-    /// Bandwidth for slots that move away from this node, in bytes a second [default: 10mb beside clients, as
-    /// much as the others take without them]
+    /// Bandwidth for slots that move away from this node, in bytes a second as a mean over ten seconds
+    /// [default: 10mb beside clients, as much as the others take without them]
     #[arg(long, env = "KVORUM_MOVE_BANDWIDTH", value_name = "SIZE")]
     pub move_bandwidth: Option<Size>,
 

@@ -153,7 +153,8 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["ttl", "pttl"],
-        "Never grows between two reads at one node. Two nodes can differ by as much as their clocks do.",
+        "Never grows between two reads at one node, unless the clocks are set back by over a second. \
+         Two nodes can differ by as much as their clocks do.",
     ),
     (
         &["cluster|slots", "cluster|nodes", "cluster|shards"],

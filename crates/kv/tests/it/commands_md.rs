@@ -28,7 +28,7 @@ What holds for all of them:
   steps, or is refused with the reason. So does a transaction: what is behind a fifth of a second of work is
   not run.
 - **Overload.** A node that is behind with its writes holds further ones until it has room, so a pipeline
-  keeps its order.
+  keeps its order. If the shard makes no progress until the deadline, the reply is `CLUSTERDOWN`.
 - **Memory.** Where a node has as much data as it may have (`maxmemory`), commands that need more are
   refused with `OOM`, in the middle of a pipeline or a transaction too. Nothing is evicted.
 - **Time.** A key ends when the clock in the log has passed its time, on all replicas alike.

@@ -174,7 +174,16 @@ fn released_nodes_are_upgraded_one_by_one_under_load() {
         wait_until_settled(nodes);
     });
 
-    // From now on the released program refuses the directory, and leaves it as it is.
+    assert_shut_out(&dir, &mut nodes, released);
+}
+
+/// The released program cannot join any more. It refuses an upgraded directory and leaves it as it is.
+fn assert_shut_out(dir: &TempDir, nodes: &mut [Node], released: PathBuf) {
+    let join = ["--join", &nodes[1].http()];
+    let late = Node::start_program(&released, dir.path().join("late"), free_port(1), &join, &[]);
+    wait_for("a refusal", || {
+        late.said().contains("the cluster's version").then_some(())
+    });
     nodes[0].program = released;
     nodes[0].spawn();
     assert!(!nodes[0].end().success());
@@ -183,8 +192,8 @@ fn released_nodes_are_upgraded_one_by_one_under_load() {
         "{}",
         nodes[0].said()
     );
-    nodes[0].program = built.to_owned();
+    nodes[0].program = BUILT.into();
     nodes[0].restart();
     nodes[0].wait_until_ready();
-    assert_equal_replicas(&nodes);
+    assert_equal_replicas(nodes);
 }

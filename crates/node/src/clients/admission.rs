@@ -56,8 +56,8 @@ impl Node {
                 if group.admits_held {
                     return None;
                 }
-                // The deadline is for a shard without a primary, and this one has a primary.
-                *since_tick = self.shared.now_tick;
+                // It waits for as long as the group gets on. One that stands still is as good as down.
+                *since_tick = group.applied_tick.max(*since_tick);
             }
             return Some(Passed::Wait);
         };

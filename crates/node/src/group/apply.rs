@@ -121,6 +121,7 @@ impl Group {
                 .entry(next)
                 .expect("a committed entry after the applied one");
             let entry = entry.clone();
+            self.applied_tick = shared.now_tick;
             if !self.apply(&entry, shared) {
                 break;
             }

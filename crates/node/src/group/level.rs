@@ -12,9 +12,10 @@ impl Group {
     /// Raises the level by which entries are applied, once every node's program knows the next one; the entry
     /// goes before waiting writes, so no load holds it up and a new cluster applies its first write at the
     /// new level.
-    pub(super) fn propose_level(&mut self, shared: &Shared) {
+    pub(super) fn propose_level(&mut self, shared: &mut Shared) {
         let Some(state) = &self.state else { return };
         let level = state.keyspace.level();
+        shared.level_in_use = shared.level_in_use.max(level);
         if level >= u32::from(shared.config.level_max) {
             return;
         }
@@ -24,7 +25,15 @@ impl Group {
         if !self.leading() || is_proposed || !shared.log.writable() {
             return;
         }
-        let common = shared.common_level(&self.raft.membership().nodes);
+        // Once any group has a level there is no way back, and a new shard gets no slots until it has that
+        // level too. So it waits only for its own members, and not for one that is silent.
+        let (members, in_use) = (&self.raft.membership().nodes, shared.level_in_use);
+        let follows = members
+            .values()
+            .all(|node| shared.peers.can_apply(*node, in_use));
+        let common = shared
+            .common_level(members)
+            .max(follows.then_some(in_use as u16));
         if let Some(common) = common.filter(|common| u32::from(*common) > level) {
             let entry = |term, index, clock| encode_level(term, index, clock, common);
             // A refused one is made up for in the next turn.

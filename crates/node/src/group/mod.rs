@@ -86,6 +86,8 @@ pub(crate) struct Group {
     level: u32,
     /// Where this replica has proposed a higher level last, as primary.
     level_proposed: Option<(Term, Index)>,
+    /// When it last applied an entry, or a part of one.
+    pub(crate) applied_tick: u64,
     /// Whether there was room when the held requests were last tried: then all of them are let in.
     pub(crate) admits_held: bool,
     /// Bytes of entries that are committed and not applied, as of the last look.
@@ -167,6 +169,7 @@ impl Group {
             next_checkpoint_tick: 0,
             level,
             level_proposed: None,
+            applied_tick: 0,
             admits_held: false,
             unapplied_bytes: 0,
             awaits_whole: false,
@@ -636,7 +639,8 @@ impl Group {
             answer_unread(read, shared);
             shared.table.read_ended(read.conn);
         }
-        if !self.leading() && self.batches.open_since().is_some_and(|since| since <= tick) {
+        let is_stuck = !self.leading() || self.applied_tick <= tick;
+        if is_stuck && self.batches.open_since().is_some_and(|since| since <= tick) {
             self.refuse_unproposed(shared);
         }
     }

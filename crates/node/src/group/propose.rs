@@ -70,8 +70,11 @@ impl Group {
         encode: impl FnOnce(Term, Index, UnixMillis) -> Bytes,
     ) -> Result<Index, ProposeRefused> {
         // Not before what a read was told, or the time to live that a transaction reads would grow.
-        let told = self.state.as_ref().map(|state| state.keyspace.told_clock());
-        let clock = self.entry_clock(shared).max(told.unwrap_or_default());
+        let now = self.entry_clock(shared);
+        let clock = self
+            .state
+            .as_ref()
+            .map_or(now, |state| state.keyspace.steadied(now));
         let data = encode(self.raft.term(), self.raft.next_index(), clock);
         self.raft.propose(data)
     }

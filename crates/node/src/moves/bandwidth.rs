@@ -9,6 +9,9 @@ use crate::limits::{MOVE_BYTES_BESIDE_CLIENTS, MOVE_PIECE_BYTES};
 /// For how many ticks unused bandwidth is saved up.
 const SAVED_TICKS: u64 = 10;
 
+/// A move repeats pieces with at most one of so many parts of the bandwidth.
+const REPEATED_PART: u64 = 8;
+
 /// The account.
 #[derive(Debug, Default)]
 pub(crate) struct Bandwidth {
@@ -40,6 +43,16 @@ impl Bandwidth {
     /// Whether a piece may leave.
     pub(crate) fn has_room(&self) -> bool {
         self.balance > 0
+    }
+
+    /// Whether so many bytes may leave again after so many ticks. A move whose target is down must leave the
+    /// bandwidth to the others.
+    pub(crate) fn may_repeat(&self, bytes: usize, waited_ticks: u64) -> bool {
+        let earned = self
+            .bytes_per_tick
+            .unwrap_or(u64::MAX)
+            .saturating_mul(waited_ticks);
+        self.has_room() && bytes as u64 <= earned / REPEATED_PART
     }
 
     /// How large a piece may be: under a low limit a full one would be a second's worth.

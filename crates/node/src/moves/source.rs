@@ -51,8 +51,9 @@ pub(crate) struct Source {
     rounds: u32,
     /// All of the last round is in pieces.
     is_made: bool,
-    /// The level of the source when it made the last piece.
+    /// The level of the source, and the number of the first piece that was made at it.
     level: u32,
+    level_from: u64,
     /// The number of the next piece.
     next: u64,
     /// Pieces that the target has not confirmed, from number `next - unconfirmed.len()` on.
@@ -82,6 +83,7 @@ impl Source {
             rounds: 0,
             is_made: false,
             level: LEVEL_FIRST,
+            level_from: 0,
             next: 0,
             unconfirmed: VecDeque::new(),
             heard_tick: 0,
@@ -115,7 +117,10 @@ impl Source {
             && self.unconfirmed.len() * MOVE_PIECE_BYTES <= MOVE_SEAL_BYTES;
         // What has changed since the last round is more the longer it is ago.
         let is_fresh = now_tick - self.round_tick <= MOVE_HEARD_TICKS;
-        self.rounds > 0 && self.is_round_over() && is_small && is_fresh && self.is_heard(now_tick)
+        // A target of a lower level answers and stages nothing: the slots would be sealed in vain.
+        let is_staging = self.next - self.unconfirmed.len() as u64 > self.level_from;
+        let is_there = is_staging && self.is_heard(now_tick);
+        self.rounds > 0 && self.is_round_over() && is_small && is_fresh && is_there
     }
 
     /// The next piece of the stream, if there is anything to say.
@@ -123,7 +128,7 @@ impl Source {
         &mut self,
         id: MoveId,
         out: &Outgoing,
-        (from, level): (GroupId, u32),
+        from: GroupId,
         bytes_max: usize,
     ) -> Option<Bytes> {
         let before = self.stream.len();
@@ -148,12 +153,11 @@ impl Source {
         let bytes: Vec<u8> = self.stream.drain(..taken).collect();
         self.is_made = self.round_is_last && self.is_round_over();
         // A new level is worth an empty piece: the target must have that level before it gets the slots.
-        if bytes.is_empty() && self.next > 0 && self.level == level {
+        if bytes.is_empty() && self.next > self.level_from {
             return None;
         }
-        self.level = level;
         let piece = Piece {
-            level,
+            level: self.level,
             id,
             attempt: self.attempt,
             number: self.next,
@@ -173,14 +177,16 @@ impl Source {
         if self.unconfirmed.is_empty() {
             self.progress_tick = now_tick;
         }
-        let may_send = somebody_waits || bandwidth.has_room();
-        if now_tick - self.progress_tick <= MOVE_RETRY_TICKS || !may_send {
+        let bytes = self.unconfirmed.iter().map(Bytes::len).sum();
+        let waited_ticks = now_tick - self.progress_tick;
+        let may_send = somebody_waits || bandwidth.may_repeat(bytes, waited_ticks);
+        if waited_ticks <= MOVE_RETRY_TICKS || !may_send {
             return Vec::new();
         }
         self.progress_tick = now_tick;
         // Not in debt: a target that is down for an hour would leave one that stops all later moves.
         if bandwidth.has_room() {
-            bandwidth.spend(self.unconfirmed.iter().map(Bytes::len).sum());
+            bandwidth.spend(bytes);
         }
         self.unconfirmed.iter().cloned().collect()
     }
@@ -310,15 +316,21 @@ impl Group {
     ) {
         let keyspace = &mut self.state.as_mut().expect("a primary has a state").keyspace;
         let (room, level) = (keyspace.slots_bytes(&out.slots), keyspace.level());
+        if level != source.level {
+            (source.level, source.level_from) = (level, source.next);
+        }
         if !shared.peers.can_apply(node, level) {
             return;
         }
-        // What goes around the bytes of a piece, the slots of the first one above all, has its room too.
-        let entry_bytes_max = shared.config.log.entry_bytes_max as usize;
-        let bytes_max = shared.bandwidth.piece_bytes_max().min(entry_bytes_max / 2);
         let is_last = out.sealed.is_some();
         // What writers wait for is never held up.
         let somebody_waits = is_last || source.rounds >= MOVE_ROUNDS_FREE;
+        let bytes_max = match somebody_waits {
+            true => MOVE_PIECE_BYTES,
+            false => shared.bandwidth.piece_bytes_max(),
+        };
+        // What goes around the bytes of a piece, the slots of the first one above all, has its room too.
+        let bytes_max = bytes_max.min(shared.config.log.entry_bytes_max as usize / 2);
         let mut pieces = source.overdue(somebody_waits, shared);
         while source.unconfirmed.len() < MOVE_WINDOW
             && !source.is_made
@@ -336,7 +348,7 @@ impl Group {
                 (source.round_is_last, source.round_bytes) = (is_last, 0);
                 source.round_tick = shared.now_tick;
             }
-            let piece = source.next_piece(id, out, (self.id, level), bytes_max);
+            let piece = source.next_piece(id, out, self.id, bytes_max);
             if let Some(passed) = source.passed.take() {
                 keyspace.let_go(passed);
             }

@@ -51,6 +51,9 @@ pub struct Join {
     pub memory: u64,
     /// Whether it has no secret of its own.
     pub needs_secret: bool,
+    /// The highest level that its program can apply.
+    #[serde(default = "super::status::level_first")]
+    pub level_max: u32,
 }
 
 /// It is taken in.
@@ -77,6 +80,15 @@ impl Shared {
         if join.needs_secret && !from.to_canonical().is_loopback() {
             let reason =
                 "the secret never leaves this machine: start the new node with --secret-file";
+            return Err(reason.to_owned().into());
+        }
+        let is_too_old = self.published().is_some_and(|(_, status)| {
+            let mut groups = status.groups.iter().chain(&status.manager);
+            groups.any(|group| group.level > join.level_max)
+        });
+        if is_too_old {
+            let reason =
+                "the new node cannot read this cluster's data: start it with the cluster's version";
             return Err(reason.to_owned().into());
         }
         let command = Command::RegisterNode {
@@ -118,6 +130,7 @@ impl Shared {
             addresses: self.settings.advertised.clone(),
             memory: self.settings.max_memory.unwrap_or(0),
             needs_secret: self.settings.secret.is_none(),
+            level_max: kvorum_node::LEVEL_MAX.into(),
         };
         let mut said = String::new();
         let joined = loop {

@@ -66,7 +66,7 @@ pub struct NodeStatus {
 }
 
 /// A program that reports no level knows only the first.
-fn level_first() -> u32 {
+pub(super) fn level_first() -> u32 {
     LEVEL_FIRST
 }
 
