@@ -1,7 +1,6 @@
 //! After the storm: all live nodes come to the same state.
 
 use kvorum_base::{GroupId, Index};
-use kvorum_kv::LEVEL_MAX;
 use kvorum_node::Node;
 
 /// What a node must agree on with the others.
@@ -33,14 +32,14 @@ pub fn position(node: &Node, group: GroupId) -> Option<Position> {
     })
 }
 
-/// Whether these nodes stand at the same place with nothing left to do, an upgrade included.
+/// Whether these nodes stand at the same place with nothing left to do, and have at least this level.
 #[must_use]
-pub fn has_converged(positions: &[Option<Position>]) -> bool {
+pub fn has_converged(positions: &[Option<Position>], level: u32) -> bool {
     let Some(Some(first)) = positions.first() else {
         return false;
     };
     first.has_leader
-        && first.level == LEVEL_MAX
+        && first.level >= level
         && first.applied == first.last
         && positions.iter().all(|position| *position == Some(*first))
 }

@@ -142,6 +142,16 @@ async fn moves_end(cluster: &Rc<Cluster>, manager: &Manager) -> bool {
     false
 }
 
+/// The level that every group must reach. A lost node that nothing has replaced may hold an upgrade up: the
+/// others cannot know that it will not return with the older program.
+fn level_due(cluster: &Cluster, manager: &Manager) -> u32 {
+    let mut voters = manager.groups().into_iter().flat_map(|(_, voters)| voters);
+    match voters.any(|voter| cluster.hosts()[voter].is_lost()) {
+        true => kvorum_kv::LEVEL_FIRST,
+        false => kvorum_kv::LEVEL_MAX,
+    }
+}
+
 async fn nodes_agree(cluster: &Rc<Cluster>, manager: &Manager) -> bool {
     let agree = |(group, voters): (GroupId, Vec<usize>)| {
         let hosts = voters
@@ -151,7 +161,7 @@ async fn nodes_agree(cluster: &Rc<Cluster>, manager: &Manager) -> bool {
         let positions: Vec<_> = live
             .map(|host| host.with_node(|node| position(node, group)).flatten())
             .collect();
-        has_converged(&positions)
+        has_converged(&positions, level_due(cluster, manager))
     };
     let agree = || manager.groups().into_iter().all(agree);
     wait(cluster, "the same state on all live nodes", agree).await
