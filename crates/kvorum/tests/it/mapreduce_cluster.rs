@@ -251,7 +251,10 @@ fn workers_and_coordinators_killed_at_any_moment() {
     let mut prng = Prng::new(23);
     let mut workers = vec![farm.worker(), farm.worker(), farm.worker()];
     let (mut kills, mut taken_over, mut failures, mut round) = (0, 0, 0, 0);
-    while kills < KILLS {
+    // Only the last coordinator of a job reports failures. If none has seen one, further jobs lose only
+    // workers.
+    while kills < KILLS || failures == 0 && round < 50 {
+        let kills_max = if kills < KILLS { KILLS } else { kills + 5 };
         let output = format!("out-{round}");
         let mut job = farm.job(&output, &WC, "0.5");
         let began = Instant::now();
@@ -265,10 +268,10 @@ fn workers_and_coordinators_killed_at_any_moment() {
                 break;
             }
             std::thread::sleep(Duration::from_millis(prng.range(20, 250)));
-            if kills >= KILLS {
+            if kills >= kills_max {
                 continue;
             }
-            if prng.chance(1, 2) {
+            if kills >= KILLS || prng.chance(1, 2) {
                 let at = prng.index(workers.len());
                 workers.remove(at);
                 workers.push(farm.worker());
