@@ -9,7 +9,7 @@ use super::result::{Point, ReferencePoint, ScaleResult};
 const LINES: [(&str, &str); 3] = [
     ("reads", "#3498db"),
     ("writes", "#2ecc71"),
-    ("replication", "#e74c3c"),
+    ("replication", "#a569c9"),
 ];
 const TEXT: &str = "#2c3e50";
 const FAINT: &str = "#7f8c8d";
