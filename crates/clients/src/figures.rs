@@ -261,16 +261,32 @@ impl Figures {
     }
 
     /// The commands that were asked for, in the order of their names. What was done in the turn that is not
-    /// over is not among it.
+    /// over is not among it. Subcommands that are not about keys are added up under their command.
     #[must_use]
     pub fn commands(&self) -> Vec<CommandStatus> {
+        let mut commands = self.named_by(reported_name);
+        commands.dedup_by(|other, sum| {
+            let is_same = other.name == sum.name;
+            if is_same {
+                sum.done += other.done;
+                sum.refused += other.refused;
+                sum.unknown += other.unknown;
+                sum.took_us.add(&other.took_us);
+            }
+            is_same
+        });
+        commands
+    }
+
+    /// The same with each subcommand by itself.
+    pub(crate) fn named_by(&self, name: fn(&'static Spec) -> &'static str) -> Vec<CommandStatus> {
         let counted = (self.commands.iter().enumerate())
             .filter_map(|(number, counted)| Some((number as u16, counted.as_deref()?)));
         let mut commands: Vec<CommandStatus> = counted
             .map(|(number, counted)| {
                 let spec = table::numbered(number);
                 CommandStatus {
-                    name: spec.map_or("other", |spec| spec.name),
+                    name: spec.map_or("other", name),
                     class: spec.map_or(Class::Other, Class::of),
                     done: counted.done,
                     refused: counted.refused,
@@ -281,6 +297,14 @@ impl Figures {
             .collect();
         commands.sort_by_key(|command| command.name);
         commands
+    }
+}
+
+/// The name under which metrics, INFO and SLOWLOG report a command.
+pub(crate) fn reported_name(spec: &'static Spec) -> &'static str {
+    match spec.name.split_once('|') {
+        Some((command, _)) if !spec.is_of_shards() => command,
+        _ => spec.name,
     }
 }
 

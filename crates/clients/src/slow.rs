@@ -16,7 +16,7 @@ use kvorum_kv::{SlowCommand, printed, wrong_subcommand};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
-use crate::figures::{Figures, Powers};
+use crate::figures::{Figures, Powers, reported_name};
 
 /// What takes as long is slow; as Redis has it, unless told otherwise.
 pub const SLOW_US: u32 = 10_000;
@@ -73,7 +73,7 @@ impl Entry {
         replies.integer(self.id as i64);
         replies.integer((self.when.get() / 1000) as i64);
         replies.integer(i64::from(self.took_us));
-        let name = table::numbered(self.command).map_or("other", |spec| spec.name);
+        let name = table::numbered(self.command).map_or("other", reported_name);
         replies.array(if self.count > 1 { 2 } else { 1 });
         replies.bulk(name.as_bytes());
         if self.count > 1 {
@@ -132,9 +132,11 @@ fn slowlog_get(slow: &SlowLog, args: Args<'_>, replies: &mut Replies<'_>) {
 fn histogram(figures: &Figures, args: Args<'_>, replies: &mut Replies<'_>) {
     let wanted = |name: &str| {
         let mut names = args.iter().skip(2);
-        args.len() == 2 || names.any(|wanted| wanted.eq_ignore_ascii_case(name.as_bytes()))
+        let command = name.split('|').next().unwrap_or(name);
+        let is = |wanted: &[u8], name: &str| wanted.eq_ignore_ascii_case(name.as_bytes());
+        args.len() == 2 || names.any(|wanted| is(wanted, name) || is(wanted, command))
     };
-    let mut commands = figures.commands();
+    let mut commands = figures.named_by(|spec| spec.name);
     commands.retain(|command| command.done > 0 && wanted(command.name));
     replies.map(commands.len());
     for command in &commands {
@@ -217,6 +219,28 @@ mod tests {
             ask(&mut figures, &["SLOWLOG", "LEN"]),
             format!(":{ENTRIES_MAX}\r\n")
         );
+    }
+
+    #[test]
+    fn subcommands_have_histograms_of_their_own_and_one_metric() {
+        let mut figures = Figures::default();
+        let client = table::lookup(b"client").expect("CLIENT");
+        for name in [b"info", b"list"] {
+            let stamp =
+                figures.stamp(table::lookup_subcommand(client, name).expect("a subcommand"));
+            figures.answered(stamp, Outcome::Value);
+        }
+        figures.moment(1);
+        let both = ask(&mut figures, &["LATENCY", "HISTOGRAM", "CLIENT"]);
+        assert!(both.starts_with("*4\r\n$11\r\nclient|info") && both.contains("client|list"));
+        let one = ask(&mut figures, &["LATENCY", "HISTOGRAM", "client|list"]);
+        assert!(one.starts_with("*2\r\n$11\r\nclient|list"));
+        let counted: Vec<_> = figures
+            .commands()
+            .iter()
+            .map(|one| (one.name, one.done))
+            .collect();
+        assert_eq!(counted, [("client", 2)]);
     }
 
     #[test]

@@ -162,10 +162,6 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
          leaves its replicas out.",
     ),
     (
-        &["latency|histogram"],
-        "Subcommands are counted under their command.",
-    ),
-    (
         &["lcs"],
         "The keys are in one slot. A long one goes on in steps while other commands run, and is refused in \
          `MULTI` or a session.",

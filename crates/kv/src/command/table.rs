@@ -111,24 +111,32 @@ fn place_of(name: &[u8]) -> Option<usize> {
 }
 
 /// All numbers of [`number`] are below this.
-pub const NUMBERS: usize = OPERATIONS + NAME_PLACES;
+pub const NUMBERS: usize = FIRST_SUBCOMMAND + 256;
 
-/// A number to count a command under, the same as long as a process lives; never 0. Subcommands that are not
-/// about keys have that of their command.
+const FIRST_SUBCOMMAND: usize = OPERATIONS + NAME_PLACES;
+
+fn subcommands() -> impl Iterator<Item = &'static Spec> {
+    all().flat_map(|spec| spec.subcommands)
+}
+
+/// A number to count a command under, the same as long as a process lives; never 0.
 #[must_use]
 pub fn number(spec: &Spec) -> u16 {
     if spec.operation != 0 {
         return spec.operation;
     }
-    let name = spec.name.split('|').next().unwrap_or_default();
-    place_of(name.as_bytes()).map_or(0, |place| (OPERATIONS + place) as u16)
+    let of_subcommand =
+        || Some(FIRST_SUBCOMMAND + subcommands().position(|one| one.name == spec.name)?);
+    let of_command = place_of(spec.name.as_bytes()).map(|place| OPERATIONS + place);
+    of_command.or_else(of_subcommand).unwrap_or(0) as u16
 }
 
 /// The command that has this number.
 #[must_use]
 pub fn numbered(number: u16) -> Option<&'static Spec> {
     match usize::from(number).checked_sub(OPERATIONS) {
-        Some(place) => *NAMES.get(place)?,
+        Some(place @ ..NAME_PLACES) => NAMES[place],
+        Some(place) => subcommands().nth(place - NAME_PLACES),
         None => by_operation(number),
     }
 }
@@ -230,7 +238,7 @@ mod tests {
 
     #[test]
     fn every_command_is_found_by_its_number() {
-        for spec in all() {
+        for spec in all().chain(subcommands()) {
             let number = number(spec);
             assert!(
                 number != 0 && usize::from(number) < NUMBERS,
