@@ -108,7 +108,7 @@ pub(crate) fn check(given: &Given, job: &Job) -> Result<()> {
     }
     for (script, before) in &job.origin.scripts {
         if scripts::checksum(Path::new(script)).is_some_and(|now| now != *before) {
-            differences.push(format!("the content of {script}"));
+            differences.push(content_of(script));
         }
     }
     let inputs = if given.inputs.is_empty() {
@@ -133,10 +133,11 @@ pub(crate) fn checksums(job: &Job) -> BTreeMap<String, u32> {
         "an input",
         text_of_stamps(pieces.filter_map(|piece| piece.stamp.as_ref())),
     );
-    flags.insert("a script", text(&job.origin.scripts));
+    let scripts = job.origin.scripts.iter();
     flags
         .into_iter()
         .map(|(flag, value)| (flag.to_owned(), crc32c(value.as_bytes())))
+        .chain(scripts.map(|(script, checksum)| (content_of(script), *checksum)))
         .collect()
 }
 
@@ -149,15 +150,24 @@ pub(crate) fn check_finished(given: &Given, report: &Report) -> Result<()> {
     if let Ok(stamps) = stamps_now(&given.inputs, &given.output) {
         flags.insert("an input", text_of_stamps(stamps.values()));
     }
-    if let Some(program) = &given.program {
-        flags.insert("a script", text(scripts::checksums(program.commands())));
-    }
     flags.retain(|flag, now| report.checksums.get(*flag) != Some(&crc32c(now.as_bytes())));
-    refuse(
-        "finished",
-        flags.into_keys().map(str::to_owned).collect(),
-        &given.output,
-    )
+    let mut differences: Vec<String> = flags.into_keys().map(str::to_owned).collect();
+    for (script, now) in scripts::checksums(given.program.iter().flat_map(Program::commands)) {
+        // A file that was not there when the job began is no script: the commands may have written it.
+        let name = content_of(&script);
+        if report
+            .checksums
+            .get(&name)
+            .is_some_and(|before| *before != now)
+        {
+            differences.push(name);
+        }
+    }
+    refuse("finished", differences, &given.output)
+}
+
+fn content_of(script: &str) -> String {
+    format!("the content of {script}")
 }
 
 fn text_of_stamps<'a>(stamps: impl Iterator<Item = &'a Stamp>) -> String {

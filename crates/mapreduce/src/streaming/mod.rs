@@ -15,6 +15,7 @@ mod pipes;
 pub(crate) mod scripts;
 pub(crate) mod search;
 mod shell;
+mod watch;
 
 use std::ffi::OsString;
 use std::io::{self, PipeWriter, Write};
@@ -161,10 +162,13 @@ impl Launch {
 
     /// Whether a command that ended in this way has done its work.
     fn judge(&self, status: ExitStatus, errors: &Errors) -> Result<()> {
-        let (how, code) = match &errors.failed_stage {
+        let (how, code) = match errors.stages.failure() {
             Some(code) => (
-                format!("a stage of its pipeline ended with exit status: {code}"),
-                code.parse().ok(),
+                format!(
+                    "a stage of its pipeline ended with exit status: {code} (if that is no failure, \
+                     write `{{ STAGE || true; }}`)"
+                ),
+                Some(code),
             ),
             None if status.success() => return Ok(()),
             None => (status.to_string(), status.code()),
@@ -223,7 +227,7 @@ impl Child {
         }
         command
             .arg("-c")
-            .arg(shell::watched(&launch.command))
+            .arg(watch::watched(&launch.command))
             .envs(launch.environment.clone())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -532,6 +536,19 @@ mod tests {
             "f() { return 2; }; f | cat # |",
             "false | head -n 1",
             "set -eu; false | cat && true",
+            "false | grep a || true",
+            "(false | grep a) || true",
+            "false | sort || exit 1",
+            "(false | sort) && true",
+            "(test a && false) | cat",
+            "while read k; do [ $k ] && exit 1; done | cat",
+            "(set -e; test -f /none; cat) | cat",
+            "(echo Broken pipe >&2; exit 1) | sed 1q",
+            "false 2>/dev/null | cat",
+            "echo /none | xargs grep a | cat",
+            "timeout 60 false grep | cat",
+            "diff - /none | cat",
+            "exec grep '['; true",
             "cat |",
             "| cat",
             "echo 'a | b",
@@ -579,6 +596,35 @@ mod tests {
                 expected,
                 "{command}"
             );
+        }
+    }
+
+    #[test]
+    fn neither_the_answer_no_nor_a_reader_that_leaves_is_a_failure() {
+        for command in [
+            "while read k v; do [ $k = a ] && echo $v; done | sort",
+            "while read k; do echo $k | grep -q a && echo $k; done | sort",
+            "while read k; do ! true && echo $k; done | sort",
+            "while read k; do false; [ $? = 0 ] && echo $k; done | sort",
+            "(grep zz && echo x) | cat",
+            "( (grep zz) && echo x) | cat",
+            "if true; then test -f /none; else cat; fi | cat",
+            "(cat | grep zz) && echo x; true",
+            "false | grep -q a || true",
+            "{ false || true; } | grep a || true",
+            "(trap '' PIPE; LC_ALL=C yes) | sed -n 1q",
+            "(trap '' PIPE; yes) 2>/dev/null | cat | grep -q y",
+            "yes | LC_ALL=C xargs -n100 echo | awk '{ exit }' | cat",
+            "timeout -s KILL 60 grep zz | stdbuf -oL grep zz | cat",
+            "\\grep zz | \"grep\" zz | 2>/dev/null grep zz | cat",
+            "diff - /dev/null | grep '^>'",
+            "cmp -s - /dev/null | cat",
+            "echo /dev/null | xargs -I {} grep zz {} | cat",
+            "exec grep a; echo no",
+        ] {
+            let (result, lines, _) = run(command, 2);
+            result.expect(command);
+            assert!(lines.is_empty(), "{command}");
         }
     }
 

@@ -5,7 +5,7 @@ use std::sync::mpsc::SyncSender;
 
 use crate::counters::Counters;
 use crate::streaming::BLOCK_BYTES;
-use crate::streaming::shell::FAILED;
+use crate::streaming::watch::{FAILED, Verdict};
 use crate::worker::pulse::Pulse;
 
 /// What a failure shows of the standard error.
@@ -19,8 +19,7 @@ pub(super) const END: &str = "kvorum-command-ended\n";
 pub(super) struct Errors {
     pub(super) counters: Counters,
     pub(super) tail: Vec<u8>,
-    /// The status of the first stage of a pipeline that failed.
-    pub(super) failed_stage: Option<String>,
+    pub(super) stages: Verdict,
 }
 
 /// Reads more onto the end of `block`; false at the end of the pipe.
@@ -84,30 +83,25 @@ pub(super) fn listen(mut from: impl Read, pulse: &Pulse, logged: bool) -> io::Re
 impl Errors {
     /// Takes in a line, and returns what of it is meant for people.
     fn hear<'a>(&mut self, line: &'a [u8]) -> &'a [u8] {
+        // What later stages say of their broken input would hide the cause.
+        let is_shown = !self.stages.is_certain();
         let report = memchr::memmem::find(line, FAILED.as_bytes());
         let (said, report) = line.split_at(report.unwrap_or(line.len()));
         if let Some(report) = report.get(FAILED.len()..) {
-            self.hear_stage(String::from_utf8_lossy(report).trim());
+            self.stages
+                .hear(String::from_utf8_lossy(report).trim(), &self.tail);
         }
         if let Some((name, amount)) = counter(said) {
             self.counters.add(&name, amount);
         } else if !said.starts_with(b"reporter:status:") {
-            self.tail.extend_from_slice(said);
+            if is_shown {
+                self.tail.extend_from_slice(said);
+            }
             self.tail
                 .drain(..self.tail.len().saturating_sub(TAIL_BYTES));
             return said;
         }
         &[]
-    }
-
-    fn hear_stage(&mut self, report: &str) {
-        // Python and others catch SIGPIPE, say so, and end with a status of their own.
-        let tail = String::from_utf8_lossy(&self.tail);
-        let status = report.strip_suffix(" head");
-        if status.is_none() || !(tail.contains("Broken pipe") || tail.contains("EPIPE")) {
-            self.failed_stage
-                .get_or_insert_with(|| status.unwrap_or(report).to_owned());
-        }
     }
 }
 

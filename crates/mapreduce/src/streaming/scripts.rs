@@ -1,6 +1,6 @@
 //! The files that a command names: its scripts, and tables that it reads.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use kvorum_base::crc::crc32c;
@@ -57,31 +57,67 @@ fn content(path: &Path) -> Option<Vec<u8>> {
 
 /// The words that are files, or scripts on the `PATH`.
 fn named(command: &str) -> Vec<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
+    let (words, folders) = names_and_folders(command);
     let find = |word: &String| {
         let value = word
             .split_once('=')
             .map_or(word.as_str(), |(_, value)| value);
-        let has_content = |file: &PathBuf| {
-            !file.starts_with("/dev")
-                && file
-                    .metadata()
-                    .is_ok_and(|meta| meta.is_file() && meta.len() > 0)
-        };
-        [expand(word), expand(value)]
+        let files: Vec<PathBuf> = [expand(word), expand(value)]
             .into_iter()
-            .find(has_content)
-            .or_else(|| {
-                let program = std::env::split_paths(&path)
-                    .map(|folder| folder.join(word))
-                    .find(has_content)?;
-                content(&program)?.starts_with(b"#!").then_some(program)
-            })
+            .flat_map(|name| folders.iter().map(move |folder| folder.join(&name)))
+            .filter(|file| has_content(file))
+            .collect();
+        if files.is_empty() {
+            on_path(word).into_iter().collect()
+        } else {
+            files
+        }
     };
-    let mut words = words(command);
-    words.sort();
-    words.dedup();
-    words.iter().filter_map(find).collect()
+    words.iter().flat_map(find).collect()
+}
+
+fn has_content(file: &Path) -> bool {
+    !file.starts_with("/dev")
+        && file
+            .metadata()
+            .is_ok_and(|meta| meta.is_file() && meta.len() > 0)
+}
+
+fn on_path(word: &str) -> Option<PathBuf> {
+    let program = std::env::split_paths(&std::env::var_os("PATH")?)
+        .map(|folder| folder.join(word))
+        .find(|file| has_content(file))?;
+    content(&program)?.starts_with(b"#!").then_some(program)
+}
+
+/// What may be the name of a file in a command, and the folders that it may lie in.
+fn names_and_folders(command: &str) -> (BTreeSet<String>, BTreeSet<PathBuf>) {
+    let mut all: Vec<String> = Vec::new();
+    for word in words(command) {
+        // As in `sh -ec "python3 map.py"`.
+        let is_line = all
+            .last()
+            .is_some_and(|flag| flag.starts_with('-') && flag.ends_with('c'));
+        let inner = if is_line { words(&word) } else { Vec::new() };
+        all.push(word);
+        all.extend(inner);
+    }
+    let (mut names, mut folders) = (BTreeSet::new(), BTreeSet::from([PathBuf::new()]));
+    let (mut before, mut current) = ("", PathBuf::new());
+    for word in &all {
+        if before == "cd" {
+            current.push(expand(word));
+            folders.extend([current.clone(), expand(word)]);
+        } else if matches!(before, "-m" | "import" | "from") {
+            let module = word.replace('.', "/");
+            names.extend([format!("{module}.py"), format!("{module}/__main__.py")]);
+        } else if let Some(("PATH" | "PYTHONPATH", list)) = word.split_once('=') {
+            folders.extend(list.split(':').map(expand));
+        }
+        before = word;
+    }
+    names.extend(all);
+    (names, folders)
 }
 
 /// A path with the value of the `~` or the `$NAME` that it begins with.

@@ -1,17 +1,12 @@
-//! A command line as the shell is given it: with every stage of its pipelines watched.
-//!
-//! `sh` reports only the last stage of `a | b`. The option `pipefail` does not help: not every `sh` has it,
-//! and it takes SIGPIPE and a `grep` without a match for failures. So the line is cut into stages, and each
-//! is wrapped to write its status to the standard error, behind [`FAILED`]. A pipeline whose status the line
-//! itself tests is left alone, and so is all that follows a here-document or a `case`.
+//! The syntax of a command line: its words, and its pipelines up to a here-document or a `case`.
 
-/// Begins the report of a stage: its status follows, and ` head` if `head` reads from it.
-pub(super) const FAILED: &str = "kvorum-stage-failed:";
+use std::collections::VecDeque;
+
 /// Groups that are nested more deeply are not watched: each level takes room on the stack.
 const DEPTH_MAX: usize = 64;
-/// The programs whose status 1 says that nothing matched.
-const GREPS: [&str; 8] = [
-    "grep", "egrep", "fgrep", "zgrep", "bzgrep", "xzgrep", "zstdgrep", "rg",
+/// Programs that run the program which their arguments name.
+const RUNNERS: [&str; 10] = [
+    "env", "exec", "command", "nice", "ionice", "nohup", "time", "timeout", "stdbuf", "xargs",
 ];
 const OPENERS: [&str; 6] = ["(", "{", "if", "while", "until", "for"];
 const CLOSERS: [&str; 4] = [")", "}", "fi", "done"];
@@ -25,52 +20,37 @@ struct Token<'a> {
     text: &'a str,
 }
 
-/// Text that is put in at an offset of the line.
-type Insertion = (usize, String);
-
-/// The line with its stages watched.
-pub(super) fn watched(line: &str) -> String {
-    let tokens = tokens(line);
+/// The pipelines of a line, as far as its syntax is known.
+pub(super) fn pipelines(line: &str) -> Vec<Pipeline<'_>> {
     let mut parser = Parser {
-        tokens: &tokens,
+        tokens: tokens(line).into(),
         end: 0,
-        reads_status: line.contains("$?"),
     };
-    let mut insertions = Vec::new();
-    parser.list(0, false, &mut insertions);
-    if insertions.is_empty() {
-        return line.to_owned();
-    }
-    insertions.sort_by_key(|(at, _)| *at);
-    // The line may send its standard error elsewhere. 141 is the status after SIGPIPE.
-    let mut text = format!(
-        "exec 7>&2; kvorum_stage() {{ case $1 in 0|141|$2) ;; *) echo {FAILED}$1 ${{3-}} >&7; esac; }}; \
-         kvorum_grep() {{ [ $1 = 1 ] || return $1; }}; "
-    );
-    let mut from = 0;
-    for (at, insertion) in insertions {
-        text.extend([&line[from..at], &insertion]);
-        from = at;
-    }
-    text + &line[from..]
+    let mut pipelines = Vec::new();
+    parser.list(0, false, &mut pipelines);
+    pipelines
 }
 
-/// The words of a line, without quotes, and without the files that it writes by `>` or `tee`.
+/// The words of a line, without quotes, and without the files that it writes by `>`, `-o` or `tee`.
 pub(super) fn words(line: &str) -> Vec<String> {
     let (mut words, mut written) = (Vec::new(), Vec::new());
     let (mut before, mut in_tee) = ("", false);
     for Token { text, .. } in tokens(line) {
         in_tee = (in_tee || text == "tee") && !OPERATORS.contains(&text);
-        let list = if in_tee || before.starts_with('>') {
+        let list = if in_tee || before.starts_with('>') || matches!(before, "-o" | "--output") {
             &mut written
         } else {
             &mut words
         };
-        list.push(text.replace(['"', '\'', '\\'], ""));
+        list.push(unquoted(text));
         before = text;
     }
     words.retain(|word| !written.contains(word));
     words
+}
+
+fn unquoted(word: &str) -> String {
+    word.replace(['"', '\'', '\\'], "")
 }
 
 fn tokens(line: &str) -> Vec<Token<'_>> {
@@ -121,105 +101,140 @@ fn word_len(text: &[u8]) -> usize {
     at.min(text.len())
 }
 
+/// Commands with `|` between them.
+pub(super) struct Pipeline<'a> {
+    pub(super) start: usize,
+    pub(super) writers: Vec<Stage<'a>>,
+    pub(super) last: Stage<'a>,
+    /// Whether it follows `if`, `while` or the like.
+    pub(super) is_condition: bool,
+    pub(super) is_negated: bool,
+    /// The two tokens behind it, apart from `;` and line ends.
+    pub(super) next: [&'a str; 2],
+}
+
+impl Pipeline<'_> {
+    /// Whether its status may become that of the group around it.
+    pub(super) fn may_end_group(&self) -> bool {
+        CLOSERS.contains(&self.next[0]) || matches!(self.next[0], "&&" | "else" | "elif")
+    }
+}
+
 /// One command of a pipeline.
-struct Stage<'a> {
-    start: usize,
-    end: usize,
-    /// Without its folder; empty for a group.
-    program: &'a str,
-    /// For the pipelines inside a group.
-    inner: Vec<Insertion>,
+#[derive(Default)]
+pub(super) struct Stage<'a> {
+    pub(super) start: usize,
+    pub(super) end: usize,
+    /// Without quotes and redirections; none for a group.
+    pub(super) words: Vec<String>,
+    pub(super) redirects_errors: bool,
+    /// The pipelines inside a group.
+    pub(super) inner: Vec<Pipeline<'a>>,
+}
+
+impl Stage<'_> {
+    /// The words that may be programs, without folders: no assignment, option, number or name of a signal.
+    fn names(&self) -> impl Iterator<Item = &str> {
+        self.words
+            .iter()
+            .filter(|word| {
+                !word.contains('=')
+                    && !word.starts_with(|first: char| first == '-' || first.is_ascii_digit())
+            })
+            .filter(|word| {
+                word.contains(|letter: char| letter.is_lowercase() || "[/$".contains(letter))
+            })
+            .filter_map(|word| word.rsplit('/').next())
+    }
+
+    /// The program that does the work: `grep` in `timeout 5 grep`. Empty for a group.
+    pub(super) fn program(&self) -> &str {
+        self.names()
+            .find(|name| !RUNNERS.contains(name))
+            .unwrap_or_default()
+    }
+
+    pub(super) fn is_run_by(&self, runner: &str) -> bool {
+        self.names()
+            .take_while(|name| RUNNERS.contains(name))
+            .any(|name| name == runner)
+    }
 }
 
 /// Its methods return `None` at syntax that they do not know.
 struct Parser<'a> {
-    tokens: &'a [Token<'a>],
+    tokens: VecDeque<Token<'a>>,
     /// Where the last token that was taken ends.
     end: usize,
-    reads_status: bool,
 }
 
 impl<'a> Parser<'a> {
     fn peek(&self) -> &'a str {
-        self.tokens.first().map_or("", |token| token.text)
+        self.tokens.front().map_or("", |token| token.text)
     }
 
     fn take(&mut self) -> Option<&'a str> {
-        let token = self.tokens.split_off_first()?;
+        let token = self.tokens.pop_front()?;
         self.end = token.at + token.text.len();
         Some(token.text)
     }
 
     /// Pipelines up to the end of their group. `tested` says that they begin as a condition.
-    fn list(&mut self, depth: usize, mut tested: bool, into: &mut Vec<Insertion>) -> Option<()> {
+    fn list(&mut self, depth: usize, mut tested: bool, into: &mut Vec<Pipeline<'a>>) -> Option<()> {
         loop {
             match self.peek() {
                 next if next.is_empty() || CLOSERS.contains(&next) => return Some(()),
                 "then" | "do" | "else" | "elif" => tested = self.take()? == "elif",
                 ";" | "\n" | "&" | "&&" | "||" => drop(self.take()),
-                next => {
-                    if next == "!" {
-                        self.take();
-                    }
-                    let insertions = self.pipeline(depth)?;
-                    if !tested && next != "!" && self.peek() != "||" {
-                        into.extend(insertions);
-                    }
-                }
+                _ => into.push(self.pipeline(depth, tested)?),
             }
         }
     }
 
-    fn pipeline(&mut self, depth: usize) -> Option<Vec<Insertion>> {
-        let mut stages = vec![self.stage(depth)?];
+    fn pipeline(&mut self, depth: usize, is_condition: bool) -> Option<Pipeline<'a>> {
+        let (start, is_negated) = (self.tokens.front()?.at, self.peek() == "!");
+        if is_negated {
+            self.take();
+        }
+        let (mut writers, mut last) = (Vec::new(), self.stage(depth)?);
         while self.peek() == "|" {
             self.take();
             while self.peek() == "\n" {
                 self.take();
             }
-            stages.push(self.stage(depth)?);
+            writers.push(std::mem::replace(&mut last, self.stage(depth)?));
         }
-        let head = stages.iter().rposition(|stage| stage.program == "head");
-        let (last, mut insertions) = (stages.len() - 1, Vec::new());
-        for (index, stage) in stages.into_iter().enumerate() {
-            let is_grep = GREPS.contains(&stage.program);
-            let judge = if index < last {
-                let reader = if head > Some(index) { "head" } else { "" };
-                format!("kvorum_stage $? {} {reader}", u8::from(is_grep))
-            } else if self.peek() == "&&" {
-                continue;
-            } else if is_grep && !self.reads_status {
-                "kvorum_grep $?".to_owned()
-            } else {
-                insertions.extend(stage.inner);
-                continue;
-            };
-            // Not `( STAGE ) || JUDGE`: that would switch off a `set -e` inside the stage.
-            let open =
-                " ( kvorum_e=+e; case $- in *e*) kvorum_e=-e;; esac; set +e; ( set $kvorum_e; ";
-            insertions.push((stage.start, open.to_owned()));
-            insertions.extend(stage.inner);
-            insertions.push((stage.end, format!(" ); {judge} ) ")));
-        }
-        Some(insertions)
+        let mut rest = self
+            .tokens
+            .iter()
+            .map(|token| token.text)
+            .filter(|text| !matches!(*text, ";" | "\n"));
+        let next = std::array::from_fn(|_| rest.next().unwrap_or_default());
+        Some(Pipeline {
+            start,
+            writers,
+            last,
+            is_condition,
+            is_negated,
+            next,
+        })
     }
 
     fn stage(&mut self, depth: usize) -> Option<Stage<'a>> {
         let Token {
             at: start,
             text: first,
-        } = *self.tokens.first()?;
-        let (mut program, mut inner) = (None, Vec::new());
+        } = *self.tokens.front()?;
+        let mut stage = Stage::default();
         if depth > DEPTH_MAX || ["case", "[[", "function", "select"].contains(&first) {
             return None;
         }
-        if OPENERS.contains(&first) {
+        let is_group = OPENERS.contains(&first);
+        if is_group {
             self.take();
-            self.list(depth + 1, !matches!(first, "(" | "{"), &mut inner)?;
+            self.list(depth + 1, !matches!(first, "(" | "{"), &mut stage.inner)?;
             self.take()?;
-            program = Some("");
         }
-        let is_group = program.is_some();
         loop {
             let word = self.peek();
             if word == "<<" {
@@ -229,7 +244,7 @@ impl<'a> Parser<'a> {
                 self.take();
                 self.take().filter(|next| *next == ")")?;
                 self.stage(depth + 1)?;
-                program = Some("");
+                stage.words.clear();
                 break;
             } else if word.is_empty()
                 || OPERATORS.contains(&word)
@@ -237,17 +252,21 @@ impl<'a> Parser<'a> {
             {
                 break;
             } else if REDIRECTIONS.contains(&word) {
+                let is_joined = self.tokens.front()?.at == self.end;
+                stage.redirects_errors |= stage
+                    .words
+                    .pop_if(|word| is_joined && word == "2")
+                    .is_some();
                 self.take();
-            } else if !word.contains('=') && !["env", "exec", "command", "nice"].contains(&word) {
-                program = program.or(word.rsplit('/').next());
+            } else {
+                stage.words.push(unquoted(word));
             }
             self.take()?;
         }
         (self.end > start).then_some(Stage {
             start,
             end: self.end,
-            program: program.unwrap_or_default(),
-            inner,
+            ..stage
         })
     }
 }

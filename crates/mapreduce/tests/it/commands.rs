@@ -16,6 +16,18 @@ fn the_name_of_the_file_is_right_or_not_set() {
     place.file("my map.sh", b"sed \"s|^|$mapreduce_map_input_file |\"\n");
     let named = place.result("--reduce cat --map", &["sh 'my map.sh'"]);
     assert_eq!(named, ["in/a 1\t", "in/b 2\t", "in/b 3\t"]);
+    place.file("s/q.py", b"echo $mapreduce_map_input_file\n");
+    for map in [
+        "cd s && sh q.py",
+        "sh -c 'sh s/q.py'",
+        "python() { sh s/*; }; python -m s.q",
+    ] {
+        assert_eq!(
+            place.result("--reduce cat --map", &[map]),
+            ["in/a\t", "in/b\t"],
+            "{map}"
+        );
+    }
     let unnoticed = ["env | sed -n 's/^mapreduce_map_.nput_file=//p'"];
     assert!(place.result("--reduce cat --map", &unnoticed).is_empty());
     let tasks = place.result("--per-file --split-size 2 --reduce cat --map", &unnoticed);
@@ -47,7 +59,7 @@ fn the_record_or_key_that_a_command_fails_on_is_found() {
     let map = ["awk 'NR == 1 && !/title/ || /^(17|33)$/ { exit 3 } { print }' | cat"];
     assert_says(
         &place.error("--reduce cat --map", &map),
-        &["in, line 17: \"17\"", "status: 3"],
+        &["in, line 17: \"17\"", "status: 3", "{ STAGE || true; }"],
     );
     assert_says(
         &place.error("--skip-bad 1 --reduce cat --map", &map),

@@ -1,0 +1,205 @@
+//! A command line as the shell is given it: with every stage of its pipelines watched.
+//!
+//! `sh` reports only the last stage of `a | b`. The option `pipefail` does not help: not every `sh` has it,
+//! and it takes SIGPIPE and a `grep` without a match for failures. So each stage that writes to a pipe is
+//! wrapped to report its status on the standard error, behind [`FAILED`]. Conditions are left alone.
+
+use crate::streaming::shell::{Pipeline, Stage, pipelines};
+
+/// Begins a report for [`Verdict::hear`].
+pub(super) const FAILED: &str = "kvorum-stage-failed:";
+/// The programs whose status 1 says that nothing matched.
+const GREPS: [&str; 8] = [
+    "grep", "egrep", "fgrep", "zgrep", "bzgrep", "xzgrep", "zstdgrep", "rg",
+];
+/// Other programs whose status 1 is the answer "no".
+const TESTS: [&str; 6] = ["[", "test", "diff", "cmp", "expr", "read"];
+/// What Python, xargs and others say of a closed pipe, before they end with a status of their own.
+const BROKEN_PIPE: [&str; 4] = ["broken pipe", "epipe", "sigpipe", "signal 13"];
+
+/// The line with its stages watched.
+pub(super) fn watched(line: &str) -> String {
+    let mut watcher = Watcher {
+        insertions: Vec::new(),
+        reads_status: line.contains("$?"),
+    };
+    watcher.list(&pipelines(line), Around::default());
+    if watcher.insertions.is_empty() {
+        return line.to_owned();
+    }
+    watcher.insertions.sort_by_key(|(at, _)| *at);
+    // Descriptor 7: the line may send its standard error elsewhere. 141 is the status after SIGPIPE; a test
+    // that says "no" gets it too, because it is false and no failure. The lone `echo` finds out whether the
+    // reader has left. If it has not, the task fails, so that line reaches no result.
+    let mut text = format!(
+        "exec 7>&2; kvorum_say() {{ echo {FAILED}$1 $2 >&7; }}; \
+         kvorum_stage() {{ case $1:$2 in 0:*|141:*|1:test) ;; 123:greps) kvorum_say $1 $2;; \
+         *) kvorum_say $1 $3; (echo) 2>/dev/null || kvorum_say $1 unread;; esac; }}; \
+         kvorum_no() {{ [ $1 = 1 ] || return $1; return $2; }}; "
+    );
+    let mut from = 0;
+    for (at, insertion) in watcher.insertions {
+        text.extend([&line[from..at], &insertion]);
+        from = at;
+    }
+    text + &line[from..]
+}
+
+/// What the line does with the status of the group around a pipeline.
+#[derive(Clone, Copy, Default)]
+struct Around {
+    /// The group writes to a pipe, and reports it.
+    reported: bool,
+    /// `&&` or `||` follows.
+    tested: bool,
+    /// `|| true` follows.
+    excused: bool,
+}
+
+struct Watcher {
+    /// Texts that are put in at offsets of the line.
+    insertions: Vec<(usize, String)>,
+    /// Whether the line would notice a changed status.
+    reads_status: bool,
+}
+
+impl Watcher {
+    fn list(&mut self, pipelines: &[Pipeline<'_>], around: Around) {
+        for pipeline in pipelines.iter().filter(|pipeline| !pipeline.is_condition) {
+            // The test is marked, not its group: status 1 of `b` in `test && b` stays a failure.
+            let marks = around.reported && !self.reads_status && ends_group_as_test(pipeline);
+            if marks {
+                self.insertions.push((pipeline.start, " { ".to_owned()));
+            }
+            let only_asks = pipeline.next[0] == "||" && is_quiet_grep(&pipeline.last);
+            if !pipeline.is_negated && !only_asks {
+                self.pipeline(pipeline, around);
+            }
+            if marks {
+                self.insertions
+                    .push((pipeline.last.end, " || kvorum_no $? 141; } ".to_owned()));
+            }
+        }
+    }
+
+    fn pipeline(&mut self, pipeline: &Pipeline<'_>, mut around: Around) {
+        let last = &pipeline.last;
+        around.tested |= matches!(pipeline.next[0], "&&" | "||");
+        around.excused |= matches!(pipeline.next, ["||", "true" | ":"]);
+        // Where there is a `grep`, `|| true` is meant for that.
+        if !around.excused || pipeline.writers.iter().chain([last]).any(is_grep) {
+            for stage in &pipeline.writers {
+                self.writer(stage);
+            }
+        }
+        self.list(&last.inner, around);
+        if is_grep(last) && !around.tested && !self.reads_status {
+            // Inside the wrapping, `exec` replaces only a subshell.
+            let exit = if last.is_run_by("exec") { "exit; " } else { "" };
+            self.wrap(last, "kvorum_no $? 0", exit);
+        }
+    }
+
+    fn writer(&mut self, stage: &Stage<'_>) {
+        self.list(
+            &stage.inner,
+            Around {
+                reported: true,
+                ..Around::default()
+            },
+        );
+        let kind = if is_grep(stage) && stage.is_run_by("xargs") {
+            "greps"
+        } else if is_test(stage) || (self.reads_status && may_end_in_test(stage)) {
+            "test"
+        } else {
+            "other"
+        };
+        let voice = if stage.redirects_errors {
+            "mute"
+        } else {
+            "heard"
+        };
+        self.wrap(stage, &format!("kvorum_stage $? {kind} {voice}"), "");
+    }
+
+    /// Not `( STAGE ) || JUDGE`: that would switch off a `set -e` inside the stage.
+    fn wrap(&mut self, stage: &Stage<'_>, judge: &str, then: &str) {
+        let open =
+            " { ( kvorum_e=+e; case $- in *e*) kvorum_e=-e;; esac; set +e; ( set $kvorum_e; ";
+        self.insertions.push((stage.start, open.to_owned()));
+        self.insertions
+            .push((stage.end, format!(" ); {judge} ); {then}}} ")));
+    }
+}
+
+fn is_grep(stage: &Stage<'_>) -> bool {
+    GREPS.contains(&stage.program())
+}
+
+fn is_quiet_grep(stage: &Stage<'_>) -> bool {
+    is_grep(stage)
+        && stage
+            .words
+            .iter()
+            .any(|word| word.starts_with('-') && word.contains('q'))
+}
+
+fn is_test(stage: &Stage<'_>) -> bool {
+    is_grep(stage) || TESTS.contains(&stage.program())
+}
+
+fn ends_group_as_test(pipeline: &Pipeline<'_>) -> bool {
+    pipeline.may_end_group() && (pipeline.is_negated || is_test(&pipeline.last))
+}
+
+fn may_end_in_test(group: &Stage<'_>) -> bool {
+    group.inner.iter().any(|pipeline| {
+        !pipeline.is_condition && (ends_group_as_test(pipeline) || may_end_in_test(&pipeline.last))
+    })
+}
+
+/// What the reports of a command's stages come to.
+#[derive(Default)]
+pub(super) struct Verdict {
+    /// The status of the first stage that has failed for certain.
+    failed: Option<i32>,
+    /// Statuses that are failures unless the reader has left: the broken pipe may have been a socket.
+    doubts: Vec<i32>,
+}
+
+impl Verdict {
+    /// Takes in a status and a word about it. `said` is the end of the standard error so far.
+    pub(super) fn hear(&mut self, report: &str, said: &[u8]) {
+        let (status, word) = report.split_once(' ').unwrap_or((report, ""));
+        let status = status.parse().unwrap_or(1);
+        let said = String::from_utf8_lossy(said).to_lowercase();
+        let may_be_pipe = word == "mute" || BROKEN_PIPE.iter().any(|text| said.contains(text));
+        match word {
+            "unread" => {
+                if let Some(at) = self.doubts.iter().position(|doubt| *doubt == status) {
+                    self.doubts.remove(at);
+                }
+            }
+            // xargs has one status for a `grep` without a match and one with an error.
+            "greps" if !said.lines().any(is_error_of_grep) => {}
+            _ if may_be_pipe && !matches!(status, 126 | 127) => self.doubts.push(status),
+            _ => self.failed = self.failed.or(Some(status)),
+        }
+    }
+
+    pub(super) fn is_certain(&self) -> bool {
+        self.failed.is_some()
+    }
+
+    /// The status of a stage that has failed, once the command has ended.
+    pub(super) fn failure(&self) -> Option<i32> {
+        self.failed.or(self.doubts.first().copied())
+    }
+}
+
+fn is_error_of_grep(line: &str) -> bool {
+    line.split_once(": ").is_some_and(|(program, text)| {
+        GREPS.iter().any(|grep| program.ends_with(grep)) && !text.starts_with("warning")
+    })
+}
