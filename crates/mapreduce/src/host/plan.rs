@@ -73,7 +73,7 @@ pub(crate) fn job(request: &Request, apps: &[App]) -> Result<Job> {
             scripts: scripts::checksums(request.program.commands()),
         },
     };
-    check_dialect(request, &job)?;
+    check_dialect(request, app, &job)?;
     if let Some(app) = app {
         check_params(app, &job)?;
     }
@@ -143,8 +143,8 @@ fn splits_of_files(request: &Request, job: &Job) -> Result<Vec<Split>> {
     )
 }
 
-/// Refuses flags that would have no effect.
-fn check_dialect(request: &Request, job: &Job) -> Result<()> {
+/// Refuses flags that would have no effect, or would lose a column.
+fn check_dialect(request: &Request, app: Option<&App>, job: &Job) -> Result<()> {
     let dialect = &request.dialect;
     if reads_keys(request) && !dialect.is_default() {
         return Err(Error::new(
@@ -159,6 +159,16 @@ fn check_dialect(request: &Request, job: &Job) -> Result<()> {
     }
     if job.format != Format::Kv {
         return Err(Error::new("--separator goes only with --format kv"));
+    }
+    if let Some(app) = app
+        && app.format != Format::Kv
+        && (app.built_in || request.format.is_none())
+        && !job.params.contains_key("value")
+    {
+        return Err(Error::new(format!(
+            "{} reads whole lines: leave out --separator, or choose one column by --param value=N",
+            app.name
+        )));
     }
     let mut columns = ["key", "value"]
         .iter()
@@ -183,7 +193,7 @@ fn maybe_check_tables(request: &Request, app: Option<&App>, job: &Job) -> Result
     Ok(())
 }
 
-/// Refuses a table whose separator or titles the user has not named. Other apps fail at its first row, but to
+/// Notices a table whose separator or titles the user has not named. Other apps fail at its first row, but to
 /// `count` every line is a good record.
 fn check_table(piece: &Piece, request: &Request, job: &Job) -> Result<()> {
     let (mut lines, mut values, mut numbers) = (Vec::new(), Vec::new(), Vec::new());
@@ -204,15 +214,23 @@ fn check_table(piece: &Piece, request: &Request, job: &Job) -> Result<()> {
         },
     );
     let name = piece.name();
+    let file = name.rsplit('/').next().unwrap_or_default();
+    let is_csv = file
+        .split('.')
+        .skip(1)
+        .any(|ending| ending.eq_ignore_ascii_case("csv"));
     if request.format.is_none()
         && job.dialect.separator.is_none()
-        && let Some(separator) =
-            table::suspected_separator(&lines, name.to_lowercase().contains(".csv"))
+        && let Some(separator) = table::suspected_separator(&lines, is_csv)
     {
-        return Err(Error::new(format!(
+        let doubt = format!(
             "{name} has no tabs and looks like a table: say --separator {separator:?}, or --format kv to \
              count whole lines"
-        )));
+        );
+        if is_csv {
+            return Err(Error::new(doubt));
+        }
+        warn(&doubt);
     }
     let is_quoted = |line: &Vec<u8>| matches!(split_pair(line), ([b'"', .., b'"'], [_, ..]));
     if request.format.is_none() && job.dialect.separator.is_none() && lines.iter().any(is_quoted) {

@@ -75,11 +75,16 @@ impl Kind {
             .filter(|byte| matches!(byte, 2..=6 | 14..=26))
             .count();
         let has_zero = head.contains(&0);
+        // Ctrl-Z ends the text files of DOS.
+        let has_controls = controls > usize::from(head.contains(&0x1a));
+        let is_utf8 = !std::str::from_utf8(head).is_err_and(|error| error.error_len().is_some());
         // Some signatures are words that a text may begin with.
         let signed = FOREIGN.iter().find(|(at, signature, _)| {
             head.get(*at..)
                 .is_some_and(|rest| rest.starts_with(signature))
-                && (has_zero || controls > 0 || !signature.iter().all(u8::is_ascii_graphic))
+                && (has_zero
+                    || (has_controls && !is_utf8)
+                    || !signature.iter().all(u8::is_ascii_graphic))
         });
         if let Some((.., name)) = signed {
             Self::Foreign(name)

@@ -37,8 +37,14 @@ pub(crate) fn files(inputs: &[PathBuf], output: Option<&Path>) -> Result<Vec<Pat
             }
         } else if !input.exists() && text.contains(['*', '?', '[']) {
             // A file whose real name has a star in it is meant before the pattern.
-            let mut paths = Vec::new();
-            expand(Path::new(""), &input.iter().collect::<Vec<_>>(), &mut paths)?;
+            let (mut paths, mut hidden) = (Vec::new(), BTreeSet::new());
+            expand(
+                Path::new(""),
+                &input.iter().collect::<Vec<_>>(),
+                &mut paths,
+                &mut hidden,
+            )?;
+            maybe_warn_of_hidden(&text, &hidden);
             paths.retain(|path| !text.ends_with('/') || path.is_dir());
             paths.sort();
             paths.iter().try_for_each(|path| walk.enter(path, false))?;
@@ -64,6 +70,20 @@ pub(crate) fn unfinished(folder: &str) -> Error {
         "{folder} holds the output of a job that has not succeeded: finish that job, or leave it out of \
          --input"
     ))
+}
+
+fn maybe_warn_of_hidden(pattern: &str, hidden: &BTreeSet<PathBuf>) {
+    let Some(first) = hidden.first() else {
+        return;
+    };
+    let more = match hidden.len() - 1 {
+        0 => String::new(),
+        more => format!(" and {more} more"),
+    };
+    warn(&format!(
+        "{pattern:?} leaves out {}{more}: a name that begins with _ or . needs a pattern that begins so",
+        shown(first)
+    ));
 }
 
 /// Device and inode.
@@ -164,15 +184,20 @@ fn entries(folder: &Path, wanted: impl Fn(&str) -> bool) -> Result<Vec<PathBuf>>
 }
 
 /// The paths below `at` that fit the parts of a pattern. The walk of the crate `glob` would pass over names
-/// that are not UTF-8 without a word.
-fn expand(at: &Path, parts: &[&OsStr], found: &mut Vec<PathBuf>) -> Result<()> {
+/// that are not UTF-8 without a word. `hidden` gets what only its hidden name keeps out.
+fn expand(
+    at: &Path,
+    parts: &[&OsStr],
+    found: &mut Vec<PathBuf>,
+    hidden: &mut BTreeSet<PathBuf>,
+) -> Result<()> {
     let Some((part, rest)) = parts.split_first() else {
         found.extend(fs::symlink_metadata(at).is_ok().then(|| at.to_owned()));
         return Ok(());
     };
     let text = part.to_string_lossy();
     if !text.contains(['*', '?', '[']) || (!rest.is_empty() && at.join(part).is_dir()) {
-        return expand(&at.join(part), rest, found);
+        return expand(&at.join(part), rest, found, hidden);
     }
     if !at.join(".").is_dir() {
         return Ok(());
@@ -181,14 +206,21 @@ fn expand(at: &Path, parts: &[&OsStr], found: &mut Vec<PathBuf>) -> Result<()> {
         .map_err(|error| Error::new(format!("the pattern {text:?}: {error}")))?;
     let descends = text == "**" && !rest.is_empty();
     if descends {
-        expand(at, rest, found)?;
+        expand(at, rest, found, hidden)?;
     }
-    for path in entries(at, |name| fits(&pattern, name))? {
+    for path in entries(at, |name| pattern.matches(name))? {
         let is_above = |above: &Path| identity(&above.join(".")) == identity(&path);
-        if !descends {
-            expand(&path, rest, found)?;
+        if !fits(
+            &pattern,
+            &path.file_name().unwrap_or_default().to_string_lossy(),
+        ) {
+            if (rest.is_empty() || path.is_dir()) && !is_beside_results(&path) {
+                hidden.insert(path);
+            }
+        } else if !descends {
+            expand(&path, rest, found, hidden)?;
         } else if path.is_dir() && !at.ancestors().any(is_above) {
-            expand(&path, parts, found)?;
+            expand(&path, parts, found, hidden)?;
         }
     }
     Ok(())

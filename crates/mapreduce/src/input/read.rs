@@ -99,8 +99,10 @@ fn open(piece: &Piece, dialect: &Dialect) -> Result<Box<dyn Read>> {
     decode::content(bytes, &name, dialect).map_err(|error| failure(&name, 0, error))
 }
 
-/// The offset of the first line behind the titles. They may reach into any piece.
-fn header_end(piece: &Piece, dialect: &Dialect) -> Result<u64> {
+/// The offset of the first line behind the titles. They may reach into any piece. Blank lines alone are no
+/// titles: the header then reaches to the first line with text.
+fn header_end(piece: &Piece, cutter: &Cutter) -> Result<u64> {
+    let dialect = &cutter.dialect;
     let Some(lines @ 1..) = dialect.header else {
         return Ok(0);
     };
@@ -109,14 +111,24 @@ fn header_end(piece: &Piece, dialect: &Dialect) -> Result<u64> {
         (front.start, front.end) = (0, 0);
     }
     let (mut text, mut end) = (BufReader::new(open(&front, dialect)?), 0);
-    for _ in 0..lines {
-        match text
-            .skip_until(b'\n')
-            .map_err(|error| failure(&piece.name(), end, error))?
-        {
-            0 => break,
-            len => end += len as u64,
+    let (mut left, mut has_titles) = (lines, false);
+    while left > 0 || !has_titles {
+        let failed = |error| failure(&piece.name(), end, error);
+        let mut line = Vec::new();
+        let mut len = text
+            .by_ref()
+            .take(READ_BYTES_MIN as u64)
+            .read_until(b'\n', &mut line)
+            .map_err(failed)?;
+        if len == 0 {
+            break;
+        } else if !line.ends_with(b"\n") {
+            len += text.skip_until(b'\n').map_err(failed)?;
         }
+        let line = clean(&line).trim_ascii();
+        has_titles |= !line.is_empty() && !cutter.is_blank(line);
+        left = left.saturating_sub(1);
+        end += len as u64;
     }
     Ok(end)
 }
@@ -258,7 +270,7 @@ fn lines(
     each: &mut EachRecord<'_>,
 ) -> Result<u64> {
     let source = &piece.name();
-    let header_end = header_end(piece, &cutter.dialect)?;
+    let header_end = header_end(piece, cutter)?;
     let is_bytes = cutter.dialect.is_bytes();
     let mut window = Window::open(piece, &cutter.dialect, memory_bytes)?;
     let mut line = (piece.start == 0).then_some(1);

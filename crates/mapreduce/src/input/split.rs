@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::error::Result;
+use crate::error::{Result, warn};
 use crate::input::archive::{self, Member};
 use crate::input::format::{Dialect, Format};
 use crate::input::kind::{Kind, ends_lines_with_return, refusal};
@@ -188,6 +188,18 @@ fn inspect(path: &Path, head: Head, dialect: &Dialect) -> Result<Vec<Piece>> {
         Kind::Bzip2 | Kind::Xz | Kind::Lz4 => Packing::Other,
         _ if dialect.is_bytes() => Packing::Plain,
         Kind::Text if !is_recoded => Packing::Plain,
+        Kind::Utf16(encoding)
+            if dialect.foreign_encoding().is_none()
+                && encoding_rs::Encoding::for_bom(&head.bytes).is_none() =>
+        {
+            warn(&format!(
+                "{} is read as UTF-16 because of its zero bytes: say --encoding {} if that is right, \
+                 --encoding bytes if not",
+                piece.name(),
+                encoding.name()
+            ));
+            Packing::Other
+        }
         Kind::Text | Kind::Utf16(_) => Packing::Other,
         Kind::Zip => {
             return archive::members(&Piece {

@@ -9,6 +9,10 @@ use crate::number::Number;
 
 /// Separators that a table is suspected of.
 pub(crate) const SEPARATORS: [u8; 3] = [b';', b'|', b','];
+/// Words that stand in the place of a number.
+const NO_NUMBERS: [&str; 12] = [
+    "na", "n/a", "#n/a", "<na>", "nan", "null", "\\n", "nil", "none", "unknown", "inf", "-inf",
+];
 
 /// The columns of a row, without their quotes and the spaces around them.
 pub(crate) fn columns(mut row: &[u8], separator: u8) -> Result<Vec<Cow<'_, [u8]>>> {
@@ -62,6 +66,7 @@ pub(crate) fn suspected_separator(lines: &[Vec<u8>], is_csv: bool) -> Option<cha
     let fits = |separator: &u8| {
         let rows = lines
             .iter()
+            .filter(|line| is_csv || !matches!(line[..], [b'{', .., b'}'] | [b'[', .., b']']))
             .filter_map(|line| columns(line, *separator).ok());
         let rows =
             rows.filter(|row| row.len() > 1 && (is_csv || row.iter().any(|text| is_number(text))));
@@ -78,11 +83,23 @@ pub(crate) fn suspected_separator(lines: &[Vec<u8>], is_csv: bool) -> Option<cha
 /// How many of these first values of a file look like titles: a few words above more numbers.
 pub(crate) fn suspected_titles(values: &[Vec<u8>]) -> usize {
     let has_number = |value: &Vec<u8>| value.split(|byte| *byte == b'\t').any(is_number);
-    let titles = values.iter().take_while(|value| !has_number(value)).count();
-    let has_word = values[..titles].iter().any(|value| !value.is_empty());
-    if has_word && titles * 2 < values.len() && values[titles..].iter().all(has_number) {
+    let above = values.iter().take_while(|value| !has_number(value)).count();
+    let has_title = |value: &Vec<u8>| value.split(|byte| *byte == b'\t').any(is_title);
+    let is_data = |value: &Vec<u8>| has_number(value) || !has_title(value);
+    let titles = values[..above]
+        .iter()
+        .rposition(has_title)
+        .map_or(0, |last| last + 1);
+    let numbers = values.iter().filter(|value| has_number(value)).count();
+    if titles < numbers && values[titles..].iter().all(is_data) {
         titles
     } else {
         0
     }
+}
+
+fn is_title(column: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(column.trim_ascii()).to_lowercase();
+    text.contains(|letter: char| letter.is_alphabetic() || letter == char::REPLACEMENT_CHARACTER)
+        && !NO_NUMBERS.contains(&text.as_str())
 }

@@ -107,7 +107,8 @@ fn one_table_saved_in_many_ways_gives_one_result_or_names_the_cause() {
             if let Some((flag, _)) = flags.split_once(' ') {
                 let said = place.attempt(&format!("--app {app}"), &[]);
                 assert_says(&String::from_utf8_lossy(&said.stderr), &[flag]);
-                assert_eq!(said.status.success(), flag == "--encoding");
+                let only_warns = flag == "--encoding" || (app, flag) == ("count", "--separator");
+                assert_eq!(said.status.success(), only_warns);
             }
         }
     }
@@ -188,6 +189,78 @@ fn folders_and_patterns_yield_each_file_with_data_once() {
             &["has not succeeded"],
         );
     }
+}
+
+#[test]
+fn no_column_is_lost_and_no_title_is_counted() {
+    let (_turn, place) = (my_turn(), Place::new());
+    place.file("in/t.csv", b"\nname,city\na,x\nb,y\n");
+    assert_says(&place.error("--app count", &[]), &["--separator ','"]);
+    for app in ["sort", "distinct", "wc", "grep"] {
+        assert_says(
+            &place.error("--separator , --app", &[app]),
+            &["reads whole lines"],
+        );
+    }
+    assert_eq!(
+        place.result("--app sort --separator , --header --param value=1", &[]),
+        ["a", "b"]
+    );
+    for lines in ["1", "2"] {
+        assert_eq!(
+            place.result(
+                "--app count --separator , --split-size 5 --header",
+                &[lines]
+            ),
+            ["a\t1", "b\t1"]
+        );
+    }
+}
+
+#[test]
+fn a_guess_is_at_most_a_warning() {
+    let (_turn, place) = (my_turn(), Place::new());
+    let check = |content: &str, keys: usize, warning: &str| {
+        place.file("in/a", content.as_bytes());
+        let said = place.attempt("--app count --input in/*", &[]);
+        assert!(said.status.success(), "{said:?}");
+        assert_eq!(said.stderr.is_empty(), warning.is_empty(), "{said:?}");
+        assert_says(&String::from_utf8_lossy(&said.stderr), &[warning]);
+        assert_eq!(place.lines("out").len(), keys, "{content}");
+    };
+    place.file("in/_SUCCESS", b"{}");
+    check("{\"a\":[1,2,3]}\n", 1, "");
+    check("Berlin, 10115\n", 1, "--separator ','");
+    for missing in ["-", "NA", "null", "\\N"] {
+        check(&format!("a\t{missing}\nb\t1\nc\t2"), 3, "");
+    }
+    check("ORCL\t1\n\x1a", 2, "");
+    check("a\0b\0c\0", 1, "in/a is read as UTF-16");
+    place.file("in/__init__.py", b"b\n");
+    check("a\n", 1, "leaves out in/__init__.py:");
+}
+
+#[test]
+fn a_file_that_a_command_writes_is_no_script() {
+    let (_turn, place) = (my_turn(), Place::new());
+    place.file("in", b"one\n");
+    place.file("old", b"of another job\n");
+    place.file("map.sh", b"cat\n");
+    let program = [
+        "--map",
+        "sh map.sh",
+        "--reduce",
+        "sort -o old; cp old new; cat new",
+    ];
+    place.result("--resume", &program);
+    let again = [
+        &["--resume", "--input", "in", "--output", "out"][..],
+        &program,
+    ]
+    .concat();
+    place.job(&again);
+    place.file("map.sh", b"tac\n");
+    assert_says(&place.refusal(&again), &["the content of map.sh"]);
 }
 
 #[test]
