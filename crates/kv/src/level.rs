@@ -31,13 +31,19 @@ pub(crate) enum Rule {
     ScriptsOf72,
     /// The timeout of a blocking command may be hexadecimal.
     HexTimeouts,
+    /// The counter and the lag of a consumer group allow for entries that were removed before it read them.
+    LagAfterRemovals,
 }
 
 impl Rule {
     /// Whether the rule holds at a level.
     pub(crate) fn holds_at(self, level: u32) -> bool {
         let since = match self {
-            Self::MembersInOrder | Self::LexOverScores | Self::ScriptsOf72 | Self::HexTimeouts => 2,
+            Self::MembersInOrder
+            | Self::LexOverScores
+            | Self::ScriptsOf72
+            | Self::HexTimeouts
+            | Self::LagAfterRemovals => 2,
         };
         level >= since
     }

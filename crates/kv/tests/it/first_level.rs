@@ -25,6 +25,9 @@ const OTHERS: &str = "RPUSH l# * N; BLPOP l# 0; BRPOP l# 0; BLMOVE l# l# LEFT RI
     BRPOPLPUSH l# l# 0; BLMPOP 0 1 l# LEFT; SET k# N PX N; SET k# N PXAT 99999; GETEX k# PXAT 99999; \
     PTTL k#; INCR k#; PEXPIREAT k# 99999; XADD x# MAXLEN 3 1-* M N; XGROUP CREATE x# g 0; WAIT 0 0; \
     XREADGROUP GROUP g M STREAMS x# >; XAUTOCLAIM x# g M 0 0; PEXPIRE x# N; KVORUM.VERSIONS k#";
+const STREAMS: &str = "XADD x# 1-* M N; XADD x# 1-* M N; XGROUP CREATE x# g 0; XDEL x# 1-#; DEL x#; \
+    XTRIM x# MAXLEN #; XREADGROUP GROUP g c COUNT 1 STREAMS x# >; XINFO GROUPS x#; \
+    XGROUP SETID x# g 1-# ENTRIESREAD #";
 
 const SCRIPTS: &[&str] = &[
     "return {redis.REDIS_VERSION, redis.REDIS_VERSION_NUM}",
@@ -67,7 +70,7 @@ fn checksum(requests: impl Iterator<Item = ArgsBuf>) -> u32 {
 
 #[test]
 fn commands_do_what_the_first_release_does() {
-    let checksums = [HASHES, SETS, SORTED_SETS, OTHERS].map(|family| {
+    let checksums = [HASHES, SETS, SORTED_SETS, OTHERS, STREAMS].map(|family| {
         let templates: Vec<&str> = family.split("; ").collect();
         let mut prng = Prng::new(1);
         checksum((0..3000).map(|_| {
@@ -80,7 +83,10 @@ fn commands_do_what_the_first_release_does() {
             words.iter().collect()
         }))
     });
-    assert_eq!(checksums, [1803425578, 33792621, 798799464, 2196120446]);
+    assert_eq!(
+        checksums,
+        [1803425578, 33792621, 798799464, 2196120446, 3359041809]
+    );
 }
 
 #[test]

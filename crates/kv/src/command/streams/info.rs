@@ -157,7 +157,11 @@ fn tell_group(
     replies.bulk(name);
     id("last-delivered-id", group.last, replies);
     known("entries-read", group.read.map(|read| read as i64), replies);
-    known("lag", Progress::of(stream).lag(&group), replies);
+    known(
+        "lag",
+        Progress::of(stream, keyspace.level()).lag(&group),
+        replies,
+    );
     let pending = stream.pending_len(group.number);
     number("pel-count", pending, replies);
     replies.bulk(b"pending");
@@ -221,7 +225,7 @@ fn groups_of(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let Some(stream) = look_up(keyspace, args.get(2), replies) else {
         return;
     };
-    let progress = Progress::of(stream);
+    let progress = Progress::of(stream, keyspace.level());
     keyspace.spent.on_places(4 * stream.groups_len());
     replies.array(stream.groups_len() as usize);
     for (name, group) in stream.groups() {

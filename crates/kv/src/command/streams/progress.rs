@@ -2,9 +2,11 @@
 //!
 //! A group's counter goes up by one with each entry. It is lost where entries behind the group were deleted
 //! by name, or where the group was set to some id: then the number is only known at the stream's two ends.
-//! It counts all entries that there ever were, so trimming changes nothing.
+//! It counts all entries that there ever were, so a group that trimming has overtaken counts on from the
+//! first entry that is left.
 
 use crate::collection::stream::{Group, Head, Id, StreamRef};
+use crate::level::Rule;
 
 /// What is to be known of a stream for it.
 #[derive(Clone, Copy, Debug)]
@@ -12,27 +14,37 @@ pub(super) struct Progress {
     head: Head,
     len: u64,
     first: Id,
+    sees_removals: bool,
 }
 
 impl Progress {
-    pub(super) fn of(stream: StreamRef<'_>) -> Self {
+    pub(super) fn of(stream: StreamRef<'_>, level: u32) -> Self {
         Self {
             head: stream.head(),
             len: stream.len(),
             first: stream.first_id(),
+            sees_removals: Rule::LagAfterRemovals.holds_at(level),
         }
     }
 
     /// The counter of a group that has now read this entry too.
-    pub(super) fn read_next(&self, read: Option<u64>, id: Id) -> Option<u64> {
-        match read {
-            Some(read) if !self.may_have_gap(id) => Some(read.saturating_add(1)),
+    pub(super) fn read_next(&self, group: &Group, id: Id) -> Option<u64> {
+        let is_next = match self.sees_removals {
+            true => group.last >= self.first && !self.may_have_gap(group.last),
+            false => !self.may_have_gap(id),
+        };
+        match group.read {
+            Some(read) if is_next => Some(read.saturating_add(1)),
             _ => self.read_up_to(id),
         }
     }
 
     /// How many entries a group has not read yet, if that can be told.
     pub(super) fn lag(&self, group: &Group) -> Option<i64> {
+        let is_all_ahead = self.len == 0 || group.last.max(self.head.deleted) < self.first;
+        if self.sees_removals && is_all_ahead {
+            return Some(self.len as i64);
+        }
         let known = group.read.filter(|_| !self.may_have_gap(group.last));
         let read = match known {
             _ if self.head.added == 0 => 0,

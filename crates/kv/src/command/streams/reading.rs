@@ -299,10 +299,10 @@ fn apply_xreadgroup(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Repli
     let mut room = Room::ALL;
     let mut told: Vec<(&[u8], Told)> = Vec::new();
     for (key, wanted) in wanted {
-        let now = keyspace.clock().get();
+        let (now, level) = (keyspace.clock().get(), keyspace.level());
         let at = keyspace.locate(key);
         let entries = edit(keyspace, at, |stream| {
-            deliver(stream, &request, reader, wanted, &mut room, now)
+            deliver(stream, &request, reader, wanted, &mut room, now, level)
         });
         told.extend(entries.map(|entries| (key, entries)));
     }
@@ -330,6 +330,7 @@ fn deliver(
     wanted: Wanted,
     room: &mut Room,
     now_ms: u64,
+    level: u32,
 ) -> Option<Told> {
     let mut group = stream.view().group(group_name)?;
     let mut consumer = stream.consumer(group.number, name, now_ms);
@@ -345,7 +346,7 @@ fn deliver(
             let places = stream.view().places_behind(group.last);
             let places = fitting(stream.view(), places, request.count, room);
             (!places.is_empty()).then(|| {
-                let ids = move_on(stream.view(), &mut group, places.clone());
+                let ids = move_on(stream.view(), &mut group, places.clone(), level);
                 if !request.is_forgotten {
                     consumer.active_ms = Some(now_ms);
                     let pending = Pending {
@@ -365,11 +366,11 @@ fn deliver(
 }
 
 /// Notes that a group has read the entries at these places, and gives their ids.
-fn move_on(stream: StreamRef<'_>, group: &mut Group, places: Range<u64>) -> Vec<Id> {
-    let progress = Progress::of(stream);
+fn move_on(stream: StreamRef<'_>, group: &mut Group, places: Range<u64>, level: u32) -> Vec<Id> {
+    let progress = Progress::of(stream, level);
     let ids: Vec<Id> = stream.entries(places).map(|entry| entry.id).collect();
     for id in &ids {
-        group.read = progress.read_next(group.read, *id);
+        group.read = progress.read_next(group, *id);
         group.last = *id;
     }
     ids

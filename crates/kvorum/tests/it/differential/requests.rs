@@ -389,9 +389,11 @@ impl Maker {
                 args.pop();
             } else {
                 // No number: it could be a time that ends while the two servers are asked. No zero byte
-                // where it could be an element: to SORT ... ALPHA of Redis a text ends there.
+                // where it could be an element or a client's name: to Redis such a text ends there.
                 let extra = ["extra", "", "NX", "*", "\0"];
-                let kinds = if (20..=46).contains(&family) { 4 } else { 5 };
+                let is_text =
+                    (20..=46).contains(&family) || args[0].eq_ignore_ascii_case(b"client");
+                let kinds = if is_text { 4 } else { 5 };
                 args.push(self.one(&extra[..kinds]).as_bytes().to_vec());
             }
             // It may be another request now, right and with an answer of each server's own.

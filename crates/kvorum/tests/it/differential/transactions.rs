@@ -73,8 +73,8 @@ impl Maker {
             "EXEC", "EXEC", "EXEC", "EXEC", "EXEC", "exec", "DISCARD", "RESET",
         ]);
         requests.push(words(end));
-        if !is_begun {
-            // A watch among them would outlive them, and meet removals behind them.
+        if !is_begun || requests.contains(&words("EXEC x")) {
+            // Outside of a transaction, a watch among them would outlive them, and meet removals behind them.
             requests.push(words("UNWATCH"));
         }
         requests
