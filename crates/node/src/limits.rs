@@ -171,8 +171,8 @@ pub const SNAPSHOT_RETRY_TICKS: u64 = 1000;
 /// Entries that a replica may have to apply when it asks to lead as the preferred one: a moment's work.
 pub const HOME_ENTRIES_BEHIND_MAX: u64 = 64;
 
-/// Bytes of the arguments of reads that wait in one group. Beyond it reads are refused with TRYAGAIN. A
-/// short request by the hash of a script stands for a long one.
+/// Bytes of the arguments of reads that wait in one group. Beyond it reads are held, and a router's are
+/// refused with TRYAGAIN. A short request by the hash of a script stands for a long one.
 pub const READS_BYTES_MAX: usize = 256 << 20;
 
 /// Reply bytes that wait for a router when no further read is answered on its link. Beyond

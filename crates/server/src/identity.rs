@@ -337,7 +337,8 @@ pub struct Manifest {
     pub plan: Plan,
 }
 
-fn level_first() -> u32 {
+/// The level of a file or a message that names none: its program knows only the first.
+pub(crate) fn level_first() -> u32 {
     LEVEL_FIRST
 }
 

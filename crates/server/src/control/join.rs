@@ -52,7 +52,7 @@ pub struct Join {
     /// Whether it has no secret of its own.
     pub needs_secret: bool,
     /// The highest level that its program can apply.
-    #[serde(default = "super::status::level_first")]
+    #[serde(default = "crate::identity::level_first")]
     pub level_max: u32,
 }
 

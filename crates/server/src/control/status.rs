@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_node::LEVEL_FIRST;
 use kvorum_node::status::{Counters, Status};
 use serde::{Deserialize, Serialize};
 
 use crate::config::Advertised;
 use crate::control::figures::{Figures, Spread};
+use crate::identity::level_first;
 use crate::lane::TICK;
 
 /// Why a node without a replica of any shard is not ready. It is no fault.
@@ -63,11 +63,6 @@ pub struct NodeStatus {
     pub groups: Vec<GroupStatus>,
     /// What only ever grows, by name.
     pub counters: BTreeMap<String, u64>,
-}
-
-/// A program that reports no level knows only the first.
-pub(super) fn level_first() -> u32 {
-    LEVEL_FIRST
 }
 
 /// What a node has heard from another node.
