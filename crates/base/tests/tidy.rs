@@ -11,7 +11,8 @@ const HOUSE: &[(&str, &[&str])] = &[
     ("kvorum-resp", &["base"]),
     ("kvorum-raft", &["base"]),
     ("kvorum-lua", &[]),
-    ("kvorum-kv", &["base", "resp", "lua"]),
+    ("kvorum-keyspace", &["base", "resp"]),
+    ("kvorum-kv", &["base", "resp", "lua", "keyspace"]),
     ("kvorum-cluster", &["base"]),
     ("kvorum-clients", &["base", "resp", "kv"]),
     (
@@ -49,7 +50,7 @@ const HOUSE: &[(&str, &[&str])] = &[
 
 /// No socket, file, thread, clock or randomness of their own.
 const PURE: &[&str] = &[
-    "base", "resp", "raft", "lua", "kv", "clients", "cluster", "node", "router",
+    "base", "resp", "raft", "lua", "keyspace", "kv", "clients", "cluster", "node", "router",
 ];
 
 /// Rooms that are as pure, in crates that are not.

@@ -15,10 +15,10 @@
 
 use std::fmt::Debug;
 
+use kvorum_keyspace::Keyspace;
 use kvorum_resp::Replies;
 
 use crate::command::Refusal;
-use crate::keyspace::Keyspace;
 use crate::limits::{COMMAND_UNITS, WORK_UNITS_AT_ONCE};
 
 const TOO_LONG: &str = "ERR this takes too long for a transaction or a session, where everything else \
@@ -69,7 +69,7 @@ impl Work for Refusal {
 pub(crate) fn finish(keyspace: &Keyspace, mut work: Box<dyn Work>, replies: &mut Replies<'_>) {
     let (mut units, mut left) = (COMMAND_UNITS, WORK_UNITS_AT_ONCE);
     while left > 0 {
-        keyspace.spent.add(units);
+        keyspace.meter().add(units);
         if work.step(units.min(left)) {
             return work.reply(replies);
         }

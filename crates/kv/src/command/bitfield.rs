@@ -9,6 +9,7 @@
 
 use std::ops::Range;
 
+use kvorum_keyspace::{Keyspace, Text};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
@@ -17,9 +18,7 @@ use crate::command::encode::{Encoder, number};
 use crate::command::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX};
 use crate::command::spec::{Flags, Group, ONE_KEY, Spec};
 use crate::command::strings::{put_made, text_or_reply};
-use crate::keyspace::Keyspace;
 use crate::limits::VALUE_BYTES_MAX;
-use crate::value::Text;
 
 const BITFIELD: u16 = 25;
 const BITFIELD_RO: u16 = 26;
@@ -270,7 +269,7 @@ fn apply_bitfield(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies
         .collect();
     let at = keyspace.locate(args.get(0));
     let reach = reach(&steps);
-    keyspace.spent.on_bytes(reach.len());
+    keyspace.meter().on_bytes(reach.len());
     let Some(old) = text_or_reply(keyspace.settled(at), replies) else {
         return;
     };

@@ -4,6 +4,7 @@
 //! key. Only BITPOS tells an absent key from an empty string, as Redis does.
 
 use bytes::Bytes;
+use kvorum_keyspace::{Keyspace, Text};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
@@ -11,9 +12,7 @@ use crate::command::encode::{Encoder, number};
 use crate::command::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX, WRONG_TYPE};
 use crate::command::spec::{Categories, Flags, Group, Keys, ONE_KEY, Spec};
 use crate::command::strings::{put_made, text, text_or_reply};
-use crate::keyspace::Keyspace;
 use crate::limits::{BITOP_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::value::Text;
 use crate::work::Work;
 
 const SETBIT: u16 = 20;
@@ -475,7 +474,7 @@ fn combined(keyspace: &Keyspace, operation: u8, keys: Args<'_>) -> Result<Vec<u8
         )));
     }
     let len = texts.iter().map(|text| text.len()).max().unwrap_or(0);
-    keyspace.spent.on_bytes(bytes + len);
+    keyspace.meter().on_bytes(bytes + len);
     let mut result = texts[0].to_vec();
     result.resize(len, 0);
     if operation == operation::NOT {

@@ -9,26 +9,24 @@
 use std::collections::BTreeSet;
 
 use kvorum_base::Prng;
+use kvorum_keyspace::collection::order::hash_in;
+use kvorum_keyspace::collection::{
+    CollectionRef, Element, Finder, HASH_BYTES, Kind, SMALL_ELEMENTS_MAX, score,
+};
+use kvorum_keyspace::{Found, Keyspace, Located, Rule, ValueRef};
 use kvorum_resp::number::{parse_integer, put_double};
 use kvorum_resp::{Args, Replies};
 
-use crate::collection::order::hash_in;
-use crate::collection::{CollectionRef, Finder, HASH_BYTES, Kind, SMALL_ELEMENTS_MAX, score};
 use crate::command::encode::Encoder;
 use crate::command::refusal::{
     INVALID_CURSOR, MUST_BE_POSITIVE, NOT_A_LONG, NOT_AN_INTEGER, OUT_OF_RANGE, Refusal,
     SLOW_PATTERN, SYNTAX, WRONG_TYPE, fixed,
 };
 use crate::glob;
-use crate::keyspace::{Found, Keyspace};
-use crate::level::Rule;
 use crate::limits::{
     COMBINED_ELEMENTS_MAX, PASSED_UNITS, PLACE_UNITS, RANDOM_MEMBERS_MAX, SCAN_COUNT_MAX,
     SORTED_BYTES_MAX,
 };
-use crate::position::Located;
-use crate::tree::Element;
-use crate::value::ValueRef;
 
 const TOO_MANY_DRAWS: Refusal = fixed("ERR one request is told at most 16384 random members");
 const _: () = assert!(RANDOM_MEMBERS_MAX == 16_384, "the text says so");
@@ -87,9 +85,9 @@ pub(super) fn find_member<'a>(
     member: &[u8],
 ) -> Option<Element<'a>> {
     if keyspace.follows(Rule::MembersInOrder) && within.is_listed() {
-        keyspace.spent.add(within.len() * PASSED_UNITS);
+        keyspace.meter().add(within.len() * PASSED_UNITS);
     }
-    finder.find(within, &keyspace.locator.member(member))
+    finder.find(within, &keyspace.locator().member(member))
 }
 
 /// Encodes a write as it was requested: its arguments are facts already, or Redis looks at the key before
@@ -159,9 +157,9 @@ pub(super) fn check_work<'a>(
         return Err(TOO_MUCH_AT_ONCE);
     }
     match is_alone {
-        true => keyspace.spent.on_elements(elements),
+        true => keyspace.meter().on_elements(elements),
         // Long members are compared again and again.
-        false => keyspace.spent.add(elements * PLACE_UNITS + bytes),
+        false => keyspace.meter().add(elements * PLACE_UNITS + bytes),
     }
     Ok(())
 }
@@ -280,7 +278,9 @@ pub(super) fn scan(keyspace: &Keyspace, args: Args<'_>, kind: Kind, replies: &mu
                 true => collection.len(),
                 false => options.count.clamp(SMALL_ELEMENTS_MAX, SCAN_COUNT_MAX),
             };
-            keyspace.spent.on_elements(looked_at.min(collection.len()));
+            keyspace
+                .meter()
+                .on_elements(looked_at.min(collection.len()));
             walk(collection, is_listed, cursor, &options, replies);
         }
         Err(refusal) => refusal.reply(replies),

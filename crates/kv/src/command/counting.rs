@@ -3,6 +3,7 @@
 //! A counter's increment is in the log, not its result: the proposer of pipelined entries does not
 //! know the value. So what can go wrong with the value is a reply of apply.
 
+use kvorum_keyspace::{Fresh, Keyspace, Lifetime};
 use kvorum_resp::number::{parse_integer, put_integer};
 use kvorum_resp::{Args, Replies};
 
@@ -13,8 +14,6 @@ use crate::command::refusal::{
 use crate::command::spec::{Categories, Flags, Group, ONE_KEY, Resolve, Spec};
 use crate::command::strings::{READ_WRITE, text_or_reply};
 use crate::decimal::Decimal;
-use crate::keyspace::{Keyspace, Lifetime};
-use crate::value::Fresh;
 
 const INCRBY: u16 = 10;
 const INCRBYFLOAT: u16 = 11;

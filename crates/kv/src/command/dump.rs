@@ -10,20 +10,18 @@
 
 use kvorum_base::crc::crc32c;
 use kvorum_base::cursor::Reader;
+use kvorum_keyspace::collection::Kind;
+use kvorum_keyspace::{Fresh, Keyspace, Lifetime, Rule, ValueRef};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
-use crate::collection::Kind;
 use crate::command::collections::member_of;
 use crate::command::encode::{Encoder, Ends, RELATIVE_MS_MAX};
 use crate::command::payload;
 use crate::command::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX, fixed};
 use crate::command::spec::{Categories, Flags, Group, ONE_KEY, Spec};
 use crate::command::strings::lifetime;
-use crate::keyspace::{Keyspace, Lifetime};
-use crate::level::Rule;
 use crate::limits::{COMBINED_ELEMENTS_MAX, VALUE_BYTES_MAX};
-use crate::value::{Fresh, ValueRef};
 
 const DUMP: u16 = 74;
 const RESTORE: u16 = 75;
@@ -78,19 +76,19 @@ fn dump(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
             TOO_LONG.reply(replies);
         }
         ValueRef::String(text) => {
-            keyspace.spent.on_bytes(2 * text.as_bytes().len());
+            keyspace.meter().on_bytes(2 * text.as_bytes().len());
             replies.bulk(&payload_of(VERSION, kind, text.as_bytes()));
         }
         ValueRef::Collection(collection) => {
             let len = collection.len().min(COMBINED_ELEMENTS_MAX);
-            keyspace.spent.on_places(len);
+            keyspace.meter().on_places(len);
             let is_listed = keyspace.follows(Rule::MembersInOrder)
                 && collection.is_listed()
                 && !collection.row().iter().map(member_of).is_sorted();
             let version = if is_listed { VERSION_LISTED } else { VERSION };
             match payload::dumped(collection, is_listed, DUMPED_BYTES_MAX) {
                 Some(value) => {
-                    keyspace.spent.on_bytes(2 * value.len());
+                    keyspace.meter().on_bytes(2 * value.len());
                     replies.bulk(&payload_of(version, kind, &value));
                 }
                 None => TOO_LARGE.reply(replies),
@@ -246,11 +244,11 @@ fn apply_restore(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<
         return replies.ok();
     };
     let keeps_order = keyspace.follows(Rule::MembersInOrder);
-    let elements = payload::elements(kind, args.get(2), &keyspace.locator, keeps_order);
+    let elements = payload::elements(kind, args.get(2), keyspace.locator(), keeps_order);
     keyspace.put_elements(at, kind, &elements);
     // They were sorted for it.
     let len = keyspace.collection_len(at);
-    keyspace.spent.on_places(len);
+    keyspace.meter().on_places(len);
     if let Lifetime::Until(deadline) = lifetime {
         keyspace.set_deadline(at, Some(deadline));
     }

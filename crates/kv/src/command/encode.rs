@@ -12,11 +12,11 @@ use std::ops::Range;
 
 use kvorum_base::cursor::{Reader, put_block, put_varint};
 use kvorum_base::{Malformed, UnixMillis};
+use kvorum_keyspace::{LEVEL_MAX, Rule};
 use kvorum_resp::Args;
 
 use crate::command::spec::Keys;
 use crate::command::{range_of, told};
-use crate::level::{LEVEL_MAX, Rule};
 
 /// How many arguments are found without allocating.
 const FEW: usize = 8;

@@ -2,13 +2,13 @@
 
 use kvorum_base::UnixMillis;
 use kvorum_base::cursor::Reader;
+use kvorum_keyspace::Keyspace;
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
 use crate::command::encode::{Encoder, Ends, RELATIVE_MS_MAX};
 use crate::command::refusal::{NOT_AN_INTEGER, Refusal, invalid_expire, printed};
 use crate::command::spec::{Categories, Flags, Group, ONE_KEY, Resolve, Spec};
-use crate::keyspace::Keyspace;
 
 const EXPIRE: u16 = 64;
 const PERSIST: u16 = 65;

@@ -5,12 +5,14 @@
 //! KVORUM.FENCEDSET key value name end number                      -> OK
 //! ```
 //!
-//! What a fence is for stands in [`fences`](crate::fences). `end` is a time in milliseconds, and with the
+//! What a fence is for stands in [`kvorum_keyspace::fences`]. `end` is a time in milliseconds, and with the
 //! name what the fence is known by. RAISE names slots as the commands of [`sweep`](super::sweep) do, and is
 //! repeated for those that are left until all are covered; only then may the first write be sent. A refusal
 //! begins with `FENCED` and the number at which the fence stands.
 
 use kvorum_base::UnixMillis;
+use kvorum_keyspace::fences::{Fenced, is_name};
+use kvorum_keyspace::{Fresh, Keyspace, Lifetime};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
@@ -18,10 +20,7 @@ use crate::command::encode::{Encoder, number};
 use crate::command::refusal::{NOT_AN_INTEGER, Refusal, STRING_TOO_LONG};
 use crate::command::spec::{Categories, Flags, Group, ONE_KEY, Spec};
 use crate::command::sweep::{self, Sweeping};
-use crate::fences::{Fenced, is_name};
-use crate::keyspace::{Keyspace, Lifetime};
 use crate::limits::{FENCE_LIFE_MS_MAX, FENCE_NAME_BYTES_MAX, FENCES_MAX, VALUE_BYTES_MAX};
-use crate::value::Fresh;
 
 const RAISE: u16 = 483;
 const SET: u16 = 484;

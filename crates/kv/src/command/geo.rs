@@ -3,15 +3,15 @@
 //! So all that can be done with a sorted set can be done with them. A place is known to less than a meter,
 //! and distances are those on a ball.
 
+use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::collection::{CollectionRef, Kind};
 use kvorum_resp::{Args, Replies};
 
-use crate::collection::{CollectionRef, Kind};
 use crate::command::collections::look;
 use crate::command::encode::Encoder;
 use crate::command::refusal::{NOT_A_FLOAT, Refusal, SYNTAX, fixed};
 use crate::command::sorted::{ZADD, apply_zadd, how, parse_score};
 use crate::command::spec::{Categories, Family, Flags, Group, ONE_KEY, Spec};
-use crate::keyspace::Keyspace;
 
 mod cells;
 mod search;
@@ -118,7 +118,7 @@ fn resolve_geoadd(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> 
 
 /// Where a member is, if it is there.
 fn find_place(keyspace: &Keyspace, set: CollectionRef<'_>, member: &[u8]) -> Option<Place> {
-    set.score_of(&keyspace.locator, member).map(place_of)
+    set.score_of(keyspace.locator(), member).map(place_of)
 }
 
 /// A distance with four digits behind the point.
@@ -165,7 +165,7 @@ fn geohash(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) else {
         return;
     };
-    keyspace.spent.on_places(args.len() as u64 - 2);
+    keyspace.meter().on_places(args.len() as u64 - 2);
     replies.array(args.len() - 2);
     for member in args.iter().skip(2) {
         let Some(place) = find_place(keyspace, set, member) else {
@@ -186,7 +186,7 @@ fn geopos(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) else {
         return;
     };
-    keyspace.spent.on_places(args.len() as u64 - 2);
+    keyspace.meter().on_places(args.len() as u64 - 2);
     replies.array(args.len() - 2);
     for member in args.iter().skip(2) {
         match find_place(keyspace, set, member) {

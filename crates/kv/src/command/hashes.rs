@@ -1,9 +1,10 @@
 //! Hashes: fields with values under one key.
 
+use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::collection::{CollectionRef, Element, Finder, Kind};
 use kvorum_resp::number::{parse_integer, put_integer};
 use kvorum_resp::{Args, Replies};
 
-use crate::collection::{CollectionRef, Finder, Kind};
 use crate::command::collections::{
     Draws, as_it_is, find_member, integer, look, member_of, scan, settle, take_out,
 };
@@ -14,8 +15,6 @@ use crate::command::refusal::{
 use crate::command::spec::{Categories, Family, Flags, Group, ONE_KEY, Spec};
 use crate::command::strings::READ_WRITE;
 use crate::decimal::Decimal;
-use crate::keyspace::Keyspace;
-use crate::tree::Element;
 
 const HSET: u16 = 102;
 const HMSET: u16 = 103;
@@ -354,7 +353,7 @@ fn hlen(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
 
 fn hgetall(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     if let Some(hash) = look(keyspace, args.get(1), Kind::Hash, replies) {
-        keyspace.spent.on_elements(hash.len());
+        keyspace.meter().on_elements(hash.len());
         replies.map(hash.len() as usize);
         for element in hash.row().iter() {
             replies.bulk(member_of(element));
@@ -370,7 +369,7 @@ fn tell_all(
     part: impl Fn(Element<'_>) -> &[u8],
 ) {
     if let Some(hash) = look(keyspace, args.get(1), Kind::Hash, replies) {
-        keyspace.spent.on_elements(hash.len());
+        keyspace.meter().on_elements(hash.len());
         replies.array(hash.len() as usize);
         for element in hash.row().iter() {
             replies.bulk(part(element));
@@ -394,11 +393,11 @@ fn hrandfield(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let Some(hash) = look(keyspace, args.get(1), Kind::Hash, replies) else {
         return;
     };
-    let mut chance = keyspace.chance(keyspace.locate(args.get(1)).position.slot());
+    let mut chance = keyspace.chance(keyspace.locate(args.get(1)).slot());
     let Some(places) = draws.places(hash.len(), &mut chance, replies) else {
         return;
     };
-    keyspace.spent.on_places(places.len() as u64);
+    keyspace.meter().on_places(places.len() as u64);
     let drawn = places.iter().filter_map(|place| hash.row().get(*place));
     if let Draws::One = draws {
         return tell(drawn.map(member_of).next(), replies);

@@ -10,6 +10,7 @@
 //! in the log: key | for each element that can raise a register: register, 2 LE | count 1 |
 //! ```
 
+use kvorum_keyspace::{Fresh, Keyspace, Lifetime, Text};
 use kvorum_resp::{Args, Replies};
 
 use crate::command::collections::as_it_is;
@@ -17,9 +18,7 @@ use crate::command::encode::Encoder;
 use crate::command::refusal::{Refusal, WRONG_TYPE, fixed};
 use crate::command::spec::{ALL_KEYS, Categories, Family, Flags, Group, ONE_KEY, Spec};
 use crate::command::strings::{text, text_or_reply};
-use crate::keyspace::{Keyspace, Lifetime};
 use crate::limits::BITOP_BYTES_MAX;
-use crate::value::{Fresh, Text};
 
 mod registers;
 
@@ -140,7 +139,7 @@ fn apply_pfadd(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_
         Ok(raised) => raised,
         Err(refusal) => return refusal.reply(replies),
     };
-    keyspace.spent.add(units);
+    keyspace.meter().add(units);
     let Some(counter) = counter else {
         return replies.integer(0);
     };
@@ -185,7 +184,7 @@ fn merged<'a>(
     keys: impl Iterator<Item = &'a [u8]>,
 ) -> Result<(Vec<u8>, bool), Refusal> {
     let (mut highest, mut is_dense, mut bytes) = (vec![0; REGISTERS], false, 0);
-    keyspace.spent.add(REGISTERS as u64);
+    keyspace.meter().add(REGISTERS as u64);
     for key in keys {
         let Some(text) = text(keyspace.get(key)).map_err(|_| WRONG_TYPE)? else {
             continue;
@@ -195,7 +194,7 @@ fn merged<'a>(
         if bytes > BITOP_BYTES_MAX {
             return Err(TOO_MUCH_AT_ONCE);
         }
-        keyspace.spent.add(text.as_bytes().len() as u64);
+        keyspace.meter().add(text.as_bytes().len() as u64);
         registers.raise_all(&mut highest)?;
         is_dense |= registers.is_dense();
     }
@@ -224,7 +223,7 @@ fn counted(keyspace: &Keyspace, key: &[u8]) -> Result<i64, Refusal> {
         return Ok(count);
     }
     let mut highest = vec![0; REGISTERS];
-    keyspace.spent.add(2 * REGISTERS as u64);
+    keyspace.meter().add(2 * REGISTERS as u64);
     registers.raise_all(&mut highest)?;
     Ok(estimate(&highest))
 }
@@ -254,7 +253,7 @@ fn apply_pfmerge(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<
     match counter {
         Err(refusal) => refusal.reply(replies),
         Ok(counter) => {
-            keyspace.spent.add(counter.units());
+            keyspace.meter().add(counter.units());
             let lifetime = match old {
                 Some(_) => Lifetime::AsBefore,
                 None => Lifetime::Endless,

@@ -1,12 +1,12 @@
 //! Keys, whatever they hold.
 
 use kvorum_base::name::by_sign;
+use kvorum_keyspace::Keyspace;
 use kvorum_resp::{Args, Replies};
 
 use crate::command::encode::Encoder;
 use crate::command::refusal::{Refusal, SYNTAX};
 use crate::command::spec::{ALL_KEYS, Categories, Flags, Group, ONE_KEY, Spec};
-use crate::keyspace::Keyspace;
 use crate::limits::REMOVED_AT_ONCE;
 
 const DEL: u16 = 96;
@@ -135,7 +135,7 @@ pub(super) fn database(args: Args<'_>) -> u8 {
 fn dbsize(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let len = keyspace.len_of(database(args), keyspace.served());
     // Those that have expired and are not removed yet are counted one by one.
-    (keyspace.spent).on_elements(keyspace.keys.len() - keyspace.hidden_keys - keyspace.len());
+    keyspace.meter().on_elements(keyspace.expired_len());
     replies.integer(len as i64);
 }
 

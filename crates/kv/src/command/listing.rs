@@ -10,20 +10,15 @@
 
 use std::sync::Arc;
 
-use kvorum_base::name::{by_sign, database_of, key_of, parts_of};
+use kvorum_base::name::{by_sign, parts_of};
 use kvorum_base::{Slot, SlotSet, UnixMillis};
+use kvorum_keyspace::{KeyBucket, KeyWalk, Keyspace, Position, StoredKey};
 use kvorum_resp::{Args, Replies};
 
 use crate::command::refusal::Refusal;
 use crate::command::spec::{Categories, Group, Spec};
-use crate::directory::{Bucket, Item, Walk};
-use crate::entry::Entry;
 use crate::glob::Trial;
-use crate::keyspace::Keyspace;
-use crate::limits::{
-    EXPIRED_PASSED_MAX, KEY_BYTES_MAX, KEYS_REPLY_BYTES_MAX, SCRIPT_UNITS_MAX, TOO_MANY_KEYS,
-};
-use crate::position::Position;
+use crate::limits::{KEY_BYTES_MAX, KEYS_REPLY_BYTES_MAX, SCRIPT_UNITS_MAX, TOO_MANY_KEYS};
 use crate::work::Work;
 
 const KEYS: u16 = 252;
@@ -72,9 +67,9 @@ const UNITS_PER_KEY_PASSED: u64 = 15;
 /// The keys that match, as they are found.
 #[derive(Debug)]
 pub(super) struct Matching {
-    walk: Walk<Entry>,
+    walk: KeyWalk,
     /// The bucket at hand, the next item in it, and how far the pattern is with that.
-    bucket: Option<(Arc<Bucket<Entry>>, usize)>,
+    bucket: Option<(KeyBucket, usize)>,
     trial: Trial,
     /// The slots to look at; of those that were served when it began.
     slots: Arc<SlotSet>,
@@ -107,9 +102,9 @@ impl Matching {
         let pattern = (pattern != b"*" && !is_long).then(|| pattern.to_vec());
         // Each byte of a key may meet each of the pattern.
         let steps = pattern.as_ref().map_or(0, |pattern| pattern.len() as u64);
-        let units = (keyspace.keys.len() + 1).saturating_mul(UNITS_PER_KEY);
+        let units = (keyspace.stored_len() + 1).saturating_mul(UNITS_PER_KEY);
         Self {
-            walk: keyspace.keys.walk(),
+            walk: keyspace.walk(),
             bucket: None,
             trial: Trial::default(),
             slots,
@@ -120,16 +115,16 @@ impl Matching {
             found: Vec::new(),
             count: 0,
             refusal: is_long.then_some(LONG_PATTERN),
-            units: units.saturating_add(steps.saturating_mul(keyspace.key_bytes)),
-            bytes: keyspace.key_bytes.min(KEYS_REPLY_BYTES_MAX as u64),
+            units: units.saturating_add(steps.saturating_mul(keyspace.stored_bytes())),
+            bytes: keyspace.stored_bytes().min(KEYS_REPLY_BYTES_MAX as u64),
         }
     }
 
     /// Looks at a key; false if the units were not enough, and it is to be gone on with.
-    fn look_at(&mut self, item: &Item<Entry>, left: &mut u64) -> bool {
-        let (entry, slot) = (&item.value, item.position.slot());
-        let has_ended = entry.deadline().is_some_and(|end| end < self.clock);
-        let (database, key) = parts_of(entry.key());
+    fn look_at(&mut self, stored: StoredKey<'_>, left: &mut u64) -> bool {
+        let slot = stored.position().slot();
+        let has_ended = stored.is_expired_at(self.clock);
+        let (database, key) = parts_of(stored.name());
         let is_there = self.slots.contains(slot) && !has_ended && database == self.database;
         let is_match = match &self.pattern {
             Some(pattern) if is_there => self.trial.go_on(pattern, key, left),
@@ -160,16 +155,16 @@ impl Matching {
 pub(crate) fn keys_at_once(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let mut matching = Matching::new(keyspace, args.get(1), None);
     let mut left = SCRIPT_UNITS_MAX;
-    for item in keyspace.keys.range(Position::first_of(Slot(0))) {
+    for stored in keyspace.keys_from(Position::first_of(Slot(0))) {
         if left == 0 || matching.refusal.is_some() {
             break;
         }
-        matching.look_at(item, &mut left);
+        matching.look_at(stored, &mut left);
     }
     if left == 0 {
         matching.refuse("ERR to look at all keys takes longer than a script may");
     }
-    keyspace.spent.add(SCRIPT_UNITS_MAX - left);
+    keyspace.meter().add(SCRIPT_UNITS_MAX - left);
     matching.reply(replies);
 }
 
@@ -182,13 +177,13 @@ impl Work for Matching {
             let Some((bucket, mut at)) = bucket else {
                 return true;
             };
-            let items = bucket.items();
-            while left > 0 && at < items.len() && self.refusal.is_none() {
-                at += usize::from(self.look_at(&items[at], &mut left));
+            let len = bucket.keys_len();
+            while left > 0 && at < len && self.refusal.is_none() {
+                at += usize::from(self.look_at(bucket.key(at), &mut left));
             }
             if self.refusal.is_some() {
-                left = left.saturating_sub((items.len() as u64 + 1) * UNITS_PER_KEY_PASSED);
-            } else if at < items.len() {
+                left = left.saturating_sub((len as u64 + 1) * UNITS_PER_KEY_PASSED);
+            } else if at < len {
                 self.bucket = Some((bucket, at));
             } else {
                 left = left.saturating_sub(UNITS_PER_KEY);
@@ -240,48 +235,4 @@ pub(super) fn chance_of(text: &[u8]) -> Result<u64, Refusal> {
     let digits = std::str::from_utf8(text).ok();
     let chance = digits.and_then(|digits| digits.parse().ok());
     chance.ok_or_else(|| Refusal::new("ERR the chance is not a number of 64 bits"))
-}
-
-impl Keyspace {
-    /// Some key that a database has in these slots, by this chance: each slot as likely as it has keys, and
-    /// within it the first from some position on. Positions are hashes, so no key is passed over for ever.
-    /// O(slots), and where other databases are larger in the number of their keys in one slot.
-    pub(crate) fn some_key(&self, database: u8, slots: &SlotSet, chance: u64) -> Option<&[u8]> {
-        let held: Vec<(Slot, u64)> = self.held_of(database, slots).collect();
-        let total: u64 = held.iter().map(|(_, keys)| keys).sum();
-        let mut place = chance.checked_rem(total)?;
-        let drawn = held.iter().position(|(_, keys)| {
-            let is_here = place < *keys;
-            place = place.wrapping_sub(if is_here { 0 } else { *keys });
-            is_here
-        })?;
-        let (first, last) = Position::range_of(held[drawn].0);
-        let from =
-            Position(first.0 | chance.wrapping_mul(0x9e37_79b9_7f4a_7c15) & (first.0 ^ last.0));
-        // To the end of the slot, around to its begin, and if all of it has ended to the slots behind and
-        // before. Those that are not asked for are not looked at: they may have all other keys.
-        let within = |from: Position, to: Position| {
-            let items = self.keys.range(from);
-            let items = items.take_while(move |item| item.position <= to);
-            items.filter(move |item| database_of(item.value.key()) == database)
-        };
-        let others = held[drawn + 1..].iter().chain(&held[..drawn]);
-        let others = others.flat_map(|(other, _)| {
-            let (first, last) = Position::range_of(*other);
-            within(first, last)
-        });
-        let found = (self.first_there(within(from, last)))
-            .or_else(|| self.first_there(within(first, from)))
-            .or_else(|| self.first_there(others));
-        found.map(|item| key_of(item.value.key()))
-    }
-
-    /// The first of these that has not ended, if it is not far.
-    fn first_there<'a>(
-        &self,
-        items: impl Iterator<Item = &'a Item<Entry>>,
-    ) -> Option<&'a Item<Entry>> {
-        let mut near = items.take(EXPIRED_PASSED_MAX);
-        near.find(|item| !self.is_expired(&item.value))
-    }
 }

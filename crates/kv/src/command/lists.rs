@@ -2,16 +2,15 @@
 
 use std::ops::Range;
 
+use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::collection::{CollectionRef, Kind, LEAF_ELEMENTS_MAX};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
-use crate::collection::{CollectionRef, Kind};
 use crate::command::collections::{amount, as_it_is, integer, look, settle, signed};
 use crate::command::encode::Encoder;
 use crate::command::refusal::{Refusal, SYNTAX, fixed, wrong_arity};
 use crate::command::spec::{Categories, Family, Flags, Group, ONE_KEY, Spec};
-use crate::keyspace::Keyspace;
-use crate::tree::LEAF_ELEMENTS_MAX;
 
 mod blocking;
 mod moving;
@@ -297,7 +296,7 @@ pub(super) fn pop<const IS_TAIL: bool>(
     };
     let taken = count.unwrap_or(1).min(list.len());
     let from = if IS_TAIL { list.len() - taken } else { 0 };
-    keyspace.spent.on_elements(taken);
+    keyspace.meter().on_elements(taken);
     let mut elements: Vec<&[u8]> = values(list, from..from + taken).collect();
     if IS_TAIL {
         elements.reverse();
@@ -316,9 +315,9 @@ pub(super) fn pop<const IS_TAIL: bool>(
 /// are looked at.
 fn count_search(keyspace: &Keyspace, list: CollectionRef<'_>, elements: u64, value: &[u8]) {
     let bytes = elements.saturating_mul(value.len() as u64);
-    keyspace.spent.on_elements(elements);
+    keyspace.meter().on_elements(elements);
     keyspace
-        .spent
+        .meter()
         .on_bytes(bytes.min(list.row().bytes()) as usize);
 }
 
@@ -493,7 +492,7 @@ fn lrange(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     };
     if let Some(list) = look(keyspace, args.get(1), Kind::List, replies) {
         let places = places_of(start, end, list.len());
-        keyspace.spent.on_elements(places.end - places.start);
+        keyspace.meter().on_elements(places.end - places.start);
         replies.array((places.end - places.start) as usize);
         values(list, places).for_each(|value| replies.bulk(value));
     }

@@ -54,6 +54,7 @@ mod waiting;
 use kvorum_base::name::key_of;
 use kvorum_base::slot::slot_of;
 use kvorum_base::{Slot, SlotSet};
+use kvorum_keyspace::Keyspace;
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
@@ -61,7 +62,7 @@ use crate::command::encode::Decoded;
 use crate::command::refusal::OUT_OF_MEMORY;
 use crate::command::spec::{Keys, Run, Spec, Spread};
 use crate::command::transaction::takes_memory;
-use crate::keyspace::Keyspace;
+use crate::events;
 use crate::limits::{BEGIN_UNITS, COMMAND_UNITS, KEY_BYTES_MAX, KEYLESS_UNITS};
 use crate::work::{self, Work};
 
@@ -214,7 +215,7 @@ pub fn finds_nothing(spec: &Spec, args: Args<'_>, keyspace: &Keyspace) -> bool {
 
 /// Answers a read. Anything else is answered with an error.
 pub fn read(spec: &Spec, args: Args<'_>, keyspace: &Keyspace, replies: &mut Replies<'_>) {
-    keyspace.spent.add(units_of(spec));
+    keyspace.meter().add(units_of(spec));
     match spec.run {
         Run::Read(read) => read(keyspace, args, replies),
         Run::Long(begin) => work::finish(keyspace, begin(keyspace, args), replies),
@@ -230,7 +231,7 @@ pub fn read(spec: &Spec, args: Args<'_>, keyspace: &Keyspace, replies: &mut Repl
 pub fn begin(spec: &Spec, args: Args<'_>, keyspace: &Keyspace) -> Option<Box<dyn Work>> {
     match spec.run {
         Run::Long(begin) => {
-            keyspace.spent.add(BEGIN_UNITS);
+            keyspace.meter().add(BEGIN_UNITS);
             Some(begin(keyspace, args))
         }
         _ => None,
@@ -304,6 +305,23 @@ impl<'a> Command<'a> {
         sweep::swept_slots(self.spec, args)?.ok()
     }
 
+    /// Whether it changes keys without naming them.
+    #[must_use]
+    pub fn changes_all(&self) -> bool {
+        self.spec().spread() == Spread::All
+    }
+
+    /// The first slot of its keys that is not served here: then it must not be applied.
+    #[must_use]
+    pub fn slot_not_served(&self, keyspace: &Keyspace) -> Option<Slot> {
+        let is_elsewhere = |slot: &Slot| !keyspace.served().contains(*slot);
+        let mut slots = self.keys().map(slot_of);
+        slots.find(is_elsewhere).or_else(|| {
+            let swept = self.swept_slots()?;
+            swept.iter().find(is_elsewhere)
+        })
+    }
+
     /// Begins it, if it is a read that may take long.
     #[must_use]
     pub fn begin(&self, keyspace: &Keyspace) -> Option<Box<dyn Work>> {
@@ -322,19 +340,19 @@ impl<'a> Command<'a> {
 }
 
 pub(crate) fn run(spec: &Spec, keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
-    keyspace.spent.add(units_of(spec));
+    keyspace.meter().add(units_of(spec));
     if keyspace.is_full() && takes_memory(keyspace, spec, args) {
         return OUT_OF_MEMORY.reply(replies);
     }
     match spec.run {
         Run::Write { apply, .. } => {
-            let before = keyspace.before_events(spec, args);
+            let before = events::look_before(keyspace, spec, args);
             apply(keyspace, args, replies);
             if let Some(before) = before {
-                keyspace.note_changes(spec, args, &before);
+                events::note_changes(keyspace, spec, args, &before);
             }
             if spec.keys == Keys::None {
-                keyspace.aftermath.removed_unnamed |=
+                keyspace.aftermath_mut().removed_unnamed |=
                     spec.spread() == Spread::All || sweep::is_logged_sweep(spec);
             }
         }

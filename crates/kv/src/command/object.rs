@@ -3,17 +3,15 @@
 //! Redis tells by OBJECT ENCODING in which of its forms a value is. kvorum has forms of its own; tools expect
 //! Redis's names, so they are told what Redis would choose for a value that was set as a whole.
 
+use kvorum_keyspace::collection::{CollectionRef, Element, Kind, score};
+use kvorum_keyspace::{Keyspace, ValueRef};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
-use crate::collection::{CollectionRef, Kind, score};
 use crate::command::collections::member_of;
 use crate::command::introspect::help;
 use crate::command::refusal::{NOT_AN_INTEGER, SYNTAX};
 use crate::command::spec::{Categories, Flags, Group, NodeCommand, SECOND_KEY, Spec};
-use crate::keyspace::Keyspace;
-use crate::tree::Element;
-use crate::value::ValueRef;
 
 const ENCODING: u16 = 76;
 const FREQ: u16 = 77;

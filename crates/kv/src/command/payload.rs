@@ -17,13 +17,12 @@ use std::collections::BTreeSet;
 
 use kvorum_base::Malformed;
 use kvorum_base::cursor::{Reader, put_block};
+use kvorum_keyspace::Locator;
+use kvorum_keyspace::collection::{self, CollectionRef, Element, Kind, order, put, score};
 
-use crate::collection::{Collection, CollectionRef, Edit, Kind, order, score};
 use crate::command::collections::member_of;
 use crate::command::encode::number;
 use crate::limits::{COMBINED_ELEMENTS_MAX, LISTED_MEMBERS_MAX};
-use crate::position::Locator;
-use crate::tree::{Element, put};
 
 const SCORE_BYTES: usize = 8;
 
@@ -117,12 +116,7 @@ pub(super) fn is_valid_listed(kind: Kind, bytes: &[u8]) -> bool {
 fn is_stream(bytes: &[u8]) -> bool {
     let locator = Locator::new([0; 16]);
     let leaf = elements(Kind::Stream, bytes, &locator, false);
-    if !CollectionRef::empty(Kind::Stream).fits(&locator, 0, 0, &leaf) {
-        return false;
-    }
-    let mut edit = Edit::new(Collection::new(Kind::Stream), &locator);
-    edit.splice(0, 0, &leaf);
-    edit.view().as_stream().is_sound()
+    collection::is_stream(&locator, &leaf)
 }
 
 /// The elements of bytes that are valid, as they lie in a leaf.

@@ -6,6 +6,7 @@
 use std::borrow::Cow;
 
 use kvorum_base::name::{DATABASES, key_of, name_of};
+use kvorum_keyspace::{Keyspace, ValueRef};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
@@ -13,8 +14,6 @@ use crate::command::encode::Encoder;
 use crate::command::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX};
 use crate::command::spec::{Categories, Flags, Group, ONE_KEY, Spec};
 use crate::command::subsequence::TWO_KEYS;
-use crate::keyspace::Keyspace;
-use crate::value::ValueRef;
 
 const RENAME: u16 = 72;
 
@@ -174,10 +173,10 @@ fn apply_rename(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'
     if let (ValueRef::String(text), true) = (found.value, is_copy) {
         // Both share it, and the first of them that is changed copies it.
         let bytes = text.as_bytes().len();
-        keyspace.spent.on_bytes(bytes);
+        keyspace.meter().on_bytes(bytes);
     }
     let is_met = keyspace.settled(to).is_none() || !if_absent;
-    if is_met && from.key != to.key {
+    if is_met && from.key() != to.key() {
         keyspace.put_copy(from, to);
         if !is_copy {
             keyspace.remove(from);

@@ -10,6 +10,7 @@
 use kvorum_base::Slot;
 use kvorum_base::name::parts_of;
 use kvorum_base::slot::SLOT_COUNT;
+use kvorum_keyspace::{Keyspace, Position, ValueRef};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, ArgsBuf, Replies};
 
@@ -17,10 +18,7 @@ use crate::command::refusal::{INVALID_CURSOR, NOT_AN_INTEGER, Refusal, SLOW_PATT
 use crate::command::spec::{Categories, Group, Spec};
 use crate::command::sweep;
 use crate::glob;
-use crate::keyspace::Keyspace;
 use crate::limits::SCAN_COUNT_MAX;
-use crate::position::Position;
-use crate::value::ValueRef;
 
 const SCAN: u16 = 128;
 
@@ -149,21 +147,20 @@ pub(super) fn walk(keyspace: &Keyspace, request: &Request<'_>, replies: &mut Rep
     let mut keys: Vec<&[u8]> = Vec::new();
     let (mut looked_at, mut last, mut next) = (0, request.from.cursor(), request.beyond);
     let mut steps = glob::STEPS_AT_ONCE;
-    for item in keyspace.keys.range(request.from) {
-        if item.position.slot() > request.last_slot {
+    for stored in keyspace.keys_from(request.from) {
+        if stored.position().slot() > request.last_slot {
             break;
         }
-        let cursor = item.position.cursor();
+        let cursor = stored.position().cursor();
         if looked_at >= request.count && cursor != last {
             next = cursor;
             break;
         }
         (looked_at, last) = (looked_at + 1, cursor);
-        let entry = &item.value;
-        let is_wanted = keyspace.served().contains(item.position.slot())
-            && !keyspace.is_expired(entry)
-            && request.is_of_type(entry.value());
-        let Some(key) = request.key_of(entry.key()).filter(|_| is_wanted) else {
+        let is_wanted = keyspace.served().contains(stored.position().slot())
+            && !stored.is_expired_at(keyspace.expiry_clock())
+            && request.is_of_type(stored.value());
+        let Some(key) = request.key_of(stored.name()).filter(|_| is_wanted) else {
             continue;
         };
         let is_match = match request.pattern {
@@ -176,7 +173,7 @@ pub(super) fn walk(keyspace: &Keyspace, request: &Request<'_>, replies: &mut Rep
             None => return SLOW_PATTERN.reply(replies),
         }
     }
-    keyspace.spent.on_elements(looked_at);
+    keyspace.meter().on_elements(looked_at);
     replies.array(2);
     replies.bulk(next.to_string().as_bytes());
     replies.array(keys.len());

@@ -8,6 +8,7 @@
 //! ```
 
 use kvorum_base::name::{DATABASES, database_of};
+use kvorum_keyspace::Keyspace;
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
@@ -17,7 +18,6 @@ use crate::command::refusal::{NOT_AN_INTEGER, Refusal, fixed};
 use crate::command::spec::{
     Categories, Flags, Group, Keys, NodeCommand, ON_ALL_NODES, ScriptCommand, Spec,
 };
-use crate::keyspace::Keyspace;
 use crate::limits::SCRIPT_TEXT_BYTES_MAX;
 use crate::script::{self, Access, Asked};
 

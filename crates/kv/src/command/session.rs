@@ -13,6 +13,7 @@
 use bytes::Bytes;
 use kvorum_base::cursor::Reader;
 use kvorum_base::{Malformed, SessionId, UnixMillis};
+use kvorum_keyspace::{Keyspace, NotRun, Once, Token, hash};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies, replay_stored};
 
@@ -21,13 +22,9 @@ use crate::command::refusal::{CROSSSLOT, NOT_AN_INTEGER, OUT_OF_MEMORY, Refusal}
 use crate::command::spec::{ALL_KEYS, Categories, Flags, Group, Keys, Spec};
 use crate::command::transaction::takes_memory;
 use crate::command::{KeysOf, find, keys_of, resolve_into, run, slot_of_keys, table};
-use crate::hash;
-use crate::keyspace::Keyspace;
 use crate::limits::{
     KEPT_REPLY_BYTES_MAX, SESSION_LIFE_MS_DEFAULT, SESSION_LIFE_MS_MAX, SESSIONS_MAX,
 };
-use crate::rows::{NotRun, Once};
-use crate::session::Token;
 
 const SESSION: u16 = 160;
 const ONCE: u16 = 161;
@@ -193,7 +190,7 @@ fn apply_once(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
         panic!("a session's command without a key: '{}'", inner.name);
     };
     let once = Once {
-        slot: keyspace.locate(key).position.slot(),
+        slot: keyspace.locate(key).slot(),
         token: head.token,
         sequence: head.sequence,
         command_hash: head.command_hash,
@@ -217,7 +214,7 @@ fn apply_once(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
             );
             // The first to ask gets all of it: what was taken out is nowhere else any more.
             replay(&stored, replies);
-            keyspace.spent.add(stored.len() as u64);
+            keyspace.meter().add(stored.len() as u64);
             let room = match was_full {
                 true => keyspace.room_since(bytes_before),
                 false => KEPT_REPLY_BYTES_MAX,
@@ -229,7 +226,7 @@ fn apply_once(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
             keyspace.record(once, kept(stored));
         }
         Err(NotRun::Answered(reply)) => {
-            keyspace.spent.add(reply.len() as u64);
+            keyspace.meter().add(reply.len() as u64);
             replay(&reply, replies);
         }
         Err(not_run) => refuse(&not_run, once, keyspace.clock(), replies),

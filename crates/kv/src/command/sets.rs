@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use kvorum_keyspace::collection::order::{arranged, integer_in};
+use kvorum_keyspace::collection::{CollectionRef, Element, Finder, HASH_BYTES, Kind};
+use kvorum_keyspace::{Keyspace, Rule};
 use kvorum_resp::{Args, Replies};
 
-use crate::collection::order::{arranged, integer_in};
-use crate::collection::{CollectionRef, Finder, Kind};
 use crate::command::collections::{
     Draws, TOO_MUCH_REMOVED, amount, as_it_is, at_least, check_work, distinct, find_member,
     is_looked_for, look, may_take_out, member_of, scan, settle, take_out,
@@ -17,10 +18,7 @@ use crate::command::spec::{
     ALL_KEYS, Apply, COUNTED_KEYS, Categories, Family, Flags, Group, ONE_KEY, Read, Resolve, Spec,
     TWO_KEYS,
 };
-use crate::keyspace::Keyspace;
-use crate::level::Rule;
 use crate::limits::LISTED_MEMBERS_MAX;
-use crate::tree::Element;
 
 const SADD: u16 = 145;
 const SREM: u16 = 146;
@@ -238,13 +236,13 @@ fn apply_spop(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
     let Some(set) = look(keyspace, args.get(0), Kind::Set, replies) else {
         return;
     };
-    let mut chance = keyspace.chance_of_write(at.position.slot());
+    let mut chance = keyspace.chance_of_write(at.slot());
     let taken = count.unwrap_or(1).min(len);
     if !may_take_out(taken, len) {
         return TOO_MUCH_REMOVED.reply(replies);
     }
     let places = distinct(len, taken, &mut chance);
-    keyspace.spent.on_places(places.len() as u64);
+    keyspace.meter().on_places(places.len() as u64);
     match count {
         Some(_) => replies.set(places.len()),
         None if len == 0 => replies.null(),
@@ -333,7 +331,9 @@ fn sets<'a>(
         .collect::<Option<_>>()?;
     match &sets[..] {
         // Nothing is combined.
-        [alone] if is_told && operation != INTERSECTION => keyspace.spent.on_elements(alone.len()),
+        [alone] if is_told && operation != INTERSECTION => {
+            keyspace.meter().on_elements(alone.len());
+        }
         _ => {
             if let Err(refusal) = check_work(keyspace, sets.iter().copied()) {
                 refusal.reply(replies);
@@ -401,7 +401,7 @@ fn tell<const OPERATION: u8>(keyspace: &Keyspace, args: Args<'_>, replies: &mut 
         let found = combined(keyspace, &sets, OPERATION, usize::MAX);
         replies.set(found.len());
         for key in found {
-            replies.bulk(&key[crate::collection::HASH_BYTES..]);
+            replies.bulk(&key[HASH_BYTES..]);
         }
     }
 }
@@ -464,11 +464,11 @@ fn srandmember(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let Some(set) = look(keyspace, args.get(1), Kind::Set, replies) else {
         return;
     };
-    let mut chance = keyspace.chance(keyspace.locate(args.get(1)).position.slot());
+    let mut chance = keyspace.chance(keyspace.locate(args.get(1)).slot());
     let Some(places) = draws.places(set.len(), &mut chance, replies) else {
         return;
     };
-    keyspace.spent.on_places(places.len() as u64);
+    keyspace.meter().on_places(places.len() as u64);
     match draws {
         Draws::One if places.is_empty() => return replies.null(),
         Draws::One => {}

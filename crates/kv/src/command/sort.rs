@@ -14,20 +14,17 @@ use std::ops::Range;
 use kvorum_base::Slot;
 use kvorum_base::name::{database_of, name_of};
 use kvorum_base::slot::{slot_of, slot_of_key};
+use kvorum_keyspace::collection::{CollectionRef, Element, Finder, Kind, put, score};
+use kvorum_keyspace::{Keyspace, Rule, Text, ValueRef};
 use kvorum_resp::{Args, Replies};
 
-use crate::collection::{CollectionRef, Finder, Kind, score};
 use crate::command::collections::{as_it_is, find_member, integer, member_of};
 use crate::command::encode::Encoder;
 use crate::command::refusal::{Refusal, SYNTAX, WRONG_TYPE, fixed};
 use crate::command::spec::{Categories, Flags, Group, KeyHint, Keys, ONE_KEY, Spec};
 use crate::command::stored_key;
 use crate::command::strings::reply_text;
-use crate::keyspace::Keyspace;
-use crate::level::Rule;
 use crate::limits::{COMBINED_ELEMENTS_MAX, KEY_BYTES_MAX, SORTED_BYTES_MAX};
-use crate::tree::{Element, put};
-use crate::value::{Text, ValueRef};
 
 const SORT: u16 = 205;
 const SORT_RO: u16 = 206;
@@ -264,8 +261,8 @@ impl<'k> Looker<'k> {
     /// Takes what is to be looked at from the allowance, and counts it.
     fn spend(&mut self, looks: u64, bytes: usize) -> Result<(), Refusal> {
         self.allowance.spend(looks, bytes)?;
-        self.keyspace.spent.on_places(looks);
-        self.keyspace.spent.on_bytes(bytes);
+        self.keyspace.meter().on_places(looks);
+        self.keyspace.meter().on_bytes(bytes);
         Ok(())
     }
 
@@ -403,10 +400,10 @@ fn sorted<'k>(
     looker: &mut Looker<'k>,
 ) -> Result<Vec<&'k [u8]>, Refusal> {
     let (kind, row) = (source.kind(), source.row());
-    let sums = row.sums();
-    let bytes = usize::try_from(sums.bytes).unwrap_or(usize::MAX);
-    looker.spend(sums.count, bytes)?;
-    let (mut weighed, mut are_numbers) = (Vec::with_capacity(sums.count as usize), true);
+    let len = row.len();
+    let bytes = usize::try_from(row.bytes()).unwrap_or(usize::MAX);
+    looker.spend(len, bytes)?;
+    let (mut weighed, mut are_numbers) = (Vec::with_capacity(len as usize), true);
     for element in row.iter().map(|element| element_of(kind, element)) {
         let text = match request.by {
             None => Some(element),
@@ -428,7 +425,7 @@ fn sorted<'k>(
     } else {
         weighed.sort_by(|one, other| one.weight().cmp(&other.weight()));
     }
-    let Range { start, end } = request.places(sums.count);
+    let Range { start, end } = request.places(len);
     let asked = &weighed[start as usize..end as usize];
     Ok(asked.iter().map(|one| one.element).collect())
 }
@@ -449,7 +446,7 @@ fn results<'k>(
         }
         Some(_) => return Err(WRONG_TYPE),
     };
-    let is_scripted = keyspace.scripts.is_running() && keyspace.follows(Rule::ScriptsOf72);
+    let is_scripted = keyspace.is_in_script() && keyspace.follows(Rule::ScriptsOf72);
     if request.is_unsorted && (stores || is_scripted) && source.kind() == Kind::Set {
         // A set has no order that could be kept, so Redis gives it one.
         (request.is_unsorted, request.is_text, request.by) = (false, true, None);

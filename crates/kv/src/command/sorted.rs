@@ -1,9 +1,10 @@
 //! Sorted sets: members in the order of their scores, and of their bytes where scores are equal.
 
 use kvorum_base::name::key_of;
+use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::collection::{CollectionRef, Element, Kind, score};
 use kvorum_resp::{Args, Replies};
 
-use crate::collection::{CollectionRef, Kind, score};
 use crate::command::collections::{
     Draws, TOO_MUCH_REMOVED, amount, as_it_is, look, may_take_out, scan, settle,
 };
@@ -11,8 +12,6 @@ use crate::command::encode::{Encoder, number};
 use crate::command::lists::taken_of;
 use crate::command::refusal::{NOT_A_FLOAT, Refusal, SYNTAX, fixed, wrong_arity};
 use crate::command::spec::{COUNTED_KEYS, Categories, Family, Flags, Group, ONE_KEY, Spec};
-use crate::keyspace::Keyspace;
-use crate::tree::Element;
 
 mod blocking;
 mod combining;
@@ -407,7 +406,7 @@ fn pop(
         return None;
     }
     let from = if is_max { set.len() - taken } else { 0 };
-    keyspace.spent.on_elements(taken);
+    keyspace.meter().on_elements(taken);
     let elements = set.row().range(from, from + taken);
     let mut popped: Vec<_> = elements
         .map(|element| (score::member_of(element).to_vec(), score::score_of(element)))
@@ -473,7 +472,7 @@ fn zcard(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
 
 fn zscore(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     if let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) {
-        tell_score(set.score_of(&keyspace.locator, args.get(2)), replies);
+        tell_score(set.score_of(keyspace.locator(), args.get(2)), replies);
     }
 }
 
@@ -481,14 +480,14 @@ fn zmscore(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     if let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) {
         replies.array(args.len() - 2);
         for member in args.iter().skip(2) {
-            tell_score(set.score_of(&keyspace.locator, member), replies);
+            tell_score(set.score_of(keyspace.locator(), member), replies);
         }
     }
 }
 
 /// The place of a member by rising scores, and its score.
 fn place_of(keyspace: &Keyspace, set: CollectionRef<'_>, member: &[u8]) -> Option<(u64, f64)> {
-    let score = set.score_of(&keyspace.locator, member)?;
+    let score = set.score_of(keyspace.locator(), member)?;
     let place = set.row().search(&score::key(score, member)).ok()?;
     Some((place, score))
 }
@@ -545,11 +544,11 @@ fn zrandmember(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) else {
         return;
     };
-    let mut chance = keyspace.chance(keyspace.locate(args.get(1)).position.slot());
+    let mut chance = keyspace.chance(keyspace.locate(args.get(1)).slot());
     let Some(places) = draws.places(set.len(), &mut chance, replies) else {
         return;
     };
-    keyspace.spent.on_places(places.len() as u64);
+    keyspace.meter().on_places(places.len() as u64);
     let drawn: Vec<_> = places
         .iter()
         .filter_map(|place| set.row().get(*place))

@@ -3,12 +3,12 @@
 //! COMMAND and its subcommands, routing, the split into reads and writes, and the checks of arity
 //! are all derived from it. Whoever adds a command writes its spec and nothing else.
 
+use kvorum_keyspace::Keyspace;
 use kvorum_resp::{Args, Replies};
 
 pub use crate::command::flags::{Categories, Flags};
 pub use crate::command::node_commands::{ListenCommand, NodeCommand, ScriptCommand, SlowCommand};
 use crate::command::refusal::Refusal;
-use crate::keyspace::Keyspace;
 use crate::work::Work;
 
 /// One command, or one subcommand of a container.

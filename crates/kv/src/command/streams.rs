@@ -7,19 +7,17 @@
 //! left. Trimming is one cut, however many entries go.
 
 use kvorum_base::name::key_of;
+use kvorum_keyspace::collection::Kind;
+use kvorum_keyspace::collection::stream::{Id, StreamEdit, StreamRef};
+use kvorum_keyspace::{Keyspace, Located, ValueRef};
 use kvorum_resp::{Args, Replies};
 
-use crate::collection::Kind;
-use crate::collection::stream::{Id, StreamEdit, StreamRef};
 use crate::command::collections::{as_it_is, integer, settle};
 use crate::command::encode::Encoder;
 use crate::command::lists::NO_SUCH_KEY;
 use crate::command::refusal::{Refusal, SYNTAX, fixed, shown, wrong_arity};
 use crate::command::spec::{Categories, Family, Flags, Group, ONE_KEY, Spec};
-use crate::keyspace::Keyspace;
 use crate::limits::{STREAM_BYTES_AT_ONCE, STREAM_ENTRIES_AT_ONCE};
-use crate::position::Located;
-use crate::value::ValueRef;
 
 mod adding;
 mod claiming;
@@ -190,7 +188,7 @@ fn edit<R>(
         (change(&mut stream), stream.made_consumer())
     });
     if made_consumer {
-        keyspace.note_besides("xgroup-createconsumer", at.key);
+        keyspace.note_besides("xgroup-createconsumer", at.key());
     }
     result
 }
@@ -235,7 +233,7 @@ fn apply_xadd(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
     match added {
         Ok((id, surplus)) => {
             if surplus > 0 {
-                keyspace.note_besides("xtrim", at.key);
+                keyspace.note_besides("xtrim", at.key());
             }
             tell_id(id, replies);
         }
@@ -364,7 +362,7 @@ fn apply_xsetid(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'
         }
         stream.set_head(head);
     });
-    keyspace.note_besides("xsetid", at.key);
+    keyspace.note_besides("xsetid", at.key());
     replies.ok();
 }
 

@@ -1,6 +1,7 @@
 //! Strings.
 
 use kvorum_base::cursor::Reader;
+use kvorum_keyspace::{Found, Fresh, Keyspace, Lifetime, Located, Text, Value, ValueRef};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
@@ -11,10 +12,7 @@ use crate::command::refusal::{
     wrong_arity,
 };
 use crate::command::spec::{ALL_KEYS, Categories, Flags, Group, KEYS_AND_VALUES, ONE_KEY, Spec};
-use crate::keyspace::{Found, Keyspace, Lifetime};
 use crate::limits::VALUE_BYTES_MAX;
-use crate::position::Located;
-use crate::value::{Fresh, Text, Value, ValueRef};
 
 const GET: u16 = 1;
 const SET: u16 = 2;
@@ -437,7 +435,7 @@ fn put_until(keyspace: &mut Keyspace, at: Located<'_>, value: Fresh<'_>, ends: E
     let lifetime = lifetime(keyspace, ends);
     keyspace.put(at, value, lifetime);
     if let Lifetime::Until(_) = lifetime {
-        keyspace.note_besides("expire", at.key);
+        keyspace.note_besides("expire", at.key());
     }
 }
 
@@ -507,7 +505,7 @@ fn apply_getex(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_
     } else if deadline != old_deadline {
         keyspace.set_deadline(at, deadline);
     } else if deadline.is_some() {
-        keyspace.note_besides("expire", at.key);
+        keyspace.note_besides("expire", at.key());
     }
 }
 

@@ -6,15 +6,14 @@
 //! that Redis finds.
 
 use bytes::Bytes;
+use kvorum_keyspace::{Keyspace, Text};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
 use crate::command::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX};
 use crate::command::spec::{Categories, Group, Keys, Spec};
 use crate::command::strings::text;
-use crate::keyspace::Keyspace;
 use crate::limits::LCS_TABLE_BYTES_MAX;
-use crate::value::Text;
 use crate::work::Work;
 
 const LCS: u16 = 27;

@@ -26,6 +26,7 @@
 use kvorum_base::name::by_sign;
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{Slot, SlotSet};
+use kvorum_keyspace::{Keyspace, Position};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, ArgsBuf, Replies};
 
@@ -34,8 +35,6 @@ use crate::command::listing::{Matching, chance_of};
 use crate::command::refusal::Refusal;
 use crate::command::spec::{Categories, Flags, Group, Spec};
 use crate::command::{fence, scan, view};
-use crate::keyspace::Keyspace;
-use crate::position::Position;
 use crate::work::Work;
 
 const COUNT: u16 = 168;

@@ -28,6 +28,7 @@
 //! ```
 
 use kvorum_base::Malformed;
+use kvorum_keyspace::Keyspace;
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, ArgsBuf, Replies, check_stored, replay_stored};
 
@@ -38,7 +39,6 @@ use crate::command::renaming::is_copy;
 use crate::command::spec::{ALL_KEYS, Categories, Flags, Group, Keys, NodeCommand, Spec};
 use crate::command::streams::makes_consumer;
 use crate::command::{KeysOf, find, name_of, resolve, run, table};
-use crate::keyspace::Keyspace;
 use crate::limits::{KEPT_REPLY_BYTES_MAX, TRANSACTION_COMMANDS_MAX, TRANSACTION_UNITS_MAX};
 
 const EXEC: u16 = 163;
@@ -416,11 +416,11 @@ fn apply_exec(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
     let commands = commands_of(args);
     replies.array(commands.len());
     let mut kept_bytes = 0;
-    let spent_max = keyspace.spent.certain() + TRANSACTION_UNITS_MAX;
+    let spent_max = keyspace.meter().certain() + TRANSACTION_UNITS_MAX;
     for command in commands.iter() {
         match Logged::of(command) {
             Logged::Answered(decoded) => replay(decoded.args().get(0), replies),
-            Logged::Command(..) if keyspace.spent.certain() >= spent_max => {
+            Logged::Command(..) if keyspace.meter().certain() >= spent_max => {
                 replies.error(TOO_MUCH);
             }
             Logged::Command(spec, decoded) if replies.is_kept() => {

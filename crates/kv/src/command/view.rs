@@ -22,10 +22,11 @@
 //! has no value.
 
 use kvorum_base::Slot;
+use kvorum_keyspace::collection::{CollectionRef, Kind, score};
+use kvorum_keyspace::{Keyspace, NotPinned, Position, Text, ValueRef};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
-use crate::collection::{CollectionRef, Kind, score};
 use crate::command::collections::member_of;
 use crate::command::encode::{Encoder, number};
 use crate::command::refusal::Refusal;
@@ -34,14 +35,10 @@ use crate::command::spec::{Categories, Flags, Group, NodeCommand, Spec};
 use crate::command::streams::tell_entries;
 use crate::command::sweep::{self, Sweeping};
 use crate::glob;
-use crate::keyspace::Keyspace;
 use crate::limits::{
     VALUE_BYTES_MAX, VIEW_ELEMENTS_MAX, VIEW_LIFE_MS_MAX, VIEW_NAME_BYTES_MAX, VIEW_REPLY_BYTES,
     VIEWS_MAX,
 };
-use crate::pinned::NotPinned;
-use crate::position::Position;
-use crate::value::{Text, ValueRef};
 
 const PIN: u16 = 480;
 const KEEP: u16 = 481;
@@ -214,31 +211,30 @@ pub fn read_view(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>)
     let from = request.from.max(Position::first_of(Slot(first)));
     let (mut shown, mut next): (Vec<(&[u8], ValueRef<'_>)>, u64) = (Vec::new(), 0);
     let (mut looked_at, mut bytes, mut before) = (0, 0, from.cursor());
-    for item in content.range(from) {
-        let slot = item.position.slot();
+    for stored in content.keys_from(from) {
+        let slot = stored.position().slot();
         if slot > Slot(last) {
             break;
         }
         let is_full = looked_at >= request.count || bytes >= VIEW_REPLY_BYTES;
-        let cursor = item.position.cursor();
+        let cursor = stored.position().cursor();
         if is_full && cursor != before {
             next = cursor;
             break;
         }
         (looked_at, before) = (looked_at + 1, cursor);
-        let entry = &item.value;
-        let is_expired = entry.deadline().is_some_and(|end| end < pinned.taken);
+        let is_expired = stored.is_expired_at(pinned.taken);
         let is_named = |key: &&[u8]| {
             let pattern = request.pattern;
             pattern.is_none_or(|pattern| glob::matches(pattern, key))
         };
         if pinned.slots.contains(slot)
             && !is_expired
-            && request.is_of_type(entry.value())
-            && let Some(key) = request.key_of(entry.key()).filter(is_named)
+            && request.is_of_type(stored.value())
+            && let Some(key) = request.key_of(stored.name()).filter(is_named)
         {
-            bytes += entry.weight().bytes;
-            shown.push((key, entry.value()));
+            bytes += stored.logical_bytes();
+            shown.push((key, stored.value()));
         }
     }
     replies.array(2);
@@ -266,7 +262,7 @@ fn put_value(keyspace: &Keyspace, value: ValueRef<'_>, replies: &mut Replies<'_>
 /// Whether a collection can be told at once. A reply without end would cost its reader the connection, and
 /// the next one after that, since it asks again.
 fn is_short(collection: CollectionRef<'_>) -> bool {
-    collection.len() <= VIEW_ELEMENTS_MAX && collection.weight().bytes <= VALUE_BYTES_MAX as u64
+    collection.len() <= VIEW_ELEMENTS_MAX && collection.logical_bytes() <= VALUE_BYTES_MAX as u64
 }
 
 /// The elements of a list or a set; each field of a hash with its value, each member with its score; the

@@ -4,16 +4,14 @@
 //! nothing. That is what it does in a transaction and in a session, too. To run it again later is the
 //! client layer's affair, which is told how by [`Waits`].
 
+use kvorum_keyspace::collection::Kind;
+use kvorum_keyspace::{Keyspace, Rule, ValueRef};
 use kvorum_resp::Args;
 use kvorum_resp::number::parse_integer;
 
-use crate::collection::Kind;
 use crate::command::encode::{Encoder, RELATIVE_MS_MAX};
 use crate::command::refusal::{Refusal, fixed};
 use crate::command::spec::Waits;
-use crate::keyspace::Keyspace;
-use crate::level::Rule;
-use crate::value::ValueRef;
 
 const NOT_A_TIMEOUT: Refusal = fixed("ERR timeout is not a float or out of range");
 const NEGATIVE: Refusal = fixed("ERR timeout is negative");

@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use kvorum_base::name::{DATABASES, key_of};
 use kvorum_base::slot::slot_of;
 use kvorum_base::{Slot, SlotSet};
+use kvorum_keyspace::{Keyspace, Rule};
 use kvorum_lua::{Heap, HostCall, Native, Value, number};
 use kvorum_resp::number::{parse_integer, put_double};
 use kvorum_resp::{Args, ArgsBuf, Replies, Version};
@@ -17,8 +18,6 @@ use kvorum_resp::{Args, ArgsBuf, Replies, Version};
 use crate::command::spec::{Flags, Group, Keys, NodeCommand, Run, Spec};
 use crate::command::{self, keys_of, table};
 use crate::command::{listing, naming};
-use crate::keyspace::Keyspace;
-use crate::level::Rule;
 use crate::limits::{COMMAND_UNITS, KEY_BYTES_MAX, SCRIPT_REPLY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::script::{Access, Asked, REDIS_VERSION, digest, values};
 
@@ -110,7 +109,7 @@ impl<'a> Calls<'a> {
     /// For a script on keys of this slot.
     pub(super) fn new(access: Access<'a>, asked: &Asked<'a>, only_reads: bool, slot: Slot) -> Self {
         Self {
-            us: access.keyspace().slots.get(slot).version % 1000,
+            us: access.keyspace().slot_version(slot) % 1000,
             only_reads: only_reads || matches!(access, Access::Reads(_)),
             access,
             database: asked.database,
@@ -143,9 +142,9 @@ impl<'a> Calls<'a> {
         let text = |place: usize| arguments.get(place).and_then(Value::to_text);
         match (FUNCTIONS[usize::from(function)], arguments) {
             (name @ ("call" | "pcall"), _) => {
-                let before = self.keyspace().spent.certain();
+                let before = self.keyspace().meter().certain();
                 let reply = self.run(arguments, heap);
-                let by_command = self.keyspace().spent.certain() - before;
+                let by_command = self.keyspace().meter().certain() - before;
                 self.spent += by_command;
                 *spent += by_command;
                 let value = match &reply {
@@ -201,9 +200,9 @@ impl<'a> Calls<'a> {
         let is_of_72 = self.keyspace().follows(Rule::ScriptsOf72);
         let words = words_of(arguments, is_of_72)?;
         heap.take(words.as_args().payload_bytes());
-        self.keyspace().spent.add(COMMAND_UNITS);
+        self.keyspace().meter().add(COMMAND_UNITS);
         self.keyspace()
-            .spent
+            .meter()
             .on_bytes(words.as_args().payload_bytes());
         let spec = admitted(words.as_args(), is_of_72)?;
         if self.only_reads && (spec.is_write() || spec.is_message()) {
@@ -226,7 +225,7 @@ impl<'a> Calls<'a> {
                 b"ERR it was done, and its reply is longer than the 32 MiB that a script is told";
             return Err(text.to_vec());
         }
-        self.keyspace().spent.on_bytes(reply.len());
+        self.keyspace().meter().on_bytes(reply.len());
         heap.take(reply.len());
         Ok(reply)
     }
@@ -253,7 +252,7 @@ impl<'a> Calls<'a> {
                     .map_err(|refusal| refusal.text().to_vec())?;
                 let unnamed = keys_of(spec, words).filter(|key| !self.named.contains(key));
                 let unnamed: Vec<Vec<u8>> = unnamed.map(<[u8]>::to_vec).collect();
-                keyspace.aftermath.touched.extend(unnamed);
+                keyspace.aftermath_mut().touched.extend(unnamed);
                 // What is told of it goes by the command that it became.
                 command::apply(keyspace, &encoded, replies);
             }
@@ -264,7 +263,7 @@ impl<'a> Calls<'a> {
 
     /// Whether the keys of a command are here.
     fn check_keys(&self, spec: &Spec, words: Args<'_>) -> Result<(), Vec<u8>> {
-        let served = &self.keyspace().served;
+        let served = self.keyspace().served();
         if spec.keys == Keys::None && spec.is_of_shards() && **served != SlotSet::all() {
             let text = format!(
                 "ERR '{}' is about all keys, and the shard that runs this script has only some",
@@ -294,7 +293,7 @@ impl<'a> Calls<'a> {
                 None => replies.simple("PONG"),
             },
             NodeCommand::Time => {
-                let ms = self.keyspace().clock.get();
+                let ms = self.keyspace().clock().get();
                 replies.array(2);
                 replies.bulk((ms / 1000).to_string().as_bytes());
                 replies.bulk((ms % 1000 * 1000 + self.us).to_string().as_bytes());
@@ -316,7 +315,7 @@ impl<'a> Calls<'a> {
             }
             _ => {
                 if let Access::Everything(keyspace) = &mut self.access {
-                    keyspace.aftermath.messages.push(words);
+                    keyspace.aftermath_mut().messages.push(words);
                 }
                 // Who hears it is known when the script is done.
                 replies.integer(0);

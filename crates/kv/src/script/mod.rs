@@ -10,23 +10,22 @@
 //! - [`values`]: from replies to values of Lua, and from these to a reply.
 //!
 //! Scripts that were read are kept, for the next run of the same text. That, and everything else in
-//! [`Scripts`], is no part of the state.
+//! [`Interpreter`], is no part of the state.
 
 mod calls;
 mod values;
 
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use kvorum_base::Slot;
 use kvorum_base::slot::slot_of;
+use kvorum_keyspace::{Keyspace, Rule};
 use kvorum_lua::{Failure, Limits, Machine, Script, Value};
 use kvorum_resp::{Replies, replay_stored};
 use sha1::{Digest, Sha1};
 
 use crate::command::scripts::TOO_LONG;
-use crate::keyspace::Keyspace;
-use crate::level::Rule;
 use crate::limits::{
     KEPT_SCRIPTS_BYTES_MAX, SCRIPT_BYTES_MAX, SCRIPT_CALL_VALUES_MAX, SCRIPT_LEVELS_MAX,
     SCRIPT_TEXT_BYTES_MAX, SCRIPT_UNITS_MAX,
@@ -45,23 +44,11 @@ const CHUNK: &str = "user_script";
 
 /// What runs scripts.
 #[derive(Default, Debug)]
-pub(crate) struct Scripts {
-    machine: RefCell<Option<Box<Machine>>>,
-    /// Those that were read, by a hash of their text.
-    read: RefCell<BTreeMap<u64, Kept>>,
-    is_running: Cell<bool>,
-}
-
-impl Scripts {
-    /// Whether the running command is one of a script.
-    pub(crate) fn is_running(&self) -> bool {
-        self.is_running.get()
-    }
-
-    /// Has the next script make a machine: its library depends on the level.
-    pub(crate) fn forget_machine(&mut self) {
-        self.machine.take();
-    }
+struct Interpreter {
+    /// With the level that it was made for: its library depends on that.
+    machine: Option<(u32, Machine)>,
+    /// The scripts that were read, by a hash of their text.
+    read: BTreeMap<u64, Kept>,
 }
 
 #[derive(Clone, Debug)]
@@ -96,16 +83,16 @@ impl Access<'_> {
     }
 }
 
-impl Keyspace {
+impl Interpreter {
     /// The script of a text: read now, or before.
-    fn script_of(&self, text: &[u8]) -> Result<Kept, String> {
-        let hash = self.locator.draw(text);
-        let mut read = self.scripts.read.borrow_mut();
+    fn script_of(&mut self, keyspace: &Keyspace, text: &[u8]) -> Result<Kept, String> {
+        let hash = keyspace.locator().draw(text);
+        let read = &mut self.read;
         if let Some(kept) = read.get(&hash).filter(|kept| *kept.text == *text) {
             return Ok(kept.clone());
         }
         // Another replica may have read it before.
-        self.spent.on_own_copy(text.len() * 100);
+        keyspace.meter().on_own_copy(text.len() * 100);
         let (script, only_reads) = parse(text)?;
         let kept = Kept {
             text: text.into(),
@@ -120,13 +107,19 @@ impl Keyspace {
         Ok(kept)
     }
 
-    fn machine(&self) -> Box<Machine> {
-        let machine = self.scripts.machine.take();
-        machine.unwrap_or_else(|| {
+    fn machine(&mut self, keyspace: &Keyspace) -> &mut Machine {
+        self.machine
+            .take_if(|(level, _)| *level != keyspace.level());
+        let (_, machine) = self.machine.get_or_insert_with(|| {
             let mut secret = [0; 16];
-            secret[..8].copy_from_slice(&self.locator.draw(b"tables of scripts").to_le_bytes());
-            Box::new(Machine::new(secret, &calls::library(self)))
-        })
+            let drawn = keyspace.locator().draw(b"tables of scripts");
+            secret[..8].copy_from_slice(&drawn.to_le_bytes());
+            (
+                keyspace.level(),
+                Machine::new(secret, &calls::library(keyspace)),
+            )
+        });
+        machine
     }
 }
 
@@ -186,11 +179,15 @@ fn says_it_only_reads(text: &[u8]) -> Result<bool, String> {
 
 /// Runs a script and replies what it gives back.
 pub(crate) fn run(mut access: Access<'_>, asked: &Asked<'_>, replies: &mut Replies<'_>) {
-    let kept = match access.keyspace().script_of(asked.text) {
+    let mut interpreter: Box<Interpreter> = access.keyspace().begin_script();
+    let kept = match interpreter.script_of(access.keyspace(), asked.text) {
         Ok(kept) => kept,
-        Err(text) => return replies.error(&text),
+        Err(text) => {
+            access.keyspace().end_script(interpreter);
+            return replies.error(&text);
+        }
     };
-    let mut machine = access.keyspace().machine();
+    let machine = interpreter.machine(access.keyspace());
     let lists = calls::lists(asked);
     let slot = asked
         .names
@@ -210,7 +207,6 @@ pub(crate) fn run(mut access: Access<'_>, asked: &Asked<'_>, replies: &mut Repli
             .then_some(SCRIPT_CALL_VALUES_MAX),
         seed: seed.next_u64(),
     };
-    access.keyspace().scripts.is_running.set(true);
     let mut calls = Calls::new(access, asked, kept.only_reads, slot);
     let version = Cell::new(calls.version());
     let ended = machine.run(
@@ -238,9 +234,8 @@ pub(crate) fn run(mut access: Access<'_>, asked: &Asked<'_>, replies: &mut Repli
     let (reply, spent) = ended;
     let (keyspace, by_commands) = (calls.keyspace(), calls.spent());
     // What commands did is counted already.
-    keyspace.spent.add(spent.saturating_sub(by_commands));
-    keyspace.scripts.is_running.set(false);
-    keyspace.scripts.machine.replace(Some(machine));
+    keyspace.meter().add(spent.saturating_sub(by_commands));
+    keyspace.end_script(interpreter);
     match reply {
         Ok(reply) => {
             if let Err(error) = replay_stored(&reply, replies) {

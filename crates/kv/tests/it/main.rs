@@ -17,5 +17,6 @@ mod order;
 mod planted;
 mod scripting;
 mod scripts;
+mod serving;
 mod streams;
 mod work;

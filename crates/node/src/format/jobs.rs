@@ -6,7 +6,7 @@
 //! | | slots as for the served ones |
 //! | fences | count varint, per fence, in their order: end 8, name block, number varint |
 //!
-//! What a view shows is not here: see `pinned` in the `kv` crate.
+//! What a view shows is not here: see `pinned` in the `keyspace` crate.
 
 use std::sync::Arc;
 

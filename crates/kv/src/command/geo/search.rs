@@ -6,20 +6,19 @@
 
 use std::ops::Range;
 
+use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::collection::{CollectionRef, Kind, put, score};
 use kvorum_resp::{Args, Replies};
 
 use super::cells::{Place, Shape, place_of};
 use super::{GEO, TELLS, find_place, parse_place, parse_unit, tell_distance, tell_place};
-use crate::collection::{CollectionRef, Kind, score};
 use crate::command::collections::{as_it_is, integer, look};
 use crate::command::encode::Encoder;
 use crate::command::refusal::{Refusal, SYNTAX, fixed, printed};
 use crate::command::sorted::parse_score;
 use crate::command::spec::{Flags, Group, KeyHint, Keys, ONE_KEY, Spec, TWO_KEYS};
 use crate::command::stored_key;
-use crate::keyspace::Keyspace;
 use crate::limits::COMBINED_ELEMENTS_MAX;
-use crate::tree::put;
 
 const GEORADIUS: u16 = 213;
 const GEORADIUS_RO: u16 = 214;
@@ -437,7 +436,7 @@ impl Request {
         } else {
             within.collect()
         };
-        keyspace.spent.on_places(looked_at);
+        keyspace.meter().on_places(looked_at);
         let is_falling = match self.is_falling {
             None if self.count > 0 && !self.is_any => Some(false),
             asked => asked,

@@ -4,17 +4,17 @@
 //! does not wait.
 
 use kvorum_base::name::key_of;
+use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::collection::Kind;
 use kvorum_resp::{Args, Replies};
 
 use super::moving::{encode_move, is_tail, resolve_lmpop};
 use super::{LISTS, TAIL, TAKES, moving, pop};
-use crate::collection::Kind;
 use crate::command::collections::{as_it_is, settle};
 use crate::command::encode::Encoder;
 use crate::command::refusal::Refusal;
 use crate::command::spec::{Flags, Group, Keys, Spec, TWO_KEYS};
 use crate::command::waiting::{FOR_COUNTED_LISTS, FOR_LISTS, FOR_SOURCE, check_timeout};
-use crate::keyspace::Keyspace;
 
 const BLPOP: u16 = 240;
 const BRPOP: u16 = 241;

@@ -1,15 +1,15 @@
 //! Elements of lists that go from one key to another, or off the first list that has any.
 
 use kvorum_base::name::key_of;
+use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::collection::Kind;
 use kvorum_resp::{Args, Replies};
 
 use super::{LISTS, TAIL, TAKES, pop};
-use crate::collection::Kind;
 use crate::command::collections::{as_it_is, at_least, look, settle};
 use crate::command::encode::Encoder;
 use crate::command::refusal::{Refusal, SYNTAX, fixed};
 use crate::command::spec::{COUNTED_KEYS, Flags, Group, Spec, TWO_KEYS};
-use crate::keyspace::Keyspace;
 
 const LMOVE: u16 = 139;
 const LMPOP: u16 = 140;

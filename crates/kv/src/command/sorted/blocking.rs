@@ -1,17 +1,17 @@
 //! Members of sorted sets for those who wait for them: BZPOPMIN and its relatives.
 
 use kvorum_base::name::key_of;
+use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::collection::Kind;
 use kvorum_resp::{Args, Replies};
 
 use super::{MAX, SORTED_SETS, TAKES, apply_zmpop, pop, resolve_zmpop};
-use crate::collection::Kind;
 use crate::command::collections::{as_it_is, settle};
 use crate::command::encode::Encoder;
 use crate::command::lists::{KEYS_AND_TIME, TIME_AND_COUNTED_KEYS};
 use crate::command::refusal::Refusal;
 use crate::command::spec::{Flags, Group, Spec};
 use crate::command::waiting::{FOR_COUNTED_SORTED_SETS, FOR_SORTED_SETS, check_timeout};
-use crate::keyspace::Keyspace;
 
 const BZPOPMIN: u16 = 242;
 const BZPOPMAX: u16 = 243;

@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 
+use kvorum_keyspace::collection::{CollectionRef, Finder, Kind, put, score};
+use kvorum_keyspace::{Keyspace, Locator, ValueRef};
 use kvorum_resp::{Args, Replies};
 
 use super::{SORTED_SETS, TELLS, parse_score, tell_pairs};
-use crate::collection::{CollectionRef, Finder, Kind, score};
 use crate::command::collections::{
     as_it_is, at_least, check_work, integer, is_looked_for, member_of,
 };
@@ -18,10 +19,6 @@ use crate::command::sets::LIMIT_NEGATIVE;
 use crate::command::spec::{
     Apply, COUNTED_KEYS, Flags, Group, Read, Resolve, Spec, TARGET_AND_COUNTED_KEYS,
 };
-use crate::keyspace::Keyspace;
-use crate::position::Locator;
-use crate::tree::put;
-use crate::value::ValueRef;
 
 const ZUNIONSTORE: u16 = 183;
 const ZINTERSTORE: u16 = 184;
@@ -345,7 +342,7 @@ fn tell<const OPERATION: u16>(keyspace: &Keyspace, args: Args<'_>, replies: &mut
         Err(refusal) => return refusal.reply(replies),
     };
     let with_scores = request.with_scores;
-    let found = request.combined(&keyspace.locator, OPERATION);
+    let found = request.combined(keyspace.locator(), OPERATION);
     if with_scores {
         return tell_pairs(&found, replies);
     }
@@ -356,7 +353,7 @@ fn tell<const OPERATION: u16>(keyspace: &Keyspace, args: Args<'_>, replies: &mut
 fn zintercard(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     match Request::parse(keyspace, args.skip(1), ZINTERCARD) {
         Ok(request) => {
-            let found = request.combined(&keyspace.locator, ZINTERCARD);
+            let found = request.combined(keyspace.locator(), ZINTERCARD);
             replies.integer(found.len() as i64);
         }
         Err(refusal) => refusal.reply(replies),
@@ -377,7 +374,7 @@ fn apply_store<const OPERATION: u16>(
         Ok(request) => request,
         Err(refusal) => return refusal.reply(replies),
     };
-    let found = request.combined(&keyspace.locator, OPERATION);
+    let found = request.combined(keyspace.locator(), OPERATION);
     let (mut elements, count) = (Vec::new(), found.len());
     for (member, score) in found {
         put(&mut elements, &score::key(score, member), b"");

@@ -4,9 +4,9 @@
 //! get the members between the ends. Where members do not rise, the range is one run of such members: in a
 //! small set the one that Redis finds.
 
-use crate::collection::{SMALL_ELEMENTS_MAX, score};
+use kvorum_keyspace::collection::{Row, SMALL_ELEMENTS_MAX, score};
+
 use crate::command::refusal::{Refusal, fixed};
-use crate::tree::Row;
 
 const NO_BYTES: Refusal = fixed("ERR min or max not valid string range item");
 

@@ -4,11 +4,12 @@
 
 use std::ops::Range;
 
+use kvorum_keyspace::collection::{Element, Kind, Row, SMALL_ELEMENTS_MAX, put, score};
+use kvorum_keyspace::{Keyspace, Rule};
 use kvorum_resp::{Args, Replies};
 
 use super::lex::{self, Bytes};
 use super::{SORTED_SETS, TELLS, tell_elements};
-use crate::collection::{Kind, SMALL_ELEMENTS_MAX, score};
 use crate::command::collections::{
     TOO_MUCH_AT_ONCE, TOO_MUCH_REMOVED, as_it_is, integer, look, may_take_out, settle,
 };
@@ -16,10 +17,7 @@ use crate::command::encode::Encoder;
 use crate::command::lists::places_of;
 use crate::command::refusal::{Refusal, SYNTAX, fixed};
 use crate::command::spec::{Flags, Group, ONE_KEY, Resolve, Spec, TWO_KEYS};
-use crate::keyspace::Keyspace;
-use crate::level::Rule;
 use crate::limits::COMBINED_ELEMENTS_MAX;
-use crate::tree::{Element, Row, put};
 
 const ZREMRANGEBYRANK: u16 = 176;
 const ZREMRANGEBYSCORE: u16 = 177;
@@ -274,7 +272,7 @@ impl<'a> Ends<'a> {
                 if keyspace.follows(Rule::LexOverScores) && lex::scores_differ(row) =>
             {
                 keyspace
-                    .spent
+                    .meter()
                     .on_elements(row.len().min(SMALL_ELEMENTS_MAX));
                 lex::over_scores(row, (low, high), is_falling, offset)
             }
@@ -378,7 +376,7 @@ fn tell<const BY: u8, const IS_FALLING: bool>(
     };
     if let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) {
         let Range { start, end } = request.places(keyspace, set.row());
-        keyspace.spent.on_elements(end - start);
+        keyspace.meter().on_elements(end - start);
         let mut elements: Vec<Element<'_>> = set.row().range(start, end).collect();
         if request.is_falling {
             elements.reverse();
@@ -403,7 +401,7 @@ fn apply_zrangestore(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Repl
     if end - start > COMBINED_ELEMENTS_MAX {
         return TOO_MUCH_AT_ONCE.reply(replies);
     }
-    keyspace.spent.on_elements(end - start);
+    keyspace.meter().on_elements(end - start);
     let mut kept = Vec::new();
     for Element { key, value } in set.row().range(start, end) {
         put(&mut kept, key, value);

@@ -1,9 +1,9 @@
 //! What XADD and XTRIM are asked for: which id, and which entries may go.
 
+use kvorum_keyspace::collection::stream::{Id, StreamRef};
 use kvorum_resp::Args;
 
 use super::ids::{number, parse_id};
-use crate::collection::stream::{Id, StreamRef};
 use crate::command::collections::integer;
 use crate::command::refusal::{Refusal, SYNTAX, fixed};
 

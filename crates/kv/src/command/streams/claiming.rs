@@ -1,17 +1,17 @@
 //! Entries that were delivered to a consumer and are pending: acknowledged, told, and claimed by others.
 
+use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::collection::Kind;
+use kvorum_keyspace::collection::stream::{Group, Id, Pending, StreamEdit, StreamRef};
 use kvorum_resp::{Args, Replies};
 
 use super::ids::{parse_end, parse_id, parse_start};
 use super::ranges::{look, tell_entry, tell_id};
 use super::{ANY_OUTPUT, PER_ID, Room, STREAMS, TELLS, edit, no_group, stream_of};
-use crate::collection::Kind;
-use crate::collection::stream::{Group, Id, Pending, StreamEdit, StreamRef};
 use crate::command::collections::{as_it_is, integer, settle};
 use crate::command::encode::Encoder;
 use crate::command::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX, fixed, shown};
 use crate::command::spec::{Flags, Group as Page, ONE_KEY, Spec};
-use crate::keyspace::Keyspace;
 use crate::limits::{ELEMENT_UNITS, PLACE_UNITS, STREAM_ENTRIES_AT_ONCE};
 
 const XACK: u16 = 265;
@@ -182,7 +182,7 @@ fn xpending(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
 }
 
 fn tell_summary(keyspace: &Keyspace, stream: StreamRef<'_>, group: u64, replies: &mut Replies<'_>) {
-    keyspace.spent.on_places(2 * stream.consumers_len(group));
+    keyspace.meter().on_places(2 * stream.consumers_len(group));
     let first = stream.pending(group, Id::MIN, Id::MAX).next();
     replies.array(4);
     replies.integer(stream.pending_len(group) as i64);
@@ -221,7 +221,7 @@ fn tell_range(
             Some(consumer) => find_of_consumer(keyspace, stream, group, range, consumer.number),
         },
     };
-    keyspace.spent.on_places(found.len() as u64);
+    keyspace.meter().on_places(found.len() as u64);
     replies.array(found.len());
     let mut holder = (0, &[][..]);
     for (id, pending) in found {
@@ -254,7 +254,7 @@ fn find_in_group(
         .filter(|(_, pending)| range.has_idle(pending, now_ms))
         .take(range.count)
         .collect();
-    keyspace.spent.on_elements(looked_at);
+    keyspace.meter().on_elements(looked_at);
     found
 }
 
@@ -275,7 +275,7 @@ fn find_of_consumer(
         return find_in_group(keyspace, stream, group, range, Some(consumer));
     }
     let now_ms = keyspace.reading_clock().get();
-    keyspace.spent.on_places(looks);
+    keyspace.meter().on_places(looks);
     let held = stream.held(group, consumer, range.from, range.to);
     held.filter_map(|id| Some((id, stream.pending_at(group, id)?)))
         .filter(|(_, pending)| range.has_idle(pending, now_ms))

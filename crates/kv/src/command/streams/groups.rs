@@ -1,22 +1,21 @@
 //! XGROUP: groups of consumers, made, set and taken away.
 
 use kvorum_base::name::key_of;
+use kvorum_keyspace::collection::Kind;
+use kvorum_keyspace::collection::stream::{Group, Id};
+use kvorum_keyspace::{Keyspace, ValueRef};
 use kvorum_resp::{Args, Replies};
 
 use super::claiming::{XAUTOCLAIM, XCLAIM};
 use super::ids::{parse_any, parse_id};
 use super::reading::{Request, XREADGROUP};
 use super::{STREAMS, edit, stream_of};
-use crate::collection::Kind;
-use crate::collection::stream::{Group, Id};
 use crate::command::collections::{as_it_is, integer, settle};
 use crate::command::encode::Encoder;
 use crate::command::introspect::help;
 use crate::command::refusal::{Refusal, fixed, shown, wrong_subcommand};
 use crate::command::spec::{Apply, Categories, Flags, Group as Page, Resolve, SECOND_KEY, Spec};
-use crate::keyspace::Keyspace;
 use crate::limits::PENDING_LET_GO_MAX;
-use crate::value::ValueRef;
 
 const CREATE: u16 = 268;
 const SETID: u16 = 269;

@@ -1,6 +1,7 @@
 //! Ids as clients write them.
 
-use crate::collection::stream::Id;
+use kvorum_keyspace::collection::stream::Id;
+
 use crate::command::refusal::{Refusal, fixed};
 
 const INVALID_ID: Refusal = fixed("ERR Invalid stream ID specified as stream command argument");

@@ -1,17 +1,17 @@
 //! XINFO: what a stream is, its groups and their consumers.
 
+use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::collection::stream::{Consumer, Group, Id, StreamRef};
 use kvorum_resp::{Args, Replies};
 
 use super::progress::Progress;
 use super::ranges::{look, tell_entries, tell_entry, tell_id};
 use super::{ANY_OUTPUT, STREAMS, TELLS, groups};
-use crate::collection::stream::{Consumer, Group, Id, StreamRef};
 use crate::command::collections::integer;
 use crate::command::introspect::help;
 use crate::command::lists::NO_SUCH_KEY;
 use crate::command::refusal::{Refusal, wrong_subcommand_of};
 use crate::command::spec::{Categories, Flags, Group as Page, Read, SECOND_KEY, Spec};
-use crate::keyspace::Keyspace;
 use crate::limits::STREAM_ENTRIES_AT_ONCE;
 
 const STREAM: u16 = 285;
@@ -166,7 +166,7 @@ fn tell_group(
     number("pel-count", pending, replies);
     replies.bulk(b"pending");
     replies.array(pending.min(count) as usize);
-    keyspace.spent.on_places(2 * pending.min(count));
+    keyspace.meter().on_places(2 * pending.min(count));
     let all = stream.pending(group.number, Id::MIN, Id::MAX);
     for (id, pending) in all.take(pending.min(count) as usize) {
         replies.array(4);
@@ -205,7 +205,7 @@ fn tell_consumer(
     known("active-time", Some(active), replies);
     let held = stream.held_len(group, consumer.number);
     number("pel-count", held, replies);
-    keyspace.spent.on_places(2 * (held.min(count) + 1));
+    keyspace.meter().on_places(2 * (held.min(count) + 1));
     replies.bulk(b"pending");
     let ids = stream.held(group, consumer.number, Id::MIN, Id::MAX);
     let ids = ids.take(held.min(count) as usize);
@@ -226,7 +226,7 @@ fn groups_of(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
         return;
     };
     let progress = Progress::of(stream, keyspace.level());
-    keyspace.spent.on_places(4 * stream.groups_len());
+    keyspace.meter().on_places(4 * stream.groups_len());
     replies.array(stream.groups_len() as usize);
     for (name, group) in stream.groups() {
         replies.map(6);
@@ -249,7 +249,7 @@ fn consumers(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     };
     let now_ms = keyspace.reading_clock().get();
     let consumers = stream.consumers_len(group.number);
-    keyspace.spent.on_places(2 * consumers);
+    keyspace.meter().on_places(2 * consumers);
     replies.array(consumers as usize);
     for (name, consumer) in stream.consumers(group.number) {
         replies.map(4);

@@ -5,8 +5,8 @@
 //! It counts all entries that there ever were, so a group that trimming has overtaken counts on from the
 //! first entry that is left.
 
-use crate::collection::stream::{Group, Head, Id, StreamRef};
-use crate::level::Rule;
+use kvorum_keyspace::Rule;
+use kvorum_keyspace::collection::stream::{Group, Head, Id, StreamRef};
 
 /// What is to be known of a stream for it.
 #[derive(Clone, Copy, Debug)]

@@ -2,15 +2,15 @@
 
 use std::ops::Range;
 
+use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::collection::Kind;
+use kvorum_keyspace::collection::stream::{Entry, Id, StreamRef};
 use kvorum_resp::number::put_unsigned;
 use kvorum_resp::{Args, Replies};
 
 use super::ids::{parse_end, parse_start};
-use crate::collection::Kind;
-use crate::collection::stream::{Entry, Id, StreamRef};
 use crate::command::collections::{self, integer};
 use crate::command::refusal::{Refusal, SYNTAX};
-use crate::keyspace::Keyspace;
 
 /// The stream of a key, without anything if the key is absent; another type is answered here.
 pub(super) fn look<'a>(
@@ -37,14 +37,14 @@ pub(super) fn tell_entry(
     entry: Option<Entry<'_>>,
     replies: &mut Replies<'_>,
 ) {
-    keyspace.spent.on_places(1);
+    keyspace.meter().on_places(1);
     replies.array(2);
     tell_id(id, replies);
     let Some(entry) = entry else {
         return replies.null_array();
     };
     let words = 2 * entry.fields().count();
-    keyspace.spent.on_elements(words as u64);
+    keyspace.meter().on_elements(words as u64);
     replies.array(words);
     for field in entry.fields() {
         replies.bulk(field.key);

@@ -7,6 +7,9 @@
 use std::ops::Range;
 
 use kvorum_base::name::key_of;
+use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::collection::Kind;
+use kvorum_keyspace::collection::stream::{Consumer, Group, Id, Pending, StreamEdit, StreamRef};
 use kvorum_resp::{Args, Replies};
 
 use super::ids::parse_id;
@@ -14,13 +17,10 @@ use super::progress::Progress;
 use super::ranges::{look, tell_entries, tell_entry};
 use super::waiting::{FOR_ENTRIES, FOR_NEW_ENTRIES};
 use super::{Room, STREAMS, TELLS, edit, no_group, stream_of};
-use crate::collection::Kind;
-use crate::collection::stream::{Consumer, Group, Id, Pending, StreamEdit, StreamRef};
 use crate::command::collections::{as_it_is, integer, settle};
 use crate::command::encode::{Encoder, RELATIVE_MS_MAX};
 use crate::command::refusal::{Refusal, SYNTAX, fixed};
 use crate::command::spec::{Flags, Group as Page, Keys, Spec};
-use crate::keyspace::Keyspace;
 
 pub(super) const XREADGROUP: u16 = 264;
 const XREAD: u16 = 283;

@@ -5,16 +5,15 @@
 //! ([`begin_waiting`]). Where that finds nothing its reply is the ids that it stands behind, in one simple
 //! string, and they take the places of those in the request ([`go_on_waiting`]).
 
+use kvorum_keyspace::collection::Kind;
+use kvorum_keyspace::collection::stream::StreamRef;
+use kvorum_keyspace::{Keyspace, ValueRef};
 use kvorum_resp::{Args, ArgsBuf};
 
 use super::ids::parse_id;
 use super::reading::{PINNING, Request, keys_at};
-use crate::collection::Kind;
-use crate::collection::stream::StreamRef;
 use crate::command::refusal::Refusal;
 use crate::command::spec::Waits;
-use crate::keyspace::Keyspace;
-use crate::value::ValueRef;
 
 const BLOCK: &[u8] = b"BLOCK";
 const NAME: &[u8] = b"xread";

@@ -1,0 +1,81 @@
+//! Chance for commands that choose: SPOP, SRANDMEMBER, HRANDFIELD and the like.
+//!
+//! Every replica applies SPOP and must take out the same member, so chance has to be one for all. Nothing
+//! needs to be logged for it: the slot's version says how many changes there were, and no two commands that
+//! change anything meet the same. Hashed with the cluster's secret, it is a draw that no client can foresee.
+//!
+//! Reads change no version. They count how often they asked: those in the log since their entry began, which
+//! is the same on every replica; those of clients by themselves, which is nobody else's matter.
+
+use std::cell::Cell;
+
+use kvorum_base::{Prng, Slot};
+
+use crate::keyspace::Keyspace;
+
+/// What was asked of chance.
+#[derive(Default, Debug)]
+pub(crate) struct Chance {
+    /// By reads in the log since the entry began.
+    logged: u64,
+    /// By clients' reads.
+    asked: Cell<u64>,
+    /// Whether a read in the log is running.
+    is_logged: bool,
+}
+
+impl Chance {
+    /// Whether a read in the log is running.
+    pub(crate) fn is_logged(&self) -> bool {
+        self.is_logged
+    }
+}
+
+impl Keyspace {
+    /// Chance for a command on a key of this slot.
+    pub fn chance(&self, slot: Slot) -> Prng {
+        let Chance {
+            logged,
+            asked,
+            is_logged,
+        } = &self.chance;
+        let count = if *is_logged {
+            *logged
+        } else {
+            asked.set(asked.get() + 1);
+            asked.get() | 1 << 63
+        };
+        self.drawn(slot, count)
+    }
+
+    /// Chance for a script in the log that names a key of this slot: another one each time.
+    pub fn chance_of_script(&mut self, slot: Slot) -> Prng {
+        self.chance.logged += 1;
+        self.drawn(slot, self.chance.logged | 1 << 61)
+    }
+
+    /// Chance for a command that changes a key of this slot.
+    pub fn chance_of_write(&self, slot: Slot) -> Prng {
+        self.drawn(slot, 1 << 62)
+    }
+
+    fn drawn(&self, slot: Slot, count: u64) -> Prng {
+        let mut seed = Vec::with_capacity(32);
+        let version = self.slots.get(slot).version;
+        for number in [version, self.clock.get(), count, u64::from(slot.get())] {
+            seed.extend_from_slice(&number.to_le_bytes());
+        }
+        Prng::new(self.locator.draw(&seed))
+    }
+
+    /// A read in the log begins, or has ended.
+    pub fn set_reading_in_log(&mut self, is_logged: bool) {
+        self.chance.logged += u64::from(is_logged);
+        self.chance.is_logged = is_logged;
+    }
+
+    /// The entry has ended.
+    pub(crate) fn forget_draws(&mut self) {
+        self.chance.logged = 0;
+    }
+}

@@ -1,0 +1,129 @@
+//! Time, as the log tells it.
+//!
+//! A key is expired exactly when the logged clock has passed its deadline: a comparison in every
+//! read, scan, count and version, the same on every replica. Removing it is a change like any other
+//! and happens in apply only, in the order of the deadlines and so many at a time, since a million
+//! keys may be due at one moment.
+
+use kvorum_base::UnixMillis;
+
+use crate::collection::Kind;
+use crate::keyspace::Keyspace;
+use crate::limits::CLOCK_WAVER_MS_MAX;
+use crate::position::Located;
+use crate::value::ValueRef;
+
+impl Keyspace {
+    /// The largest clock of any applied entry.
+    #[must_use]
+    #[inline]
+    pub fn clock(&self) -> UnixMillis {
+        self.clock
+    }
+
+    /// Takes the clock of an entry, before its commands. A clock never steps back.
+    pub fn advance_clock(&mut self, clock: UnixMillis) {
+        if clock > self.clock {
+            self.since_clock = self.steadied(clock) - clock;
+            self.clock = clock;
+        }
+    }
+
+    /// Notes how many milliseconds ago the clock was logged, for TTL and PTTL: on an idle shard they
+    /// would stand still. No part of the state.
+    pub fn set_since_clock(&mut self, since_clock_ms: u64) {
+        self.since_clock = self.steadied(self.clock + since_clock_ms) - self.clock;
+    }
+
+    /// An estimate of the time, but not before the last one by which this replica told a time to live:
+    /// estimates waver, and a time to live must not grow. A long step back is the correction of a wrong
+    /// clock, and counts.
+    #[must_use]
+    pub fn steadied(&self, now: UnixMillis) -> UnixMillis {
+        let told = self.clock + self.since_clock;
+        match told - now {
+            1..=CLOCK_WAVER_MS_MAX => told,
+            _ => now,
+        }
+    }
+
+    /// The clock that TTL is told by. A read in the log goes by the log alone: its reply may be kept, the
+    /// same on every replica.
+    pub fn reading_clock(&self) -> UnixMillis {
+        match self.chance.is_logged() {
+            true => self.clock,
+            false => self.clock + self.since_clock,
+        }
+    }
+
+    /// The clock that decides what is expired.
+    #[inline]
+    pub fn expiry_clock(&self) -> UnixMillis {
+        #[cfg(feature = "planted")]
+        if self
+            .planted
+            .has(kvorum_base::planted::Bug::ExpiryByLocalClock)
+        {
+            return self.local_clock;
+        }
+        self.clock
+    }
+
+    /// This replica's own clock, which must decide nothing: for the planted bug that lets it.
+    #[cfg(feature = "planted")]
+    pub fn set_local_clock(&mut self, clock: UnixMillis) {
+        self.local_clock = clock;
+    }
+
+    /// The first moment at which a key, a session row, a pinned view or a fence ends: with a clock past
+    /// it there is something to remove.
+    #[must_use]
+    pub fn next_deadline(&self) -> Option<UnixMillis> {
+        let key = self.deadlines.first().map(|(deadline, _)| deadline);
+        let row = self.row_ends.first().map(|&(end, _, _)| end);
+        let view = self.pinned().map(|view| view.end);
+        let fence = self.fences.first_key_value().map(|((end, _), _)| *end);
+        key.into_iter().chain(row).chain(view).chain(fence).min()
+    }
+
+    /// Removes keys and session rows that the clock has passed, at most `limit` of each, in the order
+    /// of their ends; says how many. Views and fences go as well, and are not counted. Every entry's
+    /// apply calls it once with the same fixed limit.
+    pub fn remove_expired(&mut self, limit: usize) -> usize {
+        let mut removed = 0;
+        while removed < limit && self.remove_first_expired() {
+            removed += 1;
+        }
+        let rows = self.remove_ended_rows(limit);
+        self.end_pinned();
+        self.end_fences(limit);
+        self.free_garbage();
+        self.forget_draws();
+        removed + rows
+    }
+
+    fn remove_first_expired(&mut self) -> bool {
+        let Some((deadline, position)) = self.deadlines.first() else {
+            return false;
+        };
+        if deadline >= self.expiry_clock() {
+            return false;
+        }
+        // Where hashes collide the smallest key goes first, as on every other replica.
+        let entry = self
+            .keys
+            .range(position)
+            .take_while(|item| item.position == position)
+            .find(|item| item.value.deadline() == Some(deadline))
+            .map(|item| &item.value)
+            .unwrap_or_else(|| panic!("no key at {position:?} ends at {deadline}"));
+        let key = entry.key().to_vec();
+        if matches!(entry.value(), ValueRef::Collection(held) if held.kind() == Kind::Stream) {
+            // Consumers that wait for it are told that their group is gone.
+            self.aftermath.touched.push(key.clone());
+        }
+        let key = &key[..];
+        self.note_expired(key);
+        self.remove(Located { key, position })
+    }
+}

@@ -1,0 +1,352 @@
+//! Hashes, lists, sets, sorted sets and streams: five ways to use one tree.
+//!
+//! | type | an element's key | its value | order |
+//! |---|---|---|---|
+//! | list | - | the element | as the client made it |
+//! | set | hash 4, member | - | as they came ([`order`]); if many, of the hash, then the member |
+//! | hash | hash 4, field | the value | likewise |
+//! | sorted set | score 8, member | - | of the score, then the member |
+//! | stream | id, or what [`stream`] says | fields with values | of the id, then all else |
+//!
+//! The hash is keyed with the cluster's secret, as that of keys is: so the order is the same on every
+//! replica, and a walk's cursor is a place in it that outlives failovers and moves; and nobody can make
+//! members of one place on purpose.
+//!
+//! A sorted set that is not small has a second tree, from its members to their scores, in the order of a
+//! set. It is derived, so no snapshot has it. In a small one a look at every member does.
+//!
+//! A collection that fits is one leaf, and lies beside its key like a short string.
+
+mod edit;
+pub mod order;
+pub mod score;
+pub mod stream;
+
+use std::fmt;
+
+use crate::entry::Weight;
+use crate::hash;
+use crate::position::Locator;
+use crate::tree::{Node, Tree};
+
+pub use crate::tree::{Element, Elements, LEAF_ELEMENTS_MAX, Range, Row, put};
+pub use edit::Edit;
+pub use order::Finder;
+
+/// What kind of collection.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Kind {
+    /// Elements in the order in which they were put.
+    List,
+    /// Members, each once.
+    Set,
+    /// Members in the order of their scores.
+    SortedSet,
+    /// Fields with values.
+    Hash,
+    /// Entries in the order of their ids, and groups that read them.
+    Stream,
+}
+
+/// A collection of more elements than this is not small, nor is one of more bytes than the next says. A
+/// small one is walked over in one step, whatever is asked for, and looked through where there is no order to
+/// go by: what Redis does with its compact encodings, up to the same number.
+pub const SMALL_ELEMENTS_MAX: u64 = 128;
+pub(crate) const SMALL_BYTES_MAX: u64 = 16 * 1024;
+
+/// How many bytes of an element's key are its member's hash.
+pub const HASH_BYTES: usize = 4;
+
+/// A collection. Cloning it is a few counts.
+#[derive(Clone, Debug)]
+pub struct Collection {
+    kind: Kind,
+    elements: Tree,
+    /// From members to scores: of a sorted set that is not small.
+    members: Option<Tree>,
+}
+
+/// A collection where it lies.
+#[derive(Clone, Copy)]
+pub struct CollectionRef<'a> {
+    kind: Kind,
+    elements: Row<'a>,
+    members: Option<Row<'a>>,
+}
+
+impl Kind {
+    /// Its number in formats and hashes; never changed.
+    #[must_use]
+    pub fn number(self) -> u8 {
+        match self {
+            Self::List => 1,
+            Self::Set => 2,
+            Self::SortedSet => 3,
+            Self::Hash => 4,
+            Self::Stream => 5,
+        }
+    }
+
+    /// The kind of a number, if it is one.
+    #[must_use]
+    pub fn of_number(number: u8) -> Option<Self> {
+        match number {
+            1 => Some(Self::List),
+            2 => Some(Self::Set),
+            3 => Some(Self::SortedSet),
+            4 => Some(Self::Hash),
+            5 => Some(Self::Stream),
+            _ => None,
+        }
+    }
+
+    /// The name of the type, as TYPE says it.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::List => "list",
+            Self::Set => "set",
+            Self::SortedSet => "zset",
+            Self::Hash => "hash",
+            Self::Stream => "stream",
+        }
+    }
+}
+
+impl Collection {
+    /// One without elements: no key holds it for longer than a command, but in a slot that is on its way.
+    pub(crate) fn new(kind: Kind) -> Self {
+        Self::of_leaf(kind, &[])
+    }
+
+    pub(crate) fn of_leaf(kind: Kind, leaf: &[u8]) -> Self {
+        Self {
+            kind,
+            elements: Tree::of_leaf(leaf),
+            members: None,
+        }
+    }
+
+    pub(crate) fn kind(&self) -> Kind {
+        self.kind
+    }
+
+    /// The leaf, if it is no more than one.
+    pub(crate) fn as_leaf(&self) -> Option<&[u8]> {
+        let leaf = self.elements.as_leaf()?;
+        self.members.is_none().then_some(leaf)
+    }
+
+    pub(crate) fn view(&self) -> CollectionRef<'_> {
+        CollectionRef {
+            kind: self.kind,
+            elements: self.elements.row(),
+            members: self.members.as_ref().map(Tree::row),
+        }
+    }
+
+    /// How many steps it takes to free it.
+    pub(crate) fn inner_nodes(&self) -> usize {
+        let members = self.members.as_ref().map_or(0, Tree::inner_nodes);
+        self.elements.inner_nodes() + members
+    }
+
+    /// What is to be freed of it in steps.
+    pub(crate) fn into_garbage(self, garbage: &mut Vec<Node>) {
+        self.elements.into_garbage(garbage);
+        if let Some(members) = self.members {
+            members.into_garbage(garbage);
+        }
+    }
+
+    /// Verifies the invariants; O(n), for tests.
+    pub(crate) fn check(&self, locator: &Locator) {
+        self.elements.check();
+        let view = self.view();
+        assert!(view.fits(locator, 0, view.len(), &[]));
+        if view.is_listed() {
+            assert!(view.stays_sound(0, 0, &[]), "a member twice");
+        } else if self.kind != Kind::List {
+            let mut keys = view.elements.iter().map(|element| element.key);
+            let mut last = keys.next();
+            for key in keys {
+                assert!(last < Some(key), "the order of keys");
+                last = Some(key);
+            }
+        }
+        if let Some(members) = &self.members {
+            members.check();
+            assert_eq!(members.row().len(), view.len());
+            for element in view.elements.iter() {
+                let member = locator.member(score::member_of(element));
+                let found = members.row().find(&member).expect("a member of the index");
+                assert_eq!(found.value, score::indexed(element));
+            }
+        }
+        let needs_members = self.kind == Kind::SortedSet && !view.is_small();
+        assert!(!needs_members || self.members.is_some());
+    }
+}
+
+impl PartialEq for Collection {
+    fn eq(&self, other: &Self) -> bool {
+        self.view() == other.view()
+    }
+}
+
+impl Eq for Collection {}
+
+impl<'a> CollectionRef<'a> {
+    /// One without elements.
+    #[must_use]
+    pub const fn empty(kind: Kind) -> CollectionRef<'static> {
+        CollectionRef {
+            kind,
+            elements: Row::EMPTY,
+            members: None,
+        }
+    }
+
+    /// One of these elements, which [`put`] wrote and [`Self::fits`] accepts.
+    pub const fn of_leaf(kind: Kind, leaf: &'a [u8]) -> Self {
+        Self {
+            kind,
+            elements: Row::of_leaf(leaf),
+            members: None,
+        }
+    }
+
+    /// What kind it is.
+    #[must_use]
+    #[inline]
+    pub fn kind(self) -> Kind {
+        self.kind
+    }
+
+    /// How many elements it has.
+    #[must_use]
+    #[inline]
+    pub fn len(self) -> u64 {
+        self.elements.len()
+    }
+
+    /// Whether it has none.
+    #[must_use]
+    #[inline]
+    pub fn is_empty(self) -> bool {
+        self.elements.is_empty()
+    }
+
+    /// Whether a command may meet it: it has an element, and a stream its head.
+    pub(crate) fn is_whole(self) -> bool {
+        match self.kind {
+            Kind::Stream => self.as_stream().has_head(),
+            _ => !self.is_empty(),
+        }
+    }
+
+    /// The elements in order.
+    #[inline]
+    pub fn row(self) -> Row<'a> {
+        self.elements
+    }
+
+    /// The members of a sorted set with their scores in the order of a set, if it has them like that.
+    pub fn members(self) -> Option<Row<'a>> {
+        self.members
+    }
+
+    /// Whether it is handed out at once: a matter of its elements, never of the tree's shape.
+    pub fn is_small(self) -> bool {
+        let sums = self.elements.sums();
+        sums.count <= SMALL_ELEMENTS_MAX && sums.bytes <= SMALL_BYTES_MAX
+    }
+
+    /// The bytes that it counts for in memory limits.
+    pub fn logical_bytes(self) -> u64 {
+        self.weight().bytes
+    }
+
+    /// What it adds to the hash and the bytes of its key.
+    pub(crate) fn weight(self) -> Weight {
+        let sums = self.elements.sums();
+        let has_members = self.kind == Kind::SortedSet && !self.is_small();
+        Weight {
+            hash: hash::numbers([sums.count, sums.hash]),
+            bytes: sums.bytes * if has_members { 2 } else { 1 },
+        }
+    }
+
+    /// Whether some elements from outside can come in place of others: they are what this kind has, and
+    /// in order.
+    pub fn fits(self, locator: &Locator, place: u64, removed: u64, fresh: &[u8]) -> bool {
+        let len = self.len();
+        let Some(end) = place.checked_add(removed).filter(|end| *end <= len) else {
+            return false;
+        };
+        if !crate::tree::is_leaf(fresh) {
+            return false;
+        }
+        let of_kind = |element: Element<'_>| match self.kind {
+            Kind::List => element.key.is_empty(),
+            Kind::Set => element.value.is_empty() && is_member(locator, element.key),
+            Kind::Hash => is_member(locator, element.key),
+            Kind::SortedSet => score::is_scored(element),
+            Kind::Stream => stream::is_element(element),
+        };
+        let mut elements = Elements::new(fresh);
+        if !elements.clone().all(of_kind) {
+            return false;
+        }
+        if self.kind == Kind::List {
+            return true;
+        }
+        if self.is_listed() {
+            return self.stays_sound(place, end, fresh);
+        }
+        let mut last = (place.checked_sub(1)).and_then(|place| self.elements.get(place));
+        let next = self.elements.get(end);
+        elements.by_ref().chain(next).all(|element| {
+            let is_next = last.is_none_or(|last| last.key < element.key);
+            last = Some(element);
+            is_next
+        })
+    }
+}
+
+/// Whether elements from outside are a whole stream: they are in order, and its parts agree with each other.
+pub fn is_stream(locator: &Locator, leaf: &[u8]) -> bool {
+    if !CollectionRef::empty(Kind::Stream).fits(locator, 0, 0, leaf) {
+        return false;
+    }
+    let mut edit = Edit::new(Collection::new(Kind::Stream), locator);
+    edit.splice(0, 0, leaf);
+    edit.view().as_stream().is_sound()
+}
+
+/// Whether a key begins with the hash of what follows.
+fn is_member(locator: &Locator, key: &[u8]) -> bool {
+    let member = key.get(HASH_BYTES..);
+    member.is_some_and(|member| locator.member(member) == key)
+}
+
+impl PartialEq for CollectionRef<'_> {
+    fn eq(&self, other: &Self) -> bool {
+        self.kind == other.kind && self.elements == other.elements
+    }
+}
+
+impl Eq for CollectionRef<'_> {}
+
+impl fmt::Debug for CollectionRef<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut list = f.debug_list();
+        for Element { key, value } in self.elements.iter() {
+            list.entry(&(
+                key.escape_ascii().to_string(),
+                value.escape_ascii().to_string(),
+            ));
+        }
+        list.finish()
+    }
+}

@@ -1,0 +1,617 @@
+//! Streams: entries in the order of their ids, and what groups of consumers know of them.
+//!
+//! All of it is one row, so views, snapshots, moves and hashes need to know nothing of it. The first byte of
+//! a key says what its element is:
+//!
+//! | element | key | value |
+//! |---|---|---|
+//! | entry | 0, id | fields with their values, as a leaf has keys with theirs |
+//! | head | 1 | last id, largest deleted id, entries ever added, groups ever made |
+//! | group | 2, name | number, last id delivered, entries read and one, or zero |
+//! | consumer | 3, group, 0, name | number, when it was seen, when it was active and one, or zero |
+//! | pending entry | 3, group, 1, id | consumer, when it was delivered, how often |
+//! | consumer's name | 3, group, 2, consumer | name |
+//! | pending entry of a consumer | 3, group, 2, consumer, id | - |
+//!
+//! So an entry's place in the row is its place in the stream, and whatever is counted is the distance of two
+//! places: nothing is counted twice, and a group of a million pending entries goes by two cuts. A stream has
+//! a head from its first moment on, and lives on without entries.
+//!
+//! Numbers, of which an id is two, begin with how many bytes they have: so they are in their order among
+//! others, have one form, and an id of today takes eight bytes.
+
+mod edit;
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use super::{CollectionRef, Kind};
+use crate::tree::{Element, Elements, Row, is_leaf};
+
+pub use edit::StreamEdit;
+
+const ENTRY: u8 = 0;
+const HEAD: u8 = 1;
+const GROUP: u8 = 2;
+const OF_GROUP: u8 = 3;
+
+/// No stream of ours has made so many groups, or a group so many consumers: one from outside that says so
+/// would soon count beyond all numbers.
+const COUNTED_MAX: u64 = 1 << 62;
+
+/// Behind the number of a group.
+const CONSUMER: u8 = 0;
+const PENDING: u8 = 1;
+const HELD: u8 = 2;
+
+/// What an entry is known by: milliseconds, and a number within them.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
+pub struct Id {
+    /// Milliseconds, by the logged clock unless the client chose them.
+    pub ms: u64,
+    /// Tells the entries of one millisecond apart.
+    pub sequence: u64,
+}
+
+/// What a stream remembers beside its entries.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Head {
+    /// No new entry has this id or a smaller one.
+    pub last: Id,
+    /// The largest id that was deleted by name; trimming does not count.
+    pub deleted: Id,
+    /// How many entries were ever added.
+    pub added: u64,
+    /// How many groups were ever made: the number of the newest.
+    groups: u64,
+}
+
+/// An entry where it lies.
+#[derive(Clone, Copy, Debug)]
+pub struct Entry<'a> {
+    /// Its id.
+    pub id: Id,
+    fields: &'a [u8],
+}
+
+/// A group of consumers, who share the entries among them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Group {
+    /// Stands for its name in the elements that refer to it.
+    pub number: u64,
+    /// Entries up to this one were delivered.
+    pub last: Id,
+    /// How many entries that is, since the stream's first one ever, if it is known.
+    pub read: Option<u64>,
+}
+
+/// One of a group.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Consumer {
+    /// Stands for its name in the elements that refer to it.
+    pub number: u64,
+    /// When it last asked for something, in milliseconds of the logged clock.
+    pub seen_ms: u64,
+    /// When it last got something.
+    pub active_ms: Option<u64>,
+}
+
+/// An entry that was delivered to a consumer and not acknowledged.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Pending {
+    /// The number of the consumer.
+    pub consumer: u64,
+    /// When it was delivered last, in milliseconds of the logged clock.
+    pub delivered_ms: u64,
+    /// How often.
+    pub times: u64,
+}
+
+/// A stream where it lies.
+#[derive(Clone, Copy, Debug)]
+pub struct StreamRef<'a> {
+    row: Row<'a>,
+}
+
+impl Id {
+    /// The smallest id.
+    pub const MIN: Self = Self { ms: 0, sequence: 0 };
+    /// The largest id.
+    pub const MAX: Self = Self {
+        ms: u64::MAX,
+        sequence: u64::MAX,
+    };
+
+    /// The one behind it, if there is one.
+    pub fn next(self) -> Option<Self> {
+        let Self { ms, sequence } = self;
+        match sequence.checked_add(1) {
+            Some(sequence) => Some(Self { ms, sequence }),
+            None => Some(Self {
+                ms: ms.checked_add(1)?,
+                sequence: 0,
+            }),
+        }
+    }
+
+    /// The one before it, if there is one.
+    pub fn previous(self) -> Option<Self> {
+        let Self { ms, sequence } = self;
+        match sequence.checked_sub(1) {
+            Some(sequence) => Some(Self { ms, sequence }),
+            None => Some(Self {
+                ms: ms.checked_sub(1)?,
+                sequence: u64::MAX,
+            }),
+        }
+    }
+
+    fn of([ms, sequence]: [u64; 2]) -> Self {
+        Self { ms, sequence }
+    }
+}
+
+impl Head {
+    fn read(value: &[u8]) -> Option<Self> {
+        let [ms, sequence, deleted_ms, deleted_sequence, added, groups] = numbers(value)?;
+        Some(Self {
+            last: Id { ms, sequence },
+            deleted: Id::of([deleted_ms, deleted_sequence]),
+            added,
+            groups,
+        })
+    }
+
+    fn value(self) -> Vec<u8> {
+        let Self {
+            last,
+            deleted,
+            added,
+            groups,
+        } = self;
+        let ids = [last.ms, last.sequence, deleted.ms, deleted.sequence];
+        joined(joined(Vec::new(), ids), [added, groups])
+    }
+}
+
+impl Group {
+    fn read(value: &[u8]) -> Option<Self> {
+        let [number, ms, sequence, read] = numbers(value)?;
+        Some(Self {
+            number,
+            last: Id { ms, sequence },
+            read: read.checked_sub(1),
+        })
+    }
+
+    fn value(self) -> Vec<u8> {
+        let Self { number, last, read } = self;
+        joined(
+            Vec::new(),
+            [number, last.ms, last.sequence, and_one_or_zero(read)],
+        )
+    }
+}
+
+impl Consumer {
+    fn read(value: &[u8]) -> Option<Self> {
+        let [number, seen_ms, active] = numbers(value)?;
+        Some(Self {
+            number,
+            seen_ms,
+            active_ms: active.checked_sub(1),
+        })
+    }
+
+    fn value(self) -> Vec<u8> {
+        let Self {
+            number,
+            seen_ms,
+            active_ms,
+        } = self;
+        joined(Vec::new(), [number, seen_ms, and_one_or_zero(active_ms)])
+    }
+}
+
+impl Pending {
+    fn read(value: &[u8]) -> Option<Self> {
+        let [consumer, delivered_ms, times] = numbers(value)?;
+        Some(Self {
+            consumer,
+            delivered_ms,
+            times,
+        })
+    }
+
+    fn value(self) -> Vec<u8> {
+        let Self {
+            consumer,
+            delivered_ms,
+            times,
+        } = self;
+        joined(Vec::new(), [consumer, delivered_ms, times])
+    }
+}
+
+fn and_one_or_zero(number: Option<u64>) -> u64 {
+    number.map_or(0, |number| number.saturating_add(1))
+}
+
+/// Numbers behind what is there, each as how many bytes it has and these, the highest first.
+fn joined<const N: usize>(mut bytes: Vec<u8>, numbers: [u64; N]) -> Vec<u8> {
+    for number in numbers {
+        let zeros = number.leading_zeros() as usize / 8;
+        bytes.push(8 - zeros as u8);
+        bytes.extend_from_slice(&number.to_be_bytes()[zeros..]);
+    }
+    bytes
+}
+
+/// The numbers that bytes begin with, and what is behind them; `None` if they have not their one form.
+fn first_numbers<const N: usize>(mut bytes: &[u8]) -> Option<([u64; N], &[u8])> {
+    let mut numbers = [0; N];
+    for number in &mut numbers {
+        let (len, rest) = bytes.split_first()?;
+        let (digits, rest) = rest.split_at_checked(usize::from(*len))?;
+        if digits.len() > 8 || digits.first() == Some(&0) {
+            return None;
+        }
+        let digits = digits.iter().map(|digit| u64::from(*digit));
+        *number = digits.fold(0, |number, digit| (number << 8) | digit);
+        bytes = rest;
+    }
+    Some((numbers, bytes))
+}
+
+/// The numbers that these bytes are.
+fn numbers<const N: usize>(bytes: &[u8]) -> Option<[u64; N]> {
+    let (numbers, rest) = first_numbers(bytes)?;
+    rest.is_empty().then_some(numbers)
+}
+
+/// What all keys begin with that are about one thing of a group.
+fn of_group(group: u64, what: u8) -> Vec<u8> {
+    let mut key = joined(vec![OF_GROUP], [group]);
+    key.push(what);
+    key
+}
+
+/// What the keys of a consumer's pending entries begin with: the key of its name.
+fn of_consumer(group: u64, consumer: u64) -> Vec<u8> {
+    joined(of_group(group, HELD), [consumer])
+}
+
+fn with_id(mut key: Vec<u8>, id: Id) -> Vec<u8> {
+    key.reserve_exact(18);
+    joined(key, [id.ms, id.sequence])
+}
+
+/// The first key behind all that begin like this one, which is never all ones.
+fn behind(mut prefix: Vec<u8>) -> Vec<u8> {
+    while prefix.last() == Some(&u8::MAX) {
+        prefix.pop();
+    }
+    if let Some(last) = prefix.last_mut() {
+        *last += 1;
+    }
+    prefix
+}
+
+/// The place of a key, or where it would be.
+fn place_of(row: Row<'_>, key: &[u8]) -> u64 {
+    row.search(key).unwrap_or_else(|place| place)
+}
+
+/// The places of all elements whose keys begin like this.
+fn places_of(row: Row<'_>, prefix: Vec<u8>) -> Range<u64> {
+    place_of(row, &prefix)..place_of(row, &behind(prefix))
+}
+
+/// The places of the elements with these ids behind what their keys begin with, both ends included.
+fn places_between(row: Row<'_>, prefix: &[u8], from: Id, to: Id) -> Range<u64> {
+    let search = |id| row.search(&with_id(prefix.to_vec(), id));
+    let start = search(from).unwrap_or_else(|place| place);
+    let end = search(to).map_or_else(|place| place, |place| place + 1);
+    start..end.max(start)
+}
+
+/// Whether an element from outside is one of a stream.
+pub(super) fn is_element(element: Element<'_>) -> bool {
+    let Element { key, value } = element;
+    let ids = |bytes: &[u8]| numbers::<2>(bytes).is_some();
+    match key.split_first() {
+        Some((&ENTRY, id)) => ids(id) && !value.is_empty() && is_leaf(value),
+        Some((&HEAD, [])) => Head::read(value).is_some(),
+        Some((&GROUP, _)) => Group::read(value).is_some(),
+        Some((&OF_GROUP, rest)) => match first_numbers::<1>(rest) {
+            Some((_, [CONSUMER, ..])) => Consumer::read(value).is_some(),
+            Some((_, [PENDING, id @ ..])) => ids(id) && Pending::read(value).is_some(),
+            Some((_, [HELD, rest @ ..])) => match first_numbers::<1>(rest) {
+                Some((_, [])) => true,
+                Some((_, id)) => ids(id) && value.is_empty(),
+                None => false,
+            },
+            _ => false,
+        },
+        _ => false,
+    }
+}
+
+impl<'a> Entry<'a> {
+    fn read(element: Element<'a>) -> Option<Self> {
+        Some(Self {
+            id: Id::of(numbers(element.key.strip_prefix(&[ENTRY])?)?),
+            fields: element.value,
+        })
+    }
+
+    /// Its fields as keys, with their values.
+    pub fn fields(self) -> Elements<'a> {
+        Elements::new(self.fields)
+    }
+
+    /// How many bytes they have.
+    pub fn bytes(self) -> u64 {
+        self.fields.len() as u64
+    }
+}
+
+impl<'a> CollectionRef<'a> {
+    /// The same as a stream, which it must be.
+    pub fn as_stream(self) -> StreamRef<'a> {
+        assert!(self.kind == Kind::Stream, "the caller knows the type");
+        StreamRef { row: self.elements }
+    }
+}
+
+impl<'a> StreamRef<'a> {
+    /// That of a key that is absent.
+    pub const EMPTY: StreamRef<'static> = StreamRef { row: Row::EMPTY };
+
+    /// How many entries it has.
+    pub fn len(self) -> u64 {
+        place_of(self.row, &[HEAD])
+    }
+
+    /// Whether it has no entry; it may still have groups.
+    pub fn is_empty(self) -> bool {
+        self.len() == 0
+    }
+
+    /// Whether it is a stream at all, and not what stands for an absent one.
+    pub fn has_head(self) -> bool {
+        self.row.search(&[HEAD]).is_ok()
+    }
+
+    /// What it remembers beside its entries.
+    pub fn head(self) -> Head {
+        let head = self.row.find(&[HEAD]);
+        head.and_then(|element| Head::read(element.value))
+            .unwrap_or_default()
+    }
+
+    /// The places of the entries between two ids, both included.
+    pub fn places(self, from: Id, to: Id) -> Range<u64> {
+        places_between(self.row, &[ENTRY], from, to)
+    }
+
+    /// The places of the entries behind an id.
+    pub fn places_behind(self, id: Id) -> Range<u64> {
+        match id.next() {
+            Some(next) => self.places(next, Id::MAX),
+            None => self.len()..self.len(),
+        }
+    }
+
+    /// The place of the entry with this id.
+    pub fn place(self, id: Id) -> Option<u64> {
+        self.row.search(&with_id(vec![ENTRY], id)).ok()
+    }
+
+    /// The entry at a place; the oldest is at 0.
+    pub fn entry(self, place: u64) -> Option<Entry<'a>> {
+        self.row.get(place).and_then(Entry::read)
+    }
+
+    /// The entries at these places, oldest first.
+    pub fn entries(self, places: Range<u64>) -> impl Iterator<Item = Entry<'a>> {
+        let elements = self.row.range(places.start, places.end);
+        elements.filter_map(Entry::read)
+    }
+
+    /// The id of its first entry; zero without one.
+    pub fn first_id(self) -> Id {
+        self.entry(0).map_or(Id::MIN, |entry| entry.id)
+    }
+
+    /// The id of its last entry; zero without one.
+    pub fn last_id(self) -> Id {
+        let last = self.len().checked_sub(1);
+        last.and_then(|place| self.entry(place))
+            .map_or(Id::MIN, |entry| entry.id)
+    }
+
+    /// How many groups it has.
+    pub fn groups_len(self) -> u64 {
+        len_of(&places_of(self.row, vec![GROUP]))
+    }
+
+    /// Its groups in the order of their names.
+    pub fn groups(self) -> impl Iterator<Item = (&'a [u8], Group)> {
+        self.elements(places_of(self.row, vec![GROUP]))
+            .filter_map(|element| Some((&element.key[1..], Group::read(element.value)?)))
+    }
+
+    /// The group of this name.
+    pub fn group(self, name: &[u8]) -> Option<Group> {
+        let found = self.row.find(&[&[GROUP], name].concat())?;
+        Group::read(found.value)
+    }
+
+    /// How many consumers a group has.
+    pub fn consumers_len(self, group: u64) -> u64 {
+        len_of(&places_of(self.row, of_group(group, CONSUMER)))
+    }
+
+    /// The consumers of a group in the order of their names.
+    pub fn consumers(self, group: u64) -> impl Iterator<Item = (&'a [u8], Consumer)> {
+        let prefix = of_group(group, CONSUMER);
+        let name_at = prefix.len();
+        self.elements(places_of(self.row, prefix))
+            .filter_map(move |element| {
+                Some((&element.key[name_at..], Consumer::read(element.value)?))
+            })
+    }
+
+    /// The consumer of this name in the group of this number.
+    pub fn consumer(self, group: u64, name: &[u8]) -> Option<Consumer> {
+        let key = [&of_group(group, CONSUMER)[..], name].concat();
+        Consumer::read(self.row.find(&key)?.value)
+    }
+
+    /// The name of a consumer that is known by its number.
+    pub fn consumer_name(self, group: u64, consumer: u64) -> &'a [u8] {
+        let found = self.row.find(&of_consumer(group, consumer));
+        found.map_or(&[], |element| element.value)
+    }
+
+    /// How many entries of a group are pending.
+    pub fn pending_len(self, group: u64) -> u64 {
+        len_of(&places_of(self.row, of_group(group, PENDING)))
+    }
+
+    /// The pending entries of a group between two ids, both included.
+    pub fn pending(self, group: u64, from: Id, to: Id) -> impl Iterator<Item = (Id, Pending)> {
+        let prefix = of_group(group, PENDING);
+        self.elements(places_between(self.row, &prefix, from, to))
+            .filter_map(move |element| {
+                let id = Id::of(numbers(&element.key[prefix.len()..])?);
+                Some((id, Pending::read(element.value)?))
+            })
+    }
+
+    /// The id of the last pending entry of a group.
+    pub fn last_pending(self, group: u64) -> Option<Id> {
+        let prefix = of_group(group, PENDING);
+        let Range { start, end } = places_of(self.row, prefix.clone());
+        let last = self.row.get(end.checked_sub(1)?.max(start))?;
+        Some(Id::of(numbers(last.key.strip_prefix(&prefix[..])?)?))
+    }
+
+    /// The delivery of an entry in a group, unless it was acknowledged.
+    pub fn pending_at(self, group: u64, id: Id) -> Option<Pending> {
+        let found = self.row.find(&with_id(of_group(group, PENDING), id))?;
+        Pending::read(found.value)
+    }
+
+    /// How many entries are pending with a consumer.
+    pub fn held_len(self, group: u64, consumer: u64) -> u64 {
+        // The first of them is its name.
+        len_of(&places_of(self.row, of_consumer(group, consumer))).saturating_sub(1)
+    }
+
+    /// The ids of the entries that are pending with a consumer between two, both included.
+    pub fn held(self, group: u64, consumer: u64, from: Id, to: Id) -> impl Iterator<Item = Id> {
+        let prefix = of_consumer(group, consumer);
+        self.elements(places_between(self.row, &prefix, from, to))
+            .filter_map(move |element| Some(Id::of(numbers(&element.key[prefix.len()..])?)))
+    }
+
+    fn elements(self, places: Range<u64>) -> impl Iterator<Item = Element<'a>> {
+        self.row.range(places.start, places.end)
+    }
+
+    /// Verifies that its parts agree; O(n log n), for tests.
+    pub(crate) fn check(self) {
+        let head = self.head();
+        assert!(self.is_sound(), "parts of a stream do not agree: {head:?}");
+    }
+
+    /// Whether its parts agree, as they do unless somebody else has made them. O(n log n).
+    pub(crate) fn is_sound(self) -> bool {
+        let head = self.head();
+        let mut numbers: Vec<u64> = self.groups().map(|(_, group)| group.number).collect();
+        numbers.sort_unstable();
+        let are_in_order = head.groups <= COUNTED_MAX
+            && numbers.is_sorted_by(|one, next| one < next)
+            && numbers.last().is_none_or(|last| *last <= head.groups);
+        if !self.has_head() || head.deleted > head.last || !are_in_order {
+            return false;
+        }
+        let of_groups: Option<u64> = numbers
+            .into_iter()
+            .map(|group| self.count_of_group(group))
+            .sum();
+        let counted = of_groups.map(|counted| counted + self.len() + 1 + self.groups_len());
+        self.last_id() <= head.last && counted == Some(self.row.len())
+    }
+
+    /// How many elements are about the consumers of a group, and what is pending; `None` if they do not
+    /// agree.
+    fn count_of_group(self, group: u64) -> Option<u64> {
+        let prefix = of_group(group, HELD);
+        let (mut names, mut held) = (Vec::new(), Vec::new());
+        for element in self.elements(places_of(self.row, prefix.clone())) {
+            let ([consumer], id) = first_numbers::<1>(element.key.get(prefix.len()..)?)?;
+            match numbers(id) {
+                Some(id) => held.push((consumer, Id::of(id))),
+                None => names.push((element.value, consumer)),
+            }
+        }
+        // A consumer's name stands before what it holds.
+        let known: BTreeSet<u64> = names.iter().map(|(_, consumer)| *consumer).collect();
+        let are_known = held.iter().all(|(consumer, _)| known.contains(consumer));
+        let are_few = known.last().is_none_or(|last| *last <= COUNTED_MAX);
+        names.sort_unstable();
+        let consumers = self.consumers(group).map(|(name, one)| (name, one.number));
+        let pending = self.pending(group, Id::MIN, Id::MAX);
+        let mut pending: Vec<(u64, Id)> = pending.map(|(id, one)| (one.consumer, id)).collect();
+        pending.sort_unstable();
+        let do_agree = are_known && are_few && names.iter().copied().eq(consumers);
+        (do_agree && held == pending).then(|| 2 * (names.len() + held.len()) as u64)
+    }
+}
+
+fn len_of(places: &Range<u64>) -> u64 {
+    places.end - places.start
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_are_in_their_order_and_have_one_form() {
+        let mut all = vec![0, 1, 255, 256, 65_535, 65_536, u64::MAX - 1, u64::MAX];
+        all.extend((0..64).map(|bit| 1 << bit));
+        all.sort_unstable();
+        all.dedup();
+        let forms: Vec<Vec<u8>> = all.iter().map(|one| joined(Vec::new(), [*one])).collect();
+        assert!(forms.is_sorted_by(|one, next| one < next));
+        for (number, form) in all.iter().zip(&forms) {
+            assert_eq!(numbers(form), Some([*number]));
+            assert_eq!(numbers::<1>(&[&form[..], &[0]].concat()), None, "a rest");
+            assert_eq!(numbers::<1>(&form[..form.len() - 1]), None, "cut");
+        }
+        assert_eq!(numbers::<1>(&[1, 0]), None, "a leading zero");
+        assert_eq!(numbers::<1>(&[9, 1, 1, 1, 1, 1, 1, 1, 1, 1]), None);
+        let of_today = Id::of([1_700_000_000_000, 0]);
+        assert_eq!(with_id(Vec::new(), of_today).len(), 8);
+    }
+
+    #[test]
+    fn ids_have_neighbours() {
+        let end_of_first = Id::of([1, u64::MAX]);
+        let second = Id::of([2, 0]);
+        assert_eq!(end_of_first.next(), Some(second));
+        assert_eq!(second.previous(), Some(end_of_first));
+        assert_eq!(Id::MAX.next(), None);
+        assert_eq!(Id::MIN.previous(), None);
+    }
+
+    #[test]
+    fn what_begins_alike_is_found_by_two_keys() {
+        assert_eq!(behind(vec![1, 7]), [1, 8]);
+        assert_eq!(behind(vec![1, 255, 255]), [2]);
+    }
+}

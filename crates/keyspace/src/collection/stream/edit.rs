@@ -1,0 +1,231 @@
+//! Changing a stream: few splices for each change, however long it is.
+
+use super::{
+    CONSUMER, Consumer, ENTRY, GROUP, Group, HEAD, HELD, Head, Id, OF_GROUP, PENDING, Pending,
+    StreamRef, first_numbers, joined, of_consumer, of_group, place_of, places_between, places_of,
+    with_id,
+};
+use crate::collection::Edit;
+use crate::tree::put;
+
+/// A stream that a command has in its hands.
+#[derive(Debug)]
+pub struct StreamEdit<'e, 'l> {
+    edit: &'e mut Edit<'l>,
+    made_consumer: bool,
+}
+
+impl<'e, 'l> StreamEdit<'e, 'l> {
+    /// Treats the collection of an edit as a stream.
+    pub fn new(edit: &'e mut Edit<'l>) -> Self {
+        Self {
+            edit,
+            made_consumer: false,
+        }
+    }
+
+    /// Whether a consumer was made.
+    pub fn made_consumer(&self) -> bool {
+        self.made_consumer
+    }
+
+    /// The stream as it is now.
+    pub fn view(&self) -> StreamRef<'_> {
+        self.edit.view().as_stream()
+    }
+
+    /// Counts so many elements that were looked for without a change.
+    pub fn count_places(&mut self, count: u64) {
+        self.edit.count_places(count);
+    }
+
+    /// Gives a key its value.
+    fn put(&mut self, key: &[u8], value: &[u8]) {
+        self.count_places(1);
+        let row = self.view().row;
+        let place = row.search(key);
+        let old = place.ok().and_then(|place| row.get(place));
+        if old.is_some_and(|old| old.value == value) {
+            return;
+        }
+        let mut fresh = Vec::with_capacity(key.len() + value.len() + 8);
+        put(&mut fresh, key, value);
+        match place {
+            Ok(place) => self.edit.splice(place, 1, &fresh),
+            Err(place) => self.edit.splice(place, 0, &fresh),
+        }
+    }
+
+    /// Takes out a key; says whether it was there.
+    fn take(&mut self, key: &[u8]) -> bool {
+        self.count_places(1);
+        let place = self.view().row.search(key);
+        if let Ok(place) = place {
+            self.edit.splice(place, 1, &[]);
+        }
+        place.is_ok()
+    }
+
+    /// Takes out all keys that begin like this.
+    fn take_all(&mut self, prefix: Vec<u8>) {
+        let places = places_of(self.view().row, prefix);
+        self.edit
+            .splice(places.start, places.end - places.start, &[]);
+    }
+
+    /// Replaces what the stream remembers beside its entries.
+    pub fn set_head(&mut self, head: Head) {
+        self.put(&[HEAD], &head.value());
+    }
+
+    /// Puts an entry behind the last one. Its id is larger than all that there were.
+    pub fn add<'f>(&mut self, id: Id, fields: impl Iterator<Item = (&'f [u8], &'f [u8])>) {
+        let row = self.view().row;
+        let place = row.search(&[HEAD]);
+        let old = place.ok().and_then(|place| row.get(place));
+        let mut head = old
+            .and_then(|old| Head::read(old.value))
+            .unwrap_or_default();
+        let removed = u64::from(old.is_some());
+        let (mut value, mut fresh) = (Vec::new(), Vec::new());
+        for (field, content) in fields {
+            put(&mut value, field, content);
+        }
+        (head.last, head.added) = (id, head.added.wrapping_add(1));
+        put(&mut fresh, &with_id(vec![ENTRY], id), &value);
+        // The head is right behind the entries: one splice changes both.
+        put(&mut fresh, &[HEAD], &head.value());
+        let (Ok(place) | Err(place)) = place;
+        self.edit.splice(place, removed, &fresh);
+    }
+
+    /// Takes out so many of the first entries.
+    pub fn trim(&mut self, count: u64) {
+        self.edit.splice(0, count, &[]);
+    }
+
+    /// Takes out an entry; says whether it was there.
+    pub fn delete(&mut self, id: Id) -> bool {
+        self.take(&with_id(vec![ENTRY], id))
+    }
+
+    /// Makes a group. There is none of its name.
+    pub fn make_group(&mut self, name: &[u8], last: Id, read: Option<u64>) {
+        let mut head = self.view().head();
+        head.groups += 1;
+        self.set_head(head);
+        let number = head.groups;
+        self.put_group(name, Group { number, last, read });
+    }
+
+    /// Writes a changed group back.
+    pub fn put_group(&mut self, name: &[u8], group: Group) {
+        self.put(&[&[GROUP], name].concat(), &group.value());
+    }
+
+    /// Takes out a group with all that is about it.
+    pub fn drop_group(&mut self, name: &[u8], group: u64) {
+        self.take_all(joined(vec![OF_GROUP], [group]));
+        self.take(&[&[GROUP], name].concat());
+    }
+
+    /// A consumer of a group, which is made if there is none of this name.
+    pub fn consumer(&mut self, group: u64, name: &[u8], now_ms: u64) -> Consumer {
+        if let Some(consumer) = self.view().consumer(group, name) {
+            return consumer;
+        }
+        self.made_consumer = true;
+        // One more than the largest number that is there: whoever had it before has left nothing.
+        let row = self.view().row;
+        let numbered = of_group(group, HELD);
+        let places = places_of(row, numbered.clone());
+        let last = (places.end.checked_sub(1)).filter(|last| *last >= places.start);
+        let last = last.and_then(|last| first_numbers(&row.get(last)?.key[numbered.len()..]));
+        let consumer = Consumer {
+            number: last.map_or(0, |([last], _)| last) + 1,
+            seen_ms: now_ms,
+            active_ms: None,
+        };
+        self.put(&of_consumer(group, consumer.number), name);
+        self.put_consumer(group, name, consumer);
+        consumer
+    }
+
+    /// Writes a changed consumer back.
+    pub fn put_consumer(&mut self, group: u64, name: &[u8], consumer: Consumer) {
+        let key = [&of_group(group, CONSUMER)[..], name].concat();
+        self.put(&key, &consumer.value());
+    }
+
+    /// Takes out a consumer with its pending entries.
+    pub fn drop_consumer(&mut self, group: u64, name: &[u8], consumer: u64) {
+        let held: Vec<Id> = self
+            .view()
+            .held(group, consumer, Id::MIN, Id::MAX)
+            .collect();
+        self.count_places(held.len() as u64);
+        // From the last one on, so that the places before stay; neighbours go together.
+        let mut run = 0..0;
+        for id in held.into_iter().rev() {
+            let key = with_id(of_group(group, PENDING), id);
+            let Ok(place) = self.view().row.search(&key) else {
+                continue;
+            };
+            if place + 1 != run.start {
+                self.edit.splice(run.start, run.end - run.start, &[]);
+                run.end = place + 1;
+            }
+            run.start = place;
+        }
+        self.edit.splice(run.start, run.end - run.start, &[]);
+        self.take_all(of_consumer(group, consumer));
+        self.take(&[&of_group(group, CONSUMER)[..], name].concat());
+    }
+
+    /// Notes entries as delivered to a consumer for the first time. Their ids rise.
+    pub fn deliver(&mut self, group: u64, ids: &[Id], pending: Pending) {
+        let (Some(first), Some(last)) = (ids.first(), ids.last()) else {
+            return;
+        };
+        let (of_all, of_one) = (
+            of_group(group, PENDING),
+            of_consumer(group, pending.consumer),
+        );
+        if !places_between(self.view().row, &of_all, *first, *last).is_empty() {
+            // The group was set back, and some are pending already.
+            for id in ids {
+                self.put_pending(group, *id, pending);
+            }
+            return;
+        }
+        let (mut fresh, mut held, value) = (Vec::new(), Vec::new(), pending.value());
+        for id in ids {
+            put(&mut fresh, &with_id(of_all.clone(), *id), &value);
+            put(&mut held, &with_id(of_one.clone(), *id), b"");
+        }
+        for (prefix, fresh) in [(of_all, fresh), (of_one, held)] {
+            let place = place_of(self.view().row, &with_id(prefix, *first));
+            self.edit.splice(place, 0, &fresh);
+        }
+    }
+
+    /// Makes an entry pending, or changes with whom and since when it is.
+    pub fn put_pending(&mut self, group: u64, id: Id, pending: Pending) {
+        let old = self.view().pending_at(group, id);
+        if let Some(old) = old.filter(|old| old.consumer != pending.consumer) {
+            self.take(&with_id(of_consumer(group, old.consumer), id));
+        }
+        self.put(&with_id(of_group(group, PENDING), id), &pending.value());
+        self.put(&with_id(of_consumer(group, pending.consumer), id), b"");
+    }
+
+    /// Makes an entry pending no more; says whether it was.
+    pub fn take_pending(&mut self, group: u64, id: Id) -> bool {
+        self.count_places(1);
+        let Some(old) = self.view().pending_at(group, id) else {
+            return false;
+        };
+        self.take(&with_id(of_consumer(group, old.consumer), id));
+        self.take(&with_id(of_group(group, PENDING), id))
+    }
+}

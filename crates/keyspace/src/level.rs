@@ -1,0 +1,74 @@
+//! What an applied entry means, when a newer program means something else by it.
+//!
+//! During an upgrade replicas of two programs apply one log. So nothing that apply does may depend on the
+//! program: it depends on the *level* of the keyspace, which an entry of the log raises once every program in
+//! the cluster knows the next one. What a program did at a level it does there for ever, and a keyspace never
+//! goes back. Reads go by the level too, or a client would be told two things by two nodes.
+//!
+//! Two kinds of change need a level: whatever moves the state (values, versions, the order of elements, what
+//! a script sees and where it is stopped), and whatever is written in a way that older programs cannot read.
+//! Scripts see replies and sessions keep them, so even the text of an error is of the first kind.
+//!
+//! Each difference between two levels is a [`Rule`], and code asks for the rule, never for a number.
+
+use crate::keyspace::Keyspace;
+
+/// The level that every keyspace begins with.
+pub const LEVEL_FIRST: u32 = 1;
+
+/// The highest level that this program applies.
+pub const LEVEL_MAX: u32 = 2;
+
+/// A behaviour that the first level does not have.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Rule {
+    /// Small hashes and sets keep the order of their members, in payloads of DUMP too.
+    MembersInOrder,
+    /// BYLEX compares members whatever their scores are.
+    LexOverScores,
+    /// Scripts behave as in Redis 7.2 instead of 7.0: version, numbers as arguments, the limit of `unpack`,
+    /// blocking commands, SORT of a set.
+    ScriptsOf72,
+    /// The timeout of a blocking command may be hexadecimal.
+    HexTimeouts,
+    /// The counter and the lag of a consumer group allow for entries that were removed before it read them.
+    LagAfterRemovals,
+}
+
+impl Rule {
+    /// Whether the rule holds at a level.
+    #[inline]
+    pub fn holds_at(self, level: u32) -> bool {
+        let since = match self {
+            Self::MembersInOrder
+            | Self::LexOverScores
+            | Self::ScriptsOf72
+            | Self::HexTimeouts
+            | Self::LagAfterRemovals => 2,
+        };
+        level >= since
+    }
+}
+
+impl Keyspace {
+    /// Whether a rule holds here.
+    #[inline]
+    pub fn follows(&self, rule: Rule) -> bool {
+        rule.holds_at(self.level)
+    }
+
+    /// The level by which commands are applied.
+    #[must_use]
+    pub fn level(&self) -> u32 {
+        self.level
+    }
+
+    /// Raises the level; a lower one changes nothing. Only in apply.
+    ///
+    /// # Panics
+    /// If this program does not know the level: whoever reads entries refuses such a one.
+    pub fn raise_level(&mut self, level: u32) {
+        assert!(level <= LEVEL_MAX, "level {level} of a newer program");
+        self.level = self.level.max(level);
+    }
+}

@@ -1,0 +1,76 @@
+//! The replicated state of one shard. It knows no command, no log and no script language.
+//!
+//! A [`Keyspace`] has keys in buckets in the order of slot and keyed hash, counters per slot, rows of
+//! sessions, and the logged clock. Two replicas that made the same calls hold the same state, and an additive
+//! hash per slot lets them prove it.
+//!
+//! Commands (the crate `kv`) use it to:
+//!
+//! - read a key ([`Keyspace::get`]) or many ([`Keyspace::keys_from`], [`Keyspace::walk`]);
+//! - write a key: [`Keyspace::locate`] and [`Keyspace::settled`] first, then [`Keyspace::put`],
+//!   [`Keyspace::edit`], [`Keyspace::edit_collection`], [`Keyspace::set_deadline`] or [`Keyspace::remove`].
+//!   Only an applied command may write, or replicas would differ;
+//! - work on a [`collection`]: a hash, list, set, sorted set or stream;
+//! - run a request once ([`Once`]), pin a view ([`Keyspace::pin`]), keep replaced writers out ([`fences`]);
+//! - count their work ([`Meter`]), draw chance, and ask which [`Rule`] holds at the keyspace's level;
+//! - leave a [`KeyEvent`] or an [`Aftermath`] for the node.
+//!
+//! A node uses it to:
+//!
+//! - move the clock ([`Keyspace::advance_clock`]) and remove what has expired;
+//! - take a [`View`] while writes go on, and load it back ([`Loader`]);
+//! - move slots: a [`Delta`] is what changed between two moments, and [`Keyspace::stage`] takes it in.
+//!
+//! The directory, the layout of entries, the nodes of trees and all indexes are private. Every write keeps
+//! versions, sums and indexes in step, so no command has to. [`limits`] has every limit with its reason.
+
+mod aftermath;
+mod budget;
+mod chance;
+mod clock;
+pub mod collection;
+mod databases;
+mod deadlines;
+mod delta;
+mod directory;
+mod entry;
+mod events;
+pub mod fences;
+mod frozen;
+pub mod hash;
+mod holding;
+mod keyspace;
+mod level;
+pub mod limits;
+mod load;
+mod pinned;
+mod position;
+mod rows;
+mod scripts;
+mod serving;
+mod session;
+mod slots;
+mod stage;
+mod sweep;
+mod tree;
+pub mod value;
+mod view;
+mod walk;
+mod warm;
+
+pub use aftermath::Aftermath;
+pub use budget::Meter;
+pub use delta::{Change, Delta, SessionChange};
+pub use events::KeyEvent;
+pub use frozen::Frozen;
+pub use keyspace::{Found, Keyspace, Lifetime};
+pub use level::{LEVEL_FIRST, LEVEL_MAX, Rule};
+pub use load::{LoadError, Loader};
+pub use pinned::{NotPinned, PinnedItem, PinnedKeys};
+pub use position::{Located, Locator, Position};
+pub use rows::{NotRun, Once};
+pub use session::{Recorded, Token};
+pub use value::{Fresh, Text, Value, ValueRef};
+pub use view::{Item, KeyItem, MetaItem, SessionItem, SlotItem, View};
+pub use walk::{KeyBucket, KeyWalk, StoredKey};
+pub use warm::WARM_KEYS_MAX;

@@ -1,0 +1,127 @@
+//! Every limit of the keyspace, with its reason and who is told "no", and how.
+
+use kvorum_base::slot::SLOT_COUNT;
+
+/// The longest key in bytes. Keys are copied into batches, read arenas, indexes and cursors, and a key of
+/// megabytes is a value in the wrong place. Refused with an error reply before anything is proposed.
+pub const KEY_BYTES_MAX: usize = 64 * 1024;
+
+/// The longest string value in bytes: what one entry of the log can carry without silencing a
+/// 100 Mbit/s link for seconds. Refused with Redis's own text for too long strings.
+pub const VALUE_BYTES_MAX: usize = 32 * 1024 * 1024;
+
+/// The longest key and value together that lie in an entry's one allocation. Such entries are
+/// copied with their bucket, so this bounds the first write under a view to a quarter of a MiB.
+pub(crate) const INLINE_BYTES_MAX: usize = 1024;
+
+/// The longest key of such an entry: its length is one byte.
+pub(crate) const INLINE_KEY_BYTES_MAX: usize = 255;
+
+/// How many members a hash or set has at most that keeps their order: a search from the front takes about two
+/// microseconds then. A larger one is sorted by hashes, and nobody is told.
+pub const LISTED_MEMBERS_MAX: u64 = 512;
+
+/// How many bytes its elements have at most: 64 KiB of members and values, and their lengths and hashes.
+pub(crate) const LISTED_BYTES_MAX: u64 = 64 * 1024 + 8 * LISTED_MEMBERS_MAX;
+
+/// How many entries a bucket holds at most: the unit of copying under a view.
+pub(crate) const BUCKET_ITEMS_MAX: usize = 256;
+
+/// Two neighbouring buckets that hold together no more than this become one again. Far below the
+/// maximum, so that a few writes do not split and join for ever.
+pub(crate) const BUCKET_ITEMS_JOIN: usize = BUCKET_ITEMS_MAX / 4;
+
+/// What a key costs beyond its own bytes in the accounting of memory; about what is measured.
+pub const KEY_OVERHEAD_BYTES: u64 = 48;
+
+/// How many requests a session may have outstanding, over all shards. A request with a number
+/// this far below the largest seen was answered, by the client's own promise.
+pub const SESSION_WINDOW: u64 = 32;
+
+/// How many sessions may be open. At the limit new ones are refused; no session is ever dropped to
+/// make room, since its repeated requests would then be executed again.
+pub const SESSIONS_MAX: u64 = 100_000;
+
+/// How many rows (slot, session) a keyspace holds. At the limit a session's first request in a slot
+/// is refused.
+pub const SESSION_ROWS_MAX: u64 = 1_000_000;
+
+/// How long a session lasts if the client does not say, in milliseconds: an hour.
+pub const SESSION_LIFE_MS_DEFAULT: u64 = 3_600_000;
+
+/// How long a session may last, in milliseconds: a day. Rows stay until the end, so this bounds
+/// what a lost client costs.
+pub const SESSION_LIFE_MS_MAX: u64 = 24 * SESSION_LIFE_MS_DEFAULT;
+
+/// What a session row, and each reply in it, cost beyond their bytes in the accounting of memory.
+pub(crate) const ROW_OVERHEAD_BYTES: u64 = 64;
+
+/// How far a replica's estimate of the time may step back without a time to live growing, in milliseconds.
+pub(crate) const CLOCK_WAVER_MS_MAX: u64 = 1000;
+
+/// How many keys RANDOMKEY passes over that have expired and are not removed yet.
+pub(crate) const EXPIRED_PASSED_MAX: usize = 1000;
+
+/// How many pinned views a shard has. Each may come to hold all of its keys once more, as these are
+/// written over. Refused with VIEWLIMIT; nothing was done.
+pub const VIEWS_MAX: usize = 16;
+
+/// How long a view is kept at once, in milliseconds: an hour. Whoever needs it longer says so in time, so a
+/// reader that died costs an hour's copies at most. Refused with an error reply.
+pub const VIEW_LIFE_MS_MAX: u64 = 3_600_000;
+
+/// The longest name of a view, in bytes. Refused with an error reply.
+pub const VIEW_NAME_BYTES_MAX: usize = 128;
+
+/// How many fences a shard has: some ten MB of names. Refused with FENCELIMIT; nothing was done. Those that
+/// come with slots are taken beyond it, since their writers are on their way.
+pub const FENCES_MAX: usize = 100_000;
+
+/// How far away the end of a fence may be, in milliseconds: a week. Nothing ends one earlier, or a writer
+/// that slept could raise it again. Refused with an error reply.
+pub const FENCE_LIFE_MS_MAX: u64 = 7 * 24 * 3_600_000;
+
+/// The longest name of a fence, in bytes. Refused with an error reply.
+pub const FENCE_NAME_BYTES_MAX: usize = 128;
+
+/// Garbage that is freed in one step, with an entry or a tick, in buckets: a fraction of a millisecond.
+pub(crate) const GARBAGE_BUCKETS_AT_ONCE: usize = 16;
+
+/// The same in inner nodes of large collections, each with up to 64 leaves.
+pub(crate) const GARBAGE_NODES_AT_ONCE: usize = 32;
+
+/// How many elements one change of a delta takes out: each may cost a sorted set a step down its other tree.
+pub(crate) const SPLICE_REMOVED_MAX: u64 = 1024;
+
+/// A reply that a session keeps also where memory is full, in bytes: whoever frees some has to be told.
+pub(crate) const SHORT_REPLY_BYTES: u64 = 1024;
+
+/// What a command takes that is not about some keys: it looks at the counters of up to 16384 slots.
+pub const KEYLESS_UNITS: u64 = 10_000;
+
+/// Bytes of a string that are copied and hashed in one unit.
+pub(crate) const STRING_BYTES_PER_UNIT: u64 = 4;
+
+/// What an element takes that is looked at among its neighbours, in units.
+pub const ELEMENT_UNITS: u64 = 20;
+
+/// What an element takes that a search from the front passes, in units.
+pub const PASSED_UNITS: u64 = 3;
+
+/// What an element takes that is looked for, or sorted, in units.
+pub const PLACE_UNITS: u64 = 200;
+
+/// What one change of a collection takes, and each element in the second tree of a sorted set, in units.
+pub(crate) const SPLICE_UNITS: u64 = 400;
+
+/// What a bucket takes that is copied because a view holds it, in units.
+pub(crate) const BUCKET_COPY_UNITS: u64 = 30_000;
+
+/// Keys that are looked at in one step to remove those of one database: about a hundredth of a second. One
+/// slot is never divided.
+pub const REMOVED_AT_ONCE: u64 = 20_000;
+
+const _: () = assert!(SLOT_COUNT.is_power_of_two());
+const _: () = assert!(BUCKET_ITEMS_JOIN < BUCKET_ITEMS_MAX / 2);
+const _: () = assert!(INLINE_BYTES_MAX < kvorum_resp::SHARED_BYTES_MIN);
+const _: () = assert!(SESSION_LIFE_MS_DEFAULT <= SESSION_LIFE_MS_MAX);

@@ -1,0 +1,168 @@
+//! Where a key stands: its slot, then a keyed hash.
+//!
+//! Positions order everything that is kept per key: buckets, SCAN cursors, snapshot pieces, slot
+//! moves. A slot is one contiguous range of positions. The hash is keyed with a secret of the
+//! cluster: the same on every replica and owner, so that a cursor means the same everywhere, and
+//! never a constant, since anybody could then make a hundred thousand keys of one position: a
+//! bucket that cannot be split, and an unbounded copy under every view.
+
+use kvorum_base::Slot;
+use kvorum_base::slot::slot_of;
+use siphasher::sip::SipHasher13;
+
+use crate::collection::HASH_BYTES;
+
+/// How many low bits of a position are hash; the others are the slot.
+pub(crate) const HASH_BITS: u32 = 50;
+
+/// How many low bits of a position a cursor leaves out. What is left has 53 bits: many clients read it as a
+/// double or a signed number, and would go on somewhere else.
+const CURSOR_SHIFT: u32 = 11;
+
+/// A place in the order of all keys: slot (14 bits), then hash (50 bits).
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Position(pub(crate) u64);
+
+impl Position {
+    /// The first position of a slot.
+    pub fn first_of(slot: Slot) -> Self {
+        Self(u64::from(slot.get()) << HASH_BITS)
+    }
+
+    /// The first and the last position of a slot.
+    pub(crate) fn range_of(slot: Slot) -> (Self, Self) {
+        let first = Self::first_of(slot);
+        (first, Self(first.0 | ((1 << HASH_BITS) - 1)))
+    }
+
+    /// The slot that it lies in.
+    #[inline]
+    pub fn slot(self) -> Slot {
+        Slot((self.0 >> HASH_BITS) as u16)
+    }
+
+    /// By what clients name it: a number below 2^53. A few positions share one, and what has it comes out
+    /// together.
+    #[inline]
+    pub fn cursor(self) -> u64 {
+        self.0 >> CURSOR_SHIFT
+    }
+
+    /// The first position with this cursor. Numbers that are none stand for the last.
+    pub fn of_cursor(cursor: u64) -> Self {
+        Self(cursor.min(u64::MAX >> CURSOR_SHIFT) << CURSOR_SHIFT)
+    }
+}
+
+/// A key and where it stands, so that neither checksum nor hash is computed twice for a command.
+#[derive(Clone, Copy, Debug)]
+pub struct Located<'a> {
+    pub(crate) key: &'a [u8],
+    pub(crate) position: Position,
+}
+
+impl<'a> Located<'a> {
+    /// The name of the key.
+    #[inline]
+    pub fn key(self) -> &'a [u8] {
+        self.key
+    }
+
+    /// The slot of the key.
+    #[inline]
+    pub fn slot(self) -> Slot {
+        self.position.slot()
+    }
+}
+
+/// The keyed hash of one cluster.
+#[derive(Clone, Debug)]
+pub struct Locator {
+    hasher: SipHasher13,
+}
+
+impl Locator {
+    /// The hash for a cluster's secret.
+    pub fn new(secret: [u8; 16]) -> Self {
+        Self {
+            hasher: SipHasher13::new_with_key(&secret),
+        }
+    }
+
+    pub(crate) fn key<'a>(&self, key: &'a [u8]) -> Located<'a> {
+        Located {
+            key,
+            position: self.within(slot_of(key), key),
+        }
+    }
+
+    /// A member of a collection as it stands there: its hash, then itself.
+    pub fn member(&self, member: &[u8]) -> Vec<u8> {
+        let hash = (self.hasher.hash(member) >> (u64::BITS - u32::BITS)) as u32;
+        let mut key = Vec::with_capacity(HASH_BYTES + member.len());
+        key.extend_from_slice(&hash.to_be_bytes());
+        key.extend_from_slice(member);
+        key
+    }
+
+    /// A number that nobody can foresee without the secret.
+    pub fn draw(&self, seed: &[u8]) -> u64 {
+        self.hasher.hash(seed)
+    }
+
+    /// The position of something that is not a key and belongs to a slot, such as a session's row.
+    pub(crate) fn within(&self, slot: Slot, name: &[u8]) -> Position {
+        let hash = self.hasher.hash(name) >> (u64::BITS - HASH_BITS);
+        Position(Position::first_of(slot).0 | hash)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slot_is_one_range() {
+        let locator = Locator::new([7; 16]);
+        let at = locator.key(b"foo").position;
+        assert_eq!(at.slot(), Slot(12182));
+        assert!(at >= Position::first_of(Slot(12182)) && at < Position::first_of(Slot(12183)));
+        assert_eq!(
+            locator.key(b"{foo}a").position.slot(),
+            locator.key(b"{foo}b").position.slot()
+        );
+        assert_ne!(
+            locator.key(b"{foo}a").position,
+            locator.key(b"{foo}b").position
+        );
+    }
+
+    #[test]
+    fn a_cursor_is_exact_as_a_double_and_goes_on_at_its_position() {
+        for slot in [0, 1, 8, 8192, 16383] {
+            let (first, last) = Position::range_of(Slot(slot));
+            let (from, to) = (first.cursor(), last.cursor());
+            assert_eq!((from as f64 as u64, to as f64 as u64), (from, to));
+            assert!(to < 1 << 53);
+            assert_eq!(Position::of_cursor(from), first);
+            assert_eq!(Position::of_cursor(to).slot(), Slot(slot));
+            assert!(Position::of_cursor(to) <= last);
+        }
+        assert_eq!(Position::of_cursor(u64::MAX).slot(), Slot(16383));
+    }
+
+    #[test]
+    fn another_secret_is_another_order() {
+        let (a, b) = (Locator::new([1; 16]), Locator::new([2; 16]));
+        assert_ne!(a.key(b"foo").position, b.key(b"foo").position);
+    }
+
+    #[test]
+    fn the_order_is_fixed_for_ever() {
+        // Cursors and snapshots of other versions rely on it.
+        let at = Locator::new(*b"0123456789abcdef").key(b"foo").position;
+        assert_eq!(at.0, GOLDEN);
+    }
+
+    const GOLDEN: u64 = 13_715_886_595_423_790_879;
+}

@@ -1,0 +1,439 @@
+//! What a collection is made of: elements in a row, counted, shared with every view.
+//!
+//! ```text
+//! inner node ── sums of each child: elements, bytes, hash; and how its first key begins
+//!    ├─ inner node ── ...
+//!    └─ leaf: up to 64 elements or 2 KiB, side by side in one allocation
+//! ```
+//!
+//! It is a B+ tree (Comer 1979) whose nodes are counted and copied on write. Another holder of the whole is
+//! one count more, and a change under it copies one path: never a million members. Elements are found by
+//! their place in the row, since every node knows how many are below it, and in ordered collections by key.
+//! One change does it all: [`Tree::splice`] takes some neighbours out and puts others in their place.
+//!
+//! Where the cuts between leaves lie depends on the history. So nothing that is told, hashed or kept may
+//! depend on them: sums are those of the row ([`Sums`]), and places are numbers in it. A difference finds
+//! what two trees share by their memory ([`splices`]).
+//!
+//! Nodes may hold fewer elements than in a textbook's tree: two neighbours are joined once they are half of
+//! one together. All leaves are equally deep.
+
+mod difference;
+mod leaf;
+mod splice;
+mod sums;
+
+use std::cmp::Ordering;
+use std::sync::Arc;
+
+pub(crate) use difference::{Splice, splices};
+pub(crate) use leaf::is_leaf;
+pub use leaf::{Element, Elements, put};
+pub(crate) use sums::Sums;
+
+/// How many elements a leaf has at most: what a change writes anew.
+pub const LEAF_ELEMENTS_MAX: usize = 64;
+
+/// How many bytes a leaf has at most, unless it is one long element.
+pub(crate) const LEAF_BYTES_MAX: usize = 2048;
+
+/// How many children an inner node has at most.
+const NODE_CHILDREN_MAX: usize = 64;
+
+/// A row of elements. Cloning it is one count.
+#[derive(Clone, Debug)]
+pub(crate) struct Tree {
+    root: Child,
+}
+
+/// A node, and what its parent knows of it.
+#[derive(Clone, Debug)]
+pub(crate) struct Child {
+    node: Node,
+    sums: Sums,
+    /// How the first key below it begins: [`beginning_of`].
+    beginning: u64,
+}
+
+/// A part of a tree.
+#[derive(Clone, Debug)]
+pub(crate) enum Node {
+    Leaf(Arc<[u8]>),
+    Inner(Arc<Vec<Child>>),
+}
+
+/// A row of elements where it lies: a tree, or a leaf that is a part of something else.
+#[derive(Clone, Copy, Debug)]
+pub struct Row<'a> {
+    root: Part<'a>,
+    /// Of a leaf that is in no tree they are not known.
+    sums: Option<&'a Sums>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Part<'a> {
+    Leaf(&'a [u8]),
+    Inner(&'a [Child]),
+}
+
+impl Tree {
+    /// Nothing in a row.
+    pub(crate) fn new() -> Self {
+        Self::of_leaf(&[])
+    }
+
+    /// These elements, few enough for one leaf.
+    pub(crate) fn of_leaf(leaf: &[u8]) -> Self {
+        Self {
+            root: Child::of_leaf(leaf),
+        }
+    }
+
+    pub(crate) fn row(&self) -> Row<'_> {
+        Row {
+            root: self.root.node.part(),
+            sums: Some(&self.root.sums),
+        }
+    }
+
+    /// The leaf, if it is no more than one.
+    pub(crate) fn as_leaf(&self) -> Option<&[u8]> {
+        match &self.root.node {
+            Node::Leaf(leaf) => Some(leaf),
+            Node::Inner(_) => None,
+        }
+    }
+
+    /// How many inner nodes it has: as many steps free it.
+    pub(crate) fn inner_nodes(&self) -> usize {
+        self.root.inner_nodes()
+    }
+
+    /// What is to be freed of it in steps: [`free`].
+    pub(crate) fn into_garbage(self, garbage: &mut Vec<Node>) {
+        let node = self.root.node;
+        garbage.extend(Some(node).filter(Node::is_inner));
+    }
+}
+
+/// Frees some of what trees have left, one inner node at a step. What somebody else still holds is his.
+pub(crate) fn free(garbage: &mut Vec<Node>, steps: usize) {
+    for _ in 0..steps {
+        let Some(node) = garbage.pop() else { return };
+        if let Node::Inner(children) = node
+            && let Ok(children) = Arc::try_unwrap(children)
+        {
+            let nodes = children.into_iter().map(|child| child.node);
+            garbage.extend(nodes.filter(Node::is_inner));
+        }
+    }
+}
+
+impl Node {
+    fn is_inner(&self) -> bool {
+        matches!(self, Self::Inner(_))
+    }
+
+    fn part(&self) -> Part<'_> {
+        match self {
+            Self::Leaf(leaf) => Part::Leaf(leaf),
+            Self::Inner(children) => Part::Inner(children),
+        }
+    }
+}
+
+impl Child {
+    fn of_leaf(leaf: &[u8]) -> Self {
+        Self {
+            sums: Sums::of(leaf),
+            beginning: beginning_of_leaf(leaf),
+            node: Node::Leaf(leaf.into()),
+        }
+    }
+
+    fn of_children(children: Vec<Self>) -> Self {
+        Self {
+            sums: sums_of(&children),
+            beginning: children.first().map_or(0, |child| child.beginning),
+            node: Node::Inner(Arc::new(children)),
+        }
+    }
+
+    fn inner_nodes(&self) -> usize {
+        let Node::Inner(children) = &self.node else {
+            return 0;
+        };
+        // All leaves are equally deep: where one is, there is nothing else.
+        let inner = children.iter().take_while(|child| child.node.is_inner());
+        1 + inner.map(Self::inner_nodes).sum::<usize>()
+    }
+
+    /// Whether the first key below this is not above a key that begins like that.
+    fn begins_by(&self, key: &[u8], beginning: u64) -> bool {
+        match self.beginning.cmp(&beginning) {
+            Ordering::Less => true,
+            Ordering::Greater => false,
+            Ordering::Equal => self.node.part().first_key() <= key,
+        }
+    }
+}
+
+fn sums_of(children: &[Child]) -> Sums {
+    let sums = children.iter().map(|child| child.sums);
+    sums.fold(Sums::NONE, Sums::then)
+}
+
+fn beginning_of_leaf(leaf: &[u8]) -> u64 {
+    let first = Elements::new(leaf).next();
+    first.map_or(0, |element| beginning_of(element.key))
+}
+
+/// The first eight bytes of a key as a number of the same order.
+fn beginning_of(key: &[u8]) -> u64 {
+    let mut bytes = [0; 8];
+    let len = key.len().min(bytes.len());
+    bytes[..len].copy_from_slice(&key[..len]);
+    u64::from_be_bytes(bytes)
+}
+
+impl<'a> Part<'a> {
+    fn first_key(self) -> &'a [u8] {
+        match self {
+            Self::Leaf(leaf) => Elements::new(leaf)
+                .next()
+                .map_or(&[], |element| element.key),
+            Self::Inner(children) => children
+                .first()
+                .map_or(&[], |child| child.node.part().first_key()),
+        }
+    }
+}
+
+impl<'a> Row<'a> {
+    /// Nothing in a row.
+    pub(crate) const EMPTY: Row<'static> = Row::of_leaf(&[]);
+
+    /// The elements of a leaf that lies elsewhere.
+    pub(crate) const fn of_leaf(leaf: &'a [u8]) -> Self {
+        Self {
+            root: Part::Leaf(leaf),
+            sums: None,
+        }
+    }
+
+    pub(crate) fn sums(self) -> Sums {
+        match (self.sums, self.root) {
+            (Some(sums), _) => *sums,
+            (None, Part::Leaf(leaf)) => Sums::of(leaf),
+            (None, Part::Inner(children)) => sums_of(children),
+        }
+    }
+
+    /// How many elements there are.
+    #[inline]
+    pub fn len(self) -> u64 {
+        match (self.sums, self.root) {
+            (Some(sums), _) => sums.count,
+            (None, Part::Leaf(leaf)) => Elements::new(leaf).count() as u64,
+            (None, Part::Inner(children)) => children.iter().map(|child| child.sums.count).sum(),
+        }
+    }
+
+    /// How many bytes they are.
+    pub fn bytes(self) -> u64 {
+        match (self.sums, self.root) {
+            (Some(sums), _) => sums.bytes,
+            (None, Part::Leaf(leaf)) => leaf.len() as u64,
+            (None, Part::Inner(children)) => children.iter().map(|child| child.sums.bytes).sum(),
+        }
+    }
+
+    /// Whether there is no element.
+    pub fn is_empty(self) -> bool {
+        matches!(self.root, Part::Leaf([]))
+    }
+
+    /// The elements from a place on, as they lie in memory up to the end of their leaf; nothing behind
+    /// the last.
+    pub(crate) fn leaf_from(self, mut place: u64) -> &'a [u8] {
+        let mut part = self.root;
+        loop {
+            match part {
+                Part::Leaf(leaf) => return &leaf[leaf::offset(leaf, place)..],
+                Part::Inner(children) => {
+                    let child = children.iter().find(|child| {
+                        let is_below = place < child.sums.count;
+                        place -= if is_below { 0 } else { child.sums.count };
+                        is_below
+                    });
+                    match child {
+                        Some(child) => part = child.node.part(),
+                        None => return &[],
+                    }
+                }
+            }
+        }
+    }
+
+    /// At most so many elements from a place on that lie in one leaf, and how many they are.
+    pub(crate) fn piece(self, place: u64, most: u64) -> (&'a [u8], u64) {
+        let leaf = self.leaf_from(place);
+        let piece = &leaf[..leaf::offset(leaf, most)];
+        (piece, Elements::new(piece).count() as u64)
+    }
+
+    /// Appends the elements from a place on, as many as a leaf has room for, and says how many: a cut that
+    /// depends on the elements alone.
+    pub(crate) fn pack(self, place: u64, out: &mut Vec<u8>) -> u64 {
+        let mut count = 0;
+        for Element { key, value } in self.range(place, place + LEAF_ELEMENTS_MAX as u64) {
+            let len = out.len();
+            put(out, key, value);
+            if count > 0 && out.len() > LEAF_BYTES_MAX {
+                out.truncate(len);
+                break;
+            }
+            count += 1;
+        }
+        count
+    }
+
+    /// The element at a place.
+    pub fn get(self, place: u64) -> Option<Element<'a>> {
+        Elements::new(self.leaf_from(place)).next()
+    }
+
+    /// The elements from one place to before another.
+    pub fn range(self, from: u64, to: u64) -> Range<'a> {
+        Range {
+            row: self,
+            next: from,
+            end: to,
+            leaf: Elements::new(&[]),
+        }
+    }
+
+    /// All elements in order.
+    #[inline]
+    pub fn iter(self) -> Range<'a> {
+        self.range(0, u64::MAX)
+    }
+
+    /// Where the element of this key is; if there is none, where it would be. In order of keys only.
+    pub fn search(self, key: &[u8]) -> Result<u64, u64> {
+        let beginning = beginning_of(key);
+        let (mut part, mut before) = (self.root, 0);
+        loop {
+            match part {
+                Part::Inner(children) => {
+                    // The first child is right for whatever comes before its first key, too.
+                    let later = children.get(1..).unwrap_or_default();
+                    let at = later.partition_point(|child| child.begins_by(key, beginning));
+                    let passed = children[..at].iter().map(|child| child.sums.count);
+                    before += passed.sum::<u64>();
+                    part = children[at].node.part();
+                }
+                Part::Leaf(leaf) => {
+                    for element in Elements::new(leaf) {
+                        match element.key.cmp(key) {
+                            Ordering::Less => before += 1,
+                            Ordering::Equal => return Ok(before),
+                            Ordering::Greater => break,
+                        }
+                    }
+                    return Err(before);
+                }
+            }
+        }
+    }
+
+    /// The element of this key. In order of keys only.
+    pub(crate) fn find(self, key: &[u8]) -> Option<Element<'a>> {
+        let place = self.search(key).ok()?;
+        self.get(place)
+    }
+}
+
+impl PartialEq for Row<'_> {
+    fn eq(&self, other: &Self) -> bool {
+        self.root.is_same_memory(other.root) || self.iter().eq(other.iter())
+    }
+}
+
+impl Eq for Row<'_> {}
+
+impl Part<'_> {
+    fn is_same_memory(self, other: Part<'_>) -> bool {
+        match (self, other) {
+            (Part::Leaf(one), Part::Leaf(other)) => std::ptr::eq(one, other),
+            (Part::Inner(one), Part::Inner(other)) => std::ptr::eq(one, other),
+            _ => false,
+        }
+    }
+}
+
+/// Some neighbours in their order.
+#[derive(Clone, Debug)]
+pub struct Range<'a> {
+    row: Row<'a>,
+    next: u64,
+    end: u64,
+    leaf: Elements<'a>,
+}
+
+impl<'a> Iterator for Range<'a> {
+    type Item = Element<'a>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Element<'a>> {
+        if self.next >= self.end {
+            return None;
+        }
+        let element = self.leaf.next().or_else(|| {
+            self.leaf = Elements::new(self.row.leaf_from(self.next));
+            self.leaf.next()
+        });
+        self.next += 1;
+        element
+    }
+}
+
+impl Tree {
+    /// Verifies the invariants; O(n), for tests.
+    pub(crate) fn check(&self) {
+        self.root.check();
+    }
+}
+
+impl Child {
+    /// Gives how many levels are below it.
+    fn check(&self) -> usize {
+        let again = match &self.node {
+            Node::Leaf(leaf) => {
+                let count = Elements::new(leaf).count();
+                assert!(count <= LEAF_ELEMENTS_MAX, "a leaf of {count} elements");
+                let len = leaf.len();
+                assert!(
+                    len <= LEAF_BYTES_MAX || count == 1,
+                    "{count} in {len} bytes"
+                );
+                Self::of_leaf(leaf)
+            }
+            Node::Inner(children) => {
+                assert!(children.len() <= NODE_CHILDREN_MAX);
+                assert!(children.iter().all(|child| child.sums.count > 0));
+                let mut depths = children.iter().map(Self::check);
+                let first = depths.next().expect("a node has a child");
+                assert!(depths.all(|depth| depth == first), "leaves of one depth");
+                let again = Self::of_children(children.to_vec());
+                assert_eq!((again.sums, again.beginning), (self.sums, self.beginning));
+                return first + 1;
+            }
+        };
+        assert_eq!((again.sums, again.beginning), (self.sums, self.beginning));
+        0
+    }
+}
+
+#[cfg(test)]
+mod tests;
