@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::run::{Frame, Outcome, Run, Thrown};
-use crate::syntax::{Arithmetic, Comparison, Expression, Fields, Place};
+use crate::syntax::{Arithmetic, Binding, Comparison, Expression, Fields};
 use crate::value::{TableId, Value};
 
 /// How many tables may refer to one another for what they lack.
@@ -128,10 +128,10 @@ impl Run<'_> {
     /// What a script calls the value of an expression.
     pub(crate) fn name_of(&self, frame: &Frame<'_>, expression: &Expression) -> Option<String> {
         let (kind, name) = match expression {
-            Expression::Variable(Place::Local(local)) => {
+            Expression::Variable(Binding::Local(local)) => {
                 ("local", &frame.function.locals[usize::from(*local)])
             }
-            Expression::Variable(Place::Shared(shared)) => {
+            Expression::Variable(Binding::Shared(shared)) => {
                 ("upvalue", &frame.function.shares[usize::from(*shared)].name)
             }
             Expression::Global(name, _) => ("global", name),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::lexer::{Lexer, SyntaxError, Token};
 use crate::syntax::{
-    Arithmetic, Block, Call, Comparison, Expression, Fields, Function, Place, Share, Statement,
+    Arithmetic, Binding, Block, Call, Comparison, Expression, Fields, Function, Share, Statement,
 };
 use crate::value::Text;
 
@@ -210,25 +210,25 @@ impl Parser<'_> {
     }
 
     /// Finds a variable by its name, from a function outwards; `None` if it is global.
-    fn find(&mut self, function: usize, name: &Text) -> Option<Place> {
+    fn find(&mut self, function: usize, name: &Text) -> Option<Binding> {
         let scope = &mut self.functions[function];
         *self.looks += scope.seen.len() + scope.shares.len();
         let is_it = |local: &&u16| scope.locals[usize::from(**local)] == *name;
         if let Some(&local) = scope.seen.iter().rev().find(is_it) {
-            return Some(Place::Local(local));
+            return Some(Binding::Local(local));
         }
         let known = scope.shares.iter().position(|share| share.name == *name);
         if let Some(known) = known {
-            return Some(Place::Shared(known as u16));
+            return Some(Binding::Shared(known as u16));
         }
         let from = self.find(function.checked_sub(1)?, name)?;
-        if let Place::Local(local) = from {
+        if let Binding::Local(local) = from {
             self.functions[function - 1].is_shared[usize::from(local)] = true;
         }
         let shares = &mut self.functions[function].shares;
         let name = Text::clone(name);
         shares.push(Share { name, from });
-        Some(Place::Shared((shares.len() - 1) as u16))
+        Some(Binding::Shared((shares.len() - 1) as u16))
     }
 
     fn variable(&mut self, name: Text, line: u32) -> Expression {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::heap::{Closure, Heap};
 use crate::library::{self, Arguments, Failure, Results};
-use crate::syntax::{Block, Call, Expression, Function, Place, Statement};
+use crate::syntax::{Binding, Block, Call, Expression, Function, Statement};
 use crate::value::{ClosureId, Native, SharedId, TableId, Value};
 use crate::{Host, HostCall, Limits};
 
@@ -366,23 +366,23 @@ impl<'a> Run<'a> {
 
     // Variables.
 
-    pub(crate) fn variable(&self, frame: &Frame<'_>, place: Place) -> &Value {
+    pub(crate) fn variable(&self, frame: &Frame<'_>, place: Binding) -> &Value {
         match place {
-            Place::Local(local) => match &self.stack[frame.base + usize::from(local)] {
+            Binding::Local(local) => match &self.stack[frame.base + usize::from(local)] {
                 Value::Shared(id) => self.heap.shared(*id),
                 value => value,
             },
-            Place::Shared(shared) => self.heap.shared(frame.shared[usize::from(shared)]),
+            Binding::Shared(shared) => self.heap.shared(frame.shared[usize::from(shared)]),
         }
     }
 
-    pub(crate) fn set_variable(&mut self, frame: &Frame<'_>, place: Place, value: Value) {
+    pub(crate) fn set_variable(&mut self, frame: &Frame<'_>, place: Binding, value: Value) {
         let there = match place {
-            Place::Local(local) => match &mut self.stack[frame.base + usize::from(local)] {
+            Binding::Local(local) => match &mut self.stack[frame.base + usize::from(local)] {
                 Value::Shared(id) => self.heap.shared_mut(*id),
                 there => there,
             },
-            Place::Shared(shared) => self.heap.shared_mut(frame.shared[usize::from(shared)]),
+            Binding::Shared(shared) => self.heap.shared_mut(frame.shared[usize::from(shared)]),
         };
         *there = value;
     }
@@ -401,8 +401,8 @@ impl<'a> Run<'a> {
     /// A function with the variables around it that it uses.
     pub(crate) fn closure(&mut self, frame: &Frame<'_>, function: &Arc<Function>) -> Value {
         let shared = function.shares.iter().map(|share| match share.from {
-            Place::Shared(shared) => frame.shared[usize::from(shared)],
-            Place::Local(local) => match self.stack[frame.base + usize::from(local)] {
+            Binding::Shared(shared) => frame.shared[usize::from(shared)],
+            Binding::Local(local) => match self.stack[frame.base + usize::from(local)] {
                 Value::Shared(id) => id,
                 _ => unreachable!("a variable that functions share begins as one"),
             },
@@ -477,7 +477,7 @@ impl<'a> Run<'a> {
             Statement::Function(local, function) => {
                 self.declare(frame, *local, Value::Nil);
                 let value = self.closure(frame, function);
-                self.set_variable(frame, Place::Local(*local), value);
+                self.set_variable(frame, Binding::Local(*local), value);
             }
         }
         Ok(Flow::On)

@@ -27,12 +27,12 @@ pub(crate) struct Function {
 pub(crate) struct Share {
     pub(crate) name: Text,
     /// A local variable of the next one around, or one that it shares itself.
-    pub(crate) from: Place,
+    pub(crate) from: Binding,
 }
 
 /// Where a variable is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Place {
+pub(crate) enum Binding {
     Local(u16),
     Shared(u16),
 }
@@ -70,7 +70,7 @@ pub(crate) enum Expression {
     Text(Text),
     /// All arguments behind the parameters.
     Rest,
-    Variable(Place),
+    Variable(Binding),
     Global(Text, u32),
     Index(Box<(Expression, Expression)>, u32),
     Call(Box<Call>),

@@ -18,7 +18,7 @@ use crate::message::Message;
 
 /// A message that waits.
 #[derive(Debug)]
-struct Held {
+struct WaitingMessage {
     /// Leaves when everything up to here is durable.
     seq: PersistSeq,
     to: ReplicaId,
@@ -32,7 +32,7 @@ struct Held {
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     effects: Vec<Effect>,
-    held: VecDeque<Held>,
+    held: VecDeque<WaitingMessage>,
     issued: PersistSeq,
     persisted: PersistSeq,
     /// The write that makes the present term and vote durable.
@@ -81,7 +81,7 @@ impl Outbox {
         let place = self.held.iter().rposition(|held| held.seq <= seq);
         self.held.insert(
             place.map_or(0, |before| before + 1),
-            Held { seq, to, message },
+            WaitingMessage { seq, to, message },
         );
     }
 

@@ -18,7 +18,7 @@
 use std::collections::VecDeque;
 
 use crate::args::Args;
-use crate::input::{Input, Place, Scratch};
+use crate::input::{Input, RequestBytes, Scratch};
 use crate::limits::{InputLimits, OUTPUT_BYTES_MAX, REPLY_BYTES_MAX, REPLY_TOO_LONG};
 use crate::modes::{Mode, Modes, ReplyMode};
 use crate::outbuf::OutBuf;
@@ -112,7 +112,7 @@ impl Connection {
                 .input
                 .next_place(limits, self.authenticated, data, scratch)
             {
-                Ok(Some(Place::Dropped)) => self.refuse_oversize(limits),
+                Ok(Some(RequestBytes::Dropped)) => self.refuse_oversize(limits),
                 Ok(place) => {
                     let args = place?.args(scratch)?;
                     let seq = self.number();

@@ -66,14 +66,14 @@ pub struct Input {
 }
 
 /// Where the bytes of a finished request lie.
-pub(crate) enum Place<'d> {
+pub(crate) enum RequestBytes<'d> {
     Borrowed(&'d [u8]),
     Scratch,
     /// The request was too large.
     Dropped,
 }
 
-impl<'d> Place<'d> {
+impl<'d> RequestBytes<'d> {
     /// The arguments of the request.
     #[inline]
     pub(crate) fn args(self, scratch: &'d Scratch) -> Option<Args<'d>> {
@@ -130,7 +130,7 @@ impl Input {
         authenticated: bool,
         data: &mut &'d [u8],
         scratch: &mut Scratch,
-    ) -> Result<Option<Place<'d>>, ProtocolError> {
+    ) -> Result<Option<RequestBytes<'d>>, ProtocolError> {
         let rules = Rules {
             limits,
             authenticated,
@@ -143,7 +143,7 @@ impl Input {
                 self.continued(rules, data, scratch)?
             };
             match place {
-                Some(Place::Scratch) if scratch.ranges.is_empty() => {}
+                Some(RequestBytes::Scratch) if scratch.ranges.is_empty() => {}
                 Some(place) => return Ok(Some(place)),
                 None => {}
             }
@@ -158,7 +158,7 @@ impl Input {
         rules: Rules<'_>,
         data: &mut &'d [u8],
         scratch: &mut Scratch,
-    ) -> Result<Option<Place<'d>>, ProtocolError> {
+    ) -> Result<Option<RequestBytes<'d>>, ProtocolError> {
         let mut progress = Progress::new();
         let step = progress.advance(data, rules, &mut scratch.ranges)?;
         let end = progress.at;
@@ -166,7 +166,7 @@ impl Input {
             Step::Request => {
                 let (request, rest) = data.split_at(end);
                 *data = rest;
-                Ok(Some(Place::Borrowed(request)))
+                Ok(Some(RequestBytes::Borrowed(request)))
             }
             Step::Oversize => {
                 *data = &data[end..];
@@ -176,7 +176,7 @@ impl Input {
             Step::Inline => {
                 inline::split(&data[..end], &mut scratch.bytes, &mut scratch.ranges)?;
                 *data = &data[end..];
-                Ok(Some(Place::Scratch))
+                Ok(Some(RequestBytes::Scratch))
             }
             Step::Ignored => {
                 *data = &data[end..];
@@ -214,7 +214,7 @@ impl Input {
         rules: Rules<'_>,
         data: &mut &[u8],
         scratch: &mut Scratch,
-    ) -> Result<Option<Place<'static>>, ProtocolError> {
+    ) -> Result<Option<RequestBytes<'static>>, ProtocolError> {
         let Some(partial) = &mut self.partial else {
             return Ok(None);
         };
@@ -223,7 +223,7 @@ impl Input {
                 return Ok(None);
             }
             self.partial = None;
-            return Ok(Some(Place::Dropped));
+            return Ok(Some(RequestBytes::Dropped));
         }
         let mut step = Step::Incomplete;
         while step == Step::Incomplete && !data.is_empty() {
@@ -251,11 +251,11 @@ impl Input {
             Step::Request => {
                 scratch.bytes = partial.bytes;
                 scratch.ranges = partial.ranges;
-                Ok(Some(Place::Scratch))
+                Ok(Some(RequestBytes::Scratch))
             }
             Step::Inline => {
                 inline::split(&partial.bytes, &mut scratch.bytes, &mut scratch.ranges)?;
-                Ok(Some(Place::Scratch))
+                Ok(Some(RequestBytes::Scratch))
             }
             Step::Oversize => {
                 self.drop_rest(partial.progress);

@@ -22,7 +22,7 @@ pub(crate) struct Usage {
 
 /// That, and what takes longer to find out.
 #[derive(Clone, Copy, PartialEq, Default, Debug)]
-pub(crate) struct Whole {
+pub(crate) struct DetailedUsage {
     pub(crate) basic: Usage,
     pub(crate) virtual_bytes: u64,
     pub(crate) threads: u64,
@@ -40,12 +40,12 @@ pub(crate) fn now() -> Usage {
 }
 
 /// All that is known. Takes longer the more files are open.
-pub(crate) fn whole() -> Whole {
+pub(crate) fn whole() -> DetailedUsage {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
     let boot = fs::read_to_string("/proc/stat").unwrap_or_default();
     let files = fs::read_dir("/proc/self/fd").map_or(0, Iterator::count) as u64;
-    Whole {
+    DetailedUsage {
         basic: basic(&status, &stat),
         virtual_bytes: kib_of(&status, "VmSize:").unwrap_or_default(),
         threads: number_of(&status, "Threads:").unwrap_or_default(),

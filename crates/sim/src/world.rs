@@ -381,7 +381,7 @@ impl Future for Sleep {
     }
 }
 
-struct Place<T> {
+struct PromiseState<T> {
     value: Option<T>,
     broken: bool,
     waker: Option<Waker>,
@@ -389,18 +389,18 @@ struct Place<T> {
 
 /// One value that somebody waits for; see [`promise`].
 pub struct Promise<T> {
-    place: Rc<RefCell<Place<T>>>,
+    place: Rc<RefCell<PromiseState<T>>>,
 }
 
 /// The other side of a [`Promise`]: `None` if the promise was dropped instead of kept.
 pub struct Joining<T> {
-    place: Rc<RefCell<Place<T>>>,
+    place: Rc<RefCell<PromiseState<T>>>,
 }
 
 /// A value to come, and the means to wait for it.
 #[must_use]
 pub fn promise<T>() -> (Promise<T>, Joining<T>) {
-    let place = Rc::new(RefCell::new(Place {
+    let place = Rc::new(RefCell::new(PromiseState {
         value: None,
         broken: false,
         waker: None,

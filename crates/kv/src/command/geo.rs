@@ -16,7 +16,7 @@ use crate::command::spec::{Categories, Family, Flags, Group, ONE_KEY, Spec};
 mod cells;
 mod search;
 
-use cells::{CUTS_MAX, Cell, Place, SQUARE, WHOLE, meters, place_of, score_of};
+use cells::{CUTS_MAX, Cell, Coordinates, SQUARE, WHOLE, meters, place_of, score_of};
 pub(super) use search::SPECS as SEARCHES;
 
 const GEODIST: u16 = 210;
@@ -60,15 +60,15 @@ pub(super) const SPECS: &[Spec] = &[
 ];
 
 /// Longitude and latitude, as a client gives them.
-fn parse_place(longitude: &[u8], latitude: &[u8]) -> Result<Place, Refusal> {
-    let place = Place {
+fn parse_place(longitude: &[u8], latitude: &[u8]) -> Result<Coordinates, Refusal> {
+    let place = Coordinates {
         longitude: parse_score(longitude).ok_or(NOT_A_FLOAT)?,
         latitude: parse_score(latitude).ok_or(NOT_A_FLOAT)?,
     };
     if SQUARE.has(place) {
         return Ok(place);
     }
-    let Place {
+    let Coordinates {
         longitude,
         latitude,
     } = place;
@@ -117,7 +117,7 @@ fn resolve_geoadd(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> 
 }
 
 /// Where a member is, if it is there.
-fn find_place(keyspace: &Keyspace, set: CollectionRef<'_>, member: &[u8]) -> Option<Place> {
+fn find_place(keyspace: &Keyspace, set: CollectionRef<'_>, member: &[u8]) -> Option<Coordinates> {
     set.score_of(keyspace.locator(), member).map(place_of)
 }
 
@@ -129,7 +129,7 @@ fn tell_distance(distance: f64, replies: &mut Replies<'_>) {
 }
 
 /// Both numbers of a place, each to its last digit but zeros.
-fn tell_place(place: Place, replies: &mut Replies<'_>) {
+fn tell_place(place: Coordinates, replies: &mut Replies<'_>) {
     replies.array(2);
     for number in [place.longitude, place.latitude] {
         let text = format!("{number:.17}");

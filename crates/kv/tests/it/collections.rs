@@ -10,14 +10,14 @@ use kvorum_resp::ArgsBuf;
 use crate::support::{keyspace_at, request, run, send, target, view_and_load};
 
 #[derive(Clone, Debug)]
-enum Held {
+enum ModelCollection {
     Hash(BTreeMap<String, String>),
     List(Vec<String>),
     Set(BTreeSet<String>),
     Sorted(BTreeMap<String, f64>),
 }
 
-type Twin = BTreeMap<String, Held>;
+type Twin = BTreeMap<String, ModelCollection>;
 
 const WRONG_TYPE: &str = "-WRONGTYPE Operation against a key holding the wrong kind of value\r\n";
 
@@ -30,7 +30,7 @@ macro_rules! changed {
     ($twin:ident, $key:expr, $kind:ident, |$held:ident| $change:expr) => {{
         let mut held = match $twin.get($key) {
             None => Default::default(),
-            Some(Held::$kind(held)) => held.clone(),
+            Some(ModelCollection::$kind(held)) => held.clone(),
             Some(_) => return WRONG_TYPE.to_owned(),
         };
         let $held = &mut held;
@@ -38,7 +38,7 @@ macro_rules! changed {
         if held.is_empty() {
             $twin.remove($key);
         } else {
-            $twin.insert($key.to_owned(), Held::$kind(held));
+            $twin.insert($key.to_owned(), ModelCollection::$kind(held));
         }
         reply
     }};
@@ -157,8 +157,10 @@ fn compare(keyspace: &mut Keyspace, twin: &Twin) {
     assert_eq!(keyspace.len(), twin.len() as u64);
     for (key, held) in twin {
         match held {
-            Held::List(list) => assert_eq!(told(keyspace, &format!("LRANGE {key} 0 -1")), *list),
-            Held::Set(set) => {
+            ModelCollection::List(list) => {
+                assert_eq!(told(keyspace, &format!("LRANGE {key} 0 -1")), *list);
+            }
+            ModelCollection::Set(set) => {
                 let found: BTreeSet<String> = told(keyspace, &format!("SMEMBERS {key}"))
                     .into_iter()
                     .collect();
@@ -168,7 +170,7 @@ fn compare(keyspace: &mut Keyspace, twin: &Twin) {
                     [format!(":{}", set.len())]
                 );
             }
-            Held::Hash(hash) => {
+            ModelCollection::Hash(hash) => {
                 let all = told(keyspace, &format!("HGETALL {key}"));
                 let pairs = all.chunks(2).map(|pair| (pair[0].clone(), pair[1].clone()));
                 assert_eq!(pairs.collect::<BTreeMap<_, _>>(), *hash);
@@ -177,7 +179,7 @@ fn compare(keyspace: &mut Keyspace, twin: &Twin) {
                     assert_eq!(found.concat(), *value);
                 }
             }
-            Held::Sorted(sorted) => {
+            ModelCollection::Sorted(sorted) => {
                 let mut expected: Vec<_> = sorted
                     .iter()
                     .map(|(member, score)| (*score, member))

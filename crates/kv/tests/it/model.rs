@@ -9,7 +9,7 @@ use kvorum_resp::ArgsBuf;
 use crate::support::{Requests, keyspace_at, request, view_and_load};
 
 #[derive(Clone, Debug)]
-struct Held {
+struct ModelKey {
     value: Vec<u8>,
     deadline: Option<u64>,
     version: u64,
@@ -24,7 +24,7 @@ struct Row {
 #[derive(Default)]
 struct Model {
     clock: u64,
-    keys: BTreeMap<String, Held>,
+    keys: BTreeMap<String, ModelKey>,
     /// Per slot: version, last removal.
     slots: BTreeMap<u16, (u64, u64)>,
     sessions: u64,
@@ -39,7 +39,7 @@ fn bulk(value: &[u8]) -> String {
     format!("${}\r\n{}\r\n", value.len(), String::from_utf8_lossy(value))
 }
 
-fn told(held: Option<&Held>) -> String {
+fn told(held: Option<&ModelKey>) -> String {
     held.map_or("_\r\n".to_owned(), |held| bulk(&held.value))
 }
 
@@ -55,7 +55,7 @@ impl Model {
     fn write(&mut self, key: &str, value: &[u8], deadline: Option<u64>) {
         let slot = self.slot(key);
         slot.0 += 1;
-        let held = Held {
+        let held = ModelKey {
             value: value.to_vec(),
             deadline,
             version: slot.0,
@@ -75,7 +75,7 @@ impl Model {
 
     fn advance(&mut self, clock: u64) {
         self.clock = clock;
-        let past = |held: &Held| held.deadline.is_some_and(|deadline| deadline < clock);
+        let past = |held: &ModelKey| held.deadline.is_some_and(|deadline| deadline < clock);
         let due: Vec<String> = self
             .keys
             .iter()
@@ -197,7 +197,7 @@ impl Model {
         }
     }
 
-    fn set(&mut self, key: &str, words: &[&str], old: Option<&Held>) -> String {
+    fn set(&mut self, key: &str, words: &[&str], old: Option<&ModelKey>) -> String {
         let has = |word: &str| words[3..].contains(&word);
         let deadline = match words.get(4) {
             Some(time) if has("PX") => Some(self.clock + time.parse::<u64>().expect("ms")),
@@ -219,7 +219,7 @@ impl Model {
     }
 
     /// Thousandths only, in whole numbers.
-    fn add_float(&mut self, key: &str, increment: &str, old: Option<&Held>) -> String {
+    fn add_float(&mut self, key: &str, increment: &str, old: Option<&ModelKey>) -> String {
         let parse = |text: &str| -> Option<i64> {
             let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
             let thousandths = format!("{fraction:0<3}");
@@ -247,7 +247,7 @@ impl Model {
         key: &str,
         deadline: u64,
         condition: Option<&&str>,
-        old: Option<&Held>,
+        old: Option<&ModelKey>,
     ) -> String {
         let Some(old) = old else {
             return integer(0);

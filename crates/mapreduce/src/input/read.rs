@@ -22,7 +22,7 @@ const READ_BYTES_MIN: usize = 64 << 10;
 
 /// Where a record stands, and what stands there.
 #[derive(Clone, Copy)]
-pub(crate) struct Place<'a> {
+pub(crate) struct RecordOrigin<'a> {
     pub(crate) source: &'a str,
     pub(crate) offset: u64,
     /// From 1. Not known in a piece that begins in the middle of its file.
@@ -30,7 +30,7 @@ pub(crate) struct Place<'a> {
     pub(crate) text: &'a [u8],
 }
 
-impl<'a> Place<'a> {
+impl<'a> RecordOrigin<'a> {
     /// A file or a key that is one record.
     pub(crate) fn whole(source: &'a str, text: &'a [u8]) -> Self {
         Self {
@@ -52,7 +52,7 @@ impl<'a> Place<'a> {
     }
 }
 
-impl fmt::Display for Place<'_> {
+impl fmt::Display for RecordOrigin<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (source, text) = (self.source, excerpt(self.text));
         match self.line {
@@ -64,7 +64,8 @@ impl fmt::Display for Place<'_> {
 
 /// What to do with each record, or with the error that stands in its place. An error that it returns ends
 /// the reading.
-pub(crate) type EachRecord<'a> = dyn FnMut(&Place<'_>, Result<Record<'_>>) -> Result<()> + 'a;
+pub(crate) type EachRecord<'a> =
+    dyn FnMut(&RecordOrigin<'_>, Result<Record<'_>>) -> Result<()> + 'a;
 
 /// Calls `each` for every record of a split, in order. Returns how many bytes of content were read. Records
 /// beyond half of `memory_bytes` are errors.
@@ -160,7 +161,7 @@ fn whole_file(
         let reason =
             format!("{source} does not fit into half of the memory limit, {bytes_max} bytes");
         each(
-            &Place::whole(source, &content),
+            &RecordOrigin::whole(source, &content),
             Err(Error::bad_record(reason)),
         )?;
         return Ok(read as u64);
@@ -177,7 +178,7 @@ fn whole_file(
         });
         text = content.strip_prefix(MARK).unwrap_or(&content);
     }
-    let place = Place::whole(source, text);
+    let place = RecordOrigin::whole(source, text);
     each(&place, Ok(place.record((&[], text))))?;
     Ok(read as u64)
 }
@@ -296,7 +297,7 @@ fn lines(
                 let text = &window.bytes[window.used..window.used + len];
                 let text = if is_bytes { text } else { clean(text) };
                 if offset >= header_end && !cutter.is_blank(text) {
-                    let place = Place {
+                    let place = RecordOrigin {
                         source,
                         offset,
                         line,
@@ -313,7 +314,7 @@ fn lines(
                         "a line is longer than {part} bytes, a quarter of the memory limit"
                     );
                     each(
-                        &Place {
+                        &RecordOrigin {
                             source,
                             offset,
                             line,

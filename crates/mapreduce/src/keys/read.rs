@@ -10,7 +10,7 @@ use super::url::Url;
 use super::view::part_of;
 use crate::error::{Error, Result};
 use crate::input::format::{Cutter, Format};
-use crate::input::read::{EachRecord, Place};
+use crate::input::read::{EachRecord, RecordOrigin};
 use crate::input::split::Piece;
 use crate::store::client::{Reply, Store, Try};
 use crate::store::{BRIEFLY, PATIENCE};
@@ -75,7 +75,7 @@ pub(crate) fn records(
                     Ok((&b""[..], &line[..]))
                 }
             };
-            let place = Place::whole(&source, &value);
+            let place = RecordOrigin::whole(&source, &value);
             each(&place, cut.map(|pair| place.record(pair)))?;
         }
         if next == b"0" {

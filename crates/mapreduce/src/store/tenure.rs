@@ -21,7 +21,7 @@ const RENEWALS_PER_LEASE: u32 = 4;
 /// What stands in one place. `by` is a number that only one life of one coordinator has: it tells its own
 /// writes from those of others.
 #[derive(Serialize, Deserialize)]
-struct Place {
+struct StoredBatch {
     by: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     job: Option<Box<Job>>,
@@ -78,7 +78,7 @@ impl Tenure {
         let mut this = Self::new(store, id, job.lease_ms)?;
         // Before there is anything that could be taken over.
         this.claim(1)?;
-        let place = Place {
+        let place = StoredBatch {
             by: this.by.clone(),
             job: Some(Box::new(job.clone())),
             seal: to_hex(&secret.mac(SEAL, &[this.id.as_str().as_bytes(), &described(job)?])),
@@ -160,7 +160,7 @@ impl Tenure {
         if self.pending.is_empty() {
             return Ok(true);
         }
-        let place = Place {
+        let place = StoredBatch {
             by: self.by.clone(),
             job: None,
             seal: String::new(),
@@ -169,7 +169,7 @@ impl Tenure {
         self.put(&place)
     }
 
-    fn put(&mut self, place: &Place) -> Result<bool> {
+    fn put(&mut self, place: &StoredBatch) -> Result<bool> {
         let text = serde_json::to_vec(place).map_err(|error| Error::new(error.to_string()))?;
         let key = self.id.key(self.next);
         let free = self.store.set_once(&key, &text)?.is_none();
@@ -236,7 +236,7 @@ pub(crate) fn read(store: &mut Store, id: &JobId) -> Result<Found> {
                     seal,
                 });
             };
-            let place: Place = serde_json::from_slice(&value)
+            let place: StoredBatch = serde_json::from_slice(&value)
                 .map_err(|error| Error::new(format!("place {next} of job {id}: {error}")))?;
             if let Some(found) = place.job {
                 (job, seal) = (Some(*found), place.seal);

@@ -9,7 +9,7 @@ use crate::counters::{Counters, SKIPPED_RECORDS};
 use crate::error::{Error, Result, guarded};
 use crate::function::{Emit, Map};
 use crate::input::format::Format;
-use crate::input::read::{EachRecord, Place, records};
+use crate::input::read::{EachRecord, RecordOrigin, records};
 use crate::input::split::Split;
 use crate::job::Program;
 use crate::shuffle::buffer::MapBuffer;
@@ -129,7 +129,7 @@ impl Task<'_> {
                     } else {
                         place.text
                     };
-                    skipped.keep(&Place { text, ..*place }, &reason)
+                    skipped.keep(&RecordOrigin { text, ..*place }, &reason)
                 }
                 Err(Error::BadRecord(reason)) => {
                     Err(too_many(&reason, &place.to_string(), skipped.count))
@@ -150,7 +150,7 @@ impl Task<'_> {
     }
 
     /// Whether a record is UTF-8 text. If not, the user is warned.
-    fn is_text(&self, place: &Place<'_>) -> bool {
+    fn is_text(&self, place: &RecordOrigin<'_>) -> bool {
         let is_text = str::from_utf8(place.text).is_ok() && !place.text.contains(&0);
         if !is_text {
             self.pulse.log().warn(format!(
@@ -187,7 +187,7 @@ struct Skipped {
 }
 
 impl Skipped {
-    fn keep(&mut self, place: &Place<'_>, reason: &str) -> Result<()> {
+    fn keep(&mut self, place: &RecordOrigin<'_>, reason: &str) -> Result<()> {
         let failed = |error| Error::io(format!("write {}", self.path.display()))(error);
         let file = match &mut self.file {
             Some(file) => file,

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::process::Command;
 
-use crate::jobs::{Place, my_turn, sorted_lines, zipf_text};
+use crate::jobs::{TestDirectory, my_turn, sorted_lines, zipf_text};
 
 /// App, input, parameters.
 type Case<'a> = (&'a str, &'a str, &'a [(&'a str, &'a str)]);
@@ -12,7 +12,7 @@ type Case<'a> = (&'a str, &'a str, &'a [(&'a str, &'a str)]);
 #[test]
 fn every_app_makes_what_a_single_process_makes() {
     let _turn = my_turn();
-    let place = Place::new();
+    let place = TestDirectory::new();
     place.file("in/a", &zipf_text(1, 300_000));
     place.file("in/b", &zipf_text(2, 300_000));
     let mut pairs = Vec::new();
@@ -71,7 +71,7 @@ fn every_app_makes_what_a_single_process_makes() {
 #[test]
 fn packed_inputs_json_fields_and_own_counters() {
     let _turn = my_turn();
-    let place = Place::new();
+    let place = TestDirectory::new();
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     gzip.write_all(b"{\"user\":\"ada\",\"n\":{\"bytes\":5}}\n")
         .expect("packing");
@@ -99,7 +99,7 @@ fn packed_inputs_json_fields_and_own_counters() {
 #[test]
 fn a_whole_file_is_one_record_if_it_fits() {
     let _turn = my_turn();
-    let place = Place::new();
+    let place = TestDirectory::new();
     place.file("in/a", &zipf_text(8, 60_000));
     place.file("in/b", &zipf_text(9, 60_000));
     place.file("in/large", &zipf_text(10, 3 << 20));
@@ -118,7 +118,7 @@ fn a_whole_file_is_one_record_if_it_fits() {
 #[test]
 fn commands_by_the_streaming_contract() {
     let _turn = my_turn();
-    let place = Place::new();
+    let place = TestDirectory::new();
     place.file("in/a", &zipf_text(4, 200_000));
     place.file("in/b", &zipf_text(5, 200_000));
     place.file(
@@ -177,7 +177,7 @@ fn commands_by_the_streaming_contract() {
 #[test]
 fn outputs_that_exist_and_inputs_that_do_not_are_refused() {
     let _turn = my_turn();
-    let place = Place::new();
+    let place = TestDirectory::new();
     place.file("in", b"word\n");
     place.file("there/precious", b"data");
     let refusal = |words: &[&str]| place.refusal(&[&["--input", "in"], words].concat());
@@ -209,7 +209,7 @@ fn outputs_that_exist_and_inputs_that_do_not_are_refused() {
 #[test]
 fn a_function_that_panics_fails_its_attempts_and_names_the_input() {
     let _turn = my_turn();
-    let place = Place::new();
+    let place = TestDirectory::new();
     place.file("in/good", b"one\n");
     place.file("in/bad", b"one\n\ntwo\n");
     let words = [
@@ -239,7 +239,7 @@ fn a_function_that_panics_fails_its_attempts_and_names_the_input() {
 #[test]
 fn a_job_has_one_coordinator() {
     let _turn = my_turn();
-    let place = Place::new();
+    let place = TestDirectory::new();
     place.file("in", b"slow\n");
     let words = [
         "run", "--quiet", "--app", "jobcount", "--input", "in", "--output", "out",
@@ -263,7 +263,7 @@ fn a_job_has_one_coordinator() {
 #[test]
 fn a_damaged_map_output_is_made_again() {
     let _turn = my_turn();
-    let place = Place::new();
+    let place = TestDirectory::new();
     place.file("in/a", &zipf_text(6, 300_000));
     // One reducer: what is damaged is what it reads. Of two, the other might have read its part before.
     let shape = ["--input", "in", "--reducers", "1", "--workers", "2"];
@@ -290,7 +290,7 @@ fn a_damaged_map_output_is_made_again() {
 #[test]
 fn an_input_twenty_times_the_memory_limit() {
     let _turn = my_turn();
-    let place = Place::new();
+    let place = TestDirectory::new();
     let path = place.path("large");
     let block = zipf_text(7, 4 << 20);
     let mut file = BufWriter::new(File::create(&path).expect("a file"));
@@ -322,7 +322,7 @@ fn an_input_twenty_times_the_memory_limit() {
 #[test]
 fn more_maps_than_files_may_be_open() {
     let _turn = my_turn();
-    let place = Place::new();
+    let place = TestDirectory::new();
     for number in 0..400 {
         place.file(&format!("in/{number}"), &zipf_text(number, 2000));
     }
@@ -353,7 +353,7 @@ fn more_maps_than_files_may_be_open() {
 #[test]
 fn one_key_with_more_values_than_memory() {
     let _turn = my_turn();
-    let place = Place::new();
+    let place = TestDirectory::new();
     let value = "x".repeat(500);
     let mut file = BufWriter::new(File::create(place.path("in")).expect("a file"));
     for number in 0..60_000 {

@@ -21,9 +21,9 @@ pub(crate) fn my_turn() -> MutexGuard<'static, ()> {
 }
 
 /// A directory of its own, in which jobs run; removed when dropped, unless the test failed.
-pub(crate) struct Place(PathBuf);
+pub(crate) struct TestDirectory(PathBuf);
 
-impl Place {
+impl TestDirectory {
     pub(crate) fn new() -> Self {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
@@ -155,7 +155,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for TestDirectory {
     fn drop(&mut self) {
         if !std::thread::panicking() {
             let _ = fs::remove_dir_all(&self.0);
@@ -282,7 +282,7 @@ pub(crate) fn real_books() -> Option<PathBuf> {
 }
 
 /// Eight books in the place: the real ones, or generated text under their names. Whether they are real.
-pub(crate) fn books(place: &Place) -> bool {
+pub(crate) fn books(place: &TestDirectory) -> bool {
     let real = real_books();
     for (number, book) in BOOKS.iter().enumerate() {
         let text = match &real {

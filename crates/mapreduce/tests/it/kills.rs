@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use kvorum_base::Prng;
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::jobs::{PATIENCE, Place, Process, children_of, my_turn, zipf_text};
+use crate::jobs::{PATIENCE, Process, TestDirectory, children_of, my_turn, zipf_text};
 
 const KILLS: u32 = 50;
 
@@ -23,7 +23,7 @@ const SHAPE: [&str; 10] = [
     "1000",
 ];
 
-fn start(place: &Place, app: &str, more: &[&str]) -> Process {
+fn start(place: &TestDirectory, app: &str, more: &[&str]) -> Process {
     let words = [
         "run", "--quiet", "--app", app, "--input", "in", "--output", "out",
     ];
@@ -34,7 +34,7 @@ fn signal(pid: u32, signal: Signal) -> bool {
     Pid::from_raw(pid as i32).is_some_and(|pid| kill_process(pid, signal).is_ok())
 }
 
-fn inputs(place: &Place) {
+fn inputs(place: &TestDirectory) {
     for number in 0..4 {
         place.file(&format!("in/{number}"), &zipf_text(number, 700_000));
     }
@@ -43,7 +43,7 @@ fn inputs(place: &Place) {
 #[test]
 fn workers_killed_and_stopped_at_any_moment() {
     let _turn = my_turn();
-    let place = Place::new();
+    let place = TestDirectory::new();
     inputs(&place);
     for app in ["wc", "sort"] {
         let expected = reference(&place, app);
@@ -94,7 +94,7 @@ fn workers_killed_and_stopped_at_any_moment() {
 #[test]
 fn coordinators_killed_at_any_moment() {
     let _turn = my_turn();
-    let place = Place::new();
+    let place = TestDirectory::new();
     inputs(&place);
     let expected = reference(&place, "wc");
     let mut prng = Prng::new(18);
@@ -134,7 +134,7 @@ fn coordinators_killed_at_any_moment() {
 }
 
 /// The output of a job that nobody disturbs, which must be that of a single process.
-fn reference(place: &Place, app: &str) -> Vec<u8> {
+fn reference(place: &TestDirectory, app: &str) -> Vec<u8> {
     let mut job = start(place, app, &[]);
     assert!(job.wait());
     let output = place.output("out");
@@ -148,7 +148,7 @@ fn reference(place: &Place, app: &str) -> Vec<u8> {
     output
 }
 
-fn report(place: &Place) -> serde_json::Value {
+fn report(place: &TestDirectory) -> serde_json::Value {
     let text = std::fs::read(place.path("out/_SUCCESS")).expect("_SUCCESS");
     serde_json::from_slice(&text).expect("a report")
 }

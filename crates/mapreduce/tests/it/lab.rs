@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::jobs::{BOOKS, Place, Process, books, my_turn, sorted_lines};
+use crate::jobs::{BOOKS, Process, TestDirectory, books, my_turn, sorted_lines};
 
 /// A coordinator without workers of its own: eight maps, ten reduces.
-fn coordinator(place: &Place, app: &str, more: &[&str]) -> Process {
+fn coordinator(place: &TestDirectory, app: &str, more: &[&str]) -> Process {
     let words = [
         "run", "--app", app, "--input", "pg-*.txt", "--output", "out",
     ];
@@ -23,14 +23,14 @@ fn coordinator(place: &Place, app: &str, more: &[&str]) -> Process {
     place.start(&[&words[..], &shape, more].concat())
 }
 
-fn worker(place: &Place) -> Process {
+fn worker(place: &TestDirectory) -> Process {
     place.start(&["worker", "--job", "out"])
 }
 
 #[test]
 fn lab_1_wc() {
     let _turn = my_turn();
-    let place = Place::new();
+    let place = TestDirectory::new();
     let real = books(&place);
     let mut coordinator = coordinator(&place, "wc", &[]);
     let mut workers = [worker(&place), worker(&place), worker(&place)];
@@ -56,7 +56,7 @@ fn lab_1_wc() {
 #[test]
 fn lab_1_indexer() {
     let _turn = my_turn();
-    let place = Place::new();
+    let place = TestDirectory::new();
     let real = books(&place);
     let mut coordinator = coordinator(&place, "indexer", &[]);
     let mut workers = [worker(&place), worker(&place)];
@@ -72,7 +72,7 @@ fn lab_1_indexer() {
 #[test]
 fn lab_1_map_parallelism() {
     let _turn = my_turn();
-    let place = Place::new();
+    let place = TestDirectory::new();
     books(&place);
     let mut coordinator = coordinator(&place, "mtiming", &[]);
     let _workers = [worker(&place), worker(&place)];
@@ -93,7 +93,7 @@ fn lab_1_map_parallelism() {
 #[test]
 fn lab_1_reduce_parallelism() {
     let _turn = my_turn();
-    let place = Place::new();
+    let place = TestDirectory::new();
     books(&place);
     let mut coordinator = coordinator(&place, "rtiming", &[]);
     let _workers = [worker(&place), worker(&place)];
@@ -107,7 +107,7 @@ fn lab_1_reduce_parallelism() {
 #[test]
 fn lab_1_job_count() {
     let _turn = my_turn();
-    let place = Place::new();
+    let place = TestDirectory::new();
     books(&place);
     let mut coordinator = coordinator(&place, "jobcount", &[]);
     let (mut first, mut second) = (worker(&place), worker(&place));
@@ -124,7 +124,7 @@ fn lab_1_job_count() {
 #[test]
 fn lab_1_early_exit() {
     let _turn = my_turn();
-    let place = Place::new();
+    let place = TestDirectory::new();
     books(&place);
     let mut all = [
         coordinator(&place, "early_exit", &[]),
@@ -148,7 +148,7 @@ fn lab_1_early_exit() {
 #[test]
 fn lab_1_crash() {
     let _turn = my_turn();
-    let place = Place::new();
+    let place = TestDirectory::new();
     let real = books(&place);
     let inputs = ["--input", "pg-*.txt", "--per-file", "--reducers", "10"];
     place.job(&[&["--app", "nocrash", "--output", "correct"], &inputs[..]].concat());

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use kvorum_base::Prng;
 use serde_json::Value;
 
-use crate::jobs::{PATIENCE, Place, Process, my_turn, sorted_lines, zipf_text};
+use crate::jobs::{PATIENCE, Process, TestDirectory, my_turn, sorted_lines, zipf_text};
 
 /// The versions that are known to work, by their exact numbers: a test must not depend on the day.
 const SERVER: [&str; 3] = ["moto[s3]==5.2.7", "flask==3.1.3", "flask-cors==6.0.5"];
@@ -25,7 +25,7 @@ fn files(report: &Value) -> Vec<String> {
         .collect()
 }
 
-fn url(place: &Place, name: &str) -> String {
+fn url(place: &TestDirectory, name: &str) -> String {
     format!("file://{}", place.path(name).to_str().expect("UTF-8"))
 }
 
@@ -46,7 +46,7 @@ fn result(folder: &Path) -> Vec<u8> {
 #[test]
 fn the_report_says_which_objects_are_the_result() {
     let _turn = my_turn();
-    let place = Place::new();
+    let place = TestDirectory::new();
     place.file("in/a", &zipf_text(1, 300_000));
     place.file("in/b", &zipf_text(2, 300_000));
     let out = url(&place, "out");
@@ -99,7 +99,7 @@ fn the_report_says_which_objects_are_the_result() {
 fn coordinators_killed_while_results_become_objects() {
     const KILLS: u32 = 15;
     let _turn = my_turn();
-    let place = Place::new();
+    let place = TestDirectory::new();
     place.file("in", &zipf_text(3, 900_000));
     let expected = place.sequential("sort", &["in"]);
     // Each job has a folder of its own: what an attempt of the last one still writes is not in its way.
@@ -198,7 +198,7 @@ impl Server {
     }
 
     /// Runs a job that may use it; its report.
-    fn job(&self, place: &Place, words: &[&str]) -> Value {
+    fn job(&self, place: &TestDirectory, words: &[&str]) -> Value {
         let output = place
             .command(&[&["run", "--json"], words].concat())
             .env("AWS_ACCESS_KEY_ID", "a key")
@@ -252,7 +252,7 @@ fn jobs_from_s3_to_s3() {
             return;
         }
     };
-    let place = Place::new();
+    let place = TestDirectory::new();
     // Large enough to be read in blocks, cut into tasks, and written in parts.
     let large = zipf_text(4, 11 << 20);
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use crate::inputs::packed;
-use crate::jobs::{Place, assert_says};
+use crate::jobs::{TestDirectory, assert_says};
 
 /// The status with further headers, and the body.
 type Answer = (String, &'static str);
@@ -52,7 +52,7 @@ fn range(tag: u32) -> Answer {
 #[test]
 fn a_server_that_ignores_ranges_and_an_object_that_changes_are_noticed() {
     static TAG: AtomicU32 = AtomicU32::new(0);
-    let place = Place::new();
+    let place = TestDirectory::new();
     let url = serve(|_| whole("word\n")) + "/a";
     assert_says(
         &place.error("--app wc --input", &[&url]),
@@ -84,7 +84,7 @@ fn azure_takes_the_variables_of_its_own_tools() {
         &apart[..],
         &[("AZURE_STORAGE_CONNECTION_STRING", &connection)],
     ] {
-        let place = Place::new();
+        let place = TestDirectory::new();
         let mut command = place.command(&[
             "run",
             "--app",
@@ -115,7 +115,7 @@ fn an_upload_may_take_longer_than_half_a_minute_and_than_a_stall() {
         }
         whole("<ListBucketResult></ListBucketResult>")
     });
-    let place = Place::new();
+    let place = TestDirectory::new();
     place.file("in", &b"word\n".repeat(10_000));
     let flags =
         "run --app sort --input in --output s3://books/out --workers 1 --stall 20 --attempts 1";
@@ -131,7 +131,7 @@ fn an_upload_may_take_longer_than_half_a_minute_and_than_a_stall() {
 
 #[test]
 fn archives_logs_and_skipped_records_as_objects() {
-    let place = Place::new();
+    let place = TestDirectory::new();
     let [input, output] = [place.file("in", &packed("zip")), place.path("out")]
         .map(|path| format!("file://{}", path.display()));
     let program = [

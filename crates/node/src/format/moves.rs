@@ -74,7 +74,7 @@ pub struct Piece<'a> {
 
 /// A whole stream, and what must come of it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Whole {
+pub struct StreamSummary {
     /// The move.
     pub id: MoveId,
     /// The stream.
@@ -111,7 +111,7 @@ pub enum MoveEntry<'a> {
         attempt: u32,
     },
     /// The target serves the slots, if all of the stream is there.
-    Received(Whole),
+    Received(StreamSummary),
     /// The target will never have them by this move.
     Refused {
         /// The move.
@@ -188,8 +188,8 @@ fn put_lone(out: &mut Vec<u8>, kind: u8, id: MoveId) {
     put_varint(out, id.0);
 }
 
-fn put_whole(out: &mut Vec<u8>, whole: &Whole) {
-    let Whole {
+fn put_whole(out: &mut Vec<u8>, whole: &StreamSummary) {
+    let StreamSummary {
         id,
         attempt,
         pieces,
@@ -201,8 +201,8 @@ fn put_whole(out: &mut Vec<u8>, whole: &Whole) {
     out.extend_from_slice(&clock.get().to_le_bytes());
 }
 
-fn read_whole(reader: &mut Reader<'_>) -> Result<Whole, Malformed> {
-    Ok(Whole {
+fn read_whole(reader: &mut Reader<'_>) -> Result<StreamSummary, Malformed> {
+    Ok(StreamSummary {
         id: read_move(reader)?,
         attempt: read_attempt(reader)?,
         pieces: super::read_count(reader, "pieces")?,
@@ -341,7 +341,7 @@ pub enum MoveNote {
         bytes: Bytes,
     },
     /// That was all.
-    Finish(Whole),
+    Finish(StreamSummary),
     /// How far are you?
     Ask {
         /// The move.

@@ -90,7 +90,7 @@ pub(crate) type Spot = (SegmentId, u32);
 
 /// Where a batch will stand, which is part of its checksums.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Place {
+pub(crate) struct BatchAddress {
     /// The log's salt.
     pub(crate) salt: u64,
     /// The segment.
@@ -101,7 +101,7 @@ pub(crate) struct Place {
     pub(crate) sector: usize,
 }
 
-impl Place {
+impl BatchAddress {
     fn seed(&self) -> u32 {
         batch_seed(self.salt, self.segment.0, self.offset)
     }
@@ -110,7 +110,7 @@ impl Place {
 /// Writes one batch.
 #[derive(Debug)]
 pub(crate) struct FrameWriter {
-    place: Place,
+    place: BatchAddress,
     seed: u32,
     out: Vec<u8>,
     /// How many bytes of the batch were put so far, stamps not counted.
@@ -120,7 +120,7 @@ pub(crate) struct FrameWriter {
 
 impl FrameWriter {
     /// A batch at this place, with room for this many bytes of records.
-    pub(crate) fn new(place: Place, records_hint: usize) -> Self {
+    pub(crate) fn new(place: BatchAddress, records_hint: usize) -> Self {
         let mut writer = Self {
             seed: place.seed(),
             place,
@@ -233,7 +233,7 @@ pub(crate) struct BatchHeader {
     pub(crate) sector: usize,
 }
 
-fn read_header(bytes: &[u8], place: &Place) -> Result<BatchHeader, Malformed> {
+fn read_header(bytes: &[u8], place: &BatchAddress) -> Result<BatchHeader, Malformed> {
     let at = place.offset as usize + STAMP_BYTES;
     let mut reader = Reader::new(bytes);
     reader.take(at, "batch")?;
@@ -329,7 +329,7 @@ impl Proofs {
 #[derive(Debug)]
 pub(crate) struct SegmentReader<'a> {
     bytes: &'a [u8],
-    place: Place,
+    place: BatchAddress,
     pub(crate) proofs: Proofs,
     stop: Option<Stop>,
 }
@@ -338,7 +338,7 @@ impl<'a> SegmentReader<'a> {
     pub(crate) fn new(salt: u64, segment: SegmentId, bytes: &'a [u8]) -> Self {
         Self {
             bytes,
-            place: Place {
+            place: BatchAddress {
                 salt,
                 segment,
                 offset: 0,
@@ -430,7 +430,7 @@ impl<'a> SegmentReader<'a> {
             if self.sector(at) != Sector::Written {
                 continue;
             }
-            let place = Place {
+            let place = BatchAddress {
                 offset: at as u32,
                 ..self.place
             };
@@ -443,7 +443,7 @@ impl<'a> SegmentReader<'a> {
 
 fn read_records(
     frame: &[u8],
-    place: &Place,
+    place: &BatchAddress,
     header: &BatchHeader,
 ) -> Result<Vec<Placed>, Malformed> {
     let mut content = Vec::with_capacity(frame.len());

@@ -7,7 +7,7 @@ use kvorum_base::{Bug, GroupId};
 use kvorum_cluster::OrderNumber;
 use kvorum_raft::{HardState, PersistSeq};
 
-use super::frame::{self, FrameWriter, Place};
+use super::frame::{self, BatchAddress, FrameWriter};
 use super::segments::{Ahead, Current, Durable, Log, Pending};
 use super::{BatchSeq, SegmentId};
 use crate::effect::Effect;
@@ -62,7 +62,7 @@ impl Log {
     }
 
     fn write(&mut self, current: Current, room: usize, effects: &mut Vec<Effect>) {
-        let place = Place {
+        let place = BatchAddress {
             salt: self.options.salt,
             segment: current.segment,
             offset: current.at,

@@ -38,7 +38,7 @@ struct Proposed {
 
 /// Waits for a primary, or for the answer of one.
 #[derive(Debug)]
-struct Held {
+struct WaitingRequest {
     request: Request,
     who: Who,
     since_tick: u64,
@@ -47,9 +47,9 @@ struct Held {
 /// Requests that have come to no end yet.
 #[derive(Debug, Default)]
 pub(crate) struct Asks {
-    held: Vec<Held>,
+    held: Vec<WaitingRequest>,
     /// With another node, by number.
-    handed: BTreeMap<u64, (NodeId, Held)>,
+    handed: BTreeMap<u64, (NodeId, WaitingRequest)>,
     proposed: Vec<Proposed>,
     /// Answers to be delivered at the end of the turn.
     answers: Vec<(Who, Answer)>,
@@ -113,14 +113,14 @@ impl Node {
             return self.shared.manager.asks.answers.push((who, refused));
         }
         let since_tick = self.shared.now_tick;
-        self.hand_on(Held {
+        self.hand_on(WaitingRequest {
             request,
             who,
             since_tick,
         });
     }
 
-    fn hand_on(&mut self, held: Held) {
+    fn hand_on(&mut self, held: WaitingRequest) {
         let own = self.shared.config.node;
         let (groups, shared) = (&mut self.groups, &mut self.shared);
         let here = groups.iter_mut().find(|group| group.id == MANAGER);
@@ -254,7 +254,7 @@ mod tests {
     #[test]
     fn only_who_was_asked_can_answer_and_a_refusal_goes_on_waiting() {
         let request = Request::from(kvorum_cluster::Command::Rebalance);
-        let held = |token| Held {
+        let held = |token| WaitingRequest {
             request: request.clone(),
             who: Who::Operator(token),
             since_tick: 0,

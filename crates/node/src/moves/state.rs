@@ -34,7 +34,7 @@ use kvorum_base::{Bug, GroupId, MoveId, Planted, Reader, Slot, SlotSet, UnixMill
 use kvorum_kv::{Change, Keyspace, SessionChange};
 
 use crate::format::delta::read_change;
-use crate::format::moves::{MoveEntry, Piece, Whole};
+use crate::format::moves::{MoveEntry, Piece, StreamSummary};
 
 /// A move whose slots this group had, and its log has not seen the end of it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -282,7 +282,7 @@ impl Moves {
         true
     }
 
-    fn receive(&mut self, keyspace: &mut Keyspace, whole: Whole, planted: Planted) -> bool {
+    fn receive(&mut self, keyspace: &mut Keyspace, whole: StreamSummary, planted: Planted) -> bool {
         let id = whole.id;
         let Some(into) = self.incoming.get_mut(&id) else {
             return false;

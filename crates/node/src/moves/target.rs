@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use kvorum_base::{Bug, GroupId, Index, MoveId, NodeId, Reader};
 
-use crate::format::moves::{MoveEntry, MoveNote, Progress, Whole, read_piece};
+use crate::format::moves::{MoveEntry, MoveNote, Progress, StreamSummary, read_piece};
 use crate::group::Group;
 use crate::limits::MOVE_UNCOMMITTED_BYTES;
 use crate::shared::Shared;
@@ -103,7 +103,7 @@ impl Group {
         &mut self,
         node: NodeId,
         source: GroupId,
-        stream: Whole,
+        stream: StreamSummary,
         shared: &mut Shared,
     ) {
         let whole = Progress::Staging {

@@ -33,13 +33,13 @@ pub(crate) struct Client {
 /// All clients' sockets, in places that are used again under a new generation.
 #[derive(Debug)]
 pub(crate) struct Clients {
-    places: Vec<Place>,
+    places: Vec<ClientEntry>,
     free: Vec<u32>,
     open: u32,
 }
 
 #[derive(Debug)]
-struct Place {
+struct ClientEntry {
     generation: u32,
     client: Option<Client>,
 }
@@ -60,7 +60,7 @@ impl Clients {
 
     pub(crate) fn insert(&mut self, socket: OwnedWriteHalf) -> ConnId {
         let index = self.free.pop().unwrap_or_else(|| {
-            self.places.push(Place {
+            self.places.push(ClientEntry {
                 generation: 0,
                 client: None,
             });

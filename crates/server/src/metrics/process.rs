@@ -3,13 +3,13 @@
 use super::{Figure, Kind, Page};
 use crate::usage;
 
-const TOTALS: &[Figure<usage::Whole>] = &[(
+const TOTALS: &[Figure<usage::DetailedUsage>] = &[(
     "process_cpu_seconds_total",
     "Processor time, user and system.",
     |usage| (usage.basic.cpu_user_us + usage.basic.cpu_system_us) as f64 / 1e6,
 )];
 
-const NOW: &[Figure<usage::Whole>] = &[
+const NOW: &[Figure<usage::DetailedUsage>] = &[
     (
         "process_resident_memory_bytes",
         "Resident memory.",

@@ -9,7 +9,7 @@ use kvorum_raft::{Membership, Raft};
 
 /// What a replica was seen to have.
 #[derive(Clone, Copy, Default, Debug)]
-struct Held {
+struct SeenReplica {
     /// Its disk holds everything up to here.
     persisted: Index,
     has_had_state: bool,
@@ -18,7 +18,7 @@ struct Held {
 /// What is known of the members of one group.
 #[derive(Default, Debug)]
 pub struct Members {
-    held: BTreeMap<ReplicaId, Held>,
+    held: BTreeMap<ReplicaId, SeenReplica>,
     /// What was committed when a learner was ordered to become a voter.
     needed: BTreeMap<ReplicaId, Index>,
     /// Those that are never voters: the group refused to make them such.

@@ -23,7 +23,7 @@ const RADIANS: f64 = PI / 180.0;
 
 /// A place in degrees.
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub(super) struct Place {
+pub(super) struct Coordinates {
     /// To the east.
     pub(super) longitude: f64,
     /// To the north.
@@ -94,7 +94,7 @@ pub(super) const WHOLE: Map = Map {
 };
 
 impl Map {
-    pub(super) fn has(self, place: Place) -> bool {
+    pub(super) fn has(self, place: Coordinates) -> bool {
         self.longitudes.has(place.longitude) && self.latitudes.has(place.latitude)
     }
 }
@@ -109,7 +109,7 @@ pub(super) struct Cell {
 
 impl Cell {
     /// The cell of a place on the map.
-    pub(super) fn of(place: Place, map: Map, cuts: u32) -> Self {
+    pub(super) fn of(place: Coordinates, map: Map, cuts: u32) -> Self {
         let parts = 1 << cuts;
         // At the upper edges they are one more than there are, as in Redis.
         let east = map.longitudes.part_of(place.longitude, parts);
@@ -180,13 +180,13 @@ fn gathered(bits: u64) -> u32 {
 }
 
 /// The score of a place on the square map.
-pub(super) fn score_of(place: Place) -> f64 {
+pub(super) fn score_of(place: Coordinates) -> f64 {
     Cell::of(place, SQUARE, CUTS_MAX).bits as f64
 }
 
 /// The place that a score means: the middle of its cell. A sorted set may have any scores, so for what is
 /// none of a place it is one at an edge of the map, where the processors that Redis mostly runs on put it.
-pub(super) fn place_of(score: f64) -> Place {
+pub(super) fn place_of(score: f64) -> Coordinates {
     const TWO_TO_63: f64 = 9_223_372_036_854_775_808.0;
     let bits = if score < TWO_TO_63 {
         score as i64 as u64
@@ -207,7 +207,7 @@ pub(super) fn place_of(score: f64) -> Place {
         },
     ) = (cell.area(), SQUARE);
     let within = |span: Span, middle: f64| middle.clamp(span.least, span.most);
-    Place {
+    Coordinates {
         longitude: within(longitudes, area.longitudes.middle()),
         latitude: within(latitudes, area.latitudes.middle()),
     }
@@ -219,7 +219,7 @@ fn meters_north(one: f64, other: f64) -> f64 {
 }
 
 /// How far two places are from each other, in meters, on a ball (the haversine formula).
-pub(super) fn meters(one: Place, other: Place) -> f64 {
+pub(super) fn meters(one: Coordinates, other: Coordinates) -> f64 {
     let (east, other_east) = (one.longitude * RADIANS, other.longitude * RADIANS);
     let across = sine((other_east - east) / 2.0);
     if across == 0.0 {
@@ -240,7 +240,7 @@ pub(super) enum Shape {
 
 impl Shape {
     /// How far a place is from the middle, if it is within.
-    pub(super) fn meters_within(self, middle: Place, place: Place) -> Option<f64> {
+    pub(super) fn meters_within(self, middle: Coordinates, place: Coordinates) -> Option<f64> {
         match self {
             Self::Circle { radius } => {
                 let meters = meters(middle, place);
@@ -250,7 +250,7 @@ impl Shape {
                 if meters_north(place.latitude, middle.latitude) > height / 2.0 {
                     return None;
                 }
-                let beside = Place {
+                let beside = Coordinates {
                     longitude: middle.longitude,
                     ..place
                 };
@@ -282,12 +282,12 @@ impl Shape {
     }
 
     /// The part of the map that it is in. Not for one of a quarter of the earth or more.
-    fn bounds(self, middle: Place) -> Map {
+    fn bounds(self, middle: Coordinates) -> Map {
         let (width, height) = match self {
             Self::Circle { radius } => (radius, radius),
             Self::Box { width, height } => (width / 2.0, height / 2.0),
         };
-        let Place {
+        let Coordinates {
             longitude,
             latitude,
         } = middle;
@@ -310,7 +310,7 @@ impl Shape {
     }
 
     /// The cells that a search looks through, each once: the one in the middle first.
-    pub(super) fn cells(self, middle: Place) -> Vec<Cell> {
+    pub(super) fn cells(self, middle: Coordinates) -> Vec<Cell> {
         let mut cuts = self.cuts(middle.latitude);
         let mut cell = Cell::of(middle, SQUARE, cuts);
         let bounds = (cuts > 1).then(|| self.bounds(middle));
@@ -373,8 +373,8 @@ mod tests {
         span.least + span.length() * prng.below((1 << 20) + 1) as f64 / f64::from(1 << 20)
     }
 
-    fn draw_place(prng: &mut Prng) -> Place {
-        Place {
+    fn draw_place(prng: &mut Prng) -> Coordinates {
+        Coordinates {
             longitude: draw(prng, SQUARE.longitudes),
             latitude: draw(prng, SQUARE.latitudes),
         }
@@ -444,14 +444,14 @@ mod tests {
         let (mut prng, mut within) = (Prng::new(3), 0);
         for _ in 0..2000 {
             let shape = draw_shape(&mut prng, 21);
-            let middle = Place {
+            let middle = Coordinates {
                 longitude: draw(&mut prng, SQUARE.longitudes) * 0.9,
                 latitude: draw(&mut prng, SQUARE.latitudes) * 0.6,
             };
             let cells = shape.cells(middle);
             let bounds = shape.bounds(middle);
             for _ in 0..20 {
-                let place = Place {
+                let place = Coordinates {
                     longitude: draw(&mut prng, bounds.longitudes),
                     latitude: draw(&mut prng, bounds.latitudes),
                 };

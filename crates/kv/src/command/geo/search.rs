@@ -10,7 +10,7 @@ use kvorum_keyspace::Keyspace;
 use kvorum_keyspace::collection::{CollectionRef, Kind, put, score};
 use kvorum_resp::{Args, Replies};
 
-use super::cells::{Place, Shape, place_of};
+use super::cells::{Coordinates, Shape, place_of};
 use super::{GEO, TELLS, find_place, parse_place, parse_unit, tell_distance, tell_place};
 use crate::command::collections::{as_it_is, integer, look};
 use crate::command::encode::Encoder;
@@ -163,7 +163,7 @@ const fn behind(word: &'static str, from: i32) -> KeyHint {
 /// What is asked for. Nothing that an option leaves open is open once it is read.
 #[derive(Default)]
 struct Request {
-    middle: Option<Place>,
+    middle: Option<Coordinates>,
     /// Whether options have said where the middle is, by a member or by numbers.
     has_member: bool,
     has_place: bool,
@@ -187,7 +187,7 @@ struct Request {
 struct Found<'a> {
     member: &'a [u8],
     score: f64,
-    place: Place,
+    place: Coordinates,
     meters: f64,
 }
 
@@ -211,7 +211,7 @@ struct Asked<'a, 'k> {
 
 impl Asked<'_, '_> {
     /// The place of a member. Of no member, if there is no set: then nothing will be found.
-    fn place_of(&self, member: &[u8]) -> Result<Option<Place>, Refusal> {
+    fn place_of(&self, member: &[u8]) -> Result<Option<Coordinates>, Refusal> {
         if self.set.is_empty() {
             return Ok(None);
         }
