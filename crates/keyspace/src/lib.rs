@@ -13,7 +13,7 @@
 //! - work on a [`collection`]: a hash, list, set, sorted set or stream;
 //! - run a request once ([`Once`]), pin a view ([`Keyspace::pin`]), keep replaced writers out ([`fences`]);
 //! - count their work ([`Meter`]), draw chance, and ask which [`Rule`] holds at the keyspace's level;
-//! - leave a [`KeyEvent`] or an [`Aftermath`] for the node.
+//! - leave a [`KeyEvent`], a [`ScriptCall`] or an [`Aftermath`] for the node.
 //!
 //! A node uses it to:
 //!
@@ -69,6 +69,7 @@ pub use load::{LoadError, Loader};
 pub use pinned::{NotPinned, PinnedItem, PinnedKeys};
 pub use position::{Located, Locator, Position};
 pub use rows::{NotRun, Once};
+pub use scripts::ScriptCall;
 pub use session::{Recorded, Token};
 pub use value::{Fresh, Text, Value, ValueRef};
 pub use view::{Item, KeyItem, MetaItem, SessionItem, SlotItem, View};

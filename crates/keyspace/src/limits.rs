@@ -121,6 +121,10 @@ pub(crate) const BUCKET_COPY_UNITS: u64 = 30_000;
 /// slot is never divided.
 pub const REMOVED_AT_ONCE: u64 = 20_000;
 
+/// How many bytes the noted calls of scripts take until the node fetches them: one script can make hundreds
+/// of thousands. A call that does not fit is run and not noted, so MONITOR does not show it.
+pub const NOTED_CALLS_BYTES_MAX: usize = 16 << 20;
+
 const _: () = assert!(SLOT_COUNT.is_power_of_two());
 const _: () = assert!(BUCKET_ITEMS_JOIN < BUCKET_ITEMS_MAX / 2);
 const _: () = assert!(INLINE_BYTES_MAX < kvorum_resp::SHARED_BYTES_MIN);

@@ -2,11 +2,20 @@
 //!
 //! An interpreter is costly to make and depends on the keyspace's secret, so it lives as long as the
 //! keyspace. The keyspace only stores it and does not know its type: this crate knows no language.
+//!
+//! The commands that scripts call are noted while a client watches with MONITOR. Only some replicas note
+//! them, so noting never counts as work: a script must be stopped at the same step everywhere.
 
 use std::any::Any;
 use std::cell::{Cell, RefCell};
 
+use kvorum_resp::Args;
+
 use crate::keyspace::Keyspace;
+use crate::limits::NOTED_CALLS_BYTES_MAX;
+
+/// A command that a script called: the database, and the arguments as the script gave them, the name first.
+pub type ScriptCall = (u8, Vec<Vec<u8>>);
 
 /// In cells, since read-only scripts have only a shared reference to the keyspace.
 #[derive(Default, Debug)]
@@ -14,6 +23,15 @@ pub(crate) struct Scripts {
     /// Absent before the first script, and while one runs.
     interpreter: RefCell<Option<Box<dyn Any + Send>>>,
     is_running: Cell<bool>,
+    /// Present while calls are noted.
+    noted: Option<RefCell<NotedCalls>>,
+}
+
+#[derive(Default, Debug)]
+struct NotedCalls {
+    calls: Vec<ScriptCall>,
+    /// What `calls` takes: at most [`NOTED_CALLS_BYTES_MAX`].
+    bytes: usize,
 }
 
 impl Keyspace {
@@ -34,5 +52,33 @@ impl Keyspace {
     pub fn end_script(&self, interpreter: Box<dyn Any + Send>) {
         self.scripts.is_running.set(false);
         self.scripts.interpreter.replace(Some(interpreter));
+    }
+
+    /// Has the calls of scripts noted from now on, or stops that and drops what was noted.
+    pub fn note_calls(&mut self, is_wanted: bool) {
+        if self.scripts.noted.is_some() != is_wanted {
+            self.scripts.noted = is_wanted.then(RefCell::default);
+        }
+    }
+
+    /// Notes a call of the running script, if calls are noted and there is room.
+    pub fn note_call(&self, database: u8, args: Args<'_>) {
+        let Some(noted) = &self.scripts.noted else {
+            return;
+        };
+        let mut noted = noted.borrow_mut();
+        let bytes =
+            size_of::<ScriptCall>() + args.len() * size_of::<Vec<u8>>() + args.payload_bytes();
+        if noted.bytes + bytes <= NOTED_CALLS_BYTES_MAX {
+            noted.bytes += bytes;
+            let args = args.iter().map(<[u8]>::to_vec).collect();
+            noted.calls.push((database, args));
+        }
+    }
+
+    /// The calls that were noted since the last time, in order.
+    pub fn take_calls(&self) -> Vec<ScriptCall> {
+        let noted = self.scripts.noted.as_ref();
+        noted.map_or_else(Vec::new, |noted| noted.take().calls)
     }
 }

@@ -52,8 +52,8 @@ pub use kvorum_keyspace::collection::{Collection, CollectionRef, Kind};
 pub use kvorum_keyspace::fences::Fences;
 pub use kvorum_keyspace::{
     Aftermath, Change, Delta, Found, Frozen, Item, KeyEvent, KeyItem, Keyspace, LEVEL_FIRST,
-    LEVEL_MAX, LoadError, Loader, MetaItem, PinnedItem, Recorded, SessionChange, SessionItem,
-    SlotItem, Text, Token, Value, ValueRef, View, WARM_KEYS_MAX, value,
+    LEVEL_MAX, LoadError, Loader, MetaItem, PinnedItem, Recorded, ScriptCall, SessionChange,
+    SessionItem, SlotItem, Text, Token, Value, ValueRef, View, WARM_KEYS_MAX, value,
 };
 pub use limits::{KEYS_REPLY_BYTES_MAX, OUT_OF_MEMORY, TOO_MANY_KEYS, WORK_UNITS_PER_TURN};
 pub use script::{REDIS_VERSION, check_script, digest};

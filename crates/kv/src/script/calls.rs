@@ -209,6 +209,19 @@ impl<'a> Calls<'a> {
             let text = b"ERR Write commands are not allowed from read-only scripts.";
             return Err(text.to_vec());
         }
+        let reply = self.run_admitted(spec, &words, heap);
+        // Afterwards, since Redis shows SELECT with the database that it chose.
+        self.keyspace().note_call(self.database, words.as_args());
+        reply
+    }
+
+    /// Runs a command that this script may call, and gives its stored reply.
+    fn run_admitted(
+        &mut self,
+        spec: &'static Spec,
+        words: &ArgsBuf,
+        heap: &mut Heap,
+    ) -> Result<Vec<u8>, Vec<u8>> {
         if wants_to_wait(spec, words.as_args()) {
             let name = words.as_args().get(0);
             let text = b" command is not allowed with BLOCK option from scripts";
@@ -218,7 +231,7 @@ impl<'a> Calls<'a> {
         let mut replies = Replies::stored_within(&mut reply, SCRIPT_REPLY_BYTES_MAX);
         match spec.run {
             Run::Node(command) => self.answer(command, words, &mut replies)?,
-            _ => self.run_command(spec, &words, &mut replies)?,
+            _ => self.run_command(spec, words, &mut replies)?,
         }
         if replies.is_cut() {
             let text =
@@ -284,7 +297,7 @@ impl<'a> Calls<'a> {
     fn answer(
         &mut self,
         command: NodeCommand,
-        words: ArgsBuf,
+        words: &ArgsBuf,
         replies: &mut Replies<'_>,
     ) -> Result<(), Vec<u8>> {
         match command {
@@ -315,7 +328,7 @@ impl<'a> Calls<'a> {
             }
             _ => {
                 if let Access::Everything(keyspace) = &mut self.access {
-                    keyspace.aftermath_mut().messages.push(words);
+                    keyspace.aftermath_mut().messages.push(words.clone());
                 }
                 // Who hears it is known when the script is done.
                 replies.integer(0);

@@ -12,6 +12,7 @@ mod first_level;
 mod loading;
 mod model;
 mod moving;
+mod noted_calls;
 mod order;
 #[cfg(feature = "planted")]
 mod planted;
