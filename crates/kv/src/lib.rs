@@ -43,10 +43,11 @@ pub use command::spec::{
 };
 pub use command::wait_numbers;
 pub use command::{
-    Command, CrossSlot, NO_VIEW, NOT_DONE, Refusal, TOO_MANY_CLIENTS, answers_of, apply, begin,
-    begin_waiting, cursor_of, find, finds_nothing, flushed_at_once, go_on_waiting, keys_of,
-    keys_of_encoded, named, named_view, narrow_sweep, needs_memory, printed, read, read_view,
-    resolve, slot_of_cursor, slot_of_keys, swept_slots, take_messages, waits_ms, wrong_subcommand,
+    Command, CrossSlot, Fence, NO_VIEW, NOT_DONE, Operation, Part, Refusal, Session,
+    TOO_MANY_CLIENTS, Transaction, apply, begin, begin_waiting, cursor_of, find, finds_nothing,
+    flushed_at_once, go_on_waiting, keys_of, keys_of_encoded, named, named_view, narrow_sweep,
+    printed, read, read_view, resolve, slot_of_cursor, slot_of_keys, swept_slots, waits_ms,
+    wrong_subcommand,
 };
 pub use kvorum_keyspace::collection::{Collection, CollectionRef, Kind};
 pub use kvorum_keyspace::fences::Fences;

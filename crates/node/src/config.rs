@@ -5,6 +5,9 @@ use std::sync::Arc;
 
 use kvorum_base::{ClusterId, GroupId, NodeId, Planted, ReplicaId, SlotSet};
 use kvorum_cluster::Addresses;
+use kvorum_front::LinkKeys;
+
+use crate::backend::cluster_commands::node_name;
 
 /// The highest level that this program can apply.
 pub const LEVEL_MAX: u16 = kvorum_kv::LEVEL_MAX as u16;
@@ -36,6 +39,8 @@ pub struct Config {
     pub node_dead_ticks: u64,
     /// The password of the default user; `None` for none.
     pub password: Option<String>,
+    /// Who may open a link.
+    pub links: LinkKeys,
     /// How long a tick is, in milliseconds.
     pub tick_ms: u64,
     /// Ticks between heartbeats.
@@ -73,6 +78,26 @@ pub struct Config {
     pub level_max: u16,
     /// The bug of this node, in a build for the simulator.
     pub planted: Planted,
+}
+
+impl Config {
+    /// The settings of its front end.
+    pub(crate) fn of_front(&self) -> kvorum_front::Config {
+        let address = |member: &Member| kvorum_front::address(&member.host, member.port);
+        let own = &self.members[&self.node];
+        kvorum_front::Config {
+            seeds: self.members.values().map(address).collect(),
+            own_address: Some(address(own)),
+            password: self.password.clone(),
+            links: self.links,
+            tick_ms: self.tick_ms,
+            deadline_ticks: self.deadline_ticks,
+            port: own.port,
+            http_port: own.http_port,
+            run_id: node_name(self.cluster, self.node),
+            ..kvorum_front::Config::default()
+        }
+    }
 }
 
 /// A node as the others know it.

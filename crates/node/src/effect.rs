@@ -7,7 +7,7 @@
 use std::fmt;
 
 use bytes::Bytes;
-use kvorum_base::{ConnId, GroupId, NodeId};
+use kvorum_base::{GroupId, NodeId};
 
 use crate::format::manager::Answer;
 use crate::group::snapshot::SnapshotWriter;
@@ -58,14 +58,8 @@ pub enum Effect {
         /// The frame as consecutive pieces, length prefix included.
         frame: Vec<Bytes>,
     },
-    /// The connection has output: write it (`Node::output`).
-    Output(ConnId),
-    /// Close the connection after writing its output.
-    Close(ConnId),
-    /// Stop reading from this connection until `Resume`: too much of it waits inside.
-    Pause(ConnId),
-    /// Read from this connection again.
-    Resume(ConnId),
+    /// Something about clients or links.
+    Front(kvorum_front::Effect),
     /// Write a snapshot file on the bulk thread, sync it and its directory, read it back, and answer
     /// with `Event::SnapshotStored`.
     StoreSnapshot {

@@ -4,47 +4,18 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kvorum_base::{ConnId, GroupId, NodeId, Term, UnixMillis};
+use kvorum_base::{GroupId, NodeId, Term, UnixMillis};
 
 use kvorum_cluster::Request;
 
 use crate::log::{BatchSeq, SegmentId};
-use crate::status::Process;
 
 /// One event. Borrowed bytes are read during the call and not kept.
 #[derive(Debug)]
 pub enum Event<'a> {
-    /// A client sends no more, and may still read: it is closed once all it has asked is answered.
-    Ended {
-        /// Its connection.
-        conn: ConnId,
-    },
-    /// A client connected.
-    Opened {
-        /// Its connection.
-        conn: ConnId,
-        /// Where it comes from, for CLIENT LIST.
-        address: &'a str,
-        /// Which of the node's two ports it came to.
-        door: Door,
-    },
-    /// A client is gone; nothing may be sent to it any more.
-    Closed {
-        /// Its connection.
-        conn: ConnId,
-    },
-    /// What one read of a client's socket delivered.
-    Bytes {
-        /// Its connection.
-        conn: ConnId,
-        /// The bytes, wherever they were cut.
-        data: &'a [u8],
-    },
-    /// A connection's output, once blocked, has been written out whole.
-    Drained {
-        /// Its connection.
-        conn: ConnId,
-    },
+    /// Something about clients or links. Ticks, the wall clock, the end of a turn and that of the process
+    /// reach the front end through the node's own events.
+    Front(kvorum_front::Event<'a>),
     /// One frame of a peer, without its length prefix. Owned: entries are kept as slices of it.
     Peer {
         /// Who sent it, as proved by the handshake.
@@ -91,28 +62,12 @@ pub enum Event<'a> {
     /// One tick of protocol time has passed. After a pause the missed ticks are one tick, and frames
     /// that waited come before it: else every pause would be an election.
     Tick,
-    /// What a clock of the shell says now, in microseconds since any moment; it may wrap. For how long
-    /// commands take, and nothing else. Sent when a wait for sockets is over, before what they delivered,
-    /// and when the replies of a turn are written.
-    Moment(u32),
     /// What the wall clock says now. Sent at least once a second and before the first client.
     Wall(UnixMillis),
-    /// What the shell knows of the process, for INFO; about once a second.
-    Process(Process),
     /// An operator's request.
     Control(Control),
     /// Nothing more is at hand: seal batches, number the reads, release what is due.
     EndOfTurn,
-}
-
-/// The two ports of a node for clients. Clients understand a port in one role only, and most nodes are
-/// primary of some shards and replica of others.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Door {
-    /// The node as primary.
-    Primary,
-    /// The node as replica: connections there only read.
-    Replica,
 }
 
 /// What an operator can ask of a node.

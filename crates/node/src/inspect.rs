@@ -32,7 +32,7 @@ impl Node {
     /// What the replica of a group on this node holds, if there is one.
     #[must_use]
     pub fn inspect(&self, group: GroupId) -> Option<Inspection<'_>> {
-        let group = self.groups.iter().find(|own| own.id == group)?;
+        let group = self.store.groups.iter().find(|own| own.id == group)?;
         let state = group.state.as_ref();
         Some(Inspection {
             raft: &group.raft,
@@ -46,18 +46,18 @@ impl Node {
 
     /// The groups that have a replica here, in the order of their ids.
     pub fn hosted(&self) -> impl Iterator<Item = GroupId> + '_ {
-        self.groups.iter().map(|group| group.id)
+        self.store.groups.iter().map(|group| group.id)
     }
 
     /// What only ever grows; cheaper than the whole status.
     #[must_use]
     pub fn counters(&self) -> &Counters {
-        &self.shared.counters
+        &self.store.shared.counters
     }
 
     /// Why this node is out of service for good, if it is.
     #[must_use]
     pub fn lost(&self) -> Option<&str> {
-        self.lost.as_deref()
+        self.store.lost.as_deref()
     }
 }

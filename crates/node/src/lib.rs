@@ -8,12 +8,12 @@
 //! promises is durable. Work is done at the end of a turn, for everything that came in it: one log
 //! batch for all groups, one frame for each peer, one output for each client.
 //!
-//! Rooms: [`event`], [`effect`] (the contract) · `node` (dispatch and turn) · [`start`] · `clients` (who
-//! asks) · `group` (one replica) · [`log`](mod@log) (the write-ahead log as bytes) · [`format`](mod@format)
+//! Rooms: [`event`], [`effect`] (the contract) · `node` (dispatch and turn) · [`start`] · `backend` (for
+//! clients) · `group` (one replica) · [`log`](mod@log) (the write-ahead log as bytes) · [`format`](mod@format)
 //! (every layout) · [`replicas`] (made, deleted, taken in, let go) · `peers` · `clock` · [`limits`] ·
 //! [`status`].
 
-mod clients;
+mod backend;
 mod clock;
 pub mod config;
 pub mod effect;
@@ -28,16 +28,18 @@ pub mod moves;
 mod node;
 mod pace;
 mod peers;
-mod places;
-pub mod rates;
 pub mod replicas;
 mod shared;
+mod slot_table;
 pub mod start;
 pub mod status;
+mod store;
+mod topology;
+mod turn;
 
 pub use config::{Config, GroupSpec, LEVEL_FIRST, LEVEL_MAX, Member};
 pub use effect::{Discarded, Effect, Level, Link, Note, StopReason};
-pub use event::{Control, Door, Event};
+pub use event::{Control, Event};
 pub use log::{BatchSeq, SegmentId};
 pub use node::Node;
 pub use status::Status;

@@ -27,25 +27,12 @@ pub const UNCOMMITTED_BYTES_MAX: u64 = 128 << 20;
 /// Entries kept in memory for followers, in bytes. A follower further behind gets a snapshot.
 pub const LOG_CACHE_BYTES: u64 = 64 << 20;
 
-/// Requests of one connection that wait for replies. Beyond it the connection is not read: TCP tells
-/// the client.
-pub const CONNECTION_REQUESTS_MAX: u32 = 16 << 10;
-
-/// Reply bytes waiting for one connection. Beyond it the connection is not read.
-pub const OUTPUT_BYTES_PAUSE: usize = 1 << 20;
-
-pub use kvorum_resp::limits::OUTPUT_BYTES_MAX;
-
-/// Bytes of requests of one connection that are held until a primary is known. Beyond it the
-/// connection is not read.
-pub const HELD_BYTES_MAX: usize = 4 << 20;
-
 /// Long reads of a node that are on their way: all share the time that a turn has for them. Beyond it others
 /// wait, and at their deadline are refused with TRYAGAIN; at once where they cannot wait.
 pub const LONG_READS_MAX: usize = 1024;
 
 /// Bytes that they may have in memory together: the replies of a few KEYS, or long strings as they were
-/// before they were written to. Beyond it the same. Parts of replies that wait for others are as many again.
+/// before they were written to. Beyond it the same.
 pub const LONG_READS_BYTES_MAX: u64 = 512 << 20;
 
 /// How much of a long read is done at once when it begins, in units of about a nanosecond: most are done
@@ -54,18 +41,6 @@ pub const READ_UNITS_AT_ONCE: u64 = kvorum_kv::limits::BEGIN_UNITS;
 
 /// What takes no longer than this, in the same units, is none: it takes as long as any other command.
 pub const SHORT_READ_UNITS: u64 = 2_000;
-
-/// Ticks within which a router tries a client again that waits for keys, after it was told to. One that does
-/// not loses its place in line: others must not wait behind a router that has stopped.
-pub const COMES_AGAIN_TICKS: u64 = 20;
-
-/// Bytes of a message to those who listen, its channel included. A longer one is refused: every other node
-/// gets it as one frame.
-pub const MESSAGE_BYTES_MAX: usize = VALUE_BYTES_MAX;
-
-/// Bytes that may wait to be sent to one who listens when another message comes. Beyond it its connection is
-/// closed, as by Redis: what is said goes on, and nobody else should wait for one who does not read.
-pub const LISTENER_BYTES_MAX: usize = 32 << 20;
 
 /// Physically removed expired keys per applied entry. A million keys due at once must not stop the
 /// lane; they are invisible from their deadline on anyway.
@@ -76,6 +51,10 @@ pub const EXPIRED_PER_ENTRY: usize = 64;
 /// find gigabytes to apply, and one entry may take minutes. A primary that does it all at once sends no
 /// heartbeats meanwhile and is voted out.
 pub const TURN_UNITS: u64 = 20_000_000;
+
+/// How often in a turn the groups go on with requests that their answers have freed. The rest is left to the
+/// next turn, so that sockets are read in between.
+pub const ROUNDS_PER_TURN: u32 = 4;
 
 /// What an entry takes besides its commands, in the same units: some for itself, and some for each byte.
 pub const ENTRY_UNITS: u64 = 1_000;
@@ -109,7 +88,7 @@ pub const MOVE_BYTES_BESIDE_CLIENTS: u64 = 10 << 20;
 /// sent while nobody can write to them.
 pub const MOVE_SEAL_BYTES: usize = 256 << 10;
 
-/// Rounds after which writes to the moving slots wait at the door: the stream does not catch up with them.
+/// Rounds after which writes to the moving slots wait at admission: the stream does not catch up with them.
 pub const MOVE_ROUNDS_FREE: u32 = 6;
 
 /// Ticks since its last word within which the target of a move counts as there.
@@ -175,10 +154,6 @@ pub const HOME_ENTRIES_BEHIND_MAX: u64 = 64;
 /// refused with TRYAGAIN. A short request by the hash of a script stands for a long one.
 pub const READS_BYTES_MAX: usize = 256 << 20;
 
-/// Reply bytes that wait for a router when no further read is answered on its link. Beyond
-/// [`OUTPUT_BYTES_MAX`] the link is closed, which all of its clients feel.
-pub const LINK_OUTPUT_BYTES_PAUSE: usize = 64 << 20;
-
 /// So many of the longest election timeouts after an order to hand the leadership over it is told that
 /// nothing comes of it. It is tried once: what stood in the way may stay.
 pub const HAND_OVER_ELECTIONS: u64 = 5;
@@ -207,10 +182,6 @@ pub const SNAPSHOT_PIECE_BYTES: usize = 1 << 20;
 /// snapshots of a state of 170 MB; a restart reads 256 MiB of log in about a second.
 pub const SNAPSHOT_AFTER_LOG_BYTES: u64 = 256 << 20;
 
-/// For how long a node has it noted what becomes of keys after another one has asked for it, in ticks: that
-/// asks every second.
-pub(crate) const KEY_EVENTS_TICKS: u64 = 300;
-
 /// Live entries of an idle group are carried to the log's head up to this many bytes; beyond it the
 /// group takes a snapshot instead.
 pub const CARRY_BYTES_MAX: u64 = 1 << 20;
@@ -218,8 +189,7 @@ pub const CARRY_BYTES_MAX: u64 = 1 << 20;
 const _: () = assert!(ENTRY_BYTES_TARGET <= ENTRY_BYTES_MAX);
 const _: () = assert!(BATCH_BYTES_EAGER < ENTRY_BYTES_TARGET);
 const _: () = assert!(ENTRY_BYTES_MAX as u64 <= UNCOMMITTED_BYTES_MAX);
-const _: () = assert!(OUTPUT_BYTES_PAUSE < OUTPUT_BYTES_MAX);
 const _: () = assert!(
-    VALUE_BYTES_MAX < OUTPUT_BYTES_MAX,
+    VALUE_BYTES_MAX < kvorum_resp::limits::OUTPUT_BYTES_MAX,
     "one largest value must be answerable"
 );

@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use kvorum_base::{GroupId, Index, NodeId, ReplicaId, Term, UnixMillis};
-use kvorum_clients::listeners::Message as Published;
+use kvorum_front::Front;
+use kvorum_front::listeners::Message as Published;
 use kvorum_raft::{Body, Entry, Message};
 
 use crate::config::{Config, LEVEL_FIRST, LEVEL_MAX};
@@ -18,9 +19,9 @@ use crate::format::manager::ManagerMessage;
 use crate::format::moves::{MoveMessage, MoveNote};
 use crate::format::peer::{self, Ask, PeerHeader, PeerMessage, Wish};
 use crate::limits::FRAME_BYTES_TARGET;
-use crate::node::Node;
 use crate::shared::Shared;
 use crate::status::PeerStatus;
+use crate::store::Store;
 
 /// One peer.
 #[derive(Debug, Default)]
@@ -411,7 +412,7 @@ fn link_of(body: &Body) -> Link {
     }
 }
 
-impl Node {
+impl Store {
     /// Sends an empty frame now and then to the nodes that got no other. Two nodes that only follow have
     /// nothing to say to each other, and yet each must know whether the other lives and which level it can
     /// apply.
@@ -438,7 +439,7 @@ impl Node {
             now_tick,
             ..
         } = &self.shared;
-        let all_greet = self.shared.level_in_use > LEVEL_FIRST;
+        let all_greet = self.shared.topology.level_in_use > LEVEL_FIRST;
         let has_failed = |(node, peer): &(&NodeId, &Peer)| {
             // A program of the first level does not greet, so its silence says nothing.
             let greets = peer
@@ -452,7 +453,7 @@ impl Node {
     }
 
     /// Takes in one frame of a peer.
-    pub(crate) fn peer_frame(&mut self, from: NodeId, frame: &Bytes) {
+    pub(crate) fn peer_frame(&mut self, from: NodeId, frame: &Bytes, front: &mut Front) {
         self.shared.counters.frames_received += 1;
         let Ok((header, messages)) = peer::decode(frame) else {
             self.shared.counters.frames_malformed += 1;
@@ -486,11 +487,11 @@ impl Node {
             return;
         }
         for message in messages {
-            self.peer_message(from, message);
+            self.peer_message(from, message, front);
         }
     }
 
-    fn peer_message(&mut self, from: NodeId, message: PeerMessage) {
+    fn peer_message(&mut self, from: NodeId, message: PeerMessage, front: &mut Front) {
         match message {
             PeerMessage::Raft {
                 group,
@@ -535,7 +536,7 @@ impl Node {
                 }
             }
             PeerMessage::Manager(message) => self.manager_message(from, message),
-            PeerMessage::Published(message) => self.shared.table.told_by_peer(&message),
+            PeerMessage::Published(message) => front.told_by_peer(&message),
             PeerMessage::Leads { group, term } => {
                 self.shared.peers.heard_of_primary(group, (term, from));
             }
@@ -619,7 +620,7 @@ impl Node {
         if !peer.lost {
             peer.lost = true;
             let text = format!("node {from} lost what it had promised and must be replaced");
-            self.shared.note(Level::Error, None, text);
+            self.shared.outbox.note(Level::Error, None, text);
         }
     }
 }

@@ -12,6 +12,7 @@ use kvorum_cluster::OrderNumber;
 use kvorum_kv::Keyspace;
 use kvorum_raft::{Membership, Raft, Restored};
 
+use crate::backend::Clients;
 use crate::config::{Config, GroupSpec};
 use crate::effect::{Effect, Level};
 use crate::format::chunk::Loaded;
@@ -21,9 +22,10 @@ use crate::group::apply::{State, run_commands};
 use crate::limits;
 use crate::log::{Log, Recovered, RecoveredGroup};
 use crate::manager::MANAGER;
-use crate::node::{Node, batch_bytes};
+use crate::node::Node;
 use crate::replicas::Taken;
 use crate::shared::Shared;
+use crate::store::{Store, batch_bytes};
 
 /// The snapshots that were read for a start, by group: the one that the log refers to, or why it
 /// cannot be read.
@@ -112,12 +114,12 @@ impl Node {
             start_group(hosted, snapshot, &mut shared, seed)
         });
         let started = started.collect();
-        let mut node = Self::with_groups(shared, started);
-        node.hosting.over = over;
-        node.seed = seed;
-        node.places.update(&node.groups);
-        node.shared.take_notes(effects);
-        node
+        let mut store = Store::with_groups(shared, started);
+        store.hosting.over = over;
+        store.seed = seed;
+        store.slot_table.update(&store.groups);
+        store.shared.outbox.take_notes(effects);
+        Self::new(store)
     }
 
     /// A node that lost promises: it says so to whoever asks, and nothing else, for ever.
@@ -125,9 +127,9 @@ impl Node {
     pub fn start_lost(config: Config, reason: &str) -> Self {
         // Nothing is written: a new log here would hide from the next start that this one was lost.
         let log = Log::closed(config.log.clone());
-        let mut node = Self::with_groups(Shared::new(config, log), Vec::new());
-        node.lost = Some(reason.to_owned());
-        node
+        let mut store = Store::with_groups(Shared::new(config, log), Vec::new());
+        store.lost = Some(reason.to_owned());
+        Self::new(store)
     }
 }
 
@@ -180,7 +182,6 @@ pub(crate) fn start_group(
     let fresh = || Restored::fresh(Membership::clone(&membership));
     let restored = recovered.map_or_else(fresh, restored_of);
     let (index, term) = (restored.base_index, restored.base_term);
-    let commit = restored.commit;
     let alone = membership.voters.len() == 1;
 
     let raft = raft_of(id, replica, restored, shared, seed);
@@ -215,7 +216,7 @@ pub(crate) fn start_group(
                 "snapshot {} cannot be read ({reason}); {way_on}",
                 file.number
             );
-            shared.note(Level::Error, Some(id), text);
+            shared.outbox.note(Level::Error, Some(id), text);
             None
         }
     };
@@ -223,7 +224,7 @@ pub(crate) fn start_group(
     if let Some(file) = file {
         group.snapshot_found(file.number, file.index, file_bytes);
     }
-    group.started(commit, shared);
+    group.started(shared);
     if alone {
         group.raft.campaign();
     }
@@ -238,7 +239,7 @@ fn raft_of(
     seed: u64,
 ) -> Raft {
     let (config, incarnation) = (&shared.config, shared.log.incarnation());
-    let prng = Node::chances(config, group, incarnation, seed);
+    let prng = Store::chances(config, group, incarnation, seed);
     let raft_config = kvorum_raft::Config {
         election_ticks_min: config.election_ticks_min,
         election_ticks_max: config.election_ticks_max,
@@ -301,8 +302,8 @@ fn is_of(loaded: &Loaded, index: Index, term: Term) -> bool {
 }
 
 impl Group {
-    /// Applies what is known to be committed, before any client can ask.
-    fn started(&mut self, commit: Index, shared: &mut Shared) {
+    /// What is known to be committed is applied in the first turns.
+    fn started(&mut self, shared: &mut Shared) {
         if self.state.is_none() {
             self.raft.state_lost();
             self.update_can_campaign();
@@ -310,9 +311,6 @@ impl Group {
         }
         if shared.config.planted.has(Bug::AppliedTwice) {
             self.apply_last_again(shared);
-        }
-        if commit > Index::ZERO {
-            self.apply_committed(shared);
         }
     }
 
@@ -322,9 +320,10 @@ impl Group {
         if let Some(entry) = self.raft.entry(state.applied.next())
             && let Content::Commands(commands) = entry::content(entry)
         {
-            shared.apply_units = u64::MAX;
-            run_commands(state, commands, &[], shared);
-            shared.apply_units = 0;
+            shared.budget.apply_units = u64::MAX;
+            let mut clients = Clients::new(&shared.config);
+            run_commands(state, commands, &[], shared, &mut clients);
+            shared.budget.apply_units = 0;
         }
     }
 }

@@ -2,9 +2,7 @@
 
 use kvorum_base::{GroupId, MoveId, NodeId, ReplicaId};
 
-pub use kvorum_clients::figures::{Class, CommandStatus, Powers};
-
-use crate::rates::Rates;
+pub use kvorum_front::status::{Class, CommandStatus, Powers};
 
 /// A picture of a node at one moment.
 #[derive(Clone, Default, Debug)]
@@ -15,12 +13,6 @@ pub struct Status {
     pub name: String,
     /// How often it was started.
     pub incarnation: u64,
-    /// What the shell last said of the process.
-    pub process: Process,
-    /// What needs a memory to be told.
-    pub rates: Rates,
-    /// The most bytes that one client has sent and that wait, and the most that wait to be sent to one.
-    pub buffers: (u64, u64),
     /// The port for clients.
     pub port: u16,
     /// Milliseconds since its start, by ticks.
@@ -33,16 +25,6 @@ pub struct Status {
     pub disk_full: bool,
     /// Ticks for which the oldest sync has been outstanding.
     pub sync_outstanding_ticks: u64,
-    /// Open client connections.
-    pub connections: u64,
-    /// Routers with links here: the address of each one's HTTP interface, and how many links.
-    pub routers: Vec<(String, u64)>,
-    /// Requests that wait for a primary.
-    pub held: u64,
-    /// Requests that wait for keys; those behind routers, too.
-    pub blocked: u64,
-    /// To how many channels, patterns and channels of shards clients listen.
-    pub listened: [u64; 3],
     /// The memory limit in logical bytes.
     pub memory_bytes_max: Option<u64>,
     /// When the last snapshot was stored, in Unix milliseconds; 0 for never.
@@ -53,12 +35,6 @@ pub struct Status {
     pub log_bytes: u64,
     /// Bytes of records that wait for the next batch of the log.
     pub unsynced_bytes: u64,
-    /// Commands in the last full second.
-    pub commands_per_second: u64,
-    /// The commands that were asked for, by name.
-    pub commands: Vec<CommandStatus>,
-    /// Error replies by their first word.
-    pub refusals: Vec<(&'static str, u64)>,
     /// How large the batches were that this node proposed.
     pub batches: Batches,
     /// What only ever grows.
@@ -73,6 +49,8 @@ pub struct Status {
     pub manager: Option<GroupStatus>,
     /// The shards that have a replica here.
     pub groups: Vec<GroupStatus>,
+    /// Its clients.
+    pub front: kvorum_front::Status,
 }
 
 /// What a node has heard from another node.
@@ -93,27 +71,6 @@ pub struct Batches {
     pub commands: Powers,
     /// Bytes of each.
     pub bytes: Powers,
-}
-
-/// What only the shell knows of the process.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub struct Process {
-    /// The process id.
-    pub id: u32,
-    /// Its resident memory in bytes.
-    pub memory_bytes: u64,
-    /// Processor time in user mode, in microseconds.
-    pub cpu_user_us: u64,
-    /// Processor time in the kernel, in microseconds.
-    pub cpu_system_us: u64,
-    /// The memory of the machine in bytes.
-    pub machine_memory_bytes: u64,
-    /// How many client connections are admitted.
-    pub connections_max: u64,
-    /// How many were turned away.
-    pub connections_refused: u64,
-    /// Bytes written to clients.
-    pub output_bytes: u64,
 }
 
 /// What only ever grows.
@@ -137,6 +94,8 @@ pub struct Counters {
     pub input_bytes: u64,
     /// Keys removed after their time.
     pub expired_keys: u64,
+    /// Of these, those removed by primaries: each key once in the cluster.
+    pub expired_as_primary: u64,
     /// Entries applied.
     pub entries_applied: u64,
     /// Commands applied.

@@ -12,6 +12,9 @@
 //! - *The end*: after QUIT or a protocol error no more requests are read, all replies up to its own
 //!   are sent, and then the connection is closed.
 //!
+//! A link between two servers may have its replies *numbered* instead: each leaves at once, behind the number
+//! of its request.
+//!
 //! What is not here: what commands mean, who may run them, sockets, and time (ticks are handed in).
 //! An idle connection owns no memory beyond itself.
 
@@ -49,6 +52,8 @@ pub struct Connection {
     /// Bytes not looked at yet, see [`Connection::hold`].
     held: Vec<u8>,
     authenticated: bool,
+    /// Replies leave in any order; `next_reply` only counts them.
+    is_numbered: bool,
     /// The number of the next request.
     next_request: u32,
     /// The number of the request that is answered next.
@@ -168,6 +173,20 @@ impl Connection {
         self.next_request.wrapping_sub(self.next_reply)
     }
 
+    /// Whether all requests before this outstanding one are answered.
+    #[must_use]
+    pub fn is_next(&self, seq: u32) -> bool {
+        match self.is_numbered {
+            true => self.outstanding() == 1,
+            false => seq == self.next_reply,
+        }
+    }
+
+    /// From now on each reply leaves when it is written, behind the number of its request as an integer.
+    pub fn number_replies(&mut self) {
+        self.is_numbered = true;
+    }
+
     /// Writes the reply to a request. Replies may come in any order and leave in that of the
     /// requests. The reply is dropped if the client does not want it or the connection ends before.
     ///
@@ -176,6 +195,29 @@ impl Connection {
     /// whole reply: each would shift all later replies to the wrong requests.
     #[inline]
     pub fn reply(&mut self, seq: u32, write: impl FnOnce(&mut Replies<'_>)) -> Outcome {
+        self.reply_in(self.modes.of(seq), seq, write)
+    }
+
+    /// The same for the confirmations of SUBSCRIBE and its relatives, which CLIENT REPLY does not suppress.
+    ///
+    /// # Panics
+    /// As [`Connection::reply`].
+    pub fn confirm(&mut self, seq: u32, write: impl FnOnce(&mut Replies<'_>)) {
+        let (version, replies) = (self.version(seq), ReplyMode::On);
+        self.reply_in(Mode { version, replies }, seq, write);
+    }
+
+    #[inline]
+    fn reply_in(
+        &mut self,
+        mode: Mode,
+        mut seq: u32,
+        write: impl FnOnce(&mut Replies<'_>),
+    ) -> Outcome {
+        if self.is_numbered {
+            Replies::client(&mut self.out, mode.version).integer(seq.into());
+            seq = self.next_reply;
+        }
         let ahead = seq.wrapping_sub(self.next_reply);
         let outstanding = self.outstanding();
         assert!(
@@ -183,7 +225,6 @@ impl Connection {
             "a reply to request {seq}; outstanding are {outstanding} from {}",
             self.next_reply
         );
-        let mode = self.modes.of(seq);
         if ahead > 0 {
             return self.park(seq, mode, write);
         }

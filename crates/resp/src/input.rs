@@ -14,7 +14,7 @@ use std::ops::Range;
 use crate::args::Args;
 use crate::error::ProtocolError;
 use crate::inline;
-use crate::limits::{InputLimits, SCRATCH_BYTES_MAX, SIZED_BULK_BYTES_MIN};
+use crate::limits::{BULK_GROWTH, InputLimits, SCRATCH_BYTES_MAX, SIZED_BULK_BYTES_MIN};
 use crate::oversize::Oversize;
 use crate::parse::{Progress, Rules, Step};
 
@@ -267,16 +267,22 @@ impl Input {
 }
 
 impl Partial {
-    /// Moves the first `count` bytes of `data` here. A large bulk gets all its room at once: growing
-    /// by doubling would copy it several times and end up with twice its size.
+    /// Moves the first `count` bytes of `data` here. The room for a large bulk grows with the bytes that
+    /// have come, and ends where the bulk does: a header alone reserves nothing.
     fn take(&mut self, data: &mut &[u8], count: usize) {
         let (taken, rest) = data.split_at(count);
         if let Some(len) = self.progress.awaited_bulk()
             && len >= SIZED_BULK_BYTES_MIN
         {
             let end = self.progress.at + len + 2;
-            self.bytes
-                .reserve_exact(end.saturating_sub(self.bytes.len()));
+            let needed = self.bytes.len() + count;
+            if needed > self.bytes.capacity() {
+                self.bytes.reserve_exact(
+                    (needed * BULK_GROWTH)
+                        .min(end)
+                        .saturating_sub(self.bytes.len()),
+                );
+            }
         }
         self.bytes.extend_from_slice(taken);
         *data = rest;
@@ -400,6 +406,12 @@ mod tests {
         let (mut first, mut second) = stream.split_at(50);
         assert_eq!(
             input.next(&limits, true, &mut first, &mut scratch),
+            Ok(None)
+        );
+        assert!(input.held_bytes() < 300, "a header reserves memory");
+        let mut middle = second.split_off(..2_000_000).expect("so many bytes");
+        assert_eq!(
+            input.next(&limits, true, &mut middle, &mut scratch),
             Ok(None)
         );
         let held = input.held_bytes();

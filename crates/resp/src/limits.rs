@@ -14,9 +14,12 @@ pub const UNAUTHENTICATED_ARGS_MAX: u32 = 10;
 /// The length of one argument before authentication, in bytes. Refused with a protocol error.
 pub const UNAUTHENTICATED_BULK_BYTES_MAX: u32 = 16 * 1024;
 
-/// From this length on, the buffer of an unfinished request is sized by the bulk's header, in bytes.
+/// From this length on, the buffer of an unfinished request ends where the bulk's header says, in bytes.
 /// Below, it grows by doubling as usual.
 pub const SIZED_BULK_BYTES_MIN: usize = 64 * 1024;
+
+/// Such a buffer is at most so many times as large as what has come. With 4 a third of it is copied again.
+pub const BULK_GROWTH: usize = 4;
 
 /// More than this a lane's scratch does not keep from one request to the next, in bytes.
 pub const SCRATCH_BYTES_MAX: usize = 64 * 1024;
@@ -31,8 +34,7 @@ pub const DROPPED_BYTES_MAX: usize = 512 << 20;
 pub struct InputLimits {
     /// Its arguments, the name included.
     pub args_max: u32,
-    /// The length of one argument, in bytes. Also what an authenticated client can make the server
-    /// reserve (not fill) by a header alone.
+    /// The length of one argument, in bytes.
     pub bulk_bytes_max: u32,
     /// All of it, headers included, in bytes.
     pub request_bytes_max: u32,

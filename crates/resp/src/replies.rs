@@ -74,6 +74,8 @@ pub struct Replies<'a> {
     outcome: Outcome,
     /// How many elements are still to come. Below zero: more than announced.
     missing: i64,
+    /// The first word of an error of [`Reason::Other`].
+    own_code: Option<Box<str>>,
 }
 
 impl<'a> Replies<'a> {
@@ -111,6 +113,7 @@ impl<'a> Replies<'a> {
             sink,
             outcome: Outcome::Nothing,
             missing: 1,
+            own_code: None,
         }
     }
 
@@ -118,6 +121,40 @@ impl<'a> Replies<'a> {
     #[must_use]
     pub fn outcome(&self) -> Outcome {
         self.outcome
+    }
+
+    /// The first word of an error, if it is not among the known ones and can stand in a line of INFO.
+    #[must_use]
+    #[inline]
+    pub fn own_code(&self) -> Option<&str> {
+        self.own_code.as_deref()
+    }
+
+    /// The version that [`Replies::encoded`] takes.
+    #[must_use]
+    pub fn version(&self) -> Version {
+        match self.sink {
+            Sink::Client(_, Form::Resp2) => Version::Resp2,
+            _ => Version::Resp3,
+        }
+    }
+
+    /// The reply is this error.
+    fn fail(&mut self, text: &[u8]) {
+        const CODE_BYTES_MAX: usize = 32;
+        let reason = Reason::of(text);
+        self.outcome = Outcome::Error(reason);
+        let code = text
+            .split(u8::is_ascii_whitespace)
+            .next()
+            .unwrap_or_default();
+        let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"_-.".contains(byte);
+        if reason == Reason::Other
+            && (1..=CODE_BYTES_MAX).contains(&code.len())
+            && code.iter().all(is_plain)
+        {
+            self.own_code = Some(String::from_utf8_lossy(code).into());
+        }
     }
 
     /// Whether the reply is whole: every element that was announced was written, and no more.
@@ -153,10 +190,13 @@ impl<'a> Replies<'a> {
     ///
     /// It is not looked into: whoever passes it on has found its end.
     pub fn encoded(&mut self, reply: &[u8]) {
-        if self.outcome == Outcome::Nothing
-            && let Some(text) = error_text(reply)
-        {
-            self.outcome = Outcome::Error(Reason::of(text));
+        if self.outcome == Outcome::Nothing {
+            if let Some(text) = error_text(reply) {
+                self.fail(text);
+            } else if matches!(reply, b"*-1\r\n" | b"_\r\n") {
+                // Version 3 does not tell no list from no value.
+                self.outcome = Outcome::NoList;
+            }
         }
         if let Some((out, _)) = self.element(reply.len()) {
             out.extend_from_slice(reply);
@@ -191,7 +231,7 @@ impl<'a> Replies<'a> {
         let last = text.iter().rposition(|byte| !is_line_end(byte));
         let text = &text[..last.map_or(0, |last| last + 1)];
         if self.outcome == Outcome::Nothing {
-            self.outcome = Outcome::Error(Reason::of(text));
+            self.fail(text);
         }
         if let Some((out, _)) = self.element(text.len() + 3) {
             out.push(b'-');

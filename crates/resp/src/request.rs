@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use crate::args::Args;
 use crate::number::put_unsigned;
+use crate::outbuf::OutBuf;
 
 /// A header: its type, a number, the line's end.
 const HEADER_BYTES: usize = 16;
@@ -30,9 +31,15 @@ pub fn put_words(out: &mut Vec<u8>, words: &[&[u8]]) {
     put_list(out, words.len(), words.iter().copied());
 }
 
+/// Appends a request of these words to what a socket is to send.
+pub fn put_request<'a>(out: &mut OutBuf, words: impl ExactSizeIterator<Item = &'a [u8]>) {
+    put_list(out.grow(HEADER_BYTES), words.len(), words);
+}
+
 fn put_list<'a>(out: &mut Vec<u8>, len: usize, words: impl Iterator<Item = &'a [u8]>) {
     header(out, b'*', len);
     for word in words {
+        out.reserve(word.len() + HEADER_BYTES);
         header(out, b'$', word.len());
         out.extend_from_slice(word);
         out.extend_from_slice(b"\r\n");

@@ -104,7 +104,7 @@ pub(super) const SPECS: &[Spec] = &[
         .docs(
             Group::Kvorum,
             "kvorum",
-            "Says that the connection is a router's, which requests are not held on.",
+            "Makes the connection a link of a router or of another node, which proves the cluster's secret.",
         ),
     connection(Spec::node("kvorum.await", -2, NodeCommand::Await))
         .flags(ANYTIME.with(Flags::MOVABLEKEYS))

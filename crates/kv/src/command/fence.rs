@@ -61,21 +61,64 @@ const FENCE: &[Spec] = &[
         ),
 ];
 
-/// The name, and end and number as they are logged.
-fn fence_of(args: Args<'_>, at: usize) -> Result<(&[u8], [u8; 16]), Refusal> {
-    let name = args.get(at);
-    if !is_name(name) {
-        return Err(Refusal::new(format!(
-            "ERR the name of a fence has 1 to {FENCE_NAME_BYTES_MAX} bytes"
-        )));
+/// A fence, and the number at which a writer expects it.
+#[derive(Clone, Copy, Debug)]
+pub struct Fence<'a> {
+    /// Its name.
+    pub name: &'a [u8],
+    /// When it ends; with the name, what it is known by.
+    pub end: UnixMillis,
+    /// The writer's number.
+    pub number: u64,
+}
+
+impl<'a> Fence<'a> {
+    #[inline]
+    pub(super) fn guards(spec: &Spec) -> bool {
+        spec.operation == SET
     }
-    let mut numbers = [0; 16];
-    for (place, at) in [at + 1, at + 2].into_iter().enumerate() {
-        let number = parse_integer(args.get(at)).and_then(|number| u64::try_from(number).ok());
-        let number = number.ok_or(NOT_AN_INTEGER)?;
-        numbers[8 * place..][..8].copy_from_slice(&number.to_le_bytes());
+
+    /// The fence in a request of KVORUM.FENCEDSET.
+    pub(super) fn of_set(args: Args<'a>) -> Result<Self, Refusal> {
+        Self::parse(args, 3)
     }
-    Ok((name, numbers))
+
+    fn parse(args: Args<'a>, at: usize) -> Result<Self, Refusal> {
+        let name = args.get(at);
+        if !is_name(name) {
+            return Err(Refusal::new(format!(
+                "ERR the name of a fence has 1 to {FENCE_NAME_BYTES_MAX} bytes"
+            )));
+        }
+        let number = |at| {
+            parse_integer(args.get(at))
+                .and_then(|number| u64::try_from(number).ok())
+                .ok_or(NOT_AN_INTEGER)
+        };
+        Ok(Self {
+            name,
+            end: UnixMillis(number(at + 1)?),
+            number: number(at + 2)?,
+        })
+    }
+
+    /// Appends the name, then end and number.
+    fn encode(&self, out: &mut Encoder<'_>) {
+        let numbers = [self.end.get(), self.number].map(u64::to_le_bytes);
+        out.argument(self.name).argument(numbers.as_flattened());
+    }
+
+    pub(super) fn encode_set(&self, args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+        if args.get(2).len() > VALUE_BYTES_MAX {
+            return Err(STRING_TOO_LONG);
+        }
+        self.encode(
+            out.begin(SET, 4)
+                .argument(args.get(1))
+                .argument(args.get(2)),
+        );
+        Ok(())
+    }
 }
 
 fn logged_numbers(bytes: &[u8]) -> (UnixMillis, u64) {
@@ -83,12 +126,9 @@ fn logged_numbers(bytes: &[u8]) -> (UnixMillis, u64) {
 }
 
 fn resolve_raise(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    let (name, numbers) = fence_of(args, 2)?;
+    let fence = Fence::parse(args, 2)?;
     let slots = sweep::encoded_slots(&RAISING, args)?;
-    out.begin(RAISE, 3)
-        .argument(&slots)
-        .argument(name)
-        .argument(&numbers);
+    fence.encode(out.begin(RAISE, 3).argument(&slots));
     Ok(())
 }
 
@@ -107,16 +147,7 @@ fn apply_raise(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_
 }
 
 fn resolve_set(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    let (name, numbers) = fence_of(args, 3)?;
-    if args.get(2).len() > VALUE_BYTES_MAX {
-        return Err(STRING_TOO_LONG);
-    }
-    out.begin(SET, 4)
-        .argument(args.get(1))
-        .argument(args.get(2))
-        .argument(name)
-        .argument(&numbers);
-    Ok(())
+    Fence::of_set(args)?.encode_set(args, out)
 }
 
 fn apply_set(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {

@@ -29,6 +29,7 @@ mod lists;
 pub(crate) mod naming;
 mod node_commands;
 mod object;
+mod operation;
 mod payload;
 mod pubsub;
 pub(crate) mod refusal;
@@ -68,13 +69,16 @@ use crate::work::{self, Work};
 
 pub use crate::command::dump::fuzz as fuzz_payload;
 pub use crate::command::encode::{Encoder, fuzz};
+pub use crate::command::fence::Fence;
 pub use crate::command::naming::named;
+pub use crate::command::operation::Operation;
 pub use crate::command::refusal::{NOT_DONE, Refusal, TOO_MANY_CLIENTS, printed, wrong_subcommand};
+pub use crate::command::session::Session;
 pub use crate::command::streams::{begin_waiting, go_on_waiting};
 pub use crate::command::sweep::{
     cursor_of, flushed_at_once, narrow_sweep, slot_of_cursor, swept_slots,
 };
-pub use crate::command::transaction::{answers_of, needs_memory, take_messages};
+pub use crate::command::transaction::{Part, Transaction};
 pub use crate::command::view::{NO_VIEW, named_view, read_view};
 pub use crate::command::waiting::wait_numbers;
 

@@ -126,7 +126,7 @@ pub enum ScriptCommand {
 }
 
 impl NodeCommand {
-    /// Whether it changes nothing, and answers by itself and at once: then it may be in a transaction.
+    /// Whether it changes no connection, and answers by itself and at once: then it may be in a transaction.
     #[must_use]
     pub const fn may_be_queued(self) -> bool {
         match self {
@@ -153,6 +153,7 @@ impl NodeCommand {
             | Self::ClusterGetkeysinslot
             | Self::ClusterReplicas
             | Self::ClusterLinks
+            | Self::Script(_)
             | Self::Unwatch => true,
             Self::Listen(command) => command.may_be_queued(),
             Self::Hello
@@ -165,7 +166,6 @@ impl NodeCommand {
             | Self::ClientKill
             | Self::ClientReply
             | Self::Slow(_)
-            | Self::Script(_)
             | Self::ClientPause
             | Self::ClientUnblock
             | Self::ClientUnpause

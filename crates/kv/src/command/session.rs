@@ -21,7 +21,7 @@ use crate::command::encode::{Encoder, number};
 use crate::command::refusal::{CROSSSLOT, NOT_AN_INTEGER, OUT_OF_MEMORY, Refusal};
 use crate::command::spec::{ALL_KEYS, Categories, Flags, Group, Keys, Spec};
 use crate::command::transaction::takes_memory;
-use crate::command::{KeysOf, find, keys_of, resolve_into, run, slot_of_keys, table};
+use crate::command::{KeysOf, Operation, find, keys_of, run, slot_of_keys, table};
 use crate::limits::{
     KEPT_REPLY_BYTES_MAX, SESSION_LIFE_MS_DEFAULT, SESSION_LIFE_MS_MAX, SESSIONS_MAX,
 };
@@ -98,36 +98,67 @@ fn apply_session(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<
 }
 
 fn resolve_once(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    let token = Token::parse(args.get(1)).ok_or_else(wrong_token)?;
-    let sequence = parse_integer(args.get(2)).ok_or(NOT_AN_INTEGER)?;
-    if sequence < 1 {
-        return Err(Refusal::new("ERR sequence numbers begin at 1"));
+    Session::unwrap(args)?.encode(out)
+}
+
+/// What makes a command happen at most once.
+#[derive(Clone, Copy, Debug)]
+pub struct Session {
+    /// The session.
+    pub token: Token,
+    /// The command's number in it.
+    pub sequence: u64,
+}
+
+impl Session {
+    /// Takes a request of KVORUM.ONCE apart.
+    pub(super) fn unwrap(args: Args<'_>) -> Result<Operation<'_>, Refusal> {
+        let token = Token::parse(args.get(1)).ok_or_else(wrong_token)?;
+        let sequence = parse_integer(args.get(2)).ok_or(NOT_AN_INTEGER)?;
+        if sequence < 1 {
+            return Err(Refusal::new("ERR sequence numbers begin at 1"));
+        }
+        let command = args.skip(WRAPPED_AT);
+        let inner = find(command)?;
+        let has_keys = keys_of(inner, command).next().is_some();
+        if !has_keys || !inner.is_of_shards() {
+            return Err(Refusal::new(format!(
+                "ERR '{}' cannot run in a session: it has no key",
+                inner.name
+            )));
+        }
+        if matches!(inner.keys, Keys::Wrapped { .. }) {
+            return Err(Refusal::new("ERR a session's command cannot wrap another"));
+        }
+        if slot_of_keys(keys_of(inner, command)).is_err() {
+            return Err(CROSSSLOT);
+        }
+        let sequence = sequence as u64;
+        Ok(Operation {
+            session: Some(Self { token, sequence }),
+            ..Operation::parse(inner, command)?
+        })
     }
-    let command = args.skip(WRAPPED_AT);
-    let inner = find(command)?;
-    let has_keys = keys_of(inner, command).next().is_some();
-    if !has_keys || !inner.is_of_shards() {
-        return Err(Refusal::new(format!(
-            "ERR '{}' cannot run in a session: it has no key",
-            inner.name
-        )));
+
+    /// Has `inner` write a command with these words, behind the head of the session.
+    pub(super) fn encode(
+        self,
+        command: Args<'_>,
+        out: &mut Encoder<'_>,
+        inner: impl FnOnce(&mut Encoder<'_>) -> Result<(), Refusal>,
+    ) -> Result<(), Refusal> {
+        let Self { token, sequence } = self;
+        let mut head = Vec::with_capacity(34);
+        for number in [
+            token.session.get(),
+            token.end.get(),
+            sequence,
+            hash_of(command),
+        ] {
+            head.extend_from_slice(&number.to_le_bytes());
+        }
+        inner(&mut out.wrapped_in(ONCE, &head))
     }
-    if matches!(inner.keys, Keys::Wrapped { .. }) {
-        return Err(Refusal::new("ERR a session's command cannot wrap another"));
-    }
-    if slot_of_keys(keys_of(inner, command)).is_err() {
-        return Err(CROSSSLOT);
-    }
-    let mut head = Vec::with_capacity(34);
-    for number in [
-        token.session.get(),
-        token.end.get(),
-        sequence as u64,
-        hash_of(command),
-    ] {
-        head.extend_from_slice(&number.to_le_bytes());
-    }
-    resolve_into(inner, command, &mut out.wrapped_in(ONCE, &head))
 }
 
 /// The hash that tells one command from another under the same number. Of the request, not of its

@@ -163,8 +163,6 @@ pub enum Spread {
     One,
     /// All are asked, and their numbers are added.
     Sum,
-    /// All are asked, and the least number counts.
-    Least,
     /// All are asked, and all must have done it.
     All,
     /// It walks from one to the next, call by call.
@@ -325,8 +323,6 @@ impl Spec {
             Spread::One
         } else if says("response_policy:agg_sum") {
             Spread::Sum
-        } else if says("response_policy:agg_min") {
-            Spread::Least
         } else if says("response_policy:all_succeeded") {
             Spread::All
         } else if says("nondeterministic_output") {

@@ -34,7 +34,7 @@ use kvorum_resp::{Args, ArgsBuf, Replies, check_stored, replay_stored};
 
 use crate::command::encode::{Decoded, Encoder, number};
 use crate::command::naming::{self, checked_name};
-use crate::command::refusal::Refusal;
+use crate::command::refusal::{NOT_AN_INTEGER, Refusal};
 use crate::command::renaming::is_copy;
 use crate::command::spec::{ALL_KEYS, Categories, Flags, Group, Keys, NodeCommand, Spec};
 use crate::command::streams::makes_consumer;
@@ -105,8 +105,8 @@ const fn transaction(spec: Spec) -> Spec {
 }
 
 /// What is in the place of a command.
-#[derive(Clone, Copy)]
-enum Part<'a> {
+#[derive(Clone, Copy, Debug)]
+pub enum Part<'a> {
     /// Its words.
     Command(Args<'a>),
     /// Its reply in the stored form.
@@ -114,59 +114,134 @@ enum Part<'a> {
 }
 
 /// A request of KVORUM.EXEC, taken apart.
-struct Parts<'a> {
-    /// Keys and versions in turn.
-    watched: Args<'a>,
-    commands: Vec<Part<'a>>,
+#[derive(Clone, Debug)]
+pub struct Transaction<'a> {
+    /// The names of the watched keys, and the version that each must have.
+    pub versions: Vec<(&'a [u8], i64)>,
+    /// What is run then.
+    pub parts: Vec<Part<'a>>,
 }
 
-impl<'a> Parts<'a> {
-    /// `None` if the numbers do not fit the arguments.
-    fn of(args: Args<'a>) -> Option<Self> {
+impl<'a> Transaction<'a> {
+    /// The command that runs one.
+    ///
+    /// # Panics
+    /// If it is not in the table, which any test would show.
+    #[must_use]
+    pub fn spec() -> &'static Spec {
+        table::by_operation(EXEC).expect("a command of the table")
+    }
+
+    /// Takes a request apart.
+    ///
+    /// # Errors
+    /// The reply to give if the numbers do not fit the arguments.
+    pub fn parse(args: Args<'a>) -> Result<Self, Refusal> {
         let mut at = 1;
         let mut take = |len: usize| {
-            let part = args.part(at, len)?;
-            at += len;
-            Some(part)
+            args.part(at, len)
+                .inspect(|_| at += len)
+                .ok_or_else(malformed)
         };
-        let watched = count(take(1)?.get(0))?;
-        let watched = take(watched.checked_mul(2)?)?;
-        let len = count(take(1)?.get(0))?;
-        let mut commands = Vec::new();
-        for _ in 0..len {
-            commands.push(match count(take(1)?.get(0))? {
+        let (mut versions, mut parts) = (Vec::new(), Vec::new());
+        let watched = count(take(1)?)?;
+        let watched = take(watched.saturating_mul(2))?;
+        for _ in 0..count(take(1)?)? {
+            parts.push(match count(take(1)?)? {
                 0 => Part::Answered(take(1)?.get(0)),
                 words => Part::Command(take(words)?),
             });
         }
-        (at == args.len()).then_some(Self { watched, commands })
+        if at != args.len() {
+            return Err(malformed());
+        }
+        for at in (0..watched.len()).step_by(2) {
+            let version = parse_integer(watched.get(at + 1)).ok_or(NOT_AN_INTEGER)?;
+            versions.push((watched.get(at), version));
+        }
+        Ok(Self { versions, parts })
     }
 
-    fn watched(&self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> + use<'a> {
-        let watched = self.watched;
-        let pairs = (0..watched.len()).step_by(2);
-        pairs.map(move |at| (watched.get(at), watched.get(at + 1)))
+    /// The request that says it.
+    #[must_use]
+    pub fn words(&self) -> ArgsBuf {
+        let mut words: ArgsBuf = [Self::spec().name, &self.versions.len().to_string()]
+            .iter()
+            .collect();
+        for (key, version) in &self.versions {
+            words.push(key);
+            words.push(version.to_string().as_bytes());
+        }
+        words.push(self.parts.len().to_string().as_bytes());
+        for part in &self.parts {
+            match part {
+                Part::Command(command) => {
+                    words.push(command.len().to_string().as_bytes());
+                    command.iter().for_each(|word| words.push(word));
+                }
+                Part::Answered(reply) => {
+                    words.push(b"0");
+                    words.push(reply);
+                }
+            }
+        }
+        words
     }
 
-    fn commands(&self) -> impl Iterator<Item = Args<'a>> {
-        self.commands.iter().filter_map(|part| match part {
+    /// The commands that are not answered yet.
+    pub fn commands(&self) -> impl Iterator<Item = Args<'a>> {
+        self.parts.iter().filter_map(|part| match part {
             Part::Command(words) => Some(*words),
             Part::Answered(_) => None,
         })
     }
+
+    /// Its replies, if it needs no shard: all of it is answered, and nothing is watched.
+    #[must_use]
+    pub fn answers(&self) -> Option<Vec<&'a [u8]>> {
+        let answers = self.parts.iter().map(|part| match part {
+            Part::Answered(reply) => check_stored(reply).is_ok().then_some(*reply),
+            Part::Command(_) => None,
+        });
+        self.versions.is_empty().then(|| answers.collect())?
+    }
+
+    pub(super) fn encode(&self, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+        if self.versions.is_empty() && self.commands().next().is_none() {
+            return Err(Refusal::new("ERR a transaction has no slot without a key"));
+        }
+        if self.parts.len() > TRANSACTION_COMMANDS_MAX {
+            return Err(Refusal::new(format!(
+                "ERR a transaction has at most {TRANSACTION_COMMANDS_MAX} commands"
+            )));
+        }
+        out.begin(EXEC, 1 + 2 * self.versions.len() + self.parts.len());
+        out.argument(&(self.versions.len() as u64).to_le_bytes());
+        for (key, version) in &self.versions {
+            out.argument(key).argument(&version.to_le_bytes());
+        }
+        let mut command = Vec::new();
+        for part in &self.parts {
+            command.clear();
+            encode_part(*part, &mut command)?;
+            out.argument(&command);
+        }
+        Ok(())
+    }
 }
 
-fn count(text: &[u8]) -> Option<usize> {
-    usize::try_from(parse_integer(text)?).ok()
+fn count(word: Args<'_>) -> Result<usize, Refusal> {
+    let count = parse_integer(word.get(0)).and_then(|count| usize::try_from(count).ok());
+    count.ok_or_else(malformed)
 }
 
 /// The keys of a request, those that are watched first. None if it is malformed: then whoever resolves it
 /// refuses it.
 pub(super) fn keys_of_request(args: Args<'_>) -> Vec<&[u8]> {
-    let Some(parts) = Parts::of(args) else {
+    let Ok(parts) = Transaction::parse(args) else {
         return Vec::new();
     };
-    let mut keys: Vec<&[u8]> = parts.watched().map(|(key, _)| key).collect();
+    let mut keys: Vec<&[u8]> = parts.versions.iter().map(|(key, _)| *key).collect();
     for words in parts.commands() {
         if let Some(spec) = table::of_request(words).filter(|spec| is_keyed(spec)) {
             keys.extend(KeysOf::new(spec.keys, words, 0));
@@ -196,21 +271,7 @@ fn is_keyed(spec: &Spec) -> bool {
     spec.may_be_queued() && spec.is_of_shards()
 }
 
-/// Whether a request needs memory, so that it can be refused at once where there is none. One of a session
-/// cannot: it may have been run before, and only its place in the log knows.
-#[must_use]
-pub fn needs_memory(spec: &Spec, args: Args<'_>) -> bool {
-    match spec.keys {
-        Keys::Wrapped { .. } => false,
-        Keys::Transaction => Parts::of(args).is_some_and(|parts| {
-            let mut specs = parts.commands().filter_map(table::of_request);
-            specs.any(is_growing)
-        }),
-        _ => is_growing(spec),
-    }
-}
-
-/// The same of a logged command. One of a session is asked about once it is known to be new.
+/// Whether a logged command needs memory. One of a session is asked about once it is known to be new.
 pub(super) fn takes_memory(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> bool {
     let takes = |command| match Logged::of(command) {
         Logged::Command(spec, decoded) => takes_memory(keyspace, spec, decoded.args()),
@@ -233,83 +294,35 @@ fn commands_of(args: Args<'_>) -> Args<'_> {
     args.skip(1 + 2 * number(args.get(0)) as usize)
 }
 
-/// Takes the messages (PUBLISH) out of a request of KVORUM.EXEC: whoever has it run sends them when that has
-/// happened. In their places stand their replies, how many are `reached`. `None` if there are none.
-#[must_use]
-pub fn take_messages(
-    args: Args<'_>,
-    mut reached: impl FnMut(Args<'_>) -> u64,
-) -> Option<(ArgsBuf, Vec<ArgsBuf>)> {
-    let is_message = |words: Args<'_>| find(words).is_ok_and(Spec::is_message);
-    let parts = Parts::of(args)?;
-    if !parts.commands().any(is_message) {
-        return None;
-    }
-    let (mut request, mut messages) = (ArgsBuf::new(), Vec::new());
-    let head = 2 + parts.watched.len();
-    args.iter().take(head).for_each(|word| request.push(word));
-    request.push(parts.commands.len().to_string().as_bytes());
-    for part in parts.commands {
-        match part {
-            Part::Command(words) if is_message(words) => {
-                request.push(b"0");
-                request.push(format!(":{}\r\n", reached(words)).as_bytes());
-                messages.push(ArgsBuf::from(words));
-            }
-            Part::Command(words) => {
-                request.push(words.len().to_string().as_bytes());
-                words.iter().for_each(|word| request.push(word));
-            }
-            Part::Answered(reply) => {
-                request.push(b"0");
-                request.push(reply);
-            }
-        }
-    }
-    Some((request, messages))
-}
-
-/// The replies in a request of KVORUM.EXEC, if all of it is answered already and nothing is watched.
-#[must_use]
-pub fn answers_of(args: Args<'_>) -> Option<Vec<Vec<u8>>> {
-    let parts = Parts::of(args).filter(|parts| parts.watched.is_empty())?;
-    let answers = parts.commands.iter().map(|part| match part {
-        Part::Answered(reply) => Some(reply.to_vec()),
-        Part::Command(_) => None,
-    });
-    answers.collect()
-}
-
 /// The same request with the names of keys in their places.
 ///
 /// # Errors
 /// The reply to give instead, if one of them cannot be named.
 pub(super) fn named(args: Args<'_>, database: u8) -> Result<ArgsBuf, Refusal> {
-    let parts = Parts::of(args).ok_or_else(malformed)?;
-    let mut request = ArgsBuf::new();
-    args.iter().take(2).for_each(|word| request.push(word));
-    for (key, version) in parts.watched() {
-        request.push(&checked_name(database, key)?);
-        request.push(version);
-    }
-    request.push(parts.commands.len().to_string().as_bytes());
-    for part in parts.commands {
-        let words = match part {
-            Part::Command(words) => words,
-            Part::Answered(reply) => {
-                request.push(b"0");
-                request.push(reply);
-                continue;
-            }
-        };
-        let spec = table::of_request(words).filter(|spec| is_keyed(spec));
-        let named = spec.map(|spec| naming::named(spec, words, database));
-        let named = named.transpose()?.flatten();
-        let words = named.as_ref().map_or(words, ArgsBuf::as_args);
-        request.push(words.len().to_string().as_bytes());
-        words.iter().for_each(|word| request.push(word));
-    }
-    Ok(request)
+    let transaction = Transaction::parse(args)?;
+    let names = transaction
+        .versions
+        .iter()
+        .map(|(key, _)| checked_name(database, key));
+    let names = names.collect::<Result<Vec<_>, _>>()?;
+    let named = transaction.parts.iter().map(|part| match part {
+        Part::Command(words) => table::of_request(*words)
+            .filter(|spec| is_keyed(spec))
+            .map_or(Ok(None), |spec| naming::named(spec, *words, database)),
+        Part::Answered(_) => Ok(None),
+    });
+    let named = named.collect::<Result<Vec<_>, _>>()?;
+    let versions = names
+        .iter()
+        .zip(&transaction.versions)
+        .map(|(name, (_, version))| (&name[..], *version));
+    let parts = named.iter().zip(&transaction.parts).map(|(named, part)| {
+        named
+            .as_ref()
+            .map_or(*part, |words| Part::Command(words.as_args()))
+    });
+    let (versions, parts) = (versions.collect(), parts.collect());
+    Ok(Transaction { versions, parts }.words())
 }
 
 fn malformed() -> Refusal {
@@ -317,29 +330,7 @@ fn malformed() -> Refusal {
 }
 
 fn resolve_exec(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    let parts = Parts::of(args).ok_or_else(malformed)?;
-    if parts.watched.is_empty() && parts.commands().next().is_none() {
-        return Err(Refusal::new("ERR a transaction has no slot without a key"));
-    }
-    if parts.commands.len() > TRANSACTION_COMMANDS_MAX {
-        return Err(Refusal::new(format!(
-            "ERR a transaction has at most {TRANSACTION_COMMANDS_MAX} commands"
-        )));
-    }
-    let watched = parts.watched.len() / 2;
-    out.begin(EXEC, 1 + 2 * watched + parts.commands.len());
-    out.argument(&(watched as u64).to_le_bytes());
-    for (key, version) in parts.watched() {
-        let version = parse_integer(version).ok_or(super::refusal::NOT_AN_INTEGER)?;
-        out.argument(key).argument(&version.to_le_bytes());
-    }
-    let mut command = Vec::new();
-    for part in parts.commands {
-        command.clear();
-        encode_part(part, &mut command)?;
-        out.argument(&command);
-    }
-    Ok(())
+    Transaction::parse(args)?.encode(out)
 }
 
 /// A command as it would stand in the log alone. One whose arguments are wrong does not fail the others: its

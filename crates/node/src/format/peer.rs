@@ -55,7 +55,7 @@ use bytes::Bytes;
 use kvorum_base::crc::crc32c;
 use kvorum_base::cursor::{put_block, put_varint};
 use kvorum_base::{GroupId, Index, Malformed, Reader, ReplicaId, Term, UnixMillis};
-use kvorum_clients::listeners::Message as Published;
+use kvorum_front::listeners::Message as Published;
 use kvorum_raft::{AppendOutcome, Body, Chunk, Entry, Message, SnapshotId};
 
 use super::entry;

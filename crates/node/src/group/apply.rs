@@ -11,15 +11,16 @@ use kvorum_base::crc::crc32c;
 use kvorum_base::slot::slot_of;
 use kvorum_base::{Bug, Index, ReplicaId, Slot, Term};
 use kvorum_cluster::Request;
+use kvorum_front::{Front, Origin, ReplyTo};
 use kvorum_kv::{Command, Keyspace, Spec, WARM_KEYS_MAX};
 use kvorum_raft::{Entry, Membership, Payload};
 use kvorum_resp::{Args, Replies};
 
 use super::Group;
-use super::batch::ReplyTo;
 use super::checkpoint::Verdict;
-use crate::clients::face;
-use crate::clients::gate::MOVING;
+use crate::backend::Clients;
+use crate::backend::admission::MOVING;
+use crate::backend::cluster_commands;
 use crate::effect::Level;
 use crate::format::entry::{self, Content, put_taken};
 use crate::format::moves::{MoveEntry, put_moves};
@@ -106,7 +107,7 @@ impl Whole<'_> {
 
 impl Group {
     /// Applies what is committed, as much as a turn may; says whether there was any entry.
-    pub(crate) fn apply_committed(&mut self, shared: &mut Shared) -> bool {
+    pub(crate) fn apply_committed(&mut self, shared: &mut Shared, clients: &mut Clients) -> bool {
         let commit = self.raft.commit();
         let Some(state) = &self.state else {
             return false;
@@ -114,7 +115,7 @@ impl Group {
         let before = state.applied;
         let mut applied = before;
         self.count_unapplied(before, commit);
-        while applied < commit && shared.apply_units > 0 && !self.stands_still() {
+        while applied < commit && shared.budget.apply_units > 0 && !self.stands_still() {
             let next = applied.next();
             let entry = self
                 .raft
@@ -122,14 +123,14 @@ impl Group {
                 .expect("a committed entry after the applied one");
             let entry = entry.clone();
             self.applied_tick = shared.now_tick;
-            if !self.apply(&entry, shared) {
+            if !self.apply(&entry, shared, clients) {
                 break;
             }
             applied = next;
             self.unapplied_bytes -= entry.data.len() as u64;
             self.applied_bytes += entry.data.len() as u64;
         }
-        shared.more_to_do |= applied < commit && !self.stands_still();
+        shared.budget.more_to_do |= applied < commit && !self.stands_still();
         if applied == before {
             return false;
         }
@@ -157,7 +158,7 @@ impl Group {
     }
 
     /// Applies an entry, or as many of its commands as there is time for; says whether all of it is applied.
-    fn apply(&mut self, entry: &Entry, shared: &mut Shared) -> bool {
+    fn apply(&mut self, entry: &Entry, shared: &mut Shared, clients: &mut Clients) -> bool {
         let state = self
             .state
             .as_mut()
@@ -168,12 +169,13 @@ impl Group {
             "entries are applied in order"
         );
         // Followers apply the same; the primary's listeners are enough.
-        let is_told = self.raft.is_leader() && shared.table.wants_key_events();
+        let is_told = self.raft.is_leader() && clients.front.wants_key_events();
         state.keyspace.note_events(is_told);
+        state.keyspace.note_calls(clients.front.wants_calls());
         state.keyspace.advance_clock(entry::clock(entry));
         let content = entry::content(entry);
         if let Content::Commands(commands) = &content
-            && !self.apply_commands(entry, commands, shared)
+            && !self.apply_commands(entry, commands, shared, clients)
         {
             return false;
         }
@@ -184,7 +186,7 @@ impl Group {
         }
         shared.counters.entries_applied += 1;
         self.apply_rest(entry, content, shared);
-        self.end_entry(entry, shared);
+        self.end_entry(entry, shared, clients);
         true
     }
 
@@ -195,6 +197,7 @@ impl Group {
         entry: &Entry,
         commands: &entry::Commands<'_>,
         shared: &mut Shared,
+        clients: &mut Clients,
     ) -> bool {
         let Some(state) = &mut self.state else {
             return true;
@@ -203,8 +206,12 @@ impl Group {
         let waiting = pending.as_ref().map_or(&[][..], |batch| &batch.replies);
         state.keyspace.set_ceiling(commands.ceiling());
         let left = commands.clone().skip(state.begun);
-        let (count, is_done) = run_commands(state, left, waiting, shared);
-        tell_clients(&mut state.keyspace, self.raft.is_leader(), shared);
+        let (count, is_done) = run_commands(state, left, waiting, shared, clients);
+        tell_clients(
+            &mut state.keyspace,
+            self.raft.is_leader(),
+            &mut clients.front,
+        );
         if !self.raft.is_leader() && entry.index > self.last_recovered {
             shared.counters.replicated += count as u64;
         }
@@ -250,15 +257,20 @@ impl Group {
     }
 
     /// What comes with each entry, once.
-    fn end_entry(&mut self, entry: &Entry, shared: &mut Shared) {
+    fn end_entry(&mut self, entry: &Entry, shared: &mut Shared, clients: &mut Clients) {
         let mut units = ENTRY_UNITS + entry.data.len() as u64 * ENTRY_UNITS_PER_BYTE;
         if let Some(state) = &mut self.state {
             let removed = state.keyspace.remove_expired(EXPIRED_PER_ENTRY) as u64;
-            tell_clients(&mut state.keyspace, self.raft.is_leader(), shared);
+            tell_clients(
+                &mut state.keyspace,
+                self.raft.is_leader(),
+                &mut clients.front,
+            );
             shared.counters.expired_keys += removed;
+            shared.counters.expired_as_primary += removed * u64::from(self.raft.is_leader());
             units += removed * EXPIRED_UNITS;
         }
-        shared.apply_units = shared.apply_units.saturating_sub(units);
+        shared.budget.apply_units = shared.budget.apply_units.saturating_sub(units);
         if let Some(ours) = self.batches.take_applied(entry.index, entry.term) {
             self.batches.recycle(ours.replies);
         }
@@ -291,7 +303,7 @@ impl Group {
         }
         shared.counters.move_steps += 1;
         // Whoever waits for the end of a move is tried again.
-        shared.retry_held |= !is_piece;
+        shared.notices.groups_changed |= !is_piece;
         if let Some(id) = ends {
             self.end_stream(id);
         }
@@ -349,12 +361,12 @@ impl Group {
                 shared.counters.divergences += 1;
                 let text =
                     format!("replicas disagree at checkpoint {index}, and no majority agrees");
-                shared.note(Level::Error, Some(self.id), text);
+                shared.outbox.note(Level::Error, Some(self.id), text);
             }
             Verdict::Wrong(replicas) => {
                 shared.counters.divergences += replicas.len() as u64;
                 let text = format!("replicas {replicas:?} disagree with a majority at {index}");
-                shared.note(Level::Error, Some(self.id), text);
+                shared.outbox.note(Level::Error, Some(self.id), text);
                 self.replace_states(&replicas, index, shared);
             }
         }
@@ -381,10 +393,10 @@ impl Group {
 }
 
 /// Passes on what was applied to the clients that listen or wait.
-fn tell_clients(keyspace: &mut Keyspace, is_primary: bool, shared: &mut Shared) {
-    shared.table.tell_of_keys(keyspace.take_events());
+fn tell_clients(keyspace: &mut Keyspace, is_primary: bool, front: &mut Front) {
+    front.tell_of_keys(keyspace.take_events());
     if let Some(left) = keyspace.take_aftermath() {
-        shared.table.see_to(&left, is_primary);
+        front.see_to(&left, is_primary);
     }
 }
 
@@ -422,14 +434,15 @@ pub(crate) fn run_commands<'a>(
     commands: impl Iterator<Item = &'a [u8]>,
     waiting: &[ReplyTo],
     shared: &mut Shared,
+    clients: &mut Clients,
 ) -> (usize, bool) {
     // Empty when the deadline has answered the clients already.
     let mut waiting = waiting.iter();
     let State {
         keyspace, moves, ..
     } = state;
-    let spent_before = shared.spent(keyspace);
-    let spent_max = spent_before.saturating_add(shared.apply_units);
+    let spent_before = clients.spent(keyspace);
+    let spent_max = spent_before.saturating_add(shared.budget.apply_units);
     let mut commands = commands.map(Command::decode);
     let mut group = Vec::with_capacity(WARM_KEYS_MAX);
     let mut count = 0;
@@ -440,19 +453,18 @@ pub(crate) fn run_commands<'a>(
         }
         keyspace.warm(group.iter().flat_map(Command::keys));
         for command in group.drain(..) {
-            if count > 0 && shared.spent(keyspace) >= spent_max {
+            if count > 0 && clients.spent(keyspace) >= spent_max {
                 break 'all false;
             }
             count += 1;
-            let lines = &mut shared.table.lines;
-            if !lines.is_empty() && command.spec().is_write() {
-                lines.stir(command.keys());
+            if command.spec().is_write() {
+                clients.front.stir(|| command.keys());
             }
-            run_command(&command, (keyspace, moves), waiting.next(), shared);
+            run_command(&command, (keyspace, moves), waiting.next(), shared, clients);
         }
     };
-    let spent = shared.spent(keyspace) - spent_before;
-    shared.apply_units = shared.apply_units.saturating_sub(spent);
+    let spent = clients.spent(keyspace) - spent_before;
+    shared.budget.apply_units = shared.budget.apply_units.saturating_sub(spent);
     (count, is_done)
 }
 
@@ -462,6 +474,7 @@ fn run_command(
     (keyspace, moves): (&mut Keyspace, &Moves),
     to: Option<&ReplyTo>,
     shared: &mut Shared,
+    clients: &mut Clients,
 ) {
     shared.counters.commands_applied += 1;
     if let Some(refusal) = refusal_of(moves, keyspace, command)
@@ -470,14 +483,14 @@ fn run_command(
         shared.counters.refused_at_apply += 1;
         if let Some(to) = to {
             let text = refusal_text(&refusal, *to, shared);
-            shared.table.answer(*to, |replies| replies.error(&text));
+            clients.front.refuse(*to, text.as_bytes());
         }
         return;
     }
     match to {
         Some(to) => match command.begin(&*keyspace) {
-            Some(read) => shared.long_reads.begin(*to, read, &mut shared.table),
-            None => shared.table.answer(*to, |replies| {
+            Some(read) => clients.long_reads.begin(*to, read, &mut clients.front),
+            None => clients.front.answer(*to, |replies| {
                 command.apply(keyspace, replies);
             }),
         },
@@ -485,6 +498,7 @@ fn run_command(
         None if command.spec().is_read() => {}
         None => command.apply(keyspace, &mut Replies::nobody()),
     }
+    clients.show_calls(to.copied(), keyspace);
 }
 
 /// Why a command must not be applied: whose its slot is, as of this entry.
@@ -493,7 +507,7 @@ struct NotServed {
     whose: Option<Whereabouts>,
 }
 
-/// Ownership is decided here and nowhere else: the slot may have been sealed between the door and this
+/// Ownership is decided here and nowhere else: the slot may have been sealed between admission and this
 /// entry, and what the source acknowledged after that would be lost.
 fn refusal_of(moves: &Moves, keyspace: &Keyspace, command: &Command<'_>) -> Option<NotServed> {
     if !moves.has_sealed {
@@ -512,19 +526,17 @@ fn refusal_of(moves: &Moves, keyspace: &Keyspace, command: &Command<'_>) -> Opti
 }
 
 /// Clients know redirects and hardly anything else. So while nobody can say whose the slot will be, they
-/// are sent to this very node, whose door holds them until it is known. A router waits by itself.
-fn refusal_text(refusal: &NotServed, to: ReplyTo, shared: &mut Shared) -> String {
+/// are sent to this very node, which holds them until it is known. A piece waits by itself.
+fn refusal_text(refusal: &NotServed, to: ReplyTo, shared: &Shared) -> String {
     let primary = match refusal.whose {
-        Some(Whereabouts::At(group)) => shared.primary_of(group),
+        Some(Whereabouts::At(group)) => shared.topology.primary_of(group, &shared.peers),
         Some(Whereabouts::Moving) | None => None,
     };
-    let client = shared.table.get_mut(to.conn);
-    let is_router = client.is_some_and(|client| client.is_router);
     match primary {
-        None if is_router || to.is_part => MOVING.to_owned(),
+        None if to.origin != Origin::Client => MOVING.to_owned(),
         primary => {
             let node = primary.unwrap_or(shared.config.node);
-            face::redirect(&shared.config, refusal.slot, Some(node))
+            cluster_commands::redirect(&shared.config, refusal.slot, Some(node))
         }
     }
 }

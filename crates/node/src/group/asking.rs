@@ -13,7 +13,7 @@
 //! 3. A client reads at B, which asks with number 1 again. The old answer arrives.
 //! 4. B has applied 50 and reads: the write is missing.
 //!
-//! A change of the primary voids every question; the reads go back to the door and are asked anew. An
+//! A change of the primary voids every question; the reads go back to admission and are asked anew. An
 //! answer that gets lost is asked for again, under the same number: it is never true for less than when
 //! the reads came.
 

@@ -12,31 +12,11 @@
 
 use std::collections::VecDeque;
 
-use kvorum_base::{ConnId, Index, Slot, Term};
-use kvorum_clients::Stamp;
+use kvorum_base::{Index, Term};
+use kvorum_front::ReplyTo;
 
 use crate::format::entry::EntryBuilder;
 use crate::limits::BATCH_BYTES_EAGER;
-
-/// Who waits for the reply of one command.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct ReplyTo {
-    /// The connection.
-    pub(crate) conn: ConnId,
-    /// The request's number on it.
-    pub(crate) seq: u32,
-    /// What it is counted as.
-    pub(crate) stamp: Stamp,
-    /// The slot of its keys, for a redirect.
-    pub(crate) slot: Slot,
-    /// Whether it only reads, in its place among the writes of its connection.
-    pub(crate) is_read: bool,
-    /// Whether other groups answer other parts of the request.
-    pub(crate) is_part: bool,
-}
-
-// A busy primary holds one for each command that is on its way.
-const _: () = assert!(size_of::<ReplyTo>() <= 24);
 
 /// Numbers a group's batches, from 1, in the order of their commands.
 pub(crate) type BatchNumber = u64;

@@ -15,7 +15,7 @@ impl Group {
     pub(super) fn propose_level(&mut self, shared: &mut Shared) {
         let Some(state) = &self.state else { return };
         let level = state.keyspace.level();
-        shared.level_in_use = shared.level_in_use.max(level);
+        shared.topology.level_in_use = shared.topology.level_in_use.max(level);
         if level >= u32::from(shared.config.level_max) {
             return;
         }
@@ -27,7 +27,7 @@ impl Group {
         }
         // Once any group has a level there is no way back, and a new shard gets no slots until it has that
         // level too. So it waits only for its own members, and not for one that is silent.
-        let (members, in_use) = (&self.raft.membership().nodes, shared.level_in_use);
+        let (members, in_use) = (&self.raft.membership().nodes, shared.topology.level_in_use);
         let follows = members
             .values()
             .all(|node| shared.peers.can_apply(*node, in_use));

@@ -8,11 +8,12 @@
 //! - [`apply`]: what every replica does with a committed entry;
 //! - [`checkpoint`]: whether the replicas agree;
 //! - [`snapshot`]: storing, sending and installing whole states;
-//! - [`waits`]: how far a connection's writes have got.
+//! - [`answering`]: how requests end other than at apply.
 //!
 //! Everything a group decides, it decides at the end of a turn: events only change consensus or
 //! gather requests.
 
+mod answering;
 pub(crate) mod apply;
 mod asking;
 pub(crate) mod batch;
@@ -21,17 +22,15 @@ mod level;
 mod propose;
 pub(crate) mod reads;
 pub mod snapshot;
-pub(crate) mod waits;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kvorum_base::{Bug, ConnId, GroupId, Index, NodeId, ReplicaId, SlotSet, Term};
-use kvorum_kv::{Keyspace, LEVEL_FIRST, Spec};
+use kvorum_base::{Bug, GroupId, Index, NodeId, ReplicaId, SlotSet, Term};
+use kvorum_kv::{Keyspace, LEVEL_FIRST};
 use kvorum_raft::{self as raft, Entry, Persist, Raft, RoleName};
-use kvorum_resp::Args;
 
-use crate::clients::held::Held;
+use crate::backend::Clients;
 use crate::config::Config;
 use crate::effect::{Discarded, Effect, Level};
 use crate::format::entry;
@@ -43,11 +42,10 @@ use crate::status::{FollowerStatus, GroupStatus};
 
 use apply::{State, Whole};
 use asking::Asking;
-use batch::{Batches, ReplyTo};
+use batch::Batches;
 use checkpoint::Checkpoints;
-use reads::{By, Ran, Reads};
+use reads::{By, Reads};
 use snapshot::Snapshots;
-use waits::Wait;
 
 /// A replica of one group.
 ///
@@ -67,7 +65,6 @@ pub(crate) struct Group {
     pub(crate) reads: Reads,
     /// What it asks its primary while it follows.
     asking: Asking,
-    pub(crate) waits: Vec<Wait>,
     pub(crate) checkpoints: Checkpoints,
     snapshots: Snapshots,
     /// What it does for moves while it leads.
@@ -158,7 +155,6 @@ impl Group {
             batches: Batches::new(batch_bytes),
             reads: Reads::default(),
             asking: Asking::default(),
-            waits: Vec::new(),
             checkpoints: Checkpoints::default(),
             snapshots: Snapshots::default(),
             driver: Driver::default(),
@@ -197,6 +193,10 @@ impl Group {
     /// Whether this replica leads and can serve.
     pub(crate) fn leading(&self) -> bool {
         self.raft.is_leader() && self.state.is_some()
+    }
+
+    pub(crate) fn keyspace(&self) -> Option<&Keyspace> {
+        self.state.as_ref().map(|state| &state.keyspace)
     }
 
     /// The slots that it serves, as far as this replica knows.
@@ -241,25 +241,6 @@ impl Group {
     /// must not stand for election time and again; it is deleted when that is ordered.
     pub(crate) fn set_wanted(&mut self, is_wanted: bool) {
         self.is_wanted = is_wanted;
-    }
-
-    /// It is being deleted: whoever waits here is answered or tries elsewhere.
-    pub(crate) fn dismiss(&mut self, shared: &mut Shared) {
-        let unknown = self.batches.take_all_pending();
-        self.answer_unknown(&unknown, shared);
-        self.refuse_unproposed(shared);
-        self.void_reads(shared);
-        for read in self.reads.take_overdue(u64::MAX) {
-            answer_unread(read, shared);
-            shared.table.read_ended(read.conn);
-        }
-        for wait in self.waits.drain(..) {
-            shared
-                .table
-                .answer(wait.reply_to, |replies| replies.integer(0));
-        }
-        shared.primaries.remove(&self.id);
-        shared.retry_held = true;
     }
 
     /// Whether this node's wall clock is near enough to the median to lead by it.
@@ -419,15 +400,19 @@ impl Group {
     }
 
     /// Brings what came in this turn as far as it goes without new events.
-    pub(crate) fn end_of_turn(&mut self, shared: &mut Shared, effects: &mut Vec<Effect>) {
+    pub(crate) fn end_of_turn(
+        &mut self,
+        shared: &mut Shared,
+        clients: &mut Clients,
+        effects: &mut Vec<Effect>,
+    ) {
         loop {
             self.agree(shared, effects);
-            if !self.apply_committed(shared) {
+            if !self.apply_committed(shared, clients) {
                 break;
             }
         }
-        self.run_reads(shared);
-        self.answer_waits(shared);
+        self.run_reads(shared, clients);
         if self.drive_moves(shared) {
             self.agree(shared, effects);
         }
@@ -476,12 +461,12 @@ impl Group {
                 self.role_changed(term, leader, leading, shared);
             }
             // Requests that waited for the new primary can go on here.
-            raft::Effect::TransferFailed { .. } => shared.retry_held = true,
+            raft::Effect::TransferFailed { .. } => shared.notices.groups_changed = true,
             raft::Effect::SnapshotWanted { to } => self.begin_sending(to, shared),
             raft::Effect::ChunkWanted { to, snapshot, seq } => self.send_chunk(to, snapshot, seq),
             raft::Effect::SnapshotDone { to, snapshot } => {
                 let sent = self.snapshots.sent(to, snapshot);
-                shared.later(Effect::Discard(Discarded::new(sent)));
+                shared.outbox.later(Effect::Discard(Discarded::new(sent)));
             }
             raft::Effect::StageChunk {
                 snapshot,
@@ -532,9 +517,9 @@ impl Group {
         match node {
             Some(primary) => {
                 self.primary_hint = node;
-                shared.primaries.insert(self.id, primary);
+                shared.topology.primaries.insert(self.id, primary);
             }
-            None => drop(shared.primaries.remove(&self.id)),
+            None => drop(shared.topology.primaries.remove(&self.id)),
         }
         if term > self.last_term {
             self.last_term = term;
@@ -559,122 +544,13 @@ impl Group {
             Some(node) => format!("follows node {node} in term {term}"),
             None => format!("has no primary in term {term}"),
         };
-        shared.note(Level::Info, Some(self.id), text);
-        shared.retry_held = true;
-    }
-
-    /// Asks for a number for the gathered reads, if it is time.
-    fn ask_for_reads(&mut self, shared: &mut Shared) {
-        if !self.reads.round_due(shared.now_tick) {
-            return;
-        }
-        if self.follows(shared.config.node) {
-            return self.ask_for_read_index(shared);
-        }
-        match self.leading().then(|| self.raft.read()) {
-            Some(Ok(number)) => self.reads.asked(By::Majority, number),
-            Some(Err(_)) | None => self.void_reads(shared),
-        }
-    }
-
-    /// Reads that cannot be confirmed here go back to the door: they changed nothing.
-    fn void_reads(&mut self, shared: &mut Shared) {
-        self.reads.void(|reply_to, spec, args, since_tick| {
-            give_back((reply_to, since_tick), spec, args, shared);
-        });
-    }
-
-    fn run_reads(&mut self, shared: &mut Shared) {
-        if !self.reads.has_confirmed() {
-            return;
-        }
-        if shared.read_units == 0 {
-            shared.more_to_do = true;
-            return;
-        }
-        let now = self.entry_clock(shared);
-        let Some(state) = &mut self.state else { return };
-        // How much time to live is left is told by the time since the clock was logged, too.
-        let since_clock_ms = now.get().saturating_sub(state.keyspace.clock().get());
-        state.keyspace.set_since_clock(since_clock_ms);
-        let state = &*state;
-        let spent_before = shared.spent(&state.keyspace);
-        let run = |(reply_to, since_tick): (ReplyTo, u64), spec, args: Args<'_>| {
-            if state.slot_not_served(spec, args).is_some() {
-                // Back to the door, which knows where it is to be read.
-                give_back((reply_to, since_tick), spec, args, shared);
-                return Ran {
-                    waits_since: None,
-                    has_time: true,
-                };
-            }
-            let waits_since = if spec.is_write() {
-                shared.answer_look(reply_to, &state.keyspace, spec, args);
-                None
-            } else {
-                shared.answer_read((reply_to, since_tick), &state.keyspace, spec, args)
-            };
-            if waits_since.is_none() {
-                shared.table.read_ended(reply_to.conn);
-            }
-            Ran {
-                waits_since,
-                has_time: shared.spent(&state.keyspace) - spent_before < shared.read_units,
-            }
-        };
-        let is_left = self.reads.run_ready(state.applied, &state.keyspace, run);
-        let spent = shared.spent(&state.keyspace) - spent_before;
-        shared.read_units = shared.read_units.saturating_sub(spent);
-        shared.more_to_do |= is_left;
-    }
-
-    /// Answers what has waited too long: a write that was proposed may have happened, a read has not.
-    fn refuse_overdue(&mut self, shared: &mut Shared) {
-        let Some(tick) = shared.now_tick.checked_sub(shared.config.deadline_ticks) else {
-            return;
-        };
-        let unknown = self.batches.take_overdue(tick);
-        self.answer_unknown(&unknown, shared);
-        for read in self.reads.take_overdue(tick) {
-            answer_unread(read, shared);
-            shared.table.read_ended(read.conn);
-        }
-        let is_stuck = !self.leading() || self.applied_tick <= tick;
-        if is_stuck && self.batches.open_since().is_some_and(|since| since <= tick) {
-            self.refuse_unproposed(shared);
-        }
-    }
-
-    /// Tells these clients that nobody knows whether their writes happened.
-    pub(crate) fn answer_unknown(&self, waiting: &[ReplyTo], shared: &mut Shared) {
-        for write in waiting {
-            if write.is_read {
-                answer_unread(*write, shared);
-                continue;
-            }
-            shared.counters.unknown += 1;
-            shared.table.answer(*write, |replies| {
-                replies.error(
-                    "UNKNOWN the write was sent to the replicas and not confirmed in time; it may \
-                     or may not have happened, now or later",
-                );
-            });
-        }
-    }
-
-    /// Whether a client waits for anything here.
-    pub(crate) fn is_busy(&self) -> bool {
-        self.batches.somebody_waits() || !self.reads.is_idle()
-    }
-
-    /// This connection is gone.
-    pub(crate) fn closed(&mut self, conn: ConnId) {
-        self.waits.retain(|wait| wait.reply_to.conn != conn);
+        shared.outbox.note(Level::Info, Some(self.id), text);
+        shared.notices.groups_changed = true;
     }
 
     pub(crate) fn status(&self) -> GroupStatus {
         let raft = self.raft.status();
-        let keyspace = self.state.as_ref().map(|state| &state.keyspace);
+        let keyspace = self.keyspace();
         let nodes = &self.raft.membership().nodes;
         let followers = raft.peers.iter().map(|peer| FollowerStatus {
             replica: peer.id,
@@ -728,31 +604,6 @@ impl Group {
             followers: followers.collect(),
         }
     }
-}
-
-/// A read goes back to the door, and waits there since this tick. It changed nothing.
-fn give_back(
-    (reply_to, since_tick): (ReplyTo, u64),
-    spec: &'static Spec,
-    args: Args<'_>,
-    shared: &mut Shared,
-) {
-    if reply_to.is_part {
-        let gathers = &mut shared.table.gathers;
-        gathers.void(reply_to, spec, args, since_tick);
-        return shared.table.read_ended(reply_to.conn);
-    }
-    let asked = (reply_to.conn, reply_to.seq, reply_to.stamp);
-    let held = Held::new(asked, spec, args, since_tick);
-    shared.held.hold(held, &mut shared.table);
-    shared.retry_held = true;
-}
-
-/// Tells a client that its read was not run.
-fn answer_unread(read: ReplyTo, shared: &mut Shared) {
-    shared.table.answer(read, |replies| {
-        replies.error("CLUSTERDOWN no majority of this shard answers; nothing was read");
-    });
 }
 
 fn role_text(role: RoleName) -> &'static str {

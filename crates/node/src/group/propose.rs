@@ -3,11 +3,11 @@
 use bytes::Bytes;
 use kvorum_base::{Index, Term, UnixMillis};
 use kvorum_cluster::Request;
+use kvorum_front::ReplyTo;
 use kvorum_raft::ProposeRefused;
 
 use super::Group;
-use super::batch::ReplyTo;
-use crate::clients::face;
+use crate::backend::cluster_commands;
 use crate::format::entry::{EntryBuilder, encode_checkpoint, encode_request};
 use crate::limits::UNCOMMITTED_BYTES_MAX;
 use crate::shared::Shared;
@@ -54,12 +54,13 @@ impl Group {
     ///
     /// What a node has free is there for all of its replicas, and clients may ask for all of it in each of
     /// them before one has told. So each gets its part, and the next entry gets a part of what is left
-    /// then. The door refuses what comes when nothing is ([`crate::clients`]).
+    /// then. Admission refuses what comes when nothing is ([`crate::backend`]).
     fn ceiling(&self, shared: &Shared) -> Option<u64> {
         let held = self.state.as_ref()?.keyspace.logical_bytes();
         let nodes = self.raft.membership().nodes.values();
-        let parts =
-            nodes.filter_map(|node| Some(shared.peers.room_at(*node)? / shared.replicas_on(*node)));
+        let parts = nodes.filter_map(|node| {
+            Some(shared.peers.room_at(*node)? / shared.topology.replicas_on(*node))
+        });
         Some(held + parts.min()?)
     }
 
@@ -148,8 +149,8 @@ impl Group {
         let primary = self.primary();
         shared.counters.redirects += refused.len() as u64;
         for write in refused {
-            let text = face::redirect(&shared.config, write.slot, primary);
-            shared.table.answer(*write, |replies| replies.error(&text));
+            let text = cluster_commands::redirect(&shared.config, write.slot, primary);
+            shared.notices.refuse(*write, text);
         }
     }
 }

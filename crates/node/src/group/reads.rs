@@ -17,10 +17,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use kvorum_base::{ConnId, Index, NodeId};
+use kvorum_front::ReplyTo;
 use kvorum_kv::{Keyspace, Spec, WARM_KEYS_MAX, keys_of};
 use kvorum_resp::Args;
 
-use super::batch::ReplyTo;
+use crate::backend::long::Pipeline;
 use crate::format::peer::Ask;
 
 /// One read.
@@ -30,7 +31,7 @@ pub(crate) struct Read {
     pub(crate) spec: &'static Spec,
     /// Where its arguments lie in the round's arena.
     args: Range<u32>,
-    /// When it came to this node; it may have been at the door more than once since.
+    /// When it came to this node; it may have been at admission more than once since.
     since_tick: u64,
 }
 
@@ -102,11 +103,11 @@ impl Round {
     }
 
     /// Runs its reads in order, up to the one after which there is no time; says whether there is. Those that
-    /// were answered are gone. `behind` has the connections of which one waits, and since when.
+    /// were answered are gone. `behind` has the pipelines of which one waits, and since when.
     fn run(
         &mut self,
         keyspace: &Keyspace,
-        behind: &mut BTreeMap<ConnId, u64>,
+        behind: &mut BTreeMap<Pipeline, u64>,
         mut run: impl FnMut((ReplyTo, u64), &'static Spec, Args<'_>) -> Ran,
     ) -> bool {
         let (mut left, mut done, mut has_time) = (Vec::new(), 0, true);
@@ -118,8 +119,8 @@ impl Round {
                     break 'reads;
                 }
                 done += 1;
-                let (conn, since_tick) = (read.reply_to.conn, read.since_tick);
-                let waits_since = if let Some(first) = behind.get(&conn) {
+                let (pipeline, since_tick) = (read.reply_to.pipeline(), read.since_tick);
+                let waits_since = if let Some(first) = behind.get(&pipeline) {
                     Some(since_tick.max(*first))
                 } else {
                     let ran = run((read.reply_to, since_tick), read.spec, self.args(read));
@@ -127,7 +128,7 @@ impl Round {
                     ran.waits_since
                 };
                 if let Some(since_tick) = waits_since {
-                    behind.entry(conn).or_insert(since_tick);
+                    behind.entry(pipeline).or_insert(since_tick);
                     let read = read.clone();
                     left.push(Read { since_tick, ..read });
                 }
@@ -224,7 +225,7 @@ impl Reads {
     }
 
     /// Runs reads whose index is applied, with since when each waits, until `run` says that there is no time
-    /// for another. One that has to wait on keeps back those behind it on its connection, which must not see
+    /// for another. One that has to wait on keeps back those behind it in its pipeline, which must not see
     /// an older state than it will. They are the first the next time. Says whether any is left.
     pub(crate) fn run_ready(
         &mut self,
@@ -322,8 +323,6 @@ impl Reads {
 
 #[cfg(test)]
 mod tests {
-    use kvorum_base::Slot;
-    use kvorum_clients::Stamp;
     use kvorum_resp::ArgsBuf;
 
     use super::*;
@@ -341,10 +340,7 @@ mod tests {
                     generation: 0,
                 },
                 seq,
-                stamp: Stamp::default(),
-                slot: Slot::default(),
-                is_read: false,
-                is_part: false,
+                ..ReplyTo::default()
             };
             let request: ArgsBuf = text.split(' ').collect();
             let spec = kvorum_kv::find(request.as_args()).expect("a command");

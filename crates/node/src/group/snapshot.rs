@@ -230,7 +230,7 @@ impl Group {
             Ok(bytes) => bytes,
             Err(reason) => {
                 let text = format!("no snapshot at {}: {reason}", storing.index);
-                shared.note(Level::Warn, Some(self.id), text);
+                shared.outbox.note(Level::Warn, Some(self.id), text);
                 self.snapshots.retry_tick = shared.now_tick + SNAPSHOT_RETRY_TICKS;
                 if let Some(install) = storing.install {
                     self.raft.install_failed(install.id);
@@ -302,7 +302,7 @@ impl Group {
             self.answer_unknown(&jumped.replies, shared);
         }
         let old = self.state.replace(state);
-        shared.later(Effect::Discard(Discarded::new(old)));
+        shared.outbox.later(Effect::Discard(Discarded::new(old)));
         self.forget_unapplied();
         self.state_wanted_tick = None;
         self.update_can_campaign();
@@ -321,7 +321,7 @@ impl Group {
         }
         self.snapshots.note_stored(number, id.index, bytes);
         let text = format!("installed a snapshot of {bytes} bytes at {}", id.index);
-        shared.note(Level::Info, Some(self.id), text);
+        shared.outbox.note(Level::Info, Some(self.id), text);
     }
 
     /// A follower needs entries that are gone: takes a view for it.
@@ -439,7 +439,7 @@ impl Group {
             "a received snapshot at {} cannot be read: {reason}",
             id.index
         );
-        shared.note(Level::Error, Some(self.id), text);
+        shared.outbox.note(Level::Error, Some(self.id), text);
         shared.counters.snapshots_unreadable += 1;
         self.raft.install_failed(id);
     }
@@ -579,7 +579,7 @@ impl Group {
             return;
         }
         let text = format!("this replica's state differs at checkpoint {index}: it is replaced");
-        shared.note(Level::Error, Some(self.id), text);
+        shared.outbox.note(Level::Error, Some(self.id), text);
         self.drop_state(shared);
     }
 
@@ -588,7 +588,9 @@ impl Group {
     /// Its files go too: a snapshot that the log names and that cannot be read is what a lost state
     /// looks like after a restart. One that is being written is dropped when it is reported.
     pub(super) fn drop_state(&mut self, shared: &mut Shared) {
-        shared.later(Effect::Discard(Discarded::new(self.state.take())));
+        shared
+            .outbox
+            .later(Effect::Discard(Discarded::new(self.state.take())));
         self.forget_unapplied();
         self.state_wanted_tick = None;
         self.raft.state_lost();
@@ -600,7 +602,7 @@ impl Group {
         self.snapshots.stored = None;
         let files = std::mem::take(&mut self.snapshots.files);
         for number in files.into_iter().chain(waiting) {
-            shared.later(Effect::DropSnapshot {
+            shared.outbox.later(Effect::DropSnapshot {
                 group: self.id,
                 number,
             });
@@ -654,7 +656,9 @@ impl Group {
             for to in sending.keys() {
                 self.raft.snapshot_refused(*to);
             }
-            shared.later(Effect::Discard(Discarded::new(sending)));
+            shared
+                .outbox
+                .later(Effect::Discard(Discarded::new(sending)));
         }
         // Where little could go there is no use in counting all over at each entry.
         self.trim_above = bytes + limit / 8;

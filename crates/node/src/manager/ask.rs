@@ -12,7 +12,7 @@ use kvorum_cluster::{Refusal, Reply, Request};
 use super::MANAGER;
 use crate::effect::Effect;
 use crate::format::manager::{Answer, ManagerMessage};
-use crate::node::Node;
+use crate::store::Store;
 
 /// Who wants to know.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -105,7 +105,7 @@ impl Asks {
     }
 }
 
-impl Node {
+impl Store {
     /// Has a request proposed to the shard manager, here or elsewhere.
     pub(crate) fn manage(&mut self, request: Request, who: Who) {
         if !request.reads_back() {
@@ -136,7 +136,10 @@ impl Node {
                 });
                 return;
             }
-        } else if let Some(node) = shared.primary_of(MANAGER).filter(|node| *node != own)
+        } else if let Some(node) = shared
+            .topology
+            .primary_of(MANAGER, &shared.peers)
+            .filter(|node| *node != own)
             && !matches!(held.who, Who::Peer(..))
         {
             let number = shared.log.incarnation() << 32 | shared.manager.asks.next_number;
@@ -196,7 +199,7 @@ impl Node {
             match who {
                 Who::Nobody => {}
                 Who::Planner => self.shared.manager.planner.answered(&answer),
-                Who::Operator(token) => self.shared.later(Effect::Managed {
+                Who::Operator(token) => self.shared.outbox.later(Effect::Managed {
                     token,
                     answer: Box::new(answer),
                 }),

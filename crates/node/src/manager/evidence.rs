@@ -10,8 +10,8 @@ use super::ask::Who;
 use crate::group::Group;
 use crate::limits::EVIDENCE_TICKS;
 use crate::moves::state::Ended;
-use crate::node::Node;
 use crate::pace::Pace;
+use crate::store::Store;
 
 /// When what was last told.
 #[derive(Debug, Default)]
@@ -22,7 +22,7 @@ pub(super) struct Evidences {
     recoveries: u64,
 }
 
-impl Node {
+impl Store {
     /// Tells what is known of open moves and of orders.
     pub(super) fn tell_evidence(&mut self) {
         self.tell_evidence_of_orders();
@@ -56,7 +56,7 @@ impl Node {
     }
 
     fn tell_evidence_of_moves(&mut self) {
-        let Some(cluster) = self.shared.cluster.clone() else {
+        let Some(cluster) = self.shared.topology.cluster.clone() else {
             return;
         };
         let now = self.shared.now_tick;

@@ -35,7 +35,7 @@ use watch::Watchers;
 
 use crate::format::manager::{ManagerMessage, Report};
 use crate::limits::{MANAGER_LOOK_TICKS, REPORT_TICKS};
-use crate::node::Node;
+use crate::store::Store;
 
 pub use kvorum_cluster::MANAGER;
 
@@ -52,7 +52,7 @@ pub(crate) struct Manager {
     reported: Index,
 }
 
-impl Node {
+impl Store {
     /// What is due by time.
     pub(crate) fn tick_manager(&mut self) {
         let now = self.shared.now_tick;
@@ -64,6 +64,7 @@ impl Node {
         }
         let held = self
             .shared
+            .topology
             .cluster
             .as_ref()
             .map(|cluster| cluster.newness());

@@ -10,7 +10,7 @@ use super::MANAGER;
 use super::ask::Who;
 use crate::format::manager::Answer;
 use crate::limits::{MANAGER_LOOK_TICKS, PLAN_COMMANDS_MAX, PLAN_PAUSE_TICKS_MAX, REPORT_TICKS};
-use crate::node::Node;
+use crate::store::Store;
 
 /// How planning goes.
 #[derive(Debug, Default)]
@@ -46,7 +46,7 @@ impl Planner {
     }
 }
 
-impl Node {
+impl Store {
     /// As primary: proposes what is to be done next.
     pub(super) fn plan(&mut self) {
         let now = self.shared.now_tick;
@@ -59,7 +59,7 @@ impl Node {
         if self.shared.manager.asks.plans() || !self.shared.manager.planner.is_due(now) {
             return;
         }
-        let Some(cluster) = self.shared.cluster.clone() else {
+        let Some(cluster) = self.shared.topology.cluster.clone() else {
             return;
         };
         if !self.knows_enough(&cluster, since) {

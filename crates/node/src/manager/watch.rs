@@ -14,7 +14,7 @@ use kvorum_cluster::limits::{MOVE_BYTES_MAX, MOVE_SLOTS_MAX};
 use super::MANAGER;
 use crate::format::manager::{Led, ManagerMessage, Report};
 use crate::limits::{LARGE_SLOTS_MAX, REPORT_TICKS, STATE_RETRY_TICKS};
-use crate::node::Node;
+use crate::store::Store;
 
 /// What was sent to those who watch: how new it was, and when.
 #[derive(Debug, Default)]
@@ -22,7 +22,7 @@ pub(super) struct Watchers {
     sent: BTreeMap<NodeId, (Index, u64)>,
 }
 
-impl Node {
+impl Store {
     /// Takes what the replica here has applied.
     pub(super) fn learn_from_own_replica(&mut self) {
         let mut groups = self.groups.iter();
@@ -74,7 +74,7 @@ impl Node {
         let report = self.own_report();
         let now = self.shared.now_tick;
         self.shared.manager.reported = report.held;
-        match self.shared.primary_of(MANAGER) {
+        match self.shared.topology.primary_of(MANAGER, &self.shared.peers) {
             Some(node) if node != own => {
                 let message = ManagerMessage::Report(report);
                 self.shared.peers.send_manager(node, message);
@@ -93,7 +93,12 @@ impl Node {
     pub(super) fn maybe_seek_state(&mut self) {
         let shared = &self.shared;
         let is_heard = |node| shared.peers.silent_ticks(node, shared.now_tick) < 2 * REPORT_TICKS;
-        if shared.cluster.is_none() || shared.primary_of(MANAGER).is_some_and(is_heard) {
+        if shared.topology.cluster.is_none()
+            || shared
+                .topology
+                .primary_of(MANAGER, &shared.peers)
+                .is_some_and(is_heard)
+        {
             return;
         }
         let report = self.own_report();
@@ -106,9 +111,10 @@ impl Node {
     /// Sends the state to a node that holds an older one and reports here although the primary is elsewhere.
     pub(super) fn maybe_pass_state_on(&mut self, to: NodeId, held: Index) {
         let shared = &mut self.shared;
-        let primary = shared.primary_of(MANAGER);
+        let primary = shared.topology.primary_of(MANAGER, &shared.peers);
         if primary.is_some_and(|primary| primary != shared.config.node)
             && let Some(state) = shared
+                .topology
                 .cluster
                 .as_ref()
                 .filter(|state| state.newness() > held)
@@ -120,7 +126,11 @@ impl Node {
 
     fn own_report(&self) -> Report {
         let (shared, tick_ms) = (&self.shared, self.shared.config.tick_ms);
-        let held = shared.cluster.as_ref().map(|cluster| cluster.newness());
+        let held = shared
+            .topology
+            .cluster
+            .as_ref()
+            .map(|cluster| cluster.newness());
         let mut report = Report {
             held: held.unwrap_or_default(),
             ..Report::default()
@@ -150,7 +160,7 @@ impl Node {
     /// Slots of groups led here that have to move, and of which few make a move.
     fn large_slots(&self) -> Vec<(Slot, u64)> {
         const LARGE: u64 = MOVE_BYTES_MAX / MOVE_SLOTS_MAX as u64;
-        let Some(cluster) = &self.shared.cluster else {
+        let Some(cluster) = &self.shared.topology.cluster else {
             return Vec::new();
         };
         let mut large = Vec::new();

@@ -85,7 +85,7 @@ impl Group {
         }
         let moves = self.moves();
         let quiet = moves.outgoing.is_empty() && moves.incoming.is_empty() && self.driver.is_idle();
-        if quiet && shared.orders.open.is_empty() {
+        if quiet && shared.moving.orders.open.is_empty() {
             return false;
         }
         let before = self.raft.last_index();
@@ -104,7 +104,13 @@ impl Group {
         let mut entries = Vec::new();
         let cancels_sealed = shared.config.planted.has(Bug::SealedCancelled);
         let moves = &self.state.as_ref().expect("a primary has a state").moves;
-        for order in shared.orders.open.iter().filter(|order| order.from == id) {
+        for order in shared
+            .moving
+            .orders
+            .open
+            .iter()
+            .filter(|order| order.from == id)
+        {
             let is_sending = match moves.outgoing.get(&order.id) {
                 Some(out) if out.sealed.is_some() && !cancels_sealed => continue,
                 Some(_) => true,
@@ -126,7 +132,7 @@ impl Group {
         let given_up = moves
             .incoming
             .keys()
-            .filter(|id| shared.orders.is_over(**id));
+            .filter(|id| shared.moving.orders.is_over(**id));
         entries.extend(given_up.map(|id| MoveEntry::Refused { id: *id }));
         for entry in entries {
             let (id, what) = match &entry {

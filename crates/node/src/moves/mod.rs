@@ -15,3 +15,13 @@ pub mod order;
 mod source;
 pub mod state;
 mod target;
+
+/// What the moves of all groups of a node share.
+#[derive(Default, Debug)]
+pub(crate) struct Moving {
+    /// What the shard manager wants moved.
+    pub(crate) orders: order::MoveOrders,
+    pub(crate) bandwidth: bandwidth::Bandwidth,
+    /// What one group here says to another one here.
+    pub(crate) loopback: Vec<crate::format::moves::MoveMessage>,
+}

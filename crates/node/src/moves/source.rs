@@ -5,7 +5,7 @@
 //! changed is what differs between two views: nothing is noted while commands are applied.
 //!
 //! A writer can be faster than the stream. After a few rounds that do not get smaller, writes to these slots
-//! wait at the door until they are sealed; nothing else waits.
+//! wait at admission until they are sealed; nothing else waits.
 
 use std::collections::VecDeque;
 
@@ -173,7 +173,7 @@ impl Source {
 
     /// The pieces that are to be sent again, since the target has not confirmed them in time.
     fn overdue(&mut self, somebody_waits: bool, shared: &mut Shared) -> Vec<Bytes> {
-        let (now_tick, bandwidth) = (shared.now_tick, &mut shared.bandwidth);
+        let (now_tick, bandwidth) = (shared.now_tick, &mut shared.moving.bandwidth);
         if self.unconfirmed.is_empty() {
             self.progress_tick = now_tick;
         }
@@ -261,7 +261,7 @@ impl Group {
         let Some(mut source) = self.driver.sources.remove(&id) else {
             return self.restart_stream(id, &out, shared);
         };
-        let target = shared.primary_of(out.to);
+        let target = shared.topology.primary_of(out.to, &shared.peers);
         if let Some(node) = target {
             self.stream(id, &out, &mut source, node, shared);
         }
@@ -271,7 +271,11 @@ impl Group {
         {
             source.asked_tick = now_tick;
             let sealed_ticks = source.sealed_tick.map_or(0, |since| now_tick - since);
-            let cancel = shared.orders.get(id).is_some_and(|order| order.cancel);
+            let cancel = shared
+                .moving
+                .orders
+                .get(id)
+                .is_some_and(|order| order.cancel);
             let refuse = out.sealed.is_some() && (cancel || sealed_ticks >= MOVE_SEAL_TICKS);
             self.tell(node, out.to, MoveNote::Ask { id, refuse }, shared);
         }
@@ -327,14 +331,14 @@ impl Group {
         let somebody_waits = is_last || source.rounds >= MOVE_ROUNDS_FREE;
         let bytes_max = match somebody_waits {
             true => MOVE_PIECE_BYTES,
-            false => shared.bandwidth.piece_bytes_max(),
+            false => shared.moving.bandwidth.piece_bytes_max(),
         };
         // What goes around the bytes of a piece, the slots of the first one above all, has its room too.
         let bytes_max = bytes_max.min(shared.config.log.entry_bytes_max as usize / 2);
         let mut pieces = source.overdue(somebody_waits, shared);
         while source.unconfirmed.len() < MOVE_WINDOW
             && !source.is_made
-            && (somebody_waits || shared.bandwidth.has_room())
+            && (somebody_waits || shared.moving.bandwidth.has_room())
         {
             if source.is_round_over() {
                 // Another round is worth it once the one before has arrived, and if it was not small.
@@ -354,7 +358,7 @@ impl Group {
             }
             if let Some(bytes) = piece {
                 source.sent_bytes += bytes.len() as u64;
-                shared.bandwidth.spend(bytes.len());
+                shared.moving.bandwidth.spend(bytes.len());
                 source.unconfirmed.push_back(bytes.clone());
                 pieces.push(bytes);
             }
@@ -398,10 +402,10 @@ impl Group {
     /// B's, or whoever's B gave them to, or still A's. They cannot have come back to A meanwhile, whose log
     /// takes no slots that it has not let go.
     fn end_without_target(&mut self, id: MoveId, out: &Outgoing, shared: &Shared) {
-        let Some(cluster) = &shared.cluster else {
+        let Some(cluster) = &shared.topology.cluster else {
             return;
         };
-        if !shared.orders.is_over(id) || !cluster.is_retired(out.to) {
+        if !shared.moving.orders.is_over(id) || !cluster.is_retired(out.to) {
             return;
         }
         let mine = Some(self.id);

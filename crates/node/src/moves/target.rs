@@ -65,7 +65,7 @@ impl Group {
         }
         let own_level = self.state.as_ref().map(|state| state.keyspace.level());
         if Some(level) > own_level {
-            shared.level_in_use = shared.level_in_use.max(level);
+            shared.topology.level_in_use = shared.topology.level_in_use.max(level);
             // Its own level is about to be raised, since all programs know it. Until then the piece comes
             // again.
             return self.tell_progress(node, source, id, shared);

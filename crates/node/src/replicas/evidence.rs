@@ -9,14 +9,20 @@ use kvorum_raft::Membership;
 
 use super::members::{expected_of, is_done};
 use crate::group::Group;
-use crate::node::Node;
+use crate::store::Store;
 
-impl Node {
+impl Store {
     /// The outstanding orders, as far as this node knows, of which it can prove what became of them; with
     /// the proof.
     #[must_use]
     pub fn evidence(&self) -> Vec<(OrderNumber, Outcome)> {
-        let Some(cluster) = self.shared.cluster.as_ref().filter(|_| self.serving()) else {
+        let Some(cluster) = self
+            .shared
+            .topology
+            .cluster
+            .as_ref()
+            .filter(|_| self.serving())
+        else {
             return Vec::new();
         };
         let here = cluster.orders_for_node(self.shared.config.node);
@@ -51,7 +57,7 @@ impl Node {
     }
 }
 
-impl Node {
+impl Store {
     /// Whether the replica here knows of a recovery with this floor.
     fn has_floor(&self, group: GroupId, floor: ReplicaId) -> bool {
         self.group(group)

@@ -8,8 +8,8 @@ use kvorum_cluster::{Order, OrderNumber, Stage, State, Task};
 use kvorum_raft::Membership;
 
 use crate::effect::{Discarded, Effect, Level};
-use crate::node::Node;
 use crate::start::{Hosted, start_group};
+use crate::store::Store;
 
 /// What a node is on the way to with the replicas on it.
 #[derive(Debug, Default)]
@@ -20,10 +20,10 @@ pub(crate) struct Hosting {
     pub(super) leaving: BTreeMap<GroupId, Vec<u64>>,
 }
 
-impl Node {
+impl Store {
     /// Carries out the orders to this node that are not over, in the order of their numbers.
     pub(crate) fn carry_out_orders(&mut self) {
-        let Some(cluster) = self.shared.cluster.clone() else {
+        let Some(cluster) = self.shared.topology.cluster.clone() else {
             return;
         };
         self.follow(&cluster);
@@ -89,7 +89,7 @@ impl Node {
             } if self.hosts(group, *replica) => {
                 if let Err(refusal) = self.recover_group(group, *term, *floor) {
                     let text = format!("an order to go on alone is refused: {refusal}");
-                    self.shared.note(Level::Warn, Some(group), text);
+                    self.shared.outbox.note(Level::Warn, Some(group), text);
                 }
             }
             _ => {}
@@ -128,10 +128,10 @@ impl Node {
         let made = start_group(hosted, None, &mut self.shared, self.seed);
         let at = self.groups.partition_point(|own| own.id < group);
         self.groups.insert(at, made);
-        self.places.update(&self.groups);
+        self.slot_table.update(&self.groups);
         self.shared.counters.replicas_made += 1;
         let text = format!("replica {replica} is made, as ordered");
-        self.shared.note(Level::Info, Some(group), text);
+        self.shared.outbox.note(Level::Info, Some(group), text);
     }
 
     /// Deletes a replica, if it is here. Its files go when the log says durably that it is gone.
@@ -143,13 +143,15 @@ impl Node {
         let mut group = self.groups.remove(at);
         group.dismiss(&mut self.shared);
         let state = group.state.take();
-        self.shared.later(Effect::Discard(Discarded::new(state)));
+        self.shared
+            .outbox
+            .later(Effect::Discard(Discarded::new(state)));
         self.shared.log.remove_group(id);
         self.hosting.leaving.insert(id, group.take_files());
-        self.places.update(&self.groups);
+        self.slot_table.update(&self.groups);
         self.shared.counters.replicas_deleted += 1;
         let text = format!("replica {replica} is deleted, as ordered");
-        self.shared.note(Level::Info, Some(id), text);
+        self.shared.outbox.note(Level::Info, Some(id), text);
     }
 
     /// A replica's removal is durable: what it left behind can go.

@@ -104,7 +104,7 @@ fn target_of(task: &Task, members: &Membership) -> Target {
 impl Group {
     /// Brings the orders to this group as far as they go.
     pub(crate) fn drive_orders(&mut self, shared: &mut Shared) {
-        let Some(cluster) = shared.cluster.clone() else {
+        let Some(cluster) = shared.topology.cluster.clone() else {
             return;
         };
         if !self.may_drive() || !shared.log.writable() || !self.is_recorded(&cluster) {

@@ -16,13 +16,13 @@ use super::evidence::members_of;
 use crate::effect::Level;
 use crate::group::Group;
 use crate::limits::{LOST_ELECTIONS, LOST_NOTE_TICKS};
-use crate::node::Node;
 use crate::shared::Shared;
+use crate::store::Store;
 
 /// No term or id that an operator names is as high as two to this: one past the largest would wrap.
 const NUMBER_BITS: u32 = 60;
 
-impl Node {
+impl Store {
     /// The shard manager's group goes on with the replica here.
     pub(crate) fn recover_manager(&mut self, term: Term) -> Result<(), Refusal> {
         let group = self.group(MANAGER).and_then(|group| group.state.as_ref());
@@ -58,13 +58,13 @@ impl Node {
                      the others had is lost",
                     group.replica
                 );
-                shared.note(Level::Warn, Some(id), text);
+                shared.outbox.note(Level::Warn, Some(id), text);
                 Ok(())
             }
             Err(RecoveryRefused::HasLeader) => Err(Refusal::HasMajority(id)),
             Err(refused) => {
                 let text = format!("cannot go on with this replica alone: {refused}");
-                shared.note(Level::Warn, Some(id), text);
+                shared.outbox.note(Level::Warn, Some(id), text);
                 Err(cannot)
             }
         }
@@ -73,7 +73,7 @@ impl Node {
     /// What the logs here say of recoveries that the manager's state, as far as known here, does not show.
     #[must_use]
     pub fn recoveries(&self) -> Vec<Command> {
-        let Some(cluster) = &self.shared.cluster else {
+        let Some(cluster) = &self.shared.topology.cluster else {
             return Vec::new();
         };
         let known = |group: &Group| cluster.shards().get(&group.id).map(|shard| shard.floor);
@@ -139,7 +139,7 @@ impl Group {
             silent.join(", "),
             shared.config.node
         );
-        shared.note(Level::Warn, Some(self.id), text);
+        shared.outbox.note(Level::Warn, Some(self.id), text);
     }
 }
 

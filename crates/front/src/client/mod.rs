@@ -1,0 +1,286 @@
+//! One entry for each client connection, the table of them, and how replies get into them.
+
+pub(crate) mod command;
+pub(crate) mod handshake;
+pub(crate) mod profile;
+
+use std::collections::VecDeque;
+use std::ops::{Index, IndexMut};
+
+use kvorum_base::ConnId;
+use kvorum_resp::{Connection, OutBuf, Outcome, Replies, Version, replay_stored};
+
+use crate::held::Held;
+use crate::limits::{
+    CLIENT_HELD_BYTES_MAX, CLIENT_REQUEST_BYTES_MAX, CLIENT_REQUESTS_MAX, CONNECTION_REQUESTS_MAX,
+    LISTENER_BYTES_MAX, OUTPUT_BYTES_MAX, OUTPUT_BYTES_PAUSE,
+};
+use crate::route::survey::Findings;
+use crate::{Door, Effect, Front, Order, Origin, Stamp};
+use profile::Profile;
+
+/// Names a request: its connection, its number there, and what it is counted as.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) struct Asked {
+    pub(crate) conn: ConnId,
+    pub(crate) seq: u32,
+    pub(crate) stamp: Stamp,
+}
+
+/// One client, or the link of another front end.
+#[derive(Default, Debug)]
+pub(crate) struct Client {
+    pub(crate) profile: Profile,
+    pub(crate) connection: Connection,
+    pub(crate) origin: Origin,
+    /// Of a router's link: the port of its HTTP interface.
+    pub(crate) router_http: Option<u16>,
+    /// It has sent READONLY: replicas may answer its reads.
+    pub(crate) is_readonly: bool,
+    /// The names of the keys that it watches, with the version that each had.
+    pub(crate) watched: Vec<(Vec<u8>, i64)>,
+    pub(crate) order: Order,
+    /// Its requests that cannot go on yet, in their order. Later ones are not looked at.
+    pub(crate) held: VecDeque<Held>,
+    /// The request that must be answered before later ones are looked at.
+    pub(crate) awaits: Option<u32>,
+    /// Messages that are to come behind that answer.
+    pub(crate) late: Option<Box<OutBuf>>,
+    /// What the nodes were asked for its present request.
+    pub(crate) findings: Option<Box<Findings>>,
+    /// The bytes of its pieces.
+    pub(crate) request_bytes: usize,
+    /// Its connection keeps bytes that were not looked at.
+    pub(crate) has_input: bool,
+    /// It is closed once all that it has sent is answered.
+    pub(crate) has_ended: bool,
+    /// It listens, and does not read what it is told.
+    is_deaf: bool,
+    is_touched: bool,
+    is_paused: bool,
+}
+
+impl Client {
+    pub(crate) fn is_link(&self) -> bool {
+        self.origin != Origin::Client
+    }
+
+    /// Whether its next request must wait: for an earlier one, or for room.
+    pub(crate) fn must_wait(&self) -> bool {
+        !self.held.is_empty() || self.awaits.is_some() || self.has_enough_pieces()
+    }
+
+    fn has_enough_pieces(&self) -> bool {
+        self.profile.door == Door::Redis
+            && (self.connection.outstanding() >= CLIENT_REQUESTS_MAX
+                || self.request_bytes >= CLIENT_REQUEST_BYTES_MAX)
+    }
+
+    /// Whether it has more output than is kept for a client. It is closed at the end of the turn, and gets no
+    /// further reply: a hundred kilobytes of requests can ask for gigabytes.
+    pub(crate) fn is_overfull(&self) -> bool {
+        self.is_deaf || self.connection.output_bytes() > OUTPUT_BYTES_MAX
+    }
+
+    /// Whether so much of it waits inside that it should not be read.
+    fn is_full(&self) -> bool {
+        self.connection.outstanding() >= CONNECTION_REQUESTS_MAX
+            || self.has_enough_pieces()
+            || self.connection.output_bytes() >= OUTPUT_BYTES_PAUSE
+            || self.has_input && self.connection.input_bytes() >= CLIENT_HELD_BYTES_MAX
+    }
+}
+
+/// All clients. The shell numbers them and uses numbers again; one that is out of date finds no client.
+#[derive(Default, Debug)]
+pub(crate) struct Clients {
+    table: Vec<Option<Box<Client>>>,
+    /// How many there are, and how many there have been.
+    pub(crate) count: u64,
+    pub(crate) opened: u64,
+    /// Clients that may have output, be full or be closing; each once.
+    touched: Vec<ConnId>,
+}
+
+impl Clients {
+    pub(crate) fn open(&mut self, profile: Profile, is_authenticated: bool) {
+        let at = profile.conn.index as usize;
+        if self.table.len() <= at {
+            self.table.resize_with(at + 1, || None);
+        }
+        assert!(
+            self.table[at].is_none(),
+            "{} was opened twice",
+            profile.conn
+        );
+        self.count += 1;
+        self.opened += 1;
+        let client = self.table[at].insert(Box::default());
+        client.profile = profile;
+        client.profile.serial = self.opened;
+        client.connection.set_authenticated(is_authenticated);
+    }
+
+    pub(crate) fn close(&mut self, conn: ConnId) {
+        if self.get(conn).is_some() {
+            self.table[conn.index as usize] = None;
+            self.count -= 1;
+        }
+    }
+
+    #[inline]
+    pub(crate) fn get(&self, conn: ConnId) -> Option<&Client> {
+        let client = self.table.get(conn.index as usize)?.as_deref();
+        client.filter(|client| client.profile.conn == conn)
+    }
+
+    #[inline]
+    pub(crate) fn get_mut(&mut self, conn: ConnId) -> Option<&mut Client> {
+        let client = self.table.get_mut(conn.index as usize)?.as_deref_mut();
+        client.filter(|client| client.profile.conn == conn)
+    }
+
+    /// A client, which is looked at again at the end of this turn.
+    #[inline]
+    pub(crate) fn touch(&mut self, conn: ConnId) -> Option<&mut Client> {
+        if !std::mem::replace(&mut self.get_mut(conn)?.is_touched, true) {
+            self.touched.push(conn);
+        }
+        self.get_mut(conn)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Client> {
+        self.table.iter().filter_map(Option::as_deref)
+    }
+
+    /// The connections that a client at this port sees: one Redis has no links.
+    pub(crate) fn seen_at(&self, door: Door) -> impl Iterator<Item = &Profile> {
+        let is_seen = move |client: &&Client| door != Door::Redis || !client.is_link();
+        self.iter().filter(is_seen).map(|client| &client.profile)
+    }
+
+    /// Tells a client something that it has not asked for. One that does not read what it was told before is
+    /// closed, and counted in `deaf`.
+    pub(crate) fn notice(
+        &mut self,
+        conn: ConnId,
+        deaf: &mut u64,
+        write: impl FnOnce(&mut Replies<'_>),
+    ) {
+        let Some(client) = self.touch(conn).filter(|client| !client.is_deaf) else {
+            return;
+        };
+        let late_bytes = client.late.as_ref().map_or(0, |late| late.len());
+        if client.connection.output_bytes() + late_bytes > LISTENER_BYTES_MAX {
+            client.is_deaf = true;
+            *deaf += 1;
+        } else if let Some(late) = &mut client.late {
+            write(&mut Replies::client(late, Version::Resp3));
+        } else {
+            client.connection.push(write);
+        }
+    }
+
+    /// At the end of a turn: output for each client that has some, and whether to read it.
+    pub(crate) fn flush(&mut self, effects: &mut Vec<Effect>) {
+        let mut touched = std::mem::take(&mut self.touched);
+        for conn in touched.drain(..) {
+            let Some(client) = self.get_mut(conn) else {
+                continue;
+            };
+            client.is_touched = false;
+            if client.has_ended && client.held.is_empty() && !client.has_input {
+                client.connection.close_when_answered();
+            }
+            if !client.connection.output().is_empty() {
+                effects.push(Effect::Output(conn));
+            }
+            if client.connection.is_finished() || client.is_overfull() {
+                effects.push(Effect::Close(conn));
+            } else if client.is_full() != client.is_paused {
+                client.is_paused = !client.is_paused;
+                effects.push(match client.is_paused {
+                    true => Effect::Pause(conn),
+                    false => Effect::Resume(conn),
+                });
+            }
+        }
+        self.touched = touched;
+    }
+}
+
+/// For the client whose request is being run: only an event closes a connection.
+impl Index<ConnId> for Clients {
+    type Output = Client;
+
+    fn index(&self, conn: ConnId) -> &Client {
+        self.get(conn).expect("an open connection")
+    }
+}
+
+impl IndexMut<ConnId> for Clients {
+    fn index_mut(&mut self, conn: ConnId) -> &mut Client {
+        self.get_mut(conn).expect("an open connection")
+    }
+}
+
+/// Writes a reply that this front end has stored.
+pub(crate) fn replay(stored: &[u8], replies: &mut Replies<'_>) {
+    replay_stored(stored, replies).expect("a whole stored reply");
+}
+
+impl Front {
+    /// Answers a request and counts it. `write` is called even if the client is gone.
+    #[inline]
+    pub(crate) fn reply(&mut self, asked: Asked, write: impl FnOnce(&mut Replies<'_>)) {
+        let Asked { conn, seq, stamp } = asked;
+        let statistics = &mut self.statistics;
+        let write = |replies: &mut Replies<'_>| {
+            write(replies);
+            if let Some(code) = replies.own_code() {
+                statistics.note_code(code);
+            }
+        };
+        let client = self
+            .clients
+            .touch(conn)
+            .filter(|client| !client.is_overfull());
+        let outcome = if let Some(client) = client {
+            let connection = &mut client.connection;
+            let before = connection.output_bytes();
+            let outcome = connection.reply(seq, write);
+            self.told_bytes += connection.output_bytes().saturating_sub(before) as u64;
+            if client.awaits == Some(seq) {
+                client.awaits = None;
+                client.profile.is_blocked = false;
+                if let Some(late) = client.late.take().filter(|late| !late.is_empty()) {
+                    connection.push(|replies| replies.encoded(&late.to_vec()));
+                }
+            }
+            if client.has_input || !client.held.is_empty() {
+                self.resumed.insert(conn);
+            }
+            outcome
+        } else {
+            let mut nobody = Replies::nobody();
+            write(&mut nobody);
+            nobody.outcome()
+        };
+        self.statistics.answered(stamp, outcome);
+        if !self.messages.unsent.is_empty() {
+            self.publish_unsent(asked, outcome == Outcome::Value);
+        }
+    }
+
+    pub(crate) fn reply_error(&mut self, asked: Asked, text: impl AsRef<[u8]>) {
+        self.reply(asked, |replies| replies.error_bytes(text.as_ref()));
+    }
+
+    /// Answers with OK, or with this error.
+    pub(crate) fn reply_ok(&mut self, asked: Asked, result: Result<(), &str>) {
+        match result {
+            Ok(()) => self.reply(asked, |replies| replies.ok()),
+            Err(text) => self.reply_error(asked, text),
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! What a front end is told at its start.
+
+use std::fmt;
+
+use crate::planted::Planted;
+
+/// The settings of a front end.
+#[derive(Clone, Default, Debug)]
+pub struct Config {
+    /// Where to look for the cluster first: `host:port` of nodes.
+    pub seeds: Vec<String>,
+    /// In a node, the address under which the cluster knows it; `None` in a router.
+    pub own_address: Option<String>,
+    /// The password of the default user, for clients and for the nodes alike; `None` for none.
+    pub password: Option<String>,
+    /// Who may open a link.
+    pub links: LinkKeys,
+    /// How long a tick is, in milliseconds.
+    pub tick_ms: u64,
+    /// How long a request may take before it is refused or its outcome is called unknown.
+    pub deadline_ticks: u64,
+    /// Whether transactions on keys of several slots are split, and are none then.
+    pub splits_transactions: bool,
+    /// The port that clients reach it on; of a node, the port for cluster clients.
+    pub port: u16,
+    /// The port of its HTTP interface. A router tells it to the nodes, so that they can show the router.
+    pub http_port: u16,
+    /// Its name for INFO: 40 hexadecimal digits.
+    pub run_id: String,
+    /// Its bug, in a build for tests.
+    pub planted: Planted,
+}
+
+/// What a front end needs to prove the cluster's secret, and to check the proofs of others.
+#[derive(Clone, Copy, Default)]
+pub struct LinkKeys {
+    /// Derived from the cluster's secret; `None` in a router that has only the password.
+    pub key: Option<[u8; 32]>,
+    /// Drawn at each start of a node, so that no challenge can be foreseen or comes twice.
+    pub salt: [u8; 32],
+    /// Whether a node refuses links that have only the password.
+    pub need_secret: bool,
+}
+
+impl fmt::Debug for LinkKeys {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("LinkKeys(..)")
+    }
+}

@@ -1,0 +1,65 @@
+//! The client front end of nodes and routers: events in, effects out; no socket, no clock.
+//!
+//! ```text
+//! client --bytes--> requests --+-- about the connection or the server: answered here
+//!                              +-- of a cluster client or a link -----------------> groups in this process
+//!                              +-- of a one-Redis client --> pieces, one a slot --> the same, or a link
+//! ```
+//!
+//! - `client`: the table of connections; `requests`: from bytes to a permitted request; `held`: requests that
+//!   cannot go on yet;
+//! - `local`, `info`, `settings`, `transaction`, `messages`, `scripts`, `monitor`, `slow`: the commands that
+//!   need no shard;
+//! - `route`: pieces, their order and their retries; gathering, sweeps, surveys, clients that wait for keys;
+//! - the two back ends: `groups` with its `wait_queue`, and `link`.
+//!
+//! A one-Redis client is promised this:
+//!
+//! - *Three outcomes.* A request is done; refused, which means that it did not happen; or unknown. What was
+//!   handed to a socket whose link then broke is unknown, unless it is a read or has a session: those are
+//!   sent again. Nothing else is sent twice, except after a refusal.
+//! - *Order.* Replies come in the order of the requests, and requests to one slot take effect in theirs.
+//!   Requests to different slots are on their way together.
+//! - *Whole walks.* DBSIZE, FLUSHALL and SCAN cover every slot, also those that move meanwhile.
+//! - *Waiting outlives failovers,* and no client waits for the request of another client.
+//!
+//! Split commands (MGET, MSET, DEL, UNLINK, EXISTS, TOUCH) are not one step over several slots. A front end
+//! keeps no state that another one would need.
+
+mod client;
+mod config;
+mod event;
+mod front;
+mod groups;
+mod held;
+mod info;
+pub mod limits;
+mod link;
+pub mod listeners;
+mod local;
+mod messages;
+mod monitor;
+pub mod planted;
+mod requests;
+mod route;
+mod router;
+mod scripts;
+mod settings;
+mod slow;
+mod statistics;
+pub mod status;
+mod transaction;
+mod wait_queue;
+
+pub use config::{Config, LinkKeys};
+pub use event::{Door, Effect, Event, LinkId, Process};
+pub use front::Front;
+pub use groups::{Admission, Groups, NO_PRIMARY, Order, Origin, ReplyTo, Request};
+pub use info::{human, put_lines};
+pub use link::map::{address, parse_slots};
+pub use router::Router;
+pub use statistics::Stamp;
+pub use status::Status;
+pub use wait_queue::is_nothing;
+
+const SYNTAX: &str = "ERR syntax error";

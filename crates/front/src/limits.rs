@@ -1,0 +1,160 @@
+//! Everything that could grow without bound, with its reason, and who is told "no" and how.
+//!
+//! Clients' connections are counted by the shell, which refuses those beyond its limit as Redis does.
+
+use kvorum_kv::limits::VALUE_BYTES_MAX;
+use kvorum_resp::InputLimits;
+
+/// What one request may be. A larger one is read, dropped and answered with an error.
+pub const INPUT_LIMITS: InputLimits = InputLimits {
+    args_max: 1024 * 1024,
+    bulk_bytes_max: VALUE_BYTES_MAX as u32,
+    request_bytes_max: 2 * VALUE_BYTES_MAX as u32,
+};
+
+/// Requests of a one-Redis client that are not answered. Beyond it the client's input is kept and
+/// its connection not read: TCP tells the client.
+pub const CLIENT_REQUESTS_MAX: u32 = 4096;
+
+/// Bytes of requests of one client that are not answered. Beyond it its connection is not read. One
+/// request may be larger than this; then it is the only one.
+pub const CLIENT_REQUEST_BYTES_MAX: usize = 4 << 20;
+
+/// Bytes of input that one client may have waiting behind its unanswered requests. Beyond it its connection
+/// is not read.
+pub const CLIENT_HELD_BYTES_MAX: usize = 1 << 20;
+
+/// Reply bytes waiting for one client. Beyond it its connection is not read.
+pub const OUTPUT_BYTES_PAUSE: usize = 1 << 20;
+
+pub use kvorum_resp::limits::OUTPUT_BYTES_MAX;
+
+/// Bytes of all requests that are not answered. Beyond it requests are refused with TRYAGAIN: they have not
+/// happened. Without it a front end whose nodes are away collects requests until it is out of memory.
+pub const REQUEST_BYTES_MAX: usize = 512 << 20;
+
+/// Bytes of keys that all requests for KEYS hold while they go from node to node. Beyond it one is refused
+/// with TRYAGAIN.
+pub const KEYS_BYTES_MAX: usize = 512 << 20;
+
+/// Bytes of answers to parts of reads that wait for other parts. Beyond it such reads are refused with
+/// TRYAGAIN.
+pub const GATHERED_BYTES_MAX: usize = 512 << 20;
+
+/// Requests on one link that are not answered. Beyond it they wait for their turn here, where they
+/// still can go to another node.
+pub const LINK_REQUESTS_MAX: usize = 8192;
+
+/// Bytes that a link's socket has not taken. Beyond it requests wait for their turn here.
+pub const LINK_BYTES_MAX: usize = 4 << 20;
+
+/// Bytes of one unfinished reply of a node. Beyond it the link is given up: it is more than a node lets
+/// anybody's output grow to.
+pub const REPLY_BYTES_MAX: usize = 512 << 20;
+
+/// Nodes that a front end talks to, their ports for replicas counted too. Beyond it addresses that it is
+/// sent to are not believed.
+pub const NODES_MAX: usize = 2048;
+
+/// Ticks between two questions for the map: ten a second, of all nodes together. Redirects bridge the gap.
+pub const MAP_TICKS_MIN: u64 = 10;
+
+/// Ticks after which the map is asked for again though nothing calls for it: a node that was added and owns
+/// nothing yet is known by then.
+pub const MAP_TICKS_MAX: u64 = 500;
+
+/// The same while a client waits for keys: if their primary fell silent, only the map says who has them now.
+pub const WAITS_MAP_TICKS: u64 = 100;
+
+/// Ticks after which a node is asked whether a client of which it said nothing still is queued there.
+/// What the client waits for hangs on one message of the node.
+pub const STILL_TICKS: u64 = 3000;
+
+/// Ticks between two questions whether the node is there that tells the router of messages.
+pub const EAR_PING_TICKS: u64 = 100;
+
+/// Ticks without an answer after which another node is listened to.
+pub const EAR_SILENCE_TICKS: u64 = 50;
+
+/// Bytes that may wait to be sent to one who listens when another message comes. Beyond it its connection is
+/// closed, as by Redis: what is said goes on, and nobody else should wait for one who does not read.
+pub const LISTENER_BYTES_MAX: usize = 32 << 20;
+
+/// Redirects that a request follows at once. After them it waits a little before each: two nodes that send
+/// it to each other know more a little later.
+pub const REDIRECTS_AT_ONCE: u32 = 3;
+
+/// The longest pause before a refused request is sent again, in ticks. The first is one tick, and each is
+/// twice the one before.
+pub const BACK_OFF_TICKS_MAX: u64 = 16;
+
+/// Ticks that a request which is at a node at its deadline may still wait for the answer, before its outcome
+/// is called unknown. A node that refuses does so at once; without this a request that is refused again and
+/// again, and so happens to be on its way at its deadline, would end as unknown.
+pub const ANSWER_GRACE_TICKS: u64 = 50;
+
+/// The longest pause before a node that does not answer is dialled again, in ticks; begins as above.
+pub const DIAL_TICKS_MAX: u64 = 50;
+
+/// Ticks without a word on a link that owes replies, after which it is given up. Longer than a node's own
+/// deadline, at which it answers whatever it has.
+pub const LINK_SILENCE_TICKS: u64 = 800;
+
+/// Ticks without a word on a link that owes replies, after which others are asked for the map: the node may
+/// be stopped. What is on the link stays there, but for reads of slots that have another owner by then.
+pub const LINK_DOUBT_TICKS: u64 = 50;
+
+/// Ticks that a request waits for what the nodes know. Then it is run without that.
+pub const SURVEY_TICKS_MAX: u64 = 100;
+
+/// Unknown scripts of one request that the nodes are asked for. The others count as unknown.
+pub const SURVEYED_SCRIPTS_MAX: usize = 1024;
+
+/// Ticks between two looks at the deadlines of pieces.
+pub const DEADLINE_LOOK_TICKS: u64 = 5;
+
+/// Ticks beyond the deadline of a request for which a router that is to end waits for its clients.
+pub const STOP_GRACE_TICKS: u64 = 100;
+
+/// Requests of one connection that wait for replies. Beyond it the connection is not read: TCP tells
+/// the client.
+pub const CONNECTION_REQUESTS_MAX: u32 = 16 << 10;
+
+/// Ticks within which a front end tries a client again that waits for keys, after it was told to. One that does
+/// not loses its place in the queue: others must not wait behind it.
+pub const COMES_AGAIN_TICKS: u64 = 20;
+
+/// Bytes of a message to those who listen, its channel included. A longer one is refused: every other node
+/// gets it as one frame.
+pub const MESSAGE_BYTES_MAX: usize = VALUE_BYTES_MAX;
+
+/// Reply bytes that wait on a link when no further read is answered there. Beyond
+/// [`OUTPUT_BYTES_MAX`] the link is closed, which all of its clients feel.
+pub const LINK_OUTPUT_BYTES_PAUSE: usize = 64 << 20;
+
+/// For how long a node has it noted what becomes of keys after another one has asked for it, in ticks: that
+/// asks every second.
+pub const KEY_EVENTS_TICKS: u64 = 300;
+
+/// Keys that one connection watches. Each is looked for among the others, and compared in one step with all
+/// of them when EXEC is applied. Beyond it WATCH is refused.
+pub const WATCHED_KEYS_MAX: usize = 4096;
+
+/// Bytes of the keys that one connection watches: they are kept for as long as the client likes. Beyond it
+/// WATCH is refused.
+pub const WATCHED_BYTES_MAX: usize = 1 << 20;
+
+/// Bytes of replies to commands of one transaction that are about no key. They are made when EXEC comes,
+/// and few bytes can ask for many of them. Beyond it EXEC is refused.
+pub const ANSWERS_BYTES_MAX: usize = 16 << 20;
+
+/// Bytes of a request that waits: it is kept for as long as its client likes. Beyond it the request is
+/// refused.
+pub const WAITING_BYTES_MAX: usize = 1 << 20;
+
+/// Bytes of key names in an error that says which keys are in doubt.
+pub const NAMED_KEYS_BYTES_MAX: usize = 4096;
+
+const _: () = assert!(OUTPUT_BYTES_PAUSE < OUTPUT_BYTES_MAX);
+const _: () = assert!(CLIENT_REQUEST_BYTES_MAX < REQUEST_BYTES_MAX);
+const _: () = assert!(LINK_DOUBT_TICKS < LINK_SILENCE_TICKS);

@@ -1,0 +1,147 @@
+//! How a router hears messages: over a link of its own it listens to all that its clients want, to each name
+//! once. Every node has every message, so any node will do.
+//!
+//! A client is told that it listens when the node has said so: what is published from then on comes to it. If
+//! the link breaks, another node is taken, and what is published meanwhile is missed.
+
+use std::collections::BTreeMap;
+
+use kvorum_resp::answer::Elements;
+
+use super::Awaited;
+use super::nodes::EAR;
+use crate::Front;
+use crate::limits::{EAR_PING_TICKS, EAR_SILENCE_TICKS};
+use crate::listeners::{Kind, Message};
+
+type Name = (Kind, Vec<u8>);
+
+#[derive(Default, Debug)]
+pub(crate) struct Ear {
+    /// What the node was asked to tell, each with its place among the subscriptions on this link.
+    names: BTreeMap<Name, u64>,
+    /// How many subscriptions were sent, and how many the node has confirmed.
+    asked: u64,
+    confirmed: u64,
+    /// A client waits for a confirmation until this tick at least.
+    wanted_until_tick: u64,
+    /// Whose turn it is to be listened to.
+    turn: usize,
+}
+
+impl Front {
+    /// Whether a node tells this router of all these names. It is asked for those that it does not.
+    pub(crate) fn hears_all<'a>(
+        &mut self,
+        kind: Kind,
+        names: impl Iterator<Item = &'a [u8]>,
+    ) -> bool {
+        self.ear.wanted_until_tick = self.now_tick + 1;
+        if !self.nodes[EAR].is_up() {
+            self.maybe_dial_ear();
+            return false;
+        }
+        let last = names.map(|name| self.hear((kind, name.to_vec()))).max();
+        last <= Some(self.ear.confirmed)
+    }
+
+    /// The place of a name's subscription, which is sent if it is new.
+    fn hear(&mut self, name: Name) -> u64 {
+        *self
+            .ear
+            .names
+            .entry(name)
+            .or_insert_with_key(|(kind, name)| {
+                self.nodes
+                    .touch(EAR)
+                    .say([kind.begins().as_bytes(), name].into_iter());
+                self.ear.asked += 1;
+                self.ear.asked
+            })
+    }
+
+    /// The link is up: the node is asked for everything.
+    pub(super) fn hear_anew(&mut self) {
+        (self.ear.names, self.ear.asked, self.ear.confirmed) = (BTreeMap::new(), 0, 0);
+        let names = self
+            .messages
+            .listeners
+            .all()
+            .map(|(kind, name)| (kind, name.to_vec()));
+        for name in names.collect::<Vec<_>>() {
+            self.hear(name);
+        }
+        self.retries_held = true;
+    }
+
+    /// Listens no more to those of these names that no client listens to.
+    pub(crate) fn stop_hearing(&mut self, names: impl IntoIterator<Item = Name>) {
+        for name in names {
+            if !self.messages.listeners.listens(name.0, &name.1)
+                && self.ear.names.remove(&name).is_some()
+                && self.nodes[EAR].is_up()
+            {
+                self.nodes
+                    .touch(EAR)
+                    .say([name.0.ends().as_bytes(), &name.1].into_iter());
+            }
+        }
+    }
+
+    /// The node pushes a message or a confirmation.
+    pub(super) fn heard(&mut self, word: &[u8], mut rest: Elements<'_>) -> Option<()> {
+        let name = rest.text()?;
+        let (kind, channel) = match word {
+            b"message" => (Kind::Channel, name),
+            b"smessage" => (Kind::Shard, name),
+            b"pmessage" => (Kind::Pattern, rest.text()?),
+            _ => {
+                self.ear.confirmed += u64::from(Kind::of(word)?.1);
+                self.retries_held = true;
+                return Some(());
+            }
+        };
+        let mut message = Message::new(channel, rest.text()?);
+        message.is_of_shard = kind == Kind::Shard;
+        let pattern = (kind == Kind::Pattern).then_some(name);
+        for conn in self.messages.listeners.of(kind, name) {
+            self.clients
+                .notice(conn, &mut self.counters.deaf, |replies| {
+                    message.tell(pattern, replies)
+                });
+        }
+        Some(())
+    }
+
+    fn maybe_dial_ear(&mut self) {
+        if self.nodes[EAR].may_dial(self.now_tick)
+            && let Some(node) = self.nodes.usable_node(self.ear.turn, self.now_tick)
+        {
+            self.ear.turn += 1;
+            self.nodes[EAR].node = node;
+            self.nodes.maybe_dial(EAR, self.now_tick);
+        }
+    }
+
+    /// Nothing is outstanding on the link, so the node is asked whether it is there.
+    pub(crate) fn tick_ear(&mut self) {
+        let now_tick = self.now_tick;
+        if !self.is_router() || self.messages.listeners.is_empty() && self.ear.names.is_empty() {
+            return;
+        }
+        if !self.nodes[EAR].is_up() {
+            self.maybe_dial_ear();
+        } else if self.nodes[EAR].is_silent(now_tick, EAR_SILENCE_TICKS) {
+            self.hang_up(EAR, "the node that is listened to says nothing");
+        } else if now_tick.is_multiple_of(EAR_PING_TICKS) {
+            self.nodes
+                .touch(EAR)
+                .put_text(&["PING"], Awaited::Nobody, now_tick);
+            // A client may have gone before its names were confirmed.
+            let listened: u64 = self.messages.listeners.totals().iter().sum();
+            if self.ear.wanted_until_tick < now_tick && self.ear.names.len() as u64 > listened {
+                self.stop_hearing(self.ear.names.keys().cloned().collect::<Vec<_>>());
+            }
+        }
+    }
+}

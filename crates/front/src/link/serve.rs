@@ -1,0 +1,185 @@
+//! A link at the node that takes it.
+//!
+//! ```text
+//! KVORUM.LINK CHALLENGE                        -> bytes that no other connection gets
+//! KVORUM.LINK NUMBERED|ORDERED proof [port]    -> OK; the proof is the MAC of the challenge
+//! KVORUM.LINK ROUTER [port]                    -> OK; with the password alone, answered in order
+//! on a link:
+//! KVORUM.LINK SCRIPTS hash ... | FORGET        -> the texts of scripts | OK
+//! KVORUM.LINK CALLS ON|OFF                     -> OK; pushes of what the link's scripts call
+//! KVORUM.AWAIT number [command ... | STILL]    -> a try of a waiter, a question, or its end
+//! ```
+//!
+//! The port is that of a router's HTTP interface. A link differs from a cluster client in three ways:
+//!
+//! - *It carries names,* and may name keys of several slots.
+//! - *Nothing is held.* A request that would wait for a primary is refused at once, and waits at its own
+//!   front end, from where it can still go to another node.
+//! - *Reads and writes have no order among each other.* The other front end keeps that of each client. To put
+//!   reads behind the unanswered writes of the link would send nearly all of them through the log.
+
+use std::collections::BTreeMap;
+
+use hmac::{Hmac, KeyInit, Mac};
+use kvorum_base::ConnId;
+use kvorum_resp::number::parse_integer;
+use kvorum_resp::{Replies, Version};
+use sha2::Sha256;
+
+use crate::client::handshake::same_bytes;
+use crate::held::Cause;
+use crate::requests::Call;
+use crate::{Front, Groups, Origin};
+
+/// The pushes on a link: a waiter is to be tried again; a script has called a command.
+pub(crate) const READY: &[u8] = b"kvorum.ready";
+pub(crate) const CALLED: &[u8] = b"kvorum.called";
+
+const NEEDS_SECRET: &str = "ERR this node takes links only with the cluster's secret (--links-need-secret): \
+    start the router with --secret-file";
+const WRONG_SECRET: &str = "ERR that is not the secret of this cluster: check --secret-file";
+
+pub(super) fn proof(key: &[u8; 32], challenge: &[u8]) -> [u8; 32] {
+    let mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
+    mac.chain_update(challenge).finalize().into_bytes().into()
+}
+
+impl Front {
+    /// KVORUM.LINK.
+    pub(crate) fn serve_link(&mut self, call: &Call<'_>) -> Result<(), Cause> {
+        let Call { asked, args, .. } = *call;
+        let (client, keys) = (&self.clients[asked.conn], self.config.links);
+        let challenge = proof(&keys.salt, &client.profile.serial.to_le_bytes());
+        let word = args.iter().nth(2).unwrap_or_default();
+        let is_proved = || {
+            keys.key
+                .is_some_and(|key| same_bytes(&proof(&key, &challenge), word))
+        };
+        match (
+            args.get(1).to_ascii_lowercase().as_slice(),
+            client.is_link(),
+        ) {
+            (b"challenge", _) => self.reply(asked, |replies| replies.bulk(&challenge)),
+            (b"router", _) if keys.need_secret => self.reply_error(asked, NEEDS_SECRET),
+            (b"router", _) => return self.open_link(call, Origin::OrderedLink, 2),
+            (b"ordered" | b"numbered", _) if !is_proved() => self.reply_error(asked, WRONG_SECRET),
+            (b"ordered", _) => return self.open_link(call, Origin::OrderedLink, 3),
+            (b"numbered", _) => return self.open_link(call, Origin::NumberedLink, 3),
+            (b"scripts", true) => {
+                let texts: Vec<_> = args
+                    .iter()
+                    .skip(2)
+                    .map(|hash| self.scripts.find(hash))
+                    .collect();
+                self.reply(asked, |replies| {
+                    replies.array(texts.len());
+                    texts.iter().for_each(|text| match text {
+                        Some(text) => replies.bulk(text),
+                        None => replies.null(),
+                    });
+                });
+            }
+            (b"forget", true) => {
+                self.scripts.forget();
+                self.reply_ok(asked, Ok(()));
+            }
+            (b"calls", true) => {
+                self.monitors
+                    .set_link(asked.conn, word.eq_ignore_ascii_case(b"on"));
+                self.reply_ok(asked, Ok(()));
+            }
+            _ => self.reply_error(
+                asked,
+                "ERR the kinds of link are ROUTER, ORDERED and NUMBERED",
+            ),
+        }
+        Ok(())
+    }
+
+    fn open_link(&mut self, call: &Call<'_>, origin: Origin, port_at: usize) -> Result<(), Cause> {
+        self.after_earlier(call.asked)?;
+        let port = call.args.iter().nth(port_at).map(parse_integer);
+        let port = port.map(|port| u16::try_from(port?).ok());
+        if port == Some(None) {
+            self.reply_error(
+                call.asked,
+                "ERR the port of a router's HTTP interface is a number",
+            );
+            return Ok(());
+        }
+        self.reply_ok(call.asked, Ok(()));
+        let client = &mut self.clients[call.asked.conn];
+        (client.origin, client.router_http) = (origin, port.flatten());
+        if origin == Origin::NumberedLink {
+            client.connection.number_replies();
+        }
+        Ok(())
+    }
+
+    /// KVORUM.AWAIT.
+    pub(crate) fn serve_await(&mut self, call: &Call<'_>, groups: &mut dyn Groups) {
+        let Call { asked, args, .. } = *call;
+        if !self.clients[asked.conn].is_link() {
+            return self.reply_error(
+                asked,
+                "ERR only a router waits for others: send the command itself",
+            );
+        }
+        let Some(number @ 0..) = parse_integer(args.get(1)) else {
+            return self.reply_error(asked, "ERR whoever waits has a number");
+        };
+        let (waiter, args) = ((asked.conn, number as u64), args.skip(2));
+        if args.is_empty() {
+            self.wait_queues.leave(waiter);
+            return self.reply_ok(asked, Ok(()));
+        }
+        if args.len() == 1 && args.get(0).eq_ignore_ascii_case(b"still") {
+            let waits = self.wait_queues.still_waits(waiter);
+            return self.reply(asked, |replies| replies.integer(waits.into()));
+        }
+        match kvorum_kv::find(args).and_then(|spec| Ok((spec, kvorum_kv::waits_ms(spec, args)?))) {
+            Ok((spec, Some(_))) => {
+                let mut call = Call {
+                    spec,
+                    args,
+                    ..*call
+                };
+                call.asked.stamp = self.statistics.stamp(spec);
+                self.wait_queues.enter(waiter, asked.seq, spec, args);
+                self.run_or_hold(&call, groups);
+            }
+            Ok((_, None)) => self.reply_error(asked, "ERR this command does not wait"),
+            Err(refusal) => self.reply_error(asked, refusal.text()),
+        }
+    }
+
+    /// Pushes a word and one value. A link of version 2 tells a push of version 3 from a reply.
+    pub(crate) fn push_on_link(
+        &mut self,
+        conn: ConnId,
+        word: &[u8],
+        value: impl FnOnce(&mut Replies<'_>),
+    ) {
+        if let Some(link) = self.clients.touch(conn) {
+            link.connection.push_in(Some(Version::Resp3), |replies| {
+                replies.push(2);
+                replies.bulk(word);
+                value(replies);
+            });
+        }
+    }
+
+    /// The routers that have links here, by the address of their HTTP interface, with how many links each has.
+    /// The host is that of the link, or a router could name any host.
+    pub(crate) fn routers(&self) -> Vec<(String, u64)> {
+        let mut found = BTreeMap::new();
+        for client in self.clients.iter() {
+            if let Some(port) = client.router_http
+                && let Some((host, _)) = client.profile.address.rsplit_once(':')
+            {
+                *found.entry(format!("{host}:{port}")).or_default() += 1;
+            }
+        }
+        found.into_iter().collect()
+    }
+}

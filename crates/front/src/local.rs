@@ -1,0 +1,189 @@
+//! Commands that the front end answers by itself.
+
+use kvorum_base::ConnId;
+use kvorum_kv::NodeCommand as Is;
+use kvorum_resp::{Args, Replies};
+
+use crate::client::{Asked, command, handshake, replay};
+use crate::held::Pause;
+use crate::requests::Call;
+use crate::{Door, Front, Groups, SYNTAX, listeners, slow};
+
+/// What a Redis that stands alone says to everything about clusters.
+pub(crate) const NO_CLUSTER: &str = "ERR This instance has cluster support disabled";
+const NO_WAIT: &str = "ERR WAIT is not known to a router: what was acknowledged is on the disks of a \
+    majority already";
+
+impl Front {
+    /// Runs such a command. Those named here change how the connection is answered, or have long replies.
+    pub(crate) fn run_local(&mut self, call: &Call<'_>, command: Is, groups: &mut dyn Groups) {
+        let Call {
+            asked, door, args, ..
+        } = *call;
+        let Asked { conn, seq, .. } = asked;
+        let (client, password) = (&mut self.clients[conn], self.config.password.as_deref());
+        match command {
+            Is::Ping if args.len() == 1 && !client.profile.only_listens() => {
+                self.reply(asked, |replies| replies.simple("PONG"))
+            }
+            Is::Hello => match handshake::hello(client, seq, password, args) {
+                Ok(()) => {
+                    let told = (client.profile.serial, client.profile.protocol);
+                    self.reply(asked, |replies| handshake::welcome(door, told, replies));
+                }
+                Err(text) => self.reply_error(asked, text),
+            },
+            Is::Auth => {
+                let result = handshake::auth(password, args);
+                let result = result.map(|()| client.connection.set_authenticated(true));
+                self.reply_ok(asked, result);
+            }
+            Is::Quit => {
+                client.connection.close_after(seq);
+                self.reply_ok(asked, Ok(()));
+            }
+            Is::Reset => {
+                handshake::reset(client, seq, password);
+                self.monitors.end(conn);
+                self.stop_listening(conn);
+                self.reply(asked, |replies| replies.simple("RESET"));
+            }
+            Is::ClientReply => {
+                let mode = command::reply_mode(args).ok_or(SYNTAX);
+                let result = mode.map(|mode| client.connection.set_reply_mode(seq, mode));
+                self.reply_ok(asked, result);
+            }
+            Is::ClusterSlots | Is::ClusterNodes | Is::ViewRead if door != Door::Redis => {
+                self.reply(asked, |replies| groups.answer(door, command, args, replies));
+            }
+            _ => {
+                let mut stored = Vec::new();
+                self.answer_local(call, command, groups, &mut Replies::stored(&mut stored));
+                if !self.spread_scripts(call, &stored, true) {
+                    self.reply(asked, |replies| replay(&stored, replies));
+                }
+            }
+        }
+    }
+
+    /// Runs one whose reply is not tied to its place in the connection: in a transaction too.
+    pub(crate) fn answer_local(
+        &mut self,
+        call: &Call<'_>,
+        command: Is,
+        groups: &mut dyn Groups,
+        replies: &mut Replies<'_>,
+    ) {
+        let (conn, door, args) = (call.asked.conn, call.door, call.args);
+        let client = &mut self.clients[conn];
+        let profile = &mut client.profile;
+        match command {
+            Is::Ping if profile.only_listens() => listeners::pong(args, replies),
+            Is::Ping => match args.len() {
+                1 => replies.simple("PONG"),
+                2 => replies.bulk(args.get(1)),
+                _ => replies.error("ERR wrong number of arguments for 'ping' command"),
+            },
+            Is::Select => command::select(profile, args, replies),
+            Is::Readonly | Is::Readwrite => {
+                client.is_readonly = command == Is::Readonly;
+                replies.ok();
+            }
+            Is::Monitor => {
+                self.monitors.begin(conn);
+                replies.ok();
+            }
+            Is::ClientId => replies.integer(profile.serial as i64),
+            Is::ClientGetname => command::getname(profile, replies),
+            Is::ClientSetname => command::setname(profile, args, replies),
+            Is::ClientSetinfo => command::setinfo(profile, args, replies),
+            Is::ClientInfo => replies.verbatim("txt", &(profile.line(self.now_tick) + "\n")),
+            Is::ClientList => {
+                command::list(self.clients.seen_at(door), self.now_tick, args, replies)
+            }
+            Is::ClientNoEvict | Is::ClientNoTouch => command::on_or_off(args, replies),
+            Is::ClientKill | Is::ClientUnblock | Is::ClientPause | Is::ClientUnpause => {
+                self.act_on_clients((conn, door), command, args, replies)
+            }
+            Is::Listen(command) => self.messages.listeners.answer(command, args, replies),
+            Is::Slow(command) => slow::answer(&mut self.statistics, command, args, replies),
+            Is::Script(command) => {
+                let findings = client.findings.as_ref();
+                let elsewhere = |hash: &[u8]| findings.is_some_and(|found| found.has_script(hash));
+                self.scripts.answer(command, args, elsewhere, replies);
+            }
+            Is::Info => replies.verbatim("txt", &self.info(call, groups)),
+            Is::ConfigGet => self.config_get(call, groups, replies),
+            Is::ConfigSet => self.config_set(call, groups, replies),
+            // Counters only grow, so that rates can be computed from them.
+            Is::ConfigResetstat | Is::Unwatch => replies.ok(),
+            Is::Time => {
+                let now = self.wall.get();
+                replies.array(2);
+                replies.bulk((now / 1000).to_string().as_bytes());
+                replies.bulk((now % 1000 * 1000).to_string().as_bytes());
+            }
+            Is::MemoryStats => self.memory_stats(door, groups, replies),
+            _ if door == Door::Redis => self.answer_as_one_redis(command, replies),
+            _ => groups.answer(door, command, args, replies),
+        }
+    }
+
+    fn act_on_clients(
+        &mut self,
+        (own, door): (ConnId, Door),
+        command: Is,
+        args: Args<'_>,
+        replies: &mut Replies<'_>,
+    ) {
+        match command {
+            Is::ClientKill => {
+                for conn in command::kill(own, self.clients.seen_at(door), args, replies) {
+                    self.kill(conn);
+                }
+            }
+            Is::ClientUnblock => match command::unblock(args) {
+                Ok((id, end)) => {
+                    let found = self
+                        .clients
+                        .seen_at(door)
+                        .find(|other| other.serial as i64 == id);
+                    let conn = found.map(|profile| profile.conn);
+                    replies.integer(conn.is_some_and(|conn| self.end_wait(conn, end)).into());
+                }
+                Err(text) => replies.error_bytes(&text),
+            },
+            Is::ClientPause => match command::pause(args) {
+                Ok((ms, paused)) => {
+                    self.pause
+                        .extend(self.now_tick, ms.div_ceil(self.config.tick_ms), paused);
+                    replies.ok();
+                }
+                Err(text) => replies.error(text),
+            },
+            _ => {
+                (self.pause, self.retries_held) = (Pause::default(), true);
+                replies.ok();
+            }
+        }
+    }
+
+    fn answer_as_one_redis(&self, command: Is, replies: &mut Replies<'_>) {
+        match command {
+            Is::Role => {
+                replies.array(3);
+                replies.bulk(b"master");
+                replies.integer(0);
+                replies.array(0);
+            }
+            // Every write that was acknowledged until now is on disks.
+            Is::Lastsave => replies.integer((self.wall.get() / 1000) as i64),
+            Is::Wait => replies.error(NO_WAIT),
+            Is::Link | Is::Await => {
+                replies.error("ERR this port takes no links: use a node's --listen port")
+            }
+            Is::ViewRead => replies.error("ERR views are an affair of the nodes: ask one of them"),
+            _ => replies.error(NO_CLUSTER),
+        }
+    }
+}

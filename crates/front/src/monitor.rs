@@ -1,0 +1,143 @@
+//! MONITOR: every request, and every command that a script calls, as a line for the clients that look on.
+//!
+//! A script runs at its shard. A front end with such a client has the nodes push these lines over its links.
+
+use std::collections::BTreeSet;
+use std::fmt::Write as _;
+
+use kvorum_base::{ConnId, UnixMillis};
+use kvorum_kv::command::spec::Flags;
+use kvorum_kv::{ScriptCall, Spec};
+use kvorum_resp::Args;
+
+use crate::link::serve::CALLED;
+use crate::{Door, Front, ReplyTo};
+
+/// Bytes of a word that are shown: a request can have megabytes, and each who looks on gets a copy.
+const WORD_BYTES_MAX: usize = 1024;
+
+/// Who looks on. They are few, and each costs every request a copy.
+#[derive(Default, Debug)]
+pub(crate) struct Monitors {
+    clients: BTreeSet<ConnId>,
+    /// The links that want to know what their scripts call.
+    links: BTreeSet<ConnId>,
+}
+
+impl Monitors {
+    pub(crate) fn has_clients(&self) -> bool {
+        !self.clients.is_empty()
+    }
+
+    pub(crate) fn begin(&mut self, conn: ConnId) {
+        self.clients.insert(conn);
+    }
+
+    pub(crate) fn end(&mut self, conn: ConnId) {
+        self.clients.remove(&conn);
+        self.links.remove(&conn);
+    }
+
+    pub(crate) fn set_link(&mut self, conn: ConnId, wants_calls: bool) {
+        self.links.remove(&conn);
+        self.links.extend(wants_calls.then_some(conn));
+    }
+}
+
+impl Front {
+    /// Shows a request, unless it is about the server or has a password in it.
+    #[inline]
+    pub(crate) fn show_request(&mut self, conn: ConnId, spec: &Spec, args: Args<'_>) {
+        if self.monitors.has_clients()
+            && !spec.flags.has(Flags::ADMIN)
+            && !spec.flags.has(Flags::NO_AUTH)
+        {
+            let profile = &self.clients[conn].profile;
+            let line = line(self.wall, profile.database, &profile.address, args.iter());
+            self.show(Some(conn), &line);
+        }
+    }
+
+    /// Whether the commands that scripts call are to be noted.
+    #[must_use]
+    pub fn wants_calls(&self) -> bool {
+        self.monitors.has_clients() || !self.monitors.links.is_empty()
+    }
+
+    /// Shows what the scripts of a request have called.
+    pub fn show_calls(&mut self, to: ReplyTo, calls: Vec<ScriptCall>) {
+        for (database, words) in calls {
+            let line = line(self.wall, database, "lua", words.iter().map(Vec::as_slice));
+            self.show(Some(to.conn), &line);
+            if self.monitors.links.contains(&to.conn) && !self.is_choked(to) {
+                self.push_on_link(to.conn, CALLED, |replies| replies.bulk(line.as_bytes()));
+            }
+        }
+    }
+
+    /// Shows a line to all but the client that it is of. One Redis has no links, and shows nothing of theirs.
+    pub(crate) fn show(&mut self, of: Option<ConnId>, line: &str) {
+        let sender = of.and_then(|conn| self.clients.get(conn));
+        let is_of_link = sender.is_some_and(|client| client.is_link());
+        for &conn in &self.monitors.clients {
+            if Some(conn) != of && !(is_of_link && self.clients[conn].profile.door == Door::Redis) {
+                self.clients
+                    .notice(conn, &mut self.counters.deaf, |replies| {
+                        replies.simple(line)
+                    });
+            }
+        }
+    }
+}
+
+/// The line of a command, as Redis writes it: when it came, from where, and its words.
+fn line<'a>(
+    now: UnixMillis,
+    database: u8,
+    from: &str,
+    words: impl Iterator<Item = &'a [u8]>,
+) -> String {
+    let (seconds, ms) = (now.get() / 1000, now.get() % 1000);
+    let mut line = format!("{seconds}.{ms:03}000 [{database} {from}]");
+    for word in words {
+        line.push_str(" \"");
+        for byte in &word[..word.len().min(WORD_BYTES_MAX)] {
+            match byte {
+                b'\\' | b'"' => line.extend(['\\', char::from(*byte)]),
+                b' '..=b'~' => line.push(char::from(*byte)),
+                b'\n' => line.push_str("\\n"),
+                b'\r' => line.push_str("\\r"),
+                b'\t' => line.push_str("\\t"),
+                0x07 => line.push_str("\\a"),
+                0x08 => line.push_str("\\b"),
+                _ => {
+                    let _ = write!(line, "\\x{byte:02x}");
+                }
+            }
+        }
+        line.push('"');
+        if word.len() > WORD_BYTES_MAX {
+            let _ = write!(line, "... ({} more bytes)", word.len() - WORD_BYTES_MAX);
+        }
+    }
+    line
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_is_one_line_whatever_is_in_it() {
+        let words: [&[u8]; 3] = [b"SET", b"a \"key\"", b"\\\r\n\0\xff"];
+        assert_eq!(
+            line(
+                UnixMillis(1_700_000_000_005),
+                0,
+                "10.0.0.1:5",
+                words.into_iter()
+            ),
+            r#"1700000000.005000 [0 10.0.0.1:5] "SET" "a \"key\"" "\\\r\n\x00\xff""#
+        );
+    }
+}

@@ -1,0 +1,240 @@
+//! From bytes to requests: is the command known, may this client send it, and who runs it?
+
+use kvorum_base::ConnId;
+use kvorum_kv::command::spec::{Flags, Group};
+use kvorum_kv::{Keys, NodeCommand, Run, Spec};
+use kvorum_resp::{Args, ArgsBuf, Request};
+
+use crate::client::Asked;
+use crate::held::Cause;
+use crate::limits::INPUT_LIMITS;
+use crate::{Door, Front, Groups, listeners};
+
+/// A request that its client may send, with names in the places of its keys.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Call<'a> {
+    pub(crate) asked: Asked,
+    pub(crate) door: Door,
+    pub(crate) spec: &'static Spec,
+    pub(crate) args: Args<'a>,
+    pub(crate) deadline_tick: u64,
+    pub(crate) was_held: bool,
+}
+
+impl Call<'_> {
+    /// The same request with another command in its place.
+    pub(crate) fn with<'a>(&self, spec: &'static Spec, args: &'a ArgsBuf) -> Call<'a> {
+        let args = args.as_args();
+        Call {
+            spec,
+            args,
+            ..*self
+        }
+    }
+}
+
+/// Whether a request is a line of HTTP that a web page can make a browser send, with commands behind
+/// it. As in Redis, such a connection ends without a word.
+fn is_http(name: &[u8]) -> bool {
+    name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:")
+}
+
+/// Whether a request is the first line of an HTTP request for the API.
+fn asks_for_api(args: Args<'_>) -> bool {
+    args.len() == 3 && args.get(1).starts_with(b"/api/") && args.get(2) == b"HTTP/1.1"
+}
+
+impl Front {
+    /// Runs all requests that these bytes complete, and keeps the bytes behind one that must wait.
+    pub(crate) fn run_requests(&mut self, conn: ConnId, mut data: &[u8], groups: &mut dyn Groups) {
+        let Some(client) = self.clients.touch(conn) else {
+            return;
+        };
+        client.profile.active_tick = self.now_tick;
+        let mut scratch = std::mem::take(&mut self.scratch);
+        while !data.is_empty() {
+            let client = &mut self.clients[conn];
+            if client.must_wait() || client.has_input {
+                client.has_input = true;
+                client.connection.hold(&mut data);
+                break;
+            }
+            let request =
+                (client.connection).next_request_or_reply(&INPUT_LIMITS, &mut data, &mut scratch);
+            let Some(request) = request.filter(|_| !client.is_overfull()) else {
+                break;
+            };
+            self.counters.commands += 1;
+            self.permit(conn, &request, groups);
+        }
+        self.scratch = scratch;
+    }
+
+    /// Refuses a request that is wrong or not allowed, and passes any other on.
+    #[inline]
+    fn permit(&mut self, conn: ConnId, request: &Request<'_>, groups: &mut dyn Groups) {
+        let Request { seq, args } = *request;
+        let spec = match kvorum_kv::find(args) {
+            Ok(spec) => spec,
+            Err(refusal) => return self.reject_unknown(conn, request, refusal.text()),
+        };
+        let stamp = self.statistics.stamp(spec);
+        let asked = Asked { conn, seq, stamp };
+        let client = &mut self.clients[conn];
+        if !client.connection.is_authenticated() && !spec.flags.has(Flags::NO_AUTH) {
+            return self.reject(asked, args, b"NOAUTH Authentication required.");
+        }
+        if client.profile.only_listens() && !listeners::may_send(spec) {
+            return self.reject(asked, args, listeners::only_listens(spec).as_bytes());
+        }
+        client.profile.last_command = spec.name;
+        let door = client.profile.door;
+        // A link carries names already.
+        let named = match client.is_link() {
+            true => Ok(None),
+            false => kvorum_kv::named(spec, args, client.profile.database),
+        };
+        self.show_request(conn, spec, args);
+        let named = match named {
+            Ok(named) => named,
+            Err(refusal) => return self.reject(asked, args, refusal.text()),
+        };
+        let call = Call {
+            asked,
+            door,
+            spec,
+            args: named.as_ref().map_or(args, ArgsBuf::as_args),
+            deadline_tick: self.now_tick + self.config.deadline_ticks,
+            was_held: false,
+        };
+        if let Err(cause) = self.prepare(&call, groups) {
+            self.hold_call(&call, cause);
+        }
+    }
+
+    #[cold]
+    fn reject_unknown(&mut self, conn: ConnId, request: &Request<'_>, text: &[u8]) {
+        let Request { seq, args } = *request;
+        let stamp = self.statistics.stamp_of_nothing();
+        let asked = Asked { conn, seq, stamp };
+        if is_http(args.get(0)) {
+            // Everything before it is answered; it and what is behind it are not.
+            self.clients[conn]
+                .connection
+                .close_after(seq.wrapping_sub(1));
+        } else if asks_for_api(args) && !self.is_router() {
+            // `kvorum ctl` and `--join` read the port from the end of this text.
+            let port = self.config.http_port;
+            let text = format!("ERR this port is for Redis clients; HTTP is on port {port}");
+            return self.reject(asked, args, text.as_bytes());
+        }
+        self.reject(asked, args, text);
+    }
+
+    /// Refuses a request before it is run. A transaction that is being queued does not survive that.
+    pub(crate) fn reject(&mut self, asked: Asked, args: Args<'_>, text: &[u8]) {
+        let client = &mut self.clients[asked.conn];
+        let mut text = text.to_vec();
+        if args.get(0).eq_ignore_ascii_case(b"exec") {
+            client.connection.take_transaction();
+            client.watched = Vec::new();
+            let why = text.strip_prefix(b"ERR ").unwrap_or(&text);
+            text = [b"EXECABORT Transaction discarded because of: ", why].concat();
+        } else if let Some(transaction) = client.connection.transaction() {
+            transaction.refuse();
+        }
+        (client.connection).reply(asked.seq, |replies| replies.error_bytes(&text));
+        self.statistics.rejected(asked.stamp, args, &text);
+    }
+
+    /// Finds the script that a request calls by its hash, then queues or runs the request.
+    #[inline]
+    pub(crate) fn prepare(
+        &mut self,
+        call: &Call<'_>,
+        groups: &mut dyn Groups,
+    ) -> Result<(), Cause> {
+        if call.door == Door::Redis {
+            self.survey(call)?;
+        }
+        let spelled_out = self.scripts.spelled_out(call.spec, call.args);
+        let spelled_out = spelled_out
+            .as_ref()
+            .map(|(spec, args)| call.with(spec, args));
+        let call = spelled_out.as_ref().unwrap_or(call);
+        let (client, spec) = (&mut self.clients[call.asked.conn], call.spec);
+        let is_run_at_once = matches!(spec.run, Run::Node(command) if command.ends_queueing());
+        if client.connection.transaction().is_some() && !is_run_at_once {
+            self.queue(call, groups);
+            return Ok(());
+        }
+        let may_publish =
+            || spec.is_message() || matches!(spec.group, Group::Scripting | Group::Transactions);
+        if client.profile.is_listening() && may_publish() {
+            // As in Redis, a client gets the reply before the message that it sent to itself.
+            (client.awaits, client.late) = (Some(call.asked.seq), Some(Box::default()));
+        }
+        self.run_or_hold(call, groups);
+        Ok(())
+    }
+
+    #[inline]
+    pub(crate) fn run_or_hold(&mut self, call: &Call<'_>, groups: &mut dyn Groups) {
+        if let Err(cause) = self.run(call, groups) {
+            self.hold_call(call, cause);
+        }
+    }
+
+    /// Runs a request, or says why it must wait; then nothing of it has happened.
+    pub(crate) fn run(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Result<(), Cause> {
+        let Call {
+            asked, spec, args, ..
+        } = *call;
+        if self.pause.holds(spec, self.now_tick) && !self.clients[asked.conn].is_link() {
+            return Err(Cause::Pause);
+        }
+        match spec.run {
+            Run::Read(_) | Run::Long(_) | Run::Write { .. } => {
+                return self.run_on_keys(call, groups);
+            }
+            Run::Pure(run) => self.reply(asked, |replies| run(args, replies)),
+            Run::Node(command) if command.is_of_transactions() => {
+                return self.transact(call, command, groups);
+            }
+            Run::Node(NodeCommand::Listen(command)) => return self.listen(call, command, groups),
+            Run::Node(NodeCommand::Link) if call.door != Door::Redis => {
+                return self.serve_link(call);
+            }
+            Run::Node(NodeCommand::Await) if call.door != Door::Redis => {
+                self.serve_await(call, groups)
+            }
+            Run::Node(NodeCommand::Wait) if call.door != Door::Redis => {
+                return self.submit(call, groups);
+            }
+            Run::Node(command) => self.run_local(call, command, groups),
+            Run::Container => unreachable!("{} was found without a subcommand", spec.name),
+        }
+        Ok(())
+    }
+
+    #[inline]
+    fn run_on_keys(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Result<(), Cause> {
+        if call.spec.waits.is_some() && !self.clients[call.asked.conn].is_link() {
+            match kvorum_kv::waits_ms(call.spec, call.args) {
+                Ok(None) => {}
+                Ok(Some(ms)) => return self.wait_for_keys(call, ms),
+                Err(refusal) => {
+                    self.reply_error(call.asked, refusal.text());
+                    return Ok(());
+                }
+            }
+        }
+        if call.spec.keys == Keys::Transaction && self.run_with_messages(call, groups)? {
+            return Ok(());
+        }
+        match call.door {
+            Door::Redis => self.route(call),
+            Door::Primary | Door::Replica => self.submit(call, groups),
+        }
+    }
+}

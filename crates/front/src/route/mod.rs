@@ -1,0 +1,103 @@
+//! Requests that the front end brings to their shards itself, as pieces: one for each slot.
+//!
+//! All requests of one-Redis clients go this way. Of a cluster client only those do whose answer is not simply
+//! passed on: WATCH, waits and sweeps. Its pieces stay in this process, and it gets their redirects.
+
+pub(crate) mod answers;
+pub(crate) mod gather;
+pub(crate) mod pieces;
+mod reply;
+mod scatter;
+mod sending;
+pub(crate) mod survey;
+pub(crate) mod sweeps;
+pub(crate) mod waits;
+
+use kvorum_base::slot::slot_of;
+use kvorum_base::{Slot, SlotSet};
+use kvorum_kv::{CrossSlot, Keys, keys_of, slot_of_keys};
+
+use crate::held::Cause;
+use crate::limits::REQUEST_BYTES_MAX;
+use crate::requests::Call;
+use crate::{Door, Front};
+use gather::{Kind, merge_of, split};
+use pieces::{Class, Owner, Piece};
+
+const FULL: &[u8] = b"TRYAGAIN too many requests wait in this router; nothing was done";
+const OF_NODES: &str =
+    "ERR slots and views are an affair of the nodes: ask one of them, or all of this router";
+
+impl Front {
+    /// Sends a one-Redis client's command to the owners of its keys.
+    pub(crate) fn route(&mut self, call: &Call<'_>) -> Result<(), Cause> {
+        let Call {
+            asked, spec, args, ..
+        } = *call;
+        let names_slots = || {
+            kvorum_kv::swept_slots(spec, args).is_some()
+                || kvorum_kv::named_view(spec, args).is_some()
+        };
+        match slot_of_keys(keys_of(spec, args)) {
+            Ok(None) if sweeps::is_sweep(spec) => return self.sweep(call, SlotSet::all()),
+            Ok(None) if names_slots() => self.reply_error(asked, OF_NODES),
+            _ if self.pieces.bytes() + args.payload_bytes() > REQUEST_BYTES_MAX => {
+                self.reply_error(asked, FULL)
+            }
+            // A command without keys goes to the first slot.
+            Ok(slot) => self.send(call, slot.unwrap_or_default(), Owner::Client),
+            Err(CrossSlot) => return self.route_over_slots(call),
+        }
+        Ok(())
+    }
+
+    /// Splits a command whose keys lie in several slots. One that must be one step goes to a node as it is,
+    /// which runs it if one shard has all slots.
+    fn route_over_slots(&mut self, call: &Call<'_>) -> Result<(), Cause> {
+        let Call { spec, args, .. } = *call;
+        if spec.keys == Keys::Transaction
+            && self.config.splits_transactions
+            && let Some((parts, from)) = scatter::scatter(args)
+        {
+            self.gather(call, Kind::Scattered(from), parts);
+        } else if let Some(how) = merge_of(spec) {
+            match spec
+                .is_write()
+                .then(|| kvorum_kv::resolve(spec, args, &mut Vec::new()))
+            {
+                Some(Err(refusal)) => self.reply_error(call.asked, refusal.text()),
+                _ => self.gather(call, Kind::Split(how), split(spec, args)),
+            }
+        } else {
+            let slot = self.go_alone(call)?;
+            self.send(call, slot, Owner::Client);
+        }
+        Ok(())
+    }
+
+    /// Keeps a client's later requests back until this one is answered, and gives the slot of its first key.
+    /// It waits for the earlier ones, unless the queue of that slot keeps it behind all that it concerns.
+    pub(crate) fn go_alone(&mut self, call: &Call<'_>) -> Result<Slot, Cause> {
+        let keys = || keys_of(call.spec, call.args);
+        if call.door != Door::Redis || !matches!(slot_of_keys(keys()), Ok(Some(_))) {
+            self.after_earlier(call.asked)?;
+        }
+        self.clients[call.asked.conn].awaits = Some(call.asked.seq);
+        Ok(keys().next().map(slot_of).unwrap_or_default())
+    }
+
+    /// Puts a piece at the end of the queue of its client and slot.
+    pub(crate) fn send(&mut self, call: &Call<'_>, slot: Slot, owner: Owner) {
+        let mut piece = Piece::new(call, slot, owner);
+        if let Some(client) = self.clients.get_mut(call.asked.conn) {
+            client.request_bytes += piece.args.memory_bytes();
+            // The others are read here, in version 2.
+            if !matches!(owner, Owner::Sweep | Owner::Survey(_)) {
+                piece.version = client.connection.version(call.asked.seq);
+            }
+            let is_passed_on = matches!(owner, Owner::Client | Owner::Part(_));
+            piece.at_replica = client.is_readonly && piece.class == Class::Read && is_passed_on;
+        }
+        self.pieces.push(piece);
+    }
+}

@@ -1,0 +1,131 @@
+//! Which back end a piece goes to, and how it gets there.
+
+use super::answers::Answer;
+use super::pieces::{Owner, PieceId, Stage, Via};
+use crate::client::Asked;
+use crate::link::{Awaited, Way};
+use crate::planted::Bug;
+use crate::{Admission, Door, Front, Groups, NO_PRIMARY, Origin, ReplyTo};
+
+impl Front {
+    /// Sends every piece that its queue lets go.
+    pub(crate) fn send_due(&mut self, groups: &mut dyn Groups) {
+        while let Some(first) = self.pieces.next_due() {
+            let mut next = Some(first);
+            while let Some(id) = next {
+                next = self.maybe_send(id, groups);
+            }
+        }
+    }
+
+    /// Sends a piece if it may go, and then names the one behind it.
+    fn maybe_send(&mut self, id: PieceId, groups: &mut dyn Groups) -> Option<PieceId> {
+        let piece = self
+            .pieces
+            .get(id)
+            .filter(|piece| piece.stage == Stage::Queued)?;
+        let overtakes = self.config.planted.has(Bug::WriteOvertakesParked);
+        let ahead = match piece.before.map(|before| &self.pieces[before]) {
+            None => None,
+            Some(before) if overtakes && matches!(before.stage, Stage::Parked(_)) => None,
+            Some(before) if before.is_quick_read() && piece.is_quick_read() => Some(before.via()?),
+            Some(_) => return None,
+        };
+        let (behind, owner) = (piece.behind, piece.owner);
+        let is_useless = matches!(owner, Owner::Wait(_)) || piece.spec.is_read();
+        if is_useless && self.clients.get(piece.asked.conn).is_none() {
+            self.finish(id, &Answer::Refused(b"ERR the client has gone"));
+            return None;
+        }
+        match self.back_end_for(id, ahead, groups) {
+            via if ahead.is_some() && via.as_ref().ok() != ahead.as_ref() => return None,
+            Ok(Via::Groups) => self.send_to_groups(id, groups),
+            Ok(via @ Via::Link(link)) => {
+                let ticket = self.pieces.attempt(id, via);
+                self.nodes[link.index].backlog.push_back(ticket);
+                self.pump_link(link.index);
+            }
+            Err(text) if matches!(owner, Owner::Survey(_)) => {
+                self.finish(id, &Answer::Refused(text.as_bytes()))
+            }
+            Err(text) => self.try_later(id, text.as_bytes()),
+        }
+        behind
+    }
+
+    /// `Err`: why there is none now.
+    fn back_end_for(
+        &mut self,
+        id: PieceId,
+        ahead: Option<Via>,
+        groups: &dyn Groups,
+    ) -> Result<Via, String> {
+        let (piece, now_tick) = (&self.pieces[id], self.now_tick);
+        let kind = (Way::of(piece.spec), piece.version);
+        if let Owner::Survey(node) = piece.owner {
+            return self.nodes.link_to(node, kind, now_tick).map(Via::Link);
+        }
+        if piece.door != Door::Redis {
+            return Ok(Via::Groups);
+        }
+        if piece.at_replica
+            && let Some(link) = self.nodes.replica_link(piece.slot, kind, ahead, now_tick)
+        {
+            self.counters.at_replicas += u64::from(ahead.is_none());
+            return Ok(Via::Link(link));
+        }
+        if groups.leads(piece.slot) {
+            return Ok(Via::Groups);
+        }
+        match self.nodes.to_ask(piece.slot)? {
+            node if Some(node) == self.nodes.own => Ok(Via::Groups),
+            node => self.nodes.link_to(node, kind, now_tick).map(Via::Link),
+        }
+    }
+
+    fn send_to_groups(&mut self, id: PieceId, groups: &mut dyn Groups) {
+        let ticket = self.pieces.attempt(id, Via::Groups);
+        let seq = self.pieces.at_groups.push(ticket);
+        let piece = &mut self.pieces[id];
+        let args = std::mem::take(&mut piece.args);
+        let call = piece.call(&args);
+        let to = ReplyTo::new(Asked { seq, ..call.asked }, Origin::Piece);
+        if let Owner::Wait(number) = piece.owner {
+            self.wait_queues
+                .enter((to.conn, number), seq, call.spec, call.args);
+        }
+        let (admission, door) = (self.admit(to, &call, groups), call.door);
+        self.pieces[id].args = args;
+        match admission {
+            Admission::Taken => {}
+            Admission::Refused(text) => self.refuse(to, &text),
+            Admission::Later(text, _) if door == Door::Redis => self.refuse(to, text.as_bytes()),
+            Admission::Later(..) => self.refuse(to, NO_PRIMARY.as_bytes()),
+            Admission::Answered(_) | Admission::Spread(_) => {
+                unreachable!("a piece is about all keys")
+            }
+        }
+    }
+
+    /// Puts on a link what waits for it, as far as it has room.
+    pub(crate) fn pump_link(&mut self, index: u32) {
+        let link = self.nodes.touch(index);
+        while link.has_room()
+            && let Some(ticket) = link.backlog.pop_front()
+        {
+            let Some(piece) = self.pieces.holder(ticket) else {
+                continue;
+            };
+            let (via, is_handed) = (Via::Link(link.id), true);
+            piece.stage = Stage::Sent { via, is_handed };
+            link.ask_for_calls(self.monitors.has_clients(), self.now_tick);
+            let (words, awaited) = (piece.args.as_args().iter(), Awaited::Piece(ticket));
+            if let Owner::Wait(number) = piece.owner {
+                link.put_await(number, words, awaited, self.now_tick);
+            } else {
+                link.put(words, awaited, self.now_tick);
+            }
+            self.counters.sent += 1;
+        }
+    }
+}

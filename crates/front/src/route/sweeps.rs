@@ -1,0 +1,307 @@
+//! DBSIZE, FLUSHALL, SCAN, KEYS, RANDOMKEY, INFO about keys: requests over many shards, slot by slot.
+//!
+//! To ask every shard for its part is wrong while slots move: B says that it holds nothing of slot s, which
+//! is staged there; s changes hands; A flushes what it has left. Both said OK, and s is full. So slots are
+//! counted here, and not shards: the owner of the first slot that is left is asked about all that are left
+//! (`KVORUM.SLOTS`), and says which of them it covered. A sealed slot is waited for, as by any request.
+//!
+//! A one-Redis client's sweep is about all slots. A cluster client's is about those of the shards that its
+//! port stands for; a read begins anew if one of them leaves.
+//!
+//! A cursor is a slot and a position in it, the same on every owner. A sweep begins when the client's earlier
+//! requests are answered, and its later ones wait.
+
+use std::collections::BTreeMap;
+
+use kvorum_base::name::{by_sign, sign_of};
+use kvorum_base::slot::SLOT_COUNT;
+use kvorum_base::{Prng, Slot, SlotSet};
+use kvorum_kv::{KEYS_REPLY_BYTES_MAX, Spec, TOO_MANY_KEYS, cursor_of, slot_of_cursor};
+use kvorum_resp::answer::Elements;
+use kvorum_resp::number::parse_integer;
+use kvorum_resp::{Args, ArgsBuf, Replies};
+
+use super::FULL;
+use super::answers::Answer;
+use super::pieces::{Owner, Piece};
+use crate::held::Cause;
+use crate::limits::KEYS_BYTES_MAX;
+use crate::planted::Bug;
+use crate::requests::Call;
+use crate::{Door, Front};
+
+const MALFORMED: &[u8] = b"ERR a node does not say which slots it covered, or how to go on";
+
+/// What is done with the keys.
+#[derive(Debug)]
+enum Kind {
+    Count,
+    /// INFO: the keys counted so far, by database.
+    Databases(BTreeMap<i64, i64>),
+    Flush {
+        is_begun: bool,
+    },
+    Keys,
+    Random {
+        drawn: Option<Vec<u8>>,
+    },
+    Scan {
+        cursor: u64,
+    },
+}
+
+#[derive(Debug)]
+pub(crate) struct Sweep {
+    kind: Kind,
+    /// The client's request.
+    spec: &'static Spec,
+    args: ArgsBuf,
+    /// The slots that are not covered yet.
+    left: SlotSet,
+    /// How many keys were counted or found, and those that were found as the client gets them.
+    count: u64,
+    found: Vec<u8>,
+}
+
+/// Whether a command is one of these.
+pub(super) fn is_sweep(spec: &Spec) -> bool {
+    matches!(
+        spec.name,
+        "dbsize" | "flushall" | "flushdb" | "scan" | "keys" | "randomkey"
+    )
+}
+
+fn parse_cursor(text: &[u8]) -> Option<u64> {
+    std::str::from_utf8(text).ok()?.parse().ok()
+}
+
+impl Kind {
+    /// What a request wants; `Err` is the reply to a wrong one. The shards look at the options of SCAN.
+    fn of(spec: &Spec, args: Args<'_>) -> Result<Self, Vec<u8>> {
+        Ok(match spec.name {
+            "dbsize" => Self::Count,
+            "keys" => Self::Keys,
+            "randomkey" => Self::Random { drawn: None },
+            "scan" => Self::Scan {
+                cursor: parse_cursor(args.get(1)).ok_or("ERR invalid cursor")?,
+            },
+            "flushall" | "flushdb" => {
+                kvorum_kv::resolve(spec, args, &mut Vec::new())
+                    .map_err(|refusal| refusal.text().to_vec())?;
+                Self::Flush { is_begun: false }
+            }
+            other => unreachable!("{other} is not about all keys"),
+        })
+    }
+}
+
+impl Sweep {
+    /// The next question, and the slot whose owner gets it; `None` if no slot is left.
+    fn question(&self, chance: &mut Prng) -> Option<(Slot, ArgsBuf)> {
+        let (args, first) = (self.args.as_args(), self.left.next_from(0)?);
+        let database = sign_of(by_sign(args.get(args.len() - 1)).unwrap_or(0));
+        let chance = chance.next_u64().to_string();
+        let head: &[&[u8]] = match self.kind {
+            Kind::Count => &[b"COUNT", &database],
+            Kind::Databases(_) => &[b"DATABASES"],
+            Kind::Flush { .. } if self.spec.name == "flushdb" => &[b"FLUSH", &database],
+            Kind::Flush { .. } => &[b"FLUSH"],
+            Kind::Keys => &[b"KEYS", args.get(1)],
+            Kind::Random { .. } => &[b"RANDOM", chance.as_bytes(), &database],
+            Kind::Scan { .. } => &[b"SCAN"],
+        };
+        let mut words: ArgsBuf = [&b"KVORUM.SLOTS"[..]].iter().chain(head).collect();
+        if let Kind::Scan { cursor } = self.kind {
+            let slot = slot_of_cursor(cursor);
+            for number in [slot.get().into(), u64::from(SLOT_COUNT - 1), cursor] {
+                words.push(number.to_string().as_bytes());
+            }
+            args.iter().skip(2).for_each(|option| words.push(option));
+            return Some((slot, words));
+        }
+        for slot in self.left.runs().flat_map(<[u16; 2]>::from) {
+            words.push(slot.to_string().as_bytes());
+        }
+        Some((first, words))
+    }
+
+    /// Adds a shard's reply: the runs of slots that it covered, and its result. `None` if it is malformed.
+    fn add(&mut self, reply: &[u8], chance: &mut Prng, has_time: bool) -> Option<()> {
+        let (mut result, mut last) = (Elements::new(reply), 0);
+        result.array().filter(|len| *len == 2)?;
+        for _ in 0..result.array().filter(|runs| *runs > 0)? {
+            result.array().filter(|len| *len == 2)?;
+            let first = u16::try_from(result.integer()?).ok()?;
+            last = u16::try_from(result.integer()?)
+                .ok()
+                .filter(|last| (first..SLOT_COUNT).contains(last))?;
+            for slot in first..=last {
+                self.left.remove(Slot(slot));
+            }
+        }
+        match &mut self.kind {
+            Kind::Count => self.count += u64::try_from(result.integer()?).ok()?,
+            Kind::Databases(keys) => {
+                for _ in 0..result.array()? / 2 {
+                    let database = result.integer()?;
+                    *keys.entry(database).or_default() += result.integer()?;
+                }
+            }
+            Kind::Flush { is_begun } => *is_begun = true,
+            Kind::Keys => {
+                self.count += result.array()? as u64;
+                self.found.extend_from_slice(result.rest());
+            }
+            Kind::Random { drawn } => {
+                result.array()?;
+                let more = u64::try_from(result.integer()?).ok()?;
+                // Each part takes the place of those before it as often as it has a part in all keys.
+                if let Some(key) = result.text().filter(|_| more > 0) {
+                    self.count += more;
+                    if chance.below(self.count) < more {
+                        *drawn = Some(key.to_vec());
+                    }
+                }
+            }
+            Kind::Scan { cursor } => {
+                result.array()?;
+                *cursor = parse_cursor(result.text()?)?;
+                self.count += result.array()? as u64;
+                self.found.extend_from_slice(result.rest());
+                let is_between_shards = *cursor == 0 && last + 1 < SLOT_COUNT;
+                if is_between_shards {
+                    *cursor = cursor_of(Slot(last + 1));
+                }
+                // Where slots of several shards alternate, the client need not ask for each stretch.
+                if !(is_between_shards && has_time && self.count < wanted(self.args.as_args())) {
+                    self.left = SlotSet::none();
+                }
+            }
+        }
+        Some(())
+    }
+
+    fn reply(&self, replies: &mut Replies<'_>) {
+        let keys = || [format!("*{}\r\n", self.count).as_bytes(), &self.found].concat();
+        match &self.kind {
+            Kind::Count | Kind::Databases(_) => replies.integer(self.count as i64),
+            Kind::Flush { .. } => replies.ok(),
+            Kind::Keys => replies.encoded(&keys()),
+            Kind::Random { drawn: Some(key) } => replies.bulk(key),
+            Kind::Random { drawn: None } => replies.null(),
+            Kind::Scan { cursor } => {
+                replies.array(2);
+                replies.bulk(cursor.to_string().as_bytes());
+                replies.encoded(&keys());
+            }
+        }
+    }
+}
+
+/// How many keys a call of SCAN is to find, if there are as many.
+fn wanted(args: Args<'_>) -> u64 {
+    const DEFAULT: u64 = 10;
+    let mut values = (3..args.len()).step_by(2);
+    let at = values.rfind(|at| args.get(at - 1).eq_ignore_ascii_case(b"count"));
+    let count = at.and_then(|at| parse_integer(args.get(at)));
+    count.map_or(DEFAULT, i64::unsigned_abs)
+}
+
+impl Front {
+    /// Takes in a request about all keys of these slots.
+    pub(crate) fn sweep(&mut self, call: &Call<'_>, slots: SlotSet) -> Result<(), Cause> {
+        match Kind::of(call.spec, call.args) {
+            Ok(kind) => {
+                self.go_alone(call)?;
+                self.begin_sweep(call, kind, slots);
+            }
+            Err(text) => self.reply_error(call.asked, text),
+        }
+        Ok(())
+    }
+
+    /// Counts the keys of all databases, for a survey.
+    pub(super) fn count_databases(&mut self, call: &Call<'_>) {
+        self.begin_sweep(call, Kind::Databases(BTreeMap::new()), SlotSet::all());
+    }
+
+    fn begin_sweep(&mut self, call: &Call<'_>, kind: Kind, left: SlotSet) {
+        self.counters.sweeps += 1;
+        let sweep = Sweep {
+            kind,
+            spec: call.spec,
+            args: call.args.into(),
+            left,
+            count: 0,
+            found: Vec::new(),
+        };
+        self.ask_next(call, sweep);
+    }
+
+    /// Asks the owner of the first slot that is left, or answers the client.
+    fn ask_next(&mut self, call: &Call<'_>, sweep: Sweep) {
+        let others = self.sweeps.values().map(|sweep| sweep.found.len());
+        if matches!(sweep.kind, Kind::Keys) && sweep.found.len() > KEYS_REPLY_BYTES_MAX {
+            self.reply_error(call.asked, TOO_MANY_KEYS);
+        } else if matches!(sweep.kind, Kind::Keys) && others.sum::<usize>() > KEYS_BYTES_MAX {
+            self.reply_error(call.asked, FULL);
+        } else if let Some((slot, words)) = sweep.question(&mut self.chance) {
+            self.sweeps.insert(call.asked.conn, sweep);
+            self.ask(call, &words, slot, Owner::Sweep);
+        } else if let Kind::Databases(keys) = sweep.kind {
+            self.found(call.asked, |findings| findings.keys = Some(keys));
+        } else {
+            self.reply(call.asked, |replies| sweep.reply(replies));
+        }
+    }
+
+    /// A shard has answered for some slots.
+    pub(super) fn sweep_answered(&mut self, piece: &Piece, answer: &Answer<'_>) {
+        let mut call = piece.call(&piece.args);
+        let mut sweep = self
+            .sweeps
+            .remove(&call.asked.conn)
+            .expect("the sweep of a piece");
+        let has_time = self.now_tick + self.config.deadline_ticks / 2 < call.deadline_tick;
+        let add = |reply| {
+            sweep
+                .add(reply, &mut self.chance, has_time)
+                .ok_or(MALFORMED)
+        };
+        if let Err(text) = answer.value().and_then(add) {
+            return self.sweep_failed(&call, &sweep, text);
+        }
+        if self.config.planted.has(Bug::MovingSlotMissed) {
+            let (map, slots) = (&self.nodes.map, (0..SLOT_COUNT).map(Slot));
+            for slot in slots.filter(|slot| map.owner(*slot) == map.owner(piece.slot)) {
+                sweep.left.remove(slot);
+            }
+        }
+        // One database among others is removed in as many steps as it takes.
+        if matches!(sweep.kind, Kind::Flush { .. }) || call.door != Door::Redis {
+            call.deadline_tick = self.now_tick + self.config.deadline_ticks;
+        }
+        self.ask_next(&call, sweep);
+    }
+
+    fn sweep_failed(&mut self, call: &Call<'_>, sweep: &Sweep, text: &[u8]) {
+        match sweep.kind {
+            Kind::Databases(_) => self.found(call.asked, |_| {}),
+            Kind::Flush { is_begun: true } if !text.starts_with(b"UNKNOWN") => {
+                let runs = sweep.left.runs().take(64);
+                let runs: Vec<_> = runs
+                    .map(|(first, last)| format!("{first}-{last}"))
+                    .collect();
+                let (runs, why) = (runs.join(" "), String::from_utf8_lossy(text));
+                let text = format!(
+                    "UNKNOWN the keys of some slots were removed; not of the slots {runs}: {why}"
+                );
+                self.reply_error(call.asked, text);
+            }
+            _ if text.starts_with(b"MOVED") && self.now_tick < call.deadline_tick => {
+                self.hold_call(&call.with(sweep.spec, &sweep.args), Cause::Group(0));
+            }
+            _ => self.reply_error(call.asked, text),
+        }
+    }
+}

@@ -1,0 +1,283 @@
+//! Clients that wait for keys: BLPOP and the like.
+//!
+//! No request waits at a back end. The front end has the command tried under a number. A primary that finds
+//! nothing says so at once and keeps the number in the wait queues of the keys ([`crate::wait_queue`]). When
+//! there is something it says the number, and the front end has the command tried again.
+//!
+//! So between two tries nothing can have happened: a link that breaks, or a primary that falls, is only a
+//! reason to try elsewhere. A try is a write like any other; if its link breaks before it is answered, its
+//! outcome is unknown. What was popped for a client just when it went is lost; BLMOVE keeps it.
+//!
+//! A primary that falls silent never says the number. So the map is asked for more often while a client
+//! waits, and now and then a node is asked whether its waiters are still queued.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kvorum_base::{ConnId, Slot};
+use kvorum_kv::Spec;
+use kvorum_resp::{ArgsBuf, Replies};
+
+use super::answers::Answer;
+use super::pieces::{Owner, Piece, Via};
+use crate::client::Asked;
+use crate::held::Cause;
+use crate::limits::{STILL_TICKS, WAITING_BYTES_MAX, WAITS_MAP_TICKS};
+use crate::link::Awaited;
+use crate::requests::Call;
+use crate::wait_queue::waits_on;
+use crate::{Door, Front};
+
+const TOO_LONG: &str = "ERR a request that waits for keys has at most 1048576 bytes";
+const _: () = assert!(WAITING_BYTES_MAX == 1_048_576, "the text says so");
+
+/// Why a client waits no more though there was nothing.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum End {
+    /// It has waited for as long as it wanted, or as if it had.
+    TimeOver,
+    /// Another client said so, and wants it to see that.
+    Unblocked,
+}
+
+impl End {
+    fn reply(self, replies: &mut Replies<'_>) {
+        match self {
+            Self::TimeOver => replies.null_array(),
+            Self::Unblocked => replies.error("UNBLOCKED client unblocked via CLIENT UNBLOCK"),
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Wait {
+    /// Names it at the primary.
+    number: u64,
+    asked: Asked,
+    spec: &'static Spec,
+    args: ArgsBuf,
+    slot: Slot,
+    until_tick: u64,
+    is_tried: bool,
+    /// Where it is queued.
+    at: Option<Via>,
+    /// When a primary last said that there was nothing, or was asked. Only after that may it be told so.
+    nothing_tick: Option<u64>,
+    /// Why it waits no more if the present try finds nothing.
+    end: Option<End>,
+}
+
+/// All clients that wait.
+#[derive(Debug, Default)]
+pub(crate) struct Waits {
+    clients: BTreeMap<ConnId, Wait>,
+    numbers: BTreeMap<u64, ConnId>,
+    due: BTreeSet<(u64, ConnId)>,
+    last_number: u64,
+}
+
+impl Waits {
+    pub(crate) fn len(&self) -> usize {
+        self.clients.len()
+    }
+}
+
+impl Front {
+    /// Takes in a request that waits for so long if there is nothing for it; 0 for ever.
+    pub(crate) fn wait_for_keys(&mut self, call: &Call<'_>, ms: u64) -> Result<(), Cause> {
+        if call.args.payload_bytes() > WAITING_BYTES_MAX {
+            self.reply_error(call.asked, TOO_LONG);
+            return Ok(());
+        }
+        let (slot, conn) = (self.go_alone(call)?, call.asked.conn);
+        let (client, waits) = (&mut self.clients[conn], &mut self.waits);
+        client.profile.is_blocked = true;
+        waits.last_number += 1;
+        // The present tick has begun before: never too short.
+        let ticks = if ms == 0 {
+            u64::MAX
+        } else {
+            ms.div_ceil(self.config.tick_ms) + 1
+        };
+        let wait = Wait {
+            number: waits.last_number,
+            asked: call.asked,
+            spec: call.spec,
+            args: kvorum_kv::begin_waiting(call.args).unwrap_or_else(|| call.args.into()),
+            slot,
+            until_tick: self.now_tick.saturating_add(ticks),
+            is_tried: false,
+            at: None,
+            nothing_tick: None,
+            end: (client.has_ended || client.connection.is_closing()).then_some(End::TimeOver),
+        };
+        waits.due.insert((wait.until_tick, conn));
+        waits.numbers.insert(wait.number, conn);
+        waits.clients.insert(conn, wait);
+        self.try_wait(conn);
+        Ok(())
+    }
+
+    fn try_wait(&mut self, conn: ConnId) {
+        let Some(wait) = self.waits.clients.get_mut(&conn) else {
+            return;
+        };
+        let until_tick = wait.nothing_tick.map_or(u64::MAX, |_| wait.until_tick);
+        wait.is_tried = true;
+        let (args, slot, owner) = (wait.args.clone(), wait.slot, Owner::Wait(wait.number));
+        let call = Call {
+            asked: wait.asked,
+            door: self.clients[conn].profile.door,
+            spec: wait.spec,
+            args: args.as_args(),
+            deadline_tick: until_tick.min(self.now_tick + self.config.deadline_ticks),
+            was_held: false,
+        };
+        self.send(&call, slot, owner);
+    }
+
+    /// A try has ended.
+    pub(crate) fn wait_answered(&mut self, piece: &Piece, number: u64, answer: &Answer<'_>) {
+        let (conn, at) = (piece.asked.conn, piece.via());
+        let Some(wait) = self.waits.clients.get_mut(&conn) else {
+            return self.leave_queue(at, conn, number);
+        };
+        let is_nothing = matches!(answer, Answer::Reply(reply) if waits_on(&mut wait.args, reply));
+        let was_not_tried = matches!(answer, Answer::Refused(_)) && wait.nothing_tick.is_some();
+        let before = wait.at.take().filter(|before| Some(*before) != at);
+        let end = wait
+            .end
+            .or((wait.until_tick <= self.now_tick).then_some(End::TimeOver));
+        wait.is_tried = false;
+        if is_nothing {
+            (wait.at, wait.nothing_tick) = (at, Some(self.now_tick));
+        }
+        self.leave_queue(before, conn, number);
+        if !is_nothing || at != Some(Via::Groups) {
+            // The groups may have given a try back that then went elsewhere.
+            self.wait_queues.leave((conn, number));
+        }
+        match end {
+            Some(end) if is_nothing || was_not_tried => {
+                self.wait_ends(conn, |replies| end.reply(replies))
+            }
+            None if is_nothing => {}
+            // A cluster client is told, so that it asks another node.
+            None if was_not_tried && piece.door == Door::Redis => self.try_wait(conn),
+            _ => self.wait_ends(conn, |replies| answer.tell(replies)),
+        }
+    }
+
+    fn wait_ends(&mut self, conn: ConnId, write: impl FnOnce(&mut Replies<'_>)) {
+        if let Some((asked, spec)) = self.forget_wait(conn) {
+            // For how long it has waited is not how long the command took.
+            let stamp = self.statistics.stamp(spec);
+            self.reply(Asked { stamp, ..asked }, write);
+        }
+    }
+
+    /// A client waits no more: gives its request.
+    pub(crate) fn forget_wait(&mut self, conn: ConnId) -> Option<(Asked, &'static Spec)> {
+        let wait = self.waits.clients.remove(&conn)?;
+        self.waits.numbers.remove(&wait.number);
+        self.waits.due.remove(&(wait.until_tick, conn));
+        self.leave_queue(wait.at, conn, wait.number);
+        Some((wait.asked, wait.spec))
+    }
+
+    fn leave_queue(&mut self, at: Option<Via>, conn: ConnId, number: u64) {
+        match at {
+            Some(Via::Link(link)) if self.nodes.link(link).is_some_and(|link| link.is_up()) => {
+                self.nodes
+                    .touch(link.index)
+                    .put_await(number, [], Awaited::Nobody, self.now_tick);
+            }
+            Some(Via::Groups) => self.wait_queues.leave((conn, number)),
+            _ => {}
+        }
+    }
+
+    /// A back end wants the waiter of this number tried again.
+    pub(crate) fn woken(&mut self, via: Via, number: u64) {
+        if let Some(conn) = self.waits.numbers.get(&number)
+            && let wait = &self.waits.clients[conn]
+            && !wait.is_tried
+            && wait.at == Some(via)
+        {
+            self.try_wait(*conn);
+        }
+    }
+
+    /// Tries those again that are queued over a link that is gone, or at a node that has not their slot.
+    pub(crate) fn move_waits(&mut self) {
+        let is_lost = |wait: &&Wait| {
+            !wait.is_tried
+                && matches!(wait.at, Some(Via::Link(link)) if !self.nodes.serves(link, wait.slot))
+        };
+        let lost = self.waits.clients.values().filter(is_lost);
+        for conn in lost.map(|wait| wait.asked.conn).collect::<Vec<_>>() {
+            self.try_wait(conn);
+        }
+    }
+
+    /// Ends the waiting of a client, at once or when its try finds nothing; says whether it waits.
+    pub(crate) fn end_wait(&mut self, conn: ConnId, end: End) -> bool {
+        match self.waits.clients.get_mut(&conn) {
+            None => return false,
+            Some(wait) if wait.is_tried => wait.end = Some(end),
+            Some(_) => self.wait_ends(conn, |replies| end.reply(replies)),
+        }
+        true
+    }
+
+    /// Closes a client when it is answered. One that waits gets no answer, unless it is being tried.
+    pub(crate) fn kill(&mut self, conn: ConnId) {
+        let Some(client) = self.clients.touch(conn) else {
+            return;
+        };
+        match self.waits.clients.get(&conn).filter(|wait| !wait.is_tried) {
+            Some(wait) => client
+                .connection
+                .close_after(wait.asked.seq.wrapping_sub(1)),
+            None => client.connection.close_when_answered(),
+        }
+        self.end_wait(conn, End::TimeOver);
+    }
+
+    /// Answers the clients that have waited enough, and asks about those of which nothing was heard for long.
+    pub(crate) fn tick_waits(&mut self) {
+        let now_tick = self.now_tick;
+        while let Some((tick, conn)) = self.waits.due.first().copied()
+            && tick <= now_tick
+        {
+            self.waits.due.pop_first();
+            self.end_wait(conn, End::TimeOver);
+        }
+        if !now_tick.is_multiple_of(WAITS_MAP_TICKS) {
+            return;
+        }
+        for wait in self
+            .waits
+            .clients
+            .values_mut()
+            .filter(|wait| !wait.is_tried)
+        {
+            let Some(Via::Link(link)) = wait.at else {
+                continue;
+            };
+            self.nodes.want_map();
+            if wait
+                .nothing_tick
+                .is_some_and(|tick| tick + STILL_TICKS <= now_tick)
+            {
+                wait.nothing_tick = Some(now_tick);
+                let link = self.nodes.touch(link.index);
+                link.put_await(
+                    wait.number,
+                    [&b"STILL"[..]],
+                    Awaited::Still(wait.number),
+                    now_tick,
+                );
+            }
+        }
+    }
+}

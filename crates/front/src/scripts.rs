@@ -1,0 +1,214 @@
+//! The scripts that clients have sent, and by whose hash they call them.
+//!
+//! Shards know nothing of hashes: a script is in the log with its text. So the front end keeps
+//! the texts, and spells out each EVALSHA as the EVAL that it stands for. A text may be forgotten at any
+//! time; clients are told so (`NOSCRIPT`) and send it again.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use kvorum_kv::command::spec::Group;
+use kvorum_kv::command::table;
+use kvorum_kv::limits::SCRIPT_TEXT_BYTES_MAX;
+use kvorum_kv::{Keys, ScriptCommand, Spec, check_script, digest, wrong_subcommand};
+use kvorum_resp::{Args, ArgsBuf, Replies};
+
+/// How many bytes of scripts are kept. The one that was not used for longest is forgotten first.
+const BYTES_MAX: usize = 16 << 20;
+
+/// Scripts by the hash of their text, in hexadecimal digits.
+#[derive(Default, Debug)]
+pub(crate) struct Scripts {
+    known: BTreeMap<Vec<u8>, (Arc<[u8]>, u64)>,
+    /// By when they were used last.
+    by_use: BTreeMap<u64, Vec<u8>>,
+    bytes: usize,
+    uses: u64,
+}
+
+impl Scripts {
+    /// Keeps a script, and tells the hash of its text.
+    pub(crate) fn learn(&mut self, text: &[u8]) -> String {
+        let hash = digest(text);
+        if self.find(hash.as_bytes()).is_some() {
+            return hash;
+        }
+        self.bytes += text.len();
+        while self.bytes > BYTES_MAX
+            && let Some((_, oldest)) = self.by_use.pop_first()
+        {
+            let forgotten = self.known.remove(&oldest);
+            self.bytes -= forgotten.map_or(0, |(text, _)| text.len());
+        }
+        self.uses += 1;
+        let key = hash.clone().into_bytes();
+        self.by_use.insert(self.uses, key.clone());
+        self.known.insert(key, (text.into(), self.uses));
+        hash
+    }
+
+    /// The script of a hash, in any case of letters.
+    pub(crate) fn find(&mut self, hash: &[u8]) -> Option<Arc<[u8]>> {
+        let (text, used) = self.known.get_mut(&hash.to_ascii_lowercase())?;
+        let key = self.by_use.remove(used)?;
+        self.uses += 1;
+        *used = self.uses;
+        self.by_use.insert(self.uses, key);
+        Some(Arc::clone(text))
+    }
+
+    pub(crate) fn has(&self, hash: &[u8]) -> bool {
+        self.known.contains_key(&hash.to_ascii_lowercase())
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.known.len()
+    }
+
+    /// Forgets all of them.
+    pub(crate) fn forget(&mut self) {
+        *self = Self::default();
+    }
+
+    /// The request that one by a hash stands for, if the script is known. One with a script makes it known.
+    pub(crate) fn spelled_out(
+        &mut self,
+        spec: &Spec,
+        args: Args<'_>,
+    ) -> Option<(&'static Spec, ArgsBuf)> {
+        if let Keys::Wrapped { at } = spec.keys {
+            // Without a command, or with another one like itself, it is refused later.
+            let wrapped = (args.len() > at).then(|| args.skip(at))?;
+            let inner = table::of_request(wrapped).filter(|spec| spec.group == Group::Scripting);
+            let (_, request) = self.spelled_out(inner?, wrapped)?;
+            let words = args.iter().take(at).chain(request.as_args().iter());
+            return Some((table::lookup(args.get(0))?, words.collect()));
+        }
+        if spec.group != Group::Scripting || !spec.takes(args.len()) {
+            return None;
+        }
+        let name: &[u8] = match spec.name {
+            "eval" | "eval_ro" => {
+                // A longer one is refused.
+                if args.get(1).len() <= SCRIPT_TEXT_BYTES_MAX {
+                    self.learn(args.get(1));
+                }
+                return None;
+            }
+            "evalsha" => b"EVAL",
+            "evalsha_ro" => b"EVAL_RO",
+            _ => return None,
+        };
+        let text = self.find(args.get(1))?;
+        let words = [name, &text].into_iter().chain(args.iter().skip(2));
+        Some((table::lookup(name)?, words.collect()))
+    }
+
+    /// Answers one of these commands. `elsewhere` says whether another process knows a hash.
+    pub(crate) fn answer(
+        &mut self,
+        command: ScriptCommand,
+        args: Args<'_>,
+        elsewhere: impl Fn(&[u8]) -> bool,
+        replies: &mut Replies<'_>,
+    ) {
+        match command {
+            ScriptCommand::Exists => {
+                replies.array(args.len() - 2);
+                for hash in args.iter().skip(2) {
+                    replies.integer(i64::from(self.find(hash).is_some() || elsewhere(hash)));
+                }
+            }
+            ScriptCommand::Load => match check_script(args.get(2)) {
+                Ok(()) => replies.bulk(self.learn(args.get(2)).as_bytes()),
+                Err(text) => replies.error(&text),
+            },
+            ScriptCommand::Kill => replies.error("NOTBUSY No scripts in execution right now."),
+            ScriptCommand::Flush => match check_flush(args) {
+                Ok(()) => {
+                    self.forget();
+                    replies.ok();
+                }
+                Err(text) => replies.error_bytes(&text),
+            },
+        }
+    }
+}
+
+/// Whether the arguments of SCRIPT FLUSH are right.
+pub(crate) fn check_flush(args: Args<'_>) -> Result<(), Vec<u8>> {
+    match args
+        .iter()
+        .nth(2)
+        .map(<[u8]>::to_ascii_lowercase)
+        .as_deref()
+    {
+        _ if args.len() > 3 => Err(wrong_subcommand(args).text().to_vec()),
+        None | Some(b"sync" | b"async") => Ok(()),
+        Some(_) => Err("ERR SCRIPT FLUSH only support SYNC|ASYNC option".into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn words(text: &str) -> ArgsBuf {
+        text.split(' ').collect()
+    }
+
+    fn spelled_out(scripts: &mut Scripts, text: &str) -> Option<ArgsBuf> {
+        let request = words(text);
+        let spec = kvorum_kv::find(request.as_args()).expect("a command");
+        scripts
+            .spelled_out(spec, request.as_args())
+            .map(|(_, request)| request)
+    }
+
+    #[test]
+    fn a_hash_stands_for_what_was_sent_before() {
+        let mut scripts = Scripts::default();
+        // echo -n return | sha1sum
+        let hash = "63143b6f8007b98c53ca2149822777b3566f9241";
+        assert_eq!(
+            spelled_out(&mut scripts, &format!("EVALSHA {hash} 1 k a")),
+            None
+        );
+        assert_eq!(spelled_out(&mut scripts, "EVAL return 0"), None);
+        let expected = words("EVAL return 1 k a");
+        for hash in [hash.to_owned(), hash.to_uppercase()] {
+            let request = spelled_out(&mut scripts, &format!("EVALSHA {hash} 1 k a"));
+            assert_eq!(request.as_ref(), Some(&expected));
+        }
+        let request = spelled_out(&mut scripts, &format!("EVALSHA_RO {hash} 0"));
+        assert_eq!(request, Some(words("EVAL_RO return 0")));
+        let request = spelled_out(&mut scripts, &format!("KVORUM.ONCE x 1 EVALSHA {hash} 1 k"));
+        assert_eq!(request, Some(words("KVORUM.ONCE x 1 EVAL return 1 k")));
+        // A session's request may have no command, or very many.
+        let nested = "KVORUM.ONCE x 1 ".repeat(100_000);
+        for text in ["KVORUM.ONCE x 1", nested.trim_end()] {
+            let request = words(text);
+            let spec = table::lookup(b"kvorum.once").expect("a command");
+            assert!(scripts.spelled_out(spec, request.as_args()).is_none());
+        }
+        scripts.forget();
+        assert_eq!(
+            spelled_out(&mut scripts, &format!("EVALSHA {hash} 0")),
+            None
+        );
+    }
+
+    #[test]
+    fn what_was_not_used_for_longest_is_forgotten() {
+        let mut scripts = Scripts::default();
+        let text = |number: u8| vec![number; BYTES_MAX / 4];
+        let hashes: Vec<String> = (0..4).map(|number| scripts.learn(&text(number))).collect();
+        assert!(scripts.find(hashes[0].as_bytes()).is_some());
+        scripts.learn(&text(4));
+        let known = hashes
+            .iter()
+            .map(|hash| scripts.find(hash.as_bytes()).is_some());
+        assert_eq!(known.collect::<Vec<_>>(), [true, false, true, true]);
+        assert!(scripts.bytes <= BYTES_MAX && scripts.by_use.len() == 4);
+    }
+}

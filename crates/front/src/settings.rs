@@ -1,0 +1,96 @@
+//! CONFIG: what tools look up when they connect. Nothing is set here: settings come from flags and files.
+
+use std::collections::BTreeMap;
+
+use kvorum_base::name::DATABASES;
+use kvorum_kv::glob::matches;
+use kvorum_kv::printed;
+use kvorum_resp::Replies;
+
+use crate::limits::INPUT_LIMITS;
+use crate::requests::Call;
+use crate::{Door, Front, Groups, SYNTAX, slow};
+
+/// Keyspace notifications: a client that listens to them gets all.
+const NOTIFICATIONS: &str = "notify-keyspace-events";
+
+impl Front {
+    /// The names that Redis tools ask for, with what is true at this port.
+    fn settings(&self, call: &Call<'_>, groups: &dyn Groups) -> BTreeMap<&'static str, String> {
+        let port = self.port_for(&self.clients[call.asked.conn]);
+        let mut settings = BTreeMap::from([
+            ("appendfsync", "always".to_owned()),
+            ("appendonly", "yes".to_owned()),
+            ("cluster-enabled", "no".to_owned()),
+            ("databases", DATABASES.to_string()),
+            ("latency-monitor-threshold", "0".to_owned()),
+            ("maxmemory", "0".to_owned()),
+            ("maxmemory-policy", "noeviction".to_owned()),
+            (NOTIFICATIONS, "AKE".to_owned()),
+            ("port", port.to_string()),
+            (
+                "proto-max-bulk-len",
+                INPUT_LIMITS.bulk_bytes_max.to_string(),
+            ),
+            ("save", String::new()),
+            ("slowlog-log-slower-than", slow::SLOW_US.to_string()),
+            ("slowlog-max-len", slow::ENTRIES_MAX.to_string()),
+            ("timeout", "0".to_owned()),
+        ]);
+        if call.door != Door::Redis {
+            settings.extend(groups.settings());
+        }
+        settings
+    }
+
+    pub(crate) fn config_get(
+        &self,
+        call: &Call<'_>,
+        groups: &dyn Groups,
+        replies: &mut Replies<'_>,
+    ) {
+        let mut found = self.settings(call, groups);
+        found.retain(|name, _| {
+            let mut patterns = call.args.iter().skip(2);
+            patterns.any(|pattern| matches(&pattern.to_ascii_lowercase(), name.as_bytes()))
+        });
+        replies.map(found.len());
+        for (name, value) in found {
+            replies.bulk(name.as_bytes());
+            replies.bulk(value.as_bytes());
+        }
+    }
+
+    /// What is known is not set here, and anything else is not known.
+    pub(crate) fn config_set(
+        &self,
+        call: &Call<'_>,
+        groups: &dyn Groups,
+        replies: &mut Replies<'_>,
+    ) {
+        const UNKNOWN: &[u8] = b"ERR Unknown option or number of arguments for CONFIG SET - '";
+        let args = call.args;
+        if !args.len().is_multiple_of(2) {
+            return replies.error(SYNTAX);
+        }
+        if args.len() == 4 && args.get(2).eq_ignore_ascii_case(NOTIFICATIONS.as_bytes()) {
+            // Programs that listen to them set this first.
+            return replies.ok();
+        }
+        let known = self.settings(call, groups);
+        let is_known = |name: &[u8]| {
+            known
+                .keys()
+                .any(|known| known.as_bytes().eq_ignore_ascii_case(name))
+        };
+        let why: &[u8] = match self.is_router() {
+            true => b"' is not set while a router runs",
+            false => b"' is set in the node's configuration file",
+        };
+        let text = match args.iter().skip(2).step_by(2).find(|name| !is_known(name)) {
+            Some(name) => [UNKNOWN, printed(name), b"'"],
+            None => [b"ERR CONFIG SET failed - '", printed(args.get(2)), why],
+        };
+        replies.error_bytes(&text.concat());
+    }
+}

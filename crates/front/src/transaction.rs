@@ -1,0 +1,198 @@
+//! MULTI, WATCH and EXEC: what a connection gathers until all of it goes through the log as one command.
+//!
+//! Before EXEC a transaction is only here: the connection queues its commands, and keeps the versions that a
+//! linearizable read gave for its watched keys. So nothing is lost or moved with a slot, and a connection that
+//! ends leaves nothing behind. EXEC makes one write of it, even if it only reads: its shard decides at one
+//! moment whether the versions still hold.
+//!
+//! What a client sends behind WATCH waits for the answer, so the versions are older than all that it reads.
+
+use kvorum_kv::command::table;
+use kvorum_kv::{
+    CrossSlot, NodeCommand, Part, Run, ScriptCommand, Transaction, keys_of, slot_of_keys,
+};
+use kvorum_resp::answer::Elements;
+use kvorum_resp::{ArgsBuf, Replies, TransactionLimits};
+
+use crate::client::replay;
+use crate::held::Cause;
+use crate::limits::{ANSWERS_BYTES_MAX, WATCHED_BYTES_MAX, WATCHED_KEYS_MAX};
+use crate::requests::Call;
+use crate::route::answers::Answer;
+use crate::route::pieces::{Owner, Piece};
+use crate::{Door, Front, Groups};
+
+const ABORTED: &str = "EXECABORT Transaction discarded because of previous errors.";
+const NOT_ALLOWED: &str = "ERR Command not allowed inside a transaction";
+const TOO_MUCH_SAID: &str = "EXECABORT Transaction discarded because of: the replies to its commands \
+    that are about no key are longer than 16 MiB";
+
+impl Front {
+    /// Runs one of these commands.
+    pub(crate) fn transact(
+        &mut self,
+        call: &Call<'_>,
+        command: NodeCommand,
+        groups: &mut dyn Groups,
+    ) -> Result<(), Cause> {
+        let client = &mut self.clients[call.asked.conn];
+        let is_begun = client.connection.transaction().is_some();
+        let result = match command {
+            NodeCommand::Multi if client.connection.begin_transaction() => Ok(()),
+            NodeCommand::Multi => Err("ERR MULTI calls can not be nested"),
+            NodeCommand::Watch if is_begun => Err("ERR WATCH inside MULTI is not allowed"),
+            NodeCommand::Watch => return self.watch(call),
+            NodeCommand::Exec => match self.exec(call, groups) {
+                Ok(()) => return Ok(()),
+                refused => refused,
+            },
+            NodeCommand::Discard if !is_begun => Err("ERR DISCARD without MULTI"),
+            _ => {
+                client.connection.take_transaction();
+                client.watched = Vec::new();
+                Ok(())
+            }
+        };
+        self.reply_ok(call.asked, result);
+        Ok(())
+    }
+
+    /// Queues a command. Cluster clients look for the redirect here, and not at EXEC.
+    pub(crate) fn queue(&mut self, call: &Call<'_>, groups: &mut dyn Groups) {
+        let Call {
+            asked, spec, args, ..
+        } = *call;
+        let refusal = match slot_of_keys(keys_of(spec, args)) {
+            _ if !spec.may_be_queued() => Some(NOT_ALLOWED.to_owned()),
+            _ if call.door == Door::Redis => None,
+            Err(CrossSlot) => Some(CrossSlot::TEXT.to_owned()),
+            Ok(slot) => slot.and_then(|slot| groups.redirection(call.door, slot)),
+        };
+        if let Some(text) = refusal {
+            return self.reject(asked, args, text.as_bytes());
+        }
+        if let Run::Node(NodeCommand::Script(load @ ScriptCommand::Load)) = spec.run {
+            // A later command of the transaction may call it.
+            self.scripts
+                .answer(load, args, |_| false, &mut Replies::nobody());
+        }
+        let connection = &mut self.clients[asked.conn].connection;
+        let queue = connection.transaction().expect("MULTI came before");
+        if queue.queue(args, &TransactionLimits::default()).is_err() {
+            return self.reject(
+                asked,
+                args,
+                b"ERR the transaction has too many commands or bytes",
+            );
+        }
+        // It is not done yet: EXEC is counted for all.
+        connection.reply(asked.seq, |replies| replies.simple("QUEUED"));
+    }
+
+    /// Asks for the versions of the keys.
+    fn watch(&mut self, call: &Call<'_>) -> Result<(), Cause> {
+        let watched = &self.clients[call.asked.conn].watched;
+        let bytes: usize = watched.iter().map(|(key, _)| key.len()).sum();
+        if watched.len() + call.args.len() - 1 > WATCHED_KEYS_MAX
+            || bytes + call.args.payload_bytes() > WATCHED_BYTES_MAX
+        {
+            self.reply_error(call.asked, "ERR too many keys or bytes of keys are watched");
+            return Ok(());
+        }
+        let slot = self.go_alone(call)?;
+        let spec = table::lookup(b"kvorum.versions").expect("a command of the table");
+        let keys = call.args.iter().skip(1);
+        let request: ArgsBuf = [spec.name.as_bytes()].into_iter().chain(keys).collect();
+        self.send(&call.with(spec, &request), slot, Owner::Watch);
+        Ok(())
+    }
+
+    /// The versions have come, or will not. A key that is watched already keeps the older version.
+    pub(crate) fn watch_answered(&mut self, piece: &Piece, answer: &Answer<'_>) {
+        let mut elements = match answer.value() {
+            Ok(reply) => Elements::new(reply),
+            Err(text) => return self.reply_error(piece.asked, text),
+        };
+        elements.array();
+        let keys = piece.args.as_args().iter().skip(1);
+        let versions: Option<Vec<_>> = keys.map(|key| Some((key, elements.integer()?))).collect();
+        if let Some(client) = self.clients.get_mut(piece.asked.conn) {
+            for (key, version) in versions.iter().flatten() {
+                if client.watched.iter().all(|(known, _)| known != key) {
+                    client.watched.push((key.to_vec(), *version));
+                }
+            }
+        }
+        let unread = "ERR the versions of the watched keys could not be read";
+        self.reply_ok(piece.asked, versions.map(drop).ok_or(unread));
+    }
+
+    /// Ends the queueing and the watching. Commands that need no shard are answered now: they change no key,
+    /// so no client can see that they were early.
+    fn exec(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Result<(), &'static str> {
+        let client = &mut self.clients[call.asked.conn];
+        let queue = client
+            .connection
+            .take_transaction()
+            .ok_or("ERR EXEC without MULTI")?;
+        let mut watched = std::mem::take(&mut client.watched);
+        if self.config.planted.has(crate::planted::Bug::WatchForgotten) {
+            watched.clear();
+        }
+        if queue.is_dirty() {
+            return Err(ABORTED);
+        }
+        let (mut answers, mut room) = (Vec::new(), ANSWERS_BYTES_MAX);
+        for args in queue.queued() {
+            let inner = call.with(kvorum_kv::find(args.as_args()).map_err(|_| ABORTED)?, args);
+            let mut stored = Vec::new();
+            let mut replies = Replies::stored_within(&mut stored, room.max(1));
+            match inner.spec.run {
+                Run::Pure(run) => run(inner.args, &mut replies),
+                Run::Node(command) if !inner.spec.is_message() => {
+                    self.answer_local(&inner, command, groups, &mut replies)
+                }
+                _ => {}
+            }
+            if replies.is_cut() {
+                return Err(TOO_MUCH_SAID);
+            }
+            self.spread_scripts(&inner, &stored, false);
+            room -= stored.len();
+            answers.push(stored);
+        }
+        let parts = queue.queued().iter().zip(&answers);
+        let parts = parts.map(|(args, stored)| match stored.is_empty() {
+            true => Part::Command(args.as_args()),
+            false => Part::Answered(stored),
+        });
+        let transaction = Transaction {
+            versions: watched
+                .iter()
+                .map(|(key, version)| (&key[..], *version))
+                .collect(),
+            parts: parts.collect(),
+        };
+        self.run_transaction(call, &transaction, groups);
+        Ok(())
+    }
+
+    /// Sends a transaction to its shard, or answers it if it needs none.
+    pub(crate) fn run_transaction(
+        &mut self,
+        call: &Call<'_>,
+        transaction: &Transaction<'_>,
+        groups: &mut dyn Groups,
+    ) {
+        let Some(answers) = transaction.answers() else {
+            return self.run_or_hold(
+                &call.with(Transaction::spec(), &transaction.words()),
+                groups,
+            );
+        };
+        self.reply(call.asked, |replies| {
+            replies.array(answers.len());
+            answers.iter().for_each(|stored| replay(stored, replies));
+        });
+    }
+}

@@ -1,0 +1,111 @@
+//! What a shard is asked to do, with everything that guards it as fields.
+//!
+//! Clients and links spell a session, expected versions and a fence as commands around commands: KVORUM.ONCE,
+//! KVORUM.EXEC, KVORUM.FENCEDSET. They are taken apart once, on the way to a group.
+
+use kvorum_resp::Args;
+
+use crate::command::encode::Encoder;
+use crate::command::fence::Fence;
+use crate::command::refusal::Refusal;
+use crate::command::session::Session;
+use crate::command::spec::{Flags, Keys, Spec};
+use crate::command::transaction::Transaction;
+use crate::command::{KeysOf, resolve_into, table};
+
+/// One step of a shard.
+#[derive(Clone, Debug)]
+pub struct Operation<'a> {
+    /// The command itself, without a session around it.
+    pub spec: &'static Spec,
+    /// Its words, with names in the places of its keys.
+    pub args: Args<'a>,
+    /// The session and the sequence number under which it happens at most once.
+    pub session: Option<Session>,
+    /// If it is a transaction: the versions that it expects, and its commands.
+    pub transaction: Option<Transaction<'a>>,
+    /// The fence that it must pass.
+    pub fence: Option<Fence<'a>>,
+}
+
+impl<'a> Operation<'a> {
+    /// A command that nothing guards.
+    #[must_use]
+    #[inline]
+    pub fn plain(spec: &'static Spec, args: Args<'a>) -> Self {
+        Self {
+            spec,
+            args,
+            session: None,
+            transaction: None,
+            fence: None,
+        }
+    }
+
+    /// Takes a request apart.
+    ///
+    /// # Errors
+    /// The reply to give instead.
+    #[inline]
+    pub fn parse(spec: &'static Spec, args: Args<'a>) -> Result<Self, Refusal> {
+        let mut operation = Self::plain(spec, args);
+        match spec.keys {
+            Keys::Wrapped { .. } => return Session::unwrap(args),
+            Keys::Transaction => operation.transaction = Some(Transaction::parse(args)?),
+            _ if Fence::guards(spec) => operation.fence = Some(Fence::of_set(args)?),
+            _ => {}
+        }
+        Ok(operation)
+    }
+
+    /// The names of its keys, those that are watched first.
+    #[must_use]
+    #[inline]
+    pub fn names(&self) -> KeysOf<'a> {
+        KeysOf::new(self.spec.keys, self.args, 0)
+    }
+
+    /// Whether it goes through the log. A read in a session does.
+    #[must_use]
+    #[inline]
+    pub fn is_write(&self) -> bool {
+        self.session.is_some() || self.spec.is_write()
+    }
+
+    /// Whether it can be refused at once where there is no memory. One of a session cannot: it may have been
+    /// run before, and only its place in the log knows.
+    #[must_use]
+    pub fn needs_memory(&self) -> bool {
+        let grows = |spec: &Spec| spec.flags.has(Flags::DENYOOM);
+        self.session.is_none()
+            && match &self.transaction {
+                Some(transaction) => transaction
+                    .commands()
+                    .filter_map(table::of_request)
+                    .any(grows),
+                None => grows(self.spec),
+            }
+    }
+
+    /// Appends it as it stands in the log.
+    ///
+    /// # Errors
+    /// The reply to give instead; then nothing was appended.
+    pub fn resolve(&self, out: &mut Vec<u8>) -> Result<(), Refusal> {
+        let before = out.len();
+        self.encode(&mut Encoder::new(out))
+            .inspect_err(|_| out.truncate(before))
+    }
+
+    pub(super) fn encode(&self, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+        let command = |out: &mut Encoder<'_>| match (&self.transaction, &self.fence) {
+            (Some(transaction), _) => transaction.encode(out),
+            (_, Some(fence)) => fence.encode_set(self.args, out),
+            _ => resolve_into(self.spec, self.args, out),
+        };
+        match self.session {
+            Some(session) => session.encode(self.args, out, command),
+            None => command(out),
+        }
+    }
+}

@@ -1,0 +1,227 @@
+//! Admission: whose slot a request is for, and whether it can go on here.
+//!
+//! What admission decides about ownership only saves work: a group checks again when it applies. A request
+//! that is refused here was never proposed, so texts that clients retry on are in place.
+
+use kvorum_base::slot::slot_of;
+use kvorum_base::{Bug, GroupId, MoveId, NodeId, Slot, SlotSet};
+use kvorum_front::{Admission, Door, Order, ReplyTo, Request};
+use kvorum_kv::{CrossSlot, Operation, finds_nothing, slot_of_keys};
+
+use super::cluster_commands;
+use crate::group::Group;
+use crate::group::batch::BatchNumber;
+use crate::moves::state::Whereabouts;
+use crate::store::Store;
+
+/// Said of a slot that is just being moved. Nothing was done.
+pub(crate) const MOVING: &str = "TRYAGAIN the slot is being moved to another shard";
+pub(super) const NO_PRIMARY_YET: Admission = Admission::Later(
+    "TRYAGAIN no primary of this shard is known here; nothing was done",
+    0,
+);
+
+/// Where a slot is that is not served here.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Elsewhere {
+    /// This node is to be asked.
+    At(NodeId),
+    /// On its way, or nobody knows yet.
+    Unknown,
+    /// No shard has it.
+    Nowhere,
+}
+
+/// The last batch of a group that a connection wrote to; 0 for none.
+pub(super) fn last_write(order: Option<&Order>, group: GroupId) -> BatchNumber {
+    let found = order.and_then(|order| order.writes.iter().find(|(to, _)| *to == group));
+    found.map_or(0, |(_, batch)| *batch)
+}
+
+impl Store {
+    #[inline]
+    pub(super) fn admit(&mut self, request: &Request<'_>, order: Option<&mut Order>) -> Admission {
+        if let Some(reason) = &self.lost {
+            return Admission::Refused(
+                format!("CLUSTERDOWN this node is out of service: {reason}").into(),
+            );
+        }
+        if !self.serving() {
+            return NO_PRIMARY_YET;
+        }
+        let slot = match slot_of_keys(request.operation.names()) {
+            Ok(Some(slot)) => slot,
+            Ok(None) => return self.admit_keyless(request, order),
+            // Cluster clients are to learn it before there are more shards.
+            Err(CrossSlot) if request.is_routed && self.may_be_one_shard() => request
+                .operation
+                .names()
+                .next()
+                .map(slot_of)
+                .unwrap_or_default(),
+            Err(CrossSlot) => return Admission::Refused(CrossSlot::TEXT.into()),
+        };
+        self.admit_to_slot(request, order, slot)
+    }
+
+    /// Whether one group serves all slots: then any keys can be in one step. Where it is not led here,
+    /// its primary knows.
+    fn may_be_one_shard(&self) -> bool {
+        let mut led = self.groups.iter().filter(|group| group.leading());
+        led.all(|group| group.served().is_empty() || **group.served() == SlotSet::all())
+    }
+
+    pub(super) fn admit_to_slot(
+        &mut self,
+        request: &Request<'_>,
+        order: Option<&mut Order>,
+        slot: Slot,
+    ) -> Admission {
+        if let Some(at) = self.slot_table.group_of(slot) {
+            return self.admit_to_group(request, order, at, slot);
+        }
+        match self.elsewhere(slot) {
+            Elsewhere::At(node) => Admission::Refused(self.redirect(slot, node).into()),
+            Elsewhere::Unknown => NO_PRIMARY_YET,
+            Elsewhere::Nowhere => Admission::Refused("CLUSTERDOWN Hash slot not served".into()),
+        }
+    }
+
+    pub(super) fn admit_to_group(
+        &mut self,
+        request: &Request<'_>,
+        order: Option<&mut Order>,
+        at: usize,
+        slot: Slot,
+    ) -> Admission {
+        let (group, own) = (&self.groups[at], self.shared.config.node);
+        let is_write = request.operation.is_write();
+        let is_behind_write = last_write(order.as_deref(), group.id) > group.batches.resolved();
+        let is_wrong_door = is_write && request.door == Door::Replica;
+        // A follower does not know yet what became of such a write, and the wait queues are the primary's.
+        let may_follow =
+            request.reads_at_replicas && !is_write && !request.waits && !is_behind_write;
+        if is_wrong_door || !(group.leading() || may_follow && group.follows(own)) {
+            return match group
+                .primary()
+                .filter(|primary| *primary != own || is_wrong_door)
+            {
+                Some(primary) => Admission::Refused(self.redirect(slot, primary).into()),
+                None => NO_PRIMARY_YET,
+            };
+        }
+        let is_leaving = || group.raft.transferring() || self.stopping.is_some();
+        if is_write && (is_leaving() || group.driver.holds_back(slot, self.shared.now_tick)) {
+            return NO_PRIMARY_YET;
+        }
+        if let Some(admission) = self.turn_away(group, request) {
+            return admission;
+        }
+        self.shared.counters.writes += u64::from(is_write);
+        self.shared.counters.reads += u64::from(!is_write);
+        let Operation { spec, args, .. } = *request.operation;
+        // Many clients wait for work that does not come. A majority is asked whether that is so, as for a
+        // read, so they cost the log nothing.
+        let only_looks = request.waits
+            && group
+                .keyspace()
+                .is_some_and(|keys| finds_nothing(spec, args, keys));
+        let may_overtake = self.shared.config.planted.has(Bug::ReadOvertakesWrite);
+        let to = ReplyTo { slot, ..request.to };
+        if is_write && !only_looks || is_behind_write && !may_overtake {
+            return self.log(request.operation, to, order, at);
+        }
+        if let Some(order) = order.filter(|order| !order.reads.contains(&group.id)) {
+            order.reads.push(group.id);
+        }
+        let since_tick = request
+            .deadline_tick
+            .saturating_sub(self.shared.config.deadline_ticks);
+        (self.groups[at].reads).push(to, spec, args, (since_tick, self.shared.now_tick));
+        Admission::Taken
+    }
+
+    /// Adds a command to the open batch of a group. Unanswered reads of its connection must not see it, so
+    /// they take their places before it in the log.
+    fn log(
+        &mut self,
+        operation: &Operation<'_>,
+        to: ReplyTo,
+        mut order: Option<&mut Order>,
+        at: usize,
+    ) -> Admission {
+        let Group {
+            reads, batches, id, ..
+        } = &mut self.groups[at];
+        let has_reads = order
+            .as_mut()
+            .is_some_and(|order| order.reads.extract_if(.., |group| group == id).count() > 0);
+        let (now_tick, bytes_max) = (self.shared.now_tick, self.command_bytes_max);
+        let mut add = |operation: &Operation<'_>, to: ReplyTo| {
+            batches
+                .open(now_tick)
+                .push_command(|out| encode(operation, out, bytes_max))?;
+            let is_read = !operation.is_write();
+            let batch = batches.added(ReplyTo { is_read, ..to });
+            if let Some(order) = &mut order {
+                order.writes.retain(|(group, _)| group != id);
+                order.writes.push((*id, batch));
+            }
+            Ok::<(), Vec<u8>>(())
+        };
+        if has_reads {
+            reads.take_of(to.conn, |read, spec, args| {
+                if let Err(text) = add(&Operation::plain(spec, args), read) {
+                    self.shared.notices.refuse(read, text);
+                }
+            });
+        }
+        add(operation, to).map_or_else(Admission::Refused, |()| Admission::Taken)
+    }
+
+    /// Where a slot is that no group here serves.
+    pub(super) fn elsewhere(&self, slot: Slot) -> Elsewhere {
+        let states = self.groups.iter().filter_map(|group| group.state.as_ref());
+        let newest = states
+            .filter_map(|state| state.moves.whereabouts(slot))
+            .max();
+        // The logs here know nothing of what the next owners did with it.
+        let cluster = self.shared.topology.cluster.as_ref();
+        let told = cluster.map_or(MoveId::ZERO, |cluster| cluster.brought_by(slot));
+        let newest = newest.filter(|(id, _)| *id >= told);
+        let own = self.shared.config.node;
+        let node = match newest.map(|(_, whose)| whose) {
+            Some(Whereabouts::Moving) => None,
+            // A primary that is here has not applied as much: soon it has.
+            Some(Whereabouts::At(group)) => self
+                .shared
+                .topology
+                .primary_of(group, &self.shared.peers)
+                .filter(|node| *node != own),
+            None => match self.shard_elsewhere(slot) {
+                Some(group) => self.node_to_ask(group),
+                None => return Elsewhere::Nowhere,
+            },
+        };
+        node.map_or(Elsewhere::Unknown, Elsewhere::At)
+    }
+
+    pub(super) fn redirect(&mut self, slot: Slot, primary: NodeId) -> String {
+        self.shared.counters.redirects += 1;
+        cluster_commands::redirect(&self.shared.config, slot, Some(primary))
+    }
+}
+
+/// Encodes a command for an entry. `Err` is the reply if its arguments are wrong or it does not fit.
+fn encode(operation: &Operation<'_>, out: &mut Vec<u8>, bytes_max: usize) -> Result<(), Vec<u8>> {
+    let before = out.len();
+    operation
+        .resolve(out)
+        .map_err(|refusal| refusal.text().to_vec())?;
+    match out.len() - before {
+        bytes if bytes > bytes_max => {
+            Err(format!("ERR the command has {bytes} bytes, more than one entry can hold").into())
+        }
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,135 @@
+//! Admission of requests that name no key: a pinned view, some slots, or all keys.
+//!
+//! For a cluster client "all keys" are those of the shards that its port stands for: the port for primaries
+//! for what is led here, that for replicas for what is followed.
+
+use kvorum_base::name::{by_sign, sign_of};
+use kvorum_base::{Slot, SlotSet};
+use kvorum_front::{Admission, Door, Order, Request};
+use kvorum_kv::{NO_VIEW, Operation, Spread, cursor_of};
+use kvorum_resp::{Args, ArgsBuf};
+
+use crate::group::Group;
+use crate::store::Store;
+
+const READONLY: &str = "READONLY You can't write against a read only replica.";
+const END_OF_WALK: &[u8] = b"*2\r\n$1\r\n0\r\n*0\r\n";
+
+fn first_slot(slots: &SlotSet) -> Slot {
+    slots.next_from(0).unwrap_or_default()
+}
+
+impl Store {
+    pub(super) fn admit_keyless(
+        &mut self,
+        request: &Request<'_>,
+        order: Option<&mut Order>,
+    ) -> Admission {
+        let Operation { spec, args, .. } = *request.operation;
+        if let Some(view) = kvorum_kv::named_view(spec, args) {
+            let Some(at) = self.holder_of(view) else {
+                return Admission::Refused(NO_VIEW.into());
+            };
+            return self.admit_to_group(request, order, at, first_slot(self.groups[at].served()));
+        }
+        let is_covered = |group: &&Group| {
+            group.state.is_some()
+                && !group.served().is_empty()
+                && group.leading() == (request.door != Door::Replica)
+        };
+        let groups: Vec<&Group> = self.groups.iter().filter(is_covered).collect();
+        let (slot, words) = match (
+            kvorum_kv::swept_slots(spec, args),
+            spec.spread(),
+            &groups[..],
+        ) {
+            (Some(Err(text)), ..) => return Admission::Refused(text.into()),
+            (Some(Ok(named)), ..) => (first_slot(&named), self.narrowed(request.operation, &named)),
+            _ if spec.is_write() && request.door == Door::Replica => {
+                return Admission::Refused(READONLY.into());
+            }
+            // One Redis runs it in the same shard, whichever node it comes through.
+            (_, Spread::One, _) if request.is_routed => (Slot::default(), None),
+            (.., []) => (Slot::default(), None),
+            (_, Spread::Draw, _) => draw(&groups, args, &mut self.chance),
+            (_, Spread::Walk, _) => match walk(&groups, args) {
+                Some(stretch) => stretch,
+                None => return Admission::Answered(END_OF_WALK),
+            },
+            (_, Spread::One, [group, ..]) | (.., [group]) => (first_slot(group.served()), None),
+            _ => {
+                let runs = groups.iter().flat_map(|group| group.served().runs());
+                return Admission::Spread(Box::new(SlotSet::of_runs(runs)));
+            }
+        };
+        let changed = words
+            .as_ref()
+            .map(|words| Operation::plain(spec, words.as_args()));
+        let operation = changed.as_ref().unwrap_or(request.operation);
+        self.admit_to_slot(
+            &Request {
+                operation,
+                ..*request
+            },
+            order,
+            slot,
+        )
+    }
+
+    /// A request that names slots, for those of them that the group of the first one serves.
+    fn narrowed(&self, operation: &Operation<'_>, named: &SlotSet) -> Option<ArgsBuf> {
+        let Operation { spec, args, .. } = *operation;
+        let keyspace = self.keyspace_of(first_slot(named))?;
+        let mut asked = SlotSet::none();
+        for slot in named
+            .iter()
+            .filter(|slot| keyspace.served().contains(*slot))
+        {
+            asked.insert(slot);
+        }
+        let at_once = kvorum_kv::flushed_at_once(spec, args, keyspace, &asked);
+        kvorum_kv::narrow_sweep(spec, args, &at_once.unwrap_or(asked))
+    }
+}
+
+/// RANDOMKEY goes to one of the groups, each as likely as it has keys, with the chance to answer by.
+fn draw(
+    groups: &[&Group],
+    args: Args<'_>,
+    chance: &mut kvorum_base::Prng,
+) -> (Slot, Option<ArgsBuf>) {
+    let database = args.iter().find_map(by_sign).unwrap_or(0);
+    let (mut drawn, mut total) = (groups[0], 0);
+    for group in groups {
+        let keys = group
+            .keyspace()
+            .map_or(0, |keyspace| keyspace.len_of(database, keyspace.served()));
+        total += keys;
+        if chance.below(total.max(1)) < keys {
+            drawn = group;
+        }
+    }
+    let (chance, sign) = (chance.next_u64().to_string(), sign_of(database));
+    let words = [args.get(0), chance.as_bytes(), &sign];
+    (first_slot(drawn.served()), Some(words.iter().collect()))
+}
+
+/// A call of SCAN goes to the end of the next stretch of slots that one group serves; `None` behind the last.
+fn walk(groups: &[&Group], args: Args<'_>) -> Option<(Slot, Option<ArgsBuf>)> {
+    let stretch = |from: u16| {
+        let of = |slots: &SlotSet| {
+            slots
+                .next_from(from)
+                .map(|first| (first, slots.end_of_run(first)))
+        };
+        groups.iter().filter_map(|group| of(group.served())).min()
+    };
+    let Some((cursor, slot)) = kvorum_kv::cursor_in(args) else {
+        // The group refuses a wrong cursor.
+        return Some((stretch(0)?.0, None));
+    };
+    let (first, last) = stretch(slot.get())?;
+    let beyond = stretch(last.get() + 1).map_or(0, |(slot, _)| cursor_of(slot));
+    let bounded = kvorum_kv::scan_within(args, cursor.max(cursor_of(first)), last, beyond);
+    Some((first, Some(bounded)))
+}

@@ -1,0 +1,361 @@
+//! Reads that take long, a little in each turn: see [`kvorum_kv::work`].
+//!
+//! A read is begun where it would be answered, when its round is confirmed or at its place in the log, and so
+//! its answer is that of this moment; what happens to the replica after that is nothing to it.
+//!
+//! All of them share a part of each turn, and may hold only so much memory together. So not every one begins
+//! when it could:
+//!
+//! - What takes hardly longer than GET is done at once, always.
+//! - One of a round waits where it is, unbegun, until there is room. It also waits for those that its
+//!   connection has on their way: replies leave in the order of requests, so it loses nothing, and whoever
+//!   sends a thousand holds up nobody else.
+//! - One at its place in the log cannot wait: what comes behind it may change what it reads. Where there is
+//!   no room it is refused.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use kvorum_base::ConnId;
+use kvorum_front::{Front, Origin, ReplyTo};
+use kvorum_kv::{KEYS_REPLY_BYTES_MAX, Keyspace, Run, Spec, WORK_UNITS_PER_TURN, Work};
+use kvorum_resp::Args;
+
+use super::Clients;
+use crate::limits::{LONG_READS_BYTES_MAX, LONG_READS_MAX, READ_UNITS_AT_ONCE, SHORT_READ_UNITS};
+
+/// Said where too many are on their way. Nothing was read.
+const TOO_MANY: &str = "TRYAGAIN too many long reads are on their way here; nothing was read";
+
+/// What reads may take at their begin, of what all have in a turn: those that are on their way have the rest.
+const BEGIN_UNITS_PER_TURN: u64 = WORK_UNITS_PER_TURN / 2;
+
+const _: () = assert!(KEYS_REPLY_BYTES_MAX as u64 <= LONG_READS_BYTES_MAX);
+const _: () = assert!(SHORT_READ_UNITS < READ_UNITS_AT_ONCE);
+const _: () = assert!(READ_UNITS_AT_ONCE < BEGIN_UNITS_PER_TURN);
+
+/// Reads that must be run in their order: see [`ReplyTo::pipeline`].
+pub(crate) type Pipeline = (ConnId, Option<u32>);
+
+/// One that is on its way, and who waits for it.
+#[derive(Debug)]
+struct Begun {
+    to: ReplyTo,
+    work: Box<dyn Work>,
+    /// What it may hold in memory.
+    bytes: u64,
+}
+
+/// Those that are on their way.
+#[derive(Debug, Default)]
+pub(crate) struct LongReads {
+    /// Of each connection, in the order in which they began. None is empty.
+    queues: BTreeMap<Pipeline, VecDeque<Begun>>,
+    count: usize,
+    /// What all of them may hold in memory.
+    bytes: u64,
+    /// The connection that is first in the next turn.
+    next: Pipeline,
+    /// Units that were taken at their begin in this turn.
+    spent: u64,
+}
+
+impl LongReads {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.queues.is_empty()
+    }
+
+    /// Begins a read at its place in the log. It is answered at once if it takes no time, else at the end of
+    /// some turn.
+    pub(crate) fn begin(&mut self, to: ReplyTo, mut work: Box<dyn Work>, front: &mut Front) {
+        if self.do_at_once(&mut *work) {
+            front.answer(to, |replies| work.reply(replies));
+        } else if self.has_room(&*work) {
+            let bytes = work.bytes();
+            self.count += 1;
+            self.bytes += bytes;
+            let queue = self.queues.entry(to.pipeline()).or_default();
+            queue.push_back(Begun { to, work, bytes });
+        } else {
+            front.refuse(to, TOO_MANY.as_bytes());
+        }
+    }
+
+    /// Does as much as can be done when a read begins; true if that was all.
+    fn do_at_once(&mut self, work: &mut dyn Work) -> bool {
+        let units = work.units().min(READ_UNITS_AT_ONCE);
+        if units > SHORT_READ_UNITS {
+            if self.spent >= BEGIN_UNITS_PER_TURN {
+                return false;
+            }
+            self.spent += units;
+        }
+        work.step(READ_UNITS_AT_ONCE)
+    }
+
+    /// Whether one more may be on its way. One always may.
+    fn has_room(&self, work: &dyn Work) -> bool {
+        let bytes = self.bytes.saturating_add(work.bytes());
+        self.is_empty() || self.count < LONG_READS_MAX && bytes <= LONG_READS_BYTES_MAX
+    }
+
+    /// Whether a read that could wait as well begins now.
+    fn admits(&self, work: &dyn Work) -> bool {
+        let units = work.units();
+        let is_soon_done = units <= READ_UNITS_AT_ONCE;
+        let has_time = self.spent < BEGIN_UNITS_PER_TURN;
+        units <= SHORT_READ_UNITS || has_time && (is_soon_done || self.has_room(work))
+    }
+
+    /// Goes on with the first of each connection for its share of a turn, so that a short one does not wait
+    /// for all of a long one.
+    pub(crate) fn go_on(&mut self, front: &mut Front) {
+        let mut left = WORK_UNITS_PER_TURN.saturating_sub(std::mem::take(&mut self.spent));
+        let share = (left / self.queues.len().max(1) as u64).max(READ_UNITS_AT_ONCE);
+        let behind = self.queues.range(self.next..);
+        let conns = behind.chain(self.queues.range(..self.next));
+        for conn in conns.map(|(conn, _)| *conn).collect::<Vec<_>>() {
+            if left == 0 {
+                self.next = conn;
+                return;
+            }
+            left = left.saturating_sub(share);
+            self.go_on_with(conn, share, front);
+        }
+    }
+
+    /// Goes on with the reads of a connection, one after the other. Those of one that is gone are dropped.
+    fn go_on_with(&mut self, conn: Pipeline, mut units: u64, front: &mut Front) {
+        let Some(queue) = self.queues.get_mut(&conn) else {
+            return;
+        };
+        while let Some(first) = queue.front_mut() {
+            let is_gone = front.is_gone(first.to);
+            let is_dropped = is_gone && first.work.give_up();
+            if !is_dropped {
+                if units == 0 || !first.work.step(units) {
+                    return;
+                }
+                units = units.saturating_sub(first.work.units());
+            }
+            if is_gone {
+                front.refuse(first.to, b"ERR the client has gone");
+            } else {
+                front.answer(first.to, |replies| first.work.reply(replies));
+            }
+            self.count -= 1;
+            self.bytes -= first.bytes;
+            queue.pop_front();
+        }
+        self.queues.remove(&conn);
+    }
+}
+
+impl Clients {
+    /// Answers a read of a round, which waits since that tick, from a state, or begins to. If it is to wait
+    /// on, gives since when: then it is to be tried again in the next turn.
+    #[inline]
+    pub(crate) fn answer_read(
+        &mut self,
+        (to, since_tick): (ReplyTo, u64),
+        keyspace: &Keyspace,
+        (spec, args): (&Spec, Args<'_>),
+        (now_tick, deadline_ticks): (u64, u64),
+    ) -> Option<u64> {
+        // With the next tick it would be said that no majority answers.
+        let has_time = now_tick + 1 < since_tick + deadline_ticks;
+        if has_time && self.front.is_choked(to) {
+            return Some(since_tick);
+        }
+        let Run::Long(begin) = spec.run else {
+            self.front
+                .answer(to, |replies| kvorum_kv::read(spec, args, keyspace, replies));
+            self.show_calls(Some(to), keyspace);
+            return None;
+        };
+        if self.front.is_gone(to) {
+            self.front.refuse(to, b"ERR the client has gone");
+            return None;
+        }
+        if !self.long_reads.queues.contains_key(&to.pipeline()) {
+            let work = begin(keyspace, args);
+            if self.long_reads.admits(&*work) {
+                self.long_reads.begin(to, work, &mut self.front);
+                return None;
+            }
+        } else if to.origin == Origin::Client {
+            // Behind those of its own client it has no deadline, as in Redis. On a link it has one: by then
+            // its own front end may have given it up.
+            return Some(now_tick);
+        }
+        if !has_time {
+            self.front.refuse(to, TOO_MANY.as_bytes());
+        }
+        has_time.then_some(since_tick)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicU64, Ordering};
+
+    use kvorum_front::{Config, Door, Event, Router};
+    use kvorum_resp::Replies;
+
+    use super::*;
+
+    /// A read of so many units, which notes what was done.
+    #[derive(Debug)]
+    struct Units {
+        all: u64,
+        left: u64,
+        bytes: u64,
+        given: Arc<AtomicU64>,
+    }
+
+    impl Work for Units {
+        fn step(&mut self, units: u64) -> bool {
+            let taken = units.min(self.left);
+            self.given.fetch_add(taken, Ordering::Relaxed);
+            self.left -= taken;
+            self.left == 0
+        }
+
+        fn reply(&self, replies: &mut Replies<'_>) {
+            replies.integer(1);
+        }
+
+        fn units(&self) -> u64 {
+            self.all
+        }
+
+        fn bytes(&self) -> u64 {
+            self.bytes
+        }
+    }
+
+    fn conn(index: u32) -> ConnId {
+        let generation = 1;
+        ConnId { index, generation }
+    }
+
+    struct Bench {
+        reads: LongReads,
+        router: Router,
+        given: Arc<AtomicU64>,
+    }
+
+    impl Bench {
+        fn new() -> Self {
+            Self {
+                reads: LongReads::default(),
+                router: Router::new(Config::default()),
+                given: Arc::default(),
+            }
+        }
+
+        /// A connection begins a read. No turn of its router ends, so only this answers the request.
+        fn begin(&mut self, (index, seq): (u32, u32), all: u64, bytes: u64) {
+            let (conn, data, effects) = (conn(index), b"GET k\r\n", &mut Vec::new());
+            if seq == 0 {
+                self.router.step(
+                    Event::Opened {
+                        conn,
+                        address: "",
+                        local_address: "",
+                        door: Door::Redis,
+                    },
+                    effects,
+                );
+            }
+            self.router.step(Event::Bytes { conn, data }, effects);
+            let to = ReplyTo {
+                conn,
+                seq,
+                ..ReplyTo::default()
+            };
+            let (left, given) = (all, Arc::clone(&self.given));
+            self.reads.begin(
+                to,
+                Box::new(Units {
+                    all,
+                    left,
+                    bytes,
+                    given,
+                }),
+                self.router.front(),
+            );
+        }
+
+        /// Ends a turn: how many have ended, and what they took in it.
+        fn turn(&mut self) -> (usize, u64) {
+            let before = self.reads.count;
+            self.reads.go_on(self.router.front());
+            (
+                before - self.reads.count,
+                self.given.swap(0, Ordering::Relaxed),
+            )
+        }
+    }
+
+    #[test]
+    fn a_turn_has_so_much_for_all_of_them() {
+        let mut bench = Bench::new();
+        for seq in 0..2000 {
+            bench.begin((1, seq), 10 * READ_UNITS_AT_ONCE, 0);
+        }
+        let refused = bench.router.status().errors as usize;
+        assert_eq!(refused, 2000 - LONG_READS_MAX);
+        let (_, units) = bench.turn();
+        assert!(units <= WORK_UNITS_PER_TURN, "{units}");
+        // One that came later, from somebody else, does not wait for all of those.
+        bench.begin((2, 0), 10 * READ_UNITS_AT_ONCE, 0);
+        let answered: usize = (0..5).map(|_| bench.turn().0).sum();
+        assert!(!bench.reads.queues.contains_key(&(conn(2), None)));
+        assert!(answered < 30, "{answered}");
+    }
+
+    #[test]
+    fn short_ones_are_done_whatever_is_on_its_way() {
+        let mut bench = Bench::new();
+        for seq in 0..2000 {
+            bench.begin((1, seq), 10 * READ_UNITS_AT_ONCE, 0);
+        }
+        bench.turn();
+        for seq in 0..5000 {
+            bench.begin((2, seq), SHORT_READ_UNITS, 0);
+        }
+        let output = bench.router.front().output(conn(2)).expect("it is open");
+        assert_eq!(output.to_vec(), b":1\r\n".repeat(5000));
+    }
+
+    #[test]
+    fn they_hold_only_so_much_together() {
+        let mut bench = Bench::new();
+        let quarter = LONG_READS_BYTES_MAX / 4;
+        for index in 0..10 {
+            bench.begin((index, 0), 100 * READ_UNITS_AT_ONCE, quarter);
+        }
+        assert_eq!(bench.router.status().errors, 6);
+        while !bench.reads.is_empty() {
+            bench.turn();
+        }
+        assert_eq!((bench.reads.count, bench.reads.bytes), (0, 0));
+        // One always may, however large.
+        bench.begin((1, 1), 100 * READ_UNITS_AT_ONCE, 2 * LONG_READS_BYTES_MAX);
+        assert!(!bench.reads.is_empty());
+    }
+
+    #[test]
+    fn nothing_is_left_of_a_client_that_is_gone() {
+        let mut bench = Bench::new();
+        for seq in 0..3 {
+            bench.begin((1, seq), 100 * READ_UNITS_AT_ONCE, 1);
+        }
+        bench
+            .router
+            .step(Event::Closed { conn: conn(1) }, &mut Vec::new());
+        assert_eq!(bench.turn().0, 3);
+        assert!(bench.reads.is_empty());
+    }
+}

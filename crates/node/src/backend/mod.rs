@@ -1,0 +1,197 @@
+//! The groups of a node as the back end of its front end ([`kvorum_front`]).
+//!
+//! - [`admission`]: which group takes a request; [`keyless`]: if it names no key; [`room`]: if it has room;
+//! - [`long`]: reads that take long, a little in each turn;
+//! - [`cluster_commands`], [`info`], [`wait_command`]: what cluster clients ask about the node and the cluster.
+
+pub(crate) mod admission;
+pub(crate) mod cluster_commands;
+mod info;
+mod keyless;
+pub(crate) mod long;
+mod room;
+pub(crate) mod wait_command;
+
+use kvorum_base::Slot;
+use kvorum_base::slot::slot_of;
+use kvorum_front::{Admission, Door, Front, Groups, Order, Process, ReplyTo, Request};
+use kvorum_kv::{Keyspace, NO_VIEW, NodeCommand, Run, Spec};
+use kvorum_resp::{Args, ArgsBuf, Replies};
+
+use crate::limits::TOLD_BYTES_PER_UNIT;
+use crate::store::Store;
+use admission::Elsewhere;
+use long::LongReads;
+
+/// What a group needs to run commands for clients.
+#[derive(Debug)]
+pub(crate) struct Clients {
+    pub(crate) front: Front,
+    pub(crate) long_reads: LongReads,
+}
+
+impl Clients {
+    pub(crate) fn new(config: &crate::Config) -> Self {
+        Self {
+            front: Front::new(config.of_front()),
+            long_reads: LongReads::default(),
+        }
+    }
+
+    /// What was done so far with a keyspace, and to tell clients of it, in units of about a nanosecond.
+    pub(crate) fn spent(&self, keyspace: &Keyspace) -> u64 {
+        keyspace.spent() + self.front.told_bytes() / TOLD_BYTES_PER_UNIT
+    }
+
+    /// Shows what the scripts of the request that was just run have called.
+    #[inline]
+    pub(crate) fn show_calls(&mut self, to: Option<ReplyTo>, keyspace: &Keyspace) {
+        if self.front.wants_calls()
+            && let (Some(to), calls) = (to, keyspace.take_calls())
+        {
+            self.front.show_calls(to, calls);
+        }
+    }
+}
+
+/// What the groups have for the front end, other than the replies of commands. It is handed over before the
+/// front end runs again, so a group needs the front end only where it applies or reads.
+#[derive(Default, Debug)]
+pub(crate) struct Notices {
+    refused: Vec<(ReplyTo, Vec<u8>)>,
+    given_back: Vec<(ReplyTo, &'static Spec, ArgsBuf, u64)>,
+    /// A primary or the owner of a slot has changed.
+    pub(crate) groups_changed: bool,
+    /// A node has come, or is reached elsewhere.
+    pub(crate) members_changed: bool,
+}
+
+impl Notices {
+    /// See [`Front::refuse`].
+    pub(crate) fn refuse(&mut self, to: ReplyTo, text: impl Into<Vec<u8>>) {
+        self.refused.push((to, text.into()));
+    }
+
+    /// See [`Front::give_back`].
+    pub(crate) fn give_back(
+        &mut self,
+        to: ReplyTo,
+        spec: &'static Spec,
+        args: Args<'_>,
+        since_tick: u64,
+    ) {
+        self.given_back.push((to, spec, args.into(), since_tick));
+    }
+
+    #[inline]
+    pub(crate) fn hand_over(&mut self, front: &mut Front) {
+        for (to, text) in self.refused.drain(..) {
+            front.refuse(to, &text);
+        }
+        for (to, spec, args, since_tick) in self.given_back.drain(..) {
+            front.give_back(to, spec, args.as_args(), since_tick);
+        }
+        if std::mem::take(&mut self.groups_changed) {
+            front.groups_changed();
+        }
+    }
+}
+
+impl Store {
+    /// The keyspace of the group that serves a slot and is led here.
+    fn led_keyspace(&self, slot: Slot) -> Option<&Keyspace> {
+        let group = &self.groups[self.slot_table.group_of(slot)?];
+        group.keyspace().filter(|_| group.leading())
+    }
+
+    /// The group that has a pinned view. A view stays with the group that took it, wherever its slots go.
+    fn holder_of(&self, view: &[u8]) -> Option<usize> {
+        let shows = |keyspace: &Keyspace| keyspace.shows(view).is_some();
+        self.groups
+            .iter()
+            .position(|group| group.keyspace().is_some_and(shows))
+    }
+}
+
+impl Groups for Store {
+    fn leads(&self, slot: Slot) -> bool {
+        self.led_keyspace(slot).is_some()
+    }
+
+    fn submit(&mut self, request: &Request<'_>, order: Option<&mut Order>) -> Admission {
+        match request.operation.spec.run {
+            Run::Node(_) => self.begin_wait(request, order.as_deref()),
+            _ => self.admit(request, order),
+        }
+    }
+
+    fn servable(&self, key: &[u8], spec: &Spec, args: Args<'_>) -> u64 {
+        let served = |keyspace| {
+            spec.waits
+                .and_then(|waits| (waits.served)(keyspace, args, key))
+        };
+        self.led_keyspace(slot_of(key))
+            .map_or(u64::MAX, |keyspace| served(keyspace).unwrap_or(0))
+    }
+
+    fn redirection(&mut self, door: Door, slot: Slot) -> Option<String> {
+        let own = self.serving().then_some(self.shared.config.node)?;
+        let node = match self.slot_table.group_of(slot) {
+            // The port for replicas takes no transactions, even where this node leads.
+            Some(at) => self.groups[at]
+                .primary()
+                .filter(|node| *node != own || door == Door::Replica)?,
+            None => match self.elsewhere(slot) {
+                Elsewhere::At(node) => node,
+                Elsewhere::Unknown | Elsewhere::Nowhere => return None,
+            },
+        };
+        Some(self.redirect(slot, node))
+    }
+
+    fn answer(
+        &mut self,
+        door: Door,
+        command: NodeCommand,
+        args: Args<'_>,
+        replies: &mut Replies<'_>,
+    ) {
+        match command {
+            NodeCommand::Role => self.role(door, replies),
+            NodeCommand::Lastsave => replies.integer((self.last_snapshot.at.get() / 1000) as i64),
+            // No majority is asked: a committed entry took the view, and it never changes.
+            NodeCommand::ViewRead => match self
+                .holder_of(args.get(2))
+                .and_then(|at| self.groups[at].keyspace())
+            {
+                Some(keyspace) => kvorum_kv::read_view(keyspace, args, replies),
+                None => replies.error(NO_VIEW),
+            },
+            _ => self.answer_cluster(door, command, args, replies),
+        }
+    }
+
+    fn info(&self, from: (Door, &Process), section: &str, text: &mut String) {
+        self.put_info(from, section, text);
+    }
+
+    fn dataset(&self) -> (u64, u64) {
+        (
+            self.keyspaces().map(Keyspace::len).sum(),
+            self.logical_bytes(),
+        )
+    }
+
+    fn settings(&self) -> Vec<(&'static str, String)> {
+        let config = &self.shared.config;
+        let timeout_ms = u64::from(config.election_ticks_max) * config.tick_ms;
+        vec![
+            ("cluster-enabled", "yes".to_owned()),
+            ("cluster-node-timeout", timeout_ms.to_string()),
+            (
+                "maxmemory",
+                config.memory_bytes_max.unwrap_or(0).to_string(),
+            ),
+        ]
+    }
+}

@@ -1,0 +1,75 @@
+//! Whether a group has room for another request.
+//!
+//! A full disk and full memory last, so the write is refused. Overload passes, so the request is held, and
+//! its connection is not read meanwhile. A refusal would break the order of a pipeline:
+//!
+//! 1. A cluster client sends two writes of one key. The first is answered with TRYAGAIN.
+//! 2. The group catches up and takes the second.
+//! 3. The client sends the first again, and it overwrites the second.
+//!
+//! The front end of a one-Redis client keeps the order itself, so a link is told TRYAGAIN at once.
+
+use kvorum_front::{Admission, Origin, Request};
+use kvorum_kv::OUT_OF_MEMORY;
+
+use crate::group::Group;
+use crate::limits::{
+    READS_BYTES_MAX, UNAPPLIED_BYTES_MAX, UNCOMMITTED_BYTES_MAX, UNSYNCED_CACHE_FACTOR,
+};
+use crate::store::Store;
+
+const DISK_FULL: &str = "MISCONF the disk of this node has no room for the log; reads go on, and writes \
+     will once there is room";
+const REPLICAS_BEHIND: &str = "TRYAGAIN too many bytes of writes wait for the replicas";
+const DISK_BEHIND: &str = "TRYAGAIN too many bytes of writes wait for the disk of this node";
+const APPLY_BEHIND: &str = "TRYAGAIN too many bytes of writes wait to be carried out";
+const READS_BEHIND: &str = "TRYAGAIN too many bytes of reads wait here; nothing was read";
+
+impl Store {
+    /// What becomes of a request for which a group has no room; `None` if it may go on.
+    #[inline]
+    pub(super) fn turn_away(&self, group: &Group, request: &Request<'_>) -> Option<Admission> {
+        if !request.operation.is_write() {
+            (group.reads.bytes() > READS_BYTES_MAX).then_some(Admission::Later(READS_BEHIND, 0))
+        } else if !self.shared.log.writable() {
+            Some(Admission::Refused(DISK_FULL.into()))
+        } else if request.operation.needs_memory() && self.memory_is_full(group) {
+            Some(Admission::Refused(OUT_OF_MEMORY.into()))
+        } else if request.was_held && request.to.origin == Origin::Client && group.admits_held {
+            None
+        } else {
+            Some(Admission::Later(self.overload(group)?, group.applied_tick))
+        }
+    }
+
+    /// Notes which groups have room, before held requests are tried. Such a group takes all of them: they are
+    /// in memory already, and else the first few connections could take the room every time.
+    pub(crate) fn look_for_room(&mut self) {
+        for at in 0..self.groups.len() {
+            self.groups[at].admits_held = self.overload(&self.groups[at]).is_none();
+        }
+    }
+
+    /// What a group's writes wait for, if too many do.
+    fn overload(&self, group: &Group) -> Option<&'static str> {
+        let uncommitted = group.batches.unproposed_bytes() + group.raft.uncommitted_bytes();
+        let unsynced_bytes_max = self.shared.config.log_cache_bytes * UNSYNCED_CACHE_FACTOR;
+        if uncommitted as u64 >= UNCOMMITTED_BYTES_MAX {
+            Some(REPLICAS_BEHIND)
+        } else if self.shared.log.pending_bytes() as u64 >= unsynced_bytes_max {
+            Some(DISK_BEHIND)
+        } else {
+            (group.unapplied_bytes >= UNAPPLIED_BYTES_MAX).then_some(APPLY_BEHIND)
+        }
+    }
+
+    /// Whether a node of the group's replicas has as much as it may have: it must apply what this one
+    /// proposes, and would be killed. This only saves the way through the log: what is on it already is not
+    /// seen here, so the entry says how much there may be.
+    fn memory_is_full(&self, group: &Group) -> bool {
+        let own = self.shared.config.memory_bytes_max;
+        let mut members = group.raft.membership().nodes.values();
+        own.is_some_and(|limit| self.logical_bytes() >= limit)
+            || members.any(|node| !self.shared.peers.has_room(*node, 0))
+    }
+}

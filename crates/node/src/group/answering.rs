@@ -1,0 +1,123 @@
+//! How requests end other than at apply: reads are run or given back, and what waited too long is refused.
+
+use kvorum_front::ReplyTo;
+use kvorum_kv::finds_nothing;
+use kvorum_resp::Args;
+
+use super::Group;
+use super::reads::{By, Ran};
+use crate::backend::Clients;
+use crate::shared::Shared;
+
+const UNREAD: &str = "CLUSTERDOWN no majority of this shard answers; nothing was read";
+const UNKNOWN: &str = "UNKNOWN the write was sent to the replicas and not confirmed in time; it may or may \
+    not have happened, now or later";
+
+impl Group {
+    /// Asks for a number for the gathered reads, if it is time.
+    pub(super) fn ask_for_reads(&mut self, shared: &mut Shared) {
+        if !self.reads.round_due(shared.now_tick) {
+            return;
+        }
+        if self.follows(shared.config.node) {
+            return self.ask_for_read_index(shared);
+        }
+        match self.leading().then(|| self.raft.read()) {
+            Some(Ok(number)) => self.reads.asked(By::Majority, number),
+            Some(Err(_)) | None => self.void_reads(shared),
+        }
+    }
+
+    /// Reads that cannot be confirmed here go back to admission: they changed nothing.
+    pub(super) fn void_reads(&mut self, shared: &mut Shared) {
+        self.reads.void(|reply_to, spec, args, since_tick| {
+            shared.notices.give_back(reply_to, spec, args, since_tick);
+        });
+    }
+
+    pub(super) fn run_reads(&mut self, shared: &mut Shared, clients: &mut Clients) {
+        if !self.reads.has_confirmed() {
+            return;
+        }
+        if shared.budget.read_units == 0 {
+            shared.budget.more_to_do = true;
+            return;
+        }
+        let now = self.entry_clock(shared);
+        let Some(state) = &mut self.state else { return };
+        // How much time to live is left is told by the time since the clock was logged, too.
+        let since_clock_ms = now.get().saturating_sub(state.keyspace.clock().get());
+        state.keyspace.set_since_clock(since_clock_ms);
+        state.keyspace.note_calls(clients.front.wants_calls());
+        let state = &*state;
+        let spent_before = clients.spent(&state.keyspace);
+        let time = (shared.now_tick, shared.config.deadline_ticks);
+        let run = |(to, since_tick): (ReplyTo, u64),
+                   spec: &'static kvorum_kv::Spec,
+                   args: Args<'_>| {
+            // A write here only looks whether there is something for it. If there is, it must go through the log.
+            let has_found = spec.is_write() && !finds_nothing(spec, args, &state.keyspace);
+            let mut waits_since = None;
+            if has_found || state.slot_not_served(spec, args).is_some() {
+                clients.front.give_back(to, spec, args, since_tick);
+            } else if spec.is_write() {
+                clients.front.answer(to, |replies| replies.null_array());
+            } else {
+                waits_since =
+                    clients.answer_read((to, since_tick), &state.keyspace, (spec, args), time);
+            }
+            Ran {
+                waits_since,
+                has_time: clients.spent(&state.keyspace) - spent_before < shared.budget.read_units,
+            }
+        };
+        let is_left = self.reads.run_ready(state.applied, &state.keyspace, run);
+        let spent = clients.spent(&state.keyspace) - spent_before;
+        shared.budget.read_units = shared.budget.read_units.saturating_sub(spent);
+        shared.budget.more_to_do |= is_left;
+    }
+
+    /// Answers what has waited too long: a write that was proposed may have happened, a read has not.
+    pub(super) fn refuse_overdue(&mut self, shared: &mut Shared) {
+        let Some(tick) = shared.now_tick.checked_sub(shared.config.deadline_ticks) else {
+            return;
+        };
+        let unknown = self.batches.take_overdue(tick);
+        self.answer_unknown(&unknown, shared);
+        for read in self.reads.take_overdue(tick) {
+            shared.notices.refuse(read, UNREAD);
+        }
+        let is_stuck = !self.leading() || self.applied_tick <= tick;
+        if is_stuck && self.batches.open_since().is_some_and(|since| since <= tick) {
+            self.refuse_unproposed(shared);
+        }
+    }
+
+    /// Tells these clients that nobody knows whether their writes happened.
+    pub(crate) fn answer_unknown(&self, waiting: &[ReplyTo], shared: &mut Shared) {
+        for write in waiting {
+            shared.counters.unknown += u64::from(!write.is_read);
+            shared
+                .notices
+                .refuse(*write, if write.is_read { UNREAD } else { UNKNOWN });
+        }
+    }
+
+    /// Whether a client waits for anything here.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.batches.somebody_waits() || !self.reads.is_idle()
+    }
+
+    /// It is being deleted: whoever waits here is answered or tries elsewhere.
+    pub(crate) fn dismiss(&mut self, shared: &mut Shared) {
+        let unknown = self.batches.take_all_pending();
+        self.answer_unknown(&unknown, shared);
+        self.refuse_unproposed(shared);
+        self.void_reads(shared);
+        for read in self.reads.take_overdue(u64::MAX) {
+            shared.notices.refuse(read, UNREAD);
+        }
+        shared.topology.primaries.remove(&self.id);
+        shared.notices.groups_changed = true;
+    }
+}

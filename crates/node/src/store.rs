@@ -1,0 +1,532 @@
+//! The store of a node: its groups, what they share, and what disk, clock and operator do to all of them.
+
+use std::sync::Arc;
+
+use kvorum_base::{GroupId, NodeId, Prng, Slot, Term, UnixMillis};
+use kvorum_cluster::{Reply, Request};
+use kvorum_front::listeners::Message;
+use kvorum_kv::Keyspace;
+
+use crate::backend::cluster_commands::{EncodedMaps, ShardFacts};
+use crate::backend::wait_command::Wait;
+use crate::config::Config;
+use crate::effect::{Effect, Level};
+use crate::event::Control;
+use crate::group::Group;
+use crate::limits::{ENTRY_BYTES_MAX, ENTRY_BYTES_TARGET, ENTRY_OVERHEAD_BYTES};
+use crate::log::{BatchSeq, Durable};
+use crate::manager::MANAGER;
+use crate::manager::ask::Who;
+use crate::replicas::hosting::Hosting;
+use crate::shared::Shared;
+use crate::slot_table::SlotTable;
+use crate::status::{GroupStatus, Status};
+use crate::topology::KnownShard;
+
+/// The last snapshot that was stored.
+#[derive(Default, Debug)]
+pub(crate) struct LastSnapshot {
+    pub(crate) at: UnixMillis,
+    /// How many commands were applied before it.
+    pub(crate) commands: u64,
+    /// A later attempt has failed.
+    pub(crate) has_failed: bool,
+}
+
+/// All groups of one machine.
+#[derive(Debug)]
+pub(crate) struct Store {
+    pub(crate) shared: Shared,
+    /// In the order of their ids.
+    pub(crate) groups: Vec<Group>,
+    pub(crate) slot_table: SlotTable,
+    pub(crate) hosting: Hosting,
+    /// What the chances of its groups come from.
+    pub(crate) seed: u64,
+    /// The chance in what clients are told (RANDOMKEY); it decides nothing.
+    pub(crate) chance: Prng,
+    /// Why this node is out of service for good, if it is.
+    pub(crate) lost: Option<String>,
+    /// It hands over in order to end; since when.
+    pub(crate) stopping: Option<u64>,
+    pub(crate) waits: Vec<Wait>,
+    pub(crate) maps: EncodedMaps,
+    /// When the log batch that is on its way was handed out, or began to wait for a segment.
+    append_since_tick: Option<u64>,
+    /// The disk is slow: leaderships are handed over.
+    stalled: bool,
+    /// Since when writes are refused for want of room.
+    full_since_tick: Option<u64>,
+    /// The most bytes of one encoded command.
+    pub(crate) command_bytes_max: usize,
+    pub(crate) last_snapshot: LastSnapshot,
+    durable: Vec<Durable>,
+}
+
+impl Store {
+    pub(crate) fn with_groups(shared: Shared, groups: Vec<Group>) -> Self {
+        let command_bytes_max = command_bytes_max(&shared.config);
+        let chance = Prng::new(shared.config.node.get().rotate_left(32) ^ shared.log.incarnation());
+        Self {
+            shared,
+            groups,
+            slot_table: SlotTable::default(),
+            hosting: Hosting::default(),
+            seed: 0,
+            chance,
+            lost: None,
+            stopping: None,
+            waits: Vec::new(),
+            maps: EncodedMaps::default(),
+            append_since_tick: None,
+            stalled: false,
+            full_since_tick: None,
+            command_bytes_max,
+            last_snapshot: LastSnapshot::default(),
+            durable: Vec::new(),
+        }
+    }
+
+    /// Whether promises may be made and kept.
+    pub(crate) fn serving(&self) -> bool {
+        self.lost.is_none() && self.shared.log.is_started()
+    }
+
+    pub(crate) fn peer_reset(&mut self, node: NodeId) {
+        self.shared.peers.reset(node);
+        if !self.serving() {
+            return;
+        }
+        for group in &mut self.groups {
+            let members = group.raft.membership().nodes.iter();
+            let there: Vec<_> = members
+                .filter(|(_, on)| **on == node)
+                .map(|(replica, _)| *replica)
+                .collect();
+            for replica in there {
+                group.raft.link_reset(replica);
+            }
+        }
+    }
+
+    pub(crate) fn synced(&mut self, upto: BatchSeq, effects: &mut Vec<Effect>) {
+        self.append_since_tick = None;
+        if self.stalled {
+            self.stalled = false;
+            self.set_can_vote(true);
+            self.shared
+                .outbox
+                .note(Level::Info, None, "the disk answers again".to_owned());
+        }
+        let mut durable = std::mem::take(&mut self.durable);
+        self.shared.log.synced(upto, &mut durable, effects);
+        for done in durable.drain(..) {
+            match done {
+                Durable::Started => {
+                    self.shared
+                        .outbox
+                        .note(Level::Info, None, "the log is ready".to_owned());
+                    self.shared.notices.groups_changed = true;
+                }
+                Durable::Persisted { group, seq } => {
+                    if let Some(group) = self.group_mut(group) {
+                        group.raft.persisted(seq);
+                    }
+                }
+                Durable::Snapshot { group, number } => {
+                    if let Some(group) = self.group_mut(group) {
+                        group.snapshot_referred(number, effects);
+                    }
+                }
+                Durable::Removed { group } => self.group_removed(group, effects),
+                Durable::Orders(upto) => self.hosting.over = upto,
+                Durable::Created { .. } => {}
+            }
+        }
+        self.durable = durable;
+    }
+
+    pub(crate) fn group_mut(&mut self, id: GroupId) -> Option<&mut Group> {
+        self.groups.iter_mut().find(|group| group.id == id)
+    }
+
+    pub(crate) fn snapshot_stored(
+        &mut self,
+        id: GroupId,
+        number: u64,
+        result: Result<u64, String>,
+        effects: &mut Vec<Effect>,
+    ) {
+        self.last_snapshot.has_failed = result.is_err();
+        if result.is_ok() {
+            self.last_snapshot.commands = self.shared.counters.commands_applied;
+            let now = self.shared.now_tick;
+            self.last_snapshot.at = self
+                .shared
+                .clocks
+                .of(self.shared.config.node, now)
+                .unwrap_or_default();
+        }
+        if let Some(group) = self.groups.iter_mut().find(|group| group.id == id) {
+            group.snapshot_stored(number, result, &mut self.shared, effects);
+        } else {
+            // Its replica was deleted meanwhile.
+            effects.push(Effect::DropSnapshot { group: id, number });
+        }
+    }
+
+    pub(crate) fn wall(&mut self, wall: UnixMillis) {
+        let (node, now_tick) = (self.shared.config.node, self.shared.now_tick);
+        self.shared.clocks.heard(node, wall, now_tick);
+        #[cfg(feature = "planted")]
+        for state in self
+            .groups
+            .iter_mut()
+            .filter_map(|group| group.state.as_mut())
+        {
+            state.keyspace.set_local_clock(wall);
+        }
+    }
+
+    pub(crate) fn tick(&mut self, effects: &mut Vec<Effect>) {
+        self.shared.tick();
+        let used = self.logical_bytes();
+        self.shared.peers.set_memory_used(used);
+        let ticks_per_second = (1000 / self.shared.config.tick_ms).max(1);
+        if self.shared.now_tick.is_multiple_of(ticks_per_second) {
+            self.every_second();
+        }
+        self.watch_disk();
+        if self.serving() {
+            self.carry_out_orders();
+            for group in &mut self.groups {
+                group.tick(&mut self.shared, effects);
+            }
+            self.tick_manager();
+            self.greet_peers();
+        }
+    }
+
+    /// What is looked after once a second.
+    fn every_second(&mut self) {
+        // Before a segment is asked for again: a full disk is what makes groups block.
+        for blocker in self.shared.log.blockers() {
+            let Some(group) = self
+                .groups
+                .iter_mut()
+                .find(|group| group.id == blocker.group)
+            else {
+                continue;
+            };
+            let carried = group
+                .live_entries(blocker.first, blocker.last)
+                .is_some_and(|entries| self.shared.log.carry(blocker.group, entries));
+            if carried {
+                self.shared.counters.carries += 1;
+            } else {
+                group.want_snapshot();
+            }
+        }
+        self.shared.log.ask_again();
+        self.watch_clock();
+        for group in self.groups.iter().filter(|group| group.leading()) {
+            let members: Vec<_> = group.raft.membership().nodes.values().copied().collect();
+            let term = group.raft.term();
+            self.shared.peers.announce(group.id, term, &members);
+        }
+    }
+
+    /// A disk that does not answer for an election timeout makes this node a bad leader: it would
+    /// limp on at the disk's pace for ever, since its heartbeats go on. One without room too: the
+    /// others may have some.
+    fn watch_disk(&mut self) {
+        let now = self.shared.now_tick;
+        let waited = self.append_since_tick.map_or(0, |since| now - since);
+        if !self.stalled && waited >= u64::from(self.shared.config.election_ticks_min) {
+            self.stalled = true;
+            let text = format!("the disk has not answered for {waited} ticks: handing over");
+            self.shared.outbox.note(Level::Warn, None, text);
+            self.set_can_vote(false);
+        }
+        let full = self.shared.log.is_full();
+        self.full_since_tick = if full {
+            self.full_since_tick.or(Some(now))
+        } else {
+            None
+        };
+        let long_full = self
+            .full_since_tick
+            .is_some_and(|since| now - since >= u64::from(self.shared.config.election_ticks_max));
+        for group in &mut self.groups {
+            group.set_disk_fit(!self.stalled && !long_full);
+        }
+    }
+
+    fn set_can_vote(&mut self, can: bool) {
+        for group in &mut self.groups {
+            group.raft.set_can_vote(can);
+        }
+    }
+
+    /// A node whose wall clock is far from the median does not lead: times to live start from the
+    /// median anyway, but with one voter down the median of two is the lower one.
+    fn watch_clock(&mut self) {
+        let shared = &self.shared;
+        let (config, now) = (&shared.config, shared.now_tick);
+        let nodes = config.members.keys().copied();
+        let Some(skew) = shared.clocks.skew_ms(config.node, nodes, now) else {
+            return;
+        };
+        let fit = skew <= config.clock_skew_ms_max;
+        for group in &mut self.groups {
+            group.set_clock_fit(fit);
+        }
+        if !fit {
+            let text =
+                format!("the wall clock is {skew} ms off the median: this node does not lead");
+            self.shared.outbox.note(Level::Warn, None, text);
+        }
+    }
+
+    pub(crate) fn control(&mut self, control: &Control) {
+        match control {
+            Control::Transfer { group, to } => {
+                if let Some(group) = self.group_mut(*group) {
+                    let nodes = &group.raft.membership().nodes;
+                    let replica = to.and_then(|to| {
+                        nodes
+                            .iter()
+                            .find(|(_, on)| **on == to)
+                            .map(|(replica, _)| *replica)
+                    });
+                    // A refusal changes nothing; whether it worked shows in the status.
+                    let _ = group.raft.transfer(replica);
+                }
+            }
+            Control::Manage { token, request } => {
+                self.manage(Request::clone(request), Who::Operator(*token));
+            }
+            Control::RecoverManager { token, term } => {
+                let recovered = self.recover_manager(*term);
+                let reply = recovered.map_or_else(Reply::Refused, |()| Reply::Done);
+                let asks = &mut self.shared.manager.asks;
+                asks.answer_operator(*token, reply);
+            }
+            Control::Cluster(cluster) => self.shared.learn(cluster),
+            Control::Snapshot { group } => {
+                if let Some(group) = self.group_mut(*group) {
+                    group.want_snapshot();
+                }
+            }
+            Control::Shutdown => {
+                self.stopping.get_or_insert(self.shared.now_tick);
+                for group in &mut self.groups {
+                    group.prepare_to_end();
+                }
+            }
+        }
+    }
+
+    /// The states get their time, and groups here hear what others here have said.
+    pub(crate) fn begin_turn(&mut self) {
+        for message in std::mem::take(&mut self.shared.moving.loopback) {
+            self.move_message(self.shared.config.node, &message);
+        }
+        self.shared.budget.begin_turn(self.shared.config.turn_units);
+    }
+
+    /// What was gathered for peers and for the log is handed out.
+    pub(crate) fn seal(&mut self, published: Vec<Message>, effects: &mut Vec<Effect>) {
+        let (node, now_tick) = (self.shared.config.node, self.shared.now_tick);
+        let wall = self.shared.clocks.of(node, now_tick);
+        self.shared.counters.published += published.len() as u64;
+        self.shared.peers.publish(published);
+        self.shared.peers.flush(wall, effects);
+        let before = effects.len();
+        self.shared.log.seal(effects);
+        self.note_append(&effects[before..]);
+    }
+
+    fn note_append(&mut self, sealed: &[Effect]) {
+        if self.shared.log.waits_for_segment() {
+            self.append_since_tick.get_or_insert(self.shared.now_tick);
+        }
+        for effect in sealed {
+            if let Effect::Append { frame, .. } = effect {
+                self.shared.counters.log_batches += 1;
+                self.shared.counters.log_bytes += frame.len() as u64;
+                self.append_since_tick = Some(self.shared.now_tick);
+            }
+        }
+    }
+
+    /// What clients are told of each shard: the own groups know best, of the others there are hints.
+    pub(crate) fn shard_facts(&self) -> Vec<ShardFacts> {
+        let here = self.shards().filter(|group| group.state.is_some());
+        let here = here.map(|group| ShardFacts {
+            group: group.id,
+            slots: Arc::clone(group.served()),
+            replicas: group.raft.membership().nodes.clone(),
+            primary: group.primary().or(group.primary_hint),
+            primary_known: group.primary().is_some(),
+            applied: group.state.as_ref().map_or(0, |state| state.applied.get()),
+            term: group.raft.term().get(),
+        });
+        let known = self.shared.topology.shards.iter();
+        let elsewhere =
+            known
+                .filter(|(group, _)| !self.has_state_of(**group))
+                .map(|(group, shard)| {
+                    let term = self.shared.peers.primary_of(*group).map(|(term, _)| term);
+                    let primary = self.shared.topology.primary_of(*group, &self.shared.peers);
+                    ShardFacts {
+                        group: *group,
+                        slots: Arc::clone(&shard.slots),
+                        replicas: shard.replicas.clone(),
+                        primary: primary.or(shard.node()),
+                        primary_known: primary.is_some(),
+                        applied: 0,
+                        term: term.map_or(0, Term::get),
+                    }
+                });
+        let mut facts: Vec<_> = here.chain(elsewhere).collect();
+        facts.sort_by_key(|shard| shard.group);
+        facts
+    }
+
+    /// The groups that have keys: all but the shard manager's.
+    pub(crate) fn shards(&self) -> impl Iterator<Item = &Group> {
+        self.groups.iter().filter(|group| group.id != MANAGER)
+    }
+
+    pub(crate) fn keyspaces(&self) -> impl Iterator<Item = &Keyspace> {
+        self.groups.iter().filter_map(Group::keyspace)
+    }
+
+    /// The bytes that the limit on memory is judged by.
+    pub(crate) fn logical_bytes(&self) -> u64 {
+        self.keyspaces().map(Keyspace::logical_bytes).sum()
+    }
+
+    /// The replica of a group here: there is one at most.
+    pub(crate) fn group(&self, id: GroupId) -> Option<&Group> {
+        self.groups.iter().find(|group| group.id == id)
+    }
+
+    pub(crate) fn has_group(&self, id: GroupId) -> bool {
+        self.group(id).is_some()
+    }
+
+    /// Whether what is known here of a group is its own state. A replica that is only just filled knows less
+    /// of its group than nodes that have none.
+    fn has_state_of(&self, id: GroupId) -> bool {
+        self.group(id).is_some_and(|group| group.state.is_some())
+    }
+
+    /// The shard that has a slot, as the shard manager has it, if it is none that has a state here.
+    pub(crate) fn shard_elsewhere(&self, slot: Slot) -> Option<GroupId> {
+        let known = self.shared.topology.shards.iter();
+        let mut elsewhere = known.filter(|(group, _)| !self.has_state_of(**group));
+        let (group, _) = elsewhere.find(|(_, shard)| shard.slots.contains(slot))?;
+        Some(*group)
+    }
+
+    /// The other node to ask about a shard. Where no primary is known any that has a replica knows better;
+    /// but one that has no state yet knows that it has to wait for one.
+    pub(crate) fn node_to_ask(&self, group: GroupId) -> Option<NodeId> {
+        let own = self.shared.config.node;
+        let primary = self.shared.topology.primary_of(group, &self.shared.peers);
+        let member = || {
+            self.shared
+                .topology
+                .shards
+                .get(&group)
+                .and_then(KnownShard::node)
+        };
+        let node = match self.has_group(group) {
+            true => primary,
+            false => primary.or_else(member),
+        };
+        node.filter(|node| *node != own)
+    }
+
+    /// The state of the group that has a slot here.
+    pub(crate) fn keyspace_of(&self, slot: Slot) -> Option<&Keyspace> {
+        self.groups[self.slot_table.group_of(slot)?].keyspace()
+    }
+
+    /// A picture of the node as it is now.
+    pub(crate) fn status(&self, front: kvorum_front::Status) -> Status {
+        let config = &self.shared.config;
+        let mut counters = self.shared.counters;
+        let peers = &self.shared.peers;
+        counters.connections_opened = front.clients_opened;
+        counters.commands = front.counters.commands;
+        counters.input_bytes = front.counters.input_bytes;
+        counters.errors = front.errors;
+        counters.frames_sent = peers.frames_sent;
+        counters.deaf = front.counters.deaf;
+        counters.heartbeats_sent = peers.heartbeats_sent;
+        let log = &self.shared.log;
+        let status_of = |group: &Group| GroupStatus {
+            log_bytes: log.bytes_since_snapshot(group.id),
+            ..group.status()
+        };
+        Status {
+            node: config.node,
+            name: front.run_id.clone(),
+            incarnation: log.incarnation(),
+            port: front.port,
+            front,
+            uptime_ms: self.shared.now_tick * config.tick_ms,
+            lost: self.lost.clone(),
+            stopping: self.stopping.is_some(),
+            disk_full: !log.writable(),
+            log_bytes: log.bytes(),
+            unsynced_bytes: log.pending_bytes() as u64,
+            sync_outstanding_ticks: self
+                .append_since_tick
+                .map_or(0, |since| self.shared.now_tick - since),
+            memory_bytes_max: config.memory_bytes_max,
+            last_snapshot_ms: self.last_snapshot.at.get(),
+            snapshot_failed: self.last_snapshot.has_failed,
+            batches: self.shared.batches.clone(),
+            level_max: config.level_max,
+            peers: peers.status(self.shared.now_tick),
+            counters,
+            moves: self
+                .groups
+                .iter()
+                .flat_map(|group| group.moves_status(self.shared.now_tick, config.tick_ms))
+                .collect(),
+            manager: self
+                .groups
+                .iter()
+                .find(|group| group.id == MANAGER)
+                .map(status_of),
+            groups: self.shards().map(status_of).collect(),
+        }
+    }
+
+    /// A group's chances: the same for the same node, group and life (and for lives 64 apart, which does no
+    /// harm).
+    pub(crate) fn chances(config: &Config, group: GroupId, incarnation: u64, seed: u64) -> Prng {
+        let mut prng = Prng::new(seed ^ config.node.get().rotate_left(32) ^ group.get());
+        for _ in 0..incarnation % 64 {
+            prng.next_u64();
+        }
+        prng.fork()
+    }
+}
+
+/// The most bytes of one encoded command: it shares an entry with what was there before it.
+pub(crate) fn command_bytes_max(config: &Config) -> usize {
+    let room = config.log.entry_bytes_max as usize - ENTRY_OVERHEAD_BYTES;
+    ENTRY_BYTES_MAX.min(room - batch_bytes(config))
+}
+
+/// A batch with so many bytes takes no further command.
+pub(crate) fn batch_bytes(config: &Config) -> usize {
+    let room = config.log.entry_bytes_max as usize - ENTRY_OVERHEAD_BYTES;
+    ENTRY_BYTES_TARGET.min(room / 2)
+}

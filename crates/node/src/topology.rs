@@ -1,0 +1,121 @@
+//! Which shards there are, where their replicas live, and who leads them, as far as this node was told.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use kvorum_base::{Epoch, GroupId, NodeId, ReplicaId, SlotSet};
+use kvorum_cluster::MANAGER;
+
+use crate::config::{Config, LEVEL_FIRST};
+use crate::peers::Peers;
+
+/// A shard, as this node was told of it.
+#[derive(Debug)]
+pub(crate) struct KnownShard {
+    /// The slots that it had.
+    pub(crate) slots: Arc<SlotSet>,
+    /// Its replicas and where they live; the first is as good as any to be asked.
+    pub(crate) replicas: BTreeMap<ReplicaId, NodeId>,
+}
+
+impl KnownShard {
+    /// A node to be asked about it.
+    pub(crate) fn node(&self) -> Option<NodeId> {
+        self.replicas.values().next().copied()
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Topology {
+    /// The shard manager's state, the newest that was heard of.
+    pub(crate) cluster: Option<Arc<kvorum_cluster::State>>,
+    /// The highest level that any group is known to have.
+    pub(crate) level_in_use: u32,
+    /// All shards: at first those that the cluster was made with, then as the shard manager has it.
+    pub(crate) shards: BTreeMap<GroupId, KnownShard>,
+    /// How many replicas of them each node has.
+    crowds: BTreeMap<NodeId, u64>,
+    /// The version of what the manager shows that they and the members are of.
+    learnt_epoch: Epoch,
+    /// Who leads the groups that have a replica here.
+    pub(crate) primaries: BTreeMap<GroupId, NodeId>,
+}
+
+impl Topology {
+    pub(crate) fn new(config: &Config) -> Self {
+        let shards = shards_of(config);
+        Self {
+            cluster: None,
+            level_in_use: LEVEL_FIRST,
+            crowds: crowds_of(&shards),
+            shards,
+            learnt_epoch: Epoch::ZERO,
+            primaries: BTreeMap::new(),
+        }
+    }
+
+    /// How many replicas of shards a node has: all of them share its memory.
+    pub(crate) fn replicas_on(&self, node: NodeId) -> u64 {
+        self.crowds.get(&node).copied().unwrap_or(1)
+    }
+
+    pub(crate) fn has_replicas_on(&self, node: NodeId) -> bool {
+        self.crowds.contains_key(&node)
+    }
+
+    /// The node that leads a group, as far as known here; for where to send something, never to decide.
+    pub(crate) fn primary_of(&self, group: GroupId, peers: &Peers) -> Option<NodeId> {
+        let here = self.primaries.get(&group).copied();
+        here.or_else(|| peers.primary_of(group).map(|(_, node)| node))
+    }
+
+    /// Takes a newer state of the shard manager; says whether shards or nodes may have changed.
+    pub(crate) fn learn(&mut self, cluster: &Arc<kvorum_cluster::State>) -> bool {
+        self.cluster = Some(Arc::clone(cluster));
+        let is_new = std::mem::replace(&mut self.learnt_epoch, cluster.epoch()) != cluster.epoch();
+        if is_new {
+            self.learn_shards(cluster);
+        }
+        is_new
+    }
+
+    fn learn_shards(&mut self, cluster: &kvorum_cluster::State) {
+        let mut runs: BTreeMap<GroupId, Vec<(u16, u16)>> = BTreeMap::new();
+        for (first, last, owner) in cluster.owners() {
+            if let Some(owner) = owner {
+                runs.entry(owner).or_default().push((first, last));
+            }
+        }
+        let shards = cluster.shards().iter();
+        let shards = shards.filter(|(group, _)| **group != MANAGER);
+        let known = shards.map(|(group, shard)| {
+            let runs = runs.remove(group).unwrap_or_default();
+            let slots = Arc::new(SlotSet::of_runs(runs));
+            let replicas = shard.voters().collect();
+            (*group, KnownShard { slots, replicas })
+        });
+        self.shards = known.collect();
+        self.crowds = crowds_of(&self.shards);
+    }
+}
+
+/// How many replicas of these shards each node has.
+fn crowds_of(shards: &BTreeMap<GroupId, KnownShard>) -> BTreeMap<NodeId, u64> {
+    let mut crowds = BTreeMap::new();
+    for node in shards.values().flat_map(|shard| shard.replicas.values()) {
+        *crowds.entry(*node).or_default() += 1;
+    }
+    crowds
+}
+
+/// The shards that the cluster was made with.
+fn shards_of(config: &Config) -> BTreeMap<GroupId, KnownShard> {
+    let shards = config.groups.iter();
+    let shards = shards.filter(|spec| spec.group != MANAGER);
+    let known = shards.map(|spec| {
+        let slots = Arc::clone(&spec.slots);
+        let replicas = spec.replicas.clone();
+        (spec.group, KnownShard { slots, replicas })
+    });
+    known.collect()
+}
