@@ -6,14 +6,16 @@
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::slot::slot_of;
 use kvorum_base::{ConnId, Prng, Slot, SlotSet};
-use kvorum_clients::listeners::{Kind, Listeners, Message};
-use kvorum_clients::waiting::is_nothing;
+use kvorum_front::LinkId;
+use kvorum_front::is_nothing;
+use kvorum_front::listeners::{Kind, Listeners, Message};
 use kvorum_kv::{
-    CrossSlot, Delta, Keyspace, Run, apply, find, go_on_waiting, keys_of, narrow_sweep, read,
-    resolve, slot_of_keys, swept_slots, take_messages,
+    CrossSlot, Delta, Keyspace, Part, Run, Transaction, apply, find, go_on_waiting, keys_of,
+    narrow_sweep, read, resolve, slot_of_keys, swept_slots,
 };
 use kvorum_resp::{Args, ArgsBuf, Connection, Replies, Version};
-use kvorum_router::LinkId;
+
+use crate::setup::{SETUP, Setup};
 
 /// Who owns and leads what, as somebody sees it.
 #[derive(Clone)]
@@ -38,7 +40,7 @@ pub(crate) struct Cluster {
     pub(crate) truth: View,
     /// How each node believes it is.
     pub(crate) views: Vec<View>,
-    shards: Vec<Keyspace>,
+    pub(crate) shards: Vec<Keyspace>,
     /// Slots on their way, with where they go: nobody serves them.
     pub(crate) moving: Vec<(SlotSet, usize)>,
     /// How many reads each node has answered at its port for replicas.
@@ -210,8 +212,16 @@ impl Cluster {
                 connection.set_version(seq, version);
                 connection.reply(seq, |replies| replies.map(0));
             }
+            b"KVORUM.LINK" if SETUP.get() == Setup::Ordered && args.get(1) != b"ROUTER" => {
+                connection.reply(seq, |replies| {
+                    replies.error("ERR the only kind of link is ROUTER")
+                });
+            }
             b"CLIENT" | b"KVORUM.LINK" => {
                 connection.reply(seq, |replies| replies.ok());
+                if args.get(1) == b"NUMBERED" {
+                    connection.number_replies();
+                }
             }
             b"CLUSTER" => {
                 connection.reply(seq, |replies| self.map(node, replies));
@@ -332,7 +342,7 @@ impl Cluster {
         }
     }
 
-    fn data(
+    pub(crate) fn data(
         &mut self,
         (node, is_replica): (usize, bool),
         args: Args<'_>,
@@ -386,8 +396,8 @@ impl Cluster {
             narrow_sweep(spec, args, &owned).expect("it owns the first slot")
         });
         let args = narrowed.as_ref().map_or(args, ArgsBuf::as_args);
-        let taken = (spec.name == "kvorum.exec").then(|| take_messages(args, |_| 1));
-        let (rest, messages) = taken.flatten().unzip();
+        let taken = (spec.name == "kvorum.exec").then(|| take_messages(args));
+        let (rest, messages) = taken.unzip();
         let args = rest.as_ref().map_or(args, ArgsBuf::as_args);
         let stored = run(&mut self.shards[shard], args);
         if !is_nothing(&stored) {
@@ -401,6 +411,21 @@ impl Cluster {
             kvorum_resp::replay_stored(&stored, replies).expect("a stored reply");
         }
     }
+}
+
+/// A transaction with each message answered as heard once, and the messages.
+fn take_messages(args: Args<'_>) -> (ArgsBuf, Vec<ArgsBuf>) {
+    let (mut transaction, mut messages) =
+        (Transaction::parse(args).expect("a transaction"), Vec::new());
+    for part in &mut transaction.parts {
+        if let Part::Command(words) = *part
+            && find(words).is_ok_and(|spec| spec.is_message())
+        {
+            messages.push(words.into());
+            *part = Part::Answered(b":1\r\n");
+        }
+    }
+    (transaction.words(), messages)
 }
 
 /// Runs a command and gives its stored reply.

@@ -11,7 +11,7 @@
 use std::collections::BTreeSet;
 
 use kvorum_base::ConnId;
-use kvorum_router::planted::Planted;
+use kvorum_front::planted::Planted;
 
 use crate::world::{KEYS, Reply, World};
 
@@ -130,7 +130,7 @@ impl Storm {
             match self.world.prng.below(100) {
                 0..12 => self.ask(),
                 12..15 => self.world.trouble(),
-                15..20 => self.world.step(kvorum_router::Event::Tick),
+                15..20 => self.world.step(kvorum_front::Event::Tick),
                 _ => self.world.network(),
             }
         }
@@ -561,7 +561,6 @@ pub(crate) fn storm(seed: u64, steps: u64, planted: Planted) -> Verdict {
     Storm::new(seed, planted).run(steps)
 }
 
-#[test]
 fn storms_keep_every_promise() {
     for seed in 1..=60 {
         storm(seed, 6000, Planted::default()).unwrap_or_else(|text| panic!("seed {seed}: {text}"));
@@ -569,20 +568,19 @@ fn storms_keep_every_promise() {
 }
 
 /// A storm in which nothing gets through would keep every promise as well.
-#[test]
 fn storms_let_enough_through() {
     let mut storm = Storm::new(1000, Planted::default());
     for _ in 0..200_000 {
         match storm.world.prng.below(200) {
             0..24 => storm.ask(),
             24 => storm.world.trouble(),
-            25..35 => storm.world.step(kvorum_router::Event::Tick),
+            25..35 => storm.world.step(kvorum_front::Event::Tick),
             _ => storm.world.network(),
         }
     }
     storm.world.calm();
     storm.judge().expect("the promises");
-    let counters = storm.world.router.status().counters;
+    let counters = storm.world.front.status().counters;
     assert!(counters.redirects > 20, "{counters:?}");
     assert!(counters.parked > 100, "{counters:?}");
     assert!(counters.unknown > 0, "{counters:?}");
@@ -619,4 +617,9 @@ fn storms_let_enough_through() {
         }
     }
     assert!(results > 5 * errors, "{results} results, {errors} errors");
+}
+
+in_each_setup! {
+    storms_keep_every_promise,
+    storms_let_enough_through,
 }

@@ -1,7 +1,7 @@
 //! Clients that listen behind a router, and what they are told while nodes come and go.
 
 use kvorum_base::ConnId;
-use kvorum_router::Event;
+use kvorum_front::Event;
 
 use crate::scenes::{ask, bulk, ok, run_until, words};
 use crate::world::{Reply, World};
@@ -27,7 +27,6 @@ fn run_until_told(world: &mut World, conn: ConnId, text: &str) {
     run_until(world, |world| world.replies(conn).last() == Some(&last));
 }
 
-#[test]
 fn who_listens_is_told_by_name_and_by_pattern() {
     let mut world = World::new(1, 3, 3);
     let (listener, other) = (world.open(0), world.open(1));
@@ -51,10 +50,9 @@ fn who_listens_is_told_by_name_and_by_pattern() {
         panic!("a listener in version 2 reads");
     };
     assert!(text.starts_with("ERR Can't execute 'get'"), "{text}");
-    assert_eq!(world.router.status().listened, [2, 1, 0]);
+    assert_eq!(world.front.status().listened, [2, 1, 0]);
 }
 
-#[test]
 fn a_message_does_not_overtake_what_its_client_wrote() {
     let mut world = World::new(2, 2, 2);
     let (listener, other) = (world.open(0), world.open(1));
@@ -80,7 +78,6 @@ fn a_message_does_not_overtake_what_its_client_wrote() {
     assert_eq!(world.replies(other), [ok(), Reply::Integer(1)]);
 }
 
-#[test]
 fn a_message_of_a_transaction_comes_when_that_has_happened() {
     let mut world = World::new(3, 2, 2);
     let (listener, other) = (world.open(0), world.open(1));
@@ -113,7 +110,6 @@ fn a_message_of_a_transaction_comes_when_that_has_happened() {
 }
 
 /// Whoever listens need not do anything when the node that the router listens to dies or falls silent.
-#[test]
 fn another_node_is_listened_to_when_one_is_gone() {
     let mut world = World::new(4, 3, 1);
     let (listener, other) = (world.open(0), world.open(1));
@@ -143,7 +139,6 @@ fn another_node_is_listened_to_when_one_is_gone() {
     }
 }
 
-#[test]
 fn without_a_node_nobody_is_told_that_it_listens() {
     let mut world = World::new(5, 2, 1);
     world.down.fill(true);
@@ -152,12 +147,11 @@ fn without_a_node_nobody_is_told_that_it_listens() {
         panic!("it listens to nobody");
     };
     assert!(text.starts_with("CLUSTERDOWN no node"), "{text}");
-    assert_eq!(world.router.status().listened, [0; 3]);
+    assert_eq!(world.front.status().listened, [0; 3]);
     world.down.fill(false);
     listen(&mut world, listener, "SUBSCRIBE news");
 }
 
-#[test]
 fn who_ends_leaves_nothing_behind() {
     let mut world = World::new(6, 2, 1);
     let (first, second) = (world.open(0), world.open(1));
@@ -174,11 +168,25 @@ fn who_ends_leaves_nothing_behind() {
     world.step(Event::Closed { conn: second });
     run_until(&mut world, |world| world.cluster.listeners.is_empty());
     listen(&mut world, first, "SSUBSCRIBE news");
-    assert_eq!(world.router.status().listened, [0, 0, 1]);
+    assert_eq!(world.front.status().listened, [0, 0, 1]);
     assert_eq!(
         ask(&mut world, first, "RESET"),
         Reply::Simple("RESET".to_owned())
     );
     run_until(&mut world, |world| world.cluster.listeners.is_empty());
-    assert_eq!(world.router.status().listened, [0; 3]);
+    assert_eq!(world.front.status().listened, [0; 3]);
+}
+
+in_each_setup! {
+    who_listens_is_told_by_name_and_by_pattern,
+    a_message_does_not_overtake_what_its_client_wrote,
+    a_message_of_a_transaction_comes_when_that_has_happened,
+    who_ends_leaves_nothing_behind,
+}
+
+// A node hears its peers, and listens over no link.
+in_each_setup! {
+    routers:
+    another_node_is_listened_to_when_one_is_gone,
+    without_a_node_nobody_is_told_that_it_listens,
 }

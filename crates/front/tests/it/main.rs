@@ -1,4 +1,7 @@
-//! The router against a cluster in memory: many shards, moves, failovers, broken links, from a seed.
+//! The front end against a cluster in memory: many shards, moves, failovers, broken links, from a seed.
+
+#[macro_use]
+mod setup;
 
 mod cluster;
 mod histories;

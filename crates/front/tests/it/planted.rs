@@ -2,7 +2,7 @@
 
 #![cfg(feature = "planted")]
 
-use kvorum_router::planted::{Bug, Planted};
+use kvorum_front::planted::{Bug, Planted};
 
 use crate::histories::storm;
 use crate::scenes::flush_while_slots_move;
@@ -39,4 +39,10 @@ fn planted_a_watch_that_is_forgotten_is_found() {
             .is_err_and(|text| text.contains("is lost"))
     });
     assert!(found, "nobody noticed");
+}
+
+#[test]
+fn planted_a_read_that_is_answered_early_is_found() {
+    let bug = Planted::with(Bug::EarlyReadBelieved);
+    assert!(!crate::scenes::pipelined_reads_rise(bug), "nobody noticed");
 }

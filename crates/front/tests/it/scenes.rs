@@ -1,9 +1,9 @@
 //! Scenes that a storm rarely plays: each says in its name what must be.
 
 use kvorum_base::{ConnId, SlotSet};
-use kvorum_router::Event;
-use kvorum_router::limits::CLIENT_REQUESTS_MAX;
-use kvorum_router::planted::Planted;
+use kvorum_front::Event;
+use kvorum_front::limits::CLIENT_REQUESTS_MAX;
+use kvorum_front::planted::Planted;
 
 use crate::world::{DEADLINE_TICKS, Reply, World};
 
@@ -81,14 +81,12 @@ pub(crate) fn flush_while_slots_move(seed: u64, planted: Planted) -> Result<(), 
     Ok(())
 }
 
-#[test]
 fn flushall_leaves_nothing_behind_while_slots_move() {
     for seed in 1..=60 {
         flush_while_slots_move(seed, Planted::default()).expect("nothing is left");
     }
 }
 
-#[test]
 fn a_quiet_cluster_is_counted_and_walked_whole() {
     let mut world = World::new(1, 4, 9);
     let conn = world.open(0);
@@ -126,7 +124,6 @@ fn a_quiet_cluster_is_counted_and_walked_whole() {
 }
 
 /// With one shard there is nothing that a Redis that stands alone does in one step and this does not.
-#[test]
 fn keys_of_several_slots_are_in_one_step_where_one_shard_has_all() {
     let (mut one, mut several) = (World::new(1, 3, 1), World::new(1, 3, 3));
     let conns = [one.open(0), several.open(0)];
@@ -160,7 +157,6 @@ fn keys_of_several_slots_are_in_one_step_where_one_shard_has_all() {
     }
 }
 
-#[test]
 fn a_transaction_over_several_slots_is_split_where_that_is_allowed() {
     let mut world = World::splitting(1, 3, 3);
     let conn = world.open(0);
@@ -185,7 +181,6 @@ fn a_transaction_over_several_slots_is_split_where_that_is_allowed() {
     assert_eq!(replies[14], bulk("2"));
 }
 
-#[test]
 fn each_database_has_its_own_keys_in_all_shards() {
     let mut world = World::new(2, 3, 5);
     let conns = [0, 3, 15].map(|database| (database, world.open(database as u32)));
@@ -228,7 +223,6 @@ fn each_database_has_its_own_keys_in_all_shards() {
     assert_eq!(left, [0, 0, 0].map(Reply::Integer));
 }
 
-#[test]
 fn wrong_requests_over_the_keyspace_get_redis_s_words() {
     let mut world = World::new(1, 3, 3);
     let conn = world.open(0);
@@ -248,7 +242,6 @@ fn wrong_requests_over_the_keyspace_get_redis_s_words() {
     );
 }
 
-#[test]
 fn keys_of_several_slots_are_split_and_put_together() {
     let mut world = World::new(2, 3, 3);
     let conn = world.open(0);
@@ -265,7 +258,6 @@ fn keys_of_several_slots_are_split_and_put_together() {
     assert!(text.starts_with("CROSSSLOT"), "{text}");
 }
 
-#[test]
 fn a_client_of_version_3_gets_that_version() {
     let mut world = World::new(3, 3, 3);
     let conn = world.open(0);
@@ -277,7 +269,6 @@ fn a_client_of_version_3_gets_that_version() {
 }
 
 /// A slot that stays sealed holds up its own requests and those behind them, and nobody else's.
-#[test]
 fn a_sealed_slot_is_waited_for_alone_and_refused_in_the_end() {
     let mut world = World::new(4, 3, 3);
     let (slow, other) = (world.open(0), world.open(1));
@@ -310,7 +301,6 @@ fn a_sealed_slot_is_waited_for_alone_and_refused_in_the_end() {
 }
 
 /// Without any node everything waits, then is refused; nothing is called unknown that cannot have happened.
-#[test]
 fn without_nodes_requests_are_refused_at_their_deadline() {
     let mut world = World::new(5, 3, 3);
     world.down.fill(true);
@@ -331,7 +321,6 @@ fn without_nodes_requests_are_refused_at_their_deadline() {
 }
 
 /// What is outstanding is finished, also what waits behind a walk; then the clients are closed.
-#[test]
 fn a_router_that_is_asked_to_stop_finishes_what_it_took() {
     let mut world = World::new(6, 3, 3);
     let (busy, idle) = (world.open(0), world.open(1));
@@ -357,7 +346,6 @@ fn a_router_that_is_asked_to_stop_finishes_what_it_took() {
 }
 
 /// A client that is gone has still sent what it sent.
-#[test]
 fn requests_of_a_client_that_is_gone_go_on() {
     let mut world = World::new(7, 3, 3);
     let (gone, other) = (world.open(0), world.open(1));
@@ -368,7 +356,6 @@ fn requests_of_a_client_that_is_gone_go_on() {
 }
 
 /// A node that is stopped says nothing, and its links stay. Others know who took its place.
-#[test]
 fn a_node_that_falls_silent_holds_up_nobody_but_who_wrote_to_it() {
     let mut world = World::new(11, 3, 3);
     let (writer, reader, other) = (world.open(0), world.open(1), world.open(2));
@@ -400,7 +387,6 @@ fn a_node_that_falls_silent_holds_up_nobody_but_who_wrote_to_it() {
 }
 
 /// Replies of a node come in the order of requests. So what takes long goes over links of its own.
-#[test]
 fn a_long_read_holds_up_nobody_but_its_client() {
     let mut world = World::new(17, 3, 3);
     let (slow, other) = (world.open(0), world.open(1));
@@ -421,7 +407,6 @@ fn a_long_read_holds_up_nobody_but_its_client() {
 }
 
 /// A client that sends without reading on is kept waiting, and gets everything in its order.
-#[test]
 fn a_client_that_sends_too_much_at_once_is_held_up_and_served() {
     const MANY: usize = 3 * CLIENT_REQUESTS_MAX as usize;
     let mut world = World::new(9, 3, 3);
@@ -432,7 +417,7 @@ fn a_client_that_sends_too_much_at_once_is_held_up_and_served() {
         .collect();
     world.send(conn, &requests);
     assert_eq!(
-        world.router.status().pieces,
+        world.front.status().pieces,
         CLIENT_REQUESTS_MAX as usize,
         "no more are looked at"
     );
@@ -447,7 +432,6 @@ fn a_client_that_sends_too_much_at_once_is_held_up_and_served() {
 }
 
 /// A command of a session is sent again whatever happened to its link, and happens once.
-#[test]
 fn what_is_sent_through_a_session_happens_once_over_broken_links() {
     let mut world = World::new(10, 3, 1);
     let conn = world.open(0);
@@ -468,13 +452,12 @@ fn what_is_sent_through_a_session_happens_once_over_broken_links() {
         run_until(&mut world, |world| world.replies(conn).len() > before);
         assert_eq!(world.replies(conn)[before], Reply::Integer(number));
     }
-    let counters = world.router.status().counters;
+    let counters = world.front.status().counters;
     assert!(counters.links_broken > 20, "{counters:?}");
     assert!(counters.sent > 220, "some were sent again: {counters:?}");
     assert_eq!(ask(&mut world, conn, "GET counter"), bulk("200"));
 }
 
-#[test]
 fn reads_are_spread_over_replicas_where_a_client_wants_that() {
     let mut world = World::new(15, 4, 1);
     let conn = world.open(0);
@@ -511,7 +494,6 @@ fn reads_are_spread_over_replicas_where_a_client_wants_that() {
     assert_eq!(read(&mut world, 20), [0, 0, 0, 0]);
 }
 
-#[test]
 fn what_only_a_cluster_knows_is_refused_as_by_a_redis_alone() {
     let mut world = World::new(8, 3, 3);
     let conn = world.open(0);
@@ -534,7 +516,6 @@ fn what_only_a_cluster_knows_is_refused_as_by_a_redis_alone() {
     assert_eq!(info, b"# Cluster\r\ncluster_enabled:0\r\n");
 }
 
-#[test]
 fn info_tells_how_many_keys_the_nodes_have_while_they_are_there() {
     let mut world = World::new(9, 3, 3);
     let conn = world.open(0);
@@ -552,4 +533,47 @@ fn info_tells_how_many_keys_the_nodes_have_while_they_are_there() {
     world.down.fill(true);
     (0..3).for_each(|node| world.break_links(Some(node)));
     assert_eq!(info(&mut world), cluster);
+}
+
+/// One client counts up while another pipelines reads of the counter: whether those never go back.
+pub(crate) fn pipelined_reads_rise(planted: Planted) -> bool {
+    let mut world = World::with_bug(18, 3, 3, planted);
+    let (reader, writer) = (world.open(0), world.open(1));
+    ask(&mut world, writer, "SET a 10000");
+    for round in 1..=300 {
+        world.send(reader, &["GET a"; 4].map(words));
+        ask(&mut world, writer, "INCR a");
+        run_until(&mut world, |world| world.replies(reader).len() == 4 * round);
+    }
+    world.replies(reader).is_sorted_by_key(|reply| match reply {
+        Reply::Bulk(value) => value,
+        other => panic!("{other:?}"),
+    })
+}
+
+fn pipelined_reads_never_go_back_in_time() {
+    assert!(pipelined_reads_rise(Planted::default()));
+}
+
+in_each_setup! {
+    flushall_leaves_nothing_behind_while_slots_move,
+    a_quiet_cluster_is_counted_and_walked_whole,
+    keys_of_several_slots_are_in_one_step_where_one_shard_has_all,
+    a_transaction_over_several_slots_is_split_where_that_is_allowed,
+    each_database_has_its_own_keys_in_all_shards,
+    wrong_requests_over_the_keyspace_get_redis_s_words,
+    keys_of_several_slots_are_split_and_put_together,
+    a_client_of_version_3_gets_that_version,
+    a_sealed_slot_is_waited_for_alone_and_refused_in_the_end,
+    without_nodes_requests_are_refused_at_their_deadline,
+    a_router_that_is_asked_to_stop_finishes_what_it_took,
+    requests_of_a_client_that_is_gone_go_on,
+    a_node_that_falls_silent_holds_up_nobody_but_who_wrote_to_it,
+    a_long_read_holds_up_nobody_but_its_client,
+    a_client_that_sends_too_much_at_once_is_held_up_and_served,
+    what_is_sent_through_a_session_happens_once_over_broken_links,
+    reads_are_spread_over_replicas_where_a_client_wants_that,
+    what_only_a_cluster_knows_is_refused_as_by_a_redis_alone,
+    info_tells_how_many_keys_the_nodes_have_while_they_are_there,
+    pipelined_reads_never_go_back_in_time,
 }

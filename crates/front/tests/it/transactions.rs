@@ -2,7 +2,7 @@
 
 use kvorum_base::SlotSet;
 use kvorum_base::slot::slot_of;
-use kvorum_router::Event;
+use kvorum_front::Event;
 
 use crate::scenes::{ask, bulk, ok, run_until, words};
 use crate::world::{Reply, World};
@@ -17,7 +17,6 @@ fn tagged() -> (u16, SlotSet) {
     (slot, SlotSet::of_runs([(slot, slot)]))
 }
 
-#[test]
 fn a_transaction_is_run_in_one_step_wherever_its_slot_is() {
     let mut world = World::new(11, 3, 3);
     let (one, other) = (world.open(0), world.open(1));
@@ -42,7 +41,6 @@ fn a_transaction_is_run_in_one_step_wherever_its_slot_is() {
     }
 }
 
-#[test]
 fn a_watched_key_that_changes_keeps_a_transaction_from_being_run() {
     let mut world = World::new(12, 3, 3);
     let (one, other) = (world.open(0), world.open(1));
@@ -67,7 +65,6 @@ fn a_watched_key_that_changes_keeps_a_transaction_from_being_run() {
     }
 }
 
-#[test]
 fn a_transaction_of_several_slots_is_refused_before_anything_is_sent() {
     let mut world = World::new(13, 3, 3);
     let conn = world.open(0);
@@ -92,7 +89,6 @@ fn a_transaction_of_several_slots_is_refused_before_anything_is_sent() {
     assert_eq!(ask(&mut world, conn, "EXEC"), Reply::Error(aborted));
 }
 
-#[test]
 fn a_transaction_waits_for_its_slot_and_for_a_primary() {
     let mut world = World::new(14, 3, 3);
     let conn = world.open(0);
@@ -119,7 +115,6 @@ fn a_transaction_waits_for_its_slot_and_for_a_primary() {
     assert_eq!(last, array(&[Reply::Integer(6)]));
 }
 
-#[test]
 fn what_is_queued_is_not_counted_as_done() {
     let mut world = World::new(16, 3, 3);
     let conn = world.open(0);
@@ -127,7 +122,7 @@ fn what_is_queued_is_not_counted_as_done() {
         ask(&mut world, conn, text);
     }
     world.step(Event::Moment(1));
-    let commands = world.router.status().commands;
+    let commands = world.front.status().commands;
     let counted = commands.iter();
     let counted: Vec<_> = counted
         .map(|one| (one.name, one.done, one.refused))
@@ -136,4 +131,12 @@ fn what_is_queued_is_not_counted_as_done() {
         counted,
         [("discard", 1, 0), ("flushall", 0, 1), ("multi", 1, 0)]
     );
+}
+
+in_each_setup! {
+    a_transaction_is_run_in_one_step_wherever_its_slot_is,
+    a_watched_key_that_changes_keeps_a_transaction_from_being_run,
+    a_transaction_of_several_slots_is_refused_before_anything_is_sent,
+    a_transaction_waits_for_its_slot_and_for_a_primary,
+    what_is_queued_is_not_counted_as_done,
 }

@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 
 use kvorum_base::ConnId;
-use kvorum_router::Event;
-use kvorum_router::limits::STILL_TICKS;
+use kvorum_front::Event;
+use kvorum_front::limits::STILL_TICKS;
 
 use crate::scenes::{ask, bulk, ok, run_until, words};
 use crate::world::{KEYS, Reply, World};
@@ -161,7 +161,6 @@ fn step(world: &mut World, worker: &mut Worker, pushes: bool, pushed: &mut u64, 
     world.send(worker.conn, &[words(&request)]);
 }
 
-#[test]
 fn each_element_comes_to_one_of_those_who_wait() {
     let (mut taken, mut nothing) = (0, 0);
     for seed in 1..=60 {
@@ -174,10 +173,9 @@ fn each_element_comes_to_one_of_those_who_wait() {
 
 /// Whether somebody waits at a node, and the router has heard so.
 fn stands_in_line(world: &World) -> bool {
-    !world.cluster.lines.is_empty() && world.router.status().pieces == 0
+    !world.cluster.lines.is_empty() && world.front.status().pieces == 0
 }
 
-#[test]
 fn who_waits_holds_up_nobody_else_and_is_served_when_something_comes() {
     let mut world = World::new(3, 3, 3);
     let (waiting, other) = (world.open(0), world.open(1));
@@ -187,7 +185,7 @@ fn who_waits_holds_up_nobody_else_and_is_served_when_something_comes() {
         assert_eq!(set, ok());
     }
     assert!(world.replies(waiting).is_empty());
-    assert_eq!(world.router.status().blocked, 1);
+    assert_eq!(world.front.status().blocked, 1);
     assert_eq!(ask(&mut world, other, "RPUSH key a b"), Reply::Integer(2));
     run_until(&mut world, |world| world.replies(waiting).len() == 2);
     let pong = Reply::Simple("PONG".to_owned());
@@ -196,7 +194,6 @@ fn who_waits_holds_up_nobody_else_and_is_served_when_something_comes() {
     assert!(world.cluster.lines.is_empty());
 }
 
-#[test]
 fn waiting_outlives_the_end_of_a_primary_and_of_a_link() {
     let mut world = World::new(4, 3, 1);
     let (waiting, other) = (world.open(0), world.open(1));
@@ -218,7 +215,6 @@ fn waiting_outlives_the_end_of_a_primary_and_of_a_link() {
 }
 
 /// `$` is what was the last entry when the reader came, whoever is asked again, and however late.
-#[test]
 fn a_reader_of_new_entries_misses_none_while_the_primary_changes() {
     let mut world = World::new(9, 3, 1);
     let (waiting, other) = (world.open(0), world.open(1));
@@ -238,7 +234,6 @@ fn a_reader_of_new_entries_misses_none_while_the_primary_changes() {
 }
 
 /// A link on which nothing is outstanding does not show that its node is stopped.
-#[test]
 fn waiting_outlives_a_primary_that_falls_silent() {
     let mut world = World::new(5, 3, 1);
     let (waiting, other) = (world.open(0), world.open(1));
@@ -263,7 +258,6 @@ fn ask_about_waits(world: &mut World) {
 }
 
 /// What a client waits for hangs on one message of the node.
-#[test]
 fn a_place_that_a_node_has_forgotten_is_taken_again() {
     let mut world = World::new(7, 3, 1);
     let (waiting, other) = (world.open(0), world.open(1));
@@ -279,7 +273,6 @@ fn a_place_that_a_node_has_forgotten_is_taken_again() {
 }
 
 /// The link looks alive, and nothing comes through it any more; the node is well and stays the primary.
-#[test]
 fn a_link_that_is_dead_at_one_end_is_found_out() {
     let mut world = World::new(8, 3, 1);
     let waiting = world.open(0);
@@ -300,7 +293,6 @@ fn a_link_that_is_dead_at_one_end_is_found_out() {
     assert!(world.replies(waiting).is_empty());
 }
 
-#[test]
 fn waiting_ends_in_time_by_order_and_with_the_client() {
     let mut world = World::new(6, 3, 3);
     let (waiting, other) = (world.open(0), world.open(1));
@@ -337,5 +329,16 @@ fn waiting_ends_in_time_by_order_and_with_the_client() {
     );
     assert!(world.is_closed(waiting));
     run_until(&mut world, |world| world.cluster.lines.is_empty());
-    assert_eq!(world.router.status().blocked, 0);
+    assert_eq!(world.front.status().blocked, 0);
+}
+
+in_each_setup! {
+    each_element_comes_to_one_of_those_who_wait,
+    who_waits_holds_up_nobody_else_and_is_served_when_something_comes,
+    waiting_outlives_the_end_of_a_primary_and_of_a_link,
+    a_reader_of_new_entries_misses_none_while_the_primary_changes,
+    waiting_outlives_a_primary_that_falls_silent,
+    a_place_that_a_node_has_forgotten_is_taken_again,
+    a_link_that_is_dead_at_one_end_is_found_out,
+    waiting_ends_in_time_by_order_and_with_the_client,
 }

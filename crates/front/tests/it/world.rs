@@ -1,14 +1,15 @@
-//! A router, its clients and a cluster, with a network between them that cuts, delays and breaks as a seed
+//! A front end, its clients and a cluster, with a network between them that cuts, delays and breaks as a seed
 //! says. Bytes in flight when a link breaks may still reach the node: it reads what its socket has got.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use kvorum_base::{ConnId, Prng, Slot, SlotSet};
-use kvorum_resp::{ArgsBuf, Connection, InputLimits, Scratch, Version};
-use kvorum_router::planted::Planted;
-use kvorum_router::{Config, Effect, Event, LinkId, Router};
+use kvorum_front::planted::Planted;
+use kvorum_front::{Config, Door, Effect, Event, Front, LinkId, LinkKeys, ReplyTo};
+use kvorum_resp::{ArgsBuf, Connection, InputLimits, Replies, Scratch, Version, replay_stored};
 
 use crate::cluster::{Cluster, address, conn_of};
+use crate::setup::{OwnGroups, SETUP, Setup};
 
 /// How many keys the clients of a storm share: `key-0` and so on. Their slots move more often than others.
 pub(crate) const KEYS: u64 = 12;
@@ -50,7 +51,11 @@ struct NetClient {
 
 pub(crate) struct World {
     pub(crate) prng: Prng,
-    pub(crate) router: Router,
+    pub(crate) front: Front,
+    /// The node that it is in, the requests that its groups have, and the keys that were waited for there.
+    pub(crate) own: Option<usize>,
+    taken: Vec<(ReplyTo, ArgsBuf)>,
+    awaited: BTreeSet<Vec<u8>>,
     pub(crate) cluster: Cluster,
     links: BTreeMap<LinkId, NetLink>,
     /// Links whose router side is gone and whose node side still reads.
@@ -61,7 +66,6 @@ pub(crate) struct World {
     /// Nodes that neither read nor write.
     pub(crate) silent: Vec<bool>,
     clients: BTreeMap<ConnId, NetClient>,
-    effects: Vec<Effect>,
     /// A bug breaks invariants; it must show in what clients are told as well.
     checks: bool,
     pub(crate) stopped: bool,
@@ -88,9 +92,16 @@ impl World {
         planted: Planted,
         splits_transactions: bool,
     ) -> Self {
+        let own = (SETUP.get() == Setup::InNode).then_some(nodes - 1);
         let config = Config {
             seeds: vec![address(0), address(1)],
+            own_address: own.map(address),
             password: None,
+            links: LinkKeys {
+                key: Some([1; 32]),
+                ..LinkKeys::default()
+            },
+            tick_ms: 10,
             splits_transactions,
             deadline_ticks: DEADLINE_TICKS,
             port: 7379,
@@ -100,7 +111,10 @@ impl World {
         };
         Self {
             prng: Prng::new(seed),
-            router: Router::new(config),
+            front: Front::new(config),
+            own,
+            taken: Vec::new(),
+            awaited: BTreeSet::new(),
             cluster: Cluster::new(nodes, shards),
             links: BTreeMap::new(),
             orphans: Vec::new(),
@@ -108,7 +122,6 @@ impl World {
             down: vec![false; nodes],
             silent: vec![false; nodes],
             clients: BTreeMap::new(),
-            effects: Vec::new(),
             checks: planted == Planted::default(),
             stopped: false,
             notes: Vec::new(),
@@ -122,7 +135,12 @@ impl World {
         };
         let address = "test:1";
         self.clients.insert(conn, NetClient::default());
-        self.step(Event::Opened { conn, address });
+        self.step(Event::Opened {
+            conn,
+            address,
+            local_address: "test:2",
+            door: Door::Redis,
+        });
         conn
     }
 
@@ -148,20 +166,66 @@ impl World {
 
     /// Hands in an event, ends the turn and carries the effects out.
     pub(crate) fn step(&mut self, event: Event<'_>) {
-        self.router.step(event, &mut self.effects);
-        self.router.step(Event::EndOfTurn, &mut self.effects);
+        self.hand_in(event);
+        self.hand_in(Event::EndOfTurn);
         if self.checks {
-            self.router.check();
+            self.front.check();
         }
-        for effect in std::mem::take(&mut self.effects) {
+        for effect in self.front.effects().collect::<Vec<_>>() {
             self.carry_out(effect);
         }
+    }
+
+    fn hand_in(&mut self, event: Event<'_>) {
+        self.front.step(
+            event,
+            &mut OwnGroups {
+                node: self.own,
+                cluster: &self.cluster,
+                taken: &mut self.taken,
+            },
+        );
+    }
+
+    /// The groups of the front end's own node run some of their requests, in any order.
+    fn own_groups_work(&mut self, node: usize) {
+        if self.taken.is_empty() && self.awaited.is_empty() {
+            return;
+        }
+        for (to, words) in std::mem::take(&mut self.taken) {
+            let args = words.as_args();
+            if self.cluster.keeps(args) || self.prng.chance(1, 3) {
+                self.taken.push((to, words));
+                continue;
+            }
+            let mut stored = b"-CLUSTERDOWN connection refused by all peers\r\n".to_vec();
+            if !self.down[node] {
+                stored.clear();
+                self.cluster.data(
+                    (node, false),
+                    args,
+                    &mut Replies::stored(&mut stored),
+                    &mut self.prng,
+                );
+            }
+            let spec = kvorum_kv::find(args).expect("a command");
+            let keys = kvorum_kv::keys_of(spec, args).filter(|_| spec.waits.is_some());
+            self.awaited.extend(keys.map(<[u8]>::to_vec));
+            match stored.strip_prefix(b"-") {
+                Some(text) => self.front.refuse(to, text.trim_ascii_end()),
+                None => self.front.answer(to, |replies| {
+                    replay_stored(&stored, replies).expect("a reply")
+                }),
+            }
+        }
+        self.front.stir(|| self.awaited.iter().map(Vec::as_slice));
+        self.step(Event::EndOfTurn);
     }
 
     fn carry_out(&mut self, effect: Effect) {
         match effect {
             Effect::Output(conn) => {
-                if let Some(out) = self.router.output(conn) {
+                if let Some(out) = self.front.output(conn) {
                     let bytes = out.to_vec();
                     out.advance(bytes.len());
                     let client = self.clients.get_mut(&conn).expect("a client");
@@ -174,7 +238,7 @@ impl World {
             }
             Effect::Close(conn) => {
                 self.clients.get_mut(&conn).expect("a client").closed = true;
-                self.router.step(Event::Closed { conn }, &mut self.effects);
+                self.hand_in(Event::Closed { conn });
             }
             Effect::Pause(_) | Effect::Resume(_) => {}
             Effect::Dial { link, address } => {
@@ -200,7 +264,7 @@ impl World {
         let Some(net) = self.links.get_mut(&link) else {
             return;
         };
-        let Some(out) = self.router.link_output(link) else {
+        let Some(out) = self.front.link_output(link) else {
             return;
         };
         let bytes = out.to_vec();
@@ -268,6 +332,9 @@ impl World {
     }
 
     fn node_reads(&mut self) {
+        if let Some(own) = self.own {
+            self.own_groups_work(own);
+        }
         let has_work = |net: &NetLink| !net.to_node.is_empty() || !net.kept.is_empty();
         if let Some(link) = self.link_with(has_work)
             && !self.silent[self.links[&link].node]
@@ -430,7 +497,7 @@ impl World {
         }
         // What is left in broken links reaches its node now or never.
         self.orphans.clear();
-        let status = self.router.status();
+        let status = self.front.status();
         assert_eq!(status.pieces, 0, "requests are left: {:?}", self.notes);
     }
 }
@@ -454,7 +521,10 @@ fn read_some((link, net): (LinkId, &mut NetLink), cluster: &mut Cluster, prng: &
         let Some(request) = request else { return };
         net.connection.set_authenticated(true);
         let (seq, args) = (request.seq, ArgsBuf::from(request.args));
-        if cluster.keeps(args.as_args()) {
+        let is_of_shards = kvorum_kv::find(request.args).is_ok_and(|spec| spec.is_of_shards());
+        let is_overtaken =
+            SETUP.get() != Setup::Ordered && is_of_shards && !cluster.is_slow && prng.chance(1, 10);
+        if is_overtaken || cluster.keeps(args.as_args()) {
             net.kept.push((seq, args));
         } else {
             let from = (link, &mut net.connection);

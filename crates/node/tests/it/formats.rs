@@ -474,7 +474,7 @@ fn messages() -> Vec<(PeerMessage, String)> {
         "0a 08 ac02 0807060504030201 9003 07".to_owned(),
     ));
     for (is_of_shard, golden) in [(false, "0c"), (true, "0d")] {
-        let message = kvorum_clients::listeners::Message {
+        let message = kvorum_front::listeners::Message {
             is_of_shard,
             channel: Bytes::from_static(b"ab"),
             text: Bytes::from_static(b"c"),

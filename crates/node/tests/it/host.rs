@@ -11,13 +11,14 @@ use kvorum_base::{
     ClusterId, ConnId, GroupId, Index, NodeId, Planted, ReplicaId, SlotSet, Term, UnixMillis,
 };
 use kvorum_cluster as cluster;
+use kvorum_front::{self as front, Door, LinkKeys};
 use kvorum_node::format::chunk::{ChunkReader, Loaded};
 use kvorum_node::format::entry::{self, EntryBuilder};
 use kvorum_node::format::peer::{self, Ask, PeerHeader, PeerMessage};
 use kvorum_node::log::{LogOptions, Recovery};
 use kvorum_node::start::Snapshots;
 use kvorum_node::{
-    BatchSeq, Config, Control, Door, Effect, Event, GroupSpec, Link, Member, Node, SegmentId,
+    BatchSeq, Config, Control, Effect, Event, GroupSpec, Link, Member, Node, SegmentId,
 };
 use kvorum_raft::{Body, Message};
 
@@ -106,6 +107,7 @@ pub(crate) fn config(node: NodeId, nodes: u64, snapshot_after: u64, cache: u64) 
         // So the log has what a script puts there, and nothing else.
         level_max: 1,
         password: None,
+        links: LinkKeys::default(),
         tick_ms: 10,
         heartbeat_ticks: 10,
         election_ticks_min: 50,
@@ -259,8 +261,8 @@ impl Bench {
                 Effect::Tell { to, frame } => {
                     self.network.push_back((id, to, Link::Bulk, frame));
                 }
-                Effect::Output(conn) => self.print_output(id, conn),
-                Effect::Close(conn) => {
+                Effect::Front(front::Effect::Output(conn)) => self.print_output(id, conn),
+                Effect::Front(front::Effect::Close(conn)) => {
                     let name = client_name(host, conn);
                     let _ = writeln!(self.trace, "{name}: closed");
                 }
@@ -302,8 +304,7 @@ impl Bench {
                 }
                 Effect::Continue if self.is_patient => {}
                 Effect::Again | Effect::Continue => self.turn(id),
-                Effect::Pause(_) | Effect::Resume(_) | Effect::Peers(_) | Effect::RaiseLevel(_) => {
-                }
+                Effect::Front(_) | Effect::Peers(_) | Effect::RaiseLevel(_) => {}
             }
         }
     }
@@ -311,7 +312,11 @@ impl Bench {
     fn print_output(&mut self, id: NodeId, conn: ConnId) {
         let host = self.hosts.get_mut(&id).expect("a host");
         let name = client_name(host, conn);
-        let Some(output) = host.node.as_mut().and_then(|node| node.output(conn)) else {
+        let Some(output) = host
+            .node
+            .as_mut()
+            .and_then(|node| node.front().output(conn))
+        else {
             return;
         };
         let bytes = output.to_vec();
@@ -401,15 +406,17 @@ impl Bench {
                 host.clients.insert(name.to_owned(), conn);
                 let door = match name.starts_with("replica-") {
                     true => Door::Replica,
+                    false if name.starts_with("redis-") => Door::Redis,
                     false => Door::Primary,
                 };
                 self.event(
                     id,
-                    Event::Opened {
+                    Event::Front(front::Event::Opened {
                         conn,
                         address: "127.0.0.1:1",
+                        local_address: "127.0.0.1:2",
                         door,
-                    },
+                    }),
                 );
                 conn
             }
@@ -419,7 +426,7 @@ impl Bench {
             bytes.extend_from_slice(line.as_bytes());
             bytes.extend_from_slice(b"\r\n");
         }
-        self.event(id, Event::Bytes { conn, data: &bytes });
+        self.event(id, Event::Front(front::Event::Bytes { conn, data: &bytes }));
         self.turn(id);
     }
 
@@ -489,7 +496,7 @@ impl Runner for Bench {
             "cache" => self.cache = command.number(0)?,
             "tick" => self.tick(command.number(0)?),
             // NAME NODE LINE ...: inline requests, all in one read. A client called `replica-` and more
-            // comes to the port for replicas.
+            // comes to the port for replicas, one called `redis-` to the one-Redis port.
             "send" => {
                 let id = node_id(command.arg(1)?)?;
                 self.send(command.arg(0)?, id, &command.args[2..]);
@@ -501,8 +508,8 @@ impl Runner for Bench {
                 let conn = host.clients.get(command.arg(0)?).copied();
                 let conn = conn.ok_or("no such client")?;
                 let event = match name {
-                    "end" => Event::Ended { conn },
-                    _ => Event::Closed { conn },
+                    "end" => Event::Front(front::Event::Ended { conn }),
+                    _ => Event::Front(front::Event::Closed { conn }),
                 };
                 self.event(id, event);
                 self.turn(id);
@@ -750,8 +757,8 @@ fn what_is_queued_is_not_counted_as_done() {
     let mut bench = Bench::alone();
     let answers = bench.ask(&["MULTI", "SET {t}k 1", "GET {t}k", "EXEC"]);
     assert_eq!(answers, "a: +OK +QUEUED +QUEUED\na: *2 +OK $1 1\n");
-    bench.event(NodeId(1), Event::Moment(1));
-    let commands = bench.status_of(NodeId(1)).commands;
+    bench.event(NodeId(1), Event::Front(front::Event::Moment(1)));
+    let commands = bench.status_of(NodeId(1)).front.commands;
     let names: Vec<&str> = commands.iter().map(|command| command.name).collect();
     assert_eq!(names, ["exec", "multi"]);
 }

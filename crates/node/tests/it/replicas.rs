@@ -9,9 +9,10 @@ use kvorum_cluster::{
     Address, Addresses, Capacity, Command, NewShard, OrderNumber, Outcome, Plan, PlannedGroup,
     PlannedNode, Reply, Settings, ShardRef, State,
 };
+use kvorum_front::Door;
 use kvorum_node::log::{LogOptions, Recovery};
 use kvorum_node::start::Snapshots;
-use kvorum_node::{BatchSeq, Config, Control, Door, Effect, Event, GroupSpec, Node, SegmentId};
+use kvorum_node::{BatchSeq, Config, Control, Effect, Event, GroupSpec, Node, SegmentId};
 
 use crate::host;
 

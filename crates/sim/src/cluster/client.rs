@@ -6,56 +6,21 @@
 //! a session is sent again.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use kvorum_base::{ConnId, Prng};
-use kvorum_node::Door;
+use kvorum_front::Door;
 
 use super::Cluster;
 use super::coverage::Mark;
 use super::options::PORT_BASE;
 use super::reply::Reply;
+use super::sockets::{Arrival, Server};
 use crate::world::{Promise, Time, World, ms, promise};
 
 /// The longest time that bytes of a client are on their way.
 const TRAVEL_US_MAX: u64 = 600;
-
-/// Whoever takes connections: a node's machine, or a router's.
-pub(super) trait Server {
-    /// Bytes of a client have arrived.
-    fn received(self: Rc<Self>, life: u64, conn: ConnId, bytes: Vec<u8>);
-    /// A client's end is closed.
-    fn closed(self: Rc<Self>, life: u64, conn: ConnId);
-}
-
-/// What came for connections that a server does not want to read.
-#[derive(Default)]
-pub(super) struct Unread(BTreeMap<ConnId, Vec<Vec<u8>>>);
-
-impl Unread {
-    /// What comes for this connection waits from now on.
-    pub(super) fn stop(&mut self, conn: ConnId) {
-        self.0.entry(conn).or_default();
-    }
-
-    /// Bytes have come: they are handed back if they are to be read now.
-    pub(super) fn arrived(&mut self, conn: ConnId, bytes: Vec<u8>) -> Option<Vec<u8>> {
-        match self.0.get_mut(&conn) {
-            Some(waiting) => {
-                waiting.push(bytes);
-                None
-            }
-            None => Some(bytes),
-        }
-    }
-
-    /// The connection is read again, or gone; what has waited.
-    pub(super) fn take(&mut self, conn: ConnId) -> Vec<Vec<u8>> {
-        self.0.remove(&conn).unwrap_or_default()
-    }
-}
 
 /// What comes back on a connection.
 pub(crate) enum Heard {
@@ -146,7 +111,7 @@ impl Connection {
             let (connection, piece) = (Rc::clone(self), piece.to_vec());
             self.world.after(self.arrival(&self.to_node), move || {
                 if let Some(server) = connection.server.upgrade() {
-                    server.received(connection.life, connection.id, piece);
+                    server.arrived(connection.life, Arrival::Bytes(connection.id, piece));
                 }
             });
         }
@@ -231,7 +196,7 @@ impl Connection {
         let closed = Rc::clone(self);
         self.world.after(self.arrival(&self.to_node), move || {
             if let Some(server) = closed.server.upgrade() {
-                server.closed(closed.life, closed.id);
+                server.arrived(closed.life, Arrival::Closed(closed.id));
             }
         });
     }
@@ -324,7 +289,11 @@ impl Client {
             prng: RefCell::new(cluster.world.fork_prng()),
             connection: RefCell::default(),
             target: Cell::new(target),
-            door: Cell::new(Door::Primary),
+            door: Cell::new(if options.routers > 0 && number % 4 == 1 {
+                Door::Redis
+            } else {
+                Door::Primary
+            }),
         }
     }
 
@@ -358,10 +327,10 @@ impl Client {
         let Some(connection) = self.connection() else {
             return vec![Answer::Refused; requests.len()];
         };
-        let is_router = self.router().is_some();
+        let is_routed = self.is_routed();
         self.cluster.neighbours.borrow_mut().note(requests);
         let replies = connection.exchange(requests, patience).await;
-        if is_router {
+        if is_routed {
             self.judge_router(&replies);
         }
         let mut answers: Vec<Answer> = replies.into_iter().map(|reply| self.judge(reply)).collect();
@@ -373,9 +342,14 @@ impl Client {
         answers
     }
 
-    /// The router that it talks to, if it is one.
+    /// Whether it takes the cluster for one Redis: at a router, or at that port of a node.
     #[must_use]
-    pub fn router(&self) -> Option<usize> {
+    pub fn is_routed(&self) -> bool {
+        self.router().is_some() || self.door.get() == Door::Redis
+    }
+
+    /// The router that it talks to, if it is one.
+    fn router(&self) -> Option<usize> {
         self.target
             .get()
             .checked_sub(self.cluster.options.machines())
@@ -421,18 +395,24 @@ impl Client {
         let machines = self.cluster.options.machines();
         self.target.set(self.below(machines as u64) as usize);
         let routers = self.cluster.options.routers;
-        if routers > 0 && self.chance(500) {
+        if routers > 0 && self.chance(300) {
+            self.door.set(Door::Redis);
+        } else if routers > 0 && self.chance(450) {
             self.target
                 .set(machines + self.below(routers as u64) as usize);
         }
     }
 
-    /// Redirects are a router's own business.
+    /// Redirects are a front end's own business.
     fn judge_router(&self, replies: &[Reply]) {
         for reply in replies {
-            self.cluster.hit(Mark::ThroughRouters);
+            self.cluster.hit(if self.router().is_some() {
+                Mark::ThroughRouters
+            } else {
+                Mark::ThroughNodes
+            });
             if redirected_to(reply).is_some() {
-                let text = format!("a client of a router is told {reply:?}");
+                let text = format!("a one-Redis client is told {reply:?}");
                 self.cluster.fail("one-redis", text);
             }
         }

@@ -140,6 +140,8 @@ marks! {
     WipedNodes = "wiped nodes",
     /// A router passed an answer on.
     ThroughRouters = "answers through routers",
+    /// A node answered at its one-Redis port.
+    ThroughNodes = "answers at one-Redis ports of nodes",
     /// A router's process was killed.
     RoutersKilled = "routers killed",
     /// A router's process stood still.

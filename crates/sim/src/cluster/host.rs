@@ -14,24 +14,24 @@ mod storage;
 mod turn;
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_base::{Bug, ConnId, Epoch, GroupId, NodeId, Prng};
+use kvorum_base::{Bug, Epoch, GroupId, NodeId, Prng};
+use kvorum_front::Door;
 use kvorum_node::log::Recovery;
 use kvorum_node::start::Snapshots;
 use kvorum_node::status::Counters;
-use kvorum_node::{
-    BatchSeq, Config, Control, Door, Effect, LEVEL_FIRST, LEVEL_MAX, Node, SegmentId,
-};
+use kvorum_node::{BatchSeq, Config, Control, Effect, LEVEL_FIRST, LEVEL_MAX, Node, SegmentId};
 
 use super::Cluster;
-use super::client::{Connection, Listener, Server, Unread};
+use super::client::{Connection, Listener};
 use super::coverage::Mark;
 use super::options::node_id;
+use super::sockets::{Arrival, Server, Sockets};
 use super::upgrades;
 use crate::disk::{Disk, FileName};
 use crate::world::{Time, ms};
@@ -51,10 +51,7 @@ pub enum End {
 
 /// One thing that waits for the next turn.
 pub(super) enum Incoming {
-    Opened(ConnId, Door),
-    Closed(ConnId),
-    Bytes(ConnId, Vec<u8>),
-    Drained(ConnId),
+    Socket(Arrival),
     Peer { from: NodeId, frame: Bytes },
     PeerReset(NodeId),
     Synced(BatchSeq),
@@ -82,10 +79,7 @@ struct Process {
     inbox: VecDeque<Incoming>,
     is_turn_due: bool,
     is_paused: bool,
-    connections: BTreeMap<ConnId, Rc<Connection>>,
-    unread: Unread,
-    free: Vec<ConnId>,
-    next_index: u32,
+    sockets: Sockets,
     /// Already in the coverage.
     counted: Counters,
     /// The newest state of the shard manager that is to be remembered.
@@ -127,12 +121,8 @@ pub struct Host {
 }
 
 impl Server for Host {
-    fn received(self: Rc<Self>, life: u64, conn: ConnId, bytes: Vec<u8>) {
-        self.deliver(life, Incoming::Bytes(conn, bytes));
-    }
-
-    fn closed(self: Rc<Self>, life: u64, conn: ConnId) {
-        self.deliver(life, Incoming::Closed(conn));
+    fn arrived(self: Rc<Self>, life: u64, arrival: Arrival) {
+        self.deliver(life, Incoming::Socket(arrival));
     }
 }
 
@@ -279,10 +269,7 @@ impl Host {
             inbox: VecDeque::new(),
             is_turn_due: false,
             is_paused: false,
-            connections: BTreeMap::new(),
-            unread: Unread::default(),
-            free: Vec::new(),
-            next_index: 0,
+            sockets: Sockets::new(Rc::<Self>::downgrade(self), life),
             counted: Counters::default(),
             written: Epoch::ZERO,
         });
@@ -373,9 +360,7 @@ impl Host {
         cluster.count(&process.counted, process.node.counters());
         cluster.unserve(self.index);
         if end == End::Killed {
-            for connection in process.connections.into_values() {
-                connection.broken_by_server();
-            }
+            process.sockets.close_all();
             cluster.tell_peers_of_reset(self.index);
         }
     }
@@ -444,19 +429,8 @@ impl Host {
     ) -> Option<Rc<Connection>> {
         let mut state = self.state.borrow_mut();
         let process = state.process.as_mut()?;
-        let conn = process.free.pop().unwrap_or_else(|| {
-            process.next_index += 1;
-            ConnId {
-                index: process.next_index - 1,
-                generation: 0,
-            }
-        });
-        let life = process.life;
-        let server: Weak<dyn Server> = Rc::<Self>::downgrade(self);
-        let connection = Connection::new(&self.cluster(), server, life, conn, listener);
-        let connection = Rc::new(connection);
-        process.connections.insert(conn, Rc::clone(&connection));
-        process.inbox.push_back(Incoming::Opened(conn, door));
+        let (connection, opened) = process.sockets.accept(&self.cluster(), door, listener);
+        process.inbox.push_back(Incoming::Socket(opened));
         self.schedule_turn(&mut state);
         Some(connection)
     }
@@ -467,14 +441,17 @@ impl Host {
             let mut state = self.state.borrow_mut();
             let State { process, prng, .. } = &mut *state;
             let Some(process) = process else { return false };
-            let open: Vec<_> = process.connections.values().cloned().collect();
+            let open: Vec<_> = process.sockets.connections.values().cloned().collect();
             let Some(connection) = prng.pick(&open) else {
                 return false;
             };
             Rc::clone(connection)
         };
         connection.broken_by_server();
-        self.deliver(connection.life(), Incoming::Closed(connection.id()));
+        self.deliver(
+            connection.life(),
+            Incoming::Socket(Arrival::Closed(connection.id())),
+        );
         true
     }
 

@@ -11,7 +11,7 @@ use std::rc::Rc;
 
 use kvorum_base::slot::slot_of;
 use kvorum_base::{Slot, SlotSet};
-use kvorum_node::Door;
+use kvorum_front::Door;
 
 use super::client::Answer;
 use super::coverage::Mark;
@@ -60,7 +60,7 @@ impl Worker {
         let cluster = Rc::clone(&self.client.cluster);
         let (mut left, mut parts) = (SlotSet::all(), Parts::new());
         for number in 0..ASKS_MAX {
-            if self.client.router().is_some() {
+            if self.client.is_routed() {
                 self.go_to_any_node(Door::Primary);
             }
             let mut words = words(number);

@@ -30,6 +30,7 @@ pub mod reply;
 pub mod router;
 pub mod scenario;
 pub mod schedule;
+mod sockets;
 mod transactions;
 mod upgrades;
 pub mod workload;

@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use kvorum_base::{GroupId, NodeId, Planted, Prng};
 use kvorum_cluster::{Address, Addresses};
+use kvorum_front::{Door, LinkKeys};
 use kvorum_node::log::LogOptions;
-use kvorum_node::{Config, Door, Member};
+use kvorum_node::{Config, Member};
 
 use super::founding::CLUSTER;
 use crate::world::ms;
@@ -273,6 +274,7 @@ impl Options {
             move_bytes_per_tick: None,
             level_max: kvorum_node::LEVEL_MAX,
             password: None,
+            links: LINK_KEYS,
             tick_ms: self.tick_ms,
             heartbeat_ticks: (100 / self.tick_ms) as u32,
             election_ticks_min: (500 / self.tick_ms) as u32,
@@ -323,7 +325,14 @@ fn draw_upgrades(seed: u64) -> bool {
     Prng::new(seed ^ 0x5570_6772_6164_0001).chance(1, 2)
 }
 
-/// In half of the seeds there are routers, and half of the clients use them.
+/// What nodes prove to each other.
+pub(super) const LINK_KEYS: LinkKeys = LinkKeys {
+    key: Some([1; 32]),
+    salt: [2; 32],
+    need_secret: false,
+};
+
+/// In half of the seeds there are routers. There most clients use them or the nodes' one-Redis ports.
 fn draw_routers(seed: u64) -> usize {
     let mut prng = Prng::new(seed ^ 0x526F_7574_6572_0001);
     *prng.pick(&[0, 0, 1, 2]).expect("a choice")

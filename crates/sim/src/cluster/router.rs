@@ -4,28 +4,23 @@
 //! no disk: a killed one comes back knowing nothing, and what it had taken is answered by nobody.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-use kvorum_base::{ConnId, Prng, UnixMillis};
-use kvorum_router::planted::Planted;
-use kvorum_router::{Config, Effect, Event, LinkId, Router};
+use kvorum_base::{Prng, UnixMillis};
+use kvorum_front::{Config, Door, Effect, Event, LinkKeys, Router};
 
 use super::Cluster;
-use super::client::{Connection, Heard, Server, Unread};
+use super::client::Connection;
 use super::coverage::Mark;
-use super::options::{WALL_START_MS, addresses_of, door_at, node_id};
+use super::options::{LINK_KEYS, WALL_START_MS, addresses_of, node_id};
+use super::sockets::{Arrival, Server, Sockets};
 use crate::world::ms;
 
 /// One thing that waits for the next turn.
 enum Incoming {
-    Opened(ConnId),
-    Closed(ConnId),
-    Bytes(ConnId, Vec<u8>),
-    LinkUp(LinkId),
-    LinkDown(LinkId),
-    LinkBytes(LinkId, Vec<u8>),
+    Socket(Arrival),
     Tick,
     Shutdown,
 }
@@ -36,10 +31,7 @@ struct Process {
     inbox: VecDeque<Incoming>,
     is_turn_due: bool,
     is_paused: bool,
-    connections: BTreeMap<ConnId, Rc<Connection>>,
-    unread: Unread,
-    links: BTreeMap<LinkId, Rc<Connection>>,
-    next_index: u32,
+    sockets: Sockets,
 }
 
 struct State {
@@ -64,12 +56,8 @@ pub struct RouterHost {
 }
 
 impl Server for RouterHost {
-    fn received(self: Rc<Self>, life: u64, conn: ConnId, bytes: Vec<u8>) {
-        self.deliver(life, Incoming::Bytes(conn, bytes));
-    }
-
-    fn closed(self: Rc<Self>, life: u64, conn: ConnId) {
-        self.deliver(life, Incoming::Closed(conn));
+    fn arrived(self: Rc<Self>, life: u64, arrival: Arrival) {
+        self.deliver(life, Incoming::Socket(arrival));
     }
 }
 
@@ -107,13 +95,18 @@ impl RouterHost {
         let seeds = (0..options.nodes).map(|node| addresses_of(node_id(node)).client.to_string());
         let router = Router::new(Config {
             seeds: seeds.collect(),
-            password: None,
-            splits_transactions: false,
+            // Without the secret its links are answered in order, like those of the first release.
+            links: if state.prng.chance(1, 2) {
+                LINK_KEYS
+            } else {
+                LinkKeys::default()
+            },
+            tick_ms: options.tick_ms,
             deadline_ticks: options.deadline_ms / options.tick_ms,
             port: 7379,
             http_port: 7380,
             run_id: "0".repeat(40),
-            planted: Planted::default(),
+            ..Config::default()
         });
         state.process = Some(Process {
             router,
@@ -121,10 +114,7 @@ impl RouterHost {
             inbox: VecDeque::new(),
             is_turn_due: false,
             is_paused: false,
-            connections: BTreeMap::new(),
-            unread: Unread::default(),
-            links: BTreeMap::new(),
-            next_index: 0,
+            sockets: Sockets::new(Rc::<Self>::downgrade(self), life),
         });
         drop(state);
         cluster.trace(|| format!("router {}: life {life} begins", self.index));
@@ -190,12 +180,7 @@ impl RouterHost {
         };
         self.cluster()
             .trace(|| format!("router {}: ends", self.index));
-        for connection in process.connections.into_values() {
-            connection.broken_by_server();
-        }
-        for link in process.links.into_values() {
-            link.close();
-        }
+        process.sockets.close_all();
     }
 
     fn pause(&self) {
@@ -234,16 +219,8 @@ impl RouterHost {
     pub(super) fn connect(self: &Rc<Self>) -> Option<Rc<Connection>> {
         let mut state = self.state.borrow_mut();
         let process = state.process.as_mut()?;
-        let conn = ConnId {
-            index: process.next_index,
-            generation: 0,
-        };
-        process.next_index += 1;
-        let server: Weak<dyn Server> = Rc::<Self>::downgrade(self);
-        let connection = Connection::new(&self.cluster(), server, process.life, conn, None);
-        let connection = Rc::new(connection);
-        process.connections.insert(conn, Rc::clone(&connection));
-        process.inbox.push_back(Incoming::Opened(conn));
+        let (connection, opened) = process.sockets.accept(&self.cluster(), Door::Redis, None);
+        process.inbox.push_back(Incoming::Socket(opened));
         self.schedule_turn(&mut state);
         Some(connection)
     }
@@ -286,11 +263,24 @@ impl RouterHost {
         let wall = UnixMillis(WALL_START_MS + cluster.world.now().as_millis());
         process.router.step(Event::Wall(wall), &mut effects);
         for incoming in std::mem::take(&mut process.inbox) {
-            process.take_in(incoming, &mut effects);
+            let event = match &incoming {
+                Incoming::Socket(arrival) => process.sockets.event(arrival),
+                Incoming::Tick => Some(Event::Tick),
+                Incoming::Shutdown => Some(Event::Shutdown),
+            };
+            if let Some(event) = event {
+                process.router.step(event, &mut effects);
+            }
         }
         process.router.step(Event::EndOfTurn, &mut effects);
-        process.router.check();
-        let is_over = self.carry_out(process, effects, &cluster);
+        process.router.front().check();
+        let is_over = effects.pop_if(|effect| *effect == Effect::Stop).is_some();
+        for effect in effects {
+            let next = process
+                .sockets
+                .carry_out(effect, process.router.front(), &cluster);
+            process.inbox.extend(next.into_iter().map(Incoming::Socket));
+        }
         if !process.inbox.is_empty() {
             self.schedule_turn(&mut state);
         }
@@ -298,136 +288,6 @@ impl RouterHost {
         if is_over {
             cluster.hit(Mark::RoutersStopped);
             self.end();
-        }
-    }
-
-    /// Carries out effects in order; true if the process ends by its own will.
-    fn carry_out(
-        self: &Rc<Self>,
-        process: &mut Process,
-        effects: Vec<Effect>,
-        cluster: &Rc<Cluster>,
-    ) -> bool {
-        for effect in effects {
-            match effect {
-                Effect::Output(conn) => process.write_out(conn),
-                Effect::Close(conn) => {
-                    process.write_out(conn);
-                    process.unread.take(conn);
-                    if let Some(connection) = process.connections.remove(&conn) {
-                        connection.broken_by_server();
-                    }
-                }
-                Effect::Pause(conn) => process.unread.stop(conn),
-                Effect::Resume(conn) => {
-                    for bytes in process.unread.take(conn) {
-                        process.inbox.push_back(Incoming::Bytes(conn, bytes));
-                    }
-                }
-                Effect::Dial { link, address } => self.dial(process.life, link, &address),
-                Effect::LinkOutput(link) => process.write_to_node(link),
-                Effect::HangUp(link) => {
-                    if let Some(connection) = process.links.remove(&link) {
-                        connection.close();
-                    }
-                }
-                Effect::Note(text) => cluster.trace(|| format!("router {}: {text}", self.index)),
-                Effect::Stop => return true,
-            }
-        }
-        false
-    }
-
-    /// Connects to a node, a while later.
-    fn dial(self: &Rc<Self>, life: u64, link: LinkId, address: &str) {
-        let cluster = self.cluster();
-        let (node, door) = door_at(address);
-        let (host, latency) = (Rc::clone(self), cluster.options.latency);
-        cluster.world.clone().after(latency, move || {
-            let listener = Rc::clone(&host);
-            let listener = Box::new(move |heard| match heard {
-                Heard::Bytes(bytes) => listener.deliver(life, Incoming::LinkBytes(link, bytes)),
-                Heard::Broken => listener.deliver(life, Incoming::LinkDown(link)),
-            });
-            let mut state = host.state.borrow_mut();
-            let Some(process) = state.in_life(life) else {
-                return;
-            };
-            let connection = cluster.hosts()[node].connect(door, Some(listener));
-            let incoming = match connection {
-                Some(connection) => {
-                    process.links.insert(link, connection);
-                    Incoming::LinkUp(link)
-                }
-                None => Incoming::LinkDown(link),
-            };
-            drop(state);
-            host.deliver(life, incoming);
-        });
-    }
-}
-
-impl Process {
-    fn take_in(&mut self, incoming: Incoming, effects: &mut Vec<Effect>) {
-        let event = match incoming {
-            Incoming::Opened(conn) => Event::Opened {
-                conn,
-                address: "127.0.0.1:1",
-            },
-            Incoming::Closed(conn) => {
-                self.unread.take(conn);
-                if self.connections.remove(&conn).is_none() {
-                    return;
-                }
-                Event::Closed { conn }
-            }
-            Incoming::Bytes(conn, data) => {
-                if !self.connections.contains_key(&conn) {
-                    return;
-                }
-                let Some(data) = self.unread.arrived(conn, data) else {
-                    return;
-                };
-                return self
-                    .router
-                    .step(Event::Bytes { conn, data: &data }, effects);
-            }
-            Incoming::LinkUp(link) => Event::LinkUp { link },
-            Incoming::LinkDown(link) => {
-                self.links.remove(&link);
-                let reason = "the node closed it";
-                Event::LinkDown { link, reason }
-            }
-            Incoming::LinkBytes(link, data) => {
-                return self
-                    .router
-                    .step(Event::LinkBytes { link, data: &data }, effects);
-            }
-            Incoming::Tick => Event::Tick,
-            Incoming::Shutdown => Event::Shutdown,
-        };
-        self.router.step(event, effects);
-    }
-
-    fn write_out(&mut self, conn: ConnId) {
-        let Some(output) = self.router.output(conn) else {
-            return;
-        };
-        let bytes = output.to_vec();
-        output.advance(bytes.len());
-        if let Some(connection) = self.connections.get(&conn) {
-            connection.answered(bytes);
-        }
-    }
-
-    fn write_to_node(&mut self, link: LinkId) {
-        let Some(output) = self.router.link_output(link) else {
-            return;
-        };
-        let bytes = output.to_vec();
-        output.advance(bytes.len());
-        if let Some(connection) = self.links.get(&link) {
-            connection.send(&bytes);
         }
     }
 }

@@ -13,7 +13,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-use kvorum_node::Door;
+use kvorum_front::Door;
 
 use super::Cluster;
 use super::client::{Answer, Client, Request};
@@ -576,8 +576,8 @@ impl Worker {
     /// Scans for the keys that this client has written once: all are there.
     async fn scan(&mut self) {
         let cluster = Rc::clone(&self.client.cluster);
-        let router = self.client.router();
-        if cluster.options.is_managed() && router.is_none() {
+        let is_routed = self.client.is_routed();
+        if cluster.options.is_managed() && !is_routed {
             // One node's walk shows what it is primary of, and that changes.
             return;
         }
@@ -614,7 +614,7 @@ impl Worker {
                 }
                 Answer::Refused | Answer::Unknown => self.back_off().await,
             }
-            if self.client.router() != router {
+            if self.client.is_routed() != is_routed {
                 // A cursor of a node is none of a router.
                 return;
             }
@@ -622,7 +622,7 @@ impl Worker {
         if !is_whole {
             return;
         }
-        if router.is_some() {
+        if is_routed {
             cluster.hit(Mark::ScansThroughRouters);
         }
         let found = found.into_inner();

@@ -29,7 +29,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use kvorum_base::{GroupId, Prng};
-use kvorum_node::Door;
+use kvorum_front::Door;
 use kvorum_node::log::{RecoveredGroup, Recovery, SegmentId};
 
 use super::clerk::Clerk;

@@ -5,15 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_base::{ConnId, GroupId, NodeId, UnixMillis};
+use kvorum_base::{GroupId, NodeId, UnixMillis};
 use kvorum_node::format::peer::{self, PeerMessage};
 use kvorum_node::{Effect, Event, SegmentId, StopReason};
 
 use super::{End, Host, Incoming, Process, State, WALL_EVERY};
 use crate::cluster::Cluster;
-use crate::cluster::client::Connection;
 use crate::cluster::coverage::Mark;
 use crate::cluster::options::{Danger, WALL_START_MS, node_id};
+use crate::cluster::sockets::Arrival;
 use crate::disk::FileName;
 use crate::world::{Time, ms};
 
@@ -175,16 +175,7 @@ impl Host {
                 Effect::Send { to, frame, .. } | Effect::Tell { to, frame } => {
                     self.send(state, to, &frame);
                 }
-                Effect::Output(conn) => state.write_out(conn),
-                Effect::Close(conn) => {
-                    state.write_out(conn);
-                    state.running().hang_up(conn);
-                }
-                Effect::Pause(conn) => state.running().unread.stop(conn),
-                Effect::Resume(conn) => {
-                    state.running().read_on(conn);
-                    self.schedule_turn(state);
-                }
+                Effect::Front(effect) => self.carry_out_at_sockets(state, effect, cluster),
                 Effect::StoreSnapshot {
                     group,
                     number,
@@ -222,6 +213,30 @@ impl Host {
             }
         }
         false
+    }
+
+    fn carry_out_at_sockets(
+        self: &Rc<Self>,
+        state: &mut State,
+        effect: kvorum_front::Effect,
+        cluster: &Rc<Cluster>,
+    ) {
+        let process = state.process.as_mut().expect("it runs");
+        if let kvorum_front::Effect::Output(conn) = effect
+            && state.prng.chance(1, 20)
+        {
+            // As if the socket had not taken all at once.
+            process
+                .inbox
+                .push_back(Incoming::Socket(Arrival::Drained(conn)));
+        }
+        let next = process
+            .sockets
+            .carry_out(effect, process.node.front(), cluster);
+        if !next.is_empty() {
+            process.inbox.extend(next.into_iter().map(Incoming::Socket));
+            self.schedule_turn(state);
+        }
     }
 
     fn note_stop(&self, reason: &StopReason) {
@@ -264,58 +279,19 @@ impl Host {
 }
 
 impl State {
-    fn running(&mut self) -> &mut Process {
-        self.process.as_mut().expect("it runs")
-    }
-
     fn free_segment(&mut self, segment: SegmentId) {
         self.disk.free_segment(segment.0);
         self.synced.retain(|frame| frame.segment != segment);
-    }
-
-    /// Takes what is to be written to a connection, sometimes not all at once.
-    fn write_out(&mut self, conn: ConnId) {
-        let Some(process) = &mut self.process else {
-            return;
-        };
-        let Some(output) = process.node.output(conn) else {
-            return;
-        };
-        let bytes = output.to_vec();
-        output.advance(bytes.len());
-        if let Some(connection) = process.connections.get(&conn) {
-            connection.answered(bytes);
-        }
-        if self.prng.chance(1, 20) {
-            process.inbox.push_back(Incoming::Drained(conn));
-        }
     }
 }
 
 impl Process {
     fn take_in(&mut self, incoming: Incoming, wall: UnixMillis, effects: &mut Vec<Effect>) {
         let event = match incoming {
-            Incoming::Opened(conn, door) => Event::Opened {
-                conn,
-                address: "127.0.0.1:1",
-                door,
+            Incoming::Socket(ref arrival) => match self.sockets.event(arrival) {
+                Some(event) => Event::Front(event),
+                None => return,
             },
-            Incoming::Closed(conn) => {
-                if self.close(conn).is_none() {
-                    return;
-                }
-                Event::Closed { conn }
-            }
-            Incoming::Bytes(conn, data) => {
-                if !self.connections.contains_key(&conn) {
-                    return;
-                }
-                let Some(data) = self.unread.arrived(conn, data) else {
-                    return;
-                };
-                return self.node.step(Event::Bytes { conn, data: &data }, effects);
-            }
-            Incoming::Drained(conn) => Event::Drained { conn },
             Incoming::Peer { from, frame } => Event::Peer { from, frame },
             Incoming::PeerReset(node) => Event::PeerReset { node },
             Incoming::Synced(upto) => Event::Synced { upto },
@@ -332,30 +308,5 @@ impl Process {
             Incoming::Control(control) => Event::Control(control),
         };
         self.node.step(event, effects);
-    }
-
-    /// The node closes a connection.
-    fn hang_up(&mut self, conn: ConnId) {
-        if let Some(connection) = self.close(conn) {
-            connection.broken_by_server();
-        }
-    }
-
-    /// What came for this connection meanwhile is taken in.
-    fn read_on(&mut self, conn: ConnId) {
-        for bytes in self.unread.take(conn) {
-            self.inbox.push_back(Incoming::Bytes(conn, bytes));
-        }
-    }
-
-    /// Forgets a connection; its place is used again under the next generation.
-    fn close(&mut self, conn: ConnId) -> Option<Rc<Connection>> {
-        let connection = self.connections.remove(&conn)?;
-        self.unread.take(conn);
-        self.free.push(ConnId {
-            generation: conn.generation + 1,
-            ..conn
-        });
-        Some(connection)
     }
 }

@@ -1,0 +1,182 @@
+//! The sockets of a front end, in a node's process or a router's: its clients, and its links to nodes.
+
+use std::collections::BTreeMap;
+use std::rc::{Rc, Weak};
+
+use kvorum_base::ConnId;
+use kvorum_front::{Door, Effect, Event, Front, LinkId};
+use kvorum_resp::OutBuf;
+
+use super::Cluster;
+use super::client::{Connection, Heard, Listener};
+use super::options::door_at;
+
+/// What has happened at a socket, and waits for the next turn.
+pub(super) enum Arrival {
+    Opened(ConnId, Door),
+    Closed(ConnId),
+    Bytes(ConnId, Vec<u8>),
+    Drained(ConnId),
+    LinkUp(LinkId, Rc<Connection>),
+    LinkDown(LinkId),
+    LinkBytes(LinkId, Vec<u8>),
+}
+
+/// A machine that takes connections.
+pub(super) trait Server {
+    /// Hands something to its process, if that is still in this life.
+    fn arrived(self: Rc<Self>, life: u64, arrival: Arrival);
+}
+
+pub(super) struct Sockets {
+    server: Weak<dyn Server>,
+    life: u64,
+    pub(super) connections: BTreeMap<ConnId, Rc<Connection>>,
+    /// What came for connections that are not to be read.
+    unread: BTreeMap<ConnId, Vec<Vec<u8>>>,
+    /// The numbers of closed connections, under their next generation.
+    free: Vec<ConnId>,
+    links: BTreeMap<LinkId, Rc<Connection>>,
+}
+
+fn take_all(output: Option<&mut OutBuf>) -> Vec<u8> {
+    output.map(std::mem::take).unwrap_or_default().to_vec()
+}
+
+impl Sockets {
+    pub(super) fn new(server: Weak<dyn Server>, life: u64) -> Self {
+        Self {
+            server,
+            life,
+            connections: BTreeMap::new(),
+            unread: BTreeMap::new(),
+            free: Vec::new(),
+            links: BTreeMap::new(),
+        }
+    }
+
+    /// A new connection, and what the process is to be told of it.
+    pub(super) fn accept(
+        &mut self,
+        cluster: &Cluster,
+        door: Door,
+        listener: Option<Listener>,
+    ) -> (Rc<Connection>, Arrival) {
+        let (index, generation) = (self.connections.len() as u32, 0);
+        let conn = self.free.pop().unwrap_or(ConnId { index, generation });
+        let connection = Rc::new(Connection::new(
+            cluster,
+            self.server.clone(),
+            self.life,
+            conn,
+            listener,
+        ));
+        self.connections.insert(conn, Rc::clone(&connection));
+        (connection, Arrival::Opened(conn, door))
+    }
+
+    /// The event for the front end, if there is one now.
+    pub(super) fn event<'a>(&mut self, arrival: &'a Arrival) -> Option<Event<'a>> {
+        Some(match *arrival {
+            Arrival::Opened(conn, door) => Event::Opened {
+                conn,
+                address: "127.0.0.1:1",
+                local_address: "127.0.0.1:2",
+                door,
+            },
+            Arrival::Closed(conn) => {
+                self.connections.remove(&conn)?;
+                self.unread.remove(&conn);
+                self.free.push(ConnId {
+                    generation: conn.generation + 1,
+                    ..conn
+                });
+                Event::Closed { conn }
+            }
+            Arrival::Bytes(conn, ref data) => {
+                if let Some(unread) = self.unread.get_mut(&conn) {
+                    unread.push(data.clone());
+                    return None;
+                }
+                Event::Bytes { conn, data }
+            }
+            Arrival::Drained(conn) => Event::Drained { conn },
+            Arrival::LinkUp(link, ref connection) => {
+                self.links.insert(link, Rc::clone(connection));
+                Event::LinkUp { link }
+            }
+            Arrival::LinkDown(link) => {
+                self.links.remove(&link);
+                Event::LinkDown {
+                    link,
+                    reason: "the node closed it",
+                }
+            }
+            Arrival::LinkBytes(link, ref data) => Event::LinkBytes { link, data },
+        })
+    }
+
+    /// Carries an effect out; gives what the process is to be told next.
+    pub(super) fn carry_out(
+        &mut self,
+        effect: Effect,
+        front: &mut Front,
+        cluster: &Rc<Cluster>,
+    ) -> Vec<Arrival> {
+        match effect {
+            Effect::Output(conn) | Effect::Close(conn) if !self.connections.contains_key(&conn) => {
+            }
+            Effect::Output(conn) => self.connections[&conn].answered(take_all(front.output(conn))),
+            Effect::Close(conn) => {
+                self.connections[&conn].broken_by_server();
+                return vec![Arrival::Closed(conn)];
+            }
+            Effect::Pause(conn) => drop(self.unread.entry(conn).or_default()),
+            Effect::Resume(conn) => {
+                let unread = self.unread.remove(&conn).into_iter().flatten();
+                return unread.map(|bytes| Arrival::Bytes(conn, bytes)).collect();
+            }
+            Effect::Dial { link, address } => self.dial(link, &address, cluster),
+            Effect::LinkOutput(link) => {
+                if let Some(connection) = self.links.get(&link) {
+                    connection.send(&take_all(front.link_output(link)));
+                }
+            }
+            Effect::HangUp(link) => self.links.remove(&link).iter().for_each(Connection::close),
+            Effect::Note(text) => cluster.trace(|| format!("a front end: {text}")),
+            Effect::Stop => unreachable!("the machine ends the process"),
+        }
+        Vec::new()
+    }
+
+    /// Connects to a node, a while later.
+    fn dial(&self, link: LinkId, address: &str, cluster: &Rc<Cluster>) {
+        let ((node, door), server, life) = (door_at(address), self.server.clone(), self.life);
+        let tell = move |arrival| {
+            if let Some(server) = server.upgrade() {
+                server.arrived(life, arrival);
+            }
+        };
+        let (host, listener) = (cluster.hosts().get(node).cloned(), tell.clone());
+        cluster.world.after(cluster.options.latency, move || {
+            let listener = Box::new(move |heard| match heard {
+                Heard::Bytes(bytes) => listener(Arrival::LinkBytes(link, bytes)),
+                Heard::Broken => listener(Arrival::LinkDown(link)),
+            });
+            tell(
+                match host.and_then(|host| host.connect(door, Some(listener))) {
+                    Some(connection) => Arrival::LinkUp(link, connection),
+                    None => Arrival::LinkDown(link),
+                },
+            );
+        });
+    }
+
+    /// The process is gone, and the system tells the other ends.
+    pub(super) fn close_all(&self) {
+        self.connections
+            .values()
+            .for_each(Connection::broken_by_server);
+        self.links.values().for_each(Connection::close);
+    }
+}
