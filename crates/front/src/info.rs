@@ -239,7 +239,7 @@ impl Front {
                 info_lines!(text, "expired_keys": expired, "keyspace_hits": hits, "keyspace_misses": misses);
             }
             "Replication" => {
-                info_lines!(text, "role": "master", "connected_slaves": 0, "master_repl_offset": 0)
+                info_lines!(text, "role": "master", "connected_slaves": 0, "master_repl_offset": 0);
             }
             "Router" => {
                 let nodes = self.nodes.status();

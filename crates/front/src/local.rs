@@ -24,7 +24,7 @@ impl Front {
         let (client, password) = (&mut self.clients[conn], self.config.password.as_deref());
         match command {
             Is::Ping if args.len() == 1 && !client.profile.only_listens() => {
-                self.reply(asked, |replies| replies.simple("PONG"))
+                self.reply(asked, |replies| replies.simple("PONG"));
             }
             Is::Hello => match handshake::hello(client, seq, password, args) {
                 Ok(()) => {
@@ -99,11 +99,11 @@ impl Front {
             Is::ClientSetinfo => command::setinfo(profile, args, replies),
             Is::ClientInfo => replies.verbatim("txt", &(profile.line(self.now_tick) + "\n")),
             Is::ClientList => {
-                command::list(self.clients.seen_at(door), self.now_tick, args, replies)
+                command::list(self.clients.seen_at(door), self.now_tick, args, replies);
             }
             Is::ClientNoEvict | Is::ClientNoTouch => command::on_or_off(args, replies),
             Is::ClientKill | Is::ClientUnblock | Is::ClientPause | Is::ClientUnpause => {
-                self.act_on_clients((conn, door), command, args, replies)
+                self.act_on_clients((conn, door), command, args, replies);
             }
             Is::Listen(command) => self.messages.listeners.answer(command, args, replies),
             Is::Slow(command) => slow::answer(&mut self.statistics, command, args, replies),
@@ -180,7 +180,7 @@ impl Front {
             Is::Lastsave => replies.integer((self.wall.get() / 1000) as i64),
             Is::Wait => replies.error(NO_WAIT),
             Is::Link | Is::Await => {
-                replies.error("ERR this port takes no links: use a node's --listen port")
+                replies.error("ERR this port takes no links: use a node's --listen port");
             }
             Is::ViewRead => replies.error("ERR views are an affair of the nodes: ask one of them"),
             _ => replies.error(NO_CLUSTER),

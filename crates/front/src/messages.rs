@@ -190,7 +190,7 @@ impl Front {
             reached += i64::from(!self.clients[conn].is_link());
             self.clients
                 .notice(conn, &mut self.counters.deaf, |replies| {
-                    message.tell(pattern, replies)
+                    message.tell(pattern, replies);
                 });
         });
         reached

@@ -83,7 +83,7 @@ impl Front {
             if Some(conn) != of && !(is_of_link && self.clients[conn].profile.door == Door::Redis) {
                 self.clients
                     .notice(conn, &mut self.counters.deaf, |replies| {
-                        replies.simple(line)
+                        replies.simple(line);
                     });
             }
         }

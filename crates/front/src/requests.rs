@@ -206,7 +206,7 @@ impl Front {
                 return self.serve_link(call);
             }
             Run::Node(NodeCommand::Await) if call.door != Door::Redis => {
-                self.serve_await(call, groups)
+                self.serve_await(call, groups);
             }
             Run::Node(NodeCommand::Wait) if call.door != Door::Redis => {
                 return self.submit(call, groups);

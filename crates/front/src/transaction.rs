@@ -150,7 +150,7 @@ impl Front {
             match inner.spec.run {
                 Run::Pure(run) => run(inner.args, &mut replies),
                 Run::Node(command) if !inner.spec.is_message() => {
-                    self.answer_local(&inner, command, groups, &mut replies)
+                    self.answer_local(&inner, command, groups, &mut replies);
                 }
                 _ => {}
             }

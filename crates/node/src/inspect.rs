@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use kvorum_base::{GroupId, Index};
+use kvorum_cluster::{Command, OrderNumber, Outcome};
 use kvorum_kv::Keyspace;
 use kvorum_raft::Raft;
 
@@ -47,6 +48,18 @@ impl Node {
     /// The groups that have a replica here, in the order of their ids.
     pub fn hosted(&self) -> impl Iterator<Item = GroupId> + '_ {
         self.store.groups.iter().map(|group| group.id)
+    }
+
+    /// The open orders of which this node can prove what became of them, with the proof.
+    #[must_use]
+    pub fn evidence(&self) -> Vec<(OrderNumber, Outcome)> {
+        self.store.evidence()
+    }
+
+    /// The recoveries that the logs here know and the manager's state does not show.
+    #[must_use]
+    pub fn recoveries(&self) -> Vec<Command> {
+        self.store.recoveries()
     }
 
     /// What only ever grows; cheaper than the whole status.

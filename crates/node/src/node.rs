@@ -214,8 +214,16 @@ impl Node {
         }
         for group in &mut self.store.groups {
             let unknown = group.batches.take_all_pending();
-            group.answer_unknown(&unknown, &mut self.store.shared);
-            group.refuse_unproposed(&mut self.store.shared);
+            group.answer_unknown(
+                &unknown,
+                &mut self.store.shared.notices,
+                &mut self.store.shared.counters,
+            );
+            group.refuse_unproposed(
+                &self.store.shared.config,
+                &mut self.store.shared.notices,
+                &mut self.store.shared.counters,
+            );
         }
         self.hand_over_notices();
         self.clients.front.give_up_all();

@@ -526,13 +526,19 @@ impl Store {
             PeerMessage::Asked(ask, wish) => {
                 // Whoever is no member has nothing that may be read.
                 if let Some(at) = self.position_of_member(ask.group, ask.replica, from) {
-                    self.groups[at].asked_by_follower(from, ask, wish, &self.shared);
+                    self.groups[at].asked_by_follower(
+                        from,
+                        ask,
+                        wish,
+                        self.shared.now_tick,
+                        &self.shared.config,
+                    );
                 }
             }
             PeerMessage::ReadIndex(ask, index) => {
                 let (groups, shared) = (&mut self.groups, &self.shared);
                 if let Some(group) = groups.iter_mut().find(|group| group.id == ask.group) {
-                    group.read_index_told(&ask, index, shared);
+                    group.read_index_told(&ask, index, &shared.log);
                 }
             }
             PeerMessage::Manager(message) => self.manager_message(from, message),
@@ -553,7 +559,7 @@ impl Store {
                 if let Some(at) = own
                     && self.groups[at].primary() == Some(from)
                 {
-                    self.groups[at].diverged(index, hash, &mut self.shared);
+                    self.groups[at].diverged(index, hash, &mut self.shared.outbox);
                 }
             }
         }

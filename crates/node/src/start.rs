@@ -107,7 +107,7 @@ impl Node {
             .iter()
             .map(|(group, recovered)| Hosted::found(*group, recovered, &shared.config))
             .collect();
-        hosted.extend(first_groups(&groups, over, &mut shared));
+        hosted.extend(first_groups(&groups, over, &shared.config, &mut shared.log));
         hosted.sort_by_key(|hosted| hosted.group);
         let started = hosted.into_iter().map(|hosted| {
             let snapshot = snapshots.remove(&hosted.group);
@@ -146,19 +146,19 @@ fn membership_of(spec: &GroupSpec) -> Membership {
 fn first_groups<'a>(
     found: &BTreeMap<GroupId, RecoveredGroup>,
     over: OrderNumber,
-    shared: &mut Shared,
+    config: &Config,
+    log: &mut Log,
 ) -> Vec<Hosted<'a>> {
-    let repeats = shared.config.planted.has(Bug::DeletedReplicaMadeAgain);
+    let repeats = config.planted.has(Bug::DeletedReplicaMadeAgain);
     if over > OrderNumber::default() && !repeats {
         return Vec::new();
     }
-    let (node, specs) = (shared.config.node, &shared.config.groups);
+    let (node, specs) = (config.node, &config.groups);
     let missing = specs.iter().filter(|spec| !found.contains_key(&spec.group));
     let here = missing.filter_map(|spec| Some(Hosted::first(spec, spec.replica_on(node)?)));
     let made: Vec<Hosted<'a>> = here.collect();
     for hosted in &made {
         let membership = Arc::clone(&hosted.membership);
-        let log = &mut shared.log;
         log.create_group(hosted.group, hosted.replica, membership);
     }
     made
@@ -194,7 +194,7 @@ pub(crate) fn start_group(
     let state = match (&file, snapshot) {
         // It knows nothing of its group yet: the primary sends the state.
         (None, _) if membership.voters.is_empty() => None,
-        (None, _) => Some(empty_state(id, &slots, shared, membership)),
+        (None, _) => Some(empty_state(id, &slots, &shared.config, membership)),
         (Some(_), Some(Ok(loaded))) if is_of(&loaded, index, term) => {
             file_bytes = loaded.bytes;
             let mut state = State::from(loaded);
@@ -268,13 +268,13 @@ fn restored_of(group: &RecoveredGroup) -> Restored {
 fn empty_state(
     group: GroupId,
     slots: &SlotSet,
-    shared: &Shared,
+    config: &Config,
     membership: Arc<Membership>,
 ) -> State {
-    let hash_key = shared.config.hash_key;
+    let hash_key = config.hash_key;
     let mut keyspace = Keyspace::serving(hash_key, slots.clone(), first_session_of(group));
-    keyspace.set_planted(shared.config.planted);
-    let founding = shared.config.founding.as_ref();
+    keyspace.set_planted(config.planted);
+    let founding = config.founding.as_ref();
     let manager = founding.filter(|_| group == MANAGER).map(|plan| {
         let state = kvorum_cluster::State::initial(plan);
         Arc::new(state.expect("a cluster was made by a plan that was looked at"))

@@ -107,7 +107,7 @@ impl Front {
         for conn in self.messages.listeners.of(kind, name) {
             self.clients
                 .notice(conn, &mut self.counters.deaf, |replies| {
-                    message.tell(pattern, replies)
+                    message.tell(pattern, replies);
                 });
         }
         Some(())

@@ -113,7 +113,7 @@ impl Front {
             Meaning::Final | Meaning::Moved { .. } => self.finish(id, &Answer::Reply(reply)),
             Meaning::Later(text) => self.try_later(id, text),
             Meaning::Unknown(text) if piece.class == Class::Write => {
-                self.finish(id, &Answer::Unknown(text))
+                self.finish(id, &Answer::Unknown(text));
             }
             Meaning::Unknown(text) => {
                 piece.is_in_doubt |= piece.class == Class::Once;

@@ -42,7 +42,7 @@ impl Front {
             Ok(None) if sweeps::is_sweep(spec) => return self.sweep(call, SlotSet::all()),
             Ok(None) if names_slots() => self.reply_error(asked, OF_NODES),
             _ if self.pieces.bytes() + args.payload_bytes() > REQUEST_BYTES_MAX => {
-                self.reply_error(asked, FULL)
+                self.reply_error(asked, FULL);
             }
             // A command without keys goes to the first slot.
             Ok(slot) => self.send(call, slot.unwrap_or_default(), Owner::Client),

@@ -46,7 +46,7 @@ impl Front {
                 self.pump_link(link.index);
             }
             Err(text) if matches!(owner, Owner::Survey(_)) => {
-                self.finish(id, &Answer::Refused(text.as_bytes()))
+                self.finish(id, &Answer::Refused(text.as_bytes()));
             }
             Err(text) => self.try_later(id, text.as_bytes()),
         }

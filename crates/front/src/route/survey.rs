@@ -169,7 +169,7 @@ impl Front {
             call.spec.keys,
         ) {
             (Some(queue), _) if call.spec.name == "exec" => {
-                queue.queued().iter().map(ArgsBuf::as_args).for_each(add)
+                queue.queued().iter().map(ArgsBuf::as_args).for_each(add);
             }
             (Some(_), Keys::None) => {}
             (_, Keys::Wrapped { at }) if call.args.len() > at + 2 => add(call.args.skip(at)),

@@ -158,7 +158,7 @@ impl Front {
         }
         match end {
             Some(end) if is_nothing || was_not_tried => {
-                self.wait_ends(conn, |replies| end.reply(replies))
+                self.wait_ends(conn, |replies| end.reply(replies));
             }
             None if is_nothing => {}
             // A cluster client is told, so that it asks another node.

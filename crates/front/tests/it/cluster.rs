@@ -214,7 +214,7 @@ impl Cluster {
             }
             b"KVORUM.LINK" if SETUP.get() == Setup::Ordered && args.get(1) != b"ROUTER" => {
                 connection.reply(seq, |replies| {
-                    replies.error("ERR the only kind of link is ROUTER")
+                    replies.error("ERR the only kind of link is ROUTER");
                 });
             }
             b"CLIENT" | b"KVORUM.LINK" => {

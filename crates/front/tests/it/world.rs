@@ -214,7 +214,7 @@ impl World {
             match stored.strip_prefix(b"-") {
                 Some(text) => self.front.refuse(to, text.trim_ascii_end()),
                 None => self.front.answer(to, |replies| {
-                    replay_stored(&stored, replies).expect("a reply")
+                    replay_stored(&stored, replies).expect("a reply");
                 }),
             }
         }

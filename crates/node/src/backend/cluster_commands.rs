@@ -105,14 +105,14 @@ impl Store {
         };
         match command {
             NodeCommand::ClusterSlots | NodeCommand::ClusterNodes => {
-                maps.reply(facts, command, replies)
+                maps.reply(facts, command, replies);
             }
             NodeCommand::ClusterShards => shards(facts, replies),
             NodeCommand::ClusterInfo => replies.verbatim("txt", &info(facts)),
             NodeCommand::ClusterMyid => replies.bulk(facts.my_name().as_bytes()),
             NodeCommand::ClusterMyshardid => my_shard(facts, replies),
             NodeCommand::ClusterKeyslot => {
-                replies.integer(i64::from(slot_of_key(args.get(2)).get()))
+                replies.integer(i64::from(slot_of_key(args.get(2)).get()));
             }
             NodeCommand::ClusterGetkeysinslot => get_keys_in_slot(facts, args, replies),
             NodeCommand::ClusterCountkeysinslot => count_keys_in_slot(facts, args, replies),

@@ -69,7 +69,7 @@ impl Store {
             });
             if wait.open.is_empty() {
                 front.answer(wait.to, |replies| {
-                    replies.integer(wait.least.unwrap_or(0) as i64)
+                    replies.integer(wait.least.unwrap_or(0) as i64);
                 });
             } else if !front.is_gone(wait.to) {
                 self.waits.push(wait);

@@ -7,7 +7,9 @@ use kvorum_resp::Args;
 use super::Group;
 use super::reads::{By, Ran};
 use crate::backend::Clients;
+use crate::backend::Notices;
 use crate::shared::Shared;
+use crate::status::Counters;
 
 const UNREAD: &str = "CLUSTERDOWN no majority of this shard answers; nothing was read";
 const UNKNOWN: &str = "UNKNOWN the write was sent to the replicas and not confirmed in time; it may or may \
@@ -24,14 +26,14 @@ impl Group {
         }
         match self.leading().then(|| self.raft.read()) {
             Some(Ok(number)) => self.reads.asked(By::Majority, number),
-            Some(Err(_)) | None => self.void_reads(shared),
+            Some(Err(_)) | None => self.void_reads(&mut shared.notices),
         }
     }
 
     /// Reads that cannot be confirmed here go back to admission: they changed nothing.
-    pub(super) fn void_reads(&mut self, shared: &mut Shared) {
+    pub(super) fn void_reads(&mut self, notices: &mut Notices) {
         self.reads.void(|reply_to, spec, args, since_tick| {
-            shared.notices.give_back(reply_to, spec, args, since_tick);
+            notices.give_back(reply_to, spec, args, since_tick);
         });
     }
 
@@ -43,7 +45,7 @@ impl Group {
             shared.budget.more_to_do = true;
             return;
         }
-        let now = self.entry_clock(shared);
+        let now = self.entry_clock(shared.now_tick, &shared.clocks);
         let Some(state) = &mut self.state else { return };
         // How much time to live is left is told by the time since the clock was logged, too.
         let since_clock_ms = now.get().saturating_sub(state.keyspace.clock().get());
@@ -83,23 +85,26 @@ impl Group {
             return;
         };
         let unknown = self.batches.take_overdue(tick);
-        self.answer_unknown(&unknown, shared);
+        self.answer_unknown(&unknown, &mut shared.notices, &mut shared.counters);
         for read in self.reads.take_overdue(tick) {
             shared.notices.refuse(read, UNREAD);
         }
         let is_stuck = !self.leading() || self.applied_tick <= tick;
         if is_stuck && self.batches.open_since().is_some_and(|since| since <= tick) {
-            self.refuse_unproposed(shared);
+            self.refuse_unproposed(&shared.config, &mut shared.notices, &mut shared.counters);
         }
     }
 
     /// Tells these clients that nobody knows whether their writes happened.
-    pub(crate) fn answer_unknown(&self, waiting: &[ReplyTo], shared: &mut Shared) {
+    pub(crate) fn answer_unknown(
+        &self,
+        waiting: &[ReplyTo],
+        notices: &mut Notices,
+        counters: &mut Counters,
+    ) {
         for write in waiting {
-            shared.counters.unknown += u64::from(!write.is_read);
-            shared
-                .notices
-                .refuse(*write, if write.is_read { UNREAD } else { UNKNOWN });
+            counters.unknown += u64::from(!write.is_read);
+            notices.refuse(*write, if write.is_read { UNREAD } else { UNKNOWN });
         }
     }
 
@@ -111,9 +116,9 @@ impl Group {
     /// It is being deleted: whoever waits here is answered or tries elsewhere.
     pub(crate) fn dismiss(&mut self, shared: &mut Shared) {
         let unknown = self.batches.take_all_pending();
-        self.answer_unknown(&unknown, shared);
-        self.refuse_unproposed(shared);
-        self.void_reads(shared);
+        self.answer_unknown(&unknown, &mut shared.notices, &mut shared.counters);
+        self.refuse_unproposed(&shared.config, &mut shared.notices, &mut shared.counters);
+        self.void_reads(&mut shared.notices);
         for read in self.reads.take_overdue(u64::MAX) {
             shared.notices.refuse(read, UNREAD);
         }

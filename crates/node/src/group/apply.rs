@@ -21,15 +21,20 @@ use super::checkpoint::Verdict;
 use crate::backend::Clients;
 use crate::backend::admission::MOVING;
 use crate::backend::cluster_commands;
+use crate::config::Config;
 use crate::effect::Level;
 use crate::format::entry::{self, Content, put_taken};
 use crate::format::moves::{MoveEntry, put_moves};
 use crate::limits::{ENTRY_UNITS, ENTRY_UNITS_PER_BYTE, EXPIRED_PER_ENTRY, EXPIRED_UNITS};
 use crate::manager::MANAGER;
 use crate::moves::state::{Moves, Whereabouts};
+use crate::peers::Peers;
 use crate::replicas::Taken;
 use crate::replicas::evidence::members_of;
 use crate::shared::Shared;
+use crate::status::Counters;
+use crate::topology::Topology;
+use crate::turn::Outbox;
 
 /// The replicated state of a group at one applied index. Everything in it is in every snapshot.
 ///
@@ -136,11 +141,16 @@ impl Group {
         }
         self.raft.applied_to(applied);
         if let Some(index) = self.checkpoint_due.take() {
-            self.judge_checkpoint(index, shared);
-            self.hear_learners(index, shared);
+            self.judge_checkpoint(
+                index,
+                &mut shared.peers,
+                &mut shared.outbox,
+                &mut shared.counters,
+            );
+            self.hear_learners(index, &mut shared.peers);
         }
         shared.log.hint_commit(self.id, applied);
-        self.trim_log(shared);
+        self.trim_log(&shared.config, &mut shared.outbox);
         true
     }
 
@@ -235,7 +245,7 @@ impl Group {
                     apply_members(state, membership);
                 }
             }
-            Content::Checkpoint => self.note_checkpoint(entry.index, shared),
+            Content::Checkpoint => self.note_checkpoint(entry.index, &mut shared.peers),
             Content::Level(level) => {
                 assert!(
                     level <= shared.config.level_max,
@@ -276,7 +286,12 @@ impl Group {
         }
         while let Some(replaced) = self.batches.take_replaced(entry.index) {
             // Another entry is committed at its index, so it never will be.
-            self.refuse(&replaced.replies, shared);
+            self.refuse(
+                &replaced.replies,
+                &shared.config,
+                &mut shared.notices,
+                &mut shared.counters,
+            );
             self.batches.recycle(replaced.replies);
         }
     }
@@ -316,7 +331,7 @@ impl Group {
     }
 
     /// Notes this replica's hash, and tells the primary or is the primary.
-    fn note_checkpoint(&mut self, index: Index, shared: &mut Shared) {
+    fn note_checkpoint(&mut self, index: Index, peers: &mut Peers) {
         self.unchanged = true;
         let Some(state) = self.state.as_ref().and_then(State::whole) else {
             return;
@@ -327,9 +342,7 @@ impl Group {
             // What it leads to must not happen between two entries.
             self.checkpoint_due = Some(index);
         } else if let Some(primary) = self.primary() {
-            shared
-                .peers
-                .report_checkpoint(primary, self.id, self.replica, index, hash);
+            peers.report_checkpoint(primary, self.id, self.replica, index, hash);
         }
     }
 
@@ -343,13 +356,24 @@ impl Group {
     ) {
         if self.raft.membership().is_voter(replica) {
             self.checkpoints.report(index, replica, hash);
-            self.judge_checkpoint(index, shared);
+            self.judge_checkpoint(
+                index,
+                &mut shared.peers,
+                &mut shared.outbox,
+                &mut shared.counters,
+            );
         } else {
-            self.learner_reported(index, replica, hash, shared);
+            self.learner_reported(index, replica, hash, &mut shared.peers);
         }
     }
 
-    fn judge_checkpoint(&mut self, index: Index, shared: &mut Shared) {
+    fn judge_checkpoint(
+        &mut self,
+        index: Index,
+        peers: &mut Peers,
+        outbox: &mut Outbox,
+        counters: &mut Counters,
+    ) {
         let membership = self.raft.membership();
         if membership.is_joint() {
             // Two hashes could each have a majority of one half.
@@ -358,35 +382,39 @@ impl Group {
         match self.checkpoints.judge(index, &membership.voters) {
             Verdict::Open => {}
             Verdict::Undecided => {
-                shared.counters.divergences += 1;
+                counters.divergences += 1;
                 let text =
                     format!("replicas disagree at checkpoint {index}, and no majority agrees");
-                shared.outbox.note(Level::Error, Some(self.id), text);
+                outbox.note(Level::Error, Some(self.id), text);
             }
             Verdict::Wrong(replicas) => {
-                shared.counters.divergences += replicas.len() as u64;
+                counters.divergences += replicas.len() as u64;
                 let text = format!("replicas {replicas:?} disagree with a majority at {index}");
-                shared.outbox.note(Level::Error, Some(self.id), text);
-                self.replace_states(&replicas, index, shared);
+                outbox.note(Level::Error, Some(self.id), text);
+                self.replace_states(&replicas, index, peers, outbox);
             }
         }
     }
 
     /// The wrong ones drop their state. A primary among them leads no more.
-    fn replace_states(&mut self, wrong: &[ReplicaId], index: Index, shared: &mut Shared) {
+    fn replace_states(
+        &mut self,
+        wrong: &[ReplicaId],
+        index: Index,
+        peers: &mut Peers,
+        outbox: &mut Outbox,
+    ) {
         if wrong.contains(&self.replica) {
             // Its clients must not see more of this state; whoever leads next sends it the right one.
             self.raft.step_down();
-            self.drop_state(shared);
+            self.drop_state(outbox);
             return;
         }
         for replica in wrong {
             if let Some(node) = self.raft.membership().nodes.get(replica)
                 && let Some(hash) = self.checkpoints.hash_of(index, *replica)
             {
-                shared
-                    .peers
-                    .report_divergence(*node, self.id, *replica, index, hash);
+                peers.report_divergence(*node, self.id, *replica, index, hash);
             }
         }
     }
@@ -482,7 +510,13 @@ fn run_command(
     {
         shared.counters.refused_at_apply += 1;
         if let Some(to) = to {
-            let text = refusal_text(&refusal, *to, shared);
+            let text = refusal_text(
+                &refusal,
+                *to,
+                &shared.config,
+                &shared.peers,
+                &shared.topology,
+            );
             clients.front.refuse(*to, text.as_bytes());
         }
         return;
@@ -527,16 +561,22 @@ fn refusal_of(moves: &Moves, keyspace: &Keyspace, command: &Command<'_>) -> Opti
 
 /// Clients know redirects and hardly anything else. So while nobody can say whose the slot will be, they
 /// are sent to this very node, which holds them until it is known. A piece waits by itself.
-fn refusal_text(refusal: &NotServed, to: ReplyTo, shared: &Shared) -> String {
+fn refusal_text(
+    refusal: &NotServed,
+    to: ReplyTo,
+    config: &Config,
+    peers: &Peers,
+    topology: &Topology,
+) -> String {
     let primary = match refusal.whose {
-        Some(Whereabouts::At(group)) => shared.topology.primary_of(group, &shared.peers),
+        Some(Whereabouts::At(group)) => topology.primary_of(group, peers),
         Some(Whereabouts::Moving) | None => None,
     };
     match primary {
         None if to.origin != Origin::Client => MOVING.to_owned(),
         primary => {
-            let node = primary.unwrap_or(shared.config.node);
-            cluster_commands::redirect(&shared.config, refusal.slot, Some(node))
+            let node = primary.unwrap_or(config.node);
+            cluster_commands::redirect(config, refusal.slot, Some(node))
         }
     }
 }

@@ -21,7 +21,9 @@ use kvorum_base::{Bug, Index, NodeId};
 
 use super::Group;
 use super::reads::By;
+use crate::config::Config;
 use crate::format::peer::{Ask, Wish};
+use crate::log::Log;
 use crate::shared::Shared;
 
 /// A follower's questions.
@@ -91,14 +93,15 @@ impl Group {
         from: NodeId,
         ask: Ask,
         wish: Wish,
-        shared: &Shared,
+        now_tick: u64,
+        config: &Config,
     ) {
         if !self.leading() {
             return;
         }
         match wish {
-            Wish::ReadIndex => self.reads.push_ask(from, ask, shared.now_tick),
-            Wish::Home => self.asked_home(ask.replica, &shared.config),
+            Wish::ReadIndex => self.reads.push_ask(from, ask, now_tick),
+            Wish::Home => self.asked_home(ask.replica, config),
             Wish::Leadership => {
                 // A refusal changes nothing; whether it worked shows in the status.
                 let _ = self.raft.transfer(Some(ask.replica));
@@ -107,8 +110,8 @@ impl Group {
     }
 
     /// The primary has answered.
-    pub(crate) fn read_index_told(&mut self, ask: &Ask, index: Index, shared: &Shared) {
-        let is_own = ask.replica == self.replica && ask.incarnation == shared.log.incarnation();
+    pub(crate) fn read_index_told(&mut self, ask: &Ask, index: Index, log: &Log) {
+        let is_own = ask.replica == self.replica && ask.incarnation == log.incarnation();
         if is_own {
             let nobody = |_, _| {};
             (self.reads).confirmed((By::Primary, ask.number), index, nobody);

@@ -6,6 +6,7 @@ use kvorum_raft as raft;
 use super::Group;
 use crate::effect::Effect;
 use crate::format::entry::encode_level;
+use crate::peers::Peers;
 use crate::shared::Shared;
 
 impl Group {
@@ -37,7 +38,9 @@ impl Group {
         if let Some(common) = common.filter(|common| u32::from(*common) > level) {
             let entry = |term, index, clock| encode_level(term, index, clock, common);
             // A refused one is made up for in the next turn.
-            let index = self.propose_entry(shared, entry).ok();
+            let index = self
+                .propose_entry(shared.now_tick, &shared.clocks, entry)
+                .ok();
             self.level_proposed = index.map(|index| (self.raft.term(), index));
         }
     }
@@ -56,12 +59,12 @@ impl Group {
         &self,
         node: NodeId,
         message: &raft::Message,
-        shared: &Shared,
+        peers: &Peers,
     ) -> bool {
         let carries = matches!(
             message.body,
             raft::Body::Append { .. } | raft::Body::Chunk(_)
         );
-        !carries || shared.peers.can_apply(node, self.level)
+        !carries || peers.can_apply(node, self.level)
     }
 }

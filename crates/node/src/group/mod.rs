@@ -35,9 +35,11 @@ use crate::config::Config;
 use crate::effect::{Discarded, Effect, Level};
 use crate::format::entry;
 use crate::limits::HOME_ENTRIES_BEHIND_MAX;
+use crate::log::Log;
 use crate::moves::driver::Driver;
 use crate::replicas::members::Changing;
 use crate::shared::Shared;
+use crate::status::Counters;
 use crate::status::{FollowerStatus, GroupStatus};
 
 use apply::{State, Whole};
@@ -290,9 +292,8 @@ impl Group {
     }
 
     /// Leads only while it should: else hands over, again and again until somebody takes it.
-    fn watch_fitness(&mut self, shared: &Shared) {
-        let now_tick = shared.now_tick;
-        let election_ticks = u64::from(shared.config.election_ticks_max);
+    fn watch_fitness(&mut self, now_tick: u64, config: &Config) {
+        let election_ticks = u64::from(config.election_ticks_max);
         self.leaderless_since_tick = match self.raft.leader() {
             Some(_) => None,
             None => self.leaderless_since_tick.or(Some(now_tick)),
@@ -356,7 +357,7 @@ impl Group {
 
     pub(crate) fn tick(&mut self, shared: &mut Shared, effects: &mut Vec<Effect>) {
         self.raft.tick();
-        self.watch_fitness(shared);
+        self.watch_fitness(shared.now_tick, &shared.config);
         self.watch_majority(shared);
         self.maybe_ask_to_lead(shared);
         self.refuse_overdue(shared);
@@ -364,13 +365,13 @@ impl Group {
         self.propose_clock(shared);
         self.propose_checkpoint(shared);
         self.drive_orders(shared);
-        self.maybe_ask_for_state(shared);
+        self.maybe_ask_for_state(shared.now_tick, &shared.config, &mut shared.peers);
         if let Some(state) = &mut self.state {
             state.keyspace.free_garbage();
         }
         self.awaits_whole = false;
         self.send_asked(shared);
-        self.maybe_count_snapshot(shared, effects);
+        self.maybe_count_snapshot(&mut shared.log, effects);
         self.maybe_store_snapshot(shared, effects);
     }
 
@@ -438,12 +439,12 @@ impl Group {
                 {
                     self.raise_level(level, effects);
                 }
-                self.persist(seq, what, shared);
+                self.persist(seq, what, &mut shared.log, &mut shared.counters);
             }
             raft::Effect::Send { to, message } => {
                 if let Some(node) = self
                     .node_of(to)
-                    .filter(|node| self.is_understood(*node, &message, shared))
+                    .filter(|node| self.is_understood(*node, &message, &shared.peers))
                 {
                     shared.peers.send(node, self.id, self.replica, to, message);
                 }
@@ -452,7 +453,7 @@ impl Group {
                 let tell = |node, ask| shared.peers.tell_read_index(node, ask, index);
                 self.reads.confirmed((By::Majority, number), index, tell);
             }
-            raft::Effect::ReadsVoid => self.void_reads(shared),
+            raft::Effect::ReadsVoid => self.void_reads(&mut shared.notices),
             raft::Effect::RoleChanged {
                 term,
                 leader,
@@ -480,7 +481,13 @@ impl Group {
         }
     }
 
-    fn persist(&mut self, seq: raft::PersistSeq, what: Persist, shared: &mut Shared) {
+    fn persist(
+        &mut self,
+        seq: raft::PersistSeq,
+        what: Persist,
+        log: &mut Log,
+        counters: &mut Counters,
+    ) {
         let covering = match &what {
             Persist::Reset { .. } => self.snapshots.take_installing(),
             Persist::HardState(_) => 0,
@@ -490,19 +497,19 @@ impl Group {
                     .map(|entry| entry.data.len() as u64)
                     .sum::<u64>();
                 self.cached_bytes += bytes;
-                self.count_truncation(entries, shared);
+                self.count_truncation(entries, counters);
                 0
             }
         };
-        shared.log.record(self.id, seq, what, covering);
+        log.record(self.id, seq, what, covering);
     }
 
     /// Entries in place of others that no majority had.
-    fn count_truncation(&mut self, entries: &[Entry], shared: &mut Shared) {
+    fn count_truncation(&mut self, entries: &[Entry], counters: &mut Counters) {
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
             return;
         };
-        shared.counters.truncations += u64::from(first.index <= self.last_recorded);
+        counters.truncations += u64::from(first.index <= self.last_recorded);
         self.last_recorded = last.index;
     }
 
@@ -533,11 +540,16 @@ impl Group {
         }
         self.forget_driven();
         // Whoever was asked about them leads no more, or is no more asked by this replica.
-        self.void_reads(shared);
+        self.void_reads(&mut shared.notices);
         self.changing = Changing::default();
         if !leading && shared.config.planted.has(Bug::DeposedRedirects) {
             let pending = self.batches.take_all_pending();
-            self.refuse(&pending, shared);
+            self.refuse(
+                &pending,
+                &shared.config,
+                &mut shared.notices,
+                &mut shared.counters,
+            );
         }
         let text = match node {
             Some(node) if leading => format!("leads in term {term} on node {node}"),

@@ -7,10 +7,17 @@ use kvorum_front::ReplyTo;
 use kvorum_raft::ProposeRefused;
 
 use super::Group;
+use crate::backend::Notices;
 use crate::backend::cluster_commands;
+use crate::clock::Clocks;
+use crate::config::Config;
 use crate::format::entry::{EntryBuilder, encode_checkpoint, encode_request};
 use crate::limits::UNCOMMITTED_BYTES_MAX;
+use crate::log::Log;
+use crate::peers::Peers;
 use crate::shared::Shared;
+use crate::status::Counters;
+use crate::topology::Topology;
 
 impl Group {
     /// Proposes every batch that is due, or refuses them all if this replica does not lead.
@@ -18,7 +25,7 @@ impl Group {
         if !self.leading() {
             // With the next primary unknown the batch waits for it, or for the deadline.
             if self.primary().is_some() {
-                self.refuse_unproposed(shared);
+                self.refuse_unproposed(&shared.config, &mut shared.notices, &mut shared.counters);
             }
             return;
         }
@@ -37,14 +44,19 @@ impl Group {
                     self.batches
                         .proposed(number, index, term, batch.replies, shared.now_tick);
                 }
-                Err(_) => self.refuse(&batch.replies, shared),
+                Err(_) => self.refuse(
+                    &batch.replies,
+                    &shared.config,
+                    &mut shared.notices,
+                    &mut shared.counters,
+                ),
             }
         }
     }
 
     fn propose(&mut self, builder: EntryBuilder, shared: &Shared) -> Result<Index, ProposeRefused> {
-        let ceiling = self.ceiling(shared);
-        self.propose_entry(shared, |term, index, clock| {
+        let ceiling = self.ceiling(&shared.peers, &shared.topology);
+        self.propose_entry(shared.now_tick, &shared.clocks, |term, index, clock| {
             builder.seal(term, index, clock, ceiling)
         })
     }
@@ -55,23 +67,23 @@ impl Group {
     /// What a node has free is there for all of its replicas, and clients may ask for all of it in each of
     /// them before one has told. So each gets its part, and the next entry gets a part of what is left
     /// then. Admission refuses what comes when nothing is ([`crate::backend`]).
-    fn ceiling(&self, shared: &Shared) -> Option<u64> {
+    fn ceiling(&self, peers: &Peers, topology: &Topology) -> Option<u64> {
         let held = self.state.as_ref()?.keyspace.logical_bytes();
         let nodes = self.raft.membership().nodes.values();
-        let parts = nodes.filter_map(|node| {
-            Some(shared.peers.room_at(*node)? / shared.topology.replicas_on(*node))
-        });
+        let parts =
+            nodes.filter_map(|node| Some(peers.room_at(*node)? / topology.replicas_on(*node)));
         Some(held + parts.min()?)
     }
 
     /// Appends the entry that is made for the next place in the log, with the time of now.
     pub(crate) fn propose_entry(
         &mut self,
-        shared: &Shared,
+        now_tick: u64,
+        clocks: &Clocks,
         encode: impl FnOnce(Term, Index, UnixMillis) -> Bytes,
     ) -> Result<Index, ProposeRefused> {
         // Not before what a read was told, or the time to live that a transaction reads would grow.
-        let now = self.entry_clock(shared);
+        let now = self.entry_clock(now_tick, clocks);
         let clock = self
             .state
             .as_ref()
@@ -81,26 +93,29 @@ impl Group {
     }
 
     /// Proposes a request to the shard manager; `None` if it was not taken, and never will be.
-    pub(crate) fn propose_request(&mut self, request: &Request, shared: &Shared) -> Option<Index> {
-        if !shared.log.writable() {
+    pub(crate) fn propose_request(
+        &mut self,
+        request: &Request,
+        now_tick: u64,
+        log: &Log,
+        clocks: &Clocks,
+    ) -> Option<Index> {
+        if !log.writable() {
             return None;
         }
         let entry = |term, index, clock| encode_request(term, index, clock, request);
-        self.propose_entry(shared, entry).ok()
+        self.propose_entry(now_tick, clocks, entry).ok()
     }
 
     /// The clock of the next entry: the median of the voters' clocks; zero, which moves nothing,
     /// while too few are known. That it never steps back is seen to at apply.
-    pub(super) fn entry_clock(&self, shared: &Shared) -> UnixMillis {
+    pub(super) fn entry_clock(&self, now_tick: u64, clocks: &Clocks) -> UnixMillis {
         let membership = self.raft.membership();
         let voters = membership
             .voters
             .iter()
             .filter_map(|voter| membership.nodes.get(voter));
-        shared
-            .clocks
-            .median(voters.copied(), shared.now_tick)
-            .unwrap_or_default()
+        clocks.median(voters.copied(), now_tick).unwrap_or_default()
     }
 
     /// Logs the time while keys are due: expired is what the logged clock has passed, so on an idle
@@ -111,7 +126,8 @@ impl Group {
         }
         let Some(state) = &self.state else { return };
         let due = state.keyspace.next_deadline();
-        if due.is_some_and(|deadline| deadline <= self.entry_clock(shared)) {
+        if due.is_some_and(|deadline| deadline <= self.entry_clock(shared.now_tick, &shared.clocks))
+        {
             // A refusal means that others are being appended: they carry the time as well.
             let _ = self.propose(EntryBuilder::new(), shared);
         }
@@ -128,7 +144,7 @@ impl Group {
         }
         self.next_checkpoint_tick = now + shared.config.checkpoint_ticks;
         // A refused one is made up for by the next.
-        let _ = self.propose_entry(shared, encode_checkpoint);
+        let _ = self.propose_entry(shared.now_tick, &shared.clocks, encode_checkpoint);
     }
 
     /// Whether nothing is on its way through the log.
@@ -137,20 +153,31 @@ impl Group {
     }
 
     /// Refuses everything that was never proposed.
-    pub(crate) fn refuse_unproposed(&mut self, shared: &mut Shared) {
+    pub(crate) fn refuse_unproposed(
+        &mut self,
+        config: &Config,
+        notices: &mut Notices,
+        counters: &mut Counters,
+    ) {
         while let Some(batch) = self.batches.take_unproposed() {
-            self.refuse(&batch.replies, shared);
+            self.refuse(&batch.replies, config, notices, counters);
             self.batches.recycle(batch.replies);
         }
     }
 
     /// Tells these clients that their commands certainly did not happen, and where to go.
-    pub(super) fn refuse(&self, refused: &[ReplyTo], shared: &mut Shared) {
+    pub(super) fn refuse(
+        &self,
+        refused: &[ReplyTo],
+        config: &Config,
+        notices: &mut Notices,
+        counters: &mut Counters,
+    ) {
         let primary = self.primary();
-        shared.counters.redirects += refused.len() as u64;
+        counters.redirects += refused.len() as u64;
         for write in refused {
-            let text = cluster_commands::redirect(&shared.config, write.slot, primary);
-            shared.notices.refuse(*write, text);
+            let text = cluster_commands::redirect(config, write.slot, primary);
+            notices.refuse(*write, text);
         }
     }
 }

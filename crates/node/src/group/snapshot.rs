@@ -25,13 +25,18 @@ use kvorum_raft::{Entry, Membership, SnapshotId};
 
 use super::Group;
 use super::apply::{State, Whole};
+use crate::config::Config;
 use crate::effect::{Discarded, Effect, Level};
 use crate::format::chunk::{ChunkReader, ChunkWriter, Loaded, SnapshotHeader};
 use crate::format::wal::SnapshotRef;
 use crate::limits::{
     CARRY_BYTES_MAX, SNAPSHOT_CACHE_FACTOR, SNAPSHOT_PIECE_BYTES, SNAPSHOT_RETRY_TICKS,
 };
+use crate::log::Log;
+use crate::peers::Peers;
 use crate::shared::Shared;
+use crate::status::Counters;
+use crate::turn::Outbox;
 
 /// Makes the bytes of a snapshot file, piece by piece, on whatever thread has time.
 #[derive(Debug)]
@@ -244,11 +249,11 @@ impl Group {
         }
         storing.bytes = Some(bytes);
         self.snapshots.storing = Some(storing);
-        self.maybe_count_snapshot(shared, effects);
+        self.maybe_count_snapshot(&mut shared.log, effects);
     }
 
     /// Has the log refer to a durable file as soon as the own disk holds what it covers.
-    pub(super) fn maybe_count_snapshot(&mut self, shared: &mut Shared, effects: &mut Vec<Effect>) {
+    pub(super) fn maybe_count_snapshot(&mut self, log: &mut Log, effects: &mut Vec<Effect>) {
         let raft = &self.raft;
         let may_count = |storing: &mut Storing| {
             storing.bytes.is_some() && raft.may_count_snapshot(storing.index)
@@ -269,7 +274,7 @@ impl Group {
             index,
             term,
         };
-        if shared.log.snapshot_stored(self.id, snapshot, membership) {
+        if log.snapshot_stored(self.id, snapshot, membership) {
             self.snapshots.note_stored(number, index, bytes);
         } else {
             effects.push(Effect::DropSnapshot {
@@ -299,7 +304,7 @@ impl Group {
             return;
         }
         while let Some(jumped) = self.batches.take_jumped(id.index) {
-            self.answer_unknown(&jumped.replies, shared);
+            self.answer_unknown(&jumped.replies, &mut shared.notices, &mut shared.counters);
         }
         let old = self.state.replace(state);
         shared.outbox.later(Effect::Discard(Discarded::new(old)));
@@ -407,10 +412,20 @@ impl Group {
             .staging
             .take_if(|staging| staging.id == id && staging.next == seq)
         else {
-            return self.staging_failed(id, "its pieces are of several snapshots", shared);
+            return self.staging_failed(
+                id,
+                "its pieces are of several snapshots",
+                &mut shared.outbox,
+                &mut shared.counters,
+            );
         };
         if let Err(error) = staging.reader.feed(data) {
-            return self.staging_failed(id, &error.to_string(), shared);
+            return self.staging_failed(
+                id,
+                &error.to_string(),
+                &mut shared.outbox,
+                &mut shared.counters,
+            );
         }
         shared.counters.snapshot_pieces += u64::from(seq > 0);
         if !last {
@@ -420,27 +435,48 @@ impl Group {
         }
         match staging.reader.finish() {
             Ok(loaded) if (loaded.header.index, loaded.header.term) != (id.index, id.term) => {
-                self.staging_failed(id, "it is of another index than it was sent for", shared);
+                self.staging_failed(
+                    id,
+                    "it is of another index than it was sent for",
+                    &mut shared.outbox,
+                    &mut shared.counters,
+                );
             }
             Ok(loaded) if loaded.keyspace.level() > u32::from(shared.config.level_max) => {
-                self.staging_failed(id, "a newer program made it", shared);
+                self.staging_failed(
+                    id,
+                    "a newer program made it",
+                    &mut shared.outbox,
+                    &mut shared.counters,
+                );
             }
             Ok(loaded) => {
                 let mut state = State::from(loaded);
                 state.keyspace.set_planted(shared.config.planted);
                 self.store_received(id, state, shared, effects);
             }
-            Err(error) => self.staging_failed(id, &error.to_string(), shared),
+            Err(error) => self.staging_failed(
+                id,
+                &error.to_string(),
+                &mut shared.outbox,
+                &mut shared.counters,
+            ),
         }
     }
 
-    fn staging_failed(&mut self, id: SnapshotId, reason: &str, shared: &mut Shared) {
+    fn staging_failed(
+        &mut self,
+        id: SnapshotId,
+        reason: &str,
+        outbox: &mut Outbox,
+        counters: &mut Counters,
+    ) {
         let text = format!(
             "a received snapshot at {} cannot be read: {reason}",
             id.index
         );
-        shared.outbox.note(Level::Error, Some(self.id), text);
-        shared.counters.snapshots_unreadable += 1;
+        outbox.note(Level::Error, Some(self.id), text);
+        counters.snapshots_unreadable += 1;
         self.raft.install_failed(id);
     }
 
@@ -549,18 +585,22 @@ fn store(
 impl Group {
     /// A replica without a state asks the primary for one, now and then; also while pieces come, since
     /// the primary that sends them may fall, or give up, and nobody says so.
-    pub(super) fn maybe_ask_for_state(&mut self, shared: &mut Shared) {
+    pub(super) fn maybe_ask_for_state(
+        &mut self,
+        now_tick: u64,
+        config: &Config,
+        peers: &mut Peers,
+    ) {
         let asked = self.state_wanted_tick;
-        let pause = u64::from(shared.config.election_ticks_max);
-        let now = shared.now_tick;
-        if self.state.is_some() || asked.is_some_and(|tick| now < tick + pause) {
+        let pause = u64::from(config.election_ticks_max);
+        if self.state.is_some() || asked.is_some_and(|tick| now_tick < tick + pause) {
             return;
         }
         if let Some(primary) = self.primary()
             && !self.raft.is_installing()
         {
-            self.state_wanted_tick = Some(now);
-            shared.peers.want_state(primary, self.id, self.replica);
+            self.state_wanted_tick = Some(now_tick);
+            peers.want_state(primary, self.id, self.replica);
         }
     }
 
@@ -572,25 +612,23 @@ impl Group {
     }
 
     /// The primary found this replica's state to differ from the majority's.
-    pub(crate) fn diverged(&mut self, index: Index, hash: u64, shared: &mut Shared) {
+    pub(crate) fn diverged(&mut self, index: Index, hash: u64, outbox: &mut Outbox) {
         // A state that was replaced since has noted no hash there.
         let noted = self.checkpoints.hash_of(index, self.replica);
         if self.leading() || self.state.is_none() || noted != Some(hash) {
             return;
         }
         let text = format!("this replica's state differs at checkpoint {index}: it is replaced");
-        shared.outbox.note(Level::Error, Some(self.id), text);
-        self.drop_state(shared);
+        outbox.note(Level::Error, Some(self.id), text);
+        self.drop_state(outbox);
     }
 
     /// Lets the state go; log and votes are fine. Until a snapshot comes nothing is applied or led.
     ///
     /// Its files go too: a snapshot that the log names and that cannot be read is what a lost state
     /// looks like after a restart. One that is being written is dropped when it is reported.
-    pub(super) fn drop_state(&mut self, shared: &mut Shared) {
-        shared
-            .outbox
-            .later(Effect::Discard(Discarded::new(self.state.take())));
+    pub(super) fn drop_state(&mut self, outbox: &mut Outbox) {
+        outbox.later(Effect::Discard(Discarded::new(self.state.take())));
         self.forget_unapplied();
         self.state_wanted_tick = None;
         self.raft.state_lost();
@@ -602,7 +640,7 @@ impl Group {
         self.snapshots.stored = None;
         let files = std::mem::take(&mut self.snapshots.files);
         for number in files.into_iter().chain(waiting) {
-            shared.outbox.later(Effect::DropSnapshot {
+            outbox.later(Effect::DropSnapshot {
                 group: self.id,
                 number,
             });
@@ -627,8 +665,8 @@ impl Group {
     }
 
     /// Lets old entries go from memory once there are more than the configured bytes.
-    pub(super) fn trim_log(&mut self, shared: &mut Shared) {
-        let limit = shared.config.log_cache_bytes;
+    pub(super) fn trim_log(&mut self, config: &Config, outbox: &mut Outbox) {
+        let limit = config.log_cache_bytes;
         let may_trim = self.cached_bytes > self.trim_above || self.applied_bytes > limit / 8;
         if self.cached_bytes <= limit || !may_trim {
             return;
@@ -656,9 +694,7 @@ impl Group {
             for to in sending.keys() {
                 self.raft.snapshot_refused(*to);
             }
-            shared
-                .outbox
-                .later(Effect::Discard(Discarded::new(sending)));
+            outbox.later(Effect::Discard(Discarded::new(sending)));
         }
         // Where little could go there is no use in counting all over at each entry.
         self.trim_above = bytes + limit / 8;

@@ -127,7 +127,9 @@ impl Store {
         if let Some(group) = here
             && group.leading()
         {
-            if let Some(index) = group.propose_request(&held.request, shared) {
+            if let Some(index) =
+                group.propose_request(&held.request, shared.now_tick, &shared.log, &shared.clocks)
+            {
                 shared.manager.asks.proposed.push(Proposed {
                     index,
                     term: group.raft.term(),

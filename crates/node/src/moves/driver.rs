@@ -7,10 +7,12 @@ use kvorum_base::{Bug, GroupId, MoveId, NodeId, Slot, Term};
 use super::source::Source;
 use super::state::{Ended, Moves};
 use super::target::Target;
+use crate::clock::Clocks;
 use crate::format::entry::encode_move;
 use crate::format::moves::{MoveEntry, MoveMessage, MoveNote, Progress};
 use crate::group::Group;
 use crate::limits::MOVE_PROPOSE_TICKS;
+use crate::log::Log;
 use crate::pace::Pace;
 use crate::shared::Shared;
 
@@ -142,18 +144,24 @@ impl Group {
                 _ => continue,
             };
             if self.driver.is_due(id, what, now_tick) {
-                self.propose_move(&entry, shared);
+                self.propose_move(&entry, shared.now_tick, &shared.log, &shared.clocks);
             }
         }
     }
 
     /// Proposes an entry about a move; `false` if that cannot be now.
-    pub(super) fn propose_move(&mut self, entry: &MoveEntry<'_>, shared: &Shared) -> bool {
-        if !shared.log.writable() {
+    pub(super) fn propose_move(
+        &mut self,
+        entry: &MoveEntry<'_>,
+        now_tick: u64,
+        log: &Log,
+        clocks: &Clocks,
+    ) -> bool {
+        if !log.writable() {
             return false;
         }
         let entry = |term, index, clock| encode_move(term, index, clock, entry);
-        self.propose_entry(shared, entry).is_ok()
+        self.propose_entry(now_tick, clocks, entry).is_ok()
     }
 
     /// How far a move has come here, for its source.

@@ -15,6 +15,7 @@ use kvorum_base::{Bug, GroupId, MoveId, NodeId, Slot, SlotSet};
 use kvorum_kv::{Delta, Frozen, LEVEL_FIRST};
 
 use super::state::{Outgoing, Sealed};
+use crate::clock::Clocks;
 use crate::format::delta::put_change;
 use crate::format::moves::{MoveEntry, MoveNote, Piece, Progress, StreamSummary, put_piece};
 use crate::group::Group;
@@ -22,6 +23,8 @@ use crate::limits::{
     MOVE_ASK_TICKS, MOVE_HEARD_TICKS, MOVE_PIECE_BYTES, MOVE_RETRY_TICKS, MOVE_ROUNDS_FREE,
     MOVE_SEAL_BYTES, MOVE_SEAL_TICKS, MOVE_WINDOW,
 };
+use crate::log::Log;
+use crate::moves::Moving;
 use crate::shared::Shared;
 use crate::status::MoveStatus;
 
@@ -172,8 +175,8 @@ impl Source {
     }
 
     /// The pieces that are to be sent again, since the target has not confirmed them in time.
-    fn overdue(&mut self, somebody_waits: bool, shared: &mut Shared) -> Vec<Bytes> {
-        let (now_tick, bandwidth) = (shared.now_tick, &mut shared.moving.bandwidth);
+    fn overdue(&mut self, somebody_waits: bool, now_tick: u64, moving: &mut Moving) -> Vec<Bytes> {
+        let bandwidth = &mut moving.bandwidth;
         if self.unconfirmed.is_empty() {
             self.progress_tick = now_tick;
         }
@@ -259,7 +262,7 @@ impl Group {
             self.end_stream(id);
         }
         let Some(mut source) = self.driver.sources.remove(&id) else {
-            return self.restart_stream(id, &out, shared);
+            return self.restart_stream(id, &out, shared.now_tick, &shared.log, &shared.clocks);
         };
         let target = shared.topology.primary_of(out.to, &shared.peers);
         if let Some(node) = target {
@@ -282,7 +285,12 @@ impl Group {
         match &out.sealed {
             None if source.may_seal(now_tick) && self.driver.is_due(id, 4, now_tick) => {
                 let attempt = out.attempt;
-                self.propose_move(&MoveEntry::Sealed { id, attempt }, shared);
+                self.propose_move(
+                    &MoveEntry::Sealed { id, attempt },
+                    shared.now_tick,
+                    &shared.log,
+                    &shared.clocks,
+                );
             }
             None => {}
             Some(sealed) => {
@@ -297,15 +305,22 @@ impl Group {
     }
 
     /// A stream that another primary began cannot be gone on with: it starts anew, under a higher number.
-    fn restart_stream(&mut self, id: MoveId, out: &Outgoing, shared: &Shared) {
-        if self.driver.is_due(id, 5, shared.now_tick) {
+    fn restart_stream(
+        &mut self,
+        id: MoveId,
+        out: &Outgoing,
+        now_tick: u64,
+        log: &Log,
+        clocks: &Clocks,
+    ) {
+        if self.driver.is_due(id, 5, now_tick) {
             let entry = MoveEntry::Sending {
                 id,
                 attempt: out.attempt + 1,
                 to: out.to,
                 slots: out.slots.clone(),
             };
-            self.propose_move(&entry, shared);
+            self.propose_move(&entry, now_tick, log, clocks);
         }
     }
 
@@ -335,7 +350,7 @@ impl Group {
         };
         // What goes around the bytes of a piece, the slots of the first one above all, has its room too.
         let bytes_max = bytes_max.min(shared.config.log.entry_bytes_max as usize / 2);
-        let mut pieces = source.overdue(somebody_waits, shared);
+        let mut pieces = source.overdue(somebody_waits, shared.now_tick, &mut shared.moving);
         while source.unconfirmed.len() < MOVE_WINDOW
             && !source.is_made
             && (somebody_waits || shared.moving.bandwidth.has_room())
@@ -416,7 +431,7 @@ impl Group {
             _ => return,
         };
         if self.driver.is_due(id, 9, shared.now_tick) {
-            self.propose_move(&entry, shared);
+            self.propose_move(&entry, shared.now_tick, &shared.log, &shared.clocks);
         }
     }
 
@@ -439,10 +454,20 @@ impl Group {
         source.heard_tick = now_tick;
         match progress {
             Progress::Received if may_drop => {
-                self.propose_move(&MoveEntry::Dropped { id }, shared);
+                self.propose_move(
+                    &MoveEntry::Dropped { id },
+                    shared.now_tick,
+                    &shared.log,
+                    &shared.clocks,
+                );
             }
             Progress::Refused if may_return => {
-                self.propose_move(&MoveEntry::Returned { id }, shared);
+                self.propose_move(
+                    &MoveEntry::Returned { id },
+                    shared.now_tick,
+                    &shared.log,
+                    &shared.clocks,
+                );
             }
             Progress::Staging { attempt: of, next } if of == attempt => {
                 source.confirmed(next, now_tick);

@@ -9,6 +9,7 @@ use kvorum_base::{Bug, GroupId, Index, MoveId, NodeId, Reader};
 use crate::format::moves::{MoveEntry, MoveNote, Progress, StreamSummary, read_piece};
 use crate::group::Group;
 use crate::limits::MOVE_UNCOMMITTED_BYTES;
+use crate::peers::Peers;
 use crate::shared::Shared;
 
 /// One stream that arrives here.
@@ -73,12 +74,12 @@ impl Group {
         // What is staged is refused nothing when it is applied: it has to be what the source has. So it is
         // looked at before each piece whether there is any room, since the slots grow while they are sent.
         let needed = if number == 0 { room } else { 0 };
-        let has_room = self.has_room_for(needed, shared);
+        let has_room = self.has_room_for(needed, &shared.peers);
         let entry = match has_room {
             true => MoveEntry::Stage(piece),
             false => MoveEntry::Refused { id },
         };
-        if !self.propose_move(&entry, shared) {
+        if !self.propose_move(&entry, shared.now_tick, &shared.log, &shared.clocks) {
             return;
         }
         let told = self.driver.targets.get(&id).and_then(|target| target.told);
@@ -94,9 +95,9 @@ impl Group {
     }
 
     /// Whether every node of this group can hold so many bytes more.
-    fn has_room_for(&self, bytes: u64, shared: &Shared) -> bool {
+    fn has_room_for(&self, bytes: u64, peers: &Peers) -> bool {
         let mut nodes = self.raft.membership().nodes.values();
-        nodes.all(|node| shared.peers.has_room(*node, bytes))
+        nodes.all(|node| peers.has_room(*node, bytes))
     }
 
     pub(super) fn finish_arrived(
@@ -115,7 +116,8 @@ impl Group {
             return self.tell_progress(node, source, stream.id, shared);
         }
         let received = MoveEntry::Received(stream);
-        if self.driver.is_due(stream.id, 9, shared.now_tick) && self.propose_move(&received, shared)
+        if self.driver.is_due(stream.id, 9, shared.now_tick)
+            && self.propose_move(&received, shared.now_tick, &shared.log, &shared.clocks)
         {
             self.expect(stream.id, node, source);
         }
@@ -132,7 +134,12 @@ impl Group {
     ) {
         let is_open = !matches!(self.progress_of(id), Progress::Received | Progress::Refused);
         if refuse && is_open && self.driver.is_due(id, 10, shared.now_tick) {
-            self.propose_move(&MoveEntry::Refused { id }, shared);
+            self.propose_move(
+                &MoveEntry::Refused { id },
+                shared.now_tick,
+                &shared.log,
+                &shared.clocks,
+            );
             self.expect(id, node, source);
         }
         self.tell_progress(node, source, id, shared);

@@ -14,8 +14,7 @@ use crate::store::Store;
 impl Store {
     /// The outstanding orders, as far as this node knows, of which it can prove what became of them; with
     /// the proof.
-    #[must_use]
-    pub fn evidence(&self) -> Vec<(OrderNumber, Outcome)> {
+    pub(crate) fn evidence(&self) -> Vec<(OrderNumber, Outcome)> {
         let Some(cluster) = self
             .shared
             .topology

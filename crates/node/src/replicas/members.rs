@@ -13,9 +13,12 @@ use kvorum_cluster::{Order, OrderNumber, Outcome, Task};
 use kvorum_raft::{Membership, MembershipRefused, Target};
 
 use super::Taken;
+use crate::clock::Clocks;
+use crate::config::Config;
 use crate::format::entry::{encode_checkpoint, encode_order};
 use crate::group::Group;
 use crate::limits::HAND_OVER_ELECTIONS;
+use crate::peers::Peers;
 use crate::shared::Shared;
 
 /// What a primary remembers of the orders that it carries out. Lost with the leadership.
@@ -112,7 +115,7 @@ impl Group {
         }
         for (number, order) in cluster.orders_for(self.id) {
             if let Task::TransferPrimary { to } = order.task {
-                self.try_transfer(number, to, shared);
+                self.try_transfer(number, to, shared.now_tick, &shared.config);
             } else if expected_of(&order.task).is_some() && self.is_settled() {
                 self.drive_order(number, order, shared);
             }
@@ -138,13 +141,13 @@ impl Group {
         }
         let can_be = !order.withdrawn && members.id == expected;
         if number > taken.order {
-            return self.say(number, !can_be, shared);
+            return self.say(number, !can_be, shared.now_tick, &shared.clocks);
         }
         if is_done(&order.task, members) && members.id > expected {
             return;
         }
         if !can_be {
-            return self.say(number, true, shared);
+            return self.say(number, true, shared.now_tick, &shared.clocks);
         }
         if self.changing.next_try_tick > shared.now_tick {
             return;
@@ -154,11 +157,11 @@ impl Group {
     }
 
     /// Writes into the log that an order is taken, or refused.
-    fn say(&mut self, order: OrderNumber, refused: bool, shared: &Shared) {
+    fn say(&mut self, order: OrderNumber, refused: bool, now_tick: u64, clocks: &Clocks) {
         let taken = Taken { order, refused };
         let entry = |term, index, clock| encode_order(term, index, clock, taken);
         // What is refused now is said later: nobody else may say it.
-        if let Ok(index) = self.propose_entry(shared, entry) {
+        if let Ok(index) = self.propose_entry(now_tick, clocks, entry) {
             self.changing.said = index;
         }
     }
@@ -171,7 +174,13 @@ impl Group {
         shared: &mut Shared,
     ) {
         if let Task::Promote { replica, .. } = task
-            && !self.has_state(number, *replica, shared)
+            && !self.has_state(
+                number,
+                *replica,
+                shared.now_tick,
+                &shared.config,
+                &shared.clocks,
+            )
             && !shared.config.planted.has(Bug::PromotedTooEarly)
         {
             return;
@@ -195,13 +204,19 @@ impl Group {
                 | MembershipRefused::NotLearner(_)
                 | MembershipRefused::Demoted(_)
                 | MembershipRefused::Same,
-            ) => self.say(number, true, shared),
+            ) => self.say(number, true, shared.now_tick, &shared.clocks),
         }
     }
 
     /// Whether a learner has shown its state since it was asked for; if not, asks it to.
-    fn has_state(&mut self, number: OrderNumber, replica: ReplicaId, shared: &mut Shared) -> bool {
-        let now = shared.now_tick;
+    fn has_state(
+        &mut self,
+        number: OrderNumber,
+        replica: ReplicaId,
+        now_tick: u64,
+        config: &Config,
+        clocks: &Clocks,
+    ) -> bool {
         let asked = self.changing.asked.filter(|(order, ..)| *order == number);
         let first = asked.map(|(_, index, _)| index);
         let shown = self.changing.shown.get(&replica);
@@ -211,12 +226,12 @@ impl Group {
         {
             return true;
         }
-        let pause = shared.config.checkpoint_ticks;
-        if asked.is_some_and(|(_, _, tick)| now < tick + pause) {
+        let pause = config.checkpoint_ticks;
+        if asked.is_some_and(|(_, _, tick)| now_tick < tick + pause) {
             return false;
         }
-        if let Ok(index) = self.propose_entry(shared, encode_checkpoint) {
-            self.changing.asked = Some((number, first.unwrap_or(index), now));
+        if let Ok(index) = self.propose_entry(now_tick, clocks, encode_checkpoint) {
+            self.changing.asked = Some((number, first.unwrap_or(index), now_tick));
         }
         false
     }
@@ -227,7 +242,7 @@ impl Group {
         index: Index,
         replica: ReplicaId,
         hash: u64,
-        shared: &mut Shared,
+        peers: &mut Peers,
     ) {
         let Some(own) = self.checkpoints.hash_of(index, self.replica) else {
             // It was faster: it is heard when this replica is there.
@@ -237,26 +252,24 @@ impl Group {
             let shown = self.changing.shown.entry(replica).or_default();
             *shown = index.max(*shown);
         } else if let Some(node) = self.node_of(replica) {
-            let peers = &mut shared.peers;
             peers.report_divergence(node, self.id, replica, index, hash);
         }
     }
 
     /// This replica has applied a checkpoint: what learners said of it before can be compared.
-    pub(crate) fn hear_learners(&mut self, index: Index, shared: &mut Shared) {
+    pub(crate) fn hear_learners(&mut self, index: Index, peers: &mut Peers) {
         let reports = self.checkpoints.reports_at(index);
         let is_voter = |replica| self.raft.membership().is_voter(replica);
         let reports: Vec<(ReplicaId, u64)> =
             reports.filter(|(replica, _)| !is_voter(*replica)).collect();
         for (replica, hash) in reports {
-            self.learner_reported(index, replica, hash, shared);
+            self.learner_reported(index, replica, hash, peers);
         }
     }
 
     /// Hands over once, as ordered, as soon as the other one can take it. Whoever is preferred gets the
     /// leadership later all the same.
-    fn try_transfer(&mut self, number: OrderNumber, to: ReplicaId, shared: &Shared) {
-        let now_tick = shared.now_tick;
+    fn try_transfer(&mut self, number: OrderNumber, to: ReplicaId, now_tick: u64, config: &Config) {
         let begun = (self.changing.transfer).filter(|transfer| transfer.order == number);
         let mut transfer = begun.unwrap_or(Handover {
             order: number,
@@ -264,12 +277,12 @@ impl Group {
             is_asked: false,
             has_failed: false,
         });
-        let patience = HAND_OVER_ELECTIONS * u64::from(shared.config.election_ticks_max);
+        let patience = HAND_OVER_ELECTIONS * u64::from(config.election_ticks_max);
         transfer.has_failed |= now_tick >= transfer.since_tick + patience;
         if to != self.replica
             && !transfer.is_asked
             && !transfer.has_failed
-            && self.can_take_over(to, &shared.config)
+            && self.can_take_over(to, config)
         {
             transfer.is_asked = true;
             transfer.has_failed = self.raft.transfer(Some(to)).is_err();

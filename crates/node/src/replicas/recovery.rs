@@ -13,9 +13,11 @@ use kvorum_cluster::{Command, MANAGER, Refusal, State};
 use kvorum_raft::{Membership, RecoveryRefused};
 
 use super::evidence::members_of;
+use crate::config::Config;
 use crate::effect::Level;
 use crate::group::Group;
 use crate::limits::{LOST_ELECTIONS, LOST_NOTE_TICKS};
+use crate::peers::Peers;
 use crate::shared::Shared;
 use crate::store::Store;
 
@@ -48,7 +50,12 @@ impl Store {
         let group = groups.iter_mut().find(|group| group.id == id);
         let group = group.filter(|group| group.state.is_some() && is_sane && is_able);
         let group = group.ok_or(cannot)?;
-        if hears_majority(group.raft.membership(), shared) {
+        if hears_majority(
+            group.raft.membership(),
+            shared.now_tick,
+            &shared.config,
+            &shared.peers,
+        ) {
             return Err(Refusal::HasMajority(id));
         }
         match group.raft.recover(term, floor) {
@@ -71,8 +78,7 @@ impl Store {
     }
 
     /// What the logs here say of recoveries that the manager's state, as far as known here, does not show.
-    #[must_use]
-    pub fn recoveries(&self) -> Vec<Command> {
+    pub(crate) fn recoveries(&self) -> Vec<Command> {
         let Some(cluster) = &self.shared.topology.cluster else {
             return Vec::new();
         };
@@ -121,13 +127,13 @@ impl Group {
             return;
         }
         self.next_lost_note_tick = now + LOST_NOTE_TICKS;
-        if hears_majority(members, shared) {
+        if hears_majority(members, shared.now_tick, &shared.config, &shared.peers) {
             return;
         }
         let silent = members
             .nodes
             .values()
-            .filter(|node| !is_heard(**node, shared));
+            .filter(|node| !is_heard(**node, shared.now_tick, &shared.config, &shared.peers));
         let silent: Vec<String> = silent.map(ToString::to_string).collect();
         let name = match self.id {
             MANAGER => "manager".to_owned(),
@@ -145,20 +151,20 @@ impl Group {
 
 /// Whether a node can still speak for its replicas, as far as is heard here. After a start everybody has the
 /// time to come.
-fn is_heard(node: NodeId, shared: &Shared) -> bool {
-    let patience = 2 * u64::from(shared.config.election_ticks_max);
-    let Some(since) = shared.now_tick.checked_sub(patience) else {
+fn is_heard(node: NodeId, now_tick: u64, config: &Config, peers: &Peers) -> bool {
+    let patience = 2 * u64::from(config.election_ticks_max);
+    let Some(since) = now_tick.checked_sub(patience) else {
         return true;
     };
-    let is_here = node == shared.config.node;
-    is_here || (!shared.peers.is_lost(node) && shared.peers.hears_any([node], since))
+    let is_here = node == config.node;
+    is_here || (!peers.is_lost(node) && peers.hears_any([node], since))
 }
 
 /// Whether those who decide for a group answer: nobody may go on without them.
-fn hears_majority(members: &Membership, shared: &Shared) -> bool {
+fn hears_majority(members: &Membership, now_tick: u64, config: &Config, peers: &Peers) -> bool {
     let heard = |replica: &&ReplicaId| {
         let node = members.nodes.get(*replica);
-        node.is_some_and(|node| is_heard(*node, shared))
+        node.is_some_and(|node| is_heard(*node, now_tick, config, peers))
     };
     let sets = [&members.voters, &members.outgoing];
     let mut sets = sets.iter().filter(|set| !set.is_empty());

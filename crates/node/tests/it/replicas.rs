@@ -371,16 +371,17 @@ fn a_request_over_the_keys_of_several_groups_counts_once() {
         index: 0,
         generation: 0,
     };
-    desk.event(Event::Opened {
+    desk.event(Event::Front(kvorum_front::Event::Opened {
+        local_address: "",
         conn,
         address: "127.0.0.1:1",
         door: Door::Primary,
-    });
+    }));
     let data = b"SET a 1\r\nGET a\r\nDBSIZE\r\nFLUSHALL\r\n";
-    desk.event(Event::Bytes { conn, data });
+    desk.event(Event::Front(kvorum_front::Event::Bytes { conn, data }));
     desk.turn();
     later(&mut desk);
-    let replies = desk.node.output(conn).expect("a client").to_vec();
+    let replies = desk.node.front().output(conn).expect("a client").to_vec();
     let replies = String::from_utf8_lossy(&replies);
     assert_eq!(replies, "+OK\r\n$1\r\n1\r\n:1\r\n+OK\r\n");
     let counters = desk.node.counters();
