@@ -10,6 +10,12 @@ pub struct Prng {
     state: [u64; 4],
 }
 
+impl Default for Prng {
+    fn default() -> Self {
+        Self::new(0)
+    }
+}
+
 impl Prng {
     /// A generator for this seed; any seed is as good as any other.
     #[must_use]

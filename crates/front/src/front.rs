@@ -26,7 +26,7 @@ use crate::wait_queue::WaitQueues;
 use crate::{Config, Door, Effect, Event, Groups, LinkId, Process};
 
 /// All clients of a process, and their requests on the way.
-#[derive(Debug)]
+#[derive(Default, Debug)]
 pub struct Front {
     pub(crate) config: Config,
     pub(crate) now_tick: u64,
@@ -67,34 +67,10 @@ impl Front {
     #[must_use]
     pub fn new(config: Config) -> Self {
         Self {
-            now_tick: 0,
-            wall: UnixMillis::ZERO,
-            process: Process::default(),
-            clients: Clients::default(),
-            holding: BTreeSet::new(),
-            retries_held: false,
-            resumed: BTreeSet::new(),
-            pause: Pause::default(),
-            messages: Messages::default(),
-            monitors: Monitors::default(),
-            scripts: Scripts::default(),
-            pieces: Pieces::default(),
-            gathers: Gathers::default(),
-            sweeps: BTreeMap::new(),
-            waits: Waits::default(),
-            wait_queues: WaitQueues::default(),
             nodes: Nodes::new(&config),
-            ear: Ear::default(),
-            statistics: Statistics::default(),
-            counters: Counters::default(),
-            rates: Rates::default(),
-            totals: Totals::default(),
-            told_bytes: 0,
             chance: Prng::new(crc32c(config.run_id.as_bytes()).into()),
-            scratch: Scratch::new(),
-            effects: Vec::new(),
-            stopping: None,
             config,
+            ..Self::default()
         }
     }
 
@@ -110,6 +86,9 @@ impl Front {
                 let profile = Profile::new(conn, door, (address, local_address), self.now_tick);
                 self.clients.open(profile, self.config.password.is_none());
                 self.nodes.are_needed |= door == Door::Redis;
+                if door == Door::Redis && self.stopping.is_some() {
+                    self.kill(conn);
+                }
             }
             Event::Closed { conn } => self.closed(conn),
             Event::Ended { conn } => {
@@ -130,10 +109,7 @@ impl Front {
             Event::LinkDrained { link } => self.pump_link(link.index),
             Event::Tick => self.tick(),
             Event::Moment(now_us) => self.statistics.moment(now_us),
-            Event::Wall(wall) => {
-                self.wall = wall;
-                self.statistics.wall(wall);
-            }
+            Event::Wall(wall) => (self.wall, self.statistics.slow.now) = (wall, wall),
             Event::Process(process) => {
                 self.rates.memory_bytes_peak =
                     self.rates.memory_bytes_peak.max(process.memory_bytes);
@@ -222,6 +198,14 @@ impl Front {
     }
 
     fn closed(&mut self, conn: ConnId) {
+        for held in self
+            .clients
+            .get(conn)
+            .iter()
+            .flat_map(|client| &client.held)
+        {
+            self.messages.unsent.remove(&(conn, held.asked.seq));
+        }
         self.stop_listening(conn);
         self.clients.close(conn);
         self.monitors.end(conn);

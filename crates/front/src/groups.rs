@@ -6,10 +6,10 @@
 
 use kvorum_base::{ConnId, GroupId, Slot, SlotSet};
 use kvorum_kv::{NodeCommand, Operation, Spec};
-use kvorum_resp::{Args, Replies};
+use kvorum_resp::{Args, Replies, replay};
 
-use crate::client::{Asked, replay};
-use crate::held::{Cause, Held};
+use crate::client::Asked;
+use crate::held::{Cause, Held, Ran};
 use crate::limits::LINK_OUTPUT_BYTES_PAUSE;
 use crate::requests::Call;
 use crate::{Door, Front, Process, Stamp};
@@ -168,7 +168,7 @@ pub trait Groups {
 impl Front {
     /// Gives the request of a cluster client or a link to the groups.
     #[inline]
-    pub(crate) fn submit(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Result<(), Cause> {
+    pub(crate) fn submit(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Ran {
         let origin = self.clients[call.asked.conn].origin;
         let to = ReplyTo::new(call.asked, origin);
         match self.admit(to, call, groups) {
@@ -259,6 +259,13 @@ impl Front {
         if to.origin == Origin::Piece {
             return self.given_back(to.seq);
         }
+        if to.origin != Origin::Client && spec.is_read() {
+            // Later reads of its client may have run: its own front end recalls those.
+            return self.refuse(
+                to,
+                b"TRYAGAIN the primary or the slot has changed; nothing was read",
+            );
+        }
         self.hold(Held {
             asked: to.asked(),
             spec,
@@ -295,6 +302,7 @@ impl Front {
     /// A primary or the owner of a slot has changed: everything that waits is tried again.
     pub fn groups_changed(&mut self) {
         self.retries_held = true;
+        self.nodes.want_map();
         self.wait_queues.stir_all();
         self.pieces.wake(u64::MAX);
     }

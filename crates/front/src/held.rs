@@ -7,10 +7,9 @@
 use kvorum_base::ConnId;
 use kvorum_kv::command::spec::Flags;
 use kvorum_kv::{NodeCommand, Run, Spec};
-use kvorum_resp::ArgsBuf;
+use kvorum_resp::{ArgsBuf, is_before};
 
 use crate::client::Asked;
-use crate::client::command::Paused;
 use crate::requests::Call;
 use crate::{Front, Groups, NO_PRIMARY};
 
@@ -32,6 +31,9 @@ pub(crate) enum Cause {
     Survey,
 }
 
+/// A request is answered or on its way; or it must wait, and nothing of it has happened.
+pub(crate) type Ran = Result<(), Cause>;
+
 /// A request with its own copy of the arguments.
 #[derive(Debug)]
 pub(crate) struct Held {
@@ -51,8 +53,8 @@ pub(crate) struct Pause {
 
 impl Pause {
     /// Of two pauses the later end counts, and the stricter mode, as in Redis.
-    pub(crate) fn extend(&mut self, now_tick: u64, ticks: u64, paused: Paused) {
-        self.holds_reads = paused == Paused::All || self.holds_reads && now_tick < self.until_tick;
+    pub(crate) fn extend(&mut self, now_tick: u64, ticks: u64, holds_reads: bool) {
+        self.holds_reads = holds_reads || self.holds_reads && now_tick < self.until_tick;
         self.until_tick = self.until_tick.max(now_tick.saturating_add(ticks));
     }
 
@@ -82,8 +84,8 @@ impl Front {
     pub(crate) fn hold(&mut self, held: Held) {
         let Asked { conn, seq, .. } = held.asked;
         if let Some(client) = self.clients.get_mut(conn) {
-            // A read that a group gives back may be older than what is held. Numbers wrap.
-            let is_older = |other: &Held| (other.asked.seq.wrapping_sub(seq) as i32) < 0;
+            // A read that a group gives back may be older than what is held.
+            let is_older = |other: &Held| is_before(other.asked.seq, seq);
             client
                 .held
                 .insert(client.held.partition_point(is_older), held);
@@ -92,7 +94,7 @@ impl Front {
     }
 
     /// Lets a request go on only when all earlier ones of its connection are answered.
-    pub(crate) fn after_earlier(&self, asked: Asked) -> Result<(), Cause> {
+    pub(crate) fn after_earlier(&self, asked: Asked) -> Ran {
         let is_next = self.clients[asked.conn].connection.is_next(asked.seq);
         is_next.then_some(()).ok_or(Cause::Earlier)
     }
@@ -100,13 +102,25 @@ impl Front {
     /// Goes on with a client's held requests, then with its input. Unless `all` is set, only requests are
     /// tried that a reply can have freed.
     pub(crate) fn resume(&mut self, conn: ConnId, all: bool, groups: &mut dyn Groups) {
-        let is_due = |held: &mut Held| all || matches!(held.cause, Cause::Earlier | Cause::Survey);
+        let is_due = |cause| all || matches!(cause, Cause::Earlier | Cause::Survey);
         while let Some(client) = self.clients.touch(conn)
-            && let Some(held) = client.held.pop_front_if(is_due)
+            && let Some(first) = client.held.front()
+            && is_due(first.cause)
+            && !client
+                .awaits
+                .is_some_and(|seq| is_before(seq, first.asked.seq))
+            && let Some(held) = client.held.pop_front()
         {
             if let Some(held) = self.try_held(held, groups) {
                 return self.hold(held);
             }
+        }
+        if self
+            .clients
+            .get(conn)
+            .is_some_and(|client| !client.held.is_empty())
+        {
+            self.holding.insert(conn);
         }
         if let Some(client) = self.clients.get_mut(conn)
             && !client.must_wait()
@@ -133,6 +147,11 @@ impl Front {
             was_held: true,
         };
         held.cause = match held.cause {
+            // CLIENT KILL has dropped the transaction that it may belong to.
+            Cause::Survey if self.clients[held.asked.conn].connection.is_closing() => {
+                self.reply_error(held.asked, "ERR the connection is being closed");
+                return None;
+            }
             Cause::Survey => self.prepare(&call, groups).err()?,
             _ => self.run(&call, groups).err()?,
         };

@@ -36,36 +36,20 @@ pub enum Kind {
 impl Kind {
     const ALL: [Self; 3] = [Self::Channel, Self::Pattern, Self::Shard];
 
-    /// The first word of the reply to a listener that begins to listen.
-    #[must_use]
-    pub const fn begins(self) -> &'static str {
-        match self {
-            Self::Channel => "subscribe",
-            Self::Pattern => "psubscribe",
-            Self::Shard => "ssubscribe",
+    /// The command by which a client begins or ends to listen, and the first word of its reply.
+    pub(crate) fn word(self, begins: bool) -> &'static str {
+        match begins {
+            true => ["subscribe", "psubscribe", "ssubscribe"][self as usize],
+            false => ["unsubscribe", "punsubscribe", "sunsubscribe"][self as usize],
         }
     }
 
-    /// The same for one that ends.
-    #[must_use]
-    pub const fn ends(self) -> &'static str {
-        match self {
-            Self::Channel => "unsubscribe",
-            Self::Pattern => "punsubscribe",
-            Self::Shard => "sunsubscribe",
-        }
-    }
-
-    /// The kind whose first word, in the command's name or in the reply, this is; and whether it begins.
+    /// The kind that has this word, and whether it begins.
     #[must_use]
     pub fn of(word: &[u8]) -> Option<(Self, bool)> {
-        let mut all = Self::ALL.into_iter();
-        let is = |name: &str| name.as_bytes().eq_ignore_ascii_case(word);
-        all.find_map(|kind| match (is(kind.begins()), is(kind.ends())) {
-            (true, _) => Some((kind, true)),
-            (_, true) => Some((kind, false)),
-            _ => None,
-        })
+        let all = Self::ALL.map(|kind| [(kind, true), (kind, false)]);
+        let mut all = all.into_iter().flatten();
+        all.find(|(kind, begins)| word.eq_ignore_ascii_case(kind.word(*begins).as_bytes()))
     }
 }
 
@@ -104,21 +88,13 @@ impl Message {
 
     /// Tells a listener, who listens to the channel or to this pattern.
     pub fn tell(&self, pattern: Option<&[u8]>, replies: &mut Replies<'_>) {
-        match pattern {
-            Some(pattern) => {
-                replies.push(4);
-                replies.bulk(b"pmessage");
-                replies.bulk(pattern);
-            }
-            None => {
-                replies.push(3);
-                replies.bulk(if self.is_of_shard {
-                    b"smessage"
-                } else {
-                    b"message"
-                });
-            }
-        }
+        replies.push(3 + usize::from(pattern.is_some()));
+        replies.bulk(match pattern {
+            Some(_) => b"pmessage",
+            None if self.is_of_shard => b"smessage",
+            None => b"message",
+        });
+        pattern.iter().for_each(|pattern| replies.bulk(pattern));
         replies.bulk(&self.channel);
         replies.bulk_shared(&self.text);
     }
@@ -127,9 +103,6 @@ impl Message {
 /// Channels of what becomes of keys begin so. Nobody is told of it who does not ask for it by these letters:
 /// who listens to all channels means those of messages.
 const OF_KEYS: &[u8] = b"__key";
-
-/// Names by kind.
-type Names = [BTreeSet<Vec<u8>>; 3];
 
 /// All who listen.
 #[derive(Default, Debug)]
@@ -142,7 +115,7 @@ pub struct Listeners {
 /// What one client listens to.
 #[derive(Default, Clone, Debug)]
 struct Listener {
-    names: Names,
+    names: [BTreeSet<Vec<u8>>; 3],
     /// What its names count for.
     bytes: usize,
 }
@@ -155,8 +128,7 @@ impl Listeners {
     }
 
     /// Whether somebody listens to what becomes of keys.
-    #[must_use]
-    pub fn hears_of_keys(&self) -> bool {
+    pub(crate) fn hears_of_keys(&self) -> bool {
         [Kind::Channel, Kind::Pattern].into_iter().any(|kind| {
             let names = &self.names[kind as usize];
             let from = (Bound::Included(OF_KEYS), Bound::Unbounded);
@@ -166,33 +138,15 @@ impl Listeners {
     }
 
     /// How many names of each kind a client listens to.
-    #[must_use]
-    pub fn counts(&self, conn: ConnId) -> [usize; 3] {
+    pub(crate) fn counts(&self, conn: ConnId) -> [usize; 3] {
         let listener = self.clients.get(&conn);
         listener.map_or([0; 3], |listener| {
             listener.names.each_ref().map(BTreeSet::len)
         })
     }
 
-    /// The number that a client is told with each name: channels and patterns are counted together.
-    #[must_use]
-    pub fn count(&self, conn: ConnId, kind: Kind) -> usize {
-        let [channels, patterns, of_shards] = self.counts(conn);
-        match kind {
-            Kind::Channel | Kind::Pattern => channels + patterns,
-            Kind::Shard => of_shards,
-        }
-    }
-
-    /// What a client listens to.
-    pub fn names_of(&self, conn: ConnId, kind: Kind) -> impl Iterator<Item = &[u8]> {
-        let listener = self.clients.get(&conn);
-        let names = listener.map(|listener| &listener.names[kind as usize]);
-        names.into_iter().flatten().map(Vec::as_slice)
-    }
-
     /// All that anybody listens to.
-    pub fn all(&self) -> impl Iterator<Item = (Kind, &[u8])> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = (Kind, &[u8])> {
         let of_kind = |kind: Kind| self.names[kind as usize].keys();
         (Kind::ALL.into_iter())
             .flat_map(move |kind| of_kind(kind).map(move |name| (kind, name.as_slice())))
@@ -204,101 +158,70 @@ impl Listeners {
         listeners.into_iter().flatten().copied()
     }
 
-    /// Whether somebody listens to this very name.
-    #[must_use]
-    pub fn listens(&self, kind: Kind, name: &[u8]) -> bool {
-        self.names[kind as usize].contains_key(name)
-    }
-
     /// Whether a client may listen to what this request names as well.
-    #[must_use]
-    pub fn may_add(&self, conn: ConnId, args: Args<'_>) -> bool {
+    pub(crate) fn may_add(&self, conn: ConnId, args: Args<'_>) -> bool {
         let bytes = self.clients.get(&conn).map_or(0, |listener| listener.bytes);
         bytes + args.payload_bytes() + NAME_BYTES * args.len() <= LISTENED_BYTES_MAX
     }
 
-    /// A client listens to this from now on.
-    pub fn begin(&mut self, conn: ConnId, kind: Kind, name: &[u8]) {
+    /// A client listens to a name from now on, or no more.
+    fn set(&mut self, conn: ConnId, (kind, listens): (Kind, bool), name: &[u8]) {
         let listener = self.clients.entry(conn).or_default();
-        if listener.names[kind as usize].insert(name.to_vec()) {
+        let others = self.names[kind as usize].entry(name.to_vec()).or_default();
+        if listens && others.insert(conn) {
+            listener.names[kind as usize].insert(name.to_vec());
             listener.bytes += name.len() + NAME_BYTES;
-            let listeners = self.names[kind as usize].entry(name.to_vec());
-            listeners.or_default().insert(conn);
+        } else if !listens && others.remove(&conn) {
+            listener.names[kind as usize].remove(name);
+            listener.bytes -= name.len() + NAME_BYTES;
         }
-    }
-
-    /// SUBSCRIBE and its relatives, with their reply.
-    pub fn begin_each<'a>(
-        &mut self,
-        conn: ConnId,
-        kind: Kind,
-        names: impl Iterator<Item = &'a [u8]>,
-        replies: &mut Replies<'_>,
-    ) {
-        for (at, name) in names.enumerate() {
-            if at > 0 {
-                replies.expect_another();
-            }
-            self.begin(conn, kind, name);
-            tell_name(kind.begins(), Some(name), self.count(conn, kind), replies);
+        if others.is_empty() {
+            self.names[kind as usize].remove(name);
         }
-    }
-
-    /// A client does not listen to this any more.
-    pub fn end(&mut self, conn: ConnId, kind: Kind, name: &[u8]) {
-        let Some(listener) = self.clients.get_mut(&conn) else {
-            return;
-        };
-        if !listener.names[kind as usize].remove(name) {
-            return;
-        }
-        listener.bytes -= name.len() + NAME_BYTES;
-        if listener.names.iter().all(BTreeSet::is_empty) {
+        if listener.bytes == 0 {
             self.clients.remove(&conn);
         }
-        let all = &mut self.names[kind as usize];
-        if let Some(listeners) = all.get_mut(name) {
-            listeners.remove(&conn);
-            if listeners.is_empty() {
-                all.remove(name);
-            }
-        }
     }
 
-    /// UNSUBSCRIBE and its relatives, with their reply: of the names in a request, or of all. Gives them.
-    pub fn end_each(
+    /// SUBSCRIBE, UNSUBSCRIBE and their relatives, with their reply. Gives the names that they were about.
+    pub fn change(
         &mut self,
         conn: ConnId,
-        kind: Kind,
+        (kind, begins): (Kind, bool),
         args: Args<'_>,
         replies: &mut Replies<'_>,
     ) -> Vec<Vec<u8>> {
-        let names: Vec<Vec<u8>> = match args.len() {
-            1 => self.names_of(conn, kind).map(<[u8]>::to_vec).collect(),
-            _ => args.iter().skip(1).map(<[u8]>::to_vec).collect(),
+        let names: Vec<Vec<u8>> = match self.clients.get(&conn).filter(|_| args.len() == 1) {
+            Some(listener) => listener.names[kind as usize].iter().cloned().collect(),
+            None => args.iter().skip(1).map(<[u8]>::to_vec).collect(),
         };
-        if names.is_empty() {
-            tell_name(kind.ends(), None, self.count(conn, kind), replies);
-        }
-        for (at, name) in names.iter().enumerate() {
-            if at > 0 {
-                replies.expect_another();
+        (1..names.len()).for_each(|_| replies.expect_another());
+        for at in 0..names.len().max(1) {
+            replies.push(3);
+            replies.bulk(kind.word(begins).as_bytes());
+            if let Some(name) = names.get(at) {
+                self.set(conn, (kind, begins), name);
+                replies.bulk(name);
+            } else {
+                replies.null();
             }
-            self.end(conn, kind, name);
-            tell_name(kind.ends(), Some(name), self.count(conn, kind), replies);
+            replies.integer(match (kind, self.counts(conn)) {
+                (Kind::Shard, [.., of_shards]) => of_shards as i64,
+                (_, [channels, patterns, _]) => (channels + patterns) as i64,
+            });
         }
         names
     }
 
     /// A client listens to nothing any more. Gives what it listened to.
-    pub fn leave(&mut self, conn: ConnId) -> Vec<(Kind, Vec<u8>)> {
+    pub(crate) fn leave(&mut self, conn: ConnId) -> Vec<(Kind, Vec<u8>)> {
         let listener = self.clients.get(&conn).cloned().unwrap_or_default();
         let names = Kind::ALL.into_iter().zip(listener.names);
         let left: Vec<(Kind, Vec<u8>)> = names
             .flat_map(|(kind, names)| names.into_iter().map(move |name| (kind, name)))
             .collect();
         for (kind, name) in &left {
-            self.end(conn, *kind, name);
+            self.set(conn, (*kind, false), name);
         }
         left
     }
@@ -315,18 +238,13 @@ impl Listeners {
         channel: &[u8],
         mut tell: impl FnMut(ConnId, Option<&[u8]>),
     ) {
-        let kind = if is_of_shard {
-            Kind::Shard
-        } else {
-            Kind::Channel
-        };
-        let named = self.names[kind as usize].get(channel);
-        for conn in named.into_iter().flatten() {
-            tell(*conn, None);
-        }
         if is_of_shard {
-            return;
+            return self
+                .of(Kind::Shard, channel)
+                .for_each(|conn| tell(conn, None));
         }
+        self.of(Kind::Channel, channel)
+            .for_each(|conn| tell(conn, None));
         let is_of_keys = channel.starts_with(OF_KEYS);
         for (pattern, listeners) in &self.names[Kind::Pattern as usize] {
             if (!is_of_keys || pattern.starts_with(OF_KEYS)) && matches(pattern, channel) {
@@ -336,24 +254,19 @@ impl Listeners {
     }
 
     /// How many a PUBLISH or SPUBLISH with these words would be told to.
-    #[must_use]
-    pub fn reached(&self, args: Args<'_>) -> u64 {
+    pub(crate) fn reached(&self, args: Args<'_>) -> u64 {
         let mut reached = 0;
         self.each_of(is_of_shard(args), args.get(1), |_, _| reached += 1);
         reached
     }
 
     /// How many names of each kind are listened to.
-    #[must_use]
-    pub fn totals(&self) -> [u64; 3] {
+    pub(crate) fn totals(&self) -> [u64; 3] {
         self.names.each_ref().map(|names| names.len() as u64)
     }
 
     /// PUBSUB.
-    ///
-    /// # Panics
-    /// If the command is another.
-    pub fn answer(&self, command: ListenCommand, args: Args<'_>, replies: &mut Replies<'_>) {
+    pub(crate) fn answer(&self, command: ListenCommand, args: Args<'_>, replies: &mut Replies<'_>) {
         match command {
             ListenCommand::Channels => self.list(Kind::Channel, args, replies),
             ListenCommand::Shardchannels => self.list(Kind::Shard, args, replies),
@@ -379,22 +292,10 @@ impl Listeners {
         let names = args.iter().skip(2);
         replies.array(names.len() * 2);
         for name in names {
-            let listeners = self.names[kind as usize].get(name);
             replies.bulk(name);
-            replies.integer(listeners.map_or(0, BTreeSet::len) as i64);
+            replies.integer(self.of(kind, name).count() as i64);
         }
     }
-}
-
-/// Tells a client that it listens to a name now, or no more: one part of the reply.
-pub(crate) fn tell_name(word: &str, name: Option<&[u8]>, count: usize, replies: &mut Replies<'_>) {
-    replies.push(3);
-    replies.bulk(word.as_bytes());
-    match name {
-        Some(name) => replies.bulk(name),
-        None => replies.null(),
-    }
-    replies.integer(count as i64);
 }
 
 /// Whether a client that speaks version 2 and listens may send this: it could not tell other replies from
@@ -414,16 +315,6 @@ pub(crate) fn only_listens(spec: &Spec) -> String {
          this context",
         spec.name
     )
-}
-
-/// PING of one that listens in version 2: the reply looks like a message.
-pub(crate) fn pong(args: Args<'_>, replies: &mut Replies<'_>) {
-    if args.len() > 2 {
-        return replies.error("ERR wrong number of arguments for 'ping' command");
-    }
-    replies.array(2);
-    replies.bulk(b"pong");
-    replies.bulk(args.iter().nth(1).unwrap_or_default());
 }
 
 #[cfg(test)]
@@ -456,18 +347,17 @@ mod tests {
     #[test]
     fn a_message_comes_by_name_and_by_each_pattern() {
         let mut listeners = Listeners::default();
-        listeners.begin(conn(1), Kind::Channel, b"news");
-        listeners.begin(conn(1), Kind::Channel, b"news");
-        listeners.begin(conn(2), Kind::Pattern, b"n*");
-        listeners.begin(conn(1), Kind::Pattern, b"*s");
-        listeners.begin(conn(3), Kind::Shard, b"news");
+        listeners.set(conn(1), (Kind::Channel, true), b"news");
+        listeners.set(conn(1), (Kind::Channel, true), b"news");
+        listeners.set(conn(2), (Kind::Pattern, true), b"n*");
+        listeners.set(conn(1), (Kind::Pattern, true), b"*s");
+        listeners.set(conn(3), (Kind::Shard, true), b"news");
         let by = |index: u32, pattern: &str| (index, pattern.to_owned());
         let expected = [by(1, ""), by(1, "*s"), by(2, "n*")];
         assert_eq!(reached(&listeners, "PUBLISH news x"), expected);
         assert_eq!(reached(&listeners, "SPUBLISH news x"), [by(3, "")]);
         assert_eq!(listeners.totals(), [1, 2, 1]);
-        assert_eq!(listeners.count(conn(1), Kind::Channel), 2);
-        assert_eq!(listeners.count(conn(3), Kind::Pattern), 0);
+        assert_eq!(listeners.counts(conn(1)), [1, 1, 0]);
         assert_eq!(listeners.counts(conn(3)), [0, 0, 1]);
     }
 
@@ -475,12 +365,12 @@ mod tests {
     fn who_leaves_leaves_nothing_behind() {
         let mut listeners = Listeners::default();
         for index in [1, 2] {
-            listeners.begin(conn(index), Kind::Channel, b"a");
-            listeners.begin(conn(index), Kind::Pattern, b"a");
+            listeners.set(conn(index), (Kind::Channel, true), b"a");
+            listeners.set(conn(index), (Kind::Pattern, true), b"a");
         }
-        listeners.end(conn(2), Kind::Pattern, b"a");
-        listeners.end(conn(2), Kind::Shard, b"a");
-        assert_eq!(listeners.names_of(conn(2), Kind::Pattern).count(), 0);
+        listeners.set(conn(2), (Kind::Pattern, false), b"a");
+        listeners.set(conn(2), (Kind::Shard, false), b"a");
+        assert_eq!(listeners.counts(conn(2)), [1, 0, 0]);
         assert_eq!(listeners.leave(conn(1)).len(), 2);
         assert_eq!(listeners.counts(conn(1)), [0; 3]);
         let left: Vec<(Kind, &[u8])> = listeners.all().collect();

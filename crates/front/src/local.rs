@@ -1,13 +1,12 @@
 //! Commands that the front end answers by itself.
 
-use kvorum_base::ConnId;
-use kvorum_kv::NodeCommand as Is;
-use kvorum_resp::{Args, Replies};
+use kvorum_kv::{NodeCommand as Is, Run};
+use kvorum_resp::{Replies, replay};
 
-use crate::client::{Asked, command, handshake, replay};
+use crate::client::{Asked, command, handshake};
 use crate::held::Pause;
 use crate::requests::Call;
-use crate::{Door, Front, Groups, SYNTAX, listeners, slow};
+use crate::{Door, Front, Groups, SYNTAX, slow};
 
 /// What a Redis that stands alone says to everything about clusters.
 pub(crate) const NO_CLUSTER: &str = "ERR This instance has cluster support disabled";
@@ -17,9 +16,7 @@ const NO_WAIT: &str = "ERR WAIT is not known to a router: what was acknowledged 
 impl Front {
     /// Runs such a command. Those named here change how the connection is answered, or have long replies.
     pub(crate) fn run_local(&mut self, call: &Call<'_>, command: Is, groups: &mut dyn Groups) {
-        let Call {
-            asked, door, args, ..
-        } = *call;
+        let (asked, door, args) = (call.asked, call.door, call.args);
         let Asked { conn, seq, .. } = asked;
         let (client, password) = (&mut self.clients[conn], self.config.password.as_deref());
         match command {
@@ -78,12 +75,17 @@ impl Front {
         let client = &mut self.clients[conn];
         let profile = &mut client.profile;
         match command {
-            Is::Ping if profile.only_listens() => listeners::pong(args, replies),
-            Is::Ping => match args.len() {
-                1 => replies.simple("PONG"),
-                2 => replies.bulk(args.get(1)),
-                _ => replies.error("ERR wrong number of arguments for 'ping' command"),
-            },
+            Is::Ping if args.len() > 2 => {
+                replies.error("ERR wrong number of arguments for 'ping' command");
+            }
+            // The reply looks like a message.
+            Is::Ping if profile.only_listens() => {
+                replies.array(2);
+                replies.bulk(b"pong");
+                replies.bulk(args.iter().nth(1).unwrap_or_default());
+            }
+            Is::Ping if args.len() == 2 => replies.bulk(args.get(1)),
+            Is::Ping => replies.simple("PONG"),
             Is::Select => command::select(profile, args, replies),
             Is::Readonly | Is::Readwrite => {
                 client.is_readonly = command == Is::Readonly;
@@ -94,16 +96,20 @@ impl Front {
                 replies.ok();
             }
             Is::ClientId => replies.integer(profile.serial as i64),
-            Is::ClientGetname => command::getname(profile, replies),
+            Is::ClientGetname if profile.name.is_empty() => replies.null(),
+            Is::ClientGetname => replies.bulk(&profile.name),
             Is::ClientSetname => command::setname(profile, args, replies),
             Is::ClientSetinfo => command::setinfo(profile, args, replies),
             Is::ClientInfo => replies.verbatim("txt", &(profile.line(self.now_tick) + "\n")),
-            Is::ClientList => {
-                command::list(self.clients.seen_at(door), self.now_tick, args, replies);
-            }
             Is::ClientNoEvict | Is::ClientNoTouch => command::on_or_off(args, replies),
-            Is::ClientKill | Is::ClientUnblock | Is::ClientPause | Is::ClientUnpause => {
-                self.act_on_clients((conn, door), command, args, replies);
+            Is::ClientList | Is::ClientKill | Is::ClientUnblock | Is::ClientPause => {
+                if let Err(text) = self.about_clients(call, replies) {
+                    replies.error_bytes(&text);
+                }
+            }
+            Is::ClientUnpause => {
+                (self.pause, self.retries_held) = (Pause::default(), true);
+                replies.ok();
             }
             Is::Listen(command) => self.messages.listeners.answer(command, args, replies),
             Is::Slow(command) => slow::answer(&mut self.statistics, command, args, replies),
@@ -129,43 +135,41 @@ impl Front {
         }
     }
 
-    fn act_on_clients(
-        &mut self,
-        (own, door): (ConnId, Door),
-        command: Is,
-        args: Args<'_>,
-        replies: &mut Replies<'_>,
-    ) {
-        match command {
-            Is::ClientKill => {
-                for conn in command::kill(own, self.clients.seen_at(door), args, replies) {
-                    self.kill(conn);
-                }
+    fn about_clients(&mut self, call: &Call<'_>, replies: &mut Replies<'_>) -> Result<(), Vec<u8>> {
+        let (own, args) = (call.asked.conn, call.args);
+        let mut all: Vec<_> = self.clients.seen_at(call.door).collect();
+        match call.spec.run {
+            Run::Node(Is::ClientList) => {
+                let is_meant = command::listed(own, args)?;
+                all.retain(|other| is_meant(other));
+                let lines = all.iter().map(|other| other.line(self.now_tick) + "\n");
+                replies.verbatim("txt", &lines.collect::<String>());
             }
-            Is::ClientUnblock => match command::unblock(args) {
-                Ok((id, end)) => {
-                    let found = self
-                        .clients
-                        .seen_at(door)
-                        .find(|other| other.serial as i64 == id);
-                    let conn = found.map(|profile| profile.conn);
-                    replies.integer(conn.is_some_and(|conn| self.end_wait(conn, end)).into());
+            Run::Node(Is::ClientKill) => {
+                let is_meant = command::killed(own, args)?;
+                all.retain(|other| is_meant(other));
+                match (args.len(), all.len()) {
+                    (3, 0) => replies.error("ERR No such client"),
+                    (3, _) => replies.ok(),
+                    (_, count) => replies.integer(count as i64),
                 }
-                Err(text) => replies.error_bytes(&text),
-            },
-            Is::ClientPause => match command::pause(args) {
-                Ok((ms, paused)) => {
-                    self.pause
-                        .extend(self.now_tick, ms.div_ceil(self.config.tick_ms), paused);
-                    replies.ok();
-                }
-                Err(text) => replies.error(text),
-            },
+                let killed: Vec<_> = all.iter().map(|other| other.conn).collect();
+                killed.into_iter().for_each(|conn| self.kill(conn));
+            }
+            Run::Node(Is::ClientUnblock) => {
+                let (id, end) = command::unblock(args)?;
+                let found = all.iter().find(|other| other.serial as i64 == id);
+                let conn = found.map(|profile| profile.conn);
+                replies.integer(conn.is_some_and(|conn| self.end_wait(conn, end)).into());
+            }
             _ => {
-                (self.pause, self.retries_held) = (Pause::default(), true);
+                let (ms, holds_reads) = command::pause(args)?;
+                let ticks = ms.div_ceil(self.config.tick_ms);
+                self.pause.extend(self.now_tick, ticks, holds_reads);
                 replies.ok();
             }
         }
+        Ok(())
     }
 
     fn answer_as_one_redis(&self, command: Is, replies: &mut Replies<'_>) {

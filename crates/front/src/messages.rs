@@ -23,7 +23,7 @@ use kvorum_kv::{
 use kvorum_resp::{Args, Outcome};
 
 use crate::client::Asked;
-use crate::held::Cause;
+use crate::held::{Cause, Ran};
 use crate::limits::{KEY_EVENTS_TICKS, MESSAGE_BYTES_MAX};
 use crate::listeners::{Kind, Listeners, Message, TOO_MUCH};
 use crate::requests::Call;
@@ -55,7 +55,7 @@ impl Front {
         call: &Call<'_>,
         command: ListenCommand,
         groups: &mut dyn Groups,
-    ) -> Result<(), Cause> {
+    ) -> Ran {
         let Call { asked, args, .. } = *call;
         if let Some(text) = self.refusal_of_channels(call, groups) {
             self.reply_error(asked, text);
@@ -80,7 +80,7 @@ impl Front {
     }
 
     /// A message on a link has waited at its own front end.
-    fn keep_message_behind(&self, asked: Asked) -> Result<(), Cause> {
+    fn keep_message_behind(&self, asked: Asked) -> Ran {
         match self.clients[asked.conn].is_link() {
             true => Ok(()),
             false => self.after_earlier(asked),
@@ -102,7 +102,7 @@ impl Front {
         }
     }
 
-    fn change_listening(&mut self, call: &Call<'_>, kind: Kind, begins: bool) -> Result<(), Cause> {
+    fn change_listening(&mut self, call: &Call<'_>, kind: Kind, begins: bool) -> Ran {
         let (Asked { conn, seq, stamp }, args) = (call.asked, call.args);
         // A router listens for many clients.
         if begins && !self.clients[conn].is_link() && !self.messages.listeners.may_add(conn, args) {
@@ -113,14 +113,13 @@ impl Front {
             return Err(Cause::Ear);
         }
         let (client, listeners) = (&mut self.clients[conn], &mut self.messages.listeners);
-        let mut ended = Vec::new();
-        client.connection.confirm(seq, |replies| match begins {
-            true => listeners.begin_each(conn, kind, args.iter().skip(1), replies),
-            false => ended = listeners.end_each(conn, kind, args, replies),
+        let mut names = Vec::new();
+        client.connection.confirm(seq, |replies| {
+            names = listeners.change(conn, (kind, begins), args, replies);
         });
         client.profile.listens = listeners.counts(conn);
         self.statistics.answered(stamp, Outcome::Value);
-        self.stop_hearing(ended.into_iter().map(|name| (kind, name)));
+        self.stop_hearing(names.into_iter().map(|name| (kind, name)));
         if begins {
             self.ask_for_key_events();
         }
@@ -189,9 +188,7 @@ impl Front {
             // A router counts its clients itself.
             reached += i64::from(!self.clients[conn].is_link());
             self.clients
-                .notice(conn, &mut self.counters.deaf, |replies| {
-                    message.tell(pattern, replies);
-                });
+                .notice(conn, |replies| message.tell(pattern, replies));
         });
         reached
     }

@@ -81,10 +81,7 @@ impl Front {
         let is_of_link = sender.is_some_and(|client| client.is_link());
         for &conn in &self.monitors.clients {
             if Some(conn) != of && !(is_of_link && self.clients[conn].profile.door == Door::Redis) {
-                self.clients
-                    .notice(conn, &mut self.counters.deaf, |replies| {
-                        replies.simple(line);
-                    });
+                self.clients.notice(conn, |replies| replies.simple(line));
             }
         }
     }

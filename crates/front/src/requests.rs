@@ -6,9 +6,9 @@ use kvorum_kv::{Keys, NodeCommand, Run, Spec};
 use kvorum_resp::{Args, ArgsBuf, Request};
 
 use crate::client::Asked;
-use crate::held::Cause;
+use crate::held::{Cause, Ran};
 use crate::limits::INPUT_LIMITS;
-use crate::{Door, Front, Groups, listeners};
+use crate::{Door, Front, Groups, Stamp, listeners};
 
 /// A request that its client may send, with names in the places of its keys.
 #[derive(Clone, Copy, Debug)]
@@ -115,7 +115,7 @@ impl Front {
     #[cold]
     fn reject_unknown(&mut self, conn: ConnId, request: &Request<'_>, text: &[u8]) {
         let Request { seq, args } = *request;
-        let stamp = self.statistics.stamp_of_nothing();
+        let stamp = Stamp::default();
         let asked = Asked { conn, seq, stamp };
         if is_http(args.get(0)) {
             // Everything before it is answered; it and what is behind it are not.
@@ -149,11 +149,7 @@ impl Front {
 
     /// Finds the script that a request calls by its hash, then queues or runs the request.
     #[inline]
-    pub(crate) fn prepare(
-        &mut self,
-        call: &Call<'_>,
-        groups: &mut dyn Groups,
-    ) -> Result<(), Cause> {
+    pub(crate) fn prepare(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Ran {
         if call.door == Door::Redis {
             self.survey(call)?;
         }
@@ -186,10 +182,8 @@ impl Front {
     }
 
     /// Runs a request, or says why it must wait; then nothing of it has happened.
-    pub(crate) fn run(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Result<(), Cause> {
-        let Call {
-            asked, spec, args, ..
-        } = *call;
+    pub(crate) fn run(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Ran {
+        let (asked, spec, args) = (call.asked, call.spec, call.args);
         if self.pause.holds(spec, self.now_tick) && !self.clients[asked.conn].is_link() {
             return Err(Cause::Pause);
         }
@@ -218,7 +212,7 @@ impl Front {
     }
 
     #[inline]
-    fn run_on_keys(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Result<(), Cause> {
+    fn run_on_keys(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Ran {
         if call.spec.waits.is_some() && !self.clients[call.asked.conn].is_link() {
             match kvorum_kv::waits_ms(call.spec, call.args) {
                 Ok(None) => {}

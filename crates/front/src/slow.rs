@@ -53,9 +53,7 @@ impl SlowLog {
         if took_us < SLOW_US || table::numbered(command).is_some_and(skips) {
             return;
         }
-        if self.entries.len() >= ENTRIES_MAX {
-            self.entries.pop_back();
-        }
+        self.entries.truncate(ENTRIES_MAX - 1);
         self.entries.push_front(Entry {
             id: self.next,
             when: self.now,
@@ -80,8 +78,7 @@ impl Entry {
             replies.bulk(format!("... ({} more requests)", self.count - 1).as_bytes());
         }
         // Whose they were is not kept.
-        replies.bulk(b"");
-        replies.bulk(b"");
+        replies.texts(&["", ""]);
     }
 }
 
@@ -151,11 +148,8 @@ fn histogram(statistics: &Statistics, args: Args<'_>, replies: &mut Replies<'_>)
 
 /// Bounds, and how many were not above them; where nothing is added the bound is left out.
 fn cumulated(powers: &Powers, replies: &mut Replies<'_>) {
-    let places = powers.counts.iter().enumerate();
-    let filled: Vec<(usize, u64)> = places
-        .map(|(place, count)| (place, *count))
-        .filter(|(_, count)| *count > 0)
-        .collect();
+    let places = powers.counts.into_iter().enumerate();
+    let filled: Vec<_> = places.filter(|(_, count)| *count > 0).collect();
     replies.map(filled.len());
     let mut below = 0;
     for (place, count) in filled {
@@ -186,7 +180,7 @@ mod tests {
 
     fn slow() -> Statistics {
         let mut statistics = Statistics::default();
-        statistics.wall(UnixMillis(1_700_000_000_123));
+        statistics.slow.now = UnixMillis(1_700_000_000_123);
         let (get, set) = (table::lookup(b"get"), table::lookup(b"set"));
         let get = statistics.stamp(get.expect("GET"));
         let set = statistics.stamp(set.expect("SET"));

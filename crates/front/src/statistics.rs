@@ -13,7 +13,6 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use kvorum_base::UnixMillis;
 use kvorum_kv::command::table::{self};
 use kvorum_kv::{NodeCommand, Run, Spec};
 use kvorum_resp::{Args, Outcome, Reason};
@@ -159,25 +158,12 @@ impl Statistics {
         self.settle();
     }
 
-    /// What the wall clock says, for the list of what took long.
-    pub(crate) fn wall(&mut self, now: UnixMillis) {
-        self.slow.now = now;
-    }
-
     /// What a request of this command is counted as that comes now.
     #[inline]
     pub(crate) fn stamp(&self, spec: &Spec) -> Stamp {
         Stamp {
             since_us: self.now_us,
             command: table::number(spec),
-        }
-    }
-
-    /// The same for what is no command.
-    pub(crate) fn stamp_of_nothing(&self) -> Stamp {
-        Stamp {
-            since_us: self.now_us,
-            command: 0,
         }
     }
 
@@ -288,18 +274,15 @@ impl Statistics {
 
     /// The same with each subcommand by itself.
     pub(crate) fn named_by(&self, name: fn(&'static Spec) -> &'static str) -> Vec<CommandStatus> {
-        let counted = (self.commands.iter().enumerate())
-            .filter_map(|(number, counted)| Some((number as u16, counted.as_deref()?)));
-        let mut commands: Vec<CommandStatus> = counted
-            .map(|(number, counted)| {
-                let spec = table::numbered(number);
-                CommandStatus {
-                    name: spec.map_or("other", name),
-                    class: spec.map_or(Class::Other, Class::of),
-                    ..counted.clone()
-                }
-            })
-            .collect();
+        let mut commands = Vec::new();
+        for (number, counted) in self.commands.iter().enumerate() {
+            let spec = table::numbered(number as u16);
+            commands.extend(counted.as_deref().map(|counted| CommandStatus {
+                name: spec.map_or("other", name),
+                class: spec.map_or(Class::Other, Class::of),
+                ..counted.clone()
+            }));
+        }
         commands.sort_by_key(|command| command.name);
         commands
     }

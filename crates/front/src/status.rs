@@ -30,8 +30,6 @@ pub struct Counters {
     pub maps: u64,
     /// Links that broke.
     pub links_broken: u64,
-    /// Connections closed since they listened and did not read.
-    pub deaf: u64,
 }
 
 /// What needs a memory to be told.
@@ -79,6 +77,8 @@ pub struct Status {
     pub clients: u64,
     /// Clients that have ever connected.
     pub clients_opened: u64,
+    /// Clients closed since they listened and did not read.
+    pub deaf: u64,
     /// Error replies to clients.
     pub errors: u64,
     /// The commands that were asked for, by name.
@@ -131,6 +131,7 @@ impl Front {
             uptime_ms: self.now_tick * self.config.tick_ms,
             clients: self.clients.count,
             clients_opened: self.clients.opened,
+            deaf: self.clients.deaf,
             errors: self.statistics.errors(),
             commands: self.statistics.commands(),
             refusals: self.statistics.refusals(),

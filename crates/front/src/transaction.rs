@@ -12,10 +12,9 @@ use kvorum_kv::{
     CrossSlot, NodeCommand, Part, Run, ScriptCommand, Transaction, keys_of, slot_of_keys,
 };
 use kvorum_resp::answer::Elements;
-use kvorum_resp::{ArgsBuf, Replies, TransactionLimits};
+use kvorum_resp::{ArgsBuf, Replies, TransactionLimits, replay};
 
-use crate::client::replay;
-use crate::held::Cause;
+use crate::held::Ran;
 use crate::limits::{ANSWERS_BYTES_MAX, WATCHED_BYTES_MAX, WATCHED_KEYS_MAX};
 use crate::requests::Call;
 use crate::route::answers::Answer;
@@ -34,7 +33,7 @@ impl Front {
         call: &Call<'_>,
         command: NodeCommand,
         groups: &mut dyn Groups,
-    ) -> Result<(), Cause> {
+    ) -> Ran {
         let client = &mut self.clients[call.asked.conn];
         let is_begun = client.connection.transaction().is_some();
         let result = match command {
@@ -59,9 +58,7 @@ impl Front {
 
     /// Queues a command. Cluster clients look for the redirect here, and not at EXEC.
     pub(crate) fn queue(&mut self, call: &Call<'_>, groups: &mut dyn Groups) {
-        let Call {
-            asked, spec, args, ..
-        } = *call;
+        let (asked, spec, args) = (call.asked, call.spec, call.args);
         let refusal = match slot_of_keys(keys_of(spec, args)) {
             _ if !spec.may_be_queued() => Some(NOT_ALLOWED.to_owned()),
             _ if call.door == Door::Redis => None,
@@ -90,7 +87,7 @@ impl Front {
     }
 
     /// Asks for the versions of the keys.
-    fn watch(&mut self, call: &Call<'_>) -> Result<(), Cause> {
+    fn watch(&mut self, call: &Call<'_>) -> Ran {
         let watched = &self.clients[call.asked.conn].watched;
         let bytes: usize = watched.iter().map(|(key, _)| key.len()).sum();
         if watched.len() + call.args.len() - 1 > WATCHED_KEYS_MAX

@@ -156,6 +156,7 @@ impl Node {
         store.seal(front.take_published(), effects);
         if std::mem::take(&mut store.shared.budget.more_to_do)
             || front.has_work()
+            || front.retries_held()
             || !long_reads.is_empty()
         {
             effects.push(Effect::Continue);

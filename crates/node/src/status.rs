@@ -158,6 +158,13 @@ pub struct Counters {
     pub deaf: u64,
 }
 
+impl Counters {
+    pub(crate) fn count_request(&mut self, is_write: bool) {
+        self.writes += u64::from(is_write);
+        self.reads += u64::from(!is_write);
+    }
+}
+
 /// How far a move is, as its source's primary knows it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MoveStatus {

@@ -43,8 +43,6 @@ pub(crate) struct Store {
     pub(crate) hosting: Hosting,
     /// What the chances of its groups come from.
     pub(crate) seed: u64,
-    /// The chance in what clients are told (RANDOMKEY); it decides nothing.
-    pub(crate) chance: Prng,
     /// Why this node is out of service for good, if it is.
     pub(crate) lost: Option<String>,
     /// It hands over in order to end; since when.
@@ -66,14 +64,12 @@ pub(crate) struct Store {
 impl Store {
     pub(crate) fn with_groups(shared: Shared, groups: Vec<Group>) -> Self {
         let command_bytes_max = command_bytes_max(&shared.config);
-        let chance = Prng::new(shared.config.node.get().rotate_left(32) ^ shared.log.incarnation());
         Self {
             shared,
             groups,
             slot_table: SlotTable::default(),
             hosting: Hosting::default(),
             seed: 0,
-            chance,
             lost: None,
             stopping: None,
             waits: Vec::new(),
@@ -465,7 +461,7 @@ impl Store {
         counters.input_bytes = front.counters.input_bytes;
         counters.errors = front.errors;
         counters.frames_sent = peers.frames_sent;
-        counters.deaf = front.counters.deaf;
+        counters.deaf = front.deaf;
         counters.heartbeats_sent = peers.heartbeats_sent;
         let log = &self.shared.log;
         let status_of = |group: &Group| GroupStatus {

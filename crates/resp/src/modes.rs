@@ -47,7 +47,7 @@ impl Modes {
             .changes
             .iter()
             .rev()
-            .find(|(from, _)| !before(seq, *from));
+            .find(|(from, _)| !is_before(seq, *from));
         change.map_or(self.last, |(_, mode)| *mode)
     }
 
@@ -60,7 +60,7 @@ impl Modes {
     #[inline]
     pub(crate) fn answered(&mut self, next: u32) {
         while let Some((from, mode)) = self.changes.front()
-            && before(*from, next)
+            && is_before(*from, next)
         {
             self.last = *mode;
             self.changes.pop_front();
@@ -92,7 +92,7 @@ impl Modes {
     }
 
     fn change(&mut self, from: u32, change: impl Fn(&mut Mode)) {
-        let position = self.changes.partition_point(|(at, _)| before(*at, from));
+        let position = self.changes.partition_point(|(at, _)| is_before(*at, from));
         if self.changes.get(position).is_none_or(|(at, _)| *at != from) {
             let mode = self.of(from);
             self.changes.insert(position, (from, mode));
@@ -104,7 +104,8 @@ impl Modes {
 }
 
 /// Whether a request came before another. Numbers wrap; fewer than 2^31 are outstanding.
-fn before(one: u32, other: u32) -> bool {
+#[must_use]
+pub fn is_before(one: u32, other: u32) -> bool {
     (one.wrapping_sub(other) as i32) < 0
 }
 

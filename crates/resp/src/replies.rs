@@ -259,6 +259,11 @@ impl<'a> Replies<'a> {
         }
     }
 
+    /// A bulk string for each of these texts.
+    pub fn texts(&mut self, texts: &[&str]) {
+        texts.iter().for_each(|text| self.bulk(text.as_bytes()));
+    }
+
     /// A bulk string that is shared with whoever holds it, if it is large.
     pub fn bulk_shared(&mut self, bytes: &Bytes) {
         if !matches!(self.sink, Sink::Client(..)) {

@@ -8,8 +8,10 @@
 
 use kvorum_base::Malformed;
 
+use crate::answer::Scanner;
 use crate::number::parse_integer;
 use crate::replies::{PAIR, PAIRS, ROW, Replies, TABLE};
+use crate::{OutBuf, Version};
 
 /// Writes a stored reply. Nothing is written if it is malformed.
 ///
@@ -18,6 +20,16 @@ use crate::replies::{PAIR, PAIRS, ROW, Replies, TABLE};
 pub fn replay_stored(stored: &[u8], replies: &mut Replies<'_>) -> Result<(), Malformed> {
     check_stored(stored)?;
     walk(stored, replies)
+}
+
+/// The same for a reply that was checked before, or stored by this program.
+///
+/// # Panics
+/// If it is malformed.
+pub fn replay(stored: &[u8], replies: &mut Replies<'_>) {
+    if let Err(error) = replay_stored(stored, replies) {
+        panic!("a stored reply: {error}");
+    }
 }
 
 /// Checks that the bytes are one whole stored reply.
@@ -32,6 +44,17 @@ pub fn check_stored(stored: &[u8]) -> Result<(), Malformed> {
     } else {
         Err(malformed("stored reply", stored.len()))
     }
+}
+
+/// Whether bytes from outside are a stored reply that is exactly one reply in either version. A pair outside
+/// of a list of pairs, for example, is two: on a shared link the second would go to another client.
+#[must_use]
+pub fn is_one_reply(stored: &[u8]) -> bool {
+    [Version::Resp2, Version::Resp3].into_iter().all(|version| {
+        let mut out = OutBuf::new();
+        replay_stored(stored, &mut Replies::client(&mut out, version)).is_ok()
+            && Scanner::default().advance(&out.to_vec()) == Ok(Some(out.len()))
+    })
 }
 
 /// Writes element by element. Aggregates need no stack: [`Replies`] counts what is missing.
@@ -128,7 +151,6 @@ pub fn fuzz(data: &[u8]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{OutBuf, Version};
     use kvorum_base::Prng;
 
     fn everything(replies: &mut Replies<'_>) {
@@ -206,6 +228,21 @@ mod tests {
         }
         stored.extend_from_slice(b"+OK\r\n");
         assert!(check_stored(&stored).is_err());
+    }
+
+    #[test]
+    fn pairs_and_rows_out_of_place_are_not_one_reply() {
+        let mut stored = Vec::new();
+        everything(&mut Replies::stored(&mut stored));
+        assert!(is_one_reply(&stored));
+        for wrong in [
+            "p\r\n:1\r\n:2\r\n",
+            "t\r\n:1\r\n:2\r\n",
+            "P1\r\n:1\r\n",
+            "T1\r\n:1\r\n",
+        ] {
+            assert!(!is_one_reply(wrong.as_bytes()), "{wrong}");
+        }
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! CLIENT and SELECT: what a connection can say and ask about itself and others.
 
+use std::collections::BTreeMap;
+
 use kvorum_base::ConnId;
 use kvorum_base::name::DATABASES;
 use kvorum_kv::{printed, wrong_subcommand};
@@ -37,15 +39,6 @@ pub(crate) fn select(profile: &mut Profile, args: Args<'_>, replies: &mut Replie
         _ => replies.error(&format!(
             "ERR value is out of range, value must between {LOWEST} and {HIGHEST}"
         )),
-    }
-}
-
-/// CLIENT GETNAME.
-pub(crate) fn getname(profile: &Profile, replies: &mut Replies<'_>) {
-    if profile.name.is_empty() {
-        replies.null();
-    } else {
-        replies.bulk(&profile.name);
     }
 }
 
@@ -95,193 +88,66 @@ pub(crate) fn setinfo(profile: &mut Profile, args: Args<'_>, replies: &mut Repli
     replies.ok();
 }
 
-/// A kind of clients that filters name.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Type {
-    Normal,
-    Listening,
-    /// Primaries and replicas have links of their own.
-    Nobody,
+/// Which clients a command means.
+type Filter<'a> = Box<dyn Fn(&Profile) -> bool + 'a>;
+
+/// The filter of an option of CLIENT KILL or LIST that the client `own` has sent.
+fn filter<'a>(option: &[u8], value: &'a [u8], own: ConnId) -> Result<Filter<'a>, Vec<u8>> {
+    let unknown = |what: &[u8]| Err([b"ERR ", what, b" '", printed(value), b"'"].concat());
+    Ok(match (option, &value.to_ascii_lowercase()[..]) {
+        (b"id", _) => match parse_integer(value) {
+            Some(id @ 1..) => Box::new(move |other| other.serial as i64 == id),
+            _ => return Err("ERR client-id should be greater than 0".into()),
+        },
+        (b"addr", _) => Box::new(move |other| other.address.as_bytes() == value),
+        (b"laddr", _) => Box::new(move |other| other.local_address.as_bytes() == value),
+        (b"type", b"normal") => Box::new(|other| !other.is_listening()),
+        (b"type", b"pubsub") => Box::new(Profile::is_listening),
+        // Primaries and replicas have connections of their own.
+        (b"type", b"slave" | b"replica" | b"master") => Box::new(|_| false),
+        (b"type", _) => return unknown(b"Unknown client type"),
+        (b"user", _) if value != b"default" => return unknown(b"No such user"),
+        (b"user", _) | (b"skipme", b"no") => Box::new(|_| true),
+        (b"skipme", b"yes") => Box::new(move |other| other.conn != own),
+        _ => return Err(SYNTAX.into()),
+    })
 }
 
-impl Type {
-    fn of(name: &[u8]) -> Result<Self, Vec<u8>> {
-        match name.to_ascii_lowercase().as_slice() {
-            b"normal" => Ok(Self::Normal),
-            b"pubsub" => Ok(Self::Listening),
-            b"slave" | b"replica" | b"master" => Ok(Self::Nobody),
-            _ => Err([b"ERR Unknown client type '", printed(name), b"'"].concat()),
-        }
-    }
-
-    fn takes(self, profile: &Profile) -> bool {
-        match self {
-            Self::Normal => !profile.is_listening(),
-            Self::Listening => profile.is_listening(),
-            Self::Nobody => false,
-        }
-    }
-}
-
-/// Whom CLIENT LIST is to tell of.
-enum Wanted {
-    All,
-    Type(Type),
-    Ids(Vec<i64>),
-}
-
-impl Wanted {
-    fn takes(&self, profile: &Profile) -> bool {
-        match self {
-            Self::All => true,
-            Self::Type(kind) => kind.takes(profile),
-            Self::Ids(ids) => ids.contains(&i64::try_from(profile.serial).unwrap_or(i64::MAX)),
-        }
-    }
-}
-
-/// CLIENT LIST, of these connections.
-pub(crate) fn list<'a>(
-    all: impl Iterator<Item = &'a Profile>,
-    now_tick: u64,
-    args: Args<'_>,
-    replies: &mut Replies<'_>,
-) {
-    match wanted(args) {
-        Ok(wanted) => {
-            let mut text = String::new();
-            for profile in all {
-                if wanted.takes(profile) {
-                    text += &profile.line(now_tick);
-                    text.push('\n');
-                }
-            }
-            replies.verbatim("txt", &text);
-        }
-        Err(text) => replies.error_bytes(&text),
-    }
-}
-
-fn wanted(args: Args<'_>) -> Result<Wanted, Vec<u8>> {
+/// The clients that CLIENT LIST means.
+pub(crate) fn listed(own: ConnId, args: Args<'_>) -> Result<Filter<'_>, Vec<u8>> {
     match args.len() {
-        2 => Ok(Wanted::All),
-        4 if args.get(2).eq_ignore_ascii_case(b"type") => Type::of(args.get(3)).map(Wanted::Type),
-        4.. if args.get(2).eq_ignore_ascii_case(b"id") => args
-            .iter()
-            .skip(3)
-            .map(parse_integer)
-            .collect::<Option<Vec<_>>>()
-            .map(Wanted::Ids)
-            .ok_or_else(|| b"ERR Invalid client ID".to_vec()),
+        2 => Ok(Box::new(|_| true)),
+        4 if args.get(2).eq_ignore_ascii_case(b"type") => filter(b"type", args.get(3), own),
+        4.. if args.get(2).eq_ignore_ascii_case(b"id") => {
+            let ids: Option<Vec<i64>> = args.iter().skip(3).map(parse_integer).collect();
+            let ids = ids.ok_or("ERR Invalid client ID")?;
+            Ok(Box::new(move |other| ids.contains(&(other.serial as i64))))
+        }
         _ => Err(SYNTAX.into()),
     }
 }
 
-/// CLIENT KILL by one of these connections: replies, and names those to close.
-pub(crate) fn kill<'a>(
-    own: ConnId,
-    mut all: impl Iterator<Item = &'a Profile>,
-    args: Args<'_>,
-    replies: &mut Replies<'_>,
-) -> Vec<ConnId> {
+/// The clients that CLIENT KILL means. As in Redis, errors come pair by pair, and the last option counts.
+pub(crate) fn killed(own: ConnId, args: Args<'_>) -> Result<Filter<'_>, Vec<u8>> {
     if args.len() == 3 {
-        let found = all
-            .find(|other| other.address.as_bytes() == args.get(2))
-            .map(|other| other.conn);
-        match found {
-            Some(_) => replies.ok(),
-            None => replies.error("ERR No such client"),
-        }
-        return found.into_iter().collect();
+        return filter(b"addr", args.get(2), own);
     }
-    let filter = match KillFilter::parse(args) {
-        Ok(filter) => filter,
-        Err(text) => {
-            replies.error_bytes(&text);
-            return Vec::new();
-        }
-    };
-    let killed: Vec<ConnId> = all
-        .filter(|other| filter.takes(other))
-        .filter(|other| !(filter.skip_me && other.conn == own))
-        .map(|other| other.conn)
-        .collect();
-    replies.integer(killed.len() as i64);
-    killed
-}
-
-/// Whom CLIENT KILL means.
-struct KillFilter<'a> {
-    id: Option<i64>,
-    address: Option<&'a [u8]>,
-    kind: Option<Type>,
-    local_address: Option<&'a [u8]>,
-    skip_me: bool,
-}
-
-impl<'a> KillFilter<'a> {
-    /// Reads pair by pair, so that errors come in Redis's order.
-    fn parse(args: Args<'a>) -> Result<Self, Vec<u8>> {
-        let mut filter = Self {
-            id: None,
-            address: None,
-            kind: None,
-            local_address: None,
-            skip_me: true,
-        };
-        for at in (2..args.len()).step_by(2) {
-            if at + 1 == args.len() {
-                return Err(SYNTAX.into());
-            }
-            let value = args.get(at + 1);
-            match args.get(at).to_ascii_lowercase().as_slice() {
-                b"id" => {
-                    let id = parse_integer(value).filter(|id| *id > 0);
-                    filter.id = Some(id.ok_or("ERR client-id should be greater than 0")?);
-                }
-                b"addr" => filter.address = Some(value),
-                b"laddr" => filter.local_address = Some(value),
-                b"type" => filter.kind = Some(Type::of(value)?),
-                b"user" if value == b"default" => {}
-                b"user" => {
-                    return Err([b"ERR No such user '", printed(value), b"'"].concat());
-                }
-                b"skipme" if value.eq_ignore_ascii_case(b"yes") => filter.skip_me = true,
-                b"skipme" if value.eq_ignore_ascii_case(b"no") => filter.skip_me = false,
-                _ => return Err(SYNTAX.into()),
-            }
-        }
-        Ok(filter)
+    let mut filters = BTreeMap::from([(b"skipme".to_vec(), filter(b"skipme", b"yes", own)?)]);
+    let mut words = args.iter().skip(2);
+    while let Some(option) = words.next().map(<[u8]>::to_ascii_lowercase) {
+        let filter = filter(&option, words.next().ok_or(SYNTAX)?, own)?;
+        filters.insert(option, filter);
     }
-
-    fn takes(&self, other: &Profile) -> bool {
-        let is = |address| address == other.address.as_bytes();
-        self.local_address
-            .is_none_or(|address| address == other.local_address.as_bytes())
-            && self
-                .id
-                .is_none_or(|id| u64::try_from(id) == Ok(other.serial))
-            && self.address.is_none_or(is)
-            && self.kind.is_none_or(|kind| kind.takes(other))
-    }
+    Ok(Box::new(move |other| filters.values().all(|is| is(other))))
 }
 
-/// Whom CLIENT PAUSE lets wait.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Paused {
-    /// All that is sent.
-    All,
-    /// What may change something.
-    Writes,
-}
-
-/// CLIENT PAUSE: for how many milliseconds, and whom.
+/// CLIENT PAUSE: for how many milliseconds, and whether reads wait too.
 /// `Err` is the reply to give instead.
-pub(crate) fn pause(args: Args<'_>) -> Result<(u64, Paused), &'static str> {
+pub(crate) fn pause(args: Args<'_>) -> Result<(u64, bool), &'static str> {
     let paused = match args.len() {
-        3 => Paused::All,
-        4 if args.get(3).eq_ignore_ascii_case(b"all") => Paused::All,
-        4 if args.get(3).eq_ignore_ascii_case(b"write") => Paused::Writes,
+        3 => true,
+        4 if args.get(3).eq_ignore_ascii_case(b"all") => true,
+        4 if args.get(3).eq_ignore_ascii_case(b"write") => false,
         4 => return Err("ERR CLIENT PAUSE mode must be WRITE or ALL"),
         _ => return Err(SYNTAX),
     };

@@ -18,10 +18,7 @@ pub(crate) fn hello(
     args: Args<'_>,
 ) -> Result<(), Vec<u8>> {
     let (connection, profile) = (&mut client.connection, &mut client.profile);
-    let version = match args.len() {
-        1 => None,
-        _ => Some(protocol_version(args.get(1))?),
-    };
+    let version = args.iter().nth(1).map(protocol_version).transpose()?;
     let mut credentials = None;
     let mut name = None;
     let mut at = 2;
@@ -80,19 +77,11 @@ pub(crate) fn welcome(door: Door, (serial, version): (u64, u8), replies: &mut Re
         Door::Redis => ("standalone", "master"),
     };
     replies.map(7);
-    replies.bulk(b"server");
-    replies.bulk(b"redis");
-    replies.bulk(b"version");
-    replies.bulk(REDIS_VERSION.as_bytes());
-    replies.bulk(b"proto");
+    replies.texts(&["server", "redis", "version", REDIS_VERSION, "proto"]);
     replies.integer(i64::from(version));
     replies.bulk(b"id");
     replies.integer(serial as i64);
-    replies.bulk(b"mode");
-    replies.bulk(mode.as_bytes());
-    replies.bulk(b"role");
-    replies.bulk(role.as_bytes());
-    replies.bulk(b"modules");
+    replies.texts(&["mode", mode, "role", role, "modules"]);
     replies.array(0);
 }
 
@@ -120,12 +109,8 @@ fn authenticate(password: Option<&str>, user: &[u8], given: &[u8]) -> Result<(),
 
 /// Compares in a time that tells nothing about where the first difference is.
 pub(crate) fn same_bytes(expected: &[u8], given: &[u8]) -> bool {
-    let differences = expected
-        .iter()
-        .zip(given)
-        .fold(0u8, |differences, (left, right)| {
-            differences | (left ^ right)
-        });
+    let pairs = expected.iter().zip(given);
+    let differences = pairs.fold(0, |found, (left, right)| found | (left ^ right));
     differences == 0 && expected.len() == given.len()
 }
 

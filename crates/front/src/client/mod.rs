@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::ops::{Index, IndexMut};
 
 use kvorum_base::ConnId;
-use kvorum_resp::{Connection, OutBuf, Outcome, Replies, Version, replay_stored};
+use kvorum_resp::{Connection, OutBuf, Outcome, Replies, Version};
 
 use crate::held::Held;
 use crate::limits::{
@@ -98,6 +98,8 @@ pub(crate) struct Clients {
     /// How many there are, and how many there have been.
     pub(crate) count: u64,
     pub(crate) opened: u64,
+    /// How many were closed since they listened and did not read.
+    pub(crate) deaf: u64,
     /// Clients that may have output, be full or be closing; each once.
     touched: Vec<ConnId>,
 }
@@ -160,20 +162,15 @@ impl Clients {
     }
 
     /// Tells a client something that it has not asked for. One that does not read what it was told before is
-    /// closed, and counted in `deaf`.
-    pub(crate) fn notice(
-        &mut self,
-        conn: ConnId,
-        deaf: &mut u64,
-        write: impl FnOnce(&mut Replies<'_>),
-    ) {
+    /// closed.
+    pub(crate) fn notice(&mut self, conn: ConnId, write: impl FnOnce(&mut Replies<'_>)) {
         let Some(client) = self.touch(conn).filter(|client| !client.is_deaf) else {
             return;
         };
         let late_bytes = client.late.as_ref().map_or(0, |late| late.len());
         if client.connection.output_bytes() + late_bytes > LISTENER_BYTES_MAX {
             client.is_deaf = true;
-            *deaf += 1;
+            self.deaf += 1;
         } else if let Some(late) = &mut client.late {
             write(&mut Replies::client(late, Version::Resp3));
         } else {
@@ -222,11 +219,6 @@ impl IndexMut<ConnId> for Clients {
     fn index_mut(&mut self, conn: ConnId) -> &mut Client {
         self.get_mut(conn).expect("an open connection")
     }
-}
-
-/// Writes a reply that this front end has stored.
-pub(crate) fn replay(stored: &[u8], replies: &mut Replies<'_>) {
-    replay_stored(stored, replies).expect("a whole stored reply");
 }
 
 impl Front {

@@ -54,7 +54,7 @@ impl Front {
             .or_insert_with_key(|(kind, name)| {
                 self.nodes
                     .touch(EAR)
-                    .say([kind.begins().as_bytes(), name].into_iter());
+                    .say([kind.word(true).as_bytes(), name].into_iter());
                 self.ear.asked += 1;
                 self.ear.asked
             })
@@ -77,13 +77,13 @@ impl Front {
     /// Listens no more to those of these names that no client listens to.
     pub(crate) fn stop_hearing(&mut self, names: impl IntoIterator<Item = Name>) {
         for name in names {
-            if !self.messages.listeners.listens(name.0, &name.1)
+            if self.messages.listeners.of(name.0, &name.1).next().is_none()
                 && self.ear.names.remove(&name).is_some()
                 && self.nodes[EAR].is_up()
             {
                 self.nodes
                     .touch(EAR)
-                    .say([name.0.ends().as_bytes(), &name.1].into_iter());
+                    .say([name.0.word(false).as_bytes(), &name.1].into_iter());
             }
         }
     }
@@ -106,9 +106,7 @@ impl Front {
         let pattern = (kind == Kind::Pattern).then_some(name);
         for conn in self.messages.listeners.of(kind, name) {
             self.clients
-                .notice(conn, &mut self.counters.deaf, |replies| {
-                    message.tell(pattern, replies);
-                });
+                .notice(conn, |replies| message.tell(pattern, replies));
         }
         Some(())
     }

@@ -224,7 +224,7 @@ impl Front {
             if link.is_silent(now_tick, LINK_SILENCE_TICKS) {
                 self.hang_up(index, "it owes replies and says nothing");
             } else if link.is_silent(now_tick, LINK_DOUBT_TICKS) {
-                if self.nodes.is_to_replica(link) {
+                if self.nodes.is_optional(link) {
                     self.recall_astray(index);
                 }
                 // Its node may be stopped, and another one primary meanwhile.

@@ -3,6 +3,8 @@
 //! Soft: a wrong entry costs a redirect. It is learnt from CLUSTER SLOTS, which any node answers, and from
 //! every redirect. A redirect that came after the question for the map knows more than its answer.
 
+use std::collections::BTreeMap;
+
 use kvorum_base::Slot;
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_resp::answer::Elements;
@@ -23,7 +25,7 @@ struct Known {
 pub(crate) struct Map {
     slots: Vec<Known>,
     /// Runs of slots in order, and the ports for replicas of each, as the last map told.
-    replicas: Vec<((u16, u16), Vec<NodeAt>)>,
+    pub(super) replicas: BTreeMap<(u16, u16), Vec<NodeAt>>,
     /// How often an entry has changed.
     pub(crate) changes: u64,
 }
@@ -32,7 +34,7 @@ impl Default for Map {
     fn default() -> Self {
         Self {
             slots: vec![Known::default(); usize::from(SLOT_COUNT)],
-            replicas: Vec::new(),
+            replicas: BTreeMap::new(),
             changes: 0,
         }
     }
@@ -48,10 +50,7 @@ impl Map {
     pub(crate) fn redirected(&mut self, slot: Slot, node: NodeAt, now_tick: u64) {
         let known = &mut self.slots[usize::from(slot.get())];
         self.changes += u64::from(known.node != Some(node));
-        *known = Known {
-            node: Some(node),
-            redirect_tick: now_tick,
-        };
+        (known.node, known.redirect_tick) = (Some(node), now_tick);
     }
 
     /// A map that was asked for at `asked_tick` says that a node serves these slots.
@@ -64,19 +63,9 @@ impl Map {
         }
     }
 
-    /// A map tells of all replicas, in the order of their slots.
-    pub(crate) fn told_replicas(&mut self, replicas: Vec<((u16, u16), Vec<NodeAt>)>) {
-        self.replicas = replicas;
-        self.replicas.sort_by_key(|(run, _)| *run);
-    }
-
     /// The ports for replicas of a slot.
     pub(crate) fn replicas(&self, slot: Slot) -> &[NodeAt] {
-        let behind = self
-            .replicas
-            .partition_point(|((first, _), _)| *first <= slot.get());
-        let run = behind.checked_sub(1).map(|at| &self.replicas[at]);
-        match run {
+        match self.replicas.range(..=(slot.get(), u16::MAX)).next_back() {
             Some(((_, last), nodes)) if slot.get() <= *last => nodes,
             _ => &[],
         }
@@ -84,10 +73,7 @@ impl Map {
 
     /// How many slots have a known owner.
     pub(crate) fn known(&self) -> usize {
-        self.slots
-            .iter()
-            .filter(|known| known.node.is_some())
-            .count()
+        self.slots.iter().filter_map(|known| known.node).count()
     }
 }
 
@@ -182,7 +168,7 @@ mod tests {
             ((20, 29), vec![NodeAt(1)]),
             ((0, 9), vec![NodeAt(2), NodeAt(3)]),
         ];
-        map.told_replicas(runs);
+        map.replicas.extend(runs);
         for (slot, nodes) in [
             (0, &[NodeAt(2), NodeAt(3)][..]),
             (9, &[NodeAt(2), NodeAt(3)]),
@@ -192,7 +178,7 @@ mod tests {
         ] {
             assert_eq!(map.replicas(Slot(slot)), nodes, "{slot}");
         }
-        map.told_replicas(Vec::new());
+        map.replicas.clear();
         assert!(map.replicas(Slot(0)).is_empty());
     }
 

@@ -6,7 +6,7 @@ use kvorum_base::Slot;
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_resp::Version;
 
-use super::map::{Map, NodeAt, parse_slots};
+use super::map::{Map, NodeAt, address, parse_slots};
 use super::{Awaited, Link, State, Way};
 use crate::limits::{LINK_DOUBT_TICKS, MAP_TICKS_MAX, MAP_TICKS_MIN, NODES_MAX};
 use crate::route::pieces::Via;
@@ -22,8 +22,8 @@ const MAIN: (Way, Version) = (Way::Quick, Version::Resp2);
 #[derive(Debug)]
 struct Node {
     address: String,
-    /// It is a port for replicas: only reads go there, and only links that are wanted are made.
-    is_replica: bool,
+    /// It is a port for replicas, or no member any more: it is dialled only for a request.
+    is_optional: bool,
 }
 
 #[derive(Default, Debug)]
@@ -64,6 +64,9 @@ impl Nodes {
         for address in all {
             self.node_at(address, false);
         }
+        for node in &mut self.nodes {
+            node.is_optional = !all.contains(&node.address);
+        }
         self.own = own.map(|own| self.node_at(own, false));
         self.want_map();
     }
@@ -81,7 +84,7 @@ impl Nodes {
     }
 
     /// The node at an address, which is noted if it is new. The first one if there are too many.
-    fn node_at(&mut self, address: &str, is_replica: bool) -> NodeAt {
+    fn node_at(&mut self, address: &str, is_optional: bool) -> NodeAt {
         let known = self.nodes.iter().position(|node| node.address == address);
         if known.is_some() || self.nodes.len() >= NODES_MAX {
             return NodeAt(known.unwrap_or(0) as u16);
@@ -89,7 +92,7 @@ impl Nodes {
         let (node, address) = (NodeAt(self.nodes.len() as u16), address.to_owned());
         self.nodes.push(Node {
             address,
-            is_replica,
+            is_optional,
         });
         for way in [Way::Quick, Way::Long, Way::Keys] {
             self.add_link(node, way, Version::Resp2);
@@ -102,16 +105,16 @@ impl Nodes {
         &self.nodes[usize::from(self[index].node.0)].address
     }
 
-    pub(super) fn is_to_replica(&self, link: &Link) -> bool {
+    pub(super) fn is_optional(&self, link: &Link) -> bool {
         self.nodes
             .get(usize::from(link.node.0))
-            .is_some_and(|node| node.is_replica)
+            .is_some_and(|node| node.is_optional)
     }
 
     /// The main link to each other node.
     pub(super) fn main_links(&self) -> impl Iterator<Item = &Link> {
         let links = self.links.iter().skip(1).step_by(LINKS_PER_NODE as usize);
-        links.filter(|link| !self.is_to_replica(link) && Some(link.node) != self.own)
+        links.filter(|link| !self.is_optional(link) && Some(link.node) != self.own)
     }
 
     /// A link, unless it has ended.
@@ -224,13 +227,16 @@ impl Nodes {
         link.id == id && link.is_up() && self.map.owner(slot) == Some(link.node)
     }
 
-    pub(crate) fn redirected(&mut self, slot: u16, address: &[u8], now_tick: u64) {
-        if slot < SLOT_COUNT && !address.starts_with(b":") {
-            let node = self.node_at(&String::from_utf8_lossy(address), false);
-            self.map.redirected(Slot(slot), node, now_tick);
-            // Where one slot has gone, its neighbours have often gone too.
-            self.want_map();
-        }
+    /// Takes in what stands behind MOVED.
+    pub(crate) fn redirected(&mut self, redirect: &[u8], now_tick: u64) -> Option<()> {
+        // Where one slot has gone, its neighbours have often gone too.
+        self.want_map();
+        let (slot, endpoint) = std::str::from_utf8(redirect).ok()?.split_once(' ')?;
+        let slot = slot.parse().ok().filter(|slot| *slot < SLOT_COUNT)?;
+        let (host, port) = endpoint.rsplit_once(':')?;
+        let node = self.node_at(&address(host, port.parse().ok()?), false);
+        self.map.redirected(Slot(slot), node, now_tick);
+        Some(())
     }
 
     pub(crate) fn want_map(&mut self) {
@@ -281,7 +287,7 @@ impl Nodes {
                 .map(|address| self.node_at(address, true));
             replicas.push((range.run, nodes.collect()));
         }
-        self.map.told_replicas(replicas);
+        self.map.replicas = replicas.into_iter().collect();
         self.map.changes != before
     }
 
@@ -304,7 +310,7 @@ impl Nodes {
             .zip(self.links[1..].chunks(LINKS_PER_NODE as usize));
         all.filter(|(_, links)| Some(links[0].node) != self.own)
             .filter(|(node, links)| {
-                !node.is_replica || links.iter().any(|link| link.id.generation > 0)
+                !node.is_optional || links.iter().any(|link| link.id.generation > 0)
             })
             .map(|(node, links)| NodeStatus {
                 address: node.address.clone(),

@@ -27,7 +27,7 @@ use kvorum_resp::{Replies, Version};
 use sha2::Sha256;
 
 use crate::client::handshake::same_bytes;
-use crate::held::Cause;
+use crate::held::Ran;
 use crate::requests::Call;
 use crate::{Front, Groups, Origin};
 
@@ -46,7 +46,7 @@ pub(super) fn proof(key: &[u8; 32], challenge: &[u8]) -> [u8; 32] {
 
 impl Front {
     /// KVORUM.LINK.
-    pub(crate) fn serve_link(&mut self, call: &Call<'_>) -> Result<(), Cause> {
+    pub(crate) fn serve_link(&mut self, call: &Call<'_>) -> Ran {
         let Call { asked, args, .. } = *call;
         let (client, keys) = (&self.clients[asked.conn], self.config.links);
         let challenge = proof(&keys.salt, &client.profile.serial.to_le_bytes());
@@ -96,7 +96,7 @@ impl Front {
         Ok(())
     }
 
-    fn open_link(&mut self, call: &Call<'_>, origin: Origin, port_at: usize) -> Result<(), Cause> {
+    fn open_link(&mut self, call: &Call<'_>, origin: Origin, port_at: usize) -> Ran {
         self.after_earlier(call.asked)?;
         let port = call.args.iter().nth(port_at).map(parse_integer);
         let port = port.map(|port| u16::try_from(port?).ok());

@@ -1,13 +1,12 @@
 //! What becomes of a piece: its answer is passed on, or it did not happen and is sent again, or it is given
 //! up at its deadline.
 
-use kvorum_kv::Keys;
+use kvorum_kv::{Keys, NOT_DONE, TOO_MANY_CLIENTS};
 use kvorum_resp::answer::Elements;
 use kvorum_resp::limits::REPLY_TOO_LONG;
 use kvorum_resp::{OutBuf, Replies};
 
 use super::pieces::{Class, Owner, Piece, PieceId, Stage, Ticket};
-use super::reply::Meaning;
 use crate::limits::{ANSWER_GRACE_TICKS, OUTPUT_BYTES_MAX, REDIRECTS_AT_ONCE};
 use crate::planted::Bug;
 use crate::{Door, Front, NO_PRIMARY};
@@ -104,21 +103,24 @@ impl Front {
             // The read before it will show a later moment.
             return self.pieces.recall(id);
         }
-        match Meaning::of(reply) {
-            Meaning::Moved { slot, address } if piece.door == Door::Redis => {
+        let text = Answer::Reply(reply).value().err().unwrap_or_default();
+        let mut words = text.splitn(2, |byte| *byte == b' ');
+        match words.next().unwrap_or_default() {
+            b"MOVED" if piece.door == Door::Redis => {
                 self.counters.redirects += 1;
-                self.nodes.redirected(slot, address, self.now_tick);
+                let redirect = words.next().unwrap_or_default();
+                self.nodes.redirected(redirect, self.now_tick);
                 self.try_at_once(id, REDIRECTED);
             }
-            Meaning::Final | Meaning::Moved { .. } => self.finish(id, &Answer::Reply(reply)),
-            Meaning::Later(text) => self.try_later(id, text),
-            Meaning::Unknown(text) if piece.class == Class::Write => {
-                self.finish(id, &Answer::Unknown(text));
-            }
-            Meaning::Unknown(text) => {
+            b"UNKNOWN" if piece.class == Class::Write => self.finish(id, &Answer::Unknown(text)),
+            b"UNKNOWN" => {
                 piece.is_in_doubt |= piece.class == Class::Once;
                 self.try_later(id, text);
             }
+            word if NOT_DONE.contains(&word) || text == TOO_MANY_CLIENTS => {
+                self.try_later(id, text);
+            }
+            _ => self.finish(id, &Answer::Reply(reply)),
         }
     }
 

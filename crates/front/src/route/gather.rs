@@ -55,7 +55,6 @@ pub(crate) enum Kind {
 /// What is known of a part.
 #[derive(Clone, Debug)]
 enum Part {
-    Awaited,
     Done(Vec<u8>),
     Refused(Vec<u8>),
     Unknown,
@@ -97,9 +96,7 @@ pub(crate) fn split(spec: &Spec, args: Args<'_>) -> Parts {
     for (at, key) in keys_of(spec, args).enumerate() {
         let slot = kvorum_base::slot::slot_of(key);
         let number = *numbers.entry(slot).or_insert_with(|| {
-            let mut name = ArgsBuf::new();
-            name.push(args.get(0));
-            parts.push((slot, name));
+            parts.push((slot, args.iter().take(1).collect()));
             parts.len() - 1
         });
         // The key, and its value where it has one.
@@ -112,20 +109,14 @@ pub(crate) fn split(spec: &Spec, args: Args<'_>) -> Parts {
 }
 
 impl Gather {
-    pub(crate) fn new(
-        spec: &'static Spec,
-        kind: Kind,
-        args: Args<'_>,
-        part_of_key: Vec<u32>,
-        parts: usize,
-    ) -> Self {
+    fn new(spec: &'static Spec, args: Args<'_>, kind: Kind, (parts, part_of_key): &Parts) -> Self {
         Self {
             spec,
             kind,
-            request: ArgsBuf::from(args),
-            part_of_key,
-            parts: vec![Part::Awaited; parts],
-            awaited: parts,
+            request: args.into(),
+            part_of_key: part_of_key.clone(),
+            parts: vec![Part::Unknown; parts.len()],
+            awaited: parts.len(),
             bytes: 0,
         }
     }
@@ -146,61 +137,48 @@ impl Gather {
 
     /// Writes the reply to the whole request.
     fn reply(&self, replies: &mut Replies<'_>) {
-        let all_done = self.parts.iter().all(|part| matches!(part, Part::Done(_)));
-        if all_done {
-            return self.result(replies);
+        let (mut done, mut refused) = (Vec::new(), Vec::new());
+        for part in &self.parts {
+            match part {
+                Part::Done(reply) => done.push(&reply[..]),
+                Part::Refused(text) => refused.push(text),
+                Part::Unknown => {}
+            }
         }
-        let mut refusals = self.parts.iter().filter_map(|part| match part {
-            Part::Refused(text) => Some(text),
-            _ => None,
-        });
-        let first = refusals.next();
-        let all_refused = 1 + refusals.count() == self.parts.len();
-        match first {
-            Some(text) if !self.spec.is_write() || all_refused => replies.error_bytes(text),
-            _ => replies.error_bytes(&self.doubt()),
-        }
-    }
-
-    fn result(&self, replies: &mut Replies<'_>) {
-        let parts = self.parts.iter().map(|part| match part {
-            Part::Done(reply) => &reply[..],
-            _ => unreachable!("all parts are done"),
-        });
-        let parts: Vec<&[u8]> = parts.collect();
-        match &self.kind {
-            Kind::Split(how) => merge(*how, &parts, &self.part_of_key, replies),
-            Kind::Scattered(from) => put_together(from, &parts, replies),
+        let is_done = done.len() == self.parts.len();
+        let is_unchanged = !self.spec.is_write() || refused.len() == self.parts.len();
+        match (&self.kind, refused.first()) {
+            (Kind::Split(how), _) if is_done => merge(*how, &done, &self.part_of_key, replies),
+            (Kind::Scattered(from), _) if is_done => put_together(from, &done, replies),
+            (_, Some(text)) if is_unchanged => replies.error_bytes(text),
+            _ => replies.error_bytes(&self.doubt(done.len(), refused.len())),
         }
     }
 
     /// How many parts ended how, and the keys that are not known to be done.
-    fn doubt(&self) -> Vec<u8> {
-        let count = |is: fn(&Part) -> bool| self.parts.iter().filter(|part| is(part)).count();
-        let mut text = format!(
-            "UNKNOWN {} of {} parts were done and {} refused; of the others it is not known. Not known to \
-             be done, by key:",
-            count(|part| matches!(part, Part::Done(_))),
-            self.parts.len(),
-            count(|part| matches!(part, Part::Refused(_))),
-        )
-        .into_bytes();
-        let keys = keys_of(self.spec, self.request.as_args());
-        let mut left = NAMED_KEYS_BYTES_MAX;
-        for (key, part) in keys.zip(&self.part_of_key) {
-            if matches!(self.parts[*part as usize], Part::Done(_)) {
-                continue;
+    fn doubt(&self, done: usize, refused: usize) -> Vec<u8> {
+        let all = self.parts.len();
+        let mut text = Vec::from(format!(
+            "UNKNOWN {done} of {all} parts were done and {refused} refused; of the others it is not known. \
+             Not known to be done, by key:"
+        ));
+        let bytes_max = text.len() + NAMED_KEYS_BYTES_MAX;
+        for (key, part) in keys_of(self.spec, self.request.as_args()).zip(&self.part_of_key) {
+            match self.parts[*part as usize] {
+                Part::Done(_) => {}
+                _ if text.len() + key.len() >= bytes_max => return [&text, &b" ..."[..]].concat(),
+                _ => text.extend(b" ".iter().chain(key_of(key))),
             }
-            let Some(rest) = left.checked_sub(key.len() + 1) else {
-                text.extend_from_slice(b" ...");
-                break;
-            };
-            left = rest;
-            text.push(b' ');
-            text.extend_from_slice(key_of(key));
         }
         text
     }
+}
+
+/// The elements of these lists.
+pub(super) fn opened<'a>(lists: &[&'a [u8]]) -> Vec<Elements<'a>> {
+    let mut lists: Vec<_> = lists.iter().map(|list| Elements::new(list)).collect();
+    lists.iter_mut().for_each(|list| _ = list.array());
+    lists
 }
 
 /// Makes one reply of those to the parts of a command.
@@ -208,19 +186,11 @@ pub(crate) fn merge(how: Merge, parts: &[&[u8]], part_of_key: &[u32], replies: &
     match how {
         Merge::Ok => replies.ok(),
         Merge::Sum => {
-            let counts = parts.iter();
-            replies.integer(
-                counts
-                    .filter_map(|reply| Elements::new(reply).integer())
-                    .sum(),
-            );
+            let counts = parts.iter().map(|reply| Elements::new(reply).integer());
+            replies.integer(counts.flatten().sum());
         }
         Merge::Values => {
-            let mut parts: Vec<Elements<'_>> =
-                parts.iter().map(|reply| Elements::new(reply)).collect();
-            for part in &mut parts {
-                part.array();
-            }
+            let mut parts = opened(parts);
             replies.array(part_of_key.len());
             for part in part_of_key {
                 match parts[*part as usize].raw() {
@@ -234,13 +204,13 @@ pub(crate) fn merge(how: Merge, parts: &[&[u8]], part_of_key: &[u32], replies: &
 
 impl Front {
     /// Sends the parts of a request.
-    pub(super) fn gather(&mut self, call: &Call<'_>, kind: Kind, (parts, part_of_key): Parts) {
-        let gather = Gather::new(call.spec, kind, call.args, part_of_key, parts.len());
+    pub(super) fn gather(&mut self, call: &Call<'_>, kind: Kind, parts: &Parts) {
+        let gather = Gather::new(call.spec, call.args, kind, parts);
         self.gathers
             .open
             .insert((call.asked.conn, call.asked.seq), gather);
         self.counters.splits += 1;
-        for (part, (slot, args)) in parts.iter().enumerate() {
+        for (part, (slot, args)) in parts.0.iter().enumerate() {
             self.send(&call.with(call.spec, args), *slot, Owner::Part(part as u32));
         }
     }
@@ -279,11 +249,8 @@ mod tests {
         let request = request(words);
         let args = request.as_args();
         let spec = kvorum_kv::find(args).expect("a command");
-        let (parts, part_of_key) = split(spec, args);
-        assert_eq!(parts.len(), answers.len());
         let kind = merge_of(spec).expect("a command that can be split");
-        let kind = Kind::Split(kind);
-        let mut gather = Gather::new(spec, kind, args, part_of_key, parts.len());
+        let mut gather = Gather::new(spec, args, Kind::Split(kind), &split(spec, args));
         for (part, answer) in answers.iter().enumerate() {
             assert_eq!(gather.note(part, answer), part + 1 == answers.len());
         }

@@ -6,7 +6,6 @@
 pub(crate) mod answers;
 pub(crate) mod gather;
 pub(crate) mod pieces;
-mod reply;
 mod scatter;
 mod sending;
 pub(crate) mod survey;
@@ -15,31 +14,33 @@ pub(crate) mod waits;
 
 use kvorum_base::slot::slot_of;
 use kvorum_base::{Slot, SlotSet};
-use kvorum_kv::{CrossSlot, Keys, keys_of, slot_of_keys};
+use kvorum_kv::{CrossSlot, Keys, Operation, keys_of, slot_of_keys};
 
-use crate::held::Cause;
+use crate::held::{Cause, Ran};
 use crate::limits::REQUEST_BYTES_MAX;
 use crate::requests::Call;
 use crate::{Door, Front};
 use gather::{Kind, merge_of, split};
 use pieces::{Class, Owner, Piece};
 
-const FULL: &[u8] = b"TRYAGAIN too many requests wait in this router; nothing was done";
+const FULL: &[u8] = b"TRYAGAIN too many requests wait here; nothing was done";
 const OF_NODES: &str =
-    "ERR slots and views are an affair of the nodes: ask one of them, or all of this router";
+    "ERR slots and views are an affair of the nodes: ask at a node's --listen port";
 
 impl Front {
     /// Sends a one-Redis client's command to the owners of its keys.
-    pub(crate) fn route(&mut self, call: &Call<'_>) -> Result<(), Cause> {
-        let Call {
-            asked, spec, args, ..
-        } = *call;
+    pub(crate) fn route(&mut self, call: &Call<'_>) -> Ran {
+        let (asked, spec, args) = (call.asked, call.spec, call.args);
         let names_slots = || {
             kvorum_kv::swept_slots(spec, args).is_some()
                 || kvorum_kv::named_view(spec, args).is_some()
         };
         match slot_of_keys(keys_of(spec, args)) {
             Ok(None) if sweeps::is_sweep(spec) => return self.sweep(call, SlotSet::all()),
+            // A node of the first release does not check all of a transaction.
+            Ok(None) if let Err(refusal) = Operation::parse(spec, args) => {
+                self.reply_error(asked, refusal.text());
+            }
             Ok(None) if names_slots() => self.reply_error(asked, OF_NODES),
             _ if self.pieces.bytes() + args.payload_bytes() > REQUEST_BYTES_MAX => {
                 self.reply_error(asked, FULL);
@@ -53,20 +54,20 @@ impl Front {
 
     /// Splits a command whose keys lie in several slots. One that must be one step goes to a node as it is,
     /// which runs it if one shard has all slots.
-    fn route_over_slots(&mut self, call: &Call<'_>) -> Result<(), Cause> {
+    fn route_over_slots(&mut self, call: &Call<'_>) -> Ran {
         let Call { spec, args, .. } = *call;
         if spec.keys == Keys::Transaction
             && self.config.splits_transactions
             && let Some((parts, from)) = scatter::scatter(args)
         {
-            self.gather(call, Kind::Scattered(from), parts);
+            self.gather(call, Kind::Scattered(from), &parts);
         } else if let Some(how) = merge_of(spec) {
             match spec
                 .is_write()
                 .then(|| kvorum_kv::resolve(spec, args, &mut Vec::new()))
             {
                 Some(Err(refusal)) => self.reply_error(call.asked, refusal.text()),
-                _ => self.gather(call, Kind::Split(how), split(spec, args)),
+                _ => self.gather(call, Kind::Split(how), &split(spec, args)),
             }
         } else {
             let slot = self.go_alone(call)?;

@@ -12,10 +12,9 @@ use std::collections::BTreeMap;
 use kvorum_base::Slot;
 use kvorum_base::slot::slot_of;
 use kvorum_kv::{CrossSlot, Part, Transaction, keys_of, slot_of_keys};
-use kvorum_resp::answer::Elements;
-use kvorum_resp::{Args, ArgsBuf, Replies, replay_stored};
+use kvorum_resp::{Args, ArgsBuf, Replies, replay};
 
-use super::gather::{Merge, Parts, merge, merge_of, split};
+use super::gather::{Merge, Parts, merge, merge_of, opened, split};
 
 /// Where the reply to a command comes from.
 #[derive(Clone, Debug)]
@@ -83,18 +82,11 @@ pub(super) fn scatter(args: Args<'_>) -> Option<(Parts, Vec<From>)> {
 
 /// Writes the reply to the whole: that of each command, out of the replies of the parts.
 pub(crate) fn put_together(from: &[From], parts: &[&[u8]], replies: &mut Replies<'_>) {
-    let mut parts: Vec<Elements<'_>> = parts.iter().map(|reply| Elements::new(reply)).collect();
-    for part in &mut parts {
-        part.array();
-    }
+    let mut parts = opened(parts);
     replies.array(from.len());
     for from in from {
         match from {
-            From::Known(reply) => {
-                if replay_stored(reply, replies).is_err() {
-                    replies.null();
-                }
-            }
+            From::Known(reply) => replay(reply, replies),
             From::Part(part) => match parts[*part].raw() {
                 Some(reply) => replies.encoded(reply),
                 None => replies.null(),

@@ -32,8 +32,10 @@ impl Front {
             Some(_) => return None,
         };
         let (behind, owner) = (piece.behind, piece.owner);
-        let is_useless = matches!(owner, Owner::Wait(_)) || piece.spec.is_read();
-        if is_useless && self.clients.get(piece.asked.conn).is_none() {
+        let conn = piece.asked.conn;
+        if matches!(owner, Owner::Wait(_)) && self.waits.is_over(conn)
+            || piece.spec.is_read() && self.clients.get(conn).is_none()
+        {
             self.finish(id, &Answer::Refused(b"ERR the client has gone"));
             return None;
         }

@@ -19,7 +19,7 @@ use super::answers::Answer;
 use super::pieces::{Owner, Piece};
 use crate::Front;
 use crate::client::Asked;
-use crate::held::Cause;
+use crate::held::{Cause, Ran};
 use crate::info::{field, number, sections};
 use crate::limits::{SURVEY_TICKS_MAX, SURVEYED_SCRIPTS_MAX};
 use crate::requests::Call;
@@ -108,7 +108,7 @@ impl Needs {
 impl Front {
     /// Holds a request until the nodes have said what it needs.
     #[inline]
-    pub(crate) fn survey(&mut self, call: &Call<'_>) -> Result<(), Cause> {
+    pub(crate) fn survey(&mut self, call: &Call<'_>) -> Ran {
         let spec = call.spec;
         let may_need = spec.group == Group::Scripting
             || matches!(spec.keys, Keys::Wrapped { .. })

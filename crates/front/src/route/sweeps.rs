@@ -24,7 +24,7 @@ use kvorum_resp::{Args, ArgsBuf, Replies};
 use super::FULL;
 use super::answers::Answer;
 use super::pieces::{Owner, Piece};
-use crate::held::Cause;
+use crate::held::{Cause, Ran};
 use crate::limits::KEYS_BYTES_MAX;
 use crate::planted::Bug;
 use crate::requests::Call;
@@ -209,7 +209,7 @@ fn wanted(args: Args<'_>) -> u64 {
 
 impl Front {
     /// Takes in a request about all keys of these slots.
-    pub(crate) fn sweep(&mut self, call: &Call<'_>, slots: SlotSet) -> Result<(), Cause> {
+    pub(crate) fn sweep(&mut self, call: &Call<'_>, slots: SlotSet) -> Ran {
         match Kind::of(call.spec, call.args) {
             Ok(kind) => {
                 self.go_alone(call)?;

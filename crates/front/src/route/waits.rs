@@ -20,7 +20,7 @@ use kvorum_resp::{ArgsBuf, Replies};
 use super::answers::Answer;
 use super::pieces::{Owner, Piece, Via};
 use crate::client::Asked;
-use crate::held::Cause;
+use crate::held::Ran;
 use crate::limits::{STILL_TICKS, WAITING_BYTES_MAX, WAITS_MAP_TICKS};
 use crate::link::Awaited;
 use crate::requests::Call;
@@ -73,9 +73,17 @@ pub(crate) struct Waits {
     numbers: BTreeMap<u64, ConnId>,
     due: BTreeSet<(u64, ConnId)>,
     last_number: u64,
+    /// Clients whose next try waits for the end of a pause.
+    paused: BTreeSet<ConnId>,
 }
 
 impl Waits {
+    /// Whether a client needs no further try: it may have gone, and what is popped for it would be lost.
+    pub(super) fn is_over(&self, conn: ConnId) -> bool {
+        let wait = self.clients.get(&conn);
+        wait.is_none_or(|wait| wait.end.is_some() && wait.nothing_tick.is_some())
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.clients.len()
     }
@@ -83,7 +91,7 @@ impl Waits {
 
 impl Front {
     /// Takes in a request that waits for so long if there is nothing for it; 0 for ever.
-    pub(crate) fn wait_for_keys(&mut self, call: &Call<'_>, ms: u64) -> Result<(), Cause> {
+    pub(crate) fn wait_for_keys(&mut self, call: &Call<'_>, ms: u64) -> Ran {
         if call.args.payload_bytes() > WAITING_BYTES_MAX {
             self.reply_error(call.asked, TOO_LONG);
             return Ok(());
@@ -121,6 +129,9 @@ impl Front {
         let Some(wait) = self.waits.clients.get_mut(&conn) else {
             return;
         };
+        if wait.is_tried || self.pause.holds(wait.spec, self.now_tick) {
+            return self.waits.paused.extend((!wait.is_tried).then_some(conn));
+        }
         let until_tick = wait.nothing_tick.map_or(u64::MAX, |_| wait.until_tick);
         wait.is_tried = true;
         let (args, slot, owner) = (wait.args.clone(), wait.slot, Owner::Wait(wait.number));
@@ -199,9 +210,7 @@ impl Front {
     /// A back end wants the waiter of this number tried again.
     pub(crate) fn woken(&mut self, via: Via, number: u64) {
         if let Some(conn) = self.waits.numbers.get(&number)
-            && let wait = &self.waits.clients[conn]
-            && !wait.is_tried
-            && wait.at == Some(via)
+            && self.waits.clients[conn].at == Some(via)
         {
             self.try_wait(*conn);
         }
@@ -209,10 +218,7 @@ impl Front {
 
     /// Tries those again that are queued over a link that is gone, or at a node that has not their slot.
     pub(crate) fn move_waits(&mut self) {
-        let is_lost = |wait: &&Wait| {
-            !wait.is_tried
-                && matches!(wait.at, Some(Via::Link(link)) if !self.nodes.serves(link, wait.slot))
-        };
+        let is_lost = |wait: &&Wait| matches!(wait.at, Some(Via::Link(link)) if !self.nodes.serves(link, wait.slot));
         let lost = self.waits.clients.values().filter(is_lost);
         for conn in lost.map(|wait| wait.asked.conn).collect::<Vec<_>>() {
             self.try_wait(conn);
@@ -251,6 +257,9 @@ impl Front {
         {
             self.waits.due.pop_first();
             self.end_wait(conn, End::TimeOver);
+        }
+        for conn in std::mem::take(&mut self.waits.paused) {
+            self.try_wait(conn);
         }
         if !now_tick.is_multiple_of(WAITS_MAP_TICKS) {
             return;

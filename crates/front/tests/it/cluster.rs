@@ -240,26 +240,12 @@ impl Cluster {
             }
             _ => {
                 connection.reply(seq, |replies| match Kind::of(&name) {
-                    Some((kind, begins)) => self.listen(link, (kind, begins), args, replies),
+                    Some(change) => {
+                        drop(self.listeners.change(conn_of(link), change, args, replies));
+                    }
                     None => self.data((node, is_replica), args, replies, prng),
                 });
             }
-        }
-    }
-
-    fn listen(
-        &mut self,
-        link: LinkId,
-        (kind, begins): (Kind, bool),
-        args: Args<'_>,
-        replies: &mut Replies<'_>,
-    ) {
-        let conn = conn_of(link);
-        if begins {
-            let names = args.iter().skip(1);
-            (self.listeners).begin_each(conn, kind, names, replies);
-        } else {
-            self.listeners.end_each(conn, kind, args, replies);
         }
     }
 

@@ -357,7 +357,7 @@ fn requests_of_a_client_that_is_gone_go_on() {
 
 /// A node that is stopped says nothing, and its links stay. Others know who took its place.
 fn a_node_that_falls_silent_holds_up_nobody_but_who_wrote_to_it() {
-    let mut world = World::new(11, 3, 3);
+    let mut world = World::new(11, 4, 3);
     let (writer, reader, other) = (world.open(0), world.open(1), world.open(2));
     assert_eq!(ask(&mut world, writer, "SET a 0"), ok());
     let shard = world.cluster.truth.owner[usize::from(kvorum_base::slot::slot_of(b"a").get())];

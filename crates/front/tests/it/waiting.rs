@@ -173,7 +173,8 @@ fn each_element_comes_to_one_of_those_who_wait() {
 
 /// Whether somebody waits at a node, and the router has heard so.
 fn stands_in_line(world: &World) -> bool {
-    !world.cluster.lines.is_empty() && world.front.status().pieces == 0
+    let status = world.front.status();
+    (!world.cluster.lines.is_empty() || status.waiters > 0) && status.pieces == 0
 }
 
 fn who_waits_holds_up_nobody_else_and_is_served_when_something_comes() {
@@ -330,6 +331,7 @@ fn waiting_ends_in_time_by_order_and_with_the_client() {
     assert!(world.is_closed(waiting));
     run_until(&mut world, |world| world.cluster.lines.is_empty());
     assert_eq!(world.front.status().blocked, 0);
+    assert_eq!(world.front.status().waiters, 0);
 }
 
 in_each_setup! {

@@ -15,7 +15,7 @@ use kvorum_base::cursor::Reader;
 use kvorum_base::{Malformed, SessionId, UnixMillis};
 use kvorum_keyspace::{Keyspace, NotRun, Once, Token, hash};
 use kvorum_resp::number::parse_integer;
-use kvorum_resp::{Args, Replies, replay_stored};
+use kvorum_resp::{Args, Replies, replay};
 
 use crate::command::encode::{Encoder, number};
 use crate::command::refusal::{CROSSSLOT, NOT_AN_INTEGER, OUT_OF_MEMORY, Refusal};
@@ -271,12 +271,6 @@ fn kept(stored: Vec<u8>) -> Bytes {
         Bytes::from_static(OK)
     } else {
         Bytes::from(stored.into_boxed_slice())
-    }
-}
-
-fn replay(stored: &[u8], replies: &mut Replies<'_>) {
-    if let Err(error) = replay_stored(stored, replies) {
-        panic!("a stored reply: {error}");
     }
 }
 

@@ -27,10 +27,9 @@
 //! command as it would stand in the log alone, or operation 0 with a reply that is known already, and keys
 //! ```
 
-use kvorum_base::Malformed;
 use kvorum_keyspace::Keyspace;
 use kvorum_resp::number::parse_integer;
-use kvorum_resp::{Args, ArgsBuf, Replies, check_stored, replay_stored};
+use kvorum_resp::{Args, ArgsBuf, Replies, is_one_reply, replay};
 
 use crate::command::encode::{Decoded, Encoder, number};
 use crate::command::naming::{self, checked_name};
@@ -49,6 +48,8 @@ const ANSWERED: u16 = 0;
 /// Said of a command for which a transaction has no time left.
 const TOO_MUCH: &str = "ERR this was not run: the commands before it in the transaction took all the time \
      that one may have";
+
+const NO_REPLY: &str = "ERR what stands for a command is no reply in the stored form";
 
 const ABOUT_A_CONNECTION: Flags = Flags::NOSCRIPT.with(Flags::LOADING).with(Flags::STALE);
 
@@ -148,7 +149,10 @@ impl<'a> Transaction<'a> {
         let watched = take(watched.saturating_mul(2))?;
         for _ in 0..count(take(1)?)? {
             parts.push(match count(take(1)?)? {
-                0 => Part::Answered(take(1)?.get(0)),
+                0 => match take(1)?.get(0) {
+                    reply if is_one_reply(reply) => Part::Answered(reply),
+                    _ => return Err(Refusal::new(NO_REPLY)),
+                },
                 words => Part::Command(take(words)?),
             });
         }
@@ -200,7 +204,7 @@ impl<'a> Transaction<'a> {
     #[must_use]
     pub fn answers(&self) -> Option<Vec<&'a [u8]>> {
         let answers = self.parts.iter().map(|part| match part {
-            Part::Answered(reply) => check_stored(reply).is_ok().then_some(*reply),
+            Part::Answered(reply) => Some(*reply),
             Part::Command(_) => None,
         });
         self.versions.is_empty().then(|| answers.collect())?
@@ -339,9 +343,6 @@ fn encode_part(part: Part<'_>, out: &mut Vec<u8>) -> Result<(), Refusal> {
     let words = match part {
         Part::Command(words) => words,
         Part::Answered(reply) => {
-            check_stored(reply).map_err(|Malformed { .. }| {
-                Refusal::new("ERR what stands for a command is no reply in the stored form")
-            })?;
             put_answer(reply, &[], out);
             return Ok(());
         }
@@ -443,10 +444,4 @@ fn run_to_keep(
     }
     replay(&reply, replies);
     reply.len()
-}
-
-fn replay(reply: &[u8], replies: &mut Replies<'_>) {
-    if let Err(error) = replay_stored(reply, replies) {
-        panic!("a stored reply in a transaction: {error}");
-    }
 }

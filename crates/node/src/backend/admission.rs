@@ -5,8 +5,8 @@
 
 use kvorum_base::slot::slot_of;
 use kvorum_base::{Bug, GroupId, MoveId, NodeId, Slot, SlotSet};
-use kvorum_front::{Admission, Door, Order, ReplyTo, Request};
-use kvorum_kv::{CrossSlot, Operation, finds_nothing, slot_of_keys};
+use kvorum_front::{Admission, Door, Order, Origin, ReplyTo, Request};
+use kvorum_kv::{CrossSlot, Keys, Operation, finds_nothing, slot_of_keys};
 
 use super::cluster_commands;
 use crate::group::Group;
@@ -53,7 +53,7 @@ impl Store {
             Ok(Some(slot)) => slot,
             Ok(None) => return self.admit_keyless(request, order),
             // Cluster clients are to learn it before there are more shards.
-            Err(CrossSlot) if request.is_routed && self.may_be_one_shard() => request
+            Err(CrossSlot) if request.is_routed && self.may_be_one_shard(request) => request
                 .operation
                 .names()
                 .next()
@@ -66,8 +66,9 @@ impl Store {
 
     /// Whether one group serves all slots: then any keys can be in one step. Where it is not led here,
     /// its primary knows.
-    fn may_be_one_shard(&self) -> bool {
-        let mut led = self.groups.iter().filter(|group| group.leading());
+    fn may_be_one_shard(&self, request: &Request<'_>) -> bool {
+        let may_run = |group: &&Group| group.leading() || request.reads_at_replicas;
+        let mut led = self.groups.iter().filter(may_run);
         led.all(|group| group.served().is_empty() || **group.served() == SlotSet::all())
     }
 
@@ -117,9 +118,11 @@ impl Store {
         if let Some(admission) = self.turn_away(group, request) {
             return admission;
         }
-        self.shared.counters.writes += u64::from(is_write);
-        self.shared.counters.reads += u64::from(!is_write);
         let Operation { spec, args, .. } = *request.operation;
+        // A cluster client's sweep was counted when it was spread.
+        if request.is_routed || request.to.origin == Origin::Client || spec.keys != Keys::None {
+            self.shared.counters.count_request(is_write);
+        }
         // Many clients wait for work that does not come. A majority is asked whether that is so, as for a
         // read, so they cost the log nothing.
         let only_looks = request.waits

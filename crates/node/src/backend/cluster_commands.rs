@@ -21,16 +21,14 @@ use std::sync::Arc;
 
 use kvorum_base::slot::{SLOT_COUNT, slot_of_key};
 use kvorum_base::{ClusterId, GroupId, NodeId, ReplicaId, Slot, SlotSet};
-use kvorum_front::{Door, NO_PRIMARY};
-use kvorum_kv::{NodeCommand, printed};
+use kvorum_front::{Door, NO_PRIMARY, info_lines};
+use kvorum_kv::{NodeCommand as Is, printed};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, OutBuf, Replies};
 
-use crate::config::{Config, Member};
+use crate::config::Config;
 use crate::manager::MANAGER;
 use crate::store::Store;
-
-const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
 
 /// Where a command for this slot should go; it certainly did not happen here.
 pub(crate) fn redirect(config: &Config, slot: Slot, primary: Option<NodeId>) -> String {
@@ -55,14 +53,24 @@ pub(crate) struct ShardFacts {
     pub(crate) term: u64,
 }
 
+/// A node as a primary, or one of its replicas, as it is announced.
+#[derive(Clone)]
+struct Endpoint<'a> {
+    name: String,
+    node: NodeId,
+    host: &'a str,
+    port: u16,
+    /// Of a replica: its shard.
+    follows: Option<&'a ShardFacts>,
+}
+
 /// What the answers are made of.
-pub(crate) struct Facts<'a> {
-    pub(crate) config: &'a Config,
-    pub(crate) shards: &'a [ShardFacts],
-    pub(crate) failed: BTreeSet<NodeId>,
-    /// Through which port it is looked at: that says which of its roles the node answers for.
-    pub(crate) door: Door,
-    store: &'a Store,
+struct Facts<'a> {
+    config: &'a Config,
+    shards: &'a [ShardFacts],
+    failed: BTreeSet<NodeId>,
+    /// The port that is asked: it says for which of its roles the node answers.
+    door: Door,
 }
 
 /// A node's name as Redis writes it: 40 hexadecimal digits.
@@ -70,58 +78,59 @@ pub(crate) fn node_name(cluster: ClusterId, node: NodeId) -> String {
     format!("{:016x}{:024x}", cluster.get(), node.get())
 }
 
-/// A replica's name in the same form.
-fn replica_name(cluster: ClusterId, group: GroupId, replica: ReplicaId) -> String {
-    let (group, replica) = (group.get() & 0xffff_ffff, replica.get() & 0xffff_ffff_ffff);
-    format!("{:016x}fffe{group:08x}{replica:012x}", cluster.get())
-}
-
-/// A shard's name in the same form.
-fn shard_name(cluster: ClusterId, group: GroupId) -> String {
-    format!("{:016x}ffff{:020x}", cluster.get(), group.get())
-}
-
 impl Store {
     pub(super) fn answer_cluster(
         &mut self,
         door: Door,
-        command: NodeCommand,
+        command: Is,
         args: Args<'_>,
         replies: &mut Replies<'_>,
     ) {
-        if command == NodeCommand::ClusterFailover {
-            return match self.fail_over(door, args) {
-                Ok(()) => replies.ok(),
-                Err(text) => replies.error(text),
-            };
-        }
-        let mut maps = std::mem::take(&mut self.maps);
-        let facts = &Facts {
+        let facts = Facts {
             config: &self.shared.config,
             shards: &self.shard_facts(),
             failed: self.failed_nodes(),
             door,
-            store: self,
         };
         match command {
-            NodeCommand::ClusterSlots | NodeCommand::ClusterNodes => {
-                maps.reply(facts, command, replies);
-            }
-            NodeCommand::ClusterShards => shards(facts, replies),
-            NodeCommand::ClusterInfo => replies.verbatim("txt", &info(facts)),
-            NodeCommand::ClusterMyid => replies.bulk(facts.my_name().as_bytes()),
-            NodeCommand::ClusterMyshardid => my_shard(facts, replies),
-            NodeCommand::ClusterKeyslot => {
-                replies.integer(i64::from(slot_of_key(args.get(2)).get()));
-            }
-            NodeCommand::ClusterGetkeysinslot => get_keys_in_slot(facts, args, replies),
-            NodeCommand::ClusterCountkeysinslot => count_keys_in_slot(facts, args, replies),
-            NodeCommand::ClusterReplicas => replicas(facts, args, replies),
+            Is::ClusterSlots | Is::ClusterNodes => self.maps.reply(&facts, command, replies),
+            Is::ClusterShards => facts.shards(replies),
+            Is::ClusterInfo => replies.verbatim("txt", &facts.info()),
+            Is::ClusterMyid => replies.bulk(facts.myself().name.as_bytes()),
+            Is::ClusterMyshardid => facts.my_shard(replies),
+            Is::ClusterReplicas => facts.replicas(args.get(2), replies),
+            Is::ClusterKeyslot => replies.integer(slot_of_key(args.get(2)).get().into()),
+            Is::ClusterGetkeysinslot | Is::ClusterCountkeysinslot => self.in_slot(args, replies),
+            Is::ClusterFailover => match self.fail_over(door, args) {
+                Ok(()) => replies.ok(),
+                Err(text) => replies.error(text),
+            },
             // Links are not made of Redis's bus.
-            NodeCommand::ClusterLinks => replies.array(0),
+            Is::ClusterLinks => replies.array(0),
             other => unreachable!("{other:?} is no cluster command"),
         }
-        self.maps = maps;
+    }
+
+    /// CLUSTER COUNTKEYSINSLOT, or with a limit GETKEYSINSLOT: a bounded look at the state of this node.
+    fn in_slot(&self, args: Args<'_>, replies: &mut Replies<'_>) {
+        const KEYS_MAX: i64 = 10_000;
+        const SLOTS: i64 = SLOT_COUNT as i64;
+        let numbers: Option<Vec<i64>> = args.iter().skip(2).map(parse_integer).collect();
+        let state = |slot| Some((self.keyspace_of(Slot(slot as u16))?, Slot(slot as u16)));
+        match numbers.as_deref() {
+            None => replies.error("ERR value is not an integer or out of range"),
+            Some(&[slot @ 0..SLOTS]) => {
+                replies.integer(state(slot).map_or(0, |(keys, slot)| keys.slot_len(slot)) as i64);
+            }
+            Some(&[slot @ 0..SLOTS, limit @ (0..)]) => {
+                let limit = limit.min(KEYS_MAX) as usize;
+                let found = state(slot).map(|(keys, slot)| keys.keys_in_slot(slot, limit));
+                replies.array(found.as_ref().map_or(0, Vec::len));
+                found.iter().flatten().for_each(|key| replies.bulk(key));
+            }
+            Some([_]) => replies.error("ERR Invalid slot"),
+            Some(_) => replies.error("ERR Invalid slot or number of keys"),
+        }
     }
 
     /// CLUSTER FAILOVER, at the port for replicas: the primaries of the shards that are followed here are
@@ -153,186 +162,178 @@ impl Store {
     }
 }
 
-/// CLUSTER REPLICAS: the lines of CLUSTER NODES of those whose primary is named.
-fn replicas(facts: &Facts<'_>, args: Args<'_>, replies: &mut Replies<'_>) {
-    let (cluster, name) = (facts.config.cluster, args.get(2));
-    let is_named = |node: &NodeId| node_name(cluster, *node).as_bytes() == name;
-    let all = facts
-        .shards
-        .iter()
-        .flat_map(|shard| facts.replicas_of(shard));
-    if !facts.config.members.keys().any(is_named) {
-        if all
-            .into_iter()
-            .any(|replica| replica.name.as_bytes() == name)
-        {
-            return replies.error("ERR The specified node is not a master");
-        }
-        return replies.error_bytes(&[b"ERR Unknown node ", printed(name)].concat());
-    }
-    let of_it: Vec<String> = all
-        .filter(|replica| is_named(&replica.primary))
-        .map(|replica| facts.replica_line(&replica))
-        .collect();
-    replies.array(of_it.len());
-    for line in of_it {
-        replies.bulk(line.as_bytes());
-    }
-}
-
-/// CLUSTER COUNTKEYSINSLOT, of the state of this node.
-fn count_keys_in_slot(facts: &Facts<'_>, args: Args<'_>, replies: &mut Replies<'_>) {
-    let Some(number) = parse_integer(args.get(2)) else {
-        return replies.error(NOT_AN_INTEGER);
-    };
-    let Some(slot) = slot_of_number(number) else {
-        return replies.error("ERR Invalid slot");
-    };
-    let count = facts
-        .store
-        .keyspace_of(slot)
-        .map_or(0, |keyspace| keyspace.slot_len(slot));
-    replies.integer(i64::try_from(count).unwrap_or(i64::MAX));
-}
-
-/// CLUSTER GETKEYSINSLOT, a bounded look at the state of this node.
-fn get_keys_in_slot(facts: &Facts<'_>, args: Args<'_>, replies: &mut Replies<'_>) {
-    const KEYS_MAX: usize = 10_000;
-    let numbers = (parse_integer(args.get(2)), parse_integer(args.get(3)));
-    let (Some(slot), Some(limit)) = numbers else {
-        return replies.error(NOT_AN_INTEGER);
-    };
-    let (Some(slot), Ok(limit)) = (slot_of_number(slot), usize::try_from(limit)) else {
-        return replies.error("ERR Invalid slot or number of keys");
-    };
-    let keyspace = facts.store.keyspace_of(slot);
-    let keys = keyspace.map_or(Vec::new(), |keyspace| {
-        keyspace.keys_in_slot(slot, limit.min(KEYS_MAX))
-    });
-    replies.array(keys.len());
-    for key in keys {
-        replies.bulk(key);
-    }
-}
-
-fn slot_of_number(number: i64) -> Option<Slot> {
-    u16::try_from(number)
-        .ok()
-        .filter(|slot| *slot < SLOT_COUNT)
-        .map(Slot)
-}
-
-/// A replica as it is announced.
-struct Replica<'a> {
-    name: String,
-    node: NodeId,
-    member: &'a Member,
-    /// The node of its shard's primary.
-    primary: NodeId,
-    term: u64,
-}
-
-impl Facts<'_> {
-    /// The node to name for a shard: its primary, or one of its members where none is known, which will
-    /// know more by the time it is asked.
-    fn primary_of(&self, shard: &ShardFacts) -> Option<(NodeId, &Member)> {
-        let node = shard.primary.unwrap_or(self.config.node);
-        Some((node, self.config.members.get(&node)?))
-    }
-
-    /// Whom to name as a shard's replicas: those on other nodes than its primary.
-    fn replicas_of(&self, shard: &ShardFacts) -> Vec<Replica<'_>> {
-        let Some((primary, _)) = self.primary_of(shard) else {
-            return Vec::new();
-        };
-        if !self.config.announces_replicas {
-            return Vec::new();
-        }
-        let others = shard.replicas.iter().filter(|(_, node)| **node != primary);
-        let replica = |(replica, node): (&ReplicaId, &NodeId)| {
-            Some(Replica {
-                name: replica_name(self.config.cluster, shard.group, *replica),
-                node: *node,
-                member: self.config.members.get(node)?,
-                primary,
-                term: shard.term,
-            })
-        };
-        others.filter_map(replica).collect()
-    }
-
-    /// The first replica of this node that is announced, and its shard.
-    fn own_replica(&self) -> Option<(&ShardFacts, Replica<'_>)> {
-        self.shards.iter().find_map(|shard| {
-            let mut replicas = self.replicas_of(shard).into_iter();
-            let own = replicas.find(|replica| replica.node == self.config.node)?;
-            Some((shard, own))
+impl<'a> Facts<'a> {
+    /// A node as a primary.
+    fn primary(&self, node: NodeId) -> Option<Endpoint<'a>> {
+        let member = self.config.members.get(&node)?;
+        Some(Endpoint {
+            name: node_name(self.config.cluster, node),
+            node,
+            host: &member.host,
+            port: member.port,
+            follows: None,
         })
     }
 
-    /// The name of what answers at this port: the node, or its first replica.
-    fn my_name(&self) -> String {
-        let replica = (self.door == Door::Replica).then(|| self.own_replica());
-        match replica.flatten() {
-            Some((_, replica)) => replica.name,
-            None => node_name(self.config.cluster, self.config.node),
-        }
+    /// The node to name for a shard. Where no primary is known, this one will know more when it is asked.
+    fn node_of(&self, shard: &ShardFacts) -> NodeId {
+        shard.primary.unwrap_or(self.config.node)
     }
 
-    /// `myself,` in the line of what answers at this port.
-    fn myself(&self, name: &str) -> &'static str {
-        if self.my_name() == name {
-            "myself,"
-        } else {
-            ""
+    /// The primary of a shard, then its replicas on other nodes.
+    fn endpoints(&self, shard: &'a ShardFacts) -> Vec<Endpoint<'a>> {
+        let mut endpoints = Vec::from_iter(self.primary(self.node_of(shard)));
+        let (cluster, group) = (self.config.cluster.get(), shard.group.get() & 0xffff_ffff);
+        let are_announced = self.config.announces_replicas && !endpoints.is_empty();
+        for (replica, &node) in shard.replicas.iter().filter(|_| are_announced) {
+            let (member, replica) = (self.config.members.get(&node), replica.get() % (1 << 48));
+            let member = member.filter(|_| node != self.node_of(shard));
+            endpoints.extend(member.map(|member| Endpoint {
+                name: format!("{cluster:016x}fffe{group:08x}{replica:012x}"),
+                node,
+                host: &member.replica_host,
+                port: member.replica_port,
+                follows: Some(shard),
+            }));
         }
+        endpoints
     }
 
-    /// What a line adds to the role of a node, and what it says of the link.
-    fn health(&self, node: NodeId) -> (&'static str, &'static str) {
-        match self.failed.contains(&node) {
+    /// Every node as a primary, then all replicas.
+    fn all(&self) -> impl Iterator<Item = Endpoint<'a>> {
+        let (nodes, shards) = (self.config.members.keys(), self.shards.iter());
+        let replicas = shards.flat_map(|shard| self.endpoints(shard).into_iter().skip(1));
+        nodes.filter_map(|node| self.primary(*node)).chain(replicas)
+    }
+
+    /// What answers at this port: the node, or its first replica.
+    fn myself(&self) -> Endpoint<'a> {
+        let own = self.all().filter(|one| one.node == self.config.node);
+        let count = if self.door == Door::Replica { 2 } else { 1 };
+        own.take(count).last().expect("a node is a member")
+    }
+
+    fn epoch(&self) -> u64 {
+        self.shards.iter().map(|shard| shard.term).fold(0, u64::max)
+    }
+
+    /// A line of CLUSTER NODES: `id host:port@bus flags primary ping pong epoch link slots`.
+    fn line(&self, one: &Endpoint<'_>) -> String {
+        let is_me = one.node == self.config.node && one.name == self.myself().name;
+        let myself = if is_me { "myself," } else { "" };
+        let (fail, link) = match self.failed.contains(&one.node) {
             true => (",fail", "disconnected"),
             false => ("", "connected"),
+        };
+        let bus = self.config.members[&one.node].peer_port;
+        let head = format!("{} {}:{}@{bus} {myself}", one.name, one.host, one.port);
+        if let Some(shard) = one.follows {
+            let primary = node_name(self.config.cluster, self.node_of(shard));
+            return format!("{head}slave{fail} {primary} 0 0 {} {link}", shard.term);
         }
-    }
-
-    /// `id host:port@bus flags primary ping pong epoch link slots`.
-    fn node_line(&self, node: NodeId, member: &Member) -> String {
-        let name = node_name(self.config.cluster, node);
-        let terms = self.shards.iter().map(|shard| shard.term);
-        let (fail, link) = self.health(node);
-        let mut line = format!(
-            "{name} {}:{}@{} {}master{fail} - 0 0 {} {link}",
-            member.host,
-            member.port,
-            member.peer_port,
-            self.myself(&name),
-            terms.max().unwrap_or(0),
-        );
-        for shard in self.shards {
-            if self
-                .primary_of(shard)
-                .is_some_and(|(serves, _)| serves == node)
-            {
-                line.extend(shard.slots.runs().map(range_text));
-            }
-        }
+        let mut line = format!("{head}master{fail} - 0 0 {} {link}", self.epoch());
+        let led = self.shards.iter().filter(|of| self.node_of(of) == one.node);
+        line.extend(led.flat_map(|of| of.slots.runs()).map(|run| match run {
+            (first, last) if first == last => format!(" {first}"),
+            (first, last) => format!(" {first}-{last}"),
+        }));
         line
     }
 
-    /// The same for a replica, which has no slots of its own.
-    fn replica_line(&self, replica: &Replica<'_>) -> String {
-        let (name, member) = (&replica.name, replica.member);
-        let (fail, link) = self.health(replica.node);
-        format!(
-            "{name} {}:{}@{} {}slave{fail} {} 0 0 {} {link}",
-            member.replica_host,
-            member.replica_port,
-            member.peer_port,
-            self.myself(name),
-            node_name(self.config.cluster, replica.primary),
-            replica.term,
-        )
+    /// CLUSTER REPLICAS: the lines of those whose primary is named.
+    fn replicas(&self, name: &[u8], replies: &mut Replies<'_>) {
+        let node = match self.all().find(|one| one.name.as_bytes() == name) {
+            Some(one) if one.follows.is_none() => one.node,
+            Some(_) => return replies.error("ERR The specified node is not a master"),
+            None => return replies.error_bytes(&[b"ERR Unknown node ", printed(name)].concat()),
+        };
+        let follows = |one: &Endpoint<'_>| one.follows.is_some_and(|of| self.node_of(of) == node);
+        replies.array(self.all().filter(follows).count());
+        for replica in self.all().filter(follows) {
+            replies.bulk(self.line(&replica).as_bytes());
+        }
+    }
+
+    /// CLUSTER SLOTS: ranges with the address and name of their primary, and of their replicas.
+    fn slots(&self, replies: &mut Replies<'_>) {
+        let mut runs = Vec::new();
+        for shard in self.shards {
+            let mut endpoints = self.endpoints(shard);
+            endpoints.retain(|one| one.follows.is_none() || !self.failed.contains(&one.node));
+            runs.extend(shard.slots.runs().map(|run| (run, endpoints.clone())));
+        }
+        runs.retain(|(_, endpoints)| !endpoints.is_empty());
+        runs.sort_by_key(|(run, _)| *run);
+        replies.array(runs.len());
+        for ((first, last), endpoints) in runs {
+            replies.array(2 + endpoints.len());
+            replies.integer(first.into());
+            replies.integer(last.into());
+            for one in endpoints {
+                replies.array(4);
+                replies.bulk(one.host.as_bytes());
+                replies.integer(one.port.into());
+                replies.bulk(one.name.as_bytes());
+                // Other names of the node: none.
+                replies.map(0);
+            }
+        }
+    }
+
+    /// CLUSTER SHARDS: the same by shard, with roles and health.
+    fn shards(&self, replies: &mut Replies<'_>) {
+        replies.array(self.shards.len());
+        for shard in self.shards {
+            replies.map(2);
+            replies.bulk(b"slots");
+            replies.array(2 * shard.slots.runs().count());
+            let ends = shard.slots.runs().flat_map(<[u16; 2]>::from);
+            ends.for_each(|slot| replies.integer(slot.into()));
+            replies.bulk(b"nodes");
+            let endpoints = self.endpoints(shard);
+            replies.array(endpoints.len());
+            for one in endpoints {
+                let role = one.follows.map_or("master", |_| "replica");
+                let is_known = shard.primary_known || one.follows.is_some();
+                let is_online = is_known && !self.failed.contains(&one.node);
+                replies.map(7);
+                replies.texts(&["id", &one.name, "port"]);
+                replies.integer(one.port.into());
+                replies.texts(&["ip", one.host, "endpoint", one.host]);
+                replies.texts(&["role", role, "replication-offset"]);
+                replies.integer(shard.applied as i64);
+                replies.texts(&["health", if is_online { "online" } else { "fail" }]);
+            }
+        }
+    }
+
+    fn info(&self) -> String {
+        let assigned: u32 = self.shards.iter().map(|shard| shard.slots.len()).sum();
+        let served = self.shards.iter().filter(|shard| shard.primary_known);
+        let ok: u32 = served.map(|shard| shard.slots.len()).sum();
+        let mut text = String::new();
+        info_lines!(&mut text,
+            "cluster_state": if ok == u32::from(SLOT_COUNT) { "ok" } else { "fail" },
+            "cluster_slots_assigned": assigned, "cluster_slots_ok": ok,
+            "cluster_slots_pfail": 0, "cluster_slots_fail": assigned - ok,
+            "cluster_known_nodes": self.config.members.len(), "cluster_size": self.shards.len(),
+            "cluster_current_epoch": self.epoch(), "cluster_my_epoch": self.epoch(),
+            "cluster_stats_messages_sent": 0, "cluster_stats_messages_received": 0,
+            "total_cluster_links_buffer_limit_exceeded": 0,
+        );
+        text
+    }
+
+    fn my_shard(&self, replies: &mut Replies<'_>) {
+        let (cluster, own) = (self.config.cluster.get(), Some(self.config.node));
+        let mine = match self.door {
+            Door::Replica => self.myself().follows,
+            _ => self.shards.iter().find(|shard| shard.primary == own),
+        };
+        match mine.or(self.shards.first()).map(|shard| shard.group.get()) {
+            Some(group) => replies.texts(&[&format!("{cluster:016x}ffff{group:020x}")]),
+            None => replies.error("ERR this node holds no shard"),
+        }
     }
 }
 
@@ -342,19 +343,14 @@ impl Facts<'_> {
 pub(crate) struct EncodedMaps {
     made_of: Vec<ShardFacts>,
     failed: BTreeSet<NodeId>,
-    replies: BTreeMap<(NodeCommand, Door, u8), Vec<u8>>,
+    replies: BTreeMap<(Is, Door, u8), Vec<u8>>,
 }
 
 impl EncodedMaps {
-    fn reply(&mut self, facts: &Facts<'_>, command: NodeCommand, replies: &mut Replies<'_>) {
+    fn reply(&mut self, facts: &Facts<'_>, command: Is, replies: &mut Replies<'_>) {
         // How far a shard has applied is in neither of them.
-        let shards = facts.shards.iter().cloned();
-        let made_of: Vec<_> = shards
-            .map(|shard| ShardFacts {
-                applied: 0,
-                ..shard
-            })
-            .collect();
+        let mut made_of = facts.shards.to_vec();
+        made_of.iter_mut().for_each(|shard| shard.applied = 0);
         if made_of != self.made_of || facts.failed != self.failed {
             self.failed.clone_from(&facts.failed);
             self.replies.clear();
@@ -365,174 +361,12 @@ impl EncodedMaps {
         replies.encoded(self.replies.entry(key).or_insert_with(|| {
             let mut out = OutBuf::new();
             let mut replies = Replies::client(&mut out, version);
+            let lines = facts.all().map(|one| facts.line(&one) + "\n");
             match command {
-                NodeCommand::ClusterSlots => slots(facts, &mut replies),
-                _ => replies.verbatim("txt", &nodes(facts)),
+                Is::ClusterSlots => facts.slots(&mut replies),
+                _ => replies.verbatim("txt", &lines.collect::<String>()),
             }
             out.to_vec()
         }));
-    }
-}
-
-/// CLUSTER SLOTS: ranges with the address and name of who serves them, and of their replicas.
-fn slots(facts: &Facts<'_>, replies: &mut Replies<'_>) {
-    let with_primary = |shard| Some((shard, facts.primary_of(shard)?));
-    let shards = facts.shards.iter().filter_map(with_primary);
-    let mut runs: Vec<_> = shards
-        .flat_map(|(shard, primary)| shard.slots.runs().map(move |run| (run, shard, primary)))
-        .collect();
-    runs.sort_by_key(|(run, _, _)| *run);
-    replies.array(runs.len());
-    for ((first, last), shard, (node, member)) in runs {
-        let mut replicas = facts.replicas_of(shard);
-        replicas.retain(|replica| !facts.failed.contains(&replica.node));
-        replies.array(3 + replicas.len());
-        replies.integer(i64::from(first));
-        replies.integer(i64::from(last));
-        let name = node_name(facts.config.cluster, node);
-        endpoint(&member.host, member.port, &name, replies);
-        for Replica { name, member, .. } in &replicas {
-            endpoint(&member.replica_host, member.replica_port, name, replies);
-        }
-    }
-}
-
-/// A node in CLUSTER SLOTS.
-fn endpoint(host: &str, port: u16, name: &str, replies: &mut Replies<'_>) {
-    replies.array(4);
-    replies.bulk(host.as_bytes());
-    replies.integer(i64::from(port));
-    replies.bulk(name.as_bytes());
-    // Other names of the node: none.
-    replies.map(0);
-}
-
-/// CLUSTER SHARDS: the same by shard, with roles and health.
-fn shards(facts: &Facts<'_>, replies: &mut Replies<'_>) {
-    replies.array(facts.shards.len());
-    for shard in facts.shards {
-        replies.map(2);
-        replies.bulk(b"slots");
-        replies.array(2 * shard.slots.runs().count());
-        for (first, last) in shard.slots.runs() {
-            replies.integer(i64::from(first));
-            replies.integer(i64::from(last));
-        }
-        replies.bulk(b"nodes");
-        let (primary, replicas) = (facts.primary_of(shard), facts.replicas_of(shard));
-        replies.array(usize::from(primary.is_some()) + replicas.len());
-        if let Some((node, member)) = primary {
-            let name = node_name(facts.config.cluster, node);
-            let is_online = shard.primary_known && !facts.failed.contains(&node);
-            let about = (&*name, "master", is_online);
-            shard_member(shard, about, &member.host, member.port, replies);
-        }
-        for Replica {
-            name, member, node, ..
-        } in &replicas
-        {
-            let about = (&**name, "replica", !facts.failed.contains(node));
-            let (host, port) = (&member.replica_host, member.replica_port);
-            shard_member(shard, about, host, port, replies);
-        }
-    }
-}
-
-/// One node of a shard in CLUSTER SHARDS.
-fn shard_member(
-    shard: &ShardFacts,
-    (name, role, is_online): (&str, &str, bool),
-    host: &str,
-    port: u16,
-    replies: &mut Replies<'_>,
-) {
-    replies.map(7);
-    replies.bulk(b"id");
-    replies.bulk(name.as_bytes());
-    replies.bulk(b"port");
-    replies.integer(i64::from(port));
-    replies.bulk(b"ip");
-    replies.bulk(host.as_bytes());
-    replies.bulk(b"endpoint");
-    replies.bulk(host.as_bytes());
-    replies.bulk(b"role");
-    replies.bulk(role.as_bytes());
-    replies.bulk(b"replication-offset");
-    replies.integer(i64::try_from(shard.applied).unwrap_or(i64::MAX));
-    replies.bulk(b"health");
-    replies.bulk(if is_online {
-        &b"online"[..]
-    } else {
-        &b"fail"[..]
-    });
-}
-
-/// CLUSTER NODES: one line a node, and one a replica.
-fn nodes(facts: &Facts<'_>) -> String {
-    let members = facts.config.members.iter();
-    let mut text = String::new();
-    for (node, member) in members {
-        text.push_str(&facts.node_line(*node, member));
-        text.push('\n');
-    }
-    for replica in facts
-        .shards
-        .iter()
-        .flat_map(|shard| facts.replicas_of(shard))
-    {
-        text.push_str(&facts.replica_line(&replica));
-        text.push('\n');
-    }
-    text
-}
-
-fn range_text((first, last): (u16, u16)) -> String {
-    if first == last {
-        format!(" {first}")
-    } else {
-        format!(" {first}-{last}")
-    }
-}
-
-/// CLUSTER INFO.
-fn info(facts: &Facts<'_>) -> String {
-    let width = |shard: &ShardFacts| u64::from(shard.slots.len());
-    let assigned: u64 = facts.shards.iter().map(width).sum();
-    let served = facts.shards.iter().filter(|shard| shard.primary_known);
-    let ok: u64 = served.map(width).sum();
-    let epoch = facts
-        .shards
-        .iter()
-        .map(|shard| shard.term)
-        .max()
-        .unwrap_or(0);
-    let state = if ok == u64::from(SLOT_COUNT) {
-        "ok"
-    } else {
-        "fail"
-    };
-    format!(
-        "cluster_state:{state}\r\ncluster_slots_assigned:{assigned}\r\n\
-         cluster_slots_ok:{ok}\r\ncluster_slots_pfail:0\r\ncluster_slots_fail:{}\r\n\
-         cluster_known_nodes:{}\r\ncluster_size:{}\r\ncluster_current_epoch:{epoch}\r\n\
-         cluster_my_epoch:{epoch}\r\ncluster_stats_messages_sent:0\r\n\
-         cluster_stats_messages_received:0\r\ntotal_cluster_links_buffer_limit_exceeded:0\r\n",
-        assigned - ok,
-        facts.config.members.len(),
-        facts.shards.len(),
-    )
-}
-
-fn my_shard(facts: &Facts<'_>, replies: &mut Replies<'_>) {
-    let mut shards = facts.shards.iter();
-    let mine = match facts.door {
-        Door::Primary | Door::Redis => {
-            shards.find(|shard| shard.primary == Some(facts.config.node))
-        }
-        Door::Replica => facts.own_replica().map(|(shard, _)| shard),
-    };
-    match mine.or(facts.shards.first()) {
-        Some(shard) => replies.bulk(shard_name(facts.config.cluster, shard.group).as_bytes()),
-        None => replies.error("ERR this node holds no shard"),
     }
 }

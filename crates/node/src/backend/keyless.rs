@@ -3,7 +3,6 @@
 //! For a cluster client "all keys" are those of the shards that its port stands for: the port for primaries
 //! for what is led here, that for replicas for what is followed.
 
-use kvorum_base::name::{by_sign, sign_of};
 use kvorum_base::{Slot, SlotSet};
 use kvorum_front::{Admission, Door, Order, Request};
 use kvorum_kv::{NO_VIEW, Operation, Spread, cursor_of};
@@ -51,13 +50,18 @@ impl Store {
             // One Redis runs it in the same shard, whichever node it comes through.
             (_, Spread::One, _) if request.is_routed => (Slot::default(), None),
             (.., []) => (Slot::default(), None),
-            (_, Spread::Draw, _) => draw(&groups, args, &mut self.chance),
             (_, Spread::Walk, _) => match walk(&groups, args) {
                 Some(stretch) => stretch,
                 None => return Admission::Answered(END_OF_WALK),
             },
-            (_, Spread::One, [group, ..]) | (.., [group]) => (first_slot(group.served()), None),
+            (_, Spread::One, [group, ..])
+            | (_, Spread::Sum | Spread::All | Spread::Join, [group]) => {
+                (first_slot(group.served()), None)
+            }
             _ => {
+                if !request.was_held {
+                    self.shared.counters.count_request(spec.is_write());
+                }
                 let runs = groups.iter().flat_map(|group| group.served().runs());
                 return Admission::Spread(Box::new(SlotSet::of_runs(runs)));
             }
@@ -90,28 +94,6 @@ impl Store {
         let at_once = kvorum_kv::flushed_at_once(spec, args, keyspace, &asked);
         kvorum_kv::narrow_sweep(spec, args, &at_once.unwrap_or(asked))
     }
-}
-
-/// RANDOMKEY goes to one of the groups, each as likely as it has keys, with the chance to answer by.
-fn draw(
-    groups: &[&Group],
-    args: Args<'_>,
-    chance: &mut kvorum_base::Prng,
-) -> (Slot, Option<ArgsBuf>) {
-    let database = args.iter().find_map(by_sign).unwrap_or(0);
-    let (mut drawn, mut total) = (groups[0], 0);
-    for group in groups {
-        let keys = group
-            .keyspace()
-            .map_or(0, |keyspace| keyspace.len_of(database, keyspace.served()));
-        total += keys;
-        if chance.below(total.max(1)) < keys {
-            drawn = group;
-        }
-    }
-    let (chance, sign) = (chance.next_u64().to_string(), sign_of(database));
-    let words = [args.get(0), chance.as_bytes(), &sign];
-    (first_slot(drawn.served()), Some(words.iter().collect()))
 }
 
 /// A call of SCAN goes to the end of the next stretch of slots that one group serves; `None` behind the last.

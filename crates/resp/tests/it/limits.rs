@@ -159,7 +159,12 @@ fn a_closing_connection_lets_go_of_its_input() {
     let limits = InputLimits::default();
     let (mut connection, mut scratch) = (Connection::new(), Scratch::new());
     connection.set_authenticated(true);
-    let mut data = &b"PING\n*2\r\n$3\r\nSET\r\n$1000000\r\nvv"[..];
+    let bytes = [
+        &b"PING\n*2\r\n$3\r\nSET\r\n$1000000\r\n"[..],
+        &vec![b'v'; 999_999],
+    ]
+    .concat();
+    let mut data = &bytes[..];
     while connection
         .next_request_or_reply(&limits, &mut data, &mut scratch)
         .is_some()
