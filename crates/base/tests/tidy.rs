@@ -9,6 +9,7 @@ use std::process::Command;
 const HOUSE: &[(&str, &[&str])] = &[
     ("kvorum-base", &[]),
     ("kvorum-resp", &["base"]),
+    ("kvorum-rdb", &["base"]),
     ("kvorum-raft", &["base"]),
     ("kvorum-lua", &[]),
     ("kvorum-keyspace", &["base", "resp"]),
@@ -44,6 +45,7 @@ const HOUSE: &[(&str, &[&str])] = &[
             "secret",
             "server",
             "mapreduce",
+            "rdb",
         ],
     ),
 ];

@@ -92,13 +92,18 @@ enum Command {
     /// replicas are left and how far each of them is. Without --shard everything without a majority is
     /// recovered, the shard manager first. What is let go never counts again, even if it comes back.
     Recover(recover::Options),
-    /// Copy a running Redis or Valkey into the cluster
+    /// Copy a running Redis or Valkey, or its RDB or AOF files, into the cluster
     ///
     /// Strings, hashes, lists, sets, sorted sets and streams with their deadlines; the source is only read.
     /// Then every key is compared. Types of modules are not copied: they are named at the end. Keys that
     /// kvorum has already are a reason not to begin, unless --replace or --skip says what to do with them.
     /// After an interruption the same command with --replace goes on: it writes only what differs.
     Import(Box<import::Options>),
+    /// Write the keys of the cluster into an RDB file
+    ///
+    /// All databases with their deadlines, as RDB version 10: Redis 7.0, Valkey and their successors load it.
+    /// While clients write, the file is not of one moment: each key is read at another time.
+    Export(import::export::Options),
     /// Look into a node's log
     #[command(subcommand)]
     Wal(WalCommand),
@@ -198,6 +203,7 @@ pub(crate) fn run(options: Options) -> Result<(), String> {
         }
         Command::Recover(options) => recover::run(&entrances(&named)?, &options),
         Command::Import(options) => import::run(&named, &options),
+        Command::Export(options) => import::export::run(&named, &options),
         Command::Wal(WalCommand::Dump { dir }) => wal::dump(&dir),
     }
 }

@@ -29,6 +29,28 @@ impl Kind {
         })
     }
 
+    /// The one that a file means; `None` for a stream.
+    pub(super) fn of_file(kind: kvorum_rdb::Kind) -> Option<Self> {
+        let all = [
+            Self::String,
+            Self::Hash,
+            Self::List,
+            Self::Set,
+            Self::SortedSet,
+        ];
+        all.into_iter().find(|own| own.in_file() == kind)
+    }
+
+    pub(super) fn in_file(self) -> kvorum_rdb::Kind {
+        match self {
+            Self::String => kvorum_rdb::Kind::String,
+            Self::Hash => kvorum_rdb::Kind::Hash,
+            Self::List => kvorum_rdb::Kind::List,
+            Self::Set => kvorum_rdb::Kind::Set,
+            Self::SortedSet => kvorum_rdb::Kind::SortedSet,
+        }
+    }
+
     /// How many words belong together.
     pub(super) fn width(self) -> usize {
         match self {

@@ -1,4 +1,5 @@
-//! `kvorum ctl import`: copies a running Redis or Valkey into a cluster.
+//! `kvorum ctl import`: copies a running Redis or Valkey into a cluster. [`mod@file`] does the same for their
+//! files, and [`export`] is the way back.
 //!
 //! Two passes over the keys of the source. The first copies, the second compares every value and deadline.
 //! Nothing is remembered between two runs: with `--replace` what is the same already is left alone, so an
@@ -8,21 +9,29 @@
 //! The source is only read, and may be written to meanwhile; what changes after it was copied is found by the
 //! second pass.
 
+mod dump;
+pub(super) mod export;
+mod file;
 mod kind;
+mod parts;
 mod report;
 mod source;
+mod store;
 mod streams;
 mod target;
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::str::FromStr;
 use std::time::{Duration, Instant};
 
 use clap::Args;
 use kvorum_server::control::ports::client_address;
+use tokio::runtime::Runtime;
 use tokio::time::sleep;
 
 use self::kind::words_of;
-use self::report::{Progress, Report, name_of};
+use self::report::{Progress, Report, name_in, name_of};
 use self::source::{Address, Head, Load, NO_KEY, Reader, Record, Source};
 use self::target::{Put, Target, is_too_long};
 use super::survey::Survey;
@@ -38,16 +47,39 @@ const NAMED_MAX: usize = 3;
 
 const TOO_LONG: &str = "a value is longer than kvorum takes";
 
+/// What `--from` names.
+#[derive(Clone)]
+enum Origin {
+    Server(Address),
+    File(PathBuf),
+}
+
+impl FromStr for Origin {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text.parse() {
+            Ok(address) => Ok(Self::Server(address)),
+            Err(error) if text.contains("://") => Err(error),
+            Err(error) if matches!(std::fs::exists(text), Ok(false)) => {
+                Err(format!("there is no such file; if it is a server, {error}"))
+            }
+            Err(_) => Ok(Self::File(text.into())),
+        }
+    }
+}
+
 #[derive(Args)]
 pub(super) struct Options {
-    /// The Redis or Valkey to copy: redis://[[USER:]PASSWORD@]HOST[:PORT][/DATABASE]. Of a cluster any node
+    /// An RDB file, an AOF file or folder, or a running Redis or Valkey (of a cluster any node):
+    /// redis://[[USER:]PASSWORD@]HOST[:PORT][/DATABASE]
     #[arg(
         long,
-        value_name = "URL",
+        value_name = "PATH|URL",
         env = "KVORUM_IMPORT_FROM",
         hide_env_values = true
     )]
-    from: Address,
+    from: Origin,
     /// Routers or nodes of the cluster to write to [default: the nodes that --cluster knows]
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
     to: Vec<String>,
@@ -68,7 +100,7 @@ pub(super) struct Options {
     /// Leave keys that are there as they are
     #[arg(long)]
     skip: bool,
-    /// Succeed although there are keys of types that are not copied: those of modules
+    /// Succeed although the source has what kvorum has not, such as types of modules
     #[arg(long)]
     ignore_unsupported: bool,
     /// Do not compare all keys afterwards
@@ -81,20 +113,11 @@ pub(super) struct Options {
 
 /// Copies, compares, prints.
 pub(super) fn run(cluster: &[String], options: &Options) -> Result<(), String> {
-    let named = options.to.iter().map(|address| client_address(address));
-    let mut to = named.collect::<Result<Vec<_>, _>>()?;
-    if to.is_empty() {
-        let survey = Survey::take(cluster);
-        survey
-            .entrances()
-            .map_err(|error| format!("{error}. Or name a router or a node with --to"))?;
-        to.extend(survey.running().map(|node| node.addresses.client.clone()));
-    }
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| format!("cannot start: {error}"))?;
-    let report = runtime.block_on(import(&to, options))?;
+    let (to, runtime) = (addresses(cluster, &options.to, "--to")?, runtime()?);
+    let report = match &options.from {
+        Origin::Server(from) => runtime.block_on(import(from, &to, options))?,
+        Origin::File(path) => file::import(&runtime, path, &to, options)?,
+    };
     if options.json {
         let text = serde_json::to_string(&report).map_err(|error| error.to_string())?;
         println!("{text}");
@@ -105,10 +128,35 @@ pub(super) fn run(cluster: &[String], options: &Options) -> Result<(), String> {
     complaint.map_or(Ok(()), Err)
 }
 
-async fn import(to: &[String], options: &Options) -> Result<Report, String> {
+/// The client addresses that a flag has `named`, or else those of the cluster's nodes.
+fn addresses(cluster: &[String], named: &[String], flag: &str) -> Result<Vec<String>, String> {
+    if !named.is_empty() {
+        return named
+            .iter()
+            .map(|address| client_address(address))
+            .collect();
+    }
+    let survey = Survey::take(cluster);
+    survey
+        .entrances()
+        .map_err(|error| format!("{error}. Or name a router or a node with {flag}"))?;
+    Ok(survey
+        .running()
+        .map(|node| node.addresses.client.clone())
+        .collect())
+}
+
+fn runtime() -> Result<Runtime, String> {
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| format!("cannot start: {error}"))
+}
+
+async fn import(from: &Address, to: &[String], options: &Options) -> Result<Report, String> {
     let began = Instant::now();
     let pattern = options.pattern.as_deref();
-    let mut sources = Source::all(&options.from).await?;
+    let mut sources = Source::all(from).await?;
     let target = Target::connect(to, options.password.as_deref()).await?;
     let mut total = 0;
     let mut report = Report::default();
@@ -120,15 +168,7 @@ async fn import(to: &[String], options: &Options) -> Result<Report, String> {
     }
     // How many keys match is not known before all were seen.
     let total = pattern.is_none().then_some(total);
-    let mut import = Import {
-        target,
-        replaces: options.replace,
-        compares_first: false,
-        report,
-        progress: Progress::new("looked for", total),
-        excused: BTreeSet::new(),
-        doubtful: Vec::new(),
-    };
+    let mut import = Import::new(target, options, report, total);
     if !import.target.is_empty().await? {
         import.compares_first = options.replace || options.skip;
         if !import.compares_first {
@@ -140,10 +180,7 @@ async fn import(to: &[String], options: &Options) -> Result<Report, String> {
         let copied = import.copy(source, pattern).await;
         if let Err(error) = copied {
             import.progress.end();
-            let keys = import.progress.keys;
-            return Err(format!(
-                "{error}\n{keys} keys are copied; with --replace it goes on from there"
-            ));
+            return Err(import.interrupted(&error));
         }
     }
     import.progress.end();
@@ -182,6 +219,29 @@ struct Import {
 }
 
 impl Import {
+    fn new(target: Target, options: &Options, report: Report, total: Option<u64>) -> Self {
+        Self {
+            target,
+            replaces: options.replace,
+            compares_first: false,
+            report,
+            progress: Progress::new("looked for", total),
+            excused: BTreeSet::new(),
+            doubtful: Vec::new(),
+        }
+    }
+
+    /// What is said when the copying fails.
+    fn interrupted(&self, error: &str) -> String {
+        let keys = self.progress.keys;
+        format!("{error}\n{keys} keys are copied; with --replace it goes on from there")
+    }
+
+    /// A key of the selected database, for people.
+    fn name_of(&self, key: &[u8]) -> String {
+        name_in(self.target.database().into(), key)
+    }
+
     /// Ends the import before it has begun if the target has some of the keys.
     async fn refuse_what_is_there(
         &mut self,
@@ -193,27 +253,30 @@ impl Import {
             while let Some(at) = cursor {
                 let (next, keys) = source.scan(&at, pattern).await?;
                 cursor = next;
-                self.progress.add(keys.len() as u64, 0);
-                let there = self.target.there(keys).await?;
-                if there.is_empty() {
-                    continue;
-                }
-                self.progress.end();
-                let names: Vec<String> = there
-                    .iter()
-                    .take(NAMED_MAX)
-                    .map(|key| name_of(key))
-                    .collect();
-                return Err(format!(
-                    "the target has keys of the source already, such as {}. Nothing is copied. --replace \
-                     writes over what differs, and goes on with an interrupted import; --skip leaves what is \
-                     there",
-                    names.join(", ")
-                ));
+                self.refuse_any_of(keys).await?;
             }
         }
         self.progress.end();
         Ok(())
+    }
+
+    async fn refuse_any_of(&mut self, keys: Vec<Vec<u8>>) -> Result<(), String> {
+        self.progress.add(keys.len() as u64, 0);
+        let there = self.target.there(keys).await?;
+        if there.is_empty() {
+            return Ok(());
+        }
+        self.progress.end();
+        let names: Vec<String> = there
+            .iter()
+            .take(NAMED_MAX)
+            .map(|key| self.name_of(key))
+            .collect();
+        Err(format!(
+            "the target has keys of the source already, such as {}. Nothing is copied. --replace writes \
+             over what differs, and goes on with an interrupted import; --skip leaves what is there",
+            names.join(", ")
+        ))
     }
 
     async fn copy(&mut self, source: &mut Source, pattern: Option<&str>) -> Result<(), String> {
@@ -396,13 +459,13 @@ impl Import {
     }
 
     fn refused(&mut self, key: &[u8], why: String) {
-        self.report.refused.insert(name_of(key), why);
+        self.report.refused.insert(self.name_of(key), why);
         self.excused.insert(key.to_vec());
     }
 
     /// The target has another value under this key, and keeps it.
     fn kept(&mut self, key: &[u8]) {
-        self.report.kept.insert(name_of(key));
+        self.report.kept.insert(self.name_of(key));
         self.excused.insert(key.to_vec());
     }
 

@@ -13,6 +13,8 @@ const LIVE_PAUSE: Duration = Duration::from_millis(200);
 const LINE_PAUSE: Duration = Duration::from_secs(5);
 /// Names that are printed of each list. With `--json` all are.
 const NAMES_MAX: usize = 100;
+/// Names that are kept of each list about a file, so that memory does not grow with it.
+const KEPT_NAMES_MAX: usize = 1000;
 /// Bytes of a key that are shown.
 const NAME_BYTES_MAX: usize = 1024;
 
@@ -64,6 +66,12 @@ impl Progress {
         let _ = std::io::stderr().write_all(line.as_bytes());
     }
 
+    /// One key of the total needs nothing done.
+    pub(super) fn pass_over(&mut self) {
+        self.total = self.total.map(|total| total.saturating_sub(1));
+        self.add(0, 0);
+    }
+
     fn line(&self, seconds: f64) -> String {
         let (done, keys) = (self.done, self.keys);
         let rate = keys as f64 / seconds.max(0.001);
@@ -90,6 +98,35 @@ impl Progress {
     }
 }
 
+/// How many things of a sort there are, and the names of the first ones.
+#[derive(Default, Debug, Serialize)]
+pub(super) struct Named {
+    count: usize,
+    names: BTreeSet<String>,
+}
+
+impl Named {
+    pub(super) fn add(&mut self, name: String) {
+        self.count += 1;
+        if self.names.len() < KEPT_NAMES_MAX {
+            self.names.insert(name);
+        }
+    }
+
+    pub(super) fn print(&self, what: &str) {
+        print_names(what, &self.names, self.count - self.names.len());
+    }
+}
+
+/// How many more keys belong to the lists of a [`Report`] than they name.
+#[derive(Default, Debug, Serialize)]
+struct Unnamed {
+    kept: usize,
+    unsupported: BTreeMap<String, usize>,
+    refused: usize,
+    different: usize,
+}
+
 /// How an import ended.
 #[derive(Default, Debug, Serialize)]
 pub(super) struct Report {
@@ -113,9 +150,55 @@ pub(super) struct Report {
     pub(super) compared: Option<u64>,
     /// Those that were not the same.
     pub(super) different: BTreeSet<String>,
+    /// Keys of a file whose deadline had passed.
+    pub(super) ended: u64,
+    /// What else a file has and kvorum has not, by a sentence about it.
+    left_out: BTreeMap<&'static str, Named>,
+    unnamed: Unnamed,
 }
 
 impl Report {
+    pub(super) fn leave_out(&mut self, what: &'static str, name: String) {
+        self.left_out.entry(what).or_default().add(name);
+    }
+
+    /// The same for a thing that may have been named before.
+    pub(super) fn leave_out_once(&mut self, what: &'static str, name: String) {
+        if !self
+            .left_out
+            .get(what)
+            .is_some_and(|named| named.names.contains(&name))
+        {
+            self.leave_out(what, name);
+        }
+    }
+
+    /// Counts and drops the names beyond [`KEPT_NAMES_MAX`].
+    pub(super) fn trim(&mut self) {
+        let trim = |names: &mut BTreeSet<String>| {
+            (KEPT_NAMES_MAX..names.len())
+                .filter_map(|_| names.pop_last())
+                .count()
+        };
+        self.unnamed.kept += trim(&mut self.kept);
+        self.unnamed.different += trim(&mut self.different);
+        for (kind, names) in &mut self.unsupported {
+            *self.unnamed.unsupported.entry(kind.clone()).or_default() += trim(names);
+        }
+        self.unnamed.refused += (KEPT_NAMES_MAX..self.refused.len())
+            .filter_map(|_| self.refused.pop_last())
+            .count();
+    }
+
+    /// Of a running server only the number of such hashes is known. Those of a file are in `left_out`.
+    fn unnamed_hashes(&self) -> usize {
+        if self.left_out.is_empty() {
+            self.hashes_with_ends as usize
+        } else {
+            0
+        }
+    }
+
     /// Prints it for people.
     pub(super) fn print(&self) {
         let (copied, seconds) = (self.copied, self.seconds);
@@ -126,6 +209,9 @@ impl Report {
         if self.same > 0 {
             println!("{} keys were the same already", self.same);
         }
+        if self.ended > 0 {
+            println!("{} keys had passed their deadlines", self.ended);
+        }
         if let Some(compared) = self.compared {
             let all = if self.different.is_empty() {
                 ": all are the same"
@@ -134,11 +220,23 @@ impl Report {
             };
             println!("compared {compared} keys{all}");
         }
-        print_names("there with another value, and left as they are", &self.kept);
+        print_names(
+            "keys there with another value, and left as they are",
+            &self.kept,
+            self.unnamed.kept,
+        );
         for (name, keys) in &self.unsupported {
-            print_names(&format!("of type {name}, which is not copied"), keys);
+            let more = self.unnamed.unsupported.get(name).copied().unwrap_or(0);
+            print_names(
+                &format!("keys of type {name}, which is not copied"),
+                keys,
+                more,
+            );
         }
-        if self.hashes_with_ends > 0 {
+        for (what, named) in &self.left_out {
+            named.print(what);
+        }
+        if self.unnamed_hashes() > 0 {
             let count = self.hashes_with_ends;
             println!(
                 "{count} hashes have fields with deadlines of their own, which kvorum does not have"
@@ -153,28 +251,37 @@ impl Report {
             .refused
             .iter()
             .map(|(key, why)| format!("{key}: {why}"));
-        print_names("refused", &refused.collect());
-        print_names("not the same as at the source", &self.different);
+        print_names("keys refused", &refused.collect(), self.unnamed.refused);
+        print_names(
+            "keys not the same as at the source",
+            &self.different,
+            self.unnamed.different,
+        );
     }
 
     /// What is missing, if anything is.
     pub(super) fn complaint(&self, may_keep: bool, may_lack: bool) -> Option<String> {
         let unsupported: usize = self.unsupported.values().map(BTreeSet::len).sum();
-        let unsupported = unsupported + self.hashes_with_ends as usize;
+        let unsupported =
+            unsupported + self.unnamed.unsupported.values().sum::<usize>() + self.unnamed_hashes();
         let counts = [
             (
                 unsupported,
                 !may_lack,
                 "have what is not copied (see --ignore-unsupported)",
             ),
-            (self.refused.len(), true, "were refused"),
             (
-                self.kept.len(),
+                self.refused.len() + self.unnamed.refused,
+                true,
+                "were refused",
+            ),
+            (
+                self.kept.len() + self.unnamed.kept,
                 !may_keep,
                 "were written by somebody else meanwhile",
             ),
             (
-                self.different.len(),
+                self.different.len() + self.unnamed.different,
                 true,
                 "are not the same as at the source: --replace copies them again",
             ),
@@ -182,23 +289,27 @@ impl Report {
         let wrong = counts
             .iter()
             .filter(|(count, is_wrong, _)| *is_wrong && *count > 0);
+        let left_out = self.left_out.iter().filter(|_| !may_lack);
+        let left_out = left_out
+            .map(|(what, named)| format!("{} {what} (see --ignore-unsupported)", named.count));
         let texts: Vec<String> = wrong
             .map(|(count, _, what)| format!("{count} keys {what}"))
+            .chain(left_out)
             .collect();
         (!texts.is_empty()).then(|| format!("not everything is copied: {}", texts.join("; ")))
     }
 }
 
-fn print_names(what: &str, names: &BTreeSet<String>) {
+fn print_names(what: &str, names: &BTreeSet<String>, unnamed: usize) {
     if names.is_empty() {
         return;
     }
-    println!("{} keys {what}:", names.len());
+    println!("{} {what}:", names.len() + unnamed);
     for name in names.iter().take(NAMES_MAX) {
         println!("  {name}");
     }
     if names.len() > NAMES_MAX {
-        println!("  and {} more", names.len() - NAMES_MAX);
+        println!("  and {} more", names.len() + unnamed - NAMES_MAX);
     }
 }
 
@@ -215,6 +326,14 @@ pub(super) fn name_of(key: &[u8]) -> String {
     }
 }
 
+/// The same with its database, unless that is 0.
+pub(super) fn name_in(database: u64, key: &[u8]) -> String {
+    match database {
+        0 => name_of(key),
+        _ => format!("{} (database {database})", name_of(key)),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -227,6 +346,20 @@ mod tests {
         assert_eq!(progress.line(2.0), line);
         progress.total = None;
         assert_eq!(progress.line(2.0), "copied 250 keys, 20 kB, 125 keys/s");
+    }
+
+    #[test]
+    fn names_that_are_dropped_still_count() {
+        let mut report = Report::default();
+        for number in 0..2500 {
+            report.refused.insert(number.to_string(), String::new());
+            report.leave_out("are odd", number.to_string());
+            report.trim();
+        }
+        assert_eq!(report.refused.len(), KEPT_NAMES_MAX);
+        assert_eq!(report.left_out["are odd"].names.len(), KEPT_NAMES_MAX);
+        let complaint = report.complaint(false, false).expect("a complaint");
+        assert!(complaint.contains("2500 keys were refused; 2500 are odd"));
     }
 
     #[test]

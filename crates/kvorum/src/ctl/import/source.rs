@@ -13,16 +13,16 @@ use crate::link::Link;
 use crate::places::Places;
 
 /// Keys that are asked for at once.
-const KEYS_AT_ONCE: usize = 1000;
+pub(super) const KEYS_AT_ONCE: usize = 1000;
 /// Values that are read together have about so much at the source: more would fill the memory here.
-const GROUP_BYTES: u64 = 2 << 20;
+pub(super) const GROUP_BYTES: u64 = 2 << 20;
 /// A collection that has more at the source is copied in parts of about this size, since all replicas take
 /// each part in one step.
-const PART_BYTES: u64 = 256 << 10;
+pub(super) const PART_BYTES: u64 = 256 << 10;
 /// Elements of a part.
-const PART_ELEMENTS_MAX: u64 = 4096;
+pub(super) const PART_ELEMENTS_MAX: u64 = 4096;
 /// Words of a value that is written in one step: small ones take a server little memory, and as much time.
-const WORDS_MAX: usize = 32 * 1024;
+pub(super) const WORDS_MAX: usize = 32 * 1024;
 
 /// A key that does not end, as PEXPIRETIME says it.
 pub(super) const NO_END: i64 = -1;
@@ -99,7 +99,7 @@ pub(super) struct Head {
 }
 
 /// A key with its whole value.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Record {
     pub(super) key: Vec<u8>,
     pub(super) kind: Kind,
@@ -110,6 +110,20 @@ pub(super) struct Record {
 }
 
 impl Record {
+    pub(super) fn new(key: &[u8], kind: Kind, end: i64, words: &[Vec<u8>]) -> Self {
+        let mut reply = Vec::new();
+        put_words(
+            &mut reply,
+            &words.iter().map(Vec::as_slice).collect::<Vec<_>>(),
+        );
+        Self {
+            key: key.to_vec(),
+            kind,
+            end,
+            reply,
+        }
+    }
+
     pub(super) fn words(&self) -> Vec<&[u8]> {
         words_of(&self.reply).unwrap_or_default()
     }
@@ -382,7 +396,7 @@ impl Source {
 }
 
 /// The next cursor of a reply to SCAN and its like, `None` at the end, and the elements.
-fn walked(reply: &[u8]) -> Option<(Option<Vec<u8>>, &[u8])> {
+pub(super) fn walked(reply: &[u8]) -> Option<(Option<Vec<u8>>, &[u8])> {
     let mut elements = Elements::new(reply);
     elements.array().filter(|len| *len == 2)?;
     let cursor = elements.text()?;

@@ -5,7 +5,7 @@
 
 use kvorum_resp::answer::Elements;
 
-use super::source::{NO_KEY, Source, now_ms};
+use super::source::{NO_KEY, Source, WORDS_MAX, now_ms};
 use super::target::{Put, Target, is_too_long};
 
 /// Entries of one request, and bytes from which on it is sent.
@@ -13,31 +13,44 @@ const ENTRIES_AT_ONCE: &[u8] = b"500";
 const STEP_BYTES: usize = 1 << 20;
 const STEPS_MAX: usize = 1000;
 
-type Words = Vec<Vec<u8>>;
+pub(super) type Words = Vec<Vec<u8>>;
 
-fn words(text: &[&[u8]]) -> Words {
+pub(super) fn words(text: &[&[u8]]) -> Words {
     text.iter().map(|word| word.to_vec()).collect()
 }
 
-/// Commands that make a stream under a name, sent in steps.
-struct Making<'a> {
+/// Commands that make a value under a name, sent in steps.
+pub(super) struct Making<'a> {
     target: &'a mut Target,
-    name: Vec<u8>,
+    pub(super) name: Vec<u8>,
     steps: Vec<Words>,
     bytes: usize,
-    /// Why the stream is not taken, if so.
+    words: usize,
+    /// Why the value is not taken, if so.
     refused: Option<String>,
 }
 
-impl Making<'_> {
-    async fn add(&mut self, command: Words) -> Result<(), String> {
+impl<'a> Making<'a> {
+    pub(super) async fn begin(target: &'a mut Target, key: &[u8]) -> Result<Self, String> {
+        Ok(Self {
+            name: target.begin(key).await?,
+            target,
+            steps: Vec::new(),
+            bytes: 0,
+            words: 0,
+            refused: None,
+        })
+    }
+
+    pub(super) async fn add(&mut self, command: Words) -> Result<(), String> {
         let views: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
         if is_too_long(&views) {
             self.refused.get_or_insert_with(|| super::TOO_LONG.into());
         }
         self.bytes += command.iter().map(Vec::len).sum::<usize>();
+        self.words += command.len();
         self.steps.push(command);
-        if self.bytes > STEP_BYTES || self.steps.len() >= STEPS_MAX {
+        if self.bytes > STEP_BYTES || self.words >= WORDS_MAX || self.steps.len() >= STEPS_MAX {
             self.send().await?;
         }
         Ok(())
@@ -45,7 +58,7 @@ impl Making<'_> {
 
     async fn send(&mut self) -> Result<(), String> {
         let steps = std::mem::take(&mut self.steps);
-        self.bytes = 0;
+        (self.bytes, self.words) = (0, 0);
         if steps.is_empty() || self.refused.is_some() {
             return Ok(());
         }
@@ -54,6 +67,46 @@ impl Making<'_> {
         }
         Ok(())
     }
+
+    /// Puts the value into the place of its key, unless a part of it was refused.
+    pub(super) async fn finish(
+        mut self,
+        key: &[u8],
+        end: i64,
+        replaces: bool,
+    ) -> Result<Put, String> {
+        self.send().await?;
+        match self.refused {
+            Some(why) => self
+                .target
+                .abandon(&self.name)
+                .await
+                .map(|()| Put::Refused(why)),
+            None => self.target.finish((&self.name, key), end, replaces).await,
+        }
+    }
+}
+
+/// Commands that make a stream without entries.
+pub(super) fn empty_stream(name: &[u8]) -> [Words; 2] {
+    [
+        words(&[b"XGROUP", b"CREATE", name, b"kvorum", b"0", b"MKSTREAM"]),
+        words(&[b"XGROUP", b"DESTROY", name, b"kvorum"]),
+    ]
+}
+
+/// The command that makes an entry pending.
+pub(super) fn claim(
+    [name, group, consumer]: [&[u8]; 3],
+    id: &[u8],
+    since_ms: i64,
+    times: &[u8],
+) -> Words {
+    let since = since_ms.to_string();
+    let mut command = words(&[b"XCLAIM", name, group, consumer, b"0", id]);
+    command.extend(words(&[b"TIME", since.as_bytes(), b"RETRYCOUNT", times]));
+    command.extend(words(&[b"FORCE", b"JUSTID"]));
+    command
 }
 
 /// Copies a stream; `None` if it is not there any more.
@@ -63,28 +116,11 @@ pub(super) async fn copy(
     key: &[u8],
     replaces: bool,
 ) -> Result<Option<Put>, String> {
-    let name = target.begin(key).await?;
-    let mut making = Making {
-        target,
-        name: name.clone(),
-        steps: Vec::new(),
-        bytes: 0,
-        refused: None,
-    };
-    // So that there is a stream also where there is no entry.
-    making
-        .add(words(&[
-            b"XGROUP",
-            b"CREATE",
-            &name,
-            b"kvorum",
-            b"0",
-            b"MKSTREAM",
-        ]))
-        .await?;
-    making
-        .add(words(&[b"XGROUP", b"DESTROY", &name, b"kvorum"]))
-        .await?;
+    let mut making = Making::begin(target, key).await?;
+    let name = making.name.clone();
+    for command in empty_stream(&name) {
+        making.add(command).await?;
+    }
     let mut from = b"-".to_vec();
     while let Some((next, entries)) = page(source, key, &from).await? {
         for (id, fields) in entries {
@@ -109,13 +145,11 @@ pub(super) async fn copy(
         copy_group(source, &mut making, key, &group).await?;
     }
     making.send().await?;
-    let refused = making.refused.take();
     let end = source.end(key).await?;
-    if refused.is_some() || end == NO_KEY {
-        target.abandon(&name).await?;
-        return Ok(refused.map(Put::Refused));
+    if end == NO_KEY && making.refused.is_none() {
+        return target.abandon(&name).await.map(|()| None);
     }
-    target.finish((&name, key), end, replaces).await.map(Some)
+    making.finish(key, end, replaces).await.map(Some)
 }
 
 async fn copy_group(
@@ -159,22 +193,10 @@ async fn copy_group(
             let idle = std::str::from_utf8(idle)
                 .ok()
                 .and_then(|idle| idle.parse::<i64>().ok());
-            let since = (now_ms() - idle.unwrap_or(0)).to_string();
-            let claim: [&[u8]; 12] = [
-                b"XCLAIM",
-                &name,
-                &group_name,
-                consumer,
-                b"0",
-                id,
-                b"TIME",
-                since.as_bytes(),
-                b"RETRYCOUNT",
-                times,
-                b"FORCE",
-                b"JUSTID",
-            ];
-            making.add(words(&claim)).await?;
+            let since_ms = now_ms() - idle.unwrap_or(0);
+            making
+                .add(claim([&name, &group_name, consumer], id, since_ms, times))
+                .await?;
         }
         from = behind(&last);
     }
@@ -259,7 +281,7 @@ fn behind(id: &[u8]) -> Vec<u8> {
 }
 
 /// The elements of a list, each as a reply.
-fn lists(reply: &[u8]) -> Vec<Vec<u8>> {
+pub(super) fn lists(reply: &[u8]) -> Vec<Vec<u8>> {
     let mut elements = Elements::new(reply);
     let count = elements.array().unwrap_or(0);
     (0..count)
@@ -268,7 +290,7 @@ fn lists(reply: &[u8]) -> Vec<Vec<u8>> {
 }
 
 /// The elements of a list of texts and numbers, as texts.
-fn texts(reply: &[u8]) -> Words {
+pub(super) fn texts(reply: &[u8]) -> Words {
     lists(reply)
         .iter()
         .filter_map(|element| text_of(element))
@@ -286,7 +308,7 @@ fn text_of(element: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// What stands behind a name in a list of names and values, if it is a text or a number.
-fn text_in(reply: &[u8], name: &[u8]) -> Option<Vec<u8>> {
+pub(super) fn text_in(reply: &[u8], name: &[u8]) -> Option<Vec<u8>> {
     let all = lists(reply);
     let mut pairs = all.chunks_exact(2);
     let found = pairs.find(|pair| text_of(&pair[0]).as_deref() == Some(name))?;

@@ -1,4 +1,4 @@
-//! The cluster that is written to, through a router or any node.
+//! The cluster that is written to or exported, through a router or any node.
 //!
 //! Every request here may be sent again: a value is written whole, in one step, and a part of a large one
 //! through a session. So an unknown outcome is none: the request is repeated until there is an answer.
@@ -16,7 +16,7 @@ use kvorum_resp::answer::{Element, Elements};
 use kvorum_resp::request::put_words;
 use tokio::time::sleep;
 
-use super::kind::Kind;
+use super::kind::{Kind, words_of};
 use super::source::{NO_END, Record};
 use crate::link::Link;
 use crate::places::Places;
@@ -26,33 +26,39 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Between two tries.
 const PAUSE: Duration = Duration::from_millis(50);
 /// Two deadlines that are no further apart are one: older servers tell what is left, and that takes time.
-const END_TOLERANCE_MS: u64 = 1000;
+pub(super) const END_TOLERANCE_MS: u64 = 1000;
 /// How long an unfinished collection stays without another part.
 const UNFINISHED_MS: &[u8] = b"3600000";
+/// How its name begins.
+pub(super) const UNFINISHED_PREFIX: &[u8] = b"kvorum-import:{";
 /// How long a session is used, and for how long it is opened.
 const SESSION_USE: Duration = Duration::from_secs(3600);
 const SESSION_SECONDS: &[u8] = b"86400";
 
 /// A request that may be sent again.
-struct Request {
-    slot: u16,
-    bytes: Vec<u8>,
+pub(super) struct Request {
+    pub(super) slot: u16,
+    pub(super) bytes: Vec<u8>,
 }
 
 impl Request {
-    fn new(key: &[u8], words: &[&[u8]]) -> Self {
+    pub(super) fn new(key: &[u8], words: &[&[u8]]) -> Self {
         Self::with(key, |out| put_words(out, words))
     }
 
-    fn with(key: &[u8], write: impl FnOnce(&mut Vec<u8>)) -> Self {
+    pub(super) fn with(key: &[u8], write: impl FnOnce(&mut Vec<u8>)) -> Self {
         let mut bytes = Vec::new();
         write(&mut bytes);
         let slot = slot_of_key(key).get();
         Self { slot, bytes }
     }
 
+    pub(super) fn words(&self) -> Vec<&[u8]> {
+        words_of(&self.bytes).unwrap_or_default()
+    }
+
     /// Some commands as one step, with these words before them.
-    fn step(key: &[u8], before: &[&[u8]], commands: &[Vec<&[u8]>]) -> Self {
+    pub(super) fn step(key: &[u8], before: &[&[u8]], commands: &[Vec<&[u8]>]) -> Self {
         let lens = commands.iter().map(Vec::len);
         let lens: Vec<String> = lens.map(|len| len.to_string()).collect();
         let count = commands.len().to_string();
@@ -90,10 +96,12 @@ pub(super) struct Target {
     places: Places,
     links: BTreeMap<u16, Link>,
     /// A node, which counts and serves only its own part.
-    is_node: bool,
+    pub(super) is_node: bool,
     /// For each slot a text that lies in it.
     tags: Vec<String>,
     session: Option<Session>,
+    /// All links have selected it.
+    database: u8,
 }
 
 impl Target {
@@ -127,7 +135,7 @@ impl Target {
         }
         if !info.contains("server_name:kvorum") {
             return Err(format!(
-                "{address} is no kvorum: --to names what is written to"
+                "{address} is no kvorum: name a router or a node of the cluster"
             ));
         }
         Ok(Self {
@@ -137,7 +145,19 @@ impl Target {
             is_node: info.contains("cluster_enabled:1"),
             tags: tags(),
             session: None,
+            database: 0,
         })
+    }
+
+    pub(super) fn database(&self) -> u8 {
+        self.database
+    }
+
+    /// Sends all further requests to this database.
+    pub(super) fn select(&mut self, database: u8) {
+        if std::mem::replace(&mut self.database, database) != database {
+            self.links.clear();
+        }
     }
 
     /// Whether there is certainly no key.
@@ -321,7 +341,7 @@ impl Target {
     /// A name in the slot of a key.
     fn name_beside(&self, key: &[u8], more: &[u8]) -> Vec<u8> {
         let tag = &self.tags[usize::from(slot_of_key(key).get())];
-        command(&[b"kvorum-import:{", tag.as_bytes(), b"}", more]).concat()
+        command(&[UNFINISHED_PREFIX, tag.as_bytes(), b"}", more]).concat()
     }
 
     /// Does something that must not happen twice.
@@ -336,7 +356,7 @@ impl Target {
     }
 
     /// Sends requests until each has an answer; gives the answers in their order.
-    async fn ask(&mut self, requests: &[Request]) -> Result<Vec<Vec<u8>>, String> {
+    pub(super) async fn ask(&mut self, requests: &[Request]) -> Result<Vec<Vec<u8>>, String> {
         let began = Instant::now();
         let mut answers: Vec<Option<Vec<u8>>> = vec![None; requests.len()];
         let mut trouble = String::new();
@@ -357,7 +377,7 @@ impl Target {
             // The first redirect is followed at once.
             if tries > 1 {
                 if began.elapsed() > PATIENCE {
-                    return Err(format!("the target does not answer: {trouble}"));
+                    return Err(format!("the cluster does not answer: {trouble}"));
                 }
                 sleep(PAUSE).await;
             }
@@ -391,7 +411,15 @@ impl Target {
         if !self.links.contains_key(&server) {
             let password = self.password.as_deref();
             let address = self.places.address(server);
-            let link = Link::connect(address, password.as_slice()).await?;
+            let mut link = Link::connect(address, password.as_slice()).await?;
+            if self.database != 0 {
+                let reply = link
+                    .ask(&[b"SELECT", self.database.to_string().as_bytes()])
+                    .await?;
+                if reply.starts_with(b"-") {
+                    return Err(said(&reply));
+                }
+            }
             self.links.insert(server, link);
         }
         let link = self.links.get_mut(&server).ok_or("no connection")?;
@@ -488,7 +516,7 @@ pub(super) fn longest_word() -> u64 {
     u64::from(InputLimits::default().bulk_bytes_max)
 }
 
-fn said(reply: &[u8]) -> String {
+pub(super) fn said(reply: &[u8]) -> String {
     let text = String::from_utf8_lossy(reply);
     text.trim_start_matches('-').trim_end().to_owned()
 }

@@ -1,0 +1,226 @@
+//! Writes the keys of a store into an RDB file: small values many at a time, large ones in parts.
+
+use std::fs::{File, OpenOptions};
+use std::io;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use kvorum_rdb::Writer;
+use kvorum_resp::answer::Elements;
+
+use super::kind::{Kind, words_of};
+use super::parts;
+use super::report::{Named, Progress, name_in};
+use super::source::{NO_END, NO_KEY, now_ms};
+use super::store::{Store, each_page, number};
+use super::streams::Words;
+use super::target::{Request, UNFINISHED_PREFIX, said};
+
+/// A collection of up to this size is read by one command, and so at one moment. About as much is asked for
+/// at once.
+const WHOLE_BYTES: u64 = 4 << 20;
+/// How often a key is read again that clients replace meanwhile.
+const TIMES_AGAIN: u32 = 100;
+/// How often a list is read again that clients change meanwhile: each pop moves all its indexes.
+const LIST_TIMES_AGAIN: u32 = 2;
+
+/// Makes a file that only this user can read, under a new name that begins with `path`.
+pub(super) fn temporary(path: &Path) -> Result<(File, PathBuf), String> {
+    let mut name = path.as_os_str().to_owned();
+    name.push(format!(".{}-{}.tmp", std::process::id(), now_ms()));
+    let file = OpenOptions::new()
+        .read(true)
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(&name);
+    let file = file.map_err(|error| format!("cannot write {}: {error}", path.display()))?;
+    Ok((file, name.into()))
+}
+
+/// A file that is being written.
+pub(super) struct Dump<'a> {
+    file: &'a File,
+    path: &'a Path,
+    writer: Writer<&'a File>,
+    database: u64,
+    pub(super) progress: Progress,
+    /// Keys that were read in parts while clients changed them.
+    pub(super) changed: Named,
+    /// Keys that have to be read again.
+    again: Words,
+}
+
+impl<'a> Dump<'a> {
+    pub(super) fn new(file: &'a File, path: &'a Path, progress: Progress) -> Self {
+        Self {
+            file,
+            path,
+            writer: Writer::new(file),
+            database: 0,
+            progress,
+            changed: Named::default(),
+            again: Vec::new(),
+        }
+    }
+
+    /// Writes the matching keys of the store's selected database as those of `database`.
+    pub(super) fn add(
+        &mut self,
+        store: &mut impl Store,
+        database: u64,
+        pattern: &[u8],
+    ) -> Result<(), String> {
+        self.database = database;
+        each_page(store, pattern, |store, mut keys| {
+            keys.retain(|key| !key.starts_with(UNFINISHED_PREFIX));
+            for time in 0..=TIMES_AGAIN {
+                self.page(store, &keys, time)?;
+                keys = std::mem::take(&mut self.again);
+                if keys.is_empty() {
+                    return Ok(());
+                }
+            }
+            Err(format!(
+                "clients replace {} faster than it can be read",
+                name_in(database, &keys[0])
+            ))
+        })
+    }
+
+    /// Ends the file, and gives its length.
+    pub(super) fn finish(self) -> Result<u64, String> {
+        self.progress.end();
+        let len = self
+            .writer
+            .finish()
+            .and_then(|len| self.file.set_len(len).map(|()| len));
+        len.map_err(unwritten(self.path))
+    }
+
+    fn page(&mut self, store: &mut impl Store, keys: &[Vec<u8>], time: u32) -> Result<(), String> {
+        let looks = keys.iter().flat_map(|key| {
+            [
+                Request::new(key, &[b"TYPE", key]),
+                Request::new(key, &[b"MEMORY", b"USAGE", key]),
+            ]
+        });
+        let looks = store.exchange(&looks.collect::<Vec<_>>())?;
+        let (mut group, mut group_bytes) = (Vec::new(), 0);
+        for (key, look) in keys.iter().zip(looks.chunks_exact(2)) {
+            let name = Elements::new(&look[0])
+                .text()
+                .ok_or_else(|| said(&look[0]))?;
+            let bytes = number(&look[1]).unwrap_or(0);
+            match (Kind::of(name), name) {
+                (Some(kind), _) if kind == Kind::String || bytes <= WHOLE_BYTES => {
+                    group.push((&key[..], kind));
+                    group_bytes += bytes;
+                }
+                (Some(kind), _) => self.large(store, (key, kind.in_file()), bytes, time)?,
+                (None, b"stream") => {
+                    self.large(store, (key, kvorum_rdb::Kind::Stream), bytes, time)?
+                }
+                (None, b"none") => {}
+                (None, _) => {
+                    return Err(format!(
+                        "this program does not know the type {}",
+                        name.escape_ascii()
+                    ));
+                }
+            }
+            if group_bytes > WHOLE_BYTES {
+                self.small(store, &std::mem::take(&mut group))?;
+                group_bytes = 0;
+            }
+        }
+        self.small(store, &group)
+    }
+
+    fn small(&mut self, store: &mut impl Store, group: &[(&[u8], Kind)]) -> Result<(), String> {
+        let reads = group.iter().flat_map(|&(key, kind)| {
+            [
+                ask_end(key),
+                Request::with(key, |out| kind.put_read(key, out)),
+            ]
+        });
+        let replies = store.exchange(&reads.collect::<Vec<_>>())?;
+        for (&(key, kind), replies) in group.iter().zip(replies.chunks_exact(2)) {
+            if replies[1].starts_with(b"-") {
+                self.maybe_again(key, said(&replies[1]))?;
+            }
+            let Some((end, words)) = end_in(store, &replies[0])?.zip(words_of(&replies[1])) else {
+                continue;
+            };
+            let mut value = self.writer.key(self.database, key, end, kind.in_file());
+            parts::visit_words(kind, &words, &mut |part| {
+                value.put(part).map_err(unwritten(self.path))
+            })?;
+            value.finish().map_err(unwritten(self.path))?;
+            self.count();
+        }
+        Ok(())
+    }
+
+    fn large(
+        &mut self,
+        store: &mut impl Store,
+        (key, kind): (&[u8], kvorum_rdb::Kind),
+        bytes: u64,
+        time: u32,
+    ) -> Result<(), String> {
+        let reply = store.ask(ask_end(key))?;
+        let Some(end) = end_in(store, &reply)? else {
+            return Ok(());
+        };
+        let mut value = self.writer.key(self.database, key, end, kind);
+        let has_changed = parts::read(store, (key, kind), bytes, &mut |part| {
+            self.progress.add(0, 0);
+            value.put(part).map_err(unwritten(self.path))
+        });
+        match has_changed {
+            Ok(true) if kind == kvorum_rdb::Kind::List && time < LIST_TIMES_AGAIN => {
+                self.again.push(key.to_vec())
+            }
+            Err(error) => self.maybe_again(key, error)?,
+            Ok(has_changed) => {
+                value.finish().map_err(unwritten(self.path))?;
+                if has_changed {
+                    self.changed.add(name_in(self.database, key));
+                }
+                self.count();
+                return Ok(());
+            }
+        }
+        self.writer.take_back();
+        Ok(())
+    }
+
+    fn maybe_again(&mut self, key: &[u8], error: String) -> Result<(), String> {
+        self.again.push(key.to_vec());
+        if parts::is_replaced(&error) {
+            Ok(())
+        } else {
+            Err(error)
+        }
+    }
+
+    fn count(&mut self) {
+        self.progress
+            .add(1, self.writer.offset() - self.progress.bytes);
+    }
+}
+
+fn ask_end(key: &[u8]) -> Request {
+    Request::new(key, &[b"PEXPIRETIME", key])
+}
+
+/// `None` if the key is gone; otherwise its deadline, if it has one.
+fn end_in(store: &impl Store, reply: &[u8]) -> Result<Option<Option<i64>>, String> {
+    let told = Elements::new(reply).integer().ok_or_else(|| said(reply))?;
+    Ok((told != NO_KEY).then(|| (told != NO_END).then(|| store.end_of(told))))
+}
+
+pub(super) fn unwritten(path: &Path) -> impl Fn(io::Error) -> String {
+    move |error| format!("cannot write {}: {error}", path.display())
+}

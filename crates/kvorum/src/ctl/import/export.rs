@@ -1,0 +1,122 @@
+//! `kvorum ctl export`: writes the keys of a cluster into an RDB file.
+//!
+//! The file gets its name only when it is complete and on the disk, so an earlier export stays until then.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use clap::Args;
+use kvorum_base::name::DATABASES;
+use serde::Serialize;
+
+use super::dump::{Dump, temporary, unwritten};
+use super::report::{Named, Progress};
+use super::store::Cluster;
+use super::target::Target;
+use crate::ctl::picture::amount;
+
+#[derive(Args)]
+pub(in crate::ctl) struct Options {
+    /// The RDB file to write; one that is there is replaced when the new one is complete
+    #[arg(long, value_name = "FILE")]
+    to: PathBuf,
+    /// Routers or nodes of the cluster to read [default: the nodes that --cluster knows]
+    #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
+    from: Vec<String>,
+    /// Log in there with this password
+    #[arg(
+        long,
+        value_name = "TEXT",
+        env = "KVORUM_PASSWORD",
+        hide_env_values = true
+    )]
+    password: Option<String>,
+    /// Write only keys that match this pattern, as in SCAN
+    #[arg(long = "match", value_name = "PATTERN")]
+    pattern: Option<String>,
+    /// Answer in JSON
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Serialize)]
+struct Report {
+    keys: u64,
+    /// The length of the file.
+    bytes: u64,
+    seconds: f64,
+    /// Keys that were read in parts while clients changed them.
+    changed: Named,
+}
+
+pub(in crate::ctl) fn run(cluster: &[String], options: &Options) -> Result<(), String> {
+    // A link keeps pointing to the file.
+    let path = options
+        .to
+        .canonicalize()
+        .unwrap_or_else(|_| options.to.clone());
+    let text = options.to.to_string_lossy();
+    if text == "-"
+        || text.contains("://")
+        || text.ends_with('/')
+        || path.exists() && !path.is_file()
+    {
+        return Err("--to must name a regular file, such as dump.rdb".into());
+    }
+    let from = super::addresses(cluster, &options.from, "--from")?;
+    let runtime = &super::runtime()?;
+    let target = &mut runtime.block_on(Target::connect(&from, options.password.as_deref()))?;
+    let (file, unfinished) = temporary(&path)?;
+    let report = write(&mut Cluster { runtime, target }, &file, options).and_then(|report| {
+        publish(&file, &unfinished, &path).map_err(unwritten(&path))?;
+        Ok(report)
+    });
+    // The first failure is the one to tell.
+    let report = report.inspect_err(|_| drop(fs::remove_file(&unfinished)))?;
+    if options.json {
+        println!("{}", serde_json::json!(report));
+        return Ok(());
+    }
+    let (keys, bytes, seconds) = (report.keys, amount(report.bytes), report.seconds);
+    println!("wrote {keys} keys, {bytes}, to {text} in {seconds:.1} s");
+    report
+        .changed
+        .print("keys were changed while they were read in parts");
+    Ok(())
+}
+
+fn write(cluster: &mut Cluster<'_>, file: &File, options: &Options) -> Result<Report, String> {
+    let began = Instant::now();
+    let mut counts = Vec::new();
+    for database in 0..DATABASES {
+        cluster.target.select(database);
+        counts.push(cluster.count()?);
+    }
+    let total = options.pattern.is_none().then(|| counts.iter().sum());
+    let pattern = options.pattern.as_deref().unwrap_or("*");
+    let mut dump = Dump::new(file, &options.to, Progress::new("wrote", total));
+    for database in (0..DATABASES).filter(|database| counts[usize::from(*database)] > 0) {
+        cluster.target.select(database);
+        dump.add(cluster, database.into(), pattern.as_bytes())
+            .inspect_err(|_| dump.progress.end())?;
+    }
+    Ok(Report {
+        keys: dump.progress.keys,
+        changed: std::mem::take(&mut dump.changed),
+        bytes: dump.finish()?,
+        seconds: began.elapsed().as_secs_f64(),
+    })
+}
+
+fn publish(file: &File, unfinished: &Path, path: &Path) -> std::io::Result<()> {
+    if let Ok(old) = path.metadata() {
+        file.set_permissions(old.permissions())?;
+    }
+    file.sync_all()?;
+    fs::rename(unfinished, path)?;
+    let folder = path
+        .parent()
+        .filter(|folder| !folder.as_os_str().is_empty());
+    File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
+}

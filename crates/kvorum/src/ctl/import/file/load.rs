@@ -1,0 +1,287 @@
+//! Writes the keys of files into the cluster, and compares them.
+//!
+//! Small values go many at a time. A large value or a stream is read twice: for its outline, and to send it.
+
+use kvorum_base::name::DATABASES;
+use kvorum_kv::limits::KEY_BYTES_MAX;
+use kvorum_rdb::{Key, read_value};
+use tokio::runtime::Runtime;
+
+use super::builder::Builder;
+use super::open::{Opened, Reader};
+use super::outline::{Outline, has_ended};
+use super::{Contents, FIELD_ENDS, Loss, NOTES, PRODUCERS, known_database};
+use crate::ctl::import::kind::Kind;
+use crate::ctl::import::report::name_in;
+use crate::ctl::import::source::{GROUP_BYTES, KEYS_AT_ONCE, NO_END, Record, now_ms};
+use crate::ctl::import::store::Cluster;
+use crate::ctl::import::streams::Making;
+use crate::ctl::import::target::{END_TOLERANCE_MS, Put};
+use crate::ctl::import::{Import, parts};
+
+const KEY_TOO_LONG: &str = "the key is longer than kvorum takes";
+
+pub(super) struct Loader<'a> {
+    runtime: &'a Runtime,
+    pub(super) import: &'a mut Import,
+    /// Small values of the selected database that are not written yet.
+    held: Vec<Record>,
+    held_bytes: u64,
+    /// Deadlines before this have passed. Both readings of a value must agree on that.
+    now_ms: i64,
+}
+
+/// A value that is sent in parts.
+struct Large<'a> {
+    name: &'a [u8],
+    kind: kvorum_rdb::Kind,
+    end: i64,
+    outline: Outline,
+    encoding: kvorum_rdb::Encoding,
+    file: &'a Opened,
+    offset: u64,
+}
+
+impl<'a> Loader<'a> {
+    pub(super) fn new(runtime: &'a Runtime, import: &'a mut Import) -> Self {
+        Self {
+            runtime,
+            import,
+            held: Vec::new(),
+            held_bytes: 0,
+            now_ms: now_ms(),
+        }
+    }
+
+    fn cluster(&mut self) -> Cluster<'_> {
+        Cluster {
+            runtime: self.runtime,
+            target: &mut self.import.target,
+        }
+    }
+
+    pub(super) fn is_target_empty(&mut self) -> Result<bool, String> {
+        for database in 0..DATABASES {
+            self.import.target.select(database);
+            if self.cluster().count()? > 0 {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Ends the import before it has begun if the target has some of the keys.
+    pub(super) fn refuse_what_is_there(&mut self, contents: &Contents<'_>) -> Result<(), String> {
+        let mut keys = Vec::new();
+        contents.each(|key, _, _| {
+            let is_alive = key.end.is_none_or(|end| end >= self.now_ms);
+            let name = key
+                .name
+                .filter(|name| is_alive && name.len() <= KEY_BYTES_MAX);
+            if let Some((database, name)) = known_database(key.database).zip(name) {
+                if database != self.import.target.database() || keys.len() == KEYS_AT_ONCE {
+                    self.runtime
+                        .block_on(self.import.refuse_any_of(std::mem::take(&mut keys)))?;
+                    self.import.target.select(database);
+                }
+                keys.push(name);
+            }
+            Ok(())
+        })?;
+        self.runtime.block_on(self.import.refuse_any_of(keys))
+    }
+
+    pub(super) fn copy(&mut self, contents: &Contents<'_>) -> Result<(), String> {
+        contents.each(|key, file, reader| self.take(&key, file, reader))?;
+        self.flush()
+    }
+
+    fn take(&mut self, key: &Key, file: &Opened, reader: &mut Reader<'_>) -> Result<(), String> {
+        self.now_ms = now_ms();
+        let (offset, mut outline) = (
+            reader.offset(),
+            Outline::new(key.encoding.kind(), self.now_ms),
+        );
+        reader.value(outline.visitor())?;
+        let Some(((database, name), kind)) = self.admit(key, &mut outline).zip(key.encoding.kind())
+        else {
+            self.import.progress.pass_over();
+            return Ok(());
+        };
+        if database != self.import.target.database()
+            || self.held.len() == KEYS_AT_ONCE
+            || self.held_bytes > GROUP_BYTES
+        {
+            self.flush()?;
+            self.import.target.select(database);
+        }
+        let end = key.end.unwrap_or(NO_END);
+        let Some((kind, words)) = Kind::of_file(kind).zip(outline.words.take()) else {
+            return self.copy_large(Large {
+                name,
+                kind,
+                end,
+                outline,
+                encoding: key.encoding,
+                file,
+                offset,
+            });
+        };
+        let record = Record::new(name, kind, end, &words);
+        self.held_bytes += record.bytes();
+        self.held.push(record);
+        Ok(())
+    }
+
+    /// Reports what a key loses. Gives its database and name, if it is copied.
+    fn admit<'k>(&mut self, key: &'k Key, outline: &mut Outline) -> Option<(u8, &'k [u8])> {
+        let report = &mut self.import.report;
+        if key.end.is_some_and(|end| end < self.now_ms)
+            || outline.parts == 0 && outline.loss.is_none()
+        {
+            report.ended += 1;
+            return None;
+        }
+        let (database, name) = (
+            known_database(key.database),
+            key.name.as_deref().unwrap_or(b"(too long to read)"),
+        );
+        let loss = match database {
+            None => Some(Loss::Database),
+            _ if key.name.is_none() || name.len() > KEY_BYTES_MAX => {
+                Some(Loss::Refused(KEY_TOO_LONG.into()))
+            }
+            _ => outline.loss.take(),
+        };
+        if let Some(loss) = loss {
+            loss.tell(report, key.database, name);
+            return None;
+        }
+        report.hashes_with_ends += u64::from(outline.has_field_ends);
+        for (has, what) in [
+            (outline.has_field_ends, FIELD_ENDS),
+            (outline.has_producers, PRODUCERS),
+            (key.has_notes, NOTES),
+        ] {
+            if has {
+                report.leave_out(what, name_in(key.database, name));
+            }
+        }
+        Some((database?, name))
+    }
+
+    fn flush(&mut self) -> Result<(), String> {
+        let mut records = std::mem::take(&mut self.held);
+        self.runtime
+            .block_on(self.import.copy_small(records.clone()))?;
+        self.import
+            .progress
+            .add(records.len() as u64, std::mem::take(&mut self.held_bytes));
+        if self.import.report.compared.is_some() {
+            records.retain(|record| !self.import.excused.contains(&record.key));
+            let same = self.runtime.block_on(self.import.target.same(&records))?;
+            for (record, is_same) in records.iter().zip(same) {
+                self.compared(&record.key, record.end, is_same);
+            }
+        }
+        self.forget();
+        Ok(())
+    }
+
+    fn copy_large(&mut self, mut large: Large<'_>) -> Result<(), String> {
+        let was_same = self.import.compares_first && self.is_same(&large)?;
+        match if was_same {
+            Put::There
+        } else {
+            self.send(&mut large)?
+        } {
+            Put::Done => {
+                self.import.report.copied += 1;
+                self.import.report.bytes += large.outline.bytes;
+                let is_same = self.import.report.compared.is_none() || self.is_same(&large)?;
+                self.compared(large.name, large.end, is_same);
+            }
+            Put::There if was_same => {
+                self.import.report.same += 1;
+                self.compared(large.name, large.end, true);
+            }
+            Put::There => self.import.kept(large.name),
+            Put::Refused(why) => self.import.refused(large.name, why),
+        }
+        self.import.progress.add(1, 0);
+        self.forget();
+        Ok(())
+    }
+
+    fn send(&mut self, large: &mut Large<'_>) -> Result<Put, String> {
+        let Import {
+            target,
+            progress,
+            replaces,
+            ..
+        } = &mut *self.import;
+        let mut making = self.runtime.block_on(Making::begin(target, large.name))?;
+        let name = making.name.clone();
+        let mut run = |command: Vec<Vec<u8>>| {
+            progress.add(
+                0,
+                command.iter().skip(2).map(|word| word.len() as u64).sum(),
+            );
+            self.runtime.block_on(making.add(command))
+        };
+        let mut builder = Builder::new(
+            &name,
+            large.kind,
+            std::mem::take(&mut large.outline.pending),
+            &mut run,
+        )?;
+        read_value(
+            large.file.rest(large.offset),
+            large.encoding,
+            |part| match has_ended(part, self.now_ms) {
+                true => Ok(()),
+                false => builder.put(part),
+            },
+        )?;
+        builder.finish()?;
+        self.runtime
+            .block_on(making.finish(large.name, large.end, *replaces))
+    }
+
+    fn is_same(&mut self, large: &Large<'_>) -> Result<bool, String> {
+        if !self
+            .runtime
+            .block_on(self.import.target.ends(large.name, large.end))?
+        {
+            return Ok(false);
+        }
+        let mut found = Outline::new(Some(large.kind), self.now_ms);
+        let read = parts::read(
+            &mut self.cluster(),
+            (large.name, large.kind),
+            large.outline.bytes,
+            &mut found.visitor(),
+        );
+        match read {
+            Err(error) if parts::is_replaced(&error) => Ok(false),
+            read => read.map(|_| found.digest == large.outline.digest),
+        }
+    }
+
+    fn compared(&mut self, key: &[u8], end: i64, is_same: bool) {
+        let may_have_ended = || end != NO_END && end <= now_ms() + END_TOLERANCE_MS as i64;
+        if !is_same && !may_have_ended() {
+            let name = self.import.name_of(key);
+            self.import.report.different.insert(name);
+        }
+        if let Some(compared) = &mut self.import.report.compared {
+            *compared += 1;
+        }
+    }
+
+    /// Drops what would grow with the file.
+    fn forget(&mut self) {
+        self.import.excused.clear();
+        self.import.report.trim();
+    }
+}

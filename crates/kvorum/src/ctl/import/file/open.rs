@@ -1,0 +1,122 @@
+//! The files behind `--from`.
+//!
+//! An import reads them several times. They stay open and keep the length that they had at first, so every
+//! pass sees the same bytes, even if a server appends to them or replaces them meanwhile.
+
+use std::ffi::OsStr;
+use std::fs::{self, File};
+use std::io::{self, BufReader, Read};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use kvorum_rdb::{Error, aof};
+
+/// A manifest has a short line for each of a few files.
+const MANIFEST_BYTES_MAX: u64 = 1 << 20;
+
+pub(super) struct Opened {
+    pub(super) path: PathBuf,
+    pub(super) file: File,
+    pub(super) len: u64,
+}
+
+/// The rest of a file. Several can be read at the same time.
+pub(super) struct Rest<'a> {
+    opened: &'a Opened,
+    offset: u64,
+}
+
+pub(super) type Reader<'a> = kvorum_rdb::Reader<BufReader<Rest<'a>>>;
+
+impl Read for Rest<'_> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let len = (self.opened.len - self.offset).min(into.len() as u64) as usize;
+        let count = self.opened.file.read_at(&mut into[..len], self.offset)?;
+        self.offset += count as u64;
+        Ok(count)
+    }
+}
+
+impl Opened {
+    /// One file, or those of a manifest or of its folder in their order.
+    pub(super) fn all(path: &Path) -> Result<Vec<Self>, String> {
+        let first = match path.is_dir() {
+            true => Self::new(&manifest_in(path)?)?,
+            false => Self::new(path)?,
+        };
+        if !is_manifest(&first.path) {
+            return Ok(vec![first]);
+        }
+        let names = aof::files_of(&first.beginning(MANIFEST_BYTES_MAX)?)
+            .map_err(|error| first.wrong(&error))?;
+        names
+            .iter()
+            .map(|name| Self::new(&first.path.with_file_name(OsStr::from_bytes(name))))
+            .collect()
+    }
+
+    fn new(path: &Path) -> Result<Self, String> {
+        if !path.metadata().map_err(unread(path))?.is_file() {
+            return Err(format!(
+                "{} is no regular file: save it as one, since it is read several times",
+                path.display()
+            ));
+        }
+        let file = File::open(path).map_err(unread(path))?;
+        Ok(Self {
+            path: path.to_owned(),
+            len: file.metadata().map_err(unread(path))?.len(),
+            file,
+        })
+    }
+
+    pub(super) fn rest(&self, offset: u64) -> BufReader<Rest<'_>> {
+        BufReader::new(Rest {
+            opened: self,
+            offset,
+        })
+    }
+
+    pub(super) fn reader(&self) -> Result<Reader<'_>, Error> {
+        Reader::new(self.rest(0))
+    }
+
+    pub(super) fn beginning(&self, len: u64) -> Result<Vec<u8>, String> {
+        let mut bytes = Vec::new();
+        self.rest(0)
+            .take(len)
+            .read_to_end(&mut bytes)
+            .map_err(unread(&self.path))?;
+        Ok(bytes)
+    }
+
+    pub(super) fn wrong(&self, error: &Error) -> String {
+        format!("{}: {error}", self.path.display())
+    }
+}
+
+fn is_manifest(path: &Path) -> bool {
+    path.extension()
+        .is_some_and(|extension| extension == "manifest")
+}
+
+fn manifest_in(folder: &Path) -> Result<PathBuf, String> {
+    let entries = fs::read_dir(folder).map_err(unread(folder))?;
+    let mut manifests = entries
+        .flatten()
+        .map(|entry| entry.path())
+        .filter(|path| is_manifest(path));
+    let folder = folder.display();
+    match (manifests.next(), manifests.next()) {
+        (Some(manifest), None) => Ok(manifest),
+        (Some(_), Some(_)) => Err(format!("{folder} has several manifests: name one of them")),
+        (None, _) => Err(format!(
+            "{folder} has no manifest of an AOF: name the folder appendonlydir, or an RDB or AOF file"
+        )),
+    }
+}
+
+fn unread(path: &Path) -> impl Fn(io::Error) -> String {
+    move |error| format!("cannot read {}: {error}", path.display())
+}

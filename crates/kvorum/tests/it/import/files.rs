@@ -1,0 +1,354 @@
+//! Files into a cluster and out of it. A real Redis loads the same files, and must have the same keys.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use redis::{Connection, FromRedisValue, Value, cmd};
+use serde_json::json;
+
+use super::{Contents, Stage, assert_same, connect, contents};
+use crate::differential::start_redis;
+use crate::process::{TempDir, free_port, kvorum, my_turn, refused, succeeds};
+use crate::resp::request;
+
+const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../rdb/tests/files");
+
+fn ask<T: FromRedisValue>(connection: &mut Connection, line: &str) -> T {
+    let words: Vec<&str> = line.split(' ').collect();
+    cmd(words[0])
+        .arg(&words[1..])
+        .query(connection)
+        .expect(line)
+}
+
+fn text(path: &Path) -> &str {
+    path.to_str().expect("a path in UTF-8")
+}
+
+/// The keys of all databases, with scores, and with streams but for their times.
+fn everything(port: u16) -> Contents {
+    let (connection, mut all) = (&mut connect(port), Contents::new());
+    for database in 0..16 {
+        ask::<()>(connection, &format!("SELECT {database}"));
+        for (key, (kind, end, mut words)) in contents(connection) {
+            let key = key.escape_ascii().to_string();
+            let more = match kind.as_str() {
+                "stream" => stream(connection, &key),
+                "zset" => format!(
+                    "{:?}",
+                    ask::<Vec<(String, f64)>>(connection, &format!("ZRANGE {key} 0 -1 WITHSCORES"))
+                ),
+                _ => String::new(),
+            };
+            words.push(vec![more.into_bytes()]);
+            all.insert(
+                format!("{key} in {database}").into_bytes(),
+                (kind, end, words),
+            );
+        }
+    }
+    all
+}
+
+fn stream(connection: &mut Connection, key: &str) -> String {
+    let info: BTreeMap<String, Value> = ask(connection, &format!("XINFO STREAM {key}"));
+    let entries: Value = ask(connection, &format!("XRANGE {key} - +"));
+    let mut all = format!(
+        "{:?}",
+        (entries, &info["last-generated-id"], &info["entries-added"])
+    );
+    for group in ask::<Vec<BTreeMap<String, Value>>>(connection, &format!("XINFO GROUPS {key}")) {
+        let name = String::from_redis_value(group["name"].clone()).expect("a name");
+        let mut pending: Vec<Vec<Value>> =
+            ask(connection, &format!("XPENDING {key} {name} - + 9999"));
+        pending.iter_mut().for_each(|entry| drop(entry.remove(2)));
+        all += &format!(
+            "{:?}",
+            (
+                name,
+                &group["consumers"],
+                &group["last-delivered-id"],
+                pending
+            )
+        );
+    }
+    all
+}
+
+/// What Redis makes of an RDB file, an AOF file or an AOF folder.
+fn loaded_by_redis(path: &Path) -> Contents {
+    let (dir, port) = (TempDir::new(), free_port(1));
+    let (data, is_rdb) = (dir.path().join("redis"), text(path).ends_with(".rdb"));
+    fs::create_dir_all(data.join("appendonlydir")).expect("a folder");
+    match fs::read_dir(path) {
+        Ok(files) => files.flatten().try_for_each(|file| {
+            fs::copy(
+                file.path(),
+                data.join("appendonlydir").join(file.file_name()),
+            )
+            .map(drop)
+        }),
+        Err(_) => fs::copy(
+            path,
+            data.join(if is_rdb { "dump.rdb" } else { "appendonly.aof" }),
+        )
+        .map(drop),
+    }
+    .expect("copied");
+    let arguments = [
+        "--databases",
+        "20",
+        "--sanitize-dump-payload",
+        "yes",
+        "--appendonly",
+        if is_rdb { "no" } else { "yes" },
+    ];
+    let _redis = start_redis(&dir, port, &arguments);
+    everything(port)
+}
+
+/// Whether an import succeeds, and its report.
+fn import(path: &Path, to: &str, more: &[&str]) -> (bool, serde_json::Value) {
+    let output = kvorum(&["ctl", "import", "--json", "--from", text(path), "--to", to])
+        .args(more)
+        .output()
+        .expect("started");
+    let report = serde_json::from_slice(&output.stdout);
+    (
+        output.status.success(),
+        report.unwrap_or_else(|_| panic!("{output:?}")),
+    )
+}
+
+/// What Redis makes of an export.
+fn exported(from: &str) -> Contents {
+    let dir = TempDir::new();
+    let path = dir.path().join("out.rdb");
+    fs::write(&path, "an earlier export").expect("written");
+    succeeds(&["ctl", "export", "--from", from, "--to", text(&path)]);
+    assert_eq!(fs::read_dir(dir.path()).expect("a folder").count(), 1);
+    loaded_by_redis(&path)
+}
+
+fn commands(lines: &[&str]) -> Vec<u8> {
+    lines
+        .iter()
+        .flat_map(|line| request(&line.split(' ').collect::<Vec<_>>()))
+        .collect()
+}
+
+#[test]
+fn the_files_of_every_server_come_over_and_go_back() {
+    let _turn = my_turn();
+    let Some(stage) = Stage::new(&[]) else { return };
+    let router = &mut connect(stage.router.port);
+    let (by_router, by_node) = (stage.target(), format!("127.0.0.1:{}", stage.nodes[0].port));
+    for server in [
+        "redis-6.2",
+        "redis-7.0",
+        "redis-7.2",
+        "redis-7.4",
+        "redis-8.8",
+        "valkey-9",
+    ] {
+        for (form, address) in [("rdb", &by_node), ("aof", &by_router)] {
+            println!("{server}.{form}");
+            let file_of = |server| Path::new(FILES).join(format!("{server}.{form}"));
+            ask::<()>(router, "FLUSHALL");
+            let (is_done, report) = import(&file_of(server), address, &["--ignore-unsupported"]);
+            assert!(is_done, "{report}");
+            let left_out = report["left_out"].to_string();
+            assert!(left_out.contains("beyond (database 17)"), "{left_out}");
+            assert_eq!(left_out.contains("greetings"), server >= "redis-7.0");
+            assert_eq!(left_out.contains("newer:table"), server >= "redis-7.4");
+            if server == "redis-8.8" {
+                assert_eq!(report["unsupported"]["array"], json!(["newer:array"]));
+            }
+            let mut found = everything(stage.router.port);
+            assert_same(&found, &exported(address));
+            // Redis 7.2 cannot load what its successors wrote, but it ran the same commands.
+            let mut wanted = loaded_by_redis(&file_of(server.min("redis-7.2")));
+            let own = [&b"newer:"[..], b"ended", b"brief", b"saved"];
+            for contents in [&mut found, &mut wanted] {
+                contents.retain(|key, _| {
+                    server <= "redis-7.2" || !own.iter().any(|own| key.starts_with(own))
+                });
+            }
+            assert_same(&wanted, &found);
+        }
+    }
+}
+
+#[test]
+fn large_values_come_over_and_keys_that_are_there_are_respected() {
+    let _turn = my_turn();
+    let dir = TempDir::new();
+    let Some(stage) = Stage::new(&["--dir", text(dir.path())]) else {
+        return;
+    };
+    let (redis, router) = (
+        &mut connect(stage.redis_port),
+        &mut connect(stage.router.port),
+    );
+    let fill = "for i = 1, 2200 do local m = i .. string.rep('x', 2000) redis.call('HSET', 'hash', i, m) \
+                redis.call('RPUSH', 'list', m) redis.call('SADD', 'set', m) redis.call('SET', i, i) \
+                redis.call('ZADD', 'sorted', i / 7, m) redis.call('XADD', 'stream', i, 'f', i) end";
+    cmd("EVAL").arg(fill).arg(0).exec(redis).expect("filled");
+    for line in [
+        "XGROUP CREATE stream g 0",
+        "XREADGROUP GROUP g c STREAMS stream >",
+        "EXPIRE hash 9000",
+        "SAVE",
+    ] {
+        ask::<()>(redis, line);
+    }
+    let (path, to, wanted) = (
+        dir.path().join("dump.rdb"),
+        stage.target(),
+        everything(stage.redis_port),
+    );
+    assert_eq!(import(&path, &to, &["--match", "l*"]).1["copied"], 1);
+    ask::<()>(router, "LSET list 1000 other");
+    let said = refused(&["ctl", "import", "--from", text(&path), "--to", &to]);
+    assert!(said.contains("such as list. Nothing is copied"), "{said}");
+    assert_eq!(import(&path, &to, &["--skip"]).1["kept"], json!(["list"]));
+    let (is_done, report) = import(&path, &to, &["--replace"]);
+    assert!(
+        is_done && report["copied"] == 1 && report["same"] == 2204,
+        "{report}"
+    );
+    assert_same(&wanted, &exported(&to));
+
+    // Redis also loads a file that was made while a client wrote.
+    let is_over = AtomicBool::new(false);
+    let found = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let lines = [
+                "LMOVE list list LEFT RIGHT",
+                "HINCRBY hash n 1",
+                "XADD stream * f v",
+                "XREADGROUP GROUP g d STREAMS stream >",
+                "SET 1 x",
+                "DEL 1",
+                "SADD 1 x",
+            ];
+            let lines = lines.iter().cycle().take(7000);
+            lines
+                .take_while(|_| !is_over.load(Ordering::Relaxed))
+                .for_each(|line| ask(router, line));
+        });
+        let found = exported(&to);
+        is_over.store(true, Ordering::Relaxed);
+        found
+    });
+    assert!(found.len() >= 2204, "{}", found.len());
+}
+
+#[test]
+fn a_replay_knows_what_has_ended_and_names_what_it_cannot_do() {
+    let _turn = my_turn();
+    let Some(stage) = Stage::new(&[]) else { return };
+    let (dir, router) = (TempDir::new(), &mut connect(stage.router.port));
+    // A hash whose field `a` ended in 1970, and two strings in database 1 and 2.
+    let base = b"VALKEY080\x16\x04base\x02\x01a\x011\x01\0\0\0\0\0\0\0\x01b\x012\xff\xff\xff\xff\xff\xff\xff\xff\
+                 \xfe\x01\0\x07swapped\x011\xfe\x02\0\x07flushed\x011\xff\0\0\0\0\0\0\0\0";
+    let log = commands(&[
+        "SET ended 1 PXAT 1000",
+        "INCR ended",
+        "SET saved 1 PXAT 1000",
+        "INCR saved",
+        "PERSIST saved",
+        "HSETEX h PXAT 1000 FIELDS 3 a 1 b 2 c 3",
+        "RENAME h hash",
+        "HPERSIST hash FIELDS 1 b",
+        "HSET hash c 4",
+        "JSON.SET document $ 1",
+        "JSON.SET deleted $ 1",
+        "DEL deleted",
+        "SET long 1",
+        "SETRANGE long 40000000 x",
+        "APPEND long y",
+        "SWAPDB 1 2",
+        "SELECT 1",
+        "FLUSHDB",
+    ]);
+    let path = dir.path().join("appendonly.aof");
+    fs::write(&path, [&base[..], &log].concat()).expect("written");
+    let (is_done, report) = import(&path, &stage.target(), &["--ignore-unsupported"]);
+    assert!(
+        !is_done && report["refused"]["long"].is_string(),
+        "{report}"
+    );
+    assert_eq!(
+        report["unsupported"],
+        json!({ "\"made by JSON.SET\"": ["document"] })
+    );
+    assert_eq!(report["ended"], 1);
+    let keys: Vec<Vec<u8>> = everything(stage.router.port).into_keys().collect();
+    assert_eq!(
+        keys,
+        ["base in 0", "hash in 0", "saved in 0", "swapped in 2"].map(str::as_bytes)
+    );
+    assert_eq!(ask::<String>(router, "GET saved"), "2");
+    assert_eq!(ask::<Vec<String>>(router, "HGETALL base"), ["b", "2"]);
+    assert_eq!(
+        ask::<Vec<String>>(router, "HGETALL hash"),
+        ["b", "2", "c", "4"]
+    );
+}
+
+#[test]
+fn a_bad_file_is_explained_and_changes_nothing() {
+    let _turn = my_turn();
+    let Some(stage) = Stage::new(&[]) else { return };
+    let dir = TempDir::new();
+    let good = fs::read(Path::new(FILES).join("redis-7.2.rdb")).expect("a file");
+    let cases: [(&str, &[u8], &str); 10] = [
+        ("a.rdb", b"", "is empty"),
+        ("a.rdb", &good[..good.len() - 20], "is truncated"),
+        (
+            "a.rdb",
+            &[&good[..good.len() - 8], b"checksum"].concat(),
+            "checksum does not match",
+        ),
+        ("a.rdb", b"\x1f\x8b\x08", "compressed with gzip"),
+        ("a.rdb", b"key,value\n", "no RDB or AOF file"),
+        ("a.rdb", b"REDIS0099\xff", "version 99"),
+        (
+            "a.aof",
+            &commands(&["SET a 1", "MULTI", "SET b 1"]),
+            "redis-check-aof --fix",
+        ),
+        (
+            "a.aof",
+            &commands(&["SET a 1", "EVAL script 0"]),
+            "cannot replay a command EVAL",
+        ),
+        (
+            "a.manifest",
+            b"file \"not here\" seq 1 type b\n",
+            "/not here: ",
+        ),
+        (
+            "a.manifest",
+            b"file ../a.rdb seq 1 type b\n",
+            "manifest is malformed",
+        ),
+    ];
+    for (name, bytes, wanted) in cases {
+        let path = dir.path().join(name);
+        fs::write(&path, bytes).expect("written");
+        let said = refused(&[
+            "ctl",
+            "import",
+            "--from",
+            text(&path),
+            "--to",
+            &stage.target(),
+        ]);
+        assert!(said.contains(wanted), "{said}");
+    }
+    assert!(everything(stage.router.port).is_empty());
+}

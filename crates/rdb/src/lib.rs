@@ -1,0 +1,33 @@
+//! The files of Redis and Valkey: RDB is read and written, AOF is read.
+//!
+//! No value is held whole. It passes as a row of [`Part`]s, which are the same for all its encodings.
+//!
+//! - [`Reader`] walks over the keys of an RDB file, and [`Writer`] makes one.
+//! - [`read_value`] and [`ValueWriter`] are the codec of one value. They need no file around it:
+//!   [`open_payload`] finds the value in a payload of DUMP.
+//! - [`aof`] reads manifests and commands.
+//!
+//! The crate opens no file and reads no clock. The caller hands in the bytes, and judges the deadlines. The
+//! reader does not look for members or keys that occur twice, since that takes memory for all of them.
+
+pub mod aof;
+mod code;
+mod error;
+mod input;
+pub mod limits;
+mod output;
+mod packed;
+mod part;
+mod reader;
+mod stream;
+mod value;
+mod value_writer;
+mod writer;
+
+pub use error::Error;
+pub use output::Output;
+pub use part::{Counters, Id, Kind, Part};
+pub use reader::{Item, Key, Reader, is_rdb, open_payload};
+pub use value::{Encoding, read_value};
+pub use value_writer::ValueWriter;
+pub use writer::Writer;

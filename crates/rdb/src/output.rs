@@ -1,0 +1,102 @@
+//! Writes numbers and strings, and fills in counts afterwards.
+//!
+//! The format puts a count before its elements. A collection that is read in parts while clients change it
+//! has no count until its last part, so the writer leaves room and comes back.
+
+use std::io::{self, Seek, SeekFrom, Write};
+
+use crate::code::{NUMBER_32, NUMBER_64};
+
+/// So much is gathered before it is written.
+const HELD_BYTES: usize = 256 << 10;
+
+/// A file, or a cursor in memory, that is written from its beginning.
+pub struct Output<W> {
+    to: W,
+    /// The place of `held`.
+    written: u64,
+    held: Vec<u8>,
+}
+
+impl<W: Write + Seek> Output<W> {
+    /// Nothing is written yet.
+    pub fn new(to: W) -> Self {
+        Self {
+            to,
+            written: 0,
+            held: Vec::new(),
+        }
+    }
+
+    pub(crate) fn offset(&self) -> u64 {
+        self.written + self.held.len() as u64
+    }
+
+    pub(crate) fn bytes(&mut self, bytes: &[u8]) {
+        self.held.extend_from_slice(bytes);
+    }
+
+    pub(crate) fn number(&mut self, number: u64) {
+        let bytes = number.to_be_bytes();
+        let (first, from) = match number {
+            0..0x40 => (bytes[7], 8),
+            0x40..0x4000 => (0x40 | bytes[6], 7),
+            0x4000..0x1_0000_0000 => (NUMBER_32, 4),
+            _ => (NUMBER_64, 0),
+        };
+        self.held.push(first);
+        self.bytes(&bytes[from..]);
+    }
+
+    pub(crate) fn string(&mut self, text: &[u8]) {
+        self.number(text.len() as u64);
+        self.bytes(text);
+    }
+
+    /// Leaves room for a count, and gives its place.
+    pub(crate) fn room(&mut self) -> u64 {
+        self.bytes(&[NUMBER_32, 0, 0, 0, 0]);
+        self.offset() - 4
+    }
+
+    pub(crate) fn fill(&mut self, room: u64, count: u64) -> io::Result<()> {
+        let count = u32::try_from(count)
+            .map_err(io::Error::other)?
+            .to_be_bytes();
+        if let Some(at) = room.checked_sub(self.written) {
+            self.held[at as usize..][..4].copy_from_slice(&count);
+            return Ok(());
+        }
+        self.to.seek(SeekFrom::Start(room))?;
+        self.to.write_all(&count)
+    }
+
+    /// What comes next is written over everything from this place on.
+    pub(crate) fn go_back(&mut self, offset: u64) {
+        self.written = self.written.min(offset);
+        self.held.truncate((offset - self.written) as usize);
+    }
+
+    pub(crate) fn maybe_flush(&mut self) -> io::Result<()> {
+        match self.held.len() < HELD_BYTES {
+            true => Ok(()),
+            false => self.flush(),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.to.seek(SeekFrom::Start(self.written))?;
+        self.to.write_all(&self.held)?;
+        self.written = self.offset();
+        self.held.clear();
+        Ok(())
+    }
+
+    /// Writes what is still held.
+    ///
+    /// # Errors
+    /// If that fails.
+    pub fn finish(mut self) -> io::Result<W> {
+        self.flush().map(|()| self.to)
+    }
+}

@@ -1,0 +1,189 @@
+//! Reads what stands around values.
+//!
+//! ```text
+//! file     "REDIS0012" or "VALKEY080", (code, what it announces)..., 0xff, CRC64 or zero
+//! payload  code, value, version 2, CRC64
+//! ```
+
+use std::io::BufRead;
+
+use crate::code::{self, CHECKSUM};
+use crate::input::Input;
+use crate::value::{skip_module, skip_tagged};
+use crate::{Encoding, Error, Part};
+
+const HEADER_BYTES: usize = 9;
+/// The first version with a checksum.
+const VERSION_CHECKED: u16 = 5;
+const WRONG_CHECKSUM: &str = "the checksum does not match";
+
+/// What a file holds.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Item {
+    /// A key. [`Reader::value`] reads its value.
+    Key(Key),
+    /// The source of a library of functions.
+    Functions(Vec<u8>),
+    /// A module keeps data outside its keys, under the name of this type.
+    ModuleData(String),
+}
+
+/// A key, and what stands before its value.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Key {
+    /// The number of its database.
+    pub database: u64,
+    /// `None` beyond the [limits](crate::limits).
+    pub name: Option<Vec<u8>>,
+    /// Its deadline, in milliseconds since 1970.
+    pub end: Option<i64>,
+    /// Modules keep notes on it, which were passed over.
+    pub has_notes: bool,
+    /// How its value is encoded.
+    pub encoding: Encoding,
+}
+
+/// Reads an RDB file from its first byte to its checksum, and nothing behind that.
+pub struct Reader<R> {
+    input: Input<R>,
+    version: u16,
+    database: u64,
+    /// The value of the last key, until it is read.
+    unread: Option<Encoding>,
+}
+
+/// Whether a file that begins with these bytes claims to be an RDB file.
+#[must_use]
+pub fn is_rdb(beginning: &[u8]) -> bool {
+    digits_of(beginning).is_some()
+}
+
+fn digits_of(header: &[u8]) -> Option<&[u8]> {
+    header
+        .strip_prefix(b"REDIS")
+        .or(header.strip_prefix(b"VALKEY"))
+}
+
+fn known(version: u16) -> Result<u16, Error> {
+    match version {
+        1..=code::VERSION_REDIS_MAX | code::VERSION_VALKEY => Ok(version),
+        _ => Err(Error::Version(version)),
+    }
+}
+
+impl<R: BufRead> Reader<R> {
+    /// Reads the header.
+    ///
+    /// # Errors
+    /// If this is no RDB file of a known version.
+    pub fn new(from: R) -> Result<Self, Error> {
+        let (mut input, mut header) = (Input::new(from), Vec::new());
+        while header.len() < HEADER_BYTES && (is_rdb(&header) || !input.is_at_end()?) {
+            header.push(input.byte()?);
+        }
+        let version =
+            digits_of(&header).and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
+        let version = known(version.ok_or(Error::of_beginning(&header))?)?;
+        Ok(Self {
+            input,
+            version,
+            database: 0,
+            unread: None,
+        })
+    }
+
+    /// How many bytes were read. Directly after a key, its value begins there.
+    pub fn offset(&self) -> u64 {
+        self.input.offset
+    }
+
+    /// The next item; `None` at the end, if the checksum is right. A value that was not read is checked.
+    ///
+    /// # Errors
+    /// If the file is damaged.
+    pub fn item(&mut self) -> Result<Option<Item>, Error> {
+        self.value(|_| Ok::<(), Error>(()))?;
+        let (input, mut end, mut has_notes) = (&mut self.input, None, false);
+        loop {
+            match input.byte()? {
+                code::LAST => return self.check().map(|()| None),
+                code::DATABASE => self.database = input.number()?,
+                code::END_SECONDS => {
+                    end = Some(i64::from(u32::from_le_bytes(input.array()?)) * 1000)
+                }
+                code::END_MS => end = Some(input.time()?),
+                code::SIZES => input.skip_numbers(2)?,
+                code::SLOT_SIZES => input.skip_numbers(3)?,
+                code::PROPERTY => drop((input.string()?, input.string()?)),
+                code::FREQUENCY => input.skip(1)?,
+                code::IDLE => input.skip_numbers(1)?,
+                code::MODULE_DATA => return Ok(Some(Item::ModuleData(skip_module(input)?))),
+                code::FUNCTIONS => {
+                    return Ok(Some(Item::Functions(input.string()?.unwrap_or_default())));
+                }
+                code::NOTES if self.version == code::VERSION_VALKEY => {
+                    return Err(Error::SlotsMoving);
+                }
+                code::NOTES => {
+                    has_notes = true;
+                    for _ in 0..input.number()? {
+                        input.skip(4)?;
+                        skip_tagged(input)?;
+                    }
+                }
+                code => {
+                    self.unread = Encoding::of(code, self.version);
+                    return Ok(Some(Item::Key(Key {
+                        encoding: self.unread.ok_or(Error::UnknownType(input.offset, code))?,
+                        database: self.database,
+                        name: input.string()?,
+                        end,
+                        has_notes,
+                    })));
+                }
+            }
+        }
+    }
+
+    /// Hands the parts of the last key's value to `visit`.
+    ///
+    /// # Errors
+    /// If the value is damaged, or `visit` fails.
+    pub fn value<E: From<Error>>(
+        &mut self,
+        mut visit: impl FnMut(Part<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let unread = self.unread.take();
+        unread.map_or(Ok(()), |encoding| {
+            encoding.read(&mut self.input, &mut visit)
+        })
+    }
+
+    fn check(&mut self) -> Result<(), Error> {
+        // A server with `rdbchecksum no` writes zero.
+        let right = [0, self.input.checksum()];
+        match self.version < VERSION_CHECKED
+            || right.contains(&u64::from_le_bytes(self.input.array()?))
+        {
+            true => Ok(()),
+            false => Err(self.input.damaged(WRONG_CHECKSUM)),
+        }
+    }
+}
+
+/// The value in a payload of DUMP, for [`read_value`](crate::read_value).
+///
+/// # Errors
+/// If the payload is damaged, or its version or type is not known.
+pub fn open_payload(payload: &[u8]) -> Result<(Encoding, &[u8]), Error> {
+    let len = payload.len() as u64;
+    let Some((checked @ [code, value @ .., low, high], checksum)) = payload.split_last_chunk()
+    else {
+        return Err(Error::Truncated(len));
+    };
+    if CHECKSUM.checksum(checked) != u64::from_le_bytes(*checksum) {
+        return Err(Error::Damaged(len, WRONG_CHECKSUM));
+    }
+    let encoding = Encoding::of(*code, known(u16::from_le_bytes([*low, *high]))?);
+    Ok((encoding.ok_or(Error::UnknownType(1, *code))?, value))
+}

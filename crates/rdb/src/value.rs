@@ -1,0 +1,284 @@
+//! Reads one value in any of its encodings.
+
+use std::io::BufRead;
+
+use crate::input::Input;
+use crate::packed::{Packed, Packing};
+use crate::part::Visit;
+use crate::{Error, Kind, Part, code, stream};
+
+/// How a value is encoded.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Encoding {
+    kind: Option<Kind>,
+    layout: Layout,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Layout {
+    String,
+    /// A count, and so many of these.
+    Row(Element),
+    Packed(Packing),
+    /// A listpack of fields, values and deadlines, perhaps behind the earliest of those.
+    PackedEnds {
+        has_earliest: bool,
+    },
+    /// With this code. Each adds to the one before.
+    Stream(u8),
+    Module,
+    Array,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Element {
+    Text,
+    Ziplist,
+    ListpackOrText,
+    Scored { is_binary: bool },
+    Field(Ends),
+}
+
+/// Where the deadline of a field stands.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Ends {
+    Nowhere,
+    /// Before it; 0 for none.
+    Before,
+    /// The same, but 1 stands for the earliest one, which comes before the count.
+    FromEarliest,
+    /// Behind its value; -1 for none.
+    Behind,
+}
+
+impl Encoding {
+    /// What a code means in a version of the format.
+    pub(crate) fn of(code: u8, version: u16) -> Option<Self> {
+        let is_valkey = version == code::VERSION_VALKEY;
+        let fields = |ends| (Kind::Hash, Layout::Row(Element::Field(ends)));
+        let scored = |is_binary| (Kind::SortedSet, Layout::Row(Element::Scored { is_binary }));
+        let packed_ends = |has_earliest| (Kind::Hash, Layout::PackedEnds { has_earliest });
+        let foreign = |layout| Some(Self { kind: None, layout });
+        let (kind, layout) = match code {
+            code::HASH_ENDS if is_valkey => fields(Ends::Behind),
+            code::HASH_ENDS.. if is_valkey => return None,
+            code::STRING => (Kind::String, Layout::String),
+            code::LIST => (Kind::List, Layout::Row(Element::Text)),
+            code::LIST_ZIPLIST => (Kind::List, Layout::Packed(Packing::Ziplist)),
+            code::LIST_ZIPLISTS => (Kind::List, Layout::Row(Element::Ziplist)),
+            code::LIST_LISTPACKS => (Kind::List, Layout::Row(Element::ListpackOrText)),
+            code::SET => (Kind::Set, Layout::Row(Element::Text)),
+            code::SET_INTSET => (Kind::Set, Layout::Packed(Packing::Intset)),
+            code::SET_LISTPACK => (Kind::Set, Layout::Packed(Packing::Listpack)),
+            code::SORTED_TEXT => scored(false),
+            code::SORTED => scored(true),
+            code::SORTED_ZIPLIST => (Kind::SortedSet, Layout::Packed(Packing::Ziplist)),
+            code::SORTED_LISTPACK => (Kind::SortedSet, Layout::Packed(Packing::Listpack)),
+            code::HASH => fields(Ends::Nowhere),
+            code::HASH_ENDS => fields(Ends::Before),
+            code::HASH_EARLIEST => fields(Ends::FromEarliest),
+            code::HASH_ZIPMAP => (Kind::Hash, Layout::Packed(Packing::Zipmap)),
+            code::HASH_ZIPLIST => (Kind::Hash, Layout::Packed(Packing::Ziplist)),
+            code::HASH_LISTPACK => (Kind::Hash, Layout::Packed(Packing::Listpack)),
+            code::HASH_LISTPACK_ENDS => packed_ends(false),
+            code::HASH_LISTPACK_EARLIEST => packed_ends(true),
+            code::STREAM
+            | code::STREAM_COUNTED
+            | code::STREAM_ACTIVE
+            | code::STREAM_PRODUCERS
+            | code::STREAM_RELEASED => (Kind::Stream, Layout::Stream(code)),
+            code::MODULE => return foreign(Layout::Module),
+            code::ARRAY => return foreign(Layout::Array),
+            _ => return None,
+        };
+        Some(Self {
+            kind: Some(kind),
+            layout,
+        })
+    }
+
+    /// The type of the value; `None` if its only part is [`Part::Foreign`].
+    #[must_use]
+    pub fn kind(self) -> Option<Kind> {
+        self.kind
+    }
+
+    pub(crate) fn read<E: From<Error>>(
+        self,
+        input: &mut Input<impl BufRead>,
+        visit: Visit<'_, E>,
+    ) -> Result<(), E> {
+        match self.layout {
+            Layout::String => text(input, visit),
+            Layout::Row(element) => self.row(input, element, visit),
+            Layout::Packed(packing) => self.packed(input, packing, visit),
+            Layout::PackedEnds { has_earliest } => {
+                if has_earliest {
+                    input.time()?;
+                }
+                self.packed(input, Packing::Listpack, visit)
+            }
+            Layout::Stream(code) => stream::read(input, code, visit),
+            Layout::Module => visit(Part::Foreign(&skip_module(input)?)),
+            Layout::Array => {
+                skip_array(input)?;
+                visit(Part::Foreign("array"))
+            }
+        }
+    }
+
+    fn row<E: From<Error>>(
+        self,
+        input: &mut Input<impl BufRead>,
+        element: Element,
+        visit: Visit<'_, E>,
+    ) -> Result<(), E> {
+        let zero_ms = match element {
+            Element::Field(Ends::FromEarliest) => input.time()?.saturating_sub(1),
+            _ => 0,
+        };
+        for _ in 0..input.number()? {
+            match element {
+                Element::Text => text(input, visit)?,
+                Element::Ziplist => self.packed(input, Packing::Ziplist, visit)?,
+                Element::ListpackOrText => match input.number()? {
+                    1 => text(input, visit)?,
+                    2 => self.packed(input, Packing::Listpack, visit)?,
+                    _ => return Err(input.damaged("a list is malformed").into()),
+                },
+                Element::Scored { is_binary } => {
+                    let (member, score) = (input.string()?, score(input, is_binary)?);
+                    visit(
+                        member
+                            .as_ref()
+                            .map_or(Part::TooLarge, |member| Part::Scored(member, score)),
+                    )?;
+                }
+                Element::Field(ends) => {
+                    let before = match ends {
+                        Ends::Before | Ends::FromEarliest => input.number()?,
+                        Ends::Nowhere | Ends::Behind => 0,
+                    };
+                    let pair = input.string()?.zip(input.string()?);
+                    let end = match ends {
+                        Ends::Behind => Some(input.time()?).filter(|end| *end != -1),
+                        _ => (before != 0).then(|| zero_ms.saturating_add_unsigned(before)),
+                    };
+                    visit(pair.as_ref().map_or(Part::TooLarge, |(field, value)| {
+                        Part::Field(field, value, end)
+                    }))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn packed<E: From<Error>>(
+        self,
+        input: &mut Input<impl BufRead>,
+        packing: Packing,
+        visit: Visit<'_, E>,
+    ) -> Result<(), E> {
+        let Some(bytes) = input.string()? else {
+            return visit(Part::TooLarge);
+        };
+        let mut packed = Packed::new(packing, &bytes, input.offset)?;
+        while packed.has_more()? {
+            let name = packed.text()?;
+            match self.kind {
+                Some(Kind::Hash) => {
+                    let value = packed.text()?;
+                    let end = match self.layout {
+                        Layout::PackedEnds { .. } => {
+                            Some(packed.integer()?).filter(|end| *end != 0)
+                        }
+                        _ => None,
+                    };
+                    visit(Part::Field(&name, &value, end))?;
+                }
+                Some(Kind::SortedSet) => {
+                    let score = score_of(&packed.text()?).ok_or(packed.malformed())?;
+                    visit(Part::Scored(&name, score))?;
+                }
+                _ => visit(Part::Text(&name))?,
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Reads the value at the beginning of `from`, and hands its parts to `visit`.
+///
+/// # Errors
+/// If the value is damaged, or `visit` fails.
+pub fn read_value<E: From<Error>>(
+    from: impl BufRead,
+    encoding: Encoding,
+    mut visit: impl FnMut(Part<'_>) -> Result<(), E>,
+) -> Result<(), E> {
+    encoding.read(&mut Input::new(from), &mut visit)
+}
+
+fn text<E: From<Error>>(input: &mut Input<impl BufRead>, visit: Visit<'_, E>) -> Result<(), E> {
+    visit(
+        input
+            .string()?
+            .as_deref()
+            .map_or(Part::TooLarge, Part::Text),
+    )
+}
+
+fn score(input: &mut Input<impl BufRead>, is_binary: bool) -> Result<f64, Error> {
+    let score = match is_binary {
+        true => Some(f64::from_le_bytes(input.array()?)).filter(|score| !score.is_nan()),
+        false => match input.byte()? {
+            253 => None,
+            254 => Some(f64::INFINITY),
+            255 => Some(f64::NEG_INFINITY),
+            len => input.bytes(len.into())?.as_deref().and_then(score_of),
+        },
+    };
+    score.ok_or(input.damaged("a score is no number"))
+}
+
+fn score_of(text: &[u8]) -> Option<f64> {
+    let score: f64 = std::str::from_utf8(text).ok()?.parse().ok()?;
+    (!score.is_nan()).then_some(score)
+}
+
+/// Passes over what a module wrote, and gives the name of its type: nine letters of six bits.
+pub(crate) fn skip_module(input: &mut Input<impl BufRead>) -> Result<String, Error> {
+    const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+    let id = input.number()?;
+    skip_tagged(input)?;
+    let letter = |at| char::from(LETTERS[(id >> (58 - 6 * at)) as usize & 0x3f]);
+    Ok((0..9_u32).map(letter).collect())
+}
+
+/// Passes over numbers and strings, each behind a tag.
+pub(crate) fn skip_tagged(input: &mut Input<impl BufRead>) -> Result<(), Error> {
+    loop {
+        match input.number()? {
+            0 => return Ok(()),
+            1 | 2 => input.skip_numbers(1)?,
+            3 => input.skip(4)?,
+            4 => input.skip(8)?,
+            5 => drop(input.string()?),
+            _ => return Err(input.damaged("the data of a module is malformed")),
+        }
+    }
+}
+
+fn skip_array(input: &mut Input<impl BufRead>) -> Result<(), Error> {
+    let (count, has_cursor) = (input.number()?, input.number()? != 0);
+    input.skip_numbers(has_cursor.into())?;
+    for _ in 0..count {
+        let (_index, tag) = (input.number()?, input.number()?);
+        match tag {
+            0 | 3 => drop(input.string()?),
+            1 | 2 => input.skip(8)?,
+            _ => return Err(input.damaged("an array is malformed")),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,215 @@
+//! Writes one value as version 10 has it, in the plainest encoding: Redis packs what it loads by itself.
+
+use std::collections::BTreeMap;
+use std::io::{self, Seek, Write};
+
+use crate::packed::Listpack;
+use crate::{Counters, Id, Kind, Output, Part, code};
+
+/// A node of a stream is closed at the sizes that Redis has by default.
+const NODE_ENTRIES: i64 = 100;
+const NODE_BYTES: usize = 4096;
+
+/// Takes the parts of a value in the order that its [`Kind`] names.
+pub struct ValueWriter<'a, W> {
+    out: &'a mut Output<W>,
+    /// The place of the count of elements, nodes or groups; a string has none.
+    room: Option<u64>,
+    count: u64,
+    /// Of a stream: its first id, its length, and what is not written yet.
+    first: Option<Id>,
+    entries: u64,
+    node: Option<Node>,
+    group: Option<Group>,
+}
+
+struct Node {
+    base: Id,
+    fields: Vec<Vec<u8>>,
+    count: i64,
+    entries: Listpack,
+}
+
+#[derive(Default)]
+struct Group {
+    /// When each entry was delivered, and how often.
+    pending: BTreeMap<Id, (i64, u64)>,
+    /// When each consumer was seen, and its entries.
+    consumers: BTreeMap<Vec<u8>, (i64, Vec<Id>)>,
+}
+
+impl<'a, W: Write + Seek> ValueWriter<'a, W> {
+    /// Writes the code of the encoding, and the key: a file has one, a payload has none.
+    pub fn new(out: &'a mut Output<W>, kind: Kind, key: Option<&[u8]>) -> Self {
+        out.bytes(&[match kind {
+            Kind::String => code::STRING,
+            Kind::List => code::LIST,
+            Kind::Set => code::SET,
+            Kind::Hash => code::HASH,
+            Kind::SortedSet => code::SORTED,
+            Kind::Stream => code::STREAM_COUNTED,
+        }]);
+        if let Some(key) = key {
+            out.string(key);
+        }
+        Self {
+            room: (kind != Kind::String).then(|| out.room()),
+            out,
+            count: 0,
+            first: None,
+            entries: 0,
+            node: None,
+            group: None,
+        }
+    }
+
+    /// Adds a part.
+    ///
+    /// # Errors
+    /// If writing fails, or version 10 cannot hold the part.
+    pub fn put(&mut self, part: Part<'_>) -> io::Result<()> {
+        match (part, &mut self.group) {
+            (Part::Text(text), _) => self.counted(text),
+            (Part::Field(field, value, None), _) => {
+                self.counted(field);
+                self.out.string(value);
+            }
+            (Part::Scored(member, score), _) => {
+                self.counted(member);
+                self.out.bytes(&score.to_le_bytes());
+            }
+            (Part::Entry(id, words), _) => self.entry(id, words),
+            (Part::Counters(counters), _) => self.counters(counters)?,
+            (Part::Group(name, last, read), _) => {
+                self.close_group();
+                self.counted(name);
+                self.id(last);
+                self.out.number(read.unwrap_or(u64::MAX));
+                self.group = Some(Group::default());
+            }
+            (Part::Consumer(name, seen_ms), Some(group)) => {
+                group.consumers.entry(name.to_vec()).or_default().0 = seen_ms;
+            }
+            (
+                Part::Pending {
+                    id,
+                    consumer,
+                    delivered_ms,
+                    times,
+                },
+                Some(group),
+            ) => {
+                group.pending.insert(id, (delivered_ms, times));
+                let consumer = group.consumers.entry(consumer.to_vec());
+                consumer.or_insert((delivered_ms, Vec::new())).1.push(id);
+            }
+            _ => return Err(io::Error::other("RDB version 10 cannot hold this value")),
+        }
+        self.out.maybe_flush()
+    }
+
+    /// Ends the value.
+    ///
+    /// # Errors
+    /// If writing fails.
+    pub fn finish(mut self) -> io::Result<()> {
+        self.close_group();
+        self.close_count()
+    }
+
+    /// Begins an element, a node or a group.
+    fn counted(&mut self, name: &[u8]) {
+        self.count += 1;
+        self.out.string(name);
+    }
+
+    fn close_count(&mut self) -> io::Result<()> {
+        let count = std::mem::take(&mut self.count);
+        self.room.map_or(Ok(()), |room| self.out.fill(room, count))
+    }
+
+    fn id(&mut self, id: Id) {
+        self.out.number(id.0);
+        self.out.number(id.1);
+    }
+
+    fn entry(&mut self, id: Id, words: &[&[u8]]) {
+        self.first.get_or_insert(id);
+        self.entries += 1;
+        let fields = words.iter().copied().step_by(2);
+        let node = self.node.get_or_insert_with(|| Node {
+            base: id,
+            fields: fields.clone().map(<[u8]>::to_vec).collect(),
+            count: 0,
+            entries: Listpack::default(),
+        });
+        let (has_same_fields, pairs) = (fields.eq(&node.fields), words.len() as i64 / 2);
+        let out = &mut node.entries;
+        out.integer(if has_same_fields {
+            code::SAME_FIELDS
+        } else {
+            0
+        });
+        out.integer(id.0.wrapping_sub(node.base.0) as i64);
+        out.integer(id.1.wrapping_sub(node.base.1) as i64);
+        if has_same_fields {
+            words.chunks_exact(2).for_each(|pair| out.text(pair[1]));
+            out.integer(pairs + 3);
+        } else {
+            out.integer(pairs);
+            words.iter().for_each(|word| out.text(word));
+            out.integer(2 * pairs + 4);
+        }
+        node.count += 1;
+        if node.count == NODE_ENTRIES || out.bytes.len() >= NODE_BYTES {
+            self.close_node();
+        }
+    }
+
+    fn close_node(&mut self) {
+        let Some(node) = self.node.take() else { return };
+        let mut head = Listpack::default();
+        for integer in [node.count, 0, node.fields.len() as i64] {
+            head.integer(integer);
+        }
+        node.fields.iter().for_each(|field| head.text(field));
+        head.integer(0);
+        self.counted(&node.base.to_bytes());
+        self.out.string(&head.joined(&node.entries));
+    }
+
+    fn counters(&mut self, counters: Counters) -> io::Result<()> {
+        self.close_node();
+        self.close_count()?;
+        self.out.number(self.entries);
+        for id in [
+            counters.last,
+            self.first.unwrap_or_default(),
+            counters.deleted,
+        ] {
+            self.id(id);
+        }
+        self.out.number(counters.added.max(self.entries));
+        self.room = Some(self.out.room());
+        Ok(())
+    }
+
+    fn close_group(&mut self) {
+        let Some(group) = self.group.take() else {
+            return;
+        };
+        self.out.number(group.pending.len() as u64);
+        for (id, (delivered_ms, times)) in group.pending {
+            self.out.bytes(&id.to_bytes());
+            self.out.bytes(&delivered_ms.to_le_bytes());
+            self.out.number(times);
+        }
+        self.out.number(group.consumers.len() as u64);
+        for (name, (seen_ms, ids)) in group.consumers {
+            self.out.string(&name);
+            self.out.bytes(&seen_ms.to_le_bytes());
+            self.out.number(ids.len() as u64);
+            ids.iter().for_each(|id| self.out.bytes(&id.to_bytes()));
+        }
+    }
+}
