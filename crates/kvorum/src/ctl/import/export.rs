@@ -9,6 +9,7 @@ use std::time::Instant;
 use clap::Args;
 use kvorum_base::name::DATABASES;
 use serde::Serialize;
+use tokio::signal::unix::{SignalKind, signal};
 
 use super::dump::{Dump, temporary, unwritten};
 use super::report::{Named, Progress};
@@ -68,6 +69,9 @@ pub(in crate::ctl) fn run(cluster: &[String], options: &Options) -> Result<(), S
     let runtime = &super::runtime()?;
     let target = &mut runtime.block_on(Target::connect(&from, options.password.as_deref()))?;
     let (file, unfinished) = temporary(&path)?;
+    for kind in [SignalKind::interrupt(), SignalKind::terminate()] {
+        runtime.spawn(remove_at(kind, unfinished.clone()));
+    }
     let report = write(&mut Cluster { runtime, target }, &file, options).and_then(|report| {
         publish(&file, &unfinished, &path).map_err(unwritten(&path))?;
         Ok(report)
@@ -84,6 +88,16 @@ pub(in crate::ctl) fn run(cluster: &[String], options: &Options) -> Result<(), S
         .changed
         .print("keys were changed while they were read in parts");
     Ok(())
+}
+
+/// Ends the program at a signal, without leaving the unfinished file behind.
+async fn remove_at(kind: SignalKind, unfinished: PathBuf) {
+    if let Ok(mut signals) = signal(kind)
+        && signals.recv().await.is_some()
+    {
+        drop(fs::remove_file(unfinished));
+        std::process::exit(128 + kind.as_raw_value());
+    }
 }
 
 fn write(cluster: &mut Cluster<'_>, file: &File, options: &Options) -> Result<Report, String> {

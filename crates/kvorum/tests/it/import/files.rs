@@ -209,6 +209,12 @@ fn large_values_come_over_and_keys_that_are_there_are_respected() {
         stage.target(),
         everything(stage.redis_port),
     );
+    // As `redis-cli --rdb -` writes it.
+    fs::write(
+        &path,
+        [fs::read(&path).expect("a file"), vec![b'a'; 40]].concat(),
+    )
+    .expect("written");
     assert_eq!(import(&path, &to, &["--match", "l*"]).1["copied"], 1);
     ask::<()>(router, "LSET list 1000 other");
     let said = refused(&["ctl", "import", "--from", text(&path), "--to", &to]);

@@ -86,6 +86,11 @@ impl<'a> Contents<'a> {
         let base = (!is_commands).then_some(first);
         let checked = base.map(|base| check(base, report).map_err(|error| base.wrong(&error)));
         let (keys, offset) = checked.transpose()?.unwrap_or_default();
+        let offset = if first.ends_with_mark(offset) {
+            first.len
+        } else {
+            offset
+        };
         let log = Log::read(files, offset, report)?;
         let total = (pattern.is_none() && log.is_empty()).then_some(keys);
         let pattern = pattern.unwrap_or("*").as_bytes();

@@ -15,6 +15,9 @@ use kvorum_rdb::{Error, aof};
 /// A manifest has a short line for each of a few files.
 const MANIFEST_BYTES_MAX: u64 = 1 << 20;
 
+/// Hexadecimal digits with which a server ends a transfer. `redis-cli --rdb -` leaves them in the file.
+const MARK_BYTES: usize = 40;
+
 pub(super) struct Opened {
     pub(super) path: PathBuf,
     pub(super) file: File,
@@ -89,6 +92,14 @@ impl Opened {
             .read_to_end(&mut bytes)
             .map_err(unread(&self.path))?;
         Ok(bytes)
+    }
+
+    /// Whether nothing but the mark of a transfer follows this place.
+    pub(super) fn ends_with_mark(&self, offset: u64) -> bool {
+        let mut mark = [0; MARK_BYTES];
+        self.len - offset == MARK_BYTES as u64
+            && self.file.read_exact_at(&mut mark, offset).is_ok()
+            && mark.iter().all(u8::is_ascii_hexdigit)
     }
 
     pub(super) fn wrong(&self, error: &Error) -> String {
