@@ -83,7 +83,7 @@ impl<R: BufRead> Commands<R> {
         loop {
             match self.input.byte()? {
                 digit @ b'0'..=b'9' => {
-                    len = len.saturating_mul(10).saturating_add((digit - b'0').into())
+                    len = len.saturating_mul(10).saturating_add((digit - b'0').into());
                 }
                 b'\r' => return self.expect(*b"\n").map(|()| len),
                 _ => return Err(self.input.damaged(MALFORMED)),

@@ -26,6 +26,7 @@ mod writer;
 
 pub use error::Error;
 pub use output::Output;
+pub use packed::Dialect;
 pub use part::{Counters, Id, Kind, Part};
 pub use reader::{Item, Key, Reader, is_rdb, open_payload};
 pub use value::{Encoding, read_value};

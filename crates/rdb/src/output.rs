@@ -5,6 +5,7 @@
 
 use std::io::{self, Seek, SeekFrom, Write};
 
+use crate::Dialect;
 use crate::code::{NUMBER_32, NUMBER_64};
 
 /// So much is gathered before it is written.
@@ -13,6 +14,7 @@ const HELD_BYTES: usize = 256 << 10;
 /// A file, or a cursor in memory, that is written from its beginning.
 pub struct Output<W> {
     to: W,
+    pub(crate) dialect: Dialect,
     /// The place of `held`.
     written: u64,
     held: Vec<u8>,
@@ -20,9 +22,10 @@ pub struct Output<W> {
 
 impl<W: Write + Seek> Output<W> {
     /// Nothing is written yet.
-    pub fn new(to: W) -> Self {
+    pub fn new(to: W, dialect: Dialect) -> Self {
         Self {
             to,
+            dialect,
             written: 0,
             held: Vec::new(),
         }

@@ -122,7 +122,7 @@ impl<'a> Packed<'a> {
             0xf4 => self.signed(8)?,
             _ => return None,
         };
-        // A length whose bits are all set may have a zero before it: see `Listpack::close`.
+        // A length whose bits are all set may have a zero before it: see `Dialect`.
         let groups = (before - self.rest.len()).ilog2() as usize / 7 + 1;
         self.take(groups + usize::from(self.rest.first() == Some(&0)))?;
         Some(element)
@@ -183,14 +183,40 @@ impl<'a> Packed<'a> {
     }
 }
 
+/// How a listpack has a length whose groups of seven bits are all full. No version number tells the two apart,
+/// and each server reads only its own. The reader here takes both.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub enum Dialect {
+    /// With a zero before it.
+    #[default]
+    Padded,
+    /// Without: since Redis 8.8 and Valkey 9.1.
+    Tight,
+}
+
+impl Dialect {
+    /// Whether the dialects differ about this text.
+    pub(crate) fn matters_for(text: &[u8]) -> bool {
+        matches!(text.len() + 5, 0x3fff | 0x1f_ffff | 0xfff_ffff)
+    }
+}
+
 /// Elements of a listpack that is being made.
-#[derive(Default)]
 pub(crate) struct Listpack {
+    dialect: Dialect,
     pub(crate) bytes: Vec<u8>,
     count: usize,
 }
 
 impl Listpack {
+    pub(crate) fn new(dialect: Dialect) -> Self {
+        Self {
+            dialect,
+            bytes: Vec::new(),
+            count: 0,
+        }
+    }
+
     pub(crate) fn integer(&mut self, integer: i64) {
         match integer {
             0..0x80 => self.close(&[integer as u8], &[]),
@@ -213,8 +239,8 @@ impl Listpack {
         self.bytes.extend_from_slice(head);
         self.bytes.extend_from_slice(data);
         let len = head.len() + data.len();
-        // Redis takes a third group and more one number before it needs them.
-        let highest = if len < 0x80 { 0 } else { (len + 1).ilog2() / 7 };
+        let is_padded = self.dialect == Dialect::Padded && Dialect::matters_for(data);
+        let highest = len.ilog2() / 7 + u32::from(is_padded);
         self.bytes.push((len >> (7 * highest)) as u8);
         self.bytes.extend(
             (0..highest)

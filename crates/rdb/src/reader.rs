@@ -109,7 +109,7 @@ impl<R: BufRead> Reader<R> {
                 code::LAST => return self.check().map(|()| None),
                 code::DATABASE => self.database = input.number()?,
                 code::END_SECONDS => {
-                    end = Some(i64::from(u32::from_le_bytes(input.array()?)) * 1000)
+                    end = Some(i64::from(u32::from_le_bytes(input.array()?)) * 1000);
                 }
                 code::END_MS => end = Some(input.time()?),
                 code::SIZES => input.skip_numbers(2)?,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Seek, Write};
 
 use crate::packed::Listpack;
-use crate::{Counters, Id, Kind, Output, Part, code};
+use crate::{Counters, Dialect, Id, Kind, Output, Part, code};
 
 /// A node of a stream is closed at the sizes that Redis has by default.
 const NODE_ENTRIES: i64 = 100;
@@ -21,6 +21,7 @@ pub struct ValueWriter<'a, W> {
     entries: u64,
     node: Option<Node>,
     group: Option<Group>,
+    needs_dialect: bool,
 }
 
 struct Node {
@@ -60,6 +61,7 @@ impl<'a, W: Write + Seek> ValueWriter<'a, W> {
             entries: 0,
             node: None,
             group: None,
+            needs_dialect: false,
         }
     }
 
@@ -108,6 +110,11 @@ impl<'a, W: Write + Seek> ValueWriter<'a, W> {
         self.out.maybe_flush()
     }
 
+    /// Whether only servers of the chosen [`Dialect`] can read the value.
+    pub fn needs_dialect(&self) -> bool {
+        self.needs_dialect
+    }
+
     /// Ends the value.
     ///
     /// # Errors
@@ -136,12 +143,13 @@ impl<'a, W: Write + Seek> ValueWriter<'a, W> {
     fn entry(&mut self, id: Id, words: &[&[u8]]) {
         self.first.get_or_insert(id);
         self.entries += 1;
+        self.needs_dialect |= words.iter().any(|word| Dialect::matters_for(word));
         let fields = words.iter().copied().step_by(2);
         let node = self.node.get_or_insert_with(|| Node {
             base: id,
             fields: fields.clone().map(<[u8]>::to_vec).collect(),
             count: 0,
-            entries: Listpack::default(),
+            entries: Listpack::new(self.out.dialect),
         });
         let (has_same_fields, pairs) = (fields.eq(&node.fields), words.len() as i64 / 2);
         let out = &mut node.entries;
@@ -168,7 +176,7 @@ impl<'a, W: Write + Seek> ValueWriter<'a, W> {
 
     fn close_node(&mut self) {
         let Some(node) = self.node.take() else { return };
-        let mut head = Listpack::default();
+        let mut head = Listpack::new(self.out.dialect);
         for integer in [node.count, 0, node.fields.len() as i64] {
             head.integer(integer);
         }

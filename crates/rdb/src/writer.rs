@@ -3,7 +3,7 @@
 use std::io::{self, BufReader, Read, Seek, Write};
 
 use crate::input::Input;
-use crate::{Kind, Output, ValueWriter, code};
+use crate::{Dialect, Kind, Output, ValueWriter, code};
 
 /// Takes keys in any order. Redis refuses a file that has one of them twice.
 pub struct Writer<W> {
@@ -15,8 +15,8 @@ pub struct Writer<W> {
 
 impl<W: Read + Write + Seek> Writer<W> {
     /// Begins a file.
-    pub fn new(to: W) -> Self {
-        let mut out = Output::new(to);
+    pub fn new(to: W, dialect: Dialect) -> Self {
+        let mut out = Output::new(to, dialect);
         out.bytes(b"REDIS0010");
         Self {
             key_offset: out.offset(),

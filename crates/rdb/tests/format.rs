@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use kvorum_base::Prng;
 use kvorum_rdb::limits::MEMORY_BYTES_MAX;
-use kvorum_rdb::{Error, Item, Kind, Part, Reader, Writer, aof, open_payload};
+use kvorum_rdb::{Dialect, Error, Id, Item, Kind, Part, Reader, Writer, aof, open_payload};
 
 const SERVERS: [&str; 6] = [
     "redis-6.2",
@@ -152,7 +152,7 @@ fn what_is_written_is_read_again() {
     let (original, mut copy) = (file("redis-7.2.rdb"), Cursor::new(Vec::new()));
     let (mut reader, mut writer) = (
         Reader::new(&original[..]).expect("a header"),
-        Writer::new(&mut copy),
+        Writer::new(&mut copy, Dialect::Padded),
     );
     while let Some(item) = reader.item().expect("an item") {
         let Item::Key(key) = item else { continue };
@@ -179,6 +179,24 @@ fn what_is_written_is_read_again() {
         values(&copy.get_ref()[..len]).expect("read"),
         values(&original[..]).expect("read")
     );
+}
+
+#[test]
+fn each_dialect_has_its_own_length_behind_a_text() {
+    for (dialect, wanted) in [
+        (Dialect::Padded, b"x\0\xff\xff"),
+        (Dialect::Tight, b"xx\x7f\xff"),
+    ] {
+        let mut file = Cursor::new(Vec::new());
+        let mut writer = Writer::new(&mut file, dialect);
+        let mut value = writer.key(0, b"k", None, Kind::Stream);
+        value
+            .put(Part::Entry(Id(1, 0), &[b"f", &[b'x'; 16_378]]))
+            .expect("written");
+        assert!(value.needs_dialect());
+        writer.finish().expect("written");
+        assert!(file.get_ref().windows(4).any(|bytes| bytes == wanted));
+    }
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use kvorum_rdb::Writer;
+use kvorum_rdb::{Dialect, Writer};
 use kvorum_resp::answer::Elements;
 
 use super::kind::{Kind, words_of};
@@ -47,19 +47,27 @@ pub(super) struct Dump<'a> {
     pub(super) progress: Progress,
     /// Keys that were read in parts while clients changed them.
     pub(super) changed: Named,
+    /// Streams that only servers of the chosen dialect can read.
+    pub(super) unportable: Named,
     /// Keys that have to be read again.
     again: Words,
 }
 
 impl<'a> Dump<'a> {
-    pub(super) fn new(file: &'a File, path: &'a Path, progress: Progress) -> Self {
+    pub(super) fn new(
+        file: &'a File,
+        path: &'a Path,
+        dialect: Dialect,
+        progress: Progress,
+    ) -> Self {
         Self {
             file,
             path,
-            writer: Writer::new(file),
+            writer: Writer::new(file, dialect),
             database: 0,
             progress,
             changed: Named::default(),
+            unportable: Named::default(),
             again: Vec::new(),
         }
     }
@@ -119,7 +127,7 @@ impl<'a> Dump<'a> {
                 }
                 (Some(kind), _) => self.large(store, (key, kind.in_file()), bytes, time)?,
                 (None, b"stream") => {
-                    self.large(store, (key, kvorum_rdb::Kind::Stream), bytes, time)?
+                    self.large(store, (key, kvorum_rdb::Kind::Stream), bytes, time)?;
                 }
                 (None, b"none") => {}
                 (None, _) => {
@@ -180,10 +188,13 @@ impl<'a> Dump<'a> {
         });
         match has_changed {
             Ok(true) if kind == kvorum_rdb::Kind::List && time < LIST_TIMES_AGAIN => {
-                self.again.push(key.to_vec())
+                self.again.push(key.to_vec());
             }
             Err(error) => self.maybe_again(key, error)?,
             Ok(has_changed) => {
+                if value.needs_dialect() {
+                    self.unportable.add(name_in(self.database, key));
+                }
                 value.finish().map_err(unwritten(self.path))?;
                 if has_changed {
                     self.changed.add(name_in(self.database, key));

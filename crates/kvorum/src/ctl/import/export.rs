@@ -8,6 +8,7 @@ use std::time::Instant;
 
 use clap::Args;
 use kvorum_base::name::DATABASES;
+use kvorum_rdb::Dialect;
 use serde::Serialize;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -36,6 +37,9 @@ pub(in crate::ctl) struct Options {
     /// Write only keys that match this pattern, as in SCAN
     #[arg(long = "match", value_name = "PATTERN")]
     pattern: Option<String>,
+    /// The server that will load the file, such as redis-8.8 or valkey-9.1; matters only for some streams
+    #[arg(long = "for", value_name = "SERVER", default_value = "redis-7.0", value_parser = dialect_of)]
+    dialect: Dialect,
     /// Answer in JSON
     #[arg(long)]
     json: bool,
@@ -49,6 +53,8 @@ struct Report {
     seconds: f64,
     /// Keys that were read in parts while clients changed them.
     changed: Named,
+    /// Streams for which `--for` matters.
+    unportable: Named,
 }
 
 pub(in crate::ctl) fn run(cluster: &[String], options: &Options) -> Result<(), String> {
@@ -64,6 +70,9 @@ pub(in crate::ctl) fn run(cluster: &[String], options: &Options) -> Result<(), S
         || path.exists() && !path.is_file()
     {
         return Err("--to must name a regular file, such as dump.rdb".into());
+    }
+    if options.from.iter().any(|address| address.contains("://")) {
+        return Err("--from takes HOST:PORT of a router or a node, not a URL".into());
     }
     let from = super::addresses(cluster, &options.from, "--from")?;
     let runtime = &super::runtime()?;
@@ -87,7 +96,32 @@ pub(in crate::ctl) fn run(cluster: &[String], options: &Options) -> Result<(), S
     report
         .changed
         .print("keys were changed while they were read in parts");
+    report.unportable.print(match options.dialect {
+        Dialect::Padded => {
+            "streams need --for if Redis 8.8, Valkey 9.1 or a later server loads the file"
+        }
+        Dialect::Tight => "streams cannot be read by servers before Redis 8.8 and Valkey 9.1",
+    });
     Ok(())
+}
+
+fn dialect_of(server: &str) -> Result<Dialect, &'static str> {
+    const FORM: &str =
+        "name Redis or Valkey with a version from 7 on, such as redis-7.4 or valkey-9.1";
+    let (tight_since, version) = match server.split_once('-') {
+        Some(("redis", version)) => (vec![8, 8], version),
+        Some(("valkey", version)) => (vec![9, 1], version),
+        _ => return Err(FORM),
+    };
+    match version
+        .split('.')
+        .map(str::parse)
+        .collect::<Result<Vec<u32>, _>>()
+    {
+        Ok(version) if version >= tight_since => Ok(Dialect::Tight),
+        Ok(version) if version[0] >= 7 => Ok(Dialect::Padded),
+        _ => Err(FORM),
+    }
 }
 
 /// Ends the program at a signal, without leaving the unfinished file behind.
@@ -109,7 +143,12 @@ fn write(cluster: &mut Cluster<'_>, file: &File, options: &Options) -> Result<Re
     }
     let total = options.pattern.is_none().then(|| counts.iter().sum());
     let pattern = options.pattern.as_deref().unwrap_or("*");
-    let mut dump = Dump::new(file, &options.to, Progress::new("wrote", total));
+    let mut dump = Dump::new(
+        file,
+        &options.to,
+        options.dialect,
+        Progress::new("wrote", total),
+    );
     for database in (0..DATABASES).filter(|database| counts[usize::from(*database)] > 0) {
         cluster.target.select(database);
         dump.add(cluster, database.into(), pattern.as_bytes())
@@ -118,6 +157,7 @@ fn write(cluster: &mut Cluster<'_>, file: &File, options: &Options) -> Result<Re
     Ok(Report {
         keys: dump.progress.keys,
         changed: std::mem::take(&mut dump.changed),
+        unportable: std::mem::take(&mut dump.unportable),
         bytes: dump.finish()?,
         seconds: began.elapsed().as_secs_f64(),
     })
@@ -133,4 +173,18 @@ fn publish(file: &File, unfinished: &Path, path: &Path) -> std::io::Result<()> {
         .parent()
         .filter(|folder| !folder.as_os_str().is_empty());
     File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn versions_are_compared_as_numbers() {
+        assert_eq!(dialect_of("redis-8.6.2"), Ok(Dialect::Padded));
+        assert_eq!(dialect_of("redis-8.10"), Ok(Dialect::Tight));
+        assert_eq!(dialect_of("valkey-9"), Ok(Dialect::Padded));
+        assert_eq!(dialect_of("valkey-9.1"), Ok(Dialect::Tight));
+        assert!(dialect_of("redis-6.2").is_err());
+    }
 }

@@ -87,7 +87,7 @@ impl Outline {
                 self.count(&[consumer], (self.group, id, times));
             }
             Part::Pending { .. } | Part::TooLarge => {
-                self.loss = Some(Loss::Refused(TOO_LONG.into()))
+                self.loss = Some(Loss::Refused(TOO_LONG.into()));
             }
             Part::Producers => self.has_producers = true,
             Part::Foreign(name) => self.loss = Some(Loss::Type(name.into())),
@@ -104,7 +104,7 @@ impl Outline {
         let is_small = self.kind == Some(Kind::String) || self.bytes <= PART_BYTES;
         match &mut self.words {
             Some(held) if is_small && held.len() < WORDS_MAX => {
-                held.extend(words.iter().map(|word| word.to_vec()))
+                held.extend(words.iter().map(|word| word.to_vec()));
             }
             _ => self.words = None,
         }

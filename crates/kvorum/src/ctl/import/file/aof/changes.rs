@@ -132,11 +132,11 @@ impl Reading<'_> {
             [b"SWAPDB", one, other] => self.swaps.swap(number(one)?, number(other)?),
             [b"FLUSHALL", ..] => (self.take)(Change::Flush(None))?,
             [b"FLUSHDB", ..] => {
-                (self.take)(Change::Flush(Some(self.swaps.original(self.selected))))?
+                (self.take)(Change::Flush(Some(self.swaps.original(self.selected))))?;
             }
             [b"FUNCTION", verb, ..] if is(verb, &["DELETE", "FLUSH"]) => {}
             [b"FUNCTION", .., source] => {
-                (self.take)(Change::LeftOut(FUNCTIONS, library_of(source)))?
+                (self.take)(Change::LeftOut(FUNCTIONS, library_of(source)))?;
             }
             [name, ..] if name.starts_with(b"FT.") || name.starts_with(b"_FT.") => {
                 (self.take)(Change::LeftOut(MODULE_DATA, "search".into()))?;

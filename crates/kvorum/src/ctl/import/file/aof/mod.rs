@@ -13,6 +13,8 @@ mod replay;
 
 use std::collections::BTreeSet;
 
+use kvorum_rdb::Dialect;
+
 use self::changes::{Change, Swaps};
 use self::replay::Replay;
 use super::open::Opened;
@@ -154,7 +156,12 @@ impl<'a> Log<'a> {
     ) -> Result<Opened, String> {
         let (file, path) = temporary(&std::env::temp_dir().join("kvorum-import"))?;
         std::fs::remove_file(&path).map_err(unwritten(&path))?;
-        let mut dump = Dump::new(&file, &path, Progress::new("prepared", None));
+        let mut dump = Dump::new(
+            &file,
+            &path,
+            Dialect::default(),
+            Progress::new("prepared", None),
+        );
         for round in 0..rounds {
             let is_due = |key: &[u8]| self.round_of(key, rounds) == Some(round);
             let mut replay = Replay::new();
