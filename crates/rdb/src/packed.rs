@@ -183,7 +183,7 @@ impl<'a> Packed<'a> {
     }
 }
 
-/// How a listpack has a length whose groups of seven bits are all full. No version number tells the two apart,
+/// How a listpack has a length whose groups of seven bits are all full. No version number tells them apart,
 /// and each server reads only its own. The reader here takes both.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub enum Dialect {

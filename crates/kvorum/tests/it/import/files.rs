@@ -258,7 +258,8 @@ fn a_replay_knows_what_has_ended_and_names_what_it_cannot_do() {
     let Some(stage) = Stage::new(&[]) else { return };
     let (dir, router) = (TempDir::new(), &mut connect(stage.router.port));
     // A hash whose field `a` ended in 1970, and two strings in database 1 and 2.
-    let base = b"VALKEY080\x16\x04base\x02\x01a\x011\x01\0\0\0\0\0\0\0\x01b\x012\xff\xff\xff\xff\xff\xff\xff\xff\
+    let base = b"VALKEY080\x16\x04base\x02\x01a\x011\x01\0\0\0\0\0\0\0\
+                 \x01b\x012\xff\xff\xff\xff\xff\xff\xff\xff\
                  \xfe\x01\0\x07swapped\x011\xfe\x02\0\x07flushed\x011\xff\0\0\0\0\0\0\0\0";
     let log = commands(&[
         "SET ended 1 PXAT 1000",
