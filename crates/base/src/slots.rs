@@ -85,6 +85,16 @@ impl SlotSet {
         pairs.any(|(one, other)| one & other != 0)
     }
 
+    /// The slots that both have.
+    #[must_use]
+    pub fn common(&self, other: &Self) -> Self {
+        let mut common = self.clone();
+        for (word, other) in common.words.iter_mut().zip(other.words.iter()) {
+            *word &= other;
+        }
+        common
+    }
+
     /// How many slots it has.
     #[must_use]
     pub fn len(&self) -> u32 {

@@ -184,10 +184,7 @@ impl Front {
         if self.now_tick.is_multiple_of(DEADLINE_LOOK_TICKS) {
             self.refuse_overdue();
         }
-        if self
-            .now_tick
-            .is_multiple_of((1000 / self.config.tick_ms).max(1))
-        {
+        if self.now_tick * self.config.tick_ms % 1000 < self.config.tick_ms {
             self.rates.second(&self.counters, &self.process);
             self.ask_for_key_events();
         }
@@ -198,16 +195,11 @@ impl Front {
     }
 
     fn closed(&mut self, conn: ConnId) {
-        for held in self
-            .clients
-            .get(conn)
-            .iter()
-            .flat_map(|client| &client.held)
-        {
-            self.messages.unsent.remove(&(conn, held.asked.seq));
+        for held in self.clients.close(conn).iter().flat_map(|gone| &gone.held) {
+            self.messages.unsent.remove(&held.asked.key());
         }
         self.stop_listening(conn);
-        self.clients.close(conn);
+
         self.monitors.end(conn);
         self.forget_wait(conn);
         self.wait_queues.closed(conn);
@@ -227,10 +219,8 @@ impl Front {
     }
 
     fn redis_clients(&self) -> impl Iterator<Item = ConnId> {
-        let profiles = self.clients.seen_at(Door::Redis);
-        profiles
-            .filter(|profile| profile.door == Door::Redis)
-            .map(|profile| profile.conn)
+        let all = self.clients.seen_at(Door::Redis);
+        all.filter_map(|one| (one.door == Door::Redis).then_some(one.conn))
     }
 
     /// Whether all one-Redis clients are closed, and no piece is on its way.

@@ -63,9 +63,7 @@ impl ReplyTo {
     }
 
     fn asked(self) -> Asked {
-        let Self {
-            conn, seq, stamp, ..
-        } = self;
+        let (conn, seq, stamp) = (self.conn, self.seq, self.stamp);
         Asked { conn, seq, stamp }
     }
 
@@ -141,13 +139,7 @@ pub trait Groups {
     }
 
     /// Answers a cluster client's question about the node or the cluster.
-    fn answer(
-        &mut self,
-        _door: Door,
-        _command: NodeCommand,
-        _args: Args<'_>,
-        replies: &mut Replies<'_>,
-    ) {
+    fn answer(&mut self, _: Door, _: NodeCommand, _: Args<'_>, replies: &mut Replies<'_>) {
         replies.error(crate::local::NO_CLUSTER);
     }
 
@@ -195,13 +187,11 @@ impl Front {
     ) -> Admission {
         let operation = match Operation::parse(call.spec, call.args) {
             Ok(operation) => operation,
-            Err(refusal) => return Admission::Refused(refusal.text().to_vec()),
+            Err(refusal) => return Admission::Refused(refusal.into()),
         };
         let door = call.door;
-        let client = self
-            .clients
-            .get_mut(to.conn)
-            .filter(|_| door != Door::Redis);
+        let client = self.clients.get_mut(to.conn);
+        let client = client.filter(|_| door != Door::Redis);
         let is_link = matches!(to.origin, Origin::OrderedLink | Origin::NumberedLink);
         let is_readonly = client.as_ref().is_some_and(|client| client.is_readonly);
         let request = Request {

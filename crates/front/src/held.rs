@@ -86,9 +86,8 @@ impl Front {
         if let Some(client) = self.clients.get_mut(conn) {
             // A read that a group gives back may be older than what is held.
             let is_older = |other: &Held| is_before(other.asked.seq, seq);
-            client
-                .held
-                .insert(client.held.partition_point(is_older), held);
+            let at = client.held.partition_point(is_older);
+            client.held.insert(at, held);
             self.holding.insert(conn);
         }
     }
@@ -104,24 +103,17 @@ impl Front {
     pub(crate) fn resume(&mut self, conn: ConnId, all: bool, groups: &mut dyn Groups) {
         let is_due = |cause| all || matches!(cause, Cause::Earlier | Cause::Survey);
         while let Some(client) = self.clients.touch(conn)
-            && let Some(first) = client.held.front()
-            && is_due(first.cause)
-            && !client
-                .awaits
-                .is_some_and(|seq| is_before(seq, first.asked.seq))
-            && let Some(held) = client.held.pop_front()
+            && let Some(&Held { asked, cause, .. }) = client.held.front()
         {
+            if !is_due(cause) || client.awaits.is_some_and(|seq| is_before(seq, asked.seq)) {
+                return self.holding.extend([conn]);
+            }
+            let held = client.held.pop_front().expect("the first");
             if let Some(held) = self.try_held(held, groups) {
                 return self.hold(held);
             }
         }
-        if self
-            .clients
-            .get(conn)
-            .is_some_and(|client| !client.held.is_empty())
-        {
-            self.holding.insert(conn);
-        }
+
         if let Some(client) = self.clients.get_mut(conn)
             && !client.must_wait()
             && std::mem::take(&mut client.has_input)
@@ -174,11 +166,7 @@ impl Front {
     /// How many requests wait for a group or for the end of a pause.
     #[must_use]
     pub fn held(&self) -> u64 {
-        let clients = self
-            .holding
-            .iter()
-            .filter_map(|conn| self.clients.get(*conn));
-        let held = clients.flat_map(|client| &client.held);
+        let held = self.clients.iter().flat_map(|client| &client.held);
         held.filter(|held| matches!(held.cause, Cause::Group(_) | Cause::Pause))
             .count() as u64
     }
@@ -186,10 +174,8 @@ impl Front {
     /// Answers everything that is held or on its way: the node ends.
     pub fn give_up_all(&mut self) {
         for conn in std::mem::take(&mut self.holding) {
-            while let Some(held) = self
-                .clients
-                .get_mut(conn)
-                .and_then(|client| client.held.pop_front())
+            while let Some(client) = self.clients.get_mut(conn)
+                && let Some(held) = client.held.pop_front()
             {
                 self.reply_error(held.asked, NO_PRIMARY);
             }

@@ -33,11 +33,8 @@ const SECTIONS: &[(&str, bool)] = &[
 
 /// The sections that a request wants, in their order.
 pub(crate) fn sections(args: Args<'_>) -> impl Iterator<Item = &'static str> {
-    let has = move |name: &str| {
-        args.iter()
-            .skip(1)
-            .any(|word| word.eq_ignore_ascii_case(name.as_bytes()))
-    };
+    let names: Vec<_> = (1..args.len()).filter_map(|at| args.keyword(at)).collect();
+    let has = move |name: &str| names.contains(&name.to_ascii_lowercase().into_bytes());
     let all = has("all") || has("everything");
     let default = args.len() == 1 || has("default");
     let is_wanted =
@@ -68,9 +65,7 @@ pub(crate) fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
 
 /// The number in a line; 0 if there is none.
 pub(crate) fn number(text: &str, name: &str) -> u64 {
-    field(text, name)
-        .and_then(|value| value.parse().ok())
-        .unwrap_or(0)
+    field(text, name).map_or(0, |value| value.parse().unwrap_or(0))
 }
 
 /// Bytes as people read them, in Redis' way.
@@ -93,10 +88,8 @@ impl Front {
     /// The text of INFO.
     pub(crate) fn info(&self, call: &Call<'_>, groups: &dyn Groups) -> String {
         let client = &self.clients[call.asked.conn];
-        let keys = client
-            .findings
-            .as_ref()
-            .and_then(|found| found.keys.as_ref());
+        let findings = client.findings.as_ref();
+        let keys = findings.and_then(|found| found.keys.as_ref());
         let is_shown = |section: &&str| match (*section, call.door) {
             ("Keyspace", Door::Redis) => keys.is_some(),
             ("Router", door) => door == Door::Redis,

@@ -53,10 +53,6 @@ impl Kind {
     }
 }
 
-fn is_of_shard(args: Args<'_>) -> bool {
-    args.get(0).eq_ignore_ascii_case(b"spublish")
-}
-
 /// One message.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Message {
@@ -81,7 +77,7 @@ impl Message {
     #[must_use]
     pub fn of(args: Args<'_>) -> Self {
         Self {
-            is_of_shard: is_of_shard(args),
+            is_of_shard: args.get(0).eq_ignore_ascii_case(b"spublish"),
             ..Self::new(args.get(1), args.get(2))
         }
     }
@@ -103,6 +99,12 @@ impl Message {
 /// Channels of what becomes of keys begin so. Nobody is told of it who does not ask for it by these letters:
 /// who listens to all channels means those of messages.
 const OF_KEYS: &[u8] = b"__key";
+
+fn with_kinds<'a>(names: [impl Iterator<Item = &'a Vec<u8>>; 3]) -> Vec<(Kind, Vec<u8>)> {
+    let all = Kind::ALL.into_iter().zip(names);
+    let all = all.flat_map(|(kind, names)| names.map(move |name| (kind, name.clone())));
+    all.collect()
+}
 
 /// All who listen.
 #[derive(Default, Debug)]
@@ -146,10 +148,8 @@ impl Listeners {
     }
 
     /// All that anybody listens to.
-    pub(crate) fn all(&self) -> impl Iterator<Item = (Kind, &[u8])> {
-        let of_kind = |kind: Kind| self.names[kind as usize].keys();
-        (Kind::ALL.into_iter())
-            .flat_map(move |kind| of_kind(kind).map(move |name| (kind, name.as_slice())))
+    pub(crate) fn all(&self) -> Vec<(Kind, Vec<u8>)> {
+        with_kinds(self.names.each_ref().map(BTreeMap::keys))
     }
 
     /// Who listens to this very name.
@@ -201,10 +201,8 @@ impl Listeners {
             replies.bulk(kind.word(begins).as_bytes());
             if let Some(name) = names.get(at) {
                 self.set(conn, (kind, begins), name);
-                replies.bulk(name);
-            } else {
-                replies.null();
             }
+            replies.bulk_or_null(names.get(at).map(Vec::as_slice));
             replies.integer(match (kind, self.counts(conn)) {
                 (Kind::Shard, [.., of_shards]) => of_shards as i64,
                 (_, [channels, patterns, _]) => (channels + patterns) as i64,
@@ -215,11 +213,8 @@ impl Listeners {
 
     /// A client listens to nothing any more. Gives what it listened to.
     pub(crate) fn leave(&mut self, conn: ConnId) -> Vec<(Kind, Vec<u8>)> {
-        let listener = self.clients.get(&conn).cloned().unwrap_or_default();
-        let names = Kind::ALL.into_iter().zip(listener.names);
-        let left: Vec<(Kind, Vec<u8>)> = names
-            .flat_map(|(kind, names)| names.into_iter().map(move |name| (kind, name)))
-            .collect();
+        let names = self.clients.get(&conn).map(|one| one.names.each_ref());
+        let left = names.map_or(Vec::new(), |names| with_kinds(names.map(BTreeSet::iter)));
         for (kind, name) in &left {
             self.set(conn, (*kind, false), name);
         }
@@ -228,20 +223,11 @@ impl Listeners {
 
     /// All who are to be told a message: each as often as it listens, by the channel's name first, then by
     /// patterns.
-    pub fn each(&self, message: &Message, tell: impl FnMut(ConnId, Option<&[u8]>)) {
-        self.each_of(message.is_of_shard, &message.channel, tell);
-    }
-
-    fn each_of(
-        &self,
-        is_of_shard: bool,
-        channel: &[u8],
-        mut tell: impl FnMut(ConnId, Option<&[u8]>),
-    ) {
-        if is_of_shard {
-            return self
-                .of(Kind::Shard, channel)
-                .for_each(|conn| tell(conn, None));
+    pub fn each(&self, message: &Message, mut tell: impl FnMut(ConnId, Option<&[u8]>)) {
+        let channel = &message.channel[..];
+        if message.is_of_shard {
+            let listeners = self.of(Kind::Shard, channel);
+            return listeners.for_each(|conn| tell(conn, None));
         }
         self.of(Kind::Channel, channel)
             .for_each(|conn| tell(conn, None));
@@ -256,7 +242,7 @@ impl Listeners {
     /// How many a PUBLISH or SPUBLISH with these words would be told to.
     pub(crate) fn reached(&self, args: Args<'_>) -> u64 {
         let mut reached = 0;
-        self.each_of(is_of_shard(args), args.get(1), |_, _| reached += 1);
+        self.each(&Message::of(args), |_, _| reached += 1);
         reached
     }
 
@@ -373,9 +359,8 @@ mod tests {
         assert_eq!(listeners.counts(conn(2)), [1, 0, 0]);
         assert_eq!(listeners.leave(conn(1)).len(), 2);
         assert_eq!(listeners.counts(conn(1)), [0; 3]);
-        let left: Vec<(Kind, &[u8])> = listeners.all().collect();
-        assert_eq!(left, [(Kind::Channel, &b"a"[..])]);
+        assert_eq!(listeners.all(), [(Kind::Channel, b"a".to_vec())]);
         listeners.leave(conn(2));
-        assert!(listeners.is_empty() && listeners.all().next().is_none());
+        assert!(listeners.is_empty() && listeners.all().is_empty());
     }
 }

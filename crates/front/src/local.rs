@@ -6,7 +6,8 @@ use kvorum_resp::{Replies, replay};
 use crate::client::{Asked, command, handshake};
 use crate::held::Pause;
 use crate::requests::Call;
-use crate::{Door, Front, Groups, SYNTAX, slow};
+use crate::route::pieces::Owner;
+use crate::{Door, Front, Groups, SYNTAX, settings};
 
 /// What a Redis that stands alone says to everything about clusters.
 pub(crate) const NO_CLUSTER: &str = "ERR This instance has cluster support disabled";
@@ -56,7 +57,7 @@ impl Front {
             _ => {
                 let mut stored = Vec::new();
                 self.answer_local(call, command, groups, &mut Replies::stored(&mut stored));
-                if !self.spread_scripts(call, &stored, true) {
+                if !self.spread_scripts(call, &stored, Owner::Client) {
                     self.reply(asked, |replies| replay(&stored, replies));
                 }
             }
@@ -112,15 +113,15 @@ impl Front {
                 replies.ok();
             }
             Is::Listen(command) => self.messages.listeners.answer(command, args, replies),
-            Is::Slow(command) => slow::answer(&mut self.statistics, command, args, replies),
+            Is::Slow(command) => self.statistics.answer(command, args, replies),
             Is::Script(command) => {
                 let findings = client.findings.as_ref();
                 let elsewhere = |hash: &[u8]| findings.is_some_and(|found| found.has_script(hash));
                 self.scripts.answer(command, args, elsewhere, replies);
             }
             Is::Info => replies.verbatim("txt", &self.info(call, groups)),
-            Is::ConfigGet => self.config_get(call, groups, replies),
-            Is::ConfigSet => self.config_set(call, groups, replies),
+            Is::ConfigGet => settings::get(self.settings(call, groups), args, replies),
+            Is::ConfigSet => self.config_set(&self.settings(call, groups), args, replies),
             // Counters only grow, so that rates can be computed from them.
             Is::ConfigResetstat | Is::Unwatch => replies.ok(),
             Is::Time => {

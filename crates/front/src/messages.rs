@@ -17,8 +17,8 @@ use kvorum_base::ConnId;
 use kvorum_base::name::{name_of, parts_of};
 use kvorum_base::slot::slot_of_key;
 use kvorum_kv::{
-    Aftermath, CrossSlot, KeyEvent, ListenCommand, NodeCommand, Part, Run, ScriptCommand, Spec,
-    Transaction, keys_of, slot_of_keys,
+    Aftermath, CrossSlot, KeyEvent, NodeCommand, Part, Run, ScriptCommand, Spec, Transaction,
+    keys_of, slot_of_keys,
 };
 use kvorum_resp::{Args, Outcome};
 
@@ -50,19 +50,14 @@ pub(crate) struct Messages {
 
 impl Front {
     /// Runs one of these commands.
-    pub(crate) fn listen(
-        &mut self,
-        call: &Call<'_>,
-        command: ListenCommand,
-        groups: &mut dyn Groups,
-    ) -> Ran {
+    pub(crate) fn listen(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Ran {
         let Call { asked, args, .. } = *call;
         if let Some(text) = self.refusal_of_channels(call, groups) {
             self.reply_error(asked, text);
         } else if let Some((kind, begins)) = Kind::of(args.get(0)) {
             self.change_listening(call, kind, begins)?;
-        } else if !command.is_message() {
-            self.run_local(call, NodeCommand::Listen(command), groups);
+        } else if let (Run::Node(command), false) = (call.spec.run, call.spec.is_message()) {
+            self.run_local(call, command, groups);
         } else if args.payload_bytes() > MESSAGE_BYTES_MAX {
             self.reply_error(asked, TOO_LONG);
         } else {
@@ -81,7 +76,7 @@ impl Front {
 
     /// A message on a link has waited at its own front end.
     fn keep_message_behind(&self, asked: Asked) -> Ran {
-        match self.clients[asked.conn].is_link() {
+        match self.clients.is_link(asked.conn) {
             true => Ok(()),
             false => self.after_earlier(asked),
         }
@@ -89,13 +84,12 @@ impl Front {
 
     /// Channels of shards have a slot, and cluster clients look for the redirect there.
     fn refusal_of_channels(&self, call: &Call<'_>, groups: &mut dyn Groups) -> Option<String> {
-        let is_link = self.clients[call.asked.conn].is_link();
+        let is_link = self.clients.is_link(call.asked.conn);
         if call.door == Door::Redis || is_link || call.spec.name == "sunsubscribe" {
             return None;
         }
-        let names: Vec<_> = keys_of(call.spec, call.args)
-            .map(|channel| name_of(0, channel))
-            .collect();
+        let channels = keys_of(call.spec, call.args);
+        let names: Vec<_> = channels.map(|channel| name_of(0, channel)).collect();
         match slot_of_keys(names.iter().map(|name| &name[..])) {
             Err(CrossSlot) => Some(CrossSlot::TEXT.to_owned()),
             Ok(slot) => groups.redirection(call.door, slot?),
@@ -105,11 +99,11 @@ impl Front {
     fn change_listening(&mut self, call: &Call<'_>, kind: Kind, begins: bool) -> Ran {
         let (Asked { conn, seq, stamp }, args) = (call.asked, call.args);
         // A router listens for many clients.
-        if begins && !self.clients[conn].is_link() && !self.messages.listeners.may_add(conn, args) {
+        if begins && !self.clients.is_link(conn) && !self.messages.listeners.may_add(conn, args) {
             self.reply_error(call.asked, TOO_MUCH);
             return Ok(());
         }
-        if begins && self.is_router() && !self.hears_all(kind, args.iter().skip(1)) {
+        if begins && self.is_router() && !self.hears_all(kind, args.skip(1)) {
             return Err(Cause::Ear);
         }
         let (client, listeners) = (&mut self.clients[conn], &mut self.messages.listeners);
@@ -160,16 +154,14 @@ impl Front {
             self.keep_message_behind(call.asked)?;
         }
         let messages = messages.into_iter().map(Message::of).collect();
-        self.messages
-            .unsent
-            .insert((call.asked.conn, call.asked.seq), messages);
+        self.messages.unsent.insert(call.asked.key(), messages);
         self.run_transaction(call, &rest, groups);
         Ok(true)
     }
 
     /// A request has ended: if it is a transaction that was run, its messages are sent.
     pub(crate) fn publish_unsent(&mut self, asked: Asked, was_run: bool) {
-        let unsent = self.messages.unsent.remove(&(asked.conn, asked.seq));
+        let unsent = self.messages.unsent.remove(&asked.key());
         for message in unsent.filter(|_| was_run).into_iter().flatten() {
             self.publish(message);
         }
@@ -186,7 +178,7 @@ impl Front {
         let mut reached = 0;
         self.messages.listeners.each(message, |conn, pattern| {
             // A router counts its clients itself.
-            reached += i64::from(!self.clients[conn].is_link());
+            reached += i64::from(!self.clients.is_link(conn));
             self.clients
                 .notice(conn, |replies| message.tell(pattern, replies));
         });
@@ -209,13 +201,8 @@ impl Front {
     }
 
     /// Tells all nodes of a SCRIPT LOAD or FLUSH that had this reply here. A router does that through a node.
-    /// If `may_reply` is set, that node's answer is the client's; says whether it is.
-    pub(crate) fn spread_scripts(
-        &mut self,
-        call: &Call<'_>,
-        stored: &[u8],
-        may_reply: bool,
-    ) -> bool {
+    /// Says whether it did, so that `owner` gets that node's answer.
+    pub(crate) fn spread_scripts(&mut self, call: &Call<'_>, stored: &[u8], owner: Owner) -> bool {
         let (channel, text) = match call.spec.run {
             _ if stored.starts_with(b"-") => return false,
             Run::Node(NodeCommand::Script(ScriptCommand::Load)) => {
@@ -228,13 +215,9 @@ impl Front {
             self.messages.for_peers.push(Message::new(channel, text));
             return false;
         }
-        let owner = if may_reply {
-            Owner::Client
-        } else {
-            Owner::Nobody
-        };
+
         self.send(call, kvorum_base::Slot::default(), owner);
-        may_reply
+        true
     }
 
     /// Whether a client of any node wants to know what becomes of keys.
@@ -245,9 +228,8 @@ impl Front {
 
     pub(crate) fn ask_for_key_events(&mut self) {
         if !self.is_router() && self.messages.listeners.hears_of_keys() {
-            self.messages
-                .for_peers
-                .push(Message::new(WANTS_KEY_EVENTS, b""));
+            let wish = Message::new(WANTS_KEY_EVENTS, b"");
+            self.messages.for_peers.push(wish);
         }
     }
 

@@ -77,8 +77,7 @@ impl Front {
 
     /// Shows a line to all but the client that it is of. One Redis has no links, and shows nothing of theirs.
     pub(crate) fn show(&mut self, of: Option<ConnId>, line: &str) {
-        let sender = of.and_then(|conn| self.clients.get(conn));
-        let is_of_link = sender.is_some_and(|client| client.is_link());
+        let is_of_link = of.is_some_and(|conn| self.clients.is_link(conn));
         for &conn in &self.monitors.clients {
             if Some(conn) != of && !(is_of_link && self.clients[conn].profile.door == Door::Redis) {
                 self.clients.notice(conn, |replies| replies.simple(line));

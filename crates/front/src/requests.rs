@@ -119,9 +119,7 @@ impl Front {
         let asked = Asked { conn, seq, stamp };
         if is_http(args.get(0)) {
             // Everything before it is answered; it and what is behind it are not.
-            self.clients[conn]
-                .connection
-                .close_after(seq.wrapping_sub(1));
+            self.clients[conn].connection.close_before(seq);
         } else if asks_for_api(args) && !self.is_router() {
             // `kvorum ctl` and `--join` read the port from the end of this text.
             let port = self.config.http_port;
@@ -154,9 +152,8 @@ impl Front {
             self.survey(call)?;
         }
         let spelled_out = self.scripts.spelled_out(call.spec, call.args);
-        let spelled_out = spelled_out
-            .as_ref()
-            .map(|(spec, args)| call.with(spec, args));
+        let spelled_out = spelled_out.as_ref();
+        let spelled_out = spelled_out.map(|(spec, args)| call.with(spec, args));
         let call = spelled_out.as_ref().unwrap_or(call);
         let (client, spec) = (&mut self.clients[call.asked.conn], call.spec);
         let is_run_at_once = matches!(spec.run, Run::Node(command) if command.ends_queueing());
@@ -184,7 +181,7 @@ impl Front {
     /// Runs a request, or says why it must wait; then nothing of it has happened.
     pub(crate) fn run(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Ran {
         let (asked, spec, args) = (call.asked, call.spec, call.args);
-        if self.pause.holds(spec, self.now_tick) && !self.clients[asked.conn].is_link() {
+        if self.pause.holds(spec, self.now_tick) && !self.clients.is_link(asked.conn) {
             return Err(Cause::Pause);
         }
         match spec.run {
@@ -195,7 +192,7 @@ impl Front {
             Run::Node(command) if command.is_of_transactions() => {
                 return self.transact(call, command, groups);
             }
-            Run::Node(NodeCommand::Listen(command)) => return self.listen(call, command, groups),
+            Run::Node(NodeCommand::Listen(_)) => return self.listen(call, groups),
             Run::Node(NodeCommand::Link) if call.door != Door::Redis => {
                 return self.serve_link(call);
             }
@@ -213,7 +210,7 @@ impl Front {
 
     #[inline]
     fn run_on_keys(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Ran {
-        if call.spec.waits.is_some() && !self.clients[call.asked.conn].is_link() {
+        if call.spec.waits.is_some() && !self.clients.is_link(call.asked.conn) {
             match kvorum_kv::waits_ms(call.spec, call.args) {
                 Ok(None) => {}
                 Ok(Some(ms)) => return self.wait_for_keys(call, ms),

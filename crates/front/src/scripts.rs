@@ -137,13 +137,8 @@ impl Scripts {
 
 /// Whether the arguments of SCRIPT FLUSH are right.
 pub(crate) fn check_flush(args: Args<'_>) -> Result<(), Vec<u8>> {
-    match args
-        .iter()
-        .nth(2)
-        .map(<[u8]>::to_ascii_lowercase)
-        .as_deref()
-    {
-        _ if args.len() > 3 => Err(wrong_subcommand(args).text().to_vec()),
+    match args.keyword(2).as_deref() {
+        _ if args.len() > 3 => Err(wrong_subcommand(args).into()),
         None | Some(b"sync" | b"async") => Ok(()),
         Some(_) => Err("ERR SCRIPT FLUSH only support SYNC|ASYNC option".into()),
     }

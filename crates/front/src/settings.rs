@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use kvorum_base::name::DATABASES;
 use kvorum_kv::glob::matches;
 use kvorum_kv::printed;
-use kvorum_resp::Replies;
+use kvorum_resp::{Args, Replies};
 
 use crate::limits::INPUT_LIMITS;
 use crate::requests::Call;
@@ -14,9 +14,11 @@ use crate::{Door, Front, Groups, SYNTAX, slow};
 /// Keyspace notifications: a client that listens to them gets all.
 const NOTIFICATIONS: &str = "notify-keyspace-events";
 
+type Settings = BTreeMap<&'static str, String>;
+
 impl Front {
     /// The names that Redis tools ask for, with what is true at this port.
-    fn settings(&self, call: &Call<'_>, groups: &dyn Groups) -> BTreeMap<&'static str, String> {
+    pub(crate) fn settings(&self, call: &Call<'_>, groups: &dyn Groups) -> Settings {
         let port = self.port_for(&self.clients[call.asked.conn]);
         let mut settings = BTreeMap::from([
             ("appendfsync", "always".to_owned()),
@@ -43,33 +45,10 @@ impl Front {
         settings
     }
 
-    pub(crate) fn config_get(
-        &self,
-        call: &Call<'_>,
-        groups: &dyn Groups,
-        replies: &mut Replies<'_>,
-    ) {
-        let mut found = self.settings(call, groups);
-        found.retain(|name, _| {
-            let mut patterns = call.args.iter().skip(2);
-            patterns.any(|pattern| matches(&pattern.to_ascii_lowercase(), name.as_bytes()))
-        });
-        replies.map(found.len());
-        for (name, value) in found {
-            replies.bulk(name.as_bytes());
-            replies.bulk(value.as_bytes());
-        }
-    }
-
     /// What is known is not set here, and anything else is not known.
-    pub(crate) fn config_set(
-        &self,
-        call: &Call<'_>,
-        groups: &dyn Groups,
-        replies: &mut Replies<'_>,
-    ) {
+    pub(crate) fn config_set(&self, known: &Settings, args: Args<'_>, replies: &mut Replies<'_>) {
         const UNKNOWN: &[u8] = b"ERR Unknown option or number of arguments for CONFIG SET - '";
-        let args = call.args;
+
         if !args.len().is_multiple_of(2) {
             return replies.error(SYNTAX);
         }
@@ -77,12 +56,8 @@ impl Front {
             // Programs that listen to them set this first.
             return replies.ok();
         }
-        let known = self.settings(call, groups);
-        let is_known = |name: &[u8]| {
-            known
-                .keys()
-                .any(|known| known.as_bytes().eq_ignore_ascii_case(name))
-        };
+        let is_known =
+            |name| known.contains_key(&*String::from_utf8_lossy(name).to_ascii_lowercase());
         let why: &[u8] = match self.is_router() {
             true => b"' is not set while a router runs",
             false => b"' is set in the node's configuration file",
@@ -92,5 +67,17 @@ impl Front {
             None => [b"ERR CONFIG SET failed - '", printed(args.get(2)), why],
         };
         replies.error_bytes(&text.concat());
+    }
+}
+
+/// CONFIG GET.
+pub(crate) fn get(mut found: Settings, args: Args<'_>, replies: &mut Replies<'_>) {
+    found.retain(|name, _| {
+        let mut patterns = args.iter().skip(2);
+        patterns.any(|pattern| matches(&pattern.to_ascii_lowercase(), name.as_bytes()))
+    });
+    replies.map(found.len());
+    for (name, value) in found {
+        replies.texts(&[name, &value]);
     }
 }

@@ -82,29 +82,32 @@ impl Entry {
     }
 }
 
-/// Answers one of these commands.
-pub(crate) fn answer(
-    statistics: &mut Statistics,
-    command: SlowCommand,
-    args: Args<'_>,
-    replies: &mut Replies<'_>,
-) {
-    use SlowCommand as Is;
-    match command {
-        Is::SlowlogGet => slowlog_get(&statistics.slow, args, replies),
-        Is::SlowlogLen => replies.integer(statistics.slow.entries.len() as i64),
-        Is::SlowlogReset => {
-            statistics.slow.entries.clear();
-            replies.ok();
+impl Statistics {
+    /// Answers one of these commands.
+    pub(crate) fn answer(
+        &mut self,
+        command: SlowCommand,
+        args: Args<'_>,
+        replies: &mut Replies<'_>,
+    ) {
+        use SlowCommand as Is;
+        match command {
+            Is::SlowlogGet => slowlog_get(&self.slow, args, replies),
+            Is::SlowlogLen => replies.integer(self.slow.entries.len() as i64),
+            Is::SlowlogReset => {
+                self.slow.entries.clear();
+                replies.ok();
+            }
+            Is::LatencyHistogram => histogram(self, args, replies),
+            Is::LatencyLatest | Is::LatencyHistory => replies.array(0),
+            Is::LatencyReset => replies.integer(0),
+            Is::LatencyGraph => {
+                let event = printed(args.get(2));
+                replies
+                    .error_bytes(&[b"ERR No samples available for event '", event, b"'"].concat());
+            }
+            Is::LatencyDoctor => replies.verbatim("txt", DOCTOR),
         }
-        Is::LatencyHistogram => histogram(statistics, args, replies),
-        Is::LatencyLatest | Is::LatencyHistory => replies.array(0),
-        Is::LatencyReset => replies.integer(0),
-        Is::LatencyGraph => {
-            let event = printed(args.get(2));
-            replies.error_bytes(&[b"ERR No samples available for event '", event, b"'"].concat());
-        }
-        Is::LatencyDoctor => replies.verbatim("txt", DOCTOR),
     }
 }
 
@@ -173,7 +176,7 @@ mod tests {
         };
         let mut out = OutBuf::new();
         let mut replies = Replies::client(&mut out, Version::Resp2);
-        answer(statistics, command, args, &mut replies);
+        statistics.answer(command, args, &mut replies);
         assert!(replies.is_whole(), "{words:?}");
         String::from_utf8(out.to_vec()).expect("text")
     }

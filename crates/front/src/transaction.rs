@@ -12,7 +12,7 @@ use kvorum_kv::{
     CrossSlot, NodeCommand, Part, Run, ScriptCommand, Transaction, keys_of, slot_of_keys,
 };
 use kvorum_resp::answer::Elements;
-use kvorum_resp::{ArgsBuf, Replies, TransactionLimits, replay};
+use kvorum_resp::{Replies, TransactionLimits, replay};
 
 use crate::held::Ran;
 use crate::limits::{ANSWERS_BYTES_MAX, WATCHED_BYTES_MAX, WATCHED_KEYS_MAX};
@@ -21,6 +21,8 @@ use crate::route::answers::Answer;
 use crate::route::pieces::{Owner, Piece};
 use crate::{Door, Front, Groups};
 
+const TOO_LARGE: &[u8] = b"ERR the transaction has too many commands or bytes";
+const TOO_MANY_WATCHED: &str = "ERR too many keys or bytes of keys are watched";
 const ABORTED: &str = "EXECABORT Transaction discarded because of previous errors.";
 const NOT_ALLOWED: &str = "ERR Command not allowed inside a transaction";
 const TOO_MUCH_SAID: &str = "EXECABORT Transaction discarded because of: the replies to its commands \
@@ -76,11 +78,7 @@ impl Front {
         let connection = &mut self.clients[asked.conn].connection;
         let queue = connection.transaction().expect("MULTI came before");
         if queue.queue(args, &TransactionLimits::default()).is_err() {
-            return self.reject(
-                asked,
-                args,
-                b"ERR the transaction has too many commands or bytes",
-            );
+            return self.reject(asked, args, TOO_LARGE);
         }
         // It is not done yet: EXEC is counted for all.
         connection.reply(asked.seq, |replies| replies.simple("QUEUED"));
@@ -93,13 +91,12 @@ impl Front {
         if watched.len() + call.args.len() - 1 > WATCHED_KEYS_MAX
             || bytes + call.args.payload_bytes() > WATCHED_BYTES_MAX
         {
-            self.reply_error(call.asked, "ERR too many keys or bytes of keys are watched");
+            self.reply_error(call.asked, TOO_MANY_WATCHED);
             return Ok(());
         }
         let slot = self.go_alone(call)?;
         let spec = table::lookup(b"kvorum.versions").expect("a command of the table");
-        let keys = call.args.iter().skip(1);
-        let request: ArgsBuf = [spec.name.as_bytes()].into_iter().chain(keys).collect();
+        let request = call.args.skip(1).behind(&[spec.name]);
         self.send(&call.with(spec, &request), slot, Owner::Watch);
         Ok(())
     }
@@ -128,10 +125,8 @@ impl Front {
     /// so no client can see that they were early.
     fn exec(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Result<(), &'static str> {
         let client = &mut self.clients[call.asked.conn];
-        let queue = client
-            .connection
-            .take_transaction()
-            .ok_or("ERR EXEC without MULTI")?;
+        let queue = client.connection.take_transaction();
+        let queue = queue.ok_or("ERR EXEC without MULTI")?;
         let mut watched = std::mem::take(&mut client.watched);
         if self.config.planted.has(crate::planted::Bug::WatchForgotten) {
             watched.clear();
@@ -154,7 +149,7 @@ impl Front {
             if replies.is_cut() {
                 return Err(TOO_MUCH_SAID);
             }
-            self.spread_scripts(&inner, &stored, false);
+            self.spread_scripts(&inner, &stored, Owner::Nobody);
             room -= stored.len();
             answers.push(stored);
         }
@@ -163,14 +158,9 @@ impl Front {
             true => Part::Command(args.as_args()),
             false => Part::Answered(stored),
         });
-        let transaction = Transaction {
-            versions: watched
-                .iter()
-                .map(|(key, version)| (&key[..], *version))
-                .collect(),
-            parts: parts.collect(),
-        };
-        self.run_transaction(call, &transaction, groups);
+        let versions = watched.iter().map(|(key, version)| (&key[..], *version));
+        let (versions, parts) = (versions.collect(), parts.collect());
+        self.run_transaction(call, &Transaction { versions, parts }, groups);
         Ok(())
     }
 

@@ -84,10 +84,8 @@ impl WaitQueues {
         self.entries.entry(waiter).or_insert_with(|| {
             self.last_rank += 1;
             for key in keys_of(spec, args) {
-                self.queues
-                    .entry(key.to_vec())
-                    .or_default()
-                    .insert(self.last_rank, waiter);
+                let queue = self.queues.entry(key.to_vec()).or_default();
+                queue.insert(self.last_rank, waiter);
             }
             Entry {
                 rank: self.last_rank,
@@ -160,9 +158,7 @@ impl WaitQueues {
     }
 
     fn is(&self, waiter: Waiter, state: State) -> bool {
-        self.entries
-            .get(&waiter)
-            .is_some_and(|entry| entry.state == state)
+        self.entries.get(&waiter).map(|entry| entry.state) == Some(state)
     }
 
     pub(crate) fn closed(&mut self, conn: ConnId) {
@@ -240,15 +236,10 @@ impl Front {
     /// An entry may have put something into these keys.
     #[inline]
     pub fn stir<'a, Keys: Iterator<Item = &'a [u8]>>(&mut self, keys: impl FnOnce() -> Keys) {
-        let WaitQueues {
-            queues, stirred, ..
-        } = &mut self.wait_queues;
+        let queues = &self.wait_queues.queues;
         if !queues.is_empty() {
-            stirred.extend(
-                keys()
-                    .filter(|key| queues.contains_key(*key))
-                    .map(<[u8]>::to_vec),
-            );
+            let awaited = keys().filter(|key| queues.contains_key(*key));
+            self.wait_queues.stirred.extend(awaited.map(<[u8]>::to_vec));
         }
     }
 
@@ -257,11 +248,7 @@ impl Front {
         let servable =
             |key: &[u8], entry: &Entry| groups.servable(key, entry.spec, entry.args.as_args());
         for (conn, number) in self.wait_queues.wake(self.now_tick, servable) {
-            if self
-                .clients
-                .get(conn)
-                .is_some_and(|client| client.is_link())
-            {
+            if self.clients.is_link(conn) {
                 self.push_on_link(conn, READY, |replies| replies.integer(number as i64));
             } else {
                 self.woken(Via::Groups, number);

@@ -45,6 +45,20 @@ impl<'a> Args<'a> {
         &self.bytes[range.start as usize..range.end as usize]
     }
 
+    /// The argument at a position in lower case, if there is one.
+    #[must_use]
+    pub fn keyword(&self, position: usize) -> Option<Vec<u8>> {
+        self.iter().nth(position).map(<[u8]>::to_ascii_lowercase)
+    }
+
+    /// These arguments behind other words.
+    #[must_use]
+    pub fn behind(&self, head: &[&str]) -> ArgsBuf {
+        let mut all: ArgsBuf = head.iter().collect();
+        self.iter().for_each(|word| all.push(word));
+        all
+    }
+
     /// The arguments in order.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = &'a [u8]> + ExactSizeIterator + use<'a> {
         let bytes = self.bytes;

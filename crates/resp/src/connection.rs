@@ -321,9 +321,14 @@ impl Connection {
         self.transaction = None;
     }
 
+    /// Reads no more requests, and ends without the reply to this one.
+    pub fn close_before(&mut self, seq: u32) {
+        self.close_after(seq.wrapping_sub(1));
+    }
+
     /// Reads no more requests, and ends once all that were given out are answered.
     pub fn close_when_answered(&mut self) {
-        self.close_after(self.next_request.wrapping_sub(1));
+        self.close_before(self.next_request);
     }
 
     /// Whether no more requests are read.

@@ -259,6 +259,14 @@ impl<'a> Replies<'a> {
         }
     }
 
+    /// A bulk string, or no value.
+    pub fn bulk_or_null(&mut self, bytes: Option<&[u8]>) {
+        match bytes {
+            Some(bytes) => self.bulk(bytes),
+            None => self.null(),
+        }
+    }
+
     /// A bulk string for each of these texts.
     pub fn texts(&mut self, texts: &[&str]) {
         texts.iter().for_each(|text| self.bulk(text.as_bytes()));

@@ -176,7 +176,7 @@ pub(crate) fn unblock(args: Args<'_>) -> Result<(i64, End), Vec<u8>> {
         4 if args.get(3).eq_ignore_ascii_case(b"timeout") => End::TimeOver,
         4 if args.get(3).eq_ignore_ascii_case(b"error") => End::Unblocked,
         4 => return Err(b"ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR".to_vec()),
-        _ => return Err(wrong_subcommand(args).text().to_vec()),
+        _ => return Err(wrong_subcommand(args).into()),
     };
     let id = parse_integer(args.get(2));
     let id = id.ok_or_else(|| b"ERR value is not an integer or out of range".to_vec())?;

@@ -27,6 +27,12 @@ pub(crate) struct Asked {
     pub(crate) stamp: Stamp,
 }
 
+impl Asked {
+    pub(crate) fn key(self) -> (ConnId, u32) {
+        (self.conn, self.seq)
+    }
+}
+
 /// One client, or the link of another front end.
 #[derive(Default, Debug)]
 pub(crate) struct Client {
@@ -110,11 +116,7 @@ impl Clients {
         if self.table.len() <= at {
             self.table.resize_with(at + 1, || None);
         }
-        assert!(
-            self.table[at].is_none(),
-            "{} was opened twice",
-            profile.conn
-        );
+        assert!(self.table[at].is_none(), "{at} was opened twice");
         self.count += 1;
         self.opened += 1;
         let client = self.table[at].insert(Box::default());
@@ -123,11 +125,10 @@ impl Clients {
         client.connection.set_authenticated(is_authenticated);
     }
 
-    pub(crate) fn close(&mut self, conn: ConnId) {
-        if self.get(conn).is_some() {
-            self.table[conn.index as usize] = None;
-            self.count -= 1;
-        }
+    pub(crate) fn close(&mut self, conn: ConnId) -> Option<Box<Client>> {
+        self.get(conn)?;
+        self.count -= 1;
+        self.table[conn.index as usize].take()
     }
 
     #[inline]
@@ -149,6 +150,10 @@ impl Clients {
             self.touched.push(conn);
         }
         self.get_mut(conn)
+    }
+
+    pub(crate) fn is_link(&self, conn: ConnId) -> bool {
+        self.get(conn).is_some_and(Client::is_link)
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Client> {
@@ -233,11 +238,8 @@ impl Front {
                 statistics.note_code(code);
             }
         };
-        let client = self
-            .clients
-            .touch(conn)
-            .filter(|client| !client.is_overfull());
-        let outcome = if let Some(client) = client {
+        let client = self.clients.touch(conn);
+        let outcome = if let Some(client) = client.filter(|client| !client.is_overfull()) {
             let connection = &mut client.connection;
             let before = connection.output_bytes();
             let outcome = connection.reply(seq, write);

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use kvorum_resp::Args;
 use kvorum_resp::answer::Elements;
 
 use super::Awaited;
@@ -31,44 +32,30 @@ pub(crate) struct Ear {
 
 impl Front {
     /// Whether a node tells this router of all these names. It is asked for those that it does not.
-    pub(crate) fn hears_all<'a>(
-        &mut self,
-        kind: Kind,
-        names: impl Iterator<Item = &'a [u8]>,
-    ) -> bool {
+    pub(crate) fn hears_all(&mut self, kind: Kind, names: Args<'_>) -> bool {
         self.ear.wanted_until_tick = self.now_tick + 1;
         if !self.nodes[EAR].is_up() {
             self.maybe_dial_ear();
             return false;
         }
-        let last = names.map(|name| self.hear((kind, name.to_vec()))).max();
-        last <= Some(self.ear.confirmed)
+        let places = names.iter().map(|name| self.hear((kind, name.to_vec())));
+        places.max() <= Some(self.ear.confirmed)
     }
 
     /// The place of a name's subscription, which is sent if it is new.
     fn hear(&mut self, name: Name) -> u64 {
-        *self
-            .ear
-            .names
-            .entry(name)
-            .or_insert_with_key(|(kind, name)| {
-                self.nodes
-                    .touch(EAR)
-                    .say([kind.word(true).as_bytes(), name].into_iter());
-                self.ear.asked += 1;
-                self.ear.asked
-            })
+        let (link, entry) = (self.nodes.touch(EAR), self.ear.names.entry(name));
+        *entry.or_insert_with_key(|(kind, name)| {
+            link.say([kind.word(true).as_bytes(), name].into_iter());
+            self.ear.asked += 1;
+            self.ear.asked
+        })
     }
 
     /// The link is up: the node is asked for everything.
     pub(super) fn hear_anew(&mut self) {
         (self.ear.names, self.ear.asked, self.ear.confirmed) = (BTreeMap::new(), 0, 0);
-        let names = self
-            .messages
-            .listeners
-            .all()
-            .map(|(kind, name)| (kind, name.to_vec()));
-        for name in names.collect::<Vec<_>>() {
+        for name in self.messages.listeners.all() {
             self.hear(name);
         }
         self.retries_held = true;
@@ -81,9 +68,8 @@ impl Front {
                 && self.ear.names.remove(&name).is_some()
                 && self.nodes[EAR].is_up()
             {
-                self.nodes
-                    .touch(EAR)
-                    .say([name.0.word(false).as_bytes(), &name.1].into_iter());
+                let words = [name.0.word(false).as_bytes(), &name.1];
+                self.nodes.touch(EAR).say(words.into_iter());
             }
         }
     }

@@ -1,6 +1,5 @@
 //! The life of a link at the end that dials: its greeting, what comes over it, and its end.
 
-use kvorum_resp::Version;
 use kvorum_resp::answer::{Elements, Scanner};
 
 use super::nodes::EAR;
@@ -12,11 +11,7 @@ use crate::{Effect, Front, LinkId};
 
 impl Front {
     pub(crate) fn link_up(&mut self, id: LinkId) {
-        if self
-            .nodes
-            .link(id)
-            .is_none_or(|link| link.state != State::Dialling)
-        {
+        if self.nodes.link(id).map(|link| link.state) != Some(State::Dialling) {
             return;
         }
         let name = if self.is_router() {
@@ -25,14 +20,8 @@ impl Front {
             "kvorum-node"
         };
         let (link, now_tick) = (self.nodes.touch(id.index), self.now_tick);
-        let mut hello = vec![
-            "HELLO",
-            if link.version == Version::Resp3 {
-                "3"
-            } else {
-                "2"
-            },
-        ];
+        let version = link.version.number().to_string();
+        let mut hello = vec!["HELLO", &version];
         if let Some(password) = &self.config.password {
             hello.extend(["AUTH", "default", password]);
         }
@@ -45,12 +34,8 @@ impl Front {
     /// Proves the secret. A node of the first release has no challenge, and takes the password alone.
     fn open(&mut self, index: u32, challenge: Option<&[u8]>) {
         let port = self.is_router().then(|| self.config.http_port.to_string());
-        let proof = self
-            .config
-            .links
-            .key
-            .zip(challenge)
-            .map(|(key, challenge)| proof(&key, challenge));
+        let provable = self.config.links.key.zip(challenge);
+        let proof = provable.map(|(key, challenge)| proof(&key, challenge));
         // Subscriptions are answered by pushes, which have no numbers.
         let is_numbered = proof.is_some() && index != EAR;
         let mut words: Vec<&[u8]> = match &proof {
@@ -61,11 +46,8 @@ impl Front {
         words.extend(port.as_ref().map(String::as_bytes));
         let link = self.nodes.touch(index);
         link.tells_calls = challenge.map(|_| false);
-        link.put(
-            words.into_iter(),
-            Awaited::Opening { is_numbered },
-            self.now_tick,
-        );
+        let awaited = Awaited::Opening { is_numbered };
+        link.put(words.into_iter(), awaited, self.now_tick);
     }
 
     pub(crate) fn link_down(&mut self, id: LinkId, reason: &str) {
@@ -77,10 +59,8 @@ impl Front {
             self.link_lost(ticket, was_sent);
         }
         if was_up {
-            let text = format!(
-                "the link to {} broke: {reason}",
-                self.nodes.address(id.index)
-            );
+            let address = self.nodes.address(id.index);
+            let text = format!("the link to {address} broke: {reason}");
             self.effects.push(Effect::Note(text));
             self.counters.links_broken += 1;
         }
@@ -149,11 +129,8 @@ impl Front {
             Awaited::Hello | Awaited::Opening { .. } if reply.starts_with(b"-") => {
                 // It is dialled twice a second, and the operator needs the reason once.
                 if link.reason != text() {
-                    let note = format!(
-                        "{} refuses a router's link: {}",
-                        self.nodes.address(id.index),
-                        text()
-                    );
+                    let address = self.nodes.address(id.index);
+                    let note = format!("{address} refuses a router's link: {}", text());
                     self.effects.push(Effect::Note(note));
                 }
                 return Err(text());
@@ -198,10 +175,8 @@ impl Front {
     fn recall_astray(&mut self, index: u32) {
         let link = &self.nodes[index];
         let is_silent = link.is_silent(self.now_tick, LINK_DOUBT_TICKS);
-        let handed = link
-            .pieces()
-            .take_while(|_| is_silent)
-            .map(|(ticket, _)| (ticket, true));
+        let handed = link.pieces().take_while(|_| is_silent);
+        let handed = handed.map(|(ticket, _)| (ticket, true));
         for (ticket, is_handed) in handed.chain(link.backlog.iter().map(|ticket| (*ticket, false)))
         {
             if let Some(piece) = self.pieces.holder(ticket)
@@ -232,11 +207,8 @@ impl Front {
             }
         }
         // Any node may know the map, or may be needed when another one is gone.
-        let down = self
-            .nodes
-            .main_links()
-            .filter(|link| link.may_dial(now_tick));
-        for index in down.map(|link| link.id.index).collect::<Vec<_>>() {
+        let main = self.nodes.main_links().map(|link| link.id.index);
+        for index in main.collect::<Vec<_>>() {
             self.nodes.maybe_dial(index, now_tick);
         }
         self.nodes.maybe_ask_map(now_tick);

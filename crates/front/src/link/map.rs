@@ -97,14 +97,12 @@ pub fn parse_slots(reply: &[u8]) -> Option<Vec<Range>> {
     for _ in 0..count {
         let mut range = Elements::new(elements.raw()?);
         let len = range.array().filter(|len| *len >= 3)?;
-        let slot = |number: i64| u16::try_from(number).ok().filter(|slot| *slot < SLOT_COUNT);
-        let (first, last) = (slot(range.integer()?)?, slot(range.integer()?)?);
+        let first = slot_number(&mut range)?;
+        let last = slot_number(&mut range).filter(|last| first <= *last)?;
         let primary = endpoint(range.raw()?)?;
         let replicas = (3..len).map(|_| endpoint(range.raw()?));
         let replicas = replicas.collect::<Option<Vec<String>>>()?;
-        if first > last {
-            return None;
-        }
+
         ranges.push(Range {
             run: (first, last),
             primary,
@@ -114,7 +112,13 @@ pub fn parse_slots(reply: &[u8]) -> Option<Vec<Range>> {
     Some(ranges)
 }
 
-/// The address of one who serves a range.
+/// The next element, if it is the number of a slot.
+pub(crate) fn slot_number(elements: &mut Elements<'_>) -> Option<u16> {
+    let slot = u16::try_from(elements.integer()?).ok()?;
+    (slot < SLOT_COUNT).then_some(slot)
+}
+
+/// The address of a node that serves a range.
 fn endpoint(element: &[u8]) -> Option<String> {
     let mut parts = Elements::new(element);
     parts.array().filter(|len| *len >= 2)?;

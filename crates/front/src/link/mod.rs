@@ -59,10 +59,8 @@ impl<T: Copy> Numbered<T> {
     }
 
     pub(crate) fn take(&mut self, number: u32) -> Option<T> {
-        let request = self
-            .all
-            .get_mut(number.wrapping_sub(self.first) as usize)?
-            .take()?;
+        let at = number.wrapping_sub(self.first) as usize;
+        let request = self.all.get_mut(at)?.take()?;
         self.len -= 1;
         while self.all.pop_front_if(|front| front.is_none()).is_some() {
             self.first = self.first.wrapping_add(1);
@@ -204,22 +202,8 @@ impl Link {
         self.sent.push((awaited, self.put_bytes));
     }
 
-    fn put_text(&mut self, words: &[&str], awaited: Awaited, now_tick: u64) {
+    pub(crate) fn put_text(&mut self, words: &[&str], awaited: Awaited, now_tick: u64) {
         self.put(words.iter().map(|word| word.as_bytes()), awaited, now_tick);
-    }
-
-    /// Puts a try of the waiter of this number on the link, or a word about it.
-    pub(crate) fn put_await<'a>(
-        &mut self,
-        number: u64,
-        words: impl IntoIterator<Item = &'a [u8]>,
-        awaited: Awaited,
-        now_tick: u64,
-    ) {
-        let number = number.to_string();
-        let mut all: Vec<&[u8]> = vec![b"KVORUM.AWAIT", number.as_bytes()];
-        words.into_iter().for_each(|word| all.push(word));
-        self.put(all.into_iter(), awaited, now_tick);
     }
 
     /// Has the node tell what the scripts on this link call, or stop that.

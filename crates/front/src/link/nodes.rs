@@ -106,9 +106,7 @@ impl Nodes {
     }
 
     pub(super) fn is_optional(&self, link: &Link) -> bool {
-        self.nodes
-            .get(usize::from(link.node.0))
-            .is_some_and(|node| node.is_optional)
+        self.nodes[usize::from(link.node.0)].is_optional
     }
 
     /// The main link to each other node.
@@ -142,11 +140,7 @@ impl Nodes {
 
     /// The owner of a slot; where none is known, any node, which will know more.
     pub(crate) fn to_ask(&self, slot: Slot) -> Result<NodeAt, String> {
-        let any = || {
-            self.main_links()
-                .find(|link| link.is_up())
-                .map(|link| link.node)
-        };
+        let any = || Some(self.main_links().find(|link| link.is_up())?.node);
         let node = self.map.owner(slot).or(self.own).or_else(any);
         node.ok_or_else(|| {
             format!(
@@ -166,10 +160,8 @@ impl Nodes {
     pub(crate) fn to_survey(&self, now_tick: u64) -> Vec<NodeAt> {
         let is_there =
             |link: &&Link| link.failures == 0 && !link.is_silent(now_tick, LINK_DOUBT_TICKS);
-        self.main_links()
-            .filter(is_there)
-            .map(|link| link.node)
-            .collect()
+        let there = self.main_links().filter(is_there);
+        there.map(|link| link.node).collect()
     }
 
     /// A link to a node that is up or being made. `Err`: why there is none now.
@@ -181,13 +173,9 @@ impl Nodes {
     ) -> Result<LinkId, String> {
         let index = index_of(node, kind);
         self.maybe_dial(index, now_tick);
-        let link = &self[index];
+        let (link @ Link { reason, .. }, address) = (&self[index], self.address(index));
         match link.state {
-            State::Down => Err(format!(
-                "CLUSTERDOWN {} cannot be reached: {}",
-                self.address(index),
-                link.reason
-            )),
+            State::Down => Err(format!("CLUSTERDOWN {address} cannot be reached: {reason}")),
             _ => Ok(link.id),
         }
     }
@@ -207,14 +195,9 @@ impl Nodes {
             self.maybe_dial(index_of(self.map.replicas(slot)[at], kind), now_tick);
         }
         self.replica_turn = self.replica_turn.wrapping_add(ahead.is_none().into());
-        let links = self
-            .map
-            .replicas(slot)
-            .iter()
-            .map(|node| &self[index_of(*node, kind)]);
-        let mut usable = links
-            .filter(|link| link.is_usable(now_tick))
-            .map(|link| link.id);
+        let replicas = self.map.replicas(slot).iter();
+        let links = replicas.map(|node| &self[index_of(*node, kind)]);
+        let mut usable = links.filter_map(|link| link.is_usable(now_tick).then_some(link.id));
         match ahead {
             Some(ahead) => usable.find(|link| Via::Link(*link) == ahead),
             None => usable.nth(self.replica_turn.checked_rem(usable.clone().count())?),
@@ -265,9 +248,7 @@ impl Nodes {
     /// One of the nodes that answer: another one at each turn.
     pub(super) fn usable_node(&self, turn: usize, now_tick: u64) -> Option<NodeAt> {
         let usable = || self.main_links().filter(|link| link.is_usable(now_tick));
-        usable()
-            .nth(turn.checked_rem(usable().count())?)
-            .map(|link| link.node)
+        Some(usable().nth(turn.checked_rem(usable().count())?)?.node)
     }
 
     /// Takes in a reply to CLUSTER SLOTS; says whether an owner has changed.
@@ -281,10 +262,7 @@ impl Nodes {
         for range in ranges {
             let node = self.node_at(&range.primary, false);
             self.map.told(range.run, node, self.map_asked_tick);
-            let nodes = range
-                .replicas
-                .iter()
-                .map(|address| self.node_at(address, true));
+            let nodes = range.replicas.iter().map(|at| self.node_at(at, true));
             replicas.push((range.run, nodes.collect()));
         }
         self.map.replicas = replicas.into_iter().collect();
@@ -304,10 +282,8 @@ impl Nodes {
 
     /// A port for replicas at which no client has read is only another name of a node, and is left out.
     pub(crate) fn status(&self) -> Vec<NodeStatus> {
-        let all = self
-            .nodes
-            .iter()
-            .zip(self.links[1..].chunks(LINKS_PER_NODE as usize));
+        let links = self.links[1..].chunks(LINKS_PER_NODE as usize);
+        let all = self.nodes.iter().zip(links);
         all.filter(|(_, links)| Some(links[0].node) != self.own)
             .filter(|(node, links)| {
                 !node.is_optional || links.iter().any(|link| link.id.generation > 0)

@@ -35,6 +35,9 @@ use crate::{Front, Groups, Origin};
 pub(crate) const READY: &[u8] = b"kvorum.ready";
 pub(crate) const CALLED: &[u8] = b"kvorum.called";
 
+const NO_LINK: &str = "ERR only a router waits for others: send the command itself";
+const NO_KIND: &str = "ERR the kinds of link are ROUTER, ORDERED and NUMBERED";
+const NO_PORT: &str = "ERR the port of a router's HTTP interface is a number";
 const NEEDS_SECRET: &str = "ERR this node takes links only with the cluster's secret (--links-need-secret): \
     start the router with --secret-file";
 const WRONG_SECRET: &str = "ERR that is not the secret of this cluster: check --secret-file";
@@ -55,10 +58,7 @@ impl Front {
             keys.key
                 .is_some_and(|key| same_bytes(&proof(&key, &challenge), word))
         };
-        match (
-            args.get(1).to_ascii_lowercase().as_slice(),
-            client.is_link(),
-        ) {
+        match (&args.get(1).to_ascii_lowercase()[..], client.is_link()) {
             (b"challenge", _) => self.reply(asked, |replies| replies.bulk(&challenge)),
             (b"router", _) if keys.need_secret => self.reply_error(asked, NEEDS_SECRET),
             (b"router", _) => return self.open_link(call, Origin::OrderedLink, 2),
@@ -66,17 +66,13 @@ impl Front {
             (b"ordered", _) => return self.open_link(call, Origin::OrderedLink, 3),
             (b"numbered", _) => return self.open_link(call, Origin::NumberedLink, 3),
             (b"scripts", true) => {
-                let texts: Vec<_> = args
-                    .iter()
-                    .skip(2)
-                    .map(|hash| self.scripts.find(hash))
-                    .collect();
+                let hashes = args.iter().skip(2);
+                let texts: Vec<_> = hashes.map(|hash| self.scripts.find(hash)).collect();
                 self.reply(asked, |replies| {
                     replies.array(texts.len());
-                    texts.iter().for_each(|text| match text {
-                        Some(text) => replies.bulk(text),
-                        None => replies.null(),
-                    });
+                    for text in texts {
+                        replies.bulk_or_null(text.as_deref());
+                    }
                 });
             }
             (b"forget", true) => {
@@ -88,10 +84,7 @@ impl Front {
                     .set_link(asked.conn, word.eq_ignore_ascii_case(b"on"));
                 self.reply_ok(asked, Ok(()));
             }
-            _ => self.reply_error(
-                asked,
-                "ERR the kinds of link are ROUTER, ORDERED and NUMBERED",
-            ),
+            _ => self.reply_error(asked, NO_KIND),
         }
         Ok(())
     }
@@ -101,10 +94,7 @@ impl Front {
         let port = call.args.iter().nth(port_at).map(parse_integer);
         let port = port.map(|port| u16::try_from(port?).ok());
         if port == Some(None) {
-            self.reply_error(
-                call.asked,
-                "ERR the port of a router's HTTP interface is a number",
-            );
+            self.reply_error(call.asked, NO_PORT);
             return Ok(());
         }
         self.reply_ok(call.asked, Ok(()));
@@ -119,11 +109,8 @@ impl Front {
     /// KVORUM.AWAIT.
     pub(crate) fn serve_await(&mut self, call: &Call<'_>, groups: &mut dyn Groups) {
         let Call { asked, args, .. } = *call;
-        if !self.clients[asked.conn].is_link() {
-            return self.reply_error(
-                asked,
-                "ERR only a router waits for others: send the command itself",
-            );
+        if !self.clients.is_link(asked.conn) {
+            return self.reply_error(asked, NO_LINK);
         }
         let Some(number @ 0..) = parse_integer(args.get(1)) else {
             return self.reply_error(asked, "ERR whoever waits has a number");

@@ -66,11 +66,8 @@ impl Front {
 
     /// The same for an answer that is looked at first, like one from a link.
     pub(crate) fn answered_aside(&mut self, number: u32, write: impl FnOnce(&mut Replies<'_>)) {
-        let ticket = self
-            .pieces
-            .at_groups
-            .take(number)
-            .expect("one answer for an attempt");
+        let ticket = self.pieces.at_groups.take(number);
+        let ticket = ticket.expect("one answer for an attempt");
         let Some(piece) = self.pieces.holder(ticket) else {
             return write(&mut Replies::nobody());
         };
@@ -202,19 +199,14 @@ impl Front {
         let piece = self.remove_piece(id);
         let asked = piece.asked;
         self.counters.unknown += u64::from(matches!(answer, Answer::Unknown(_)));
-        let is_over_slots = piece.spec.keys == Keys::Transaction
-            && answer
-                .value()
-                .is_err_and(|text| text.starts_with(b"CROSSSLOT"));
+        let error = answer.value().err().unwrap_or_default();
+        let is_over_slots = piece.spec.keys == Keys::Transaction && error.starts_with(b"CROSSSLOT");
         match piece.owner {
             Owner::Client if is_over_slots => self.reply_error(asked, SEVERAL_SLOTS),
             Owner::Client => self.reply(asked, |replies| answer.tell(replies)),
             Owner::Message { heard } => {
                 // The node counts its own clients, and no routers.
-                let there = answer
-                    .value()
-                    .ok()
-                    .and_then(|reply| Elements::new(reply).integer());
+                let there = Elements::new(answer.value().unwrap_or_default()).integer();
                 self.reply(asked, |replies| match there {
                     Some(there) => replies.integer(there + heard as i64),
                     None => answer.tell(replies),

@@ -206,9 +206,7 @@ impl Front {
     /// Sends the parts of a request.
     pub(super) fn gather(&mut self, call: &Call<'_>, kind: Kind, parts: &Parts) {
         let gather = Gather::new(call.spec, call.args, kind, parts);
-        self.gathers
-            .open
-            .insert((call.asked.conn, call.asked.seq), gather);
+        self.gathers.open.insert(call.asked.key(), gather);
         self.counters.splits += 1;
         for (part, (slot, args)) in parts.0.iter().enumerate() {
             self.send(&call.with(call.spec, args), *slot, Owner::Part(part as u32));
@@ -216,7 +214,7 @@ impl Front {
     }
 
     pub(super) fn part_answered(&mut self, asked: Asked, part: u32, answer: &Answer<'_>) {
-        let (Gathers { open, bytes }, key) = (&mut self.gathers, (asked.conn, asked.seq));
+        let (Gathers { open, bytes }, key) = (&mut self.gathers, asked.key());
         let gather = open.get_mut(&key).expect("the request of a part");
         // Of what changes something no answer is long.
         let has_room = gather.spec.is_write() || *bytes <= GATHERED_BYTES_MAX;

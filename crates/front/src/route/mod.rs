@@ -12,7 +12,6 @@ pub(crate) mod survey;
 pub(crate) mod sweeps;
 pub(crate) mod waits;
 
-use kvorum_base::slot::slot_of;
 use kvorum_base::{Slot, SlotSet};
 use kvorum_kv::{CrossSlot, Keys, Operation, keys_of, slot_of_keys};
 
@@ -62,10 +61,8 @@ impl Front {
         {
             self.gather(call, Kind::Scattered(from), &parts);
         } else if let Some(how) = merge_of(spec) {
-            match spec
-                .is_write()
-                .then(|| kvorum_kv::resolve(spec, args, &mut Vec::new()))
-            {
+            let check = || kvorum_kv::resolve(spec, args, &mut Vec::new());
+            match spec.is_write().then(check) {
                 Some(Err(refusal)) => self.reply_error(call.asked, refusal.text()),
                 _ => self.gather(call, Kind::Split(how), &split(spec, args)),
             }
@@ -84,7 +81,7 @@ impl Front {
             self.after_earlier(call.asked)?;
         }
         self.clients[call.asked.conn].awaits = Some(call.asked.seq);
-        Ok(keys().next().map(slot_of).unwrap_or_default())
+        Ok(keys().first_slot())
     }
 
     /// Puts a piece at the end of the queue of its client and slot.

@@ -299,9 +299,8 @@ impl Pieces {
     }
 
     pub(crate) fn overdue(&self, now_tick: u64) -> Vec<PieceId> {
-        self.ids()
-            .filter(|id| self[*id].deadline_tick <= now_tick)
-            .collect()
+        let is_overdue = |id: &PieceId| self[*id].deadline_tick <= now_tick;
+        self.ids().filter(is_overdue).collect()
     }
 
     pub(crate) fn len(&self) -> usize {

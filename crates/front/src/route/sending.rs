@@ -20,12 +20,10 @@ impl Front {
 
     /// Sends a piece if it may go, and then names the one behind it.
     fn maybe_send(&mut self, id: PieceId, groups: &mut dyn Groups) -> Option<PieceId> {
-        let piece = self
-            .pieces
-            .get(id)
-            .filter(|piece| piece.stage == Stage::Queued)?;
+        let piece = self.pieces.get(id)?;
         let overtakes = self.config.planted.has(Bug::WriteOvertakesParked);
         let ahead = match piece.before.map(|before| &self.pieces[before]) {
+            _ if piece.stage != Stage::Queued => return None,
             None => None,
             Some(before) if overtakes && matches!(before.stage, Stage::Parked(_)) => None,
             Some(before) if before.is_quick_read() && piece.is_quick_read() => Some(before.via()?),
@@ -123,7 +121,9 @@ impl Front {
             link.ask_for_calls(self.monitors.has_clients(), self.now_tick);
             let (words, awaited) = (piece.args.as_args().iter(), Awaited::Piece(ticket));
             if let Owner::Wait(number) = piece.owner {
-                link.put_await(number, words, awaited, self.now_tick);
+                let head = ["KVORUM.AWAIT", &number.to_string()];
+                let words = piece.args.as_args().behind(&head);
+                link.put(words.as_args().iter(), awaited, self.now_tick);
             } else {
                 link.put(words, awaited, self.now_tick);
             }

@@ -145,8 +145,8 @@ impl Front {
             self.count_databases(&call);
         }
         let findings = self.clients[conn].findings.insert(Box::default());
-        (findings.seq, findings.awaited) =
-            (seq, questions.len() * nodes.len() + usize::from(needs.keys));
+        findings.seq = seq;
+        findings.awaited = questions.len() * nodes.len() + usize::from(needs.keys);
         findings.awaited == 0
     }
 
@@ -164,10 +164,8 @@ impl Front {
                 needs.add(spec, args, &|hash| self.scripts.has(hash));
             }
         };
-        match (
-            self.clients[call.asked.conn].connection.transaction(),
-            call.spec.keys,
-        ) {
+        let queue = self.clients[call.asked.conn].connection.transaction();
+        match (queue, call.spec.keys) {
             (Some(queue), _) if call.spec.name == "exec" => {
                 queue.queued().iter().map(ArgsBuf::as_args).for_each(add);
             }
@@ -185,15 +183,11 @@ impl Front {
         if piece.spec.name == "info" {
             let text = String::from_utf8_lossy(elements.text().unwrap_or_default());
             if let Some(name) = field(&text, "run_id").filter(|name| *name != self.config.run_id) {
-                self.totals
-                    .0
-                    .insert(name.to_owned(), SUMMED.map(|line| number(&text, line)));
+                let counted = SUMMED.map(|line| number(&text, line));
+                self.totals.0.insert(name.to_owned(), counted);
             }
         } else if args.get(1) == b"SCRIPTS" && matches!(answer, Answer::Reply([b'-', ..])) {
-            let words: ArgsBuf = [&b"SCRIPT"[..], b"EXISTS"]
-                .into_iter()
-                .chain(args.iter().skip(2))
-                .collect();
+            let words = args.skip(2).behind(&["SCRIPT", "EXISTS"]);
             return self.ask(&piece.call(&words), &words, piece.slot, piece.owner);
         } else if elements.array().is_some() {
             for hash in args.iter().skip(2) {
@@ -209,11 +203,8 @@ impl Front {
 
     /// One of the questions for a request has ended.
     pub(super) fn found(&mut self, asked: Asked, note: impl FnOnce(&mut Findings)) {
-        if let Some(findings) = self
-            .clients
-            .get_mut(asked.conn)
-            .and_then(|client| client.findings.as_mut())
-        {
+        let client = self.clients.get_mut(asked.conn);
+        if let Some(findings) = client.and_then(|client| client.findings.as_mut()) {
             note(findings);
             findings.awaited -= 1;
             self.resumed.insert(asked.conn);

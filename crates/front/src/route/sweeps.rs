@@ -26,6 +26,7 @@ use super::answers::Answer;
 use super::pieces::{Owner, Piece};
 use crate::held::{Cause, Ran};
 use crate::limits::KEYS_BYTES_MAX;
+use crate::link::map::slot_number;
 use crate::planted::Bug;
 use crate::requests::Call;
 use crate::{Door, Front};
@@ -86,8 +87,7 @@ impl Kind {
                 cursor: parse_cursor(args.get(1)).ok_or("ERR invalid cursor")?,
             },
             "flushall" | "flushdb" => {
-                kvorum_kv::resolve(spec, args, &mut Vec::new())
-                    .map_err(|refusal| refusal.text().to_vec())?;
+                kvorum_kv::resolve(spec, args, &mut Vec::new())?;
                 Self::Flush { is_begun: false }
             }
             other => unreachable!("{other} is not about all keys"),
@@ -131,10 +131,8 @@ impl Sweep {
         result.array().filter(|len| *len == 2)?;
         for _ in 0..result.array().filter(|runs| *runs > 0)? {
             result.array().filter(|len| *len == 2)?;
-            let first = u16::try_from(result.integer()?).ok()?;
-            last = u16::try_from(result.integer()?)
-                .ok()
-                .filter(|last| (first..SLOT_COUNT).contains(last))?;
+            let first = slot_number(&mut result)?;
+            last = slot_number(&mut result).filter(|last| first <= *last)?;
             for slot in first..=last {
                 self.left.remove(Slot(slot));
             }
@@ -187,8 +185,7 @@ impl Sweep {
             Kind::Count | Kind::Databases(_) => replies.integer(self.count as i64),
             Kind::Flush { .. } => replies.ok(),
             Kind::Keys => replies.encoded(&keys()),
-            Kind::Random { drawn: Some(key) } => replies.bulk(key),
-            Kind::Random { drawn: None } => replies.null(),
+            Kind::Random { drawn } => replies.bulk_or_null(drawn.as_deref()),
             Kind::Scan { cursor } => {
                 replies.array(2);
                 replies.bulk(cursor.to_string().as_bytes());
@@ -258,17 +255,11 @@ impl Front {
     /// A shard has answered for some slots.
     pub(super) fn sweep_answered(&mut self, piece: &Piece, answer: &Answer<'_>) {
         let mut call = piece.call(&piece.args);
-        let mut sweep = self
-            .sweeps
-            .remove(&call.asked.conn)
-            .expect("the sweep of a piece");
+        let sweep = self.sweeps.remove(&call.asked.conn);
+        let mut sweep = sweep.expect("the sweep of a piece");
         let has_time = self.now_tick + self.config.deadline_ticks / 2 < call.deadline_tick;
-        let add = |reply| {
-            sweep
-                .add(reply, &mut self.chance, has_time)
-                .ok_or(MALFORMED)
-        };
-        if let Err(text) = answer.value().and_then(add) {
+        let mut add = |reply| sweep.add(reply, &mut self.chance, has_time);
+        if let Err(text) = answer.value().and_then(|reply| add(reply).ok_or(MALFORMED)) {
             return self.sweep_failed(&call, &sweep, text);
         }
         if self.config.planted.has(Bug::MovingSlotMissed) {
@@ -289,9 +280,7 @@ impl Front {
             Kind::Databases(_) => self.found(call.asked, |_| {}),
             Kind::Flush { is_begun: true } if !text.starts_with(b"UNKNOWN") => {
                 let runs = sweep.left.runs().take(64);
-                let runs: Vec<_> = runs
-                    .map(|(first, last)| format!("{first}-{last}"))
-                    .collect();
+                let runs: Vec<_> = runs.map(|(from, to)| format!("{from}-{to}")).collect();
                 let (runs, why) = (runs.join(" "), String::from_utf8_lossy(text));
                 let text = format!(
                     "UNKNOWN the keys of some slots were removed; not of the slots {runs}: {why}"

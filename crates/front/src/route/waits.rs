@@ -155,9 +155,8 @@ impl Front {
         let is_nothing = matches!(answer, Answer::Reply(reply) if waits_on(&mut wait.args, reply));
         let was_not_tried = matches!(answer, Answer::Refused(_)) && wait.nothing_tick.is_some();
         let before = wait.at.take().filter(|before| Some(*before) != at);
-        let end = wait
-            .end
-            .or((wait.until_tick <= self.now_tick).then_some(End::TimeOver));
+        let is_late = wait.until_tick <= self.now_tick;
+        let end = wait.end.or(is_late.then_some(End::TimeOver));
         wait.is_tried = false;
         if is_nothing {
             (wait.at, wait.nothing_tick) = (at, Some(self.now_tick));
@@ -198,9 +197,8 @@ impl Front {
     fn leave_queue(&mut self, at: Option<Via>, conn: ConnId, number: u64) {
         match at {
             Some(Via::Link(link)) if self.nodes.link(link).is_some_and(|link| link.is_up()) => {
-                self.nodes
-                    .touch(link.index)
-                    .put_await(number, [], Awaited::Nobody, self.now_tick);
+                let (link, number) = (self.nodes.touch(link.index), number.to_string());
+                link.put_text(&["KVORUM.AWAIT", &number], Awaited::Nobody, self.now_tick);
             }
             Some(Via::Groups) => self.wait_queues.leave((conn, number)),
             _ => {}
@@ -241,9 +239,7 @@ impl Front {
             return;
         };
         match self.waits.clients.get(&conn).filter(|wait| !wait.is_tried) {
-            Some(wait) => client
-                .connection
-                .close_after(wait.asked.seq.wrapping_sub(1)),
+            Some(wait) => client.connection.close_before(wait.asked.seq),
             None => client.connection.close_when_answered(),
         }
         self.end_wait(conn, End::TimeOver);
@@ -264,28 +260,16 @@ impl Front {
         if !now_tick.is_multiple_of(WAITS_MAP_TICKS) {
             return;
         }
-        for wait in self
-            .waits
-            .clients
-            .values_mut()
-            .filter(|wait| !wait.is_tried)
-        {
-            let Some(Via::Link(link)) = wait.at else {
+        for wait in self.waits.clients.values_mut() {
+            let Some(Via::Link(link)) = wait.at.filter(|_| !wait.is_tried) else {
                 continue;
             };
             self.nodes.want_map();
-            if wait
-                .nothing_tick
-                .is_some_and(|tick| tick + STILL_TICKS <= now_tick)
-            {
+            if wait.nothing_tick <= now_tick.checked_sub(STILL_TICKS) {
                 wait.nothing_tick = Some(now_tick);
                 let link = self.nodes.touch(link.index);
-                link.put_await(
-                    wait.number,
-                    [&b"STILL"[..]],
-                    Awaited::Still(wait.number),
-                    now_tick,
-                );
+                let words = ["KVORUM.AWAIT", &wait.number.to_string(), "STILL"];
+                link.put_text(&words, Awaited::Still(wait.number), now_tick);
             }
         }
     }

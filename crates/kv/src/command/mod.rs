@@ -485,6 +485,12 @@ pub struct KeysOf<'a> {
 }
 
 impl<'a> KeysOf<'a> {
+    /// The slot of the first key; without one, the first slot.
+    #[must_use]
+    pub fn first_slot(mut self) -> Slot {
+        self.next().map(slot_of).unwrap_or_default()
+    }
+
     fn new(keys: Keys, args: Args<'a>, name: i32) -> Self {
         let (next, end, step) = range_of(keys, args.len(), name);
         let mut listed = match keys {

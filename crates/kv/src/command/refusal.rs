@@ -61,6 +61,12 @@ pub(crate) const fn fixed(text: &'static str) -> Refusal {
     Refusal(Cow::Borrowed(text.as_bytes()))
 }
 
+impl From<Refusal> for Vec<u8> {
+    fn from(refusal: Refusal) -> Self {
+        refusal.0.into_owned()
+    }
+}
+
 impl Refusal {
     pub(crate) fn new(text: impl Into<Vec<u8>>) -> Self {
         Self(Cow::Owned(text.into()))

@@ -174,10 +174,7 @@ fn sweeping(spec: &Spec) -> Option<&'static Sweeping> {
 pub fn narrow_sweep(spec: &Spec, args: Args<'_>, owned: &SlotSet) -> Option<ArgsBuf> {
     let named = swept_slots(spec, args)?.ok()?;
     let runs_at = sweeping(spec)?.runs_at;
-    let mut covered = SlotSet::none();
-    for slot in named.iter().filter(|slot| owned.contains(*slot)) {
-        covered.insert(slot);
-    }
+    let covered = named.common(owned);
     let first = covered.next_from(0)?;
     let (database, _) = database_and_runs(args, runs_at);
     let head = runs_at + usize::from(database.is_some());

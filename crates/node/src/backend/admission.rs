@@ -3,7 +3,6 @@
 //! What admission decides about ownership only saves work: a group checks again when it applies. A request
 //! that is refused here was never proposed, so texts that clients retry on are in place.
 
-use kvorum_base::slot::slot_of;
 use kvorum_base::{Bug, GroupId, MoveId, NodeId, Slot, SlotSet};
 use kvorum_front::{Admission, Door, Order, Origin, ReplyTo, Request};
 use kvorum_kv::{CrossSlot, Keys, Operation, finds_nothing, slot_of_keys};
@@ -53,12 +52,9 @@ impl Store {
             Ok(Some(slot)) => slot,
             Ok(None) => return self.admit_keyless(request, order),
             // Cluster clients are to learn it before there are more shards.
-            Err(CrossSlot) if request.is_routed && self.may_be_one_shard(request) => request
-                .operation
-                .names()
-                .next()
-                .map(slot_of)
-                .unwrap_or_default(),
+            Err(CrossSlot) if request.is_routed && self.may_be_one_shard(request) => {
+                request.operation.names().first_slot()
+            }
             Err(CrossSlot) => return Admission::Refused(CrossSlot::TEXT.into()),
         };
         self.admit_to_slot(request, order, slot)
@@ -103,10 +99,7 @@ impl Store {
         let may_follow =
             request.reads_at_replicas && !is_write && !request.waits && !is_behind_write;
         if is_wrong_door || !(group.leading() || may_follow && group.follows(own)) {
-            return match group
-                .primary()
-                .filter(|primary| *primary != own || is_wrong_door)
-            {
+            return match group.primary().filter(|node| *node != own || is_wrong_door) {
                 Some(primary) => Admission::Refused(self.redirect(slot, primary).into()),
                 None => NO_PRIMARY_YET,
             };
@@ -125,10 +118,8 @@ impl Store {
         }
         // Many clients wait for work that does not come. A majority is asked whether that is so, as for a
         // read, so they cost the log nothing.
-        let only_looks = request.waits
-            && group
-                .keyspace()
-                .is_some_and(|keys| finds_nothing(spec, args, keys));
+        let waits_in = group.keyspace().filter(|_| request.waits);
+        let only_looks = waits_in.is_some_and(|keys| finds_nothing(spec, args, keys));
         let may_overtake = self.shared.config.planted.has(Bug::ReadOvertakesWrite);
         let to = ReplyTo { slot, ..request.to };
         if is_write && !only_looks || is_behind_write && !may_overtake {
@@ -161,9 +152,8 @@ impl Store {
             .is_some_and(|order| order.reads.extract_if(.., |group| group == id).count() > 0);
         let (now_tick, bytes_max) = (self.shared.now_tick, self.command_bytes_max);
         let mut add = |operation: &Operation<'_>, to: ReplyTo| {
-            batches
-                .open(now_tick)
-                .push_command(|out| encode(operation, out, bytes_max))?;
+            let builder = batches.open(now_tick);
+            builder.push_command(|out| encode(operation, out, bytes_max))?;
             let is_read = !operation.is_write();
             let batch = batches.added(ReplyTo { is_read, ..to });
             if let Some(order) = &mut order {
@@ -185,22 +175,17 @@ impl Store {
     /// Where a slot is that no group here serves.
     pub(super) fn elsewhere(&self, slot: Slot) -> Elsewhere {
         let states = self.groups.iter().filter_map(|group| group.state.as_ref());
-        let newest = states
-            .filter_map(|state| state.moves.whereabouts(slot))
-            .max();
+        let known = states.filter_map(|state| state.moves.whereabouts(slot));
         // The logs here know nothing of what the next owners did with it.
         let cluster = self.shared.topology.cluster.as_ref();
         let told = cluster.map_or(MoveId::ZERO, |cluster| cluster.brought_by(slot));
-        let newest = newest.filter(|(id, _)| *id >= told);
+        let newest = known.max().filter(|(id, _)| *id >= told);
         let own = self.shared.config.node;
+        let primary_of = |group| self.shared.topology.primary_of(group, &self.shared.peers);
         let node = match newest.map(|(_, whose)| whose) {
             Some(Whereabouts::Moving) => None,
             // A primary that is here has not applied as much: soon it has.
-            Some(Whereabouts::At(group)) => self
-                .shared
-                .topology
-                .primary_of(group, &self.shared.peers)
-                .filter(|node| *node != own),
+            Some(Whereabouts::At(group)) => primary_of(group).filter(|node| *node != own),
             None => match self.shard_elsewhere(slot) {
                 Some(group) => self.node_to_ask(group),
                 None => return Elsewhere::Nowhere,
@@ -218,9 +203,7 @@ impl Store {
 /// Encodes a command for an entry. `Err` is the reply if its arguments are wrong or it does not fit.
 fn encode(operation: &Operation<'_>, out: &mut Vec<u8>, bytes_max: usize) -> Result<(), Vec<u8>> {
     let before = out.len();
-    operation
-        .resolve(out)
-        .map_err(|refusal| refusal.text().to_vec())?;
+    operation.resolve(out)?;
     match out.len() - before {
         bytes if bytes > bytes_max => {
             Err(format!("ERR the command has {bytes} bytes, more than one entry can hold").into())

@@ -138,12 +138,7 @@ impl Store {
     fn fail_over(&mut self, door: Door, args: Args<'_>) -> Result<(), &'static str> {
         const FORCED: &str = "ERR FORCE and TAKEOVER are not supported: a majority of a shard whose primary \
             is gone elects another by itself, and without a majority acknowledged writes would be lost";
-        match args
-            .iter()
-            .nth(2)
-            .map(<[u8]>::to_ascii_lowercase)
-            .as_deref()
-        {
+        match args.keyword(2).as_deref() {
             Some(b"force" | b"takeover") if args.len() == 3 => return Err(FORCED),
             Some(_) => return Err("ERR syntax error"),
             None if door != Door::Replica => {

@@ -12,17 +12,9 @@ use crate::status::{FollowerStatus, GroupStatus};
 use crate::store::Store;
 
 impl Store {
-    pub(super) fn put_info(
-        &self,
-        (door, process): (Door, &Process),
-        section: &str,
-        text: &mut String,
-    ) {
-        let (config, counters, snapshot) = (
-            &self.shared.config,
-            &self.shared.counters,
-            &self.last_snapshot,
-        );
+    pub(super) fn put_info(&self, door: Door, process: &Process, section: &str, text: &mut String) {
+        let (config, counters) = (&self.shared.config, &self.shared.counters);
+        let snapshot = &self.last_snapshot;
         let groups = || self.shards().map(Group::status);
         let lookups = || self.keyspaces().map(|keyspace| keyspace.lookups());
         let (dataset, resident) = (self.logical_bytes(), process.memory_bytes);
@@ -69,13 +61,10 @@ impl Store {
     /// At the port for replicas: the primary of the first shard that is followed here, and how far that is.
     fn followed(&self, door: Door) -> Option<(&Member, u64)> {
         let config = &self.shared.config;
-        let group = self
-            .shards()
-            .find(|group| door == Door::Replica && group.follows(config.node))?;
-        Some((
-            config.members.get(&group.primary()?)?,
-            group.state.as_ref()?.applied.get(),
-        ))
+        let mut shards = self.shards().filter(|_| door == Door::Replica);
+        let group = shards.find(|group| group.follows(config.node))?;
+        let primary = config.members.get(&group.primary()?)?;
+        Some((primary, group.state.as_ref()?.applied.get()))
     }
 
     /// How far the first shard is that is led here, and its followers.
@@ -84,14 +73,8 @@ impl Store {
         let with_member = |follower: FollowerStatus| {
             Some((self.shared.config.members.get(&follower.node)?, follower))
         };
-        Some((
-            group.applied,
-            group
-                .followers
-                .into_iter()
-                .filter_map(with_member)
-                .collect(),
-        ))
+        let followers = group.followers.into_iter().filter_map(with_member);
+        Some((group.applied, followers.collect()))
     }
 
     fn replication(&self, door: Door, text: &mut String) {
@@ -119,10 +102,8 @@ impl Store {
             "master_repl_offset": self.shards().map(|group| group.status().applied).fold(0, u64::max),
         );
         for (number, (Member { host, port, .. }, follower)) in followers.iter().enumerate() {
-            let (offset, lag) = (
-                follower.matched,
-                follower.silent_ticks * self.shared.config.tick_ms / 1000,
-            );
+            let offset = follower.matched;
+            let lag = follower.silent_ticks * self.shared.config.tick_ms / 1000;
             let line = format!("ip={host},port={port},state=online,offset={offset},lag={lag}");
             info_lines!(text, "slave{number}": line);
         }
@@ -161,11 +142,8 @@ fn keyspace(led: &[GroupStatus], text: &mut String) {
     databases.insert(0, all.saturating_sub(databases.values().sum()));
     for (database, keys) in databases.into_iter().filter(|(_, keys)| *keys > 0) {
         // Deadlines are not counted by database.
-        let expires: u64 = led
-            .iter()
-            .filter(|_| database == 0)
-            .map(|group| group.expiring_keys)
-            .sum();
+        let counted = led.iter().filter(|_| database == 0);
+        let expires: u64 = counted.map(|group| group.expiring_keys).sum();
         info_lines!(text, "db{database}": format!("keys={keys},expires={expires},avg_ttl=0"));
     }
 }

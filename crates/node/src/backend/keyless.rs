@@ -26,10 +26,10 @@ impl Store {
     ) -> Admission {
         let Operation { spec, args, .. } = *request.operation;
         if let Some(view) = kvorum_kv::named_view(spec, args) {
-            let Some(at) = self.holder_of(view) else {
+            let Some((at, keyspace)) = self.holder_of(view) else {
                 return Admission::Refused(NO_VIEW.into());
             };
-            return self.admit_to_group(request, order, at, first_slot(self.groups[at].served()));
+            return self.admit_to_group(request, order, at, first_slot(keyspace.served()));
         }
         let is_covered = |group: &&Group| {
             group.state.is_some()
@@ -84,13 +84,7 @@ impl Store {
     fn narrowed(&self, operation: &Operation<'_>, named: &SlotSet) -> Option<ArgsBuf> {
         let Operation { spec, args, .. } = *operation;
         let keyspace = self.keyspace_of(first_slot(named))?;
-        let mut asked = SlotSet::none();
-        for slot in named
-            .iter()
-            .filter(|slot| keyspace.served().contains(*slot))
-        {
-            asked.insert(slot);
-        }
+        let asked = named.common(keyspace.served());
         let at_once = kvorum_kv::flushed_at_once(spec, args, keyspace, &asked);
         kvorum_kv::narrow_sweep(spec, args, &at_once.unwrap_or(asked))
     }
@@ -99,11 +93,7 @@ impl Store {
 /// A call of SCAN goes to the end of the next stretch of slots that one group serves; `None` behind the last.
 fn walk(groups: &[&Group], args: Args<'_>) -> Option<(Slot, Option<ArgsBuf>)> {
     let stretch = |from: u16| {
-        let of = |slots: &SlotSet| {
-            slots
-                .next_from(from)
-                .map(|first| (first, slots.end_of_run(first)))
-        };
+        let of = |set: &SlotSet| set.next_from(from).map(|at| (at, set.end_of_run(at)));
         groups.iter().filter_map(|group| of(group.served())).min()
     };
     let Some((cursor, slot)) = kvorum_kv::cursor_in(args) else {

@@ -104,12 +104,11 @@ impl Store {
         group.keyspace().filter(|_| group.leading())
     }
 
-    /// The group that has a pinned view. A view stays with the group that took it, wherever its slots go.
-    fn holder_of(&self, view: &[u8]) -> Option<usize> {
-        let shows = |keyspace: &Keyspace| keyspace.shows(view).is_some();
-        self.groups
-            .iter()
-            .position(|group| group.keyspace().is_some_and(shows))
+    /// The group that has a pinned view, and its keyspace. A view stays there, wherever the slots go.
+    fn holder_of(&self, view: &[u8]) -> Option<(usize, &Keyspace)> {
+        let mut all =
+            (0..self.groups.len()).filter_map(|at| Some((at, self.groups[at].keyspace()?)));
+        all.find(|(_, keyspace)| keyspace.shows(view).is_some())
     }
 }
 
@@ -160,11 +159,8 @@ impl Groups for Store {
             NodeCommand::Role => self.role(door, replies),
             NodeCommand::Lastsave => replies.integer((self.last_snapshot.at.get() / 1000) as i64),
             // No majority is asked: a committed entry took the view, and it never changes.
-            NodeCommand::ViewRead => match self
-                .holder_of(args.get(2))
-                .and_then(|at| self.groups[at].keyspace())
-            {
-                Some(keyspace) => kvorum_kv::read_view(keyspace, args, replies),
+            NodeCommand::ViewRead => match self.holder_of(args.get(2)) {
+                Some((_, keyspace)) => kvorum_kv::read_view(keyspace, args, replies),
                 None => replies.error(NO_VIEW),
             },
             _ => self.answer_cluster(door, command, args, replies),
@@ -172,7 +168,7 @@ impl Groups for Store {
     }
 
     fn info(&self, from: (Door, &Process), section: &str, text: &mut String) {
-        self.put_info(from, section, text);
+        self.put_info(from.0, from.1, section, text);
     }
 
     fn dataset(&self) -> (u64, u64) {

@@ -31,9 +31,7 @@ impl Store {
             Err(text) => return Admission::Refused(text.into()),
         };
         let led = self.shards().filter(|group| group.leading());
-        let mut open: Vec<_> = led
-            .map(|group| (last_write(order, group.id), group.id))
-            .collect();
+        let mut open = Vec::from_iter(led.map(|group| (last_write(order, group.id), group.id)));
         // The groups that it wrote to. Without any, one says how many replicas follow it.
         open.sort_by_key(|(batch, _)| std::cmp::Reverse(*batch));
         open.truncate(open.partition_point(|(batch, _)| *batch > 0).max(1));
@@ -52,14 +50,11 @@ impl Store {
     /// Answers every WAIT that has what it wants, or has waited long enough.
     pub(crate) fn answer_waits(&mut self, front: &mut Front) {
         for mut wait in std::mem::take(&mut self.waits) {
-            let is_due = wait
-                .until_tick
-                .is_some_and(|tick| tick <= self.shared.now_tick);
+            let is_due = wait.until_tick.unwrap_or(u64::MAX) <= self.shared.now_tick;
             wait.open.retain(|(batch, id)| {
                 let group = self.group(*id);
-                let count = group
-                    .filter(|group| *batch <= group.batches.resolved())
-                    .map(followers_up_to_date);
+                let resolved = group.filter(|group| *batch <= group.batches.resolved());
+                let count = resolved.map(followers_up_to_date);
                 let goes_on =
                     !is_due && count < Some(wait.wanted) && group.is_some_and(Group::leading);
                 if !goes_on {
