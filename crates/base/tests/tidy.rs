@@ -15,23 +15,22 @@ const HOUSE: &[(&str, &[&str])] = &[
     ("kvorum-keyspace", &["base", "resp"]),
     ("kvorum-kv", &["base", "resp", "lua", "keyspace"]),
     ("kvorum-cluster", &["base"]),
-    ("kvorum-clients", &["base", "resp", "kv"]),
+    ("kvorum-front", &["base", "resp", "kv"]),
     (
         "kvorum-node",
-        &["base", "resp", "raft", "kv", "clients", "cluster"],
+        &["base", "resp", "raft", "kv", "front", "cluster"],
     ),
-    ("kvorum-router", &["base", "resp", "kv", "clients"]),
     ("kvorum-secret", &[]),
     (
         "kvorum-server",
         &[
-            "base", "resp", "raft", "kv", "cluster", "node", "router", "secret",
+            "base", "resp", "raft", "kv", "cluster", "node", "front", "secret",
         ],
     ),
     ("kvorum-mapreduce", &["base", "secret"]),
     (
         "kvorum-sim",
-        &["base", "resp", "raft", "kv", "cluster", "node", "router"],
+        &["base", "resp", "raft", "kv", "cluster", "node", "front"],
     ),
     (
         "kvorum",
@@ -41,7 +40,7 @@ const HOUSE: &[(&str, &[&str])] = &[
             "raft",
             "kv",
             "node",
-            "router",
+            "front",
             "secret",
             "server",
             "mapreduce",
@@ -52,7 +51,7 @@ const HOUSE: &[(&str, &[&str])] = &[
 
 /// No socket, file, thread, clock or randomness of their own.
 const PURE: &[&str] = &[
-    "base", "resp", "raft", "lua", "keyspace", "kv", "clients", "cluster", "node", "router",
+    "base", "resp", "rdb", "raft", "lua", "keyspace", "kv", "front", "cluster", "node",
 ];
 
 /// Rooms that are as pure, in crates that are not.

@@ -290,7 +290,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["client|pause", "client|unpause"],
-        "Of this node's own clients; what comes through routers goes on.",
+        "Of the clients of this node, or of this router; what comes over links goes on.",
     ),
     (
         &["slowlog|get"],
@@ -376,6 +376,11 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     (
         &["script|exists", "script|flush", "script|load"],
         "Scripts are known to all nodes and their routers, as long as these run.",
+    ),
+    (
+        &["lastsave"],
+        "A node tells cluster clients of its last snapshot. A router tells the present time: every \
+         acknowledged write is on disks.",
     ),
     (
         &["client|unblock"],

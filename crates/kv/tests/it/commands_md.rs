@@ -17,7 +17,8 @@ and compares every byte that comes back.
 What holds for all of them:
 
 - **Slots.** A node is one of a cluster: it takes a command whose keys are in one slot, and says `MOVED` or
-  `CROSSSLOT` as a Redis Cluster does. A router is one Redis in front of it: no `MOVED`,
+  `CROSSSLOT` as a Redis Cluster does. What this page says of a router holds for a node's
+  `--redis-listen` port too. A router is one Redis in front of it: no `MOVED`,
   `cluster_enabled:0`.
 - **Atomicity.** A command, and a transaction, is one step in its slot, on every replica. What goes over
   several slots or shards is not one step; each part is.
