@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use kvorum_base::slot::SLOT_COUNT;
-use kvorum_router::parse_slots;
+use kvorum_front::parse_slots;
 
 /// The map of a cluster, shared by all clients of a run. Servers are numbered.
 pub(crate) struct Places {

@@ -13,7 +13,9 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use kvorum_server::config::{HTTP_PORT_OFFSET, PEER_PORT_OFFSET, REPLICA_PORT_OFFSET};
+use kvorum_server::config::{
+    HTTP_PORT_OFFSET, PEER_PORT_OFFSET, REDIS_PORT_OFFSET, REPLICA_PORT_OFFSET,
+};
 use kvorum_server::control::client::get;
 use kvorum_server::control::status::ProcessStatus;
 use kvorum_server::identity::{Manifest, Plan, Shape, split_address};
@@ -22,6 +24,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use self::readiness::Ready;
 use self::router::RouterProcess;
 use crate::ctl::init::make_cluster;
+use crate::ctl::picture::one_redis_line;
 
 /// Shards of a new cluster: with three nodes each is primary of one.
 const SHARDS_DEFAULT: u16 = 3;
@@ -57,7 +60,7 @@ pub(crate) struct Options {
     #[arg(long, value_name = "DIR", default_value = "./kvorum-data")]
     dir: PathBuf,
     /// Node i (from 1) serves clients on PORT + i, replica reads on PORT + 50 + i, the other nodes on
-    /// PORT + 100 + i, and HTTP on PORT + 200 + i
+    /// PORT + 100 + i, the cluster as one Redis on PORT + 150 + i, and HTTP on PORT + 200 + i
     #[arg(long, value_name = "PORT", default_value_t = 7000)]
     port: u16,
     /// Port of a router, to whose clients the cluster is one Redis; its HTTP is on the next port. 0: no
@@ -99,6 +102,17 @@ impl Options {
             node_arguments,
             quiet: true,
         }
+    }
+
+    /// What a node is given beside its directory and its address.
+    fn arguments_of(&self, number: u16) -> Vec<String> {
+        let mut arguments = vec!["--nodes-here".to_owned(), self.nodes.to_string()];
+        let redis_port = self.port + number + REDIS_PORT_OFFSET;
+        if [self.router_port, self.router_port + 1].contains(&redis_port) {
+            arguments.push("--redis-listen=off".to_owned());
+        }
+        arguments.extend_from_slice(&self.node_arguments);
+        arguments
     }
 
     fn shape(&self) -> Shape {
@@ -249,17 +263,12 @@ impl Cluster {
             .map_err(|error| format!("cannot find this program to start nodes with: {error}"))?;
         kvorum_server::disk::make_dir(&options.dir)
             .map_err(|error| format!("cannot make {}: {error}", options.dir.display()))?;
-        let here = ["--nodes-here".to_owned(), options.nodes.to_string()];
         let nodes: Vec<Node> = (1..=options.nodes)
             .map(|number| Node {
                 number,
                 port: options.port + number,
                 dir: node_dir(&options.dir, number),
-                more_arguments: here
-                    .iter()
-                    .chain(&options.node_arguments)
-                    .cloned()
-                    .collect(),
+                more_arguments: options.arguments_of(number),
                 child: None,
                 restart_at: None,
             })
@@ -267,7 +276,7 @@ impl Cluster {
         let ports: Vec<u16> = nodes.iter().map(|node| node.port).collect();
         let port = Some(options.router_port).filter(|port| *port > 0);
         Ok(Self {
-            router: port.map(|port| RouterProcess::new(port, &ports)),
+            router: port.map(|port| RouterProcess::new(port, &ports, &options.dir)),
             options,
             program,
             nodes,
@@ -283,6 +292,10 @@ impl Cluster {
         } = self.begin().await?;
         for note in notes {
             println!("{note}");
+        }
+        let statuses: Vec<_> = self.nodes.iter().filter_map(Node::status).collect();
+        if let Some(line) = one_redis_line(statuses.iter()) {
+            println!("{line}");
         }
         println!("ready");
         let client = match self.options.router_port {
@@ -302,13 +315,14 @@ impl Cluster {
         for place in 0..self.nodes.len() {
             self.start(place)?;
         }
-        if let Some(router) = &mut self.router {
-            router.start(&self.program, &self.options.dir)?;
-        }
         self.wait_for_answers().await?;
         let http: Vec<String> = self.nodes.iter().map(Node::http).collect();
         // One machine, and the nodes answer at once: this does not hold the loop for long.
         make_cluster(&http, self.options.shape(), None)?;
+        if let Some(router) = &mut self.router {
+            router.copy_secret(&self.nodes[0].dir)?;
+            router.start(&self.program, &self.options.dir)?;
+        }
         self.wait_until_ready(&http).await
     }
 
@@ -361,7 +375,7 @@ impl Cluster {
         let begin = Instant::now();
         for place in 0..self.nodes.len() {
             // An answer of somebody else's process, left over on the same ports, is none.
-            while !self.nodes[place].answers() {
+            while self.nodes[place].status().is_none() {
                 if begin.elapsed() > ANSWER_PATIENCE {
                     return Err(format!("node {} does not answer", self.nodes[place].number));
                 }
@@ -498,11 +512,11 @@ impl Node {
         format!("127.0.0.1:{}", self.port + HTTP_PORT_OFFSET)
     }
 
-    /// Whether our own process answers.
-    fn answers(&self) -> bool {
+    /// What our own process says of itself, if it answers.
+    fn status(&self) -> Option<ProcessStatus> {
         let pid = self.child.as_ref().map(Child::id);
         let status = get::<ProcessStatus>(&self.http(), "/api/v1/status");
-        status.is_ok_and(|status| Some(status.pid) == pid)
+        status.ok().filter(|status| Some(status.pid) == pid)
     }
 
     /// The arguments with which anybody can start this node.

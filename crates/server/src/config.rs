@@ -18,12 +18,14 @@ use serde::Deserialize;
 use crate::identity::split_address;
 use crate::memory;
 use kvorum_secret::Secret;
-pub use values::{Listen, LogFormat, LogLevel, Size, SyncMode};
+pub use values::{Listen, LogFormat, LogLevel, RedisListen, Size, SyncMode};
 
 /// Distance from a node's client port to its port for replica reads, where not said otherwise.
 pub const REPLICA_PORT_OFFSET: u16 = 50;
 /// Distance from a node's client port to its peer port, where not said otherwise.
 pub const PEER_PORT_OFFSET: u16 = 100;
+/// Distance from a node's client port to its one-Redis port, where not said otherwise.
+pub const REDIS_PORT_OFFSET: u16 = 150;
 /// Distance from a node's client port to its HTTP port, where not said otherwise.
 pub const HTTP_PORT_OFFSET: u16 = 200;
 
@@ -40,7 +42,7 @@ pub struct NodeOptions {
     #[arg(long, env = "KVORUM_DIR", value_name = "DIR")]
     pub dir: Option<PathBuf>,
 
-    /// Address for clients [default: 127.0.0.1:7001]
+    /// Address for cluster clients, routers, and requests that other nodes pass on [default: 127.0.0.1:7001]
     #[arg(long, env = "KVORUM_LISTEN", value_name = "HOST:PORT")]
     pub listen: Option<Listen>,
 
@@ -48,6 +50,11 @@ pub struct NodeOptions {
     /// port + 50]
     #[arg(long, env = "KVORUM_REPLICA_LISTEN", value_name = "HOST:PORT")]
     pub replica_listen: Option<Listen>,
+
+    /// Address at which the whole cluster is one Redis, for any client and any key; or `off` [default:
+    /// --listen with port + 150, if that is free]
+    #[arg(long, env = "KVORUM_REDIS_LISTEN", value_name = "HOST:PORT")]
+    pub redis_listen: Option<RedisListen>,
 
     /// Address for the other nodes [default: --listen with port + 100]
     #[arg(long, env = "KVORUM_PEER_LISTEN", value_name = "HOST:PORT")]
@@ -93,6 +100,10 @@ pub struct NodeOptions {
     /// listen beyond loopback (make one: `openssl rand -hex 32`)
     #[arg(long, env = "KVORUM_SECRET_FILE", value_name = "FILE")]
     pub secret_file: Option<PathBuf>,
+
+    /// Refuse routers that have the password alone: each needs --secret-file
+    #[arg(long, env = "KVORUM_LINKS_NEED_SECRET")]
+    pub links_need_secret: bool,
 
     /// Most client connections at a time [default: 10000]
     #[arg(long, env = "KVORUM_MAX_CLIENTS", value_name = "N")]
@@ -184,11 +195,7 @@ impl NodeOptions {
         )?;
         let peer_listen = beside(options.peer_listen, PEER_PORT_OFFSET, "peer-listen")?;
         let http = beside(options.http, HTTP_PORT_OFFSET, "http")?;
-        let secret = options
-            .secret_file
-            .as_deref()
-            .map(Secret::read)
-            .transpose()?;
+        let secret = options.secret_file.as_deref().map(Secret::read);
         let advertised = Advertised {
             client: advertise(&[&options.advertise], &listen, "advertise")?,
             replica: advertise(
@@ -213,12 +220,14 @@ impl NodeOptions {
                 .unwrap_or_else(|| PathBuf::from("kvorum-data/node")),
             listen: listen.address,
             replica_listen: replica_listen.address,
+            redis_listen: options.redis_listen.unwrap_or_default(),
             peer_listen: peer_listen.address,
             http: http.address,
             advertised,
             hide_replicas: options.hide_replicas,
             password: options.password.filter(|password| !password.is_empty()),
-            secret,
+            secret: secret.transpose()?,
+            links_need_secret: options.links_need_secret,
             max_clients: options.max_clients.unwrap_or(10_000).max(1),
             max_memory: match options.max_memory {
                 Some(Size(0)) => None,
@@ -246,6 +255,7 @@ impl NodeOptions {
             dir: self.dir.or(file.dir),
             listen: self.listen.or(file.listen),
             replica_listen: self.replica_listen.or(file.replica_listen),
+            redis_listen: self.redis_listen.or(file.redis_listen),
             peer_listen: self.peer_listen.or(file.peer_listen),
             http: self.http.or(file.http),
             advertise: self.advertise.or(file.advertise),
@@ -255,6 +265,7 @@ impl NodeOptions {
             hide_replicas: self.hide_replicas || file.hide_replicas,
             password: self.password.or(file.password),
             secret_file: self.secret_file.or(file.secret_file),
+            links_need_secret: self.links_need_secret || file.links_need_secret,
             max_clients: self.max_clients.or(file.max_clients),
             max_memory: self.max_memory.or(file.max_memory),
             nodes_here: self.nodes_here,
@@ -290,6 +301,8 @@ pub struct Settings {
     pub listen: SocketAddr,
     /// For clients that read from replicas.
     pub replica_listen: SocketAddr,
+    /// For clients to whom the cluster is one Redis.
+    pub redis_listen: RedisListen,
     /// For the other nodes.
     pub peer_listen: SocketAddr,
     /// For HTTP.
@@ -302,6 +315,8 @@ pub struct Settings {
     pub password: Option<String>,
     /// The secret of the cluster, if the operator chose it.
     pub secret: Option<Secret>,
+    /// Whether a router must prove the secret.
+    pub links_need_secret: bool,
     /// Most client connections at a time; at least 1.
     pub max_clients: u32,
     /// Most bytes of data; `None` for any number.
@@ -330,10 +345,11 @@ impl Settings {
     fn check(&self) -> Result<(), String> {
         if self.password.is_none() {
             for (name, address) in [
-                ("listen", self.listen),
-                ("replica-listen", self.replica_listen),
+                ("listen", Some(self.listen)),
+                ("replica-listen", Some(self.replica_listen)),
+                ("redis-listen", self.redis_listen.chosen()),
             ] {
-                if !address.ip().is_loopback() {
+                if let Some(address) = address.filter(|address| !address.ip().is_loopback()) {
                     return Err(format!(
                         "refusing to listen on {address} (--{name}) without authentication: anyone who \
                          reaches it could read and change everything. Set a password (KVORUM_PASSWORD, \
@@ -361,12 +377,7 @@ impl Settings {
         if self.move_bandwidth.is_some_and(|bytes| bytes < 64 << 10) {
             return Err("--move-bandwidth must be at least 64kb".to_owned());
         }
-        let mut ports = [
-            self.listen,
-            self.replica_listen,
-            self.peer_listen,
-            self.http,
-        ];
+        let mut ports: Vec<_> = self.addresses().collect();
         ports.sort();
         if let Some(pair) = ports
             .windows(2)
@@ -378,6 +389,26 @@ impl Settings {
             ));
         }
         Ok(())
+    }
+
+    /// The addresses without which the node does not start.
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
+        let always = [
+            self.listen,
+            self.replica_listen,
+            self.peer_listen,
+            self.http,
+        ];
+        always.into_iter().chain(self.redis_listen.chosen())
+    }
+
+    /// Where clients reach the one-Redis port that is bound to this address.
+    pub(crate) fn redis_address(&self, bound: SocketAddr) -> String {
+        let is_beside = bound.ip() == self.listen.ip() || bound.ip().is_unspecified();
+        match self.advertised.client.rsplit_once(':') {
+            Some((host, _)) if is_beside => format!("{host}:{}", bound.port()),
+            _ => bound.to_string(),
+        }
     }
 
     /// Whether the peer or HTTP port can be reached from other machines.
@@ -576,6 +607,18 @@ mod tests {
         assert_eq!(advertised.peer, "db1.example:7101");
         let bad = "advertise = \"db 1:x\"";
         assert!(options(bad).settle().is_err());
+    }
+
+    #[test]
+    fn a_chosen_one_redis_port_is_checked_like_the_others() {
+        let settle = |value| options(&format!("redis-listen = '{value}'")).settle();
+        for (value, word) in [("0.0.0.0:6379", "password"), ("127.0.0.1:7101", "twice")] {
+            assert!(settle(value).expect_err(value).contains(word));
+        }
+        assert_eq!(
+            settle("off").expect("settings").redis_listen,
+            RedisListen::Off
+        );
     }
 
     #[test]

@@ -1,51 +1,29 @@
 //! A lane: one thread with its loop, its connections, its groups and its log.
 //!
-//! The shape of the loop is its speed. All sockets that one wait of the kernel found ready are read
-//! first, each read stepping the core at once; then the **driver** runs once: it hands in what the disk
-//! threads reported and what time it is, ends the turn, and carries out the effects. So a turn carries
-//! what all clients sent meanwhile, makes one batch of the log for all of them, and writes once to each.
+//! Its loop is that of [`crate::sockets`]. The lane's driver also hands in what the disk threads reported, and
+//! makes one batch of the log for what all clients sent in a turn.
 //!
-//! That the driver runs last follows from the order of tokio's run queue, which is first in, first out:
-//! a reading task wakes the driver, and so puts it behind every socket found ready with its own. For
-//! this the runtime must be a `LocalRuntime` (a `LocalSet` is a second scheduler, which stops after 61
-//! tasks) and must not look for new events in the middle of a turn (`event_interval`). A test counts
-//! turns, so that a tokio that behaves otherwise is noticed.
-//!
-//! A wake-up from another thread is different: tokio puts such a task into a second queue, which it
+//! A wake-up from another thread needs care: tokio puts such a task into a second queue, which it
 //! looks at now and then. A driver in there would come in the middle of a turn, or too late: a busy socket's
 //! task would be run many times before it. So other threads wake a task of their own, which wakes the
 //! driver from within.
 //!
 //! Nothing else may live on this thread: HTTP, metrics, signals and log lines have their own.
-//!
-//! The order of events matters in one place. A process that was stopped for a while (SIGSTOP, a
-//! suspended machine) finds frames of its peers waiting, and its own clock far ahead. Handing in the
-//! ticks first would make it stand for election after every pause. So missed ticks are one tick, and it
-//! comes behind what the sockets delivered.
 
 use std::cell::{RefCell, RefMut};
 use std::io;
-use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
-use kvorum_base::{ConnId, GroupId, NodeId, UnixMillis};
+use kvorum_base::{GroupId, NodeId};
+use kvorum_front::{self as front, Door, Front};
 use kvorum_node::format::manager::Answer;
-use kvorum_node::status::Process;
-use kvorum_node::{BatchSeq, Door, Effect, Event, Level, Link, Node, Note, StopReason};
-use kvorum_resp::OutBuf;
-use tokio::net::TcpStream;
-use tokio::net::tcp::OwnedWriteHalf;
-use tokio::runtime::{Builder, LocalOptions, LocalRuntime};
+use kvorum_node::{BatchSeq, Control, Effect, Event, Level, Link, Node, Note, StopReason};
 use tokio::sync::Notify;
-use tokio::time::MissedTickBehavior;
+use tokio::task::AbortHandle;
 
-use crate::clients::accept::{Bound, accept_clients};
-use crate::clients::keeper::{Keeper, Kept};
-use crate::clients::read::read_client;
-use crate::clients::{Clients, write};
 use crate::disk::startup::Started;
 use crate::disk::sync_policy::Turn;
 use crate::disk::{Append, Disk};
@@ -56,14 +34,9 @@ use crate::peers::dial::{PeerAddress, accept_peers};
 use crate::peers::frames::Frames;
 use crate::peers::handshake::Identity;
 use crate::peers::mesh::Mesh;
-use crate::usage;
+use crate::sockets::accept::{Bound, accept_clients};
+use crate::sockets::{Host, Keeper, Sockets, runtime, tick};
 
-/// Length of a tick.
-pub const TICK: Duration = Duration::from_millis(10);
-/// The buffer that all sockets are read into.
-pub(crate) const SCRATCH_BYTES: usize = 256 << 10;
-/// Tasks that tokio runs before it looks for new events by itself: more than a turn has.
-const EVENT_INTERVAL: u32 = 1024;
 /// How often the status is published.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -92,6 +65,8 @@ pub struct Parts {
     pub clients: Bound,
     /// For clients that read from replicas.
     pub replicas: Bound,
+    /// For clients to whom the cluster is one Redis.
+    pub redis: Option<Bound>,
     /// For the other nodes.
     pub peers: Bound,
     /// Most client connections at a time.
@@ -112,42 +87,28 @@ pub(crate) struct Lane {
     /// Wakes the driver.
     wake: Rc<Notify>,
     metrics: Arc<Metrics>,
-    max_clients: u32,
 }
 
 /// What a lane's tasks work on, one at a time.
 pub(crate) struct Core {
-    pub(crate) node: Node,
-    effects: Vec<Effect>,
-    pub(crate) scratch: Box<[u8]>,
-    pub(crate) clients: Clients,
+    /// The node, with its clients and the links of its front end.
+    pub(crate) sockets: Sockets<Node>,
+    /// The task that takes the clients of the one-Redis port.
+    redis_listener: Option<AbortHandle>,
     pub(crate) peers: Peers,
     pub(crate) mesh: Mesh,
     pub(crate) metrics: Arc<Metrics>,
-    /// Connections paused although all of their output was taken.
-    drained: Vec<ConnId>,
-    /// Connections that failed while effects were carried out.
-    pub(crate) dead: Vec<ConnId>,
-    /// Links that did.
+    /// Links to peers that failed while effects were carried out.
     pub(crate) broken_links: Vec<(NodeId, Link, u64, String)>,
     disk: Disk,
     /// To be removed once the log has started.
     stale_snapshots: Vec<(GroupId, u64)>,
     mail: Receiver<Mail>,
-    wake: Rc<Notify>,
-    /// When the lane began: moments are counted from there.
-    began: Instant,
-    /// The core knows when the last wait for sockets was over.
-    is_awake: bool,
-    tick_due: bool,
     /// The turn is to be ended once more.
     ends_again: bool,
     /// The core has more to do than fits one turn.
     goes_on: bool,
     synced_in_turn: bool,
-    /// Whether other nodes hold replicas of what is here.
-    wall: UnixMillis,
-    max_clients: u32,
     published: Instant,
     publish_to: Box<dyn Fn(&Node)>,
     managed: Box<dyn Fn(u64, Answer)>,
@@ -169,42 +130,31 @@ pub fn run(parts: Parts) -> io::Result<End> {
     end
 }
 
-/// A runtime of the shape that the loop needs.
-pub(crate) fn runtime() -> io::Result<LocalRuntime> {
-    Builder::new_current_thread()
-        .enable_all()
-        .event_interval(EVENT_INTERVAL)
-        .build_local(LocalOptions::default())
-}
-
 impl Lane {
     /// Starts listening, dialling and ticking.
     fn start(parts: Parts) -> io::Result<Rc<Self>> {
-        let wake = Rc::new(Notify::new());
+        let (node, effects) = (parts.started.node, parts.started.effects);
+        let sockets = Sockets::new(
+            node,
+            effects,
+            parts.max_clients,
+            parts.metrics.sockets.clone(),
+        );
+        let wake = sockets.wake.clone();
         let identity = Rc::new(parts.identity);
         let core = Core {
-            node: parts.started.node,
-            effects: parts.started.effects,
-            scratch: vec![0; SCRATCH_BYTES].into_boxed_slice(),
-            clients: Clients::new(),
+            sockets,
+            redis_listener: None,
             peers: Peers::new(),
             mesh: Mesh::new(identity.clone()),
             metrics: parts.metrics.clone(),
-            drained: Vec::new(),
-            dead: Vec::new(),
             broken_links: Vec::new(),
             disk: parts.disk,
             stale_snapshots: parts.started.stale_snapshots,
             mail: parts.mail,
-            wake: wake.clone(),
-            began: Instant::now(),
-            is_awake: false,
-            tick_due: false,
             ends_again: false,
             goes_on: false,
             synced_in_turn: false,
-            wall: UnixMillis::ZERO,
-            max_clients: parts.max_clients,
             published: Instant::now(),
             publish_to: parts.publish,
             managed: parts.managed,
@@ -214,18 +164,15 @@ impl Lane {
             core: RefCell::new(core),
             wake,
             metrics: parts.metrics,
-            max_clients: parts.max_clients,
         });
-        lane.core().tell_time();
         lane.core().publish();
 
         lane.core().follow_peers(&lane, parts.members);
         let listener = parts.peers.listen()?;
-        for (door, bound) in [
-            (Door::Primary, parts.clients),
-            (Door::Replica, parts.replicas),
-        ] {
-            tokio::task::spawn_local(accept_clients(lane.clone(), bound.listen()?, door));
+        accept_clients(&lane, parts.clients, Door::Primary)?;
+        accept_clients(&lane, parts.replicas, Door::Replica)?;
+        if let Some(bound) = parts.redis {
+            lane.core().redis_listener = Some(accept_clients(&lane, bound, Door::Redis)?);
         }
         tokio::task::spawn_local(accept_peers(lane.clone(), identity, listener));
         tokio::task::spawn_local(tick(lane.clone()));
@@ -239,31 +186,6 @@ impl Lane {
 
     pub(crate) fn metrics(&self) -> &Metrics {
         &self.metrics
-    }
-
-    pub(crate) fn max_clients(&self) -> u32 {
-        self.max_clients
-    }
-
-    pub(crate) fn clients_open(&self) -> u32 {
-        self.core().clients.open()
-    }
-
-    /// Takes a client's connection over.
-    pub(crate) fn admit(self: &Rc<Self>, stream: TcpStream, from: SocketAddr, door: Door) {
-        let (read, write) = stream.into_split();
-        let conn = self.core().clients.insert(write);
-        let task = tokio::task::spawn_local(read_client(self.clone(), conn, read));
-        let mut core = self.core();
-        core.clients.set_reader(conn, task.abort_handle());
-        core.metrics
-            .clients_open
-            .set(u64::from(core.clients.open()));
-        core.step(Event::Opened {
-            conn,
-            address: &from.to_string(),
-            door,
-        });
     }
 
     /// The driver: a turn for each wake-up, until the end.
@@ -283,17 +205,6 @@ impl Lane {
     }
 }
 
-async fn tick(lane: Rc<Lane>) {
-    let mut interval = tokio::time::interval(TICK);
-    // However many were missed, what comes next is one.
-    interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        interval.tick().await;
-        lane.core().tick_due = true;
-        lane.wake.notify_one();
-    }
-}
-
 /// Wakes the driver for what other threads sent.
 async fn relay(lane: Rc<Lane>, mail_wake: Arc<Notify>) {
     loop {
@@ -303,76 +214,42 @@ async fn relay(lane: Rc<Lane>, mail_wake: Arc<Notify>) {
 }
 
 impl Keeper for Lane {
-    type Core = Core;
+    type Host = Node;
 
-    fn kept(&self) -> RefMut<'_, Core> {
-        self.core()
+    fn sockets(&self) -> RefMut<'_, Sockets<Node>> {
+        RefMut::map(self.core(), |core| &mut core.sockets)
     }
 }
 
-impl Kept for Core {
-    fn clients(&mut self) -> &mut Clients {
-        &mut self.clients
+impl Host for Node {
+    type Effect = Effect;
+
+    #[inline]
+    fn hear(&mut self, event: front::Event<'_>, effects: &mut Vec<Effect>) {
+        // Time concerns the whole node.
+        let event = match event {
+            front::Event::Tick => Event::Tick,
+            front::Event::Wall(now) => Event::Wall(now),
+            event => Event::Front(event),
+        };
+        self.step(event, effects);
     }
 
-    fn scratch(&mut self) -> &mut [u8] {
-        &mut self.scratch
-    }
-
-    fn took(&mut self, conn: ConnId, len: usize) {
-        self.metrics.client_reads.one();
-        self.metrics.client_bytes_in.add(len as u64);
-        if !std::mem::replace(&mut self.is_awake, true) {
-            self.tell_moment();
-        }
-        let data = &self.scratch[..len];
-        self.node
-            .step(Event::Bytes { conn, data }, &mut self.effects);
-        self.wake.notify_one();
-    }
-
-    fn ended(&mut self, conn: ConnId) {
-        self.step(Event::Ended { conn });
-    }
-
-    fn drained(&mut self, conn: ConnId) {
-        self.step(Event::Drained { conn });
-    }
-
-    fn close(&mut self, conn: ConnId) {
-        if self.clients.remove(conn) {
-            let open = u64::from(self.clients.open());
-            self.metrics.clients_open.set(open);
-            self.step(Event::Closed { conn });
-        }
-    }
-
-    fn died(&mut self, conn: ConnId) {
-        self.dead.push(conn);
-    }
-
-    fn was_drained(&mut self, conn: ConnId) {
-        self.drained.push(conn);
-    }
-
-    fn socket_and_output(
-        &mut self,
-        conn: ConnId,
-    ) -> Option<(&OwnedWriteHalf, Option<&mut OutBuf>)> {
-        let client = self.clients.get(conn)?;
-        Some((&client.socket, self.node.output(conn)))
-    }
-
-    fn wrote(&mut self, bytes: u64) {
-        self.metrics.client_bytes_out.add(bytes);
+    fn front(&mut self) -> &mut Front {
+        Self::front(self)
     }
 }
 
 impl Core {
-    /// Hands an event to the core and has the driver run.
+    /// Hands an event to the node, in the driver.
+    fn hand_in(&mut self, event: Event<'_>) {
+        self.sockets.host.step(event, &mut self.sockets.effects);
+    }
+
+    /// Hands an event to the node and has the driver run.
     pub(crate) fn step(&mut self, event: Event<'_>) {
-        self.node.step(event, &mut self.effects);
-        self.wake.notify_one();
+        self.hand_in(event);
+        self.sockets.wake.notify_one();
     }
 
     /// Hands in the frames that the first `len` bytes of the scratch complete.
@@ -383,19 +260,20 @@ impl Core {
         len: usize,
     ) -> Result<(), String> {
         self.metrics.peer_bytes_in.add(len as u64);
-        self.wake.notify_one();
-        let (node, effects, metrics) = (&mut self.node, &mut self.effects, &self.metrics);
-        frames.feed(&self.scratch[..len], |frame| {
-            metrics.peer_frames_in.one();
-            node.step(Event::Peer { from, frame }, effects);
+        let sockets = &mut self.sockets;
+        sockets.wake.notify_one();
+        frames.feed(&sockets.scratch[..len], |frame| {
+            self.metrics.peer_frames_in.one();
+            sockets
+                .host
+                .step(Event::Peer { from, frame }, &mut sockets.effects);
         })
     }
 
     /// One turn; `Some` if it was the last.
     fn turn(&mut self, lane: &Rc<Lane>) -> Option<End> {
-        self.metrics.turns.one();
         self.synced_in_turn = false;
-        self.tell_time();
+        self.sockets.begin_turn();
         while let Ok(mail) = self.mail.try_recv() {
             self.take(mail);
             if self.end.is_some() {
@@ -403,39 +281,17 @@ impl Core {
                 return self.end.take();
             }
         }
-        if std::mem::take(&mut self.tick_due) {
-            self.node.step(Event::Tick, &mut self.effects);
-            if self.published.elapsed() >= PUBLISH_INTERVAL {
-                self.publish();
-            }
+        if self.sockets.maybe_tick() && self.published.elapsed() >= PUBLISH_INTERVAL {
+            self.publish();
         }
         loop {
-            self.node.step(Event::EndOfTurn, &mut self.effects);
+            self.hand_in(Event::EndOfTurn);
             if !self.carry_out_all(lane) {
                 break;
             }
         }
-        self.tell_moment();
-        self.is_awake = false;
+        self.sockets.finish_turn();
         self.end.take()
-    }
-
-    /// How late it is, for how long commands take: twice a turn, however many commands are in it.
-    fn tell_moment(&mut self) {
-        let now_us = self.began.elapsed().as_micros() as u32;
-        self.node.step(Event::Moment(now_us), &mut self.effects);
-    }
-
-    /// The wall clock, once for each millisecond in which something happens.
-    fn tell_time(&mut self) {
-        let since = SystemTime::now()
-            .duration_since(SystemTime::UNIX_EPOCH)
-            .unwrap_or_default();
-        let now = UnixMillis(u64::try_from(since.as_millis()).unwrap_or(u64::MAX));
-        if now != self.wall {
-            self.wall = now;
-            self.node.step(Event::Wall(now), &mut self.effects);
-        }
     }
 
     fn take(&mut self, mail: Mail) {
@@ -463,17 +319,23 @@ impl Core {
                 self.end = Some(End::Broken(error));
                 return;
             }
-            Mail::Control(control) => Event::Control(control),
+            Mail::Control(control) => {
+                // A refused connection sends a client to its next address.
+                if let (Control::Shutdown, Some(listener)) = (&control, &self.redis_listener) {
+                    listener.abort();
+                }
+                Event::Control(control)
+            }
             Mail::Publish => return self.publish(),
         };
-        self.node.step(event, &mut self.effects);
+        self.hand_in(event);
     }
 
     /// Hands in that a batch is durable.
     fn synced(&mut self, upto: BatchSeq) {
         self.synced_in_turn = true;
-        self.node.step(Event::Synced { upto }, &mut self.effects);
-        if !self.stale_snapshots.is_empty() && self.node.wal().is_started() {
+        self.hand_in(Event::Synced { upto });
+        if !self.stale_snapshots.is_empty() && self.sockets.host.wal().is_started() {
             for (group, number) in std::mem::take(&mut self.stale_snapshots) {
                 self.disk.drop_snapshot(group, number);
             }
@@ -485,14 +347,15 @@ impl Core {
     fn carry_out_all(&mut self, lane: &Rc<Lane>) -> bool {
         // Only a sync releases the replies to writes: what is answered without one is a read.
         let answers = self
+            .sockets
             .effects
             .iter()
-            .any(|effect| matches!(effect, Effect::Output(_)));
+            .any(|effect| matches!(effect, Effect::Front(front::Effect::Output(_))));
         if answers && !self.synced_in_turn {
             self.disk.saw_reads();
         }
         let mut inline = None;
-        let mut effects = std::mem::take(&mut self.effects);
+        let mut effects = std::mem::take(&mut self.sockets.effects);
         for effect in effects.drain(..) {
             if let Effect::Append {
                 segment,
@@ -520,11 +383,7 @@ impl Core {
                 return false;
             }
         }
-        // The queue is used again; effects that came meanwhile go first into the next round.
-        if self.effects.is_empty() {
-            self.effects = effects;
-        }
-        let mut again = std::mem::take(&mut self.ends_again) || !self.effects.is_empty();
+        let mut again = self.sockets.after_effects(effects) | std::mem::take(&mut self.ends_again);
         if let Some(append) = inline {
             match self.disk.append_here(append) {
                 Ok(Some(upto)) => self.synced(upto),
@@ -534,14 +393,6 @@ impl Core {
             if self.end.is_some() {
                 return false;
             }
-            again = true;
-        }
-        for conn in std::mem::take(&mut self.drained) {
-            self.step(Event::Drained { conn });
-            again = true;
-        }
-        for conn in std::mem::take(&mut self.dead) {
-            self.close(conn);
             again = true;
         }
         for (node, link, serial, reason) in std::mem::take(&mut self.broken_links) {
@@ -559,10 +410,7 @@ impl Core {
             Effect::FreeSegment { segment } => self.disk.free(segment),
             Effect::Send { to, link, frame } => self.send(lane, to, link, frame),
             Effect::Tell { to, frame } => self.tell(lane, to, frame),
-            Effect::Output(conn) => write::output(self, lane, conn),
-            Effect::Close(conn) => write::close_after_output(self, lane, conn),
-            Effect::Pause(conn) => self.pause(conn),
-            Effect::Resume(conn) => self.resume(conn),
+            Effect::Front(effect) => self.sockets.carry_out(lane, effect),
             Effect::StoreSnapshot {
                 group,
                 number,
@@ -593,19 +441,8 @@ impl Core {
         let (links, waiting) = self.peers.links_and_bytes();
         self.metrics.peer_links.set(links);
         self.metrics.peer_queue_bytes.set(waiting);
-        let usage = usage::now();
-        let process = Process {
-            id: std::process::id(),
-            memory_bytes: usage.memory_bytes,
-            machine_memory_bytes: usage.machine_memory_bytes,
-            cpu_user_us: usage.cpu_user_us,
-            cpu_system_us: usage.cpu_system_us,
-            connections_max: u64::from(self.max_clients),
-            connections_refused: self.metrics.clients_refused.get(),
-            output_bytes: self.metrics.client_bytes_out.get(),
-        };
-        self.node.step(Event::Process(process), &mut self.effects);
-        (self.publish_to)(&self.node);
+        self.sockets.tell_process();
+        (self.publish_to)(&self.sockets.host);
     }
 }
 

@@ -3,9 +3,10 @@
 //! The core (`kvorum_node`) is a function from events to effects. What is here brings it the events
 //! and carries out the effects, and decides nothing about the data:
 //!
-//! - [`lane`]: the loop on one thread, with [`clients`] and [`peers`] as its sockets;
+//! - [`sockets`]: the loop that serves clients and links, in a node and in a router;
+//! - [`lane`]: a node in that loop, with its [`peers`];
 //! - [`disk`]: the log's segments, syncs, snapshot files, on threads of their own;
-//! - [`router`]: the router's brain with its sockets;
+//! - [`router`]: a router in that loop;
 //! - [`process`]: a node from its settings to its end, and when it is refused;
 //! - [`config`], [`lock`], [`identity`], `memory`: what a process is given, and who it is;
 //! - [`control`]: the making of a cluster, orders to it, and what is shown of it, on a thread of its own;
@@ -16,7 +17,6 @@
 //! another word to anybody. Nothing waits without a bound: queues drop or refuse. And a message to the
 //! operator says what to do.
 
-pub mod clients;
 pub mod config;
 pub mod control;
 pub mod disk;
@@ -31,6 +31,7 @@ pub mod peers;
 pub mod process;
 pub mod router;
 mod signals;
+pub mod sockets;
 #[cfg(test)]
 pub(crate) mod testing;
 mod usage;

@@ -4,6 +4,8 @@
 //! identity, recovery. Nothing is written before all of those that another process could contradict. A new
 //! node then waits, reachable by HTTP only, until `kvorum ctl init` makes it part of a cluster.
 
+mod redis_port;
+
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -13,8 +15,7 @@ use kvorum_node::Node;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::Notify;
 
-use crate::clients::accept::{Bound, bind};
-use crate::config::{NodeOptions, Settings, warn_of_placeholder};
+use crate::config::{NodeOptions, RedisListen, Settings, warn_of_placeholder};
 use crate::control::jobs::ReadJobs;
 use crate::control::status::NodeStatus;
 use crate::control::{Shared, http, join};
@@ -28,6 +29,7 @@ use crate::lock::{DirectoryLock, LOCK_FILE};
 use crate::logs::Logs;
 use crate::mail::Mailbox;
 use crate::peers::handshake::Identity;
+use crate::sockets::accept::{Bound, bind};
 
 /// Descriptors that are not clients: files of the log, links, listeners, HTTP.
 pub(crate) const DESCRIPTORS_BESIDE_CLIENTS: u64 = 256;
@@ -98,6 +100,7 @@ pub(crate) fn refuse(text: &str) -> ExitCode {
 fn start(settings: Settings, logs: &Logs, jobs: Arc<ReadJobs>) -> Result<End, String> {
     let _lock = DirectoryLock::take(&settings.dir)?;
     let ports = Ports::bind(&settings)?;
+    let http_port = bind(settings.http, "http")?;
     let manifest = Manifest::load(&settings.dir).map_err(|refusal| refusal.0)?;
     check_secret(&settings, manifest.as_ref())?;
     match &manifest {
@@ -107,7 +110,7 @@ fn start(settings: Settings, logs: &Logs, jobs: Arc<ReadJobs>) -> Result<End, St
     let clients_max = raise_descriptors(settings.max_clients);
 
     let (shared, starts) = Shared::new(settings, manifest.clone());
-    http::start(shared.clone(), ports.http, logs.clone(), jobs)
+    http::start(shared.clone(), http_port, logs.clone(), jobs)
         .map_err(|error| format!("cannot start the HTTP interface: {error}"))?;
     if manifest.is_none() && !shared.settings.join.is_empty() {
         shared.join(&shared.settings.join)?;
@@ -124,30 +127,26 @@ fn start(settings: Settings, logs: &Logs, jobs: Arc<ReadJobs>) -> Result<End, St
     let manifest = starts
         .recv()
         .map_err(|_| "the control thread has ended".to_owned())?;
-    run_lane(
-        &shared,
-        &manifest,
-        (ports.clients, ports.replicas),
-        ports.peers,
-        clients_max,
-    )
+    run_lane(&shared, &manifest, ports, clients_max)
 }
 
-/// The addresses of a node, taken and not yet listened on.
+/// The addresses of a lane, taken and not yet listened on.
 struct Ports {
     clients: Bound,
     replicas: Bound,
     peers: Bound,
-    http: Bound,
+    /// If the operator chose it.
+    redis: Option<Bound>,
 }
 
 impl Ports {
     fn bind(settings: &Settings) -> Result<Self, String> {
+        let redis = settings.redis_listen.chosen();
         Ok(Self {
             clients: bind(settings.listen, "listen")?,
             replicas: bind(settings.replica_listen, "replica-listen")?,
             peers: bind(settings.peer_listen, "peer-listen")?,
-            http: bind(settings.http, "http")?,
+            redis: redis.map(|at| bind(at, "redis-listen")).transpose()?,
         })
     }
 }
@@ -218,8 +217,7 @@ pub fn raise_descriptors(clients: u32) -> u32 {
 fn run_lane(
     shared: &Arc<Shared>,
     manifest: &Manifest,
-    (clients, replicas): (Bound, Bound),
-    peers: Bound,
+    ports: Ports,
     max_clients: u32,
 ) -> Result<End, String> {
     shared.check_no_duplicate(manifest)?;
@@ -257,15 +255,17 @@ fn run_lane(
     shared.lane_runs(&mailbox);
     shared.announce_itself(manifest)?;
     let (publish_to, answer_to) = (shared.clone(), shared.clone());
+    let redis = take_redis_port(shared, manifest, &started.node, ports.redis);
     let parts = Parts {
         started,
         disk,
         mail,
         mail_wake,
         metrics: shared.metrics.clone(),
-        clients,
-        replicas,
-        peers,
+        clients: ports.clients,
+        replicas: ports.replicas,
+        redis,
+        peers: ports.peers,
         max_clients,
         identity: Identity {
             cluster: manifest.cluster(),
@@ -279,6 +279,25 @@ fn run_lane(
         managed: Box::new(move |token, answer| answer_to.managed(token, answer)),
     };
     run(parts).map_err(|error| format!("the lane cannot start: {error}"))
+}
+
+/// The one-Redis port, if the node has one. Its status names it from now on.
+fn take_redis_port(
+    shared: &Shared,
+    manifest: &Manifest,
+    node: &Node,
+    chosen: Option<Bound>,
+) -> Option<Bound> {
+    let settings = &shared.settings;
+    let bound = if settings.redis_listen == RedisListen::Beside {
+        let members = http::members(node.cluster(), Some(manifest.plan.clone()));
+        let members: Vec<_> = members.into_iter().map(|member| member.addresses).collect();
+        redis_port::take_default(settings, &members)?
+    } else {
+        chosen?
+    };
+    let _ = shared.redis.set(settings.redis_address(bound.address));
+    Some(bound)
 }
 
 /// Has the allocator look at what loading has freed: whole segments and snapshots. It keeps freed memory for

@@ -30,10 +30,10 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinHandle;
 
-use crate::clients::accept::{ACCEPT_PAUSE, Bound, KEEPALIVE_IDLE, KEEPALIVE_INTERVAL, tune};
 use crate::control::lock;
 use crate::logs::Logs;
 use crate::process::DESCRIPTORS_BESIDE_CLIENTS;
+use crate::sockets::accept::{ACCEPT_PAUSE, Bound, KEEPALIVE_IDLE, KEEPALIVE_INTERVAL, tune};
 
 /// What strangers can take.
 #[derive(Clone, Copy, Debug)]

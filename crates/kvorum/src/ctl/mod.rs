@@ -5,7 +5,7 @@ mod headline;
 mod import;
 pub(crate) mod init;
 mod nodes;
-mod picture;
+pub(crate) mod picture;
 mod recover;
 mod status;
 pub(crate) mod survey;

@@ -1,7 +1,7 @@
 //! The cluster on one screen: the shard manager, the shards, the nodes.
 
 use kvorum_server::control::cluster::Picture;
-use kvorum_server::control::status::{FollowerStatus, GroupStatus};
+use kvorum_server::control::status::{FollowerStatus, GroupStatus, ProcessStatus};
 
 use super::MANAGER;
 use super::headline::SILENT_MS;
@@ -15,6 +15,17 @@ pub(super) fn print(survey: &Survey) {
     for (node, member) in &survey.members {
         println!("  {}", member_line(survey, *node, member));
     }
+    let members = survey.members.iter();
+    if let Some(line) = one_redis_line(members.filter_map(|(_, member)| member.status.as_ref())) {
+        println!("  {line}");
+    }
+}
+
+/// The one-Redis ports of these nodes, if they have any.
+pub(crate) fn one_redis_line<'a>(nodes: impl Iterator<Item = &'a ProcessStatus>) -> Option<String> {
+    let members = nodes.filter(|node| !node.removed);
+    let addresses: Vec<_> = members.filter_map(|node| node.redis.as_deref()).collect();
+    (!addresses.is_empty()).then(|| format!("one Redis at each of {}", addresses.join(", ")))
 }
 
 /// A group: what it has, and who has it.

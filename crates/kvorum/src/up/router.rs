@@ -1,11 +1,13 @@
 //! The router of `kvorum up`: one more process, in front of the nodes.
 
 use std::fs::OpenOptions;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Instant;
 
 use kvorum_server::control::client::get;
+use kvorum_server::disk::replace_file;
+use kvorum_server::identity::Manifest;
 use kvorum_server::router::http::RouterReport;
 
 /// A router's process.
@@ -13,6 +15,8 @@ pub(super) struct RouterProcess {
     port: u16,
     /// The nodes, by their addresses for clients.
     cluster: String,
+    /// Holds the cluster's secret, for its owner alone: all users can read arguments.
+    secret_file: PathBuf,
     /// `None` once it has ended.
     child: Option<Child>,
     /// When to start it again.
@@ -21,7 +25,8 @@ pub(super) struct RouterProcess {
 
 impl RouterProcess {
     /// A router that is not started yet.
-    pub(super) fn new(port: u16, nodes: &[u16]) -> Self {
+    pub(super) fn new(port: u16, nodes: &[u16], dir: &Path) -> Self {
+        let secret_file = dir.join("router.secret");
         let addresses: Vec<String> = nodes
             .iter()
             .map(|port| format!("127.0.0.1:{port}"))
@@ -29,9 +34,18 @@ impl RouterProcess {
         Self {
             port,
             cluster: addresses.join(","),
+            secret_file: std::path::absolute(&secret_file).unwrap_or(secret_file),
             child: None,
             restart_at: None,
         }
+    }
+
+    /// Gives it the secret of the node in this directory.
+    pub(super) fn copy_secret(&self, node_dir: &Path) -> Result<(), String> {
+        let manifest = Manifest::load(node_dir).map_err(|refusal| refusal.to_string())?;
+        let manifest = manifest.ok_or_else(|| format!("{} holds no node", node_dir.display()))?;
+        replace_file(&self.secret_file, manifest.secret.as_bytes())
+            .map_err(|error| format!("cannot write {}: {error}", self.secret_file.display()))
     }
 
     /// Starts it and says so.
@@ -60,13 +74,15 @@ impl RouterProcess {
     }
 
     /// The arguments with which anybody can start it.
-    pub(super) fn arguments(&self) -> [String; 5] {
+    pub(super) fn arguments(&self) -> [String; 7] {
         [
             "router".to_owned(),
             "--listen".to_owned(),
             format!("127.0.0.1:{}", self.port),
             "--cluster".to_owned(),
             self.cluster.clone(),
+            "--secret-file".to_owned(),
+            self.secret_file.display().to_string(),
         ]
     }
 

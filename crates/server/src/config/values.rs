@@ -71,6 +71,47 @@ impl TryFrom<String> for Listen {
     }
 }
 
+/// Where a node is one Redis, written `HOST:PORT` or `off`.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Deserialize)]
+#[serde(try_from = "String")]
+pub enum RedisListen {
+    /// Beside the port for cluster clients, if there is room.
+    #[default]
+    Beside,
+    /// Here, or the node does not start.
+    At(Listen),
+    /// Nowhere.
+    Off,
+}
+
+impl RedisListen {
+    /// The address that the operator chose.
+    #[must_use]
+    pub fn chosen(&self) -> Option<SocketAddr> {
+        match self {
+            Self::At(listen) => Some(listen.address),
+            Self::Beside | Self::Off => None,
+        }
+    }
+}
+
+impl FromStr for RedisListen {
+    type Err = String;
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text {
+            "off" => Ok(Self::Off),
+            _ => text.parse().map(Self::At),
+        }
+    }
+}
+
+impl TryFrom<String> for RedisListen {
+    type Error = String;
+    fn try_from(text: String) -> Result<Self, String> {
+        text.parse()
+    }
+}
+
 /// A number of bytes, written `1048576`, `64kb`, `512mb` or `4gb` (powers of 1024).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
 #[serde(try_from = "SizeText")]

@@ -23,12 +23,12 @@ use super::join::Join;
 use super::recover::{self, RecoverManager};
 use super::status::{Member, ProcessStatus};
 use super::{Asked, Phase, Shared, api, dashboard};
-use crate::clients::accept::Bound;
 use crate::config::Advertised;
 use crate::identity::{Plan, split_address};
 use crate::logs::Logs;
 use crate::metrics::{self, Kind, Page};
 use crate::signals::Signals;
+use crate::sockets::accept::Bound;
 use crate::web;
 
 /// A lane that has published nothing for so long is stuck.
@@ -175,8 +175,9 @@ pub(super) async fn process_status(shared: &Shared) -> ProcessStatus {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         pid: std::process::id(),
         cluster: plan.as_ref().map(Plan::cluster_name),
-        members: members(shared, plan),
+        members: members(shared.cluster().as_ref(), plan),
         addresses: shared.settings.advertised.clone(),
+        redis: shared.redis.get().cloned(),
         ready: readiness.is_ok(),
         reason: readiness.err(),
         removed: shared.check_member().is_err(),
@@ -186,8 +187,11 @@ pub(super) async fn process_status(shared: &Shared) -> ProcessStatus {
 
 /// The nodes of the cluster: those that the shard manager has, or, before anything is heard of it, those that
 /// there were when this node came.
-fn members(shared: &Shared, plan: Option<Plan>) -> Vec<Member> {
-    if let Some(state) = shared.cluster() {
+pub(crate) fn members(
+    state: Option<&Arc<kvorum_cluster::State>>,
+    plan: Option<Plan>,
+) -> Vec<Member> {
+    if let Some(state) = state {
         let nodes = state.nodes().iter();
         let members = nodes.map(|(id, node)| Member {
             node: id.get(),

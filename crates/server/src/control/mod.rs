@@ -13,7 +13,6 @@ mod blocking;
 pub mod client;
 pub mod cluster;
 pub mod dashboard;
-pub mod figures;
 pub mod http;
 pub mod init;
 pub mod jobs;
@@ -24,10 +23,12 @@ pub mod ports;
 pub mod recover;
 pub mod remembered;
 mod routers;
+pub mod routing;
 #[cfg(test)]
 mod samples;
 mod shares;
 mod standing;
+pub mod statistics;
 pub mod status;
 pub mod traffic;
 
@@ -66,6 +67,8 @@ pub struct Shared {
     pub metrics: Arc<Metrics>,
     /// The data directory.
     pub dir: PathBuf,
+    /// The address of the one-Redis port, once the node has it.
+    pub(crate) redis: OnceLock<String>,
     phase: Mutex<Phase>,
     published: Mutex<Option<(Instant, Arc<NodeStatus>)>>,
     cluster: Mutex<Option<Arc<kvorum_cluster::State>>>,
@@ -133,6 +136,7 @@ impl Shared {
             phase: Mutex::new(phase),
             published: Mutex::new(None),
             cluster: Mutex::default(),
+            redis: OnceLock::new(),
             memory: OnceLock::new(),
             removal: OnceLock::new(),
             history: Mutex::default(),

@@ -48,7 +48,7 @@ pub fn find_node(address: &str) -> Result<(String, ProcessStatus), Error> {
     match find_process(address)? {
         (http, Process::Node(status)) => Ok((http, *status)),
         (_, Process::Router(router)) => {
-            let mut linked = router.nodes.iter().filter(|node| node.links > 0);
+            let mut linked = router.routing.nodes.iter().filter(|node| node.links > 0);
             let found = linked.find_map(|node| as_node(&node.address));
             found.ok_or_else(|| format!("the router at {address} reaches no node").into())
         }

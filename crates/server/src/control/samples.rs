@@ -3,14 +3,14 @@
 //! They are made here, by the code that answers, of a cluster that is always the same. Where an answer has
 //! changed on purpose: `KVORUM_BLESS=1 cargo test -p kvorum-server samples` writes them anew.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
 use kvorum_cluster::{Command, Hearsay, ShardRef, SlotRuns, State, next_commands};
 use serde::Serialize;
 
-use super::figures::Figures;
 use super::overview::{Heard, Sources};
+use super::routing::Routing;
+use super::statistics::Statistics;
 use super::status::{FollowerStatus, GroupStatus, MoveStatus, NodeStatus, ProcessStatus};
 use super::{benchmarks, traffic};
 use crate::config::Advertised;
@@ -127,6 +127,7 @@ fn process(node: u64, state: &State) -> ProcessStatus {
         ready: true,
         reason: None,
         removed: false,
+        redis: None,
         status: Some(NodeStatus {
             node,
             uptime_ms: 754_000,
@@ -150,12 +151,13 @@ fn router() -> RouterReport {
         reason: None,
         port: 7379,
         clients: 50,
-        slots_known: 16384,
-        requests_waiting: 3,
-        nodes: Vec::new(),
+        routing: Routing {
+            slots_known: 16384,
+            requests_waiting: 3,
+            ..Routing::default()
+        },
         uptime_ms: 754_000,
-        counters: BTreeMap::new(),
-        figures: Figures::default(),
+        statistics: Statistics::default(),
     }
 }
 

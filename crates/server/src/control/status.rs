@@ -6,9 +6,10 @@ use kvorum_node::status::{Counters, Status};
 use serde::{Deserialize, Serialize};
 
 use crate::config::Advertised;
-use crate::control::figures::{Figures, Spread};
+use crate::control::routing::Routing;
+use crate::control::statistics::{Spread, Statistics};
 use crate::identity::level_first;
-use crate::lane::TICK;
+use crate::sockets::TICK;
 
 /// Why a node without a replica of any shard is not ready. It is no fault.
 const HOLDS_NO_DATA: &str = "this node holds no data: it is drained or has just joined";
@@ -39,13 +40,15 @@ pub struct NodeStatus {
     pub commands_per_second: u64,
     /// What was counted of commands.
     #[serde(flatten)]
-    pub figures: Figures,
+    pub statistics: Statistics,
+    /// What its one-Redis port passes on.
+    pub routing: Routing,
     /// How large the batches of writes were that this node proposed.
     pub batches: BatchSizes,
     /// What waits.
     pub queues: Queues,
     /// What the process uses.
-    pub process: ProcessFigures,
+    pub process: ProcessUsage,
     /// Most bytes of keys and values; 0 for no limit.
     pub memory_max_bytes: u64,
     /// When the last snapshot was stored in this life, in Unix milliseconds; 0 for never.
@@ -125,7 +128,7 @@ pub struct Queues {
 /// What a process uses.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct ProcessFigures {
+pub struct ProcessUsage {
     /// Resident memory.
     pub memory_bytes: u64,
     /// Processor time in user mode, in microseconds.
@@ -281,19 +284,20 @@ impl From<&Status> for NodeStatus {
             stopping: status.stopping,
             disk_full: status.disk_full,
             sync_outstanding_ms: status.sync_outstanding_ticks * tick_ms,
-            connections: status.connections,
-            routers: status.routers.clone(),
-            commands_per_second: status.commands_per_second,
-            figures: Figures::new(&status.commands, &status.refusals),
+            connections: status.front.clients,
+            routers: status.front.routers.clone(),
+            commands_per_second: status.front.commands_per_second,
+            statistics: Statistics::from(&status.front),
+            routing: Routing::from(&status.front),
             batches: BatchSizes {
                 commands: Spread::from(&status.batches.commands),
                 bytes: Spread::from(&status.batches.bytes),
             },
             queues: queues(status),
-            process: ProcessFigures {
-                memory_bytes: status.process.memory_bytes,
-                cpu_user_us: status.process.cpu_user_us,
-                cpu_system_us: status.process.cpu_system_us,
+            process: ProcessUsage {
+                memory_bytes: status.front.process.memory_bytes,
+                cpu_user_us: status.front.process.cpu_user_us,
+                cpu_system_us: status.front.process.cpu_system_us,
             },
             memory_max_bytes: status.memory_bytes_max.unwrap_or(0),
             last_snapshot_ms: status.last_snapshot_ms,
@@ -311,8 +315,8 @@ fn queues(status: &Status) -> Queues {
     let groups = || status.manager.iter().chain(&status.groups);
     let uncommitted = groups().map(|group| group.unproposed_bytes + group.uncommitted_bytes);
     Queues {
-        held_requests: status.held,
-        blocked_requests: status.blocked,
+        held_requests: status.front.held,
+        blocked_requests: status.front.waiters,
         waiting_reads: groups().map(|group| group.waiting_reads).sum(),
         uncommitted_bytes: uncommitted.sum(),
         unsynced_bytes: status.unsynced_bytes,
@@ -431,6 +435,9 @@ pub struct ProcessStatus {
     pub members: Vec<Member>,
     /// Where this one is reached.
     pub addresses: Advertised,
+    /// The address of its one-Redis port, if it has one.
+    #[serde(default)]
+    pub redis: Option<String>,
     /// Whether clients get answers here.
     pub ready: bool,
     /// If not, why.

@@ -165,7 +165,7 @@ fn totals(status: &NodeStatus) -> Totals {
     totals[WRITES] = counter("writes");
     totals[REPLICATED] = counter("replicated");
     for (place, class) in [(READ_LATENCY, "read"), (WRITE_LATENCY, "write")] {
-        let known = status.figures.latency_us.get(class);
+        let known = status.statistics.latency_us.get(class);
         let buckets = known.iter().flat_map(|latency| &latency.buckets);
         for (total, count) in totals[place..place + LATENCY_BUCKETS]
             .iter_mut()

@@ -31,7 +31,7 @@ use super::segments::SegmentFiles;
 use crate::config::Settings;
 use crate::control::remembered::recall;
 use crate::identity::Manifest;
-use crate::lane::TICK;
+use crate::sockets::{TICK, link_keys};
 use kvorum_secret::{from_hex, random_id};
 
 /// Read at once from a snapshot file.
@@ -249,6 +249,7 @@ fn node_config(
             .map(|bytes| (bytes * tick_ms / 1000).max(1)),
         node_dead_ticks: u64::from(ticks(settings.node_dead_ms)),
         password: settings.password.clone(),
+        links: link_keys(Some(&manifest.secret()), settings.links_need_secret),
         tick_ms,
         heartbeat_ticks: ticks(heartbeat_ms).max(1),
         election_ticks_min: ticks(settings.election_ms),

@@ -4,10 +4,11 @@
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream as StdStream};
 
+use kvorum_base::ConnId;
 use kvorum_node::log::LogOptions;
+use tokio::runtime::LocalRuntime;
 
 use super::*;
-use crate::clients::accept::bind;
 use crate::config::{NodeOptions, SyncMode};
 use crate::disk::bulk::SNAPSHOT_DIR;
 use crate::disk::faults::Faults;
@@ -15,15 +16,19 @@ use crate::disk::segments::SegmentFiles;
 use crate::disk::{DiskOptions, startup};
 use crate::identity::{KeptManifest, Manifest, Plan, Shape};
 use crate::mail::Mailbox;
+use crate::metrics::front::SocketMetrics;
+use crate::sockets::TICK;
+use crate::sockets::accept::bind;
+use crate::sockets::table::SocketId;
 use crate::testing::TempDir;
 use kvorum_secret::Secret;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 /// The first connection of a lane.
-const FIRST: ConnId = ConnId {
+const FIRST: SocketId = SocketId::Client(ConnId {
     index: 0,
     generation: 1,
-};
+});
 
 struct Rig {
     runtime: LocalRuntime,
@@ -83,6 +88,7 @@ fn rig_in(dir: TempDir, max_clients: u32, segment_bytes: u32) -> Rig {
         metrics,
         clients,
         replicas: any(),
+        redis: None,
         peers: any(),
         max_clients,
         identity: Identity {
@@ -109,9 +115,9 @@ fn rig_in(dir: TempDir, max_clients: u32, segment_bytes: u32) -> Rig {
 
 impl Rig {
     /// Lets the lane run until this holds.
-    fn run_until(&self, what: &str, done: impl Fn(&Metrics) -> bool) {
+    fn run_until(&self, what: &str, done: impl Fn(&SocketMetrics) -> bool) {
         let begin = Instant::now();
-        while !done(&self.lane.metrics) {
+        while !done(&self.lane.metrics.sockets) {
             assert!(begin.elapsed() < PATIENCE, "waited for: {what}");
             self.runtime.block_on(tokio::task::yield_now());
         }
@@ -137,7 +143,7 @@ fn one_turn_carries_what_all_clients_sent() {
     const ROUNDS: u64 = 20;
     let rig = rig(10_000);
     let mut clients = rig.connect(CLIENTS);
-    let metrics = rig.lane.metrics.clone();
+    let metrics = rig.lane.metrics.sockets.clone();
     let (turns, reads) = (metrics.turns.get(), metrics.client_reads.get());
     for round in 1..=ROUNDS {
         for client in &mut clients {
@@ -167,12 +173,12 @@ fn one_turn_carries_what_all_clients_sent() {
 fn a_pipeline_is_one_read_and_one_write() {
     let rig = rig(10);
     let mut clients = rig.connect(1);
-    let reads = rig.lane.metrics.client_reads.get();
+    let reads = rig.lane.metrics.sockets.client_reads.get();
     clients[0]
         .write_all(&b"PING\r\n".repeat(1000))
         .expect("sent");
     rig.run_until("answered", |metrics| metrics.client_bytes_out.get() == 7000);
-    assert_eq!(rig.lane.metrics.client_reads.get() - reads, 1);
+    assert_eq!(rig.lane.metrics.sockets.client_reads.get() - reads, 1);
 }
 
 /// A process that was stopped for a while must not live through all the ticks that it missed: it would
@@ -180,10 +186,10 @@ fn a_pipeline_is_one_read_and_one_write() {
 #[test]
 fn missed_ticks_are_one_tick() {
     let rig = rig(10);
-    let uptime = || rig.lane.core().node.status().uptime_ms;
+    let uptime = || rig.lane.sockets().host.status().uptime_ms;
     rig.run_until("a tick", |_| uptime() > 0);
     let before = uptime();
-    let turns = rig.lane.metrics.turns.get();
+    let turns = rig.lane.metrics.sockets.turns.get();
     std::thread::sleep(20 * TICK);
     rig.run_until("a turn", |metrics| metrics.turns.get() > turns);
     assert!(
@@ -220,9 +226,9 @@ fn a_long_apply_leaves_room_for_everything_else() {
     std::fs::write(rig.dir.path().join(FAULTS), "").expect("written");
     let mut pauses = 0;
     let out = 5 * (SETS as u64 + 1);
-    while rig.lane.metrics.client_bytes_out.get() < out {
+    while rig.lane.metrics.sockets.client_bytes_out.get() < out {
         rig.runtime.block_on(tokio::task::yield_now());
-        let group = rig.lane.core().node.status().groups.remove(0);
+        let group = rig.lane.sockets().host.status().groups.remove(0);
         pauses += u32::from(group.applied < group.commit);
     }
     assert!(pauses >= 2, "the lane paused {pauses} times");
@@ -237,7 +243,7 @@ fn a_stale_snapshot_goes_once_the_log_has_started() {
     std::fs::write(&stale, b"state").expect("written");
     std::fs::write(dir.path().join(FAULTS), "sync-hang").expect("written");
     let rig = rig_in(dir, 10, 1 << 20);
-    let turns = rig.lane.metrics.turns.get();
+    let turns = rig.lane.metrics.sockets.turns.get();
     rig.run_until("some ticks", |metrics| metrics.turns.get() > turns + 5);
     assert!(stale.exists(), "nothing is synced yet");
     std::fs::write(rig.dir.path().join(FAULTS), "").expect("written");
@@ -262,12 +268,19 @@ fn a_place_is_used_again_under_another_generation() {
     drop(clients);
     rig.run_until("closed", |metrics| metrics.clients_open.get() == 0);
     let _again = rig.connect(1);
-    assert!(rig.lane.core().clients.get(FIRST).is_none());
+    assert!(rig.lane.core().sockets.table.get(FIRST).is_none());
     let fresh = ConnId {
         index: 0,
         generation: 2,
     };
-    assert!(rig.lane.core().clients.get(fresh).is_some());
+    assert!(
+        rig.lane
+            .core()
+            .sockets
+            .table
+            .get(SocketId::Client(fresh))
+            .is_some()
+    );
 }
 
 /// A client that does not read fills its socket, then its output; then it is not read any more. When it
@@ -282,12 +295,17 @@ fn a_blocked_client_gets_everything_later() {
         let mut client = client.try_clone().expect("a clone");
         std::thread::spawn(move || client.write_all(&b"PING\r\n".repeat(PINGS)).expect("sent"))
     };
-    let full = |metrics: &Metrics| metrics.client_bytes_in.get() > 1 << 20;
+    let full = |metrics: &SocketMetrics| metrics.client_bytes_in.get() > 1 << 20;
     rig.run_until("the first megabyte", full);
-    let paused = |core: &mut Core| core.clients.get(FIRST).is_some_and(|client| client.paused);
+    let paused = |core: &mut Core| {
+        core.sockets
+            .table
+            .get(FIRST)
+            .is_some_and(|client| client.paused)
+    };
     rig.run_until("a pause", |_| paused(&mut rig.lane.core()));
     assert!(
-        rig.lane.metrics.client_bytes_in.get() < asked,
+        rig.lane.metrics.sockets.client_bytes_in.get() < asked,
         "not read while nothing can be written"
     );
     let reader = std::thread::spawn(move || {

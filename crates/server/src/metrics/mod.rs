@@ -1,18 +1,20 @@
 //! What the shell counts, and the text that Prometheus reads.
 //!
 //! - [`page`]: the text format;
+//! - [`front`]: what a front end has counted, in a node or a router;
 //! - [`node`]: what the core of a node has counted;
 //! - [`process`]: what the system says of this process.
 //!
 //! The shell's own counters are written by the lane and the disk threads and read by the control thread:
 //! relaxed atomics, each on its own. They are counted per read, turn and sync, not per request: the core
-//! counts those. Names are written whole, so that one can look for them; `docs/OPERATIONS.md` has all of
-//! them, and a test compares.
+//! counts those. `docs/OPERATIONS.md` has all names, and a test compares.
 
+pub mod front;
 pub mod node;
 pub mod page;
 pub mod process;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -24,6 +26,8 @@ macro_rules! figures {
         #[derive(Default, Debug)]
         pub struct Metrics {
             $(#[doc = $help] pub $name: Counter,)*
+            /// Those of the front end's sockets.
+            pub sockets: Arc<front::SocketMetrics>,
             /// How long syncs took.
             pub sync_seconds: Histogram,
             last_sync_nanos: AtomicU64,
@@ -32,10 +36,8 @@ macro_rules! figures {
         impl Metrics {
             /// Writes them all.
             pub fn write(&self, page: &mut Page) {
-                $(
-                    page.family($metric, $help, Kind::$kind);
-                    page.sample($metric, &[], self.$name.get());
-                )*
+                self.sockets.write_metrics("kvorum", page);
+                $(page.single($metric, $help, Kind::$kind, self.$name.get());)*
                 page.nanos(
                     "kvorum_log_sync_seconds",
                     "Time from a batch of the log to its being durable.",
@@ -47,13 +49,6 @@ macro_rules! figures {
 }
 
 figures! {
-    Counter turns = "kvorum_turns_total": "Turns of the loop.",
-    Counter client_reads = "kvorum_client_reads_total": "Reads of client sockets that delivered something.",
-    Counter client_bytes_in = "kvorum_client_received_bytes_total": "Bytes from clients.",
-    Counter client_bytes_out = "kvorum_client_sent_bytes_total": "Bytes to clients.",
-    Counter clients_accepted = "kvorum_clients_accepted_total": "Client connections taken.",
-    Counter clients_refused = "kvorum_clients_refused_total": "Client connections refused: too many.",
-    Gauge clients_open = "kvorum_clients": "Client connections now.",
     Counter peer_frames_in = "kvorum_peer_frames_received_total": "Frames from other nodes.",
     Counter peer_bytes_in = "kvorum_peer_received_bytes_total": "Bytes from other nodes.",
     Counter peer_frames_out = "kvorum_peer_frames_sent_total": "Frames to other nodes.",

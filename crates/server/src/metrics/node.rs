@@ -247,7 +247,8 @@ impl NodeStatus {
     pub fn write_metrics(&self, page: &mut Page) {
         page.figures(Kind::Counter, TOTALS, self);
         page.figures(Kind::Gauge, GAUGES, self);
-        self.figures.write("kvorum", page);
+        self.statistics.write("kvorum", page);
+        self.routing.write_metrics("kvorum_routing", page);
         self.write_batches(page);
         self.write_shards(page);
         let of = |moving: &MoveStatus| {

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
-use kvorum_node::status::Powers;
+use kvorum_front::status::Powers;
 
 use super::{BOUNDS_NANOS, Histogram};
 
@@ -42,7 +42,7 @@ pub struct Page {
 /// Names and texts of labels.
 pub type Labels<'a> = &'a [(&'a str, &'a str)];
 
-/// A family whose numbers are read off something: its whole name, what it is, and how a number is found.
+/// A family whose numbers are read off something: its name, what it is, and how a number is found.
 pub type Figure<T> = (&'static str, &'static str, fn(&T) -> f64);
 
 impl Page {
@@ -65,6 +65,12 @@ impl Page {
         }
         let close = if labels.is_empty() { "" } else { "}" };
         let _ = writeln!(self.text, "{close} {value}");
+    }
+
+    /// A family of one number.
+    pub fn single(&mut self, name: &str, help: &str, kind: Kind, value: impl Display) {
+        self.family(name, help, kind);
+        self.sample(name, &[], value);
     }
 
     /// Families of one number each, read off this.

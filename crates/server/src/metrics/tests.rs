@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::*;
 use crate::control::status::{FollowerStatus, GroupStatus, MoveStatus, NodeStatus};
-use crate::router::figures;
+use crate::router::http::Shared;
 
 #[test]
 fn buckets_are_cumulative() {
@@ -45,19 +45,21 @@ fn labels_are_escaped() {
 /// A node with one of everything.
 fn node() -> NodeStatus {
     let mut core = kvorum_node::Status::default();
-    let mut took_us = kvorum_node::status::Powers::default();
+    let mut took_us = kvorum_front::status::Powers::default();
     took_us.note(10, 2);
     took_us.note(100, 3);
     took_us.note(60_000_000, 1);
-    core.commands.push(kvorum_node::status::CommandStatus {
-        name: "get",
-        class: kvorum_node::status::Class::Read,
-        done: 6,
-        refused: 1,
-        unknown: 0,
-        took_us,
-    });
-    core.refusals.push(("MOVED", 1));
+    core.front
+        .commands
+        .push(kvorum_front::status::CommandStatus {
+            name: "get",
+            class: kvorum_front::status::Class::Read,
+            done: 6,
+            refused: 1,
+            unknown: 0,
+            took_us,
+        });
+    core.front.refusals.push(("MOVED", 1));
     core.batches.bytes.note(100 << 20, 1);
     NodeStatus {
         groups: vec![GroupStatus {
@@ -122,16 +124,17 @@ fn families(text: &str) -> BTreeMap<&str, &str> {
     families
 }
 
-/// The rows of the tables of metrics: name and kind, both as code or plain.
+/// The rows of the tables of metrics: names and kind.
 fn documented(manual: &str) -> BTreeMap<&str, &str> {
     let rows = manual.lines().filter_map(|line| line.strip_prefix("| `"));
-    let cells = rows.filter_map(|row| {
-        let (name, rest) = row.split_once('`')?;
-        let kind = rest.split('|').nth(1)?.trim();
-        let is_ours = name.starts_with("kvorum_") || name.starts_with("process_");
+    let cells = rows.flat_map(|row| {
+        let mut cells = row.split('|');
+        let names = cells.next().unwrap_or_default().split('`');
+        let kind = cells.next().unwrap_or_default().trim();
+        let is_ours = |name: &str| name.starts_with("kvorum_") || name.starts_with("process_");
         // Others are conditions on them.
-        let is_metric = is_ours && !name.contains(' ');
-        is_metric.then_some((name, kind))
+        let metrics = names.filter(move |name| is_ours(name) && !name.contains(' '));
+        metrics.map(move |name| (name, kind))
     });
     cells.collect()
 }
@@ -143,19 +146,9 @@ fn the_manual_has_every_metric_and_no_other() {
     Metrics::default().write(&mut of_node);
     node().write_metrics(&mut of_node);
     process::write(&mut of_node);
-    of_router.family("kvorum_router_ready", "", Kind::Gauge);
-    figures::write_shell(&figures::Metrics::default(), &mut of_router);
-    let router = kvorum_router::Router::new(kvorum_router::Config {
-        seeds: Vec::new(),
-        password: None,
-        splits_transactions: false,
-        deadline_ticks: 1,
-        port: 1,
-        http_port: 7380,
-        run_id: String::new(),
-        planted: kvorum_router::planted::Planted::default(),
-    });
-    figures::write_status(&router.status(), &mut of_router);
+    let router = Shared::new(false);
+    router.publish(kvorum_front::Status::default());
+    router.write_metrics(&mut of_router);
     let (of_node, of_router) = (of_node.finish(), of_router.finish());
     let mut written = families(&of_node);
     written.extend(families(&of_router));

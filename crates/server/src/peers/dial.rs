@@ -11,8 +11,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 
 use super::handshake::{self, Dialer, Identity};
-use crate::clients::accept::tune;
 use crate::lane::Lane;
+use crate::sockets::accept::tune;
 
 /// How long connecting, and then the handshake, may take.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -134,7 +134,12 @@ async fn answer(lane: &Rc<Lane>, identity: &Identity, mut stream: TcpStream) {
     let from = stream.peer_addr().ok().map(|from| from.ip().to_string());
     let judge = |node: NodeId| {
         let core = lane.core();
-        match core.node.cluster().and_then(|state| state.node_state(node)) {
+        match core
+            .sockets
+            .host
+            .cluster()
+            .and_then(|state| state.node_state(node))
+        {
             _ if node < identity.node && core.mesh.knows(node) => Dialer::Member,
             Some(NodeState::Gone) => Dialer::Removed,
             _ => Dialer::Unknown,

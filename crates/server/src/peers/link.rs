@@ -272,7 +272,7 @@ fn poll_read(
     context: &mut Context<'_>,
 ) -> Poll<String> {
     loop {
-        let mut buffer = ReadBuf::new(&mut core.scratch);
+        let mut buffer = ReadBuf::new(&mut core.sockets.scratch);
         let len = match Pin::new(&mut *socket).poll_read(context, &mut buffer) {
             Poll::Pending => return Poll::Pending,
             Poll::Ready(Ok(())) => buffer.filled().len(),
@@ -284,7 +284,7 @@ fn poll_read(
         if let Err(error) = core.peer_bytes(node, frames, len) {
             return Poll::Ready(error);
         }
-        if len == core.scratch.len() {
+        if len == core.sockets.scratch.len() {
             context.waker().wake_by_ref();
             return Poll::Pending;
         }

@@ -1,6 +1,5 @@
 //! The router's control thread: health, metrics, and the signals that end the process.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -9,17 +8,18 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use kvorum_router::Status;
+use kvorum_front::Status;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-use super::figures::{self, Metrics};
-use crate::clients::accept::Bound;
-use crate::control::figures::Figures;
 use crate::control::lock;
+use crate::control::routing::Routing;
+use crate::control::statistics::Statistics;
 use crate::logs::Logs;
+use crate::metrics::front::SocketMetrics;
 use crate::metrics::{self, Kind, Page};
 use crate::signals::Signals;
+use crate::sockets::accept::Bound;
 use crate::web;
 
 /// A loop that has published nothing for so long is stuck.
@@ -28,7 +28,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// What the control thread and the loop share.
 #[derive(Debug)]
 pub(crate) struct Shared {
-    pub(crate) metrics: Metrics,
+    pub(crate) metrics: Arc<SocketMetrics>,
     /// Told when the process is to end.
     pub(crate) stop: Notify,
     stop_with_stdin: bool,
@@ -38,7 +38,7 @@ pub(crate) struct Shared {
 impl Shared {
     pub(crate) fn new(stop_with_stdin: bool) -> Self {
         Self {
-            metrics: Metrics::default(),
+            metrics: Arc::default(),
             stop: Notify::new(),
             stop_with_stdin,
             published: Mutex::new(None),
@@ -54,15 +54,35 @@ impl Shared {
         lock(&self.published).clone()
     }
 
-    /// Why clients get no answers here, if so.
-    fn trouble(&self) -> Option<&'static str> {
-        match self.published() {
-            None => Some("starting"),
-            Some((when, _)) if when.elapsed() > SILENCE_MAX => Some("the loop is silent"),
-            Some((_, status)) if !status.connected => Some("no node of the cluster can be reached"),
-            Some((_, status)) if status.slots_known == 0 => Some("the map is not known yet"),
-            Some(_) => None,
+    /// Writes what the router has counted, for Prometheus.
+    pub(crate) fn write_metrics(&self, page: &mut Page) {
+        const PREFIX: &str = "kvorum_router";
+        let ready = u8::from(self.trouble().is_none());
+        page.single(
+            "kvorum_router_ready",
+            "1 if requests get to nodes.",
+            Kind::Gauge,
+            ready,
+        );
+        self.metrics.write_metrics(PREFIX, page);
+        if let Some((_, status)) = self.published() {
+            Statistics::from(&*status).write(PREFIX, page);
+            Routing::from(&*status).write_metrics(PREFIX, page);
         }
+    }
+
+    /// Why clients get no answers here, if so.
+    fn trouble(&self) -> Option<String> {
+        let Some((when, status)) = self.published() else {
+            return Some("starting".to_owned());
+        };
+        if when.elapsed() > SILENCE_MAX {
+            return Some("the loop is silent".to_owned());
+        }
+        if let Some(reason) = &status.link_trouble {
+            return Some(format!("no node of the cluster can be reached: {reason}"));
+        }
+        (status.slots_known == 0).then(|| "the map is not known yet".to_owned())
     }
 }
 
@@ -87,28 +107,12 @@ pub struct RouterReport {
     pub port: u16,
     /// Clients connected.
     pub clients: u64,
-    /// Slots whose owner is known.
-    pub slots_known: usize,
-    /// Requests without an answer yet.
-    pub requests_waiting: usize,
-    /// The nodes that it knows.
-    pub nodes: Vec<NodeReport>,
-    /// What only ever grows, by name.
-    pub counters: BTreeMap<String, u64>,
+    /// What it passes on to nodes.
+    #[serde(flatten)]
+    pub routing: Routing,
     /// What was counted of commands.
     #[serde(flatten)]
-    pub figures: Figures,
-}
-
-/// A node as a router sees it.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, Debug)]
-pub struct NodeReport {
-    /// `host:port`.
-    pub address: String,
-    /// Links to it that are up.
-    pub links: usize,
-    /// Requests on them without a reply.
-    pub unanswered: usize,
+    pub statistics: Statistics,
 }
 
 /// Starts the control thread.
@@ -147,7 +151,6 @@ async fn readyz(State(shared): State<Arc<Shared>>) -> Response {
 async fn status(State(shared): State<Arc<Shared>>) -> Response {
     let trouble = shared.trouble();
     let status = shared.published().map(|(_, status)| status);
-    let nodes = status.as_ref().map_or(&[][..], |status| &status.nodes);
     axum::Json(RouterReport {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         pid: std::process::id(),
@@ -155,46 +158,19 @@ async fn status(State(shared): State<Arc<Shared>>) -> Response {
             .map(|status| status.run_id.clone())
             .unwrap_or_default(),
         ready: trouble.is_none(),
-        reason: trouble.map(str::to_owned),
+        reason: trouble,
         uptime_ms: status.as_ref().map_or(0, |status| status.uptime_ms),
         port: status.as_ref().map_or(0, |status| status.port),
         clients: status.as_ref().map_or(0, |status| status.clients),
-        slots_known: status.as_ref().map_or(0, |status| status.slots_known),
-        requests_waiting: status.as_ref().map_or(0, |status| status.pieces),
-        nodes: nodes
-            .iter()
-            .map(|node| NodeReport {
-                address: node.address.clone(),
-                links: node.links_up,
-                unanswered: node.unanswered,
-            })
-            .collect(),
-        counters: (status.as_ref())
-            .map(|status| figures::counters(&status.counters))
-            .unwrap_or_default(),
-        figures: (status.as_ref())
-            .map(|status| Figures::new(&status.commands, &status.refusals))
-            .unwrap_or_default(),
+        routing: status.as_deref().map(Routing::from).unwrap_or_default(),
+        statistics: status.as_deref().map(Statistics::from).unwrap_or_default(),
     })
     .into_response()
 }
 
 async fn metrics(State(shared): State<Arc<Shared>>) -> Response {
     let mut page = Page::default();
-    page.family(
-        "kvorum_router_ready",
-        "1 if requests get to nodes.",
-        Kind::Gauge,
-    );
-    page.sample(
-        "kvorum_router_ready",
-        &[],
-        u8::from(shared.trouble().is_none()),
-    );
-    if let Some((_, status)) = shared.published() {
-        figures::write_status(&status, &mut page);
-    }
-    figures::write_shell(&shared.metrics, &mut page);
+    shared.write_metrics(&mut page);
     metrics::process::write(&mut page);
     page.into_response()
 }

@@ -1,17 +1,9 @@
-//! `kvorum router`: the router's brain with its sockets.
+//! `kvorum router`: a front end without groups, in the loop of [`crate::sockets`].
 //!
 //! - [`options`]: what the process is given;
-//! - [`hub`]: the loop on one thread, which hands events in and carries effects out;
-//! - [`front`]: clients; [`back`]: links to nodes;
-//! - [`http`]: health, metrics and signals, on a thread of their own; [`figures`]: the metrics.
-//!
-//! The loop is that of a lane ([`crate::lane`]), for the same reasons: all sockets that one wait found ready
-//! are read, then the driver runs once, so that a turn carries what all clients sent meanwhile and each
-//! socket is written once.
+//! - [`hub`]: the driver;
+//! - [`http`]: health, metrics and signals, on a thread of their own.
 
-pub(crate) mod back;
-pub(crate) mod figures;
-pub(crate) mod front;
 pub mod http;
 pub(crate) mod hub;
 pub mod options;
@@ -20,13 +12,13 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use kvorum_router::planted::Planted;
-use kvorum_router::{Config, Router};
+use kvorum_front::planted::Planted;
+use kvorum_front::{Config, Router};
 
-use crate::clients::accept::bind;
-use crate::lane::TICK;
 use crate::logs::Logs;
 use crate::process::{die_of_panics, raise_descriptors, refuse, warn_of_settings};
+use crate::sockets::accept::bind;
+use crate::sockets::{TICK, link_keys};
 
 pub use options::{RouterOptions, RouterSettings};
 
@@ -60,6 +52,9 @@ fn start(settings: &RouterSettings, logs: &Logs) -> Result<(), String> {
     let router = Router::new(Config {
         seeds: settings.cluster.clone(),
         password: settings.password.clone(),
+        own_address: None,
+        links: link_keys(settings.secret.as_ref(), false),
+        tick_ms: TICK.as_millis() as u64,
         splits_transactions: settings.splits_transactions,
         deadline_ticks: (settings.deadline_ms / TICK.as_millis() as u64).max(1),
         port: clients.address.port(),

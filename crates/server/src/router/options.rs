@@ -1,8 +1,10 @@
 //! What a router is given: flags, or the environment.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 
 use clap::Args;
+use kvorum_secret::Secret;
 
 use crate::config::{Listen, LogFormat, LogLevel};
 
@@ -43,6 +45,11 @@ pub struct RouterOptions {
         hide_env_values = true
     )]
     pub password: Option<String>,
+
+    /// File with the secret of the cluster. With it nodes answer in any order, so a slow request delays no
+    /// other; nodes with --links-need-secret refuse a router without it
+    #[arg(long, env = "KVORUM_ROUTER_SECRET_FILE", value_name = "FILE")]
+    pub secret_file: Option<PathBuf>,
 
     /// How long a request may take, in milliseconds, before it is refused or its outcome is called unknown
     #[arg(
@@ -96,6 +103,8 @@ pub struct RouterSettings {
     pub cluster: Vec<String>,
     /// What clients must give and nodes are given, if anything.
     pub password: Option<String>,
+    /// The secret of the cluster, if the operator gave it.
+    pub secret: Option<Secret>,
     /// How long a request may take, in milliseconds.
     pub deadline_ms: u64,
     /// Whether transactions on keys of several slots are split.
@@ -114,7 +123,7 @@ impl RouterOptions {
     /// Checks everything and fills in what was not said.
     ///
     /// # Errors
-    /// With a sentence for the operator, if the settings contradict each other.
+    /// With a sentence for the operator, if the secret cannot be read or the settings contradict each other.
     pub fn settle(self) -> Result<RouterSettings, String> {
         let beside = || {
             let port = self.listen.port().checked_add(1).filter(|port| *port > 1);
@@ -156,6 +165,7 @@ impl RouterOptions {
             http,
             cluster: self.cluster,
             password,
+            secret: self.secret_file.as_deref().map(Secret::read).transpose()?,
             deadline_ms: self.deadline_ms,
             splits_transactions: self.split_transactions,
             max_clients: self.max_clients.max(1),
@@ -182,6 +192,7 @@ mod tests {
             cluster: cluster.split(',').map(str::to_owned).collect(),
             http: None,
             password: None,
+            secret_file: None,
             deadline_ms: 5000,
             split_transactions: false,
             max_clients: 1,

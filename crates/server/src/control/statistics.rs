@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_node::status::{Class, CommandStatus, Powers};
+use kvorum_front::Status;
+use kvorum_front::status::{Class, CommandStatus, Powers};
 use serde::{Deserialize, Serialize};
 
 use crate::metrics::{Kind, Page};
@@ -48,7 +49,7 @@ impl Spread {
 /// One command.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct CommandFigures {
+pub struct CommandStatistics {
     /// `read`, `write` or `other`.
     pub class: String,
     /// How often it was done.
@@ -64,17 +65,18 @@ pub struct CommandFigures {
 /// All commands that were asked for.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Figures {
+pub struct Statistics {
     /// By name.
-    pub commands: BTreeMap<String, CommandFigures>,
+    pub commands: BTreeMap<String, CommandStatistics>,
     /// The latencies of `read` and of `write`, each of all such commands together.
     pub latency_us: BTreeMap<String, Spread>,
     /// Error replies by their first word.
     pub refusals: BTreeMap<String, u64>,
 }
 
-impl Figures {
-    pub(crate) fn new(commands: &[CommandStatus], refusals: &[(&'static str, u64)]) -> Self {
+impl From<&Status> for Statistics {
+    fn from(status: &Status) -> Self {
+        let (commands, refusals) = (&status.commands, &status.refusals);
         let of_class = |class: Class| {
             let mut all = Powers::default();
             for command in commands.iter().filter(|command| command.class == class) {
@@ -82,35 +84,37 @@ impl Figures {
             }
             (class.name().to_owned(), Spread::from(&all))
         };
-        let figures = |command: &CommandStatus| {
-            let figures = CommandFigures {
+        let statistics = |command: &CommandStatus| {
+            let statistics = CommandStatistics {
                 class: command.class.name().to_owned(),
                 ok: command.done,
                 refused: command.refused,
                 unknown: command.unknown,
                 latency_us: Spread::from(&command.took_us),
             };
-            (command.name.to_owned(), figures)
+            (command.name.to_owned(), statistics)
         };
         Self {
-            commands: commands.iter().map(figures).collect(),
+            commands: commands.iter().map(statistics).collect(),
             latency_us: [Class::Read, Class::Write].map(of_class).into(),
             refusals: (refusals.iter())
                 .map(|(reason, count)| ((*reason).to_owned(), *count))
                 .collect(),
         }
     }
+}
 
+impl Statistics {
     /// Writes them for Prometheus, under names that begin so.
     pub(crate) fn write(&self, prefix: &str, page: &mut Page) {
         let name = format!("{prefix}_commands_total");
         let help = "Commands answered, by name and outcome: ok, refused (did not happen), unknown.";
         page.family(&name, help, Kind::Counter);
-        for (command, figures) in &self.commands {
+        for (command, statistics) in &self.commands {
             let outcomes = [
-                ("ok", figures.ok),
-                ("refused", figures.refused),
-                ("unknown", figures.unknown),
+                ("ok", statistics.ok),
+                ("refused", statistics.refused),
+                ("unknown", statistics.unknown),
             ];
             for (outcome, count) in outcomes {
                 let labels = [("command", &**command), ("outcome", outcome)];
@@ -120,9 +124,9 @@ impl Figures {
         let name = format!("{prefix}_command_seconds");
         let help = "Time from a request's arrival at the socket to its reply, where it was done.";
         page.family(&name, help, Kind::Histogram);
-        for (command, figures) in &self.commands {
+        for (command, statistics) in &self.commands {
             let labels = [("command", &**command)];
-            let powers = figures.latency_us.powers();
+            let powers = statistics.latency_us.powers();
             page.powers(&name, &labels, &powers, LATENCY_PLACES, 1e6);
         }
         let name = format!("{prefix}_errors_total");

@@ -4,11 +4,13 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use kvorum_node::Door;
+use kvorum_front::{Door, Event};
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::task::AbortHandle;
 
-use crate::lane::Lane;
+use super::read::read;
+use super::{Keeper, table};
 
 /// Connections that may wait to be taken.
 const BACKLOG: i32 = 1024;
@@ -52,8 +54,7 @@ pub fn bind(address: SocketAddr, name: &'static str) -> Result<Bound, String> {
             address: bound,
         })
     };
-    make()
-        .map_err(|error: std::io::Error| format!("cannot listen on {address} (--{name}): {error}"))
+    make().map_err(|error| cannot_listen(address, name, &error))
 }
 
 fn cannot_listen(address: SocketAddr, name: &str, error: &std::io::Error) -> String {
@@ -61,43 +62,65 @@ fn cannot_listen(address: SocketAddr, name: &str, error: &std::io::Error) -> Str
 }
 
 impl Bound {
+    /// Keeps other processes from the address. Connections wait until [`Self::listen`].
+    pub(crate) fn claim(&self) -> std::io::Result<()> {
+        self.socket.listen(BACKLOG).map_err(|error| {
+            std::io::Error::new(error.kind(), cannot_listen(self.address, self.name, &error))
+        })
+    }
+
     /// Starts to listen, on the runtime of the calling thread.
     ///
     /// # Errors
     /// As the system says, with the address: two processes may both have taken it before one listens.
     pub fn listen(self) -> std::io::Result<TcpListener> {
-        let listening = self.socket.listen(BACKLOG);
-        listening
-            .and_then(|()| TcpListener::from_std(self.socket.into()))
-            .map_err(|error| {
-                std::io::Error::new(error.kind(), cannot_listen(self.address, self.name, &error))
-            })
+        self.claim()?;
+        TcpListener::from_std(self.socket.into())
     }
 }
 
-/// Takes clients of one of the two ports for ever.
-pub(crate) async fn accept_clients(lane: Rc<Lane>, listener: TcpListener, door: Door) {
-    loop {
-        match listener.accept().await {
-            Ok((stream, address)) => admit(&lane, stream, address, door),
-            Err(error) => {
-                tracing::warn!("cannot accept a client: {error}");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
+/// Starts a task that takes the clients of a port. Ending the task closes the port.
+pub(crate) fn accept_clients(
+    keeper: &Rc<impl Keeper>,
+    bound: Bound,
+    door: Door,
+) -> std::io::Result<AbortHandle> {
+    let (keeper, listener) = (keeper.clone(), bound.listen()?);
+    let task = tokio::task::spawn_local(async move {
+        loop {
+            match listener.accept().await {
+                Ok((stream, address)) => admit(&keeper, stream, address, door),
+                Err(error) => {
+                    tracing::warn!("cannot accept a client: {error}");
+                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                }
             }
         }
-    }
+    });
+    Ok(task.abort_handle())
 }
 
-fn admit(lane: &Rc<Lane>, stream: TcpStream, address: SocketAddr, door: Door) {
-    if lane.clients_open() >= lane.max_clients() {
-        lane.metrics().clients_refused.one();
+fn admit(keeper: &Rc<impl Keeper>, stream: TcpStream, address: SocketAddr, door: Door) {
+    let mut sockets = keeper.sockets();
+    if sockets.table.clients() >= u64::from(sockets.max_clients) {
+        sockets.metrics.clients_refused.one();
         // The socket is new and its buffer empty: this does not block, and may be lost.
         let _ = SockRef::from(&stream).send(b"-ERR max number of clients reached\r\n");
         return;
     }
     tune(&stream, KEEPALIVE_IDLE, KEEPALIVE_INTERVAL);
-    lane.metrics().clients_accepted.one();
-    lane.admit(stream, address, door);
+    let local_address = stream.local_addr().map(|local| local.to_string());
+    let (reader, writer) = stream.into_split();
+    let socket = |id| table::Socket::new(writer, read(keeper.clone(), id, reader));
+    let conn = sockets.table.insert_client(socket);
+    sockets.metrics.clients_accepted.one();
+    sockets.metrics.clients_open.set(sockets.table.clients());
+    sockets.step(Event::Opened {
+        conn,
+        address: &address.to_string(),
+        local_address: &local_address.unwrap_or_default(),
+        door,
+    });
 }
 
 /// Sends at once, and notices a vanished other side.

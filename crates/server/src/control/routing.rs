@@ -1,0 +1,69 @@
+//! What a front end passes on to nodes, as JSON: in the status of a router and of a node.
+
+use std::collections::BTreeMap;
+
+use kvorum_front::Status;
+use serde::{Deserialize, Serialize};
+
+/// The requests of clients to whom the cluster is one Redis.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, Debug)]
+#[serde(default)]
+pub struct Routing {
+    /// Slots whose owner is known.
+    pub slots_known: usize,
+    /// Requests without an answer yet.
+    pub requests_waiting: usize,
+    /// Their bytes.
+    pub requests_waiting_bytes: usize,
+    /// Clients that wait for keys.
+    pub clients_blocked: usize,
+    /// The nodes that it knows.
+    pub nodes: Vec<NodeReport>,
+    /// What only ever grows, by name.
+    pub counters: BTreeMap<String, u64>,
+}
+
+/// A node as a front end sees it.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, Debug)]
+pub struct NodeReport {
+    /// `host:port`.
+    pub address: String,
+    /// Links to it that are up.
+    pub links: usize,
+    /// Requests on them without a reply.
+    pub unanswered: usize,
+}
+
+impl From<&Status> for Routing {
+    fn from(status: &Status) -> Self {
+        let nodes = status.nodes.iter().map(|node| NodeReport {
+            address: node.address.clone(),
+            links: node.links_up,
+            unanswered: node.unanswered,
+        });
+        let counters = &status.counters;
+        let counters = [
+            ("commands", counters.commands),
+            ("sent", counters.sent),
+            ("at_replicas", counters.at_replicas),
+            ("redirects", counters.redirects),
+            ("waits", counters.parked),
+            ("splits", counters.splits),
+            ("sweeps", counters.sweeps),
+            ("unknown", counters.unknown),
+            ("timeouts", counters.timeouts),
+            ("maps", counters.maps),
+            ("links_broken", counters.links_broken),
+        ];
+        Self {
+            slots_known: status.slots_known,
+            requests_waiting: status.pieces,
+            requests_waiting_bytes: status.piece_bytes,
+            clients_blocked: status.blocked,
+            nodes: nodes.collect(),
+            counters: counters
+                .map(|(name, value)| (name.to_owned(), value))
+                .into(),
+        }
+    }
+}

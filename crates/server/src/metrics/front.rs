@@ -1,0 +1,152 @@
+//! What a front end counts, for Prometheus. A node and a router put different prefixes before these names.
+
+use super::{Counter, Figure, Kind, Page};
+use crate::control::routing::{NodeReport, Routing};
+
+/// What is counted at the sockets.
+#[derive(Default, Debug)]
+pub struct SocketMetrics {
+    pub(crate) turns: Counter,
+    pub(crate) client_reads: Counter,
+    pub(crate) client_bytes_in: Counter,
+    pub(crate) client_bytes_out: Counter,
+    pub(crate) clients_accepted: Counter,
+    pub(crate) clients_refused: Counter,
+    pub(crate) clients_open: Counter,
+    pub(crate) link_bytes_out: Counter,
+}
+
+impl SocketMetrics {
+    /// Writes them under names that begin with `prefix`.
+    pub(crate) fn write_metrics(&self, prefix: &str, page: &mut Page) {
+        let mut total = |name: &str, counter: &Counter, help| {
+            page.single(
+                &format!("{prefix}_{name}_total"),
+                help,
+                Kind::Counter,
+                counter.get(),
+            );
+        };
+        total("turns", &self.turns, "Turns of the loop.");
+        total(
+            "client_reads",
+            &self.client_reads,
+            "Reads of client sockets that delivered something.",
+        );
+        total(
+            "client_received_bytes",
+            &self.client_bytes_in,
+            "Bytes from clients.",
+        );
+        total(
+            "client_sent_bytes",
+            &self.client_bytes_out,
+            "Bytes to clients.",
+        );
+        total(
+            "clients_accepted",
+            &self.clients_accepted,
+            "Client connections taken.",
+        );
+        total(
+            "clients_refused",
+            &self.clients_refused,
+            "Client connections refused: too many.",
+        );
+        total(
+            "node_sent_bytes",
+            &self.link_bytes_out,
+            "Bytes of requests to nodes.",
+        );
+        let (name, open) = (format!("{prefix}_clients"), self.clients_open.get());
+        page.single(&name, "Client connections now.", Kind::Gauge, open);
+    }
+}
+
+/// The name of each metric, that of its counter in the status, and what it is.
+const TOTALS: &[(&str, &str, &str)] = &[
+    (
+        "sent",
+        "sent",
+        "Requests, and parts of them, sent to nodes; each attempt counts.",
+    ),
+    (
+        "sent_to_replicas",
+        "at_replicas",
+        "Those of them that went to replicas.",
+    ),
+    ("redirects", "redirects", "Redirects followed."),
+    (
+        "waits",
+        "waits",
+        "Times that a request had to wait to be sent again.",
+    ),
+    (
+        "splits",
+        "splits",
+        "Requests whose keys were in several slots.",
+    ),
+    ("sweeps", "sweeps", "Requests over the whole keyspace."),
+    (
+        "timeouts",
+        "timeouts",
+        "Requests, and parts of them, refused at their deadline.",
+    ),
+    ("maps", "maps", "Maps of the cluster learnt."),
+    ("links_broken", "links_broken", "Links to nodes that broke."),
+];
+
+const GAUGES: &[Figure<Routing>] = &[
+    (
+        "clients_blocked",
+        "Clients that wait for keys (BLPOP and the like).",
+        |routing| routing.clients_blocked as f64,
+    ),
+    (
+        "requests_waiting",
+        "Requests, and parts of them, without an answer yet.",
+        |routing| routing.requests_waiting as f64,
+    ),
+    ("requests_waiting_bytes", "Their bytes.", |routing| {
+        routing.requests_waiting_bytes as f64
+    }),
+    (
+        "slots_known",
+        "Slots whose owner is known; 16384 are all.",
+        |routing| routing.slots_known as f64,
+    ),
+];
+
+const OF_NODES: &[Figure<NodeReport>] = &[
+    ("links", "Links to a node that are up.", |node| {
+        node.links as f64
+    }),
+    ("unanswered", "Requests at a node.", |node| {
+        node.unanswered as f64
+    }),
+];
+
+impl Routing {
+    /// Writes it under names that begin with `prefix`.
+    pub(crate) fn write_metrics(&self, prefix: &str, page: &mut Page) {
+        for (name, counter, help) in TOTALS {
+            let value = self.counters.get(*counter).unwrap_or(&0);
+            page.single(
+                &format!("{prefix}_{name}_total"),
+                help,
+                Kind::Counter,
+                value,
+            );
+        }
+        for (name, help, value) in GAUGES {
+            page.single(&format!("{prefix}_{name}"), help, Kind::Gauge, value(self));
+        }
+        for (name, help, value) in OF_NODES {
+            let name = format!("{prefix}_{name}");
+            page.family(&name, help, Kind::Gauge);
+            for node in &self.nodes {
+                page.sample(&name, &[("node", &node.address)], value(node));
+            }
+        }
+    }
+}

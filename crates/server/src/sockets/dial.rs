@@ -1,0 +1,79 @@
+//! Dialling the links to nodes.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use kvorum_front::{Event, LinkId};
+use tokio::net::TcpStream;
+use tokio::net::tcp::OwnedReadHalf;
+
+use super::accept::tune;
+use super::read::read;
+use super::table::{Socket, SocketId};
+use super::{Host, Keeper};
+use crate::control::ports::client_address_of_http;
+
+/// How long a node may take to accept a connection.
+const DIAL_PATIENCE: Duration = Duration::from_secs(1);
+/// A node that is silent for so long is asked by TCP whether it is still there, every as many seconds.
+const KEEPALIVE: Duration = Duration::from_secs(5);
+
+/// Connects to a node and tells the front end how that went.
+pub(super) async fn dial(keeper: Rc<impl Keeper>, link: LinkId, address: String) {
+    let learned = keeper.sockets().client_addresses.get(&address).cloned();
+    let target = learned.unwrap_or_else(|| address.clone());
+    let connecting = tokio::time::timeout(DIAL_PATIENCE, TcpStream::connect(target));
+    let reason = match connecting.await {
+        Ok(Ok(stream)) => return connected(&keeper, link, address, stream),
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "it does not answer".to_owned(),
+    };
+    // The node may come back with another port for clients.
+    keeper.sockets().client_addresses.remove(&address);
+    let reason = &reason;
+    keeper.sockets().step(Event::LinkDown { link, reason });
+}
+
+fn connected(keeper: &Rc<impl Keeper>, link: LinkId, address: String, stream: TcpStream) {
+    tune(&stream, KEEPALIVE, KEEPALIVE);
+    let mut sockets = keeper.sockets();
+    if sockets.host.front().link_output(link).is_none() {
+        // The front end has given it up meanwhile.
+        return;
+    }
+    let (reader, writer) = stream.into_split();
+    let socket = Socket::new(writer, read_link(keeper.clone(), link, address, reader));
+    sockets.table.insert_link(link, socket);
+    sockets.step(Event::LinkUp { link });
+}
+
+/// Reads until the link ends.
+async fn read_link(
+    keeper: Rc<impl Keeper>,
+    link: LinkId,
+    address: String,
+    mut socket: OwnedReadHalf,
+) {
+    // No Redis reply begins like "HTTP/1.1 400".
+    let mut first = [0];
+    if socket.peek(&mut first).await.is_ok() && first == *b"H" {
+        return learn_client_address(&*keeper, link, address).await;
+    }
+    read(keeper, SocketId::Link(link), socket).await;
+}
+
+/// Ends a link that leads to an HTTP interface, and asks there where the next one should go.
+async fn learn_client_address(keeper: &impl Keeper, link: LinkId, http: String) {
+    let asked = http.clone();
+    let found = tokio::task::spawn_blocking(move || client_address_of_http(&asked)).await;
+    let mut sockets = keeper.sockets();
+    let reason = match found.unwrap_or_else(|error| Err(error.to_string())) {
+        Ok(client) => {
+            let reason = format!("the node takes clients at {client}");
+            sockets.client_addresses.insert(http, client);
+            reason
+        }
+        Err(reason) => reason,
+    };
+    sockets.close(SocketId::Link(link), &reason);
+}

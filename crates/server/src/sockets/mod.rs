@@ -1,0 +1,201 @@
+//! The sockets of a front end, in a node and in a router: its clients, and its links to nodes.
+//!
+//! A connection here is a socket and a few flags. Its protocol state, its unfinished request and its
+//! waiting output are the front end's: so a simulator sees them too, and an idle connection costs no buffer.
+//!
+//! The shape of the loop is its speed. All sockets that one wait of the kernel found ready are read
+//! first, each read stepping the core at once; then the **driver** runs once: it says what time it is, ends
+//! the turn, and carries out the effects. So a turn carries what all clients sent meanwhile, and writes once
+//! to each socket.
+//!
+//! That the driver runs last follows from the order of tokio's run queue, which is first in, first out:
+//! a reading task wakes the driver, and so puts it behind every socket found ready with its own. For
+//! this the runtime must be a `LocalRuntime` (a `LocalSet` is a second scheduler, which stops after 61
+//! tasks) and must not look for new events in the middle of a turn (`event_interval`). A test counts
+//! turns, so that a tokio that behaves otherwise is noticed.
+
+pub mod accept;
+mod dial;
+mod read;
+pub(crate) mod table;
+mod time;
+mod write;
+
+use std::cell::RefMut;
+use std::collections::BTreeMap;
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use kvorum_base::ConnId;
+use kvorum_front::{Effect, Event, Front, LinkKeys, Process};
+use kvorum_secret::{Secret, random};
+use tokio::runtime::{Builder, LocalOptions, LocalRuntime};
+use tokio::sync::Notify;
+
+use crate::metrics::front::SocketMetrics;
+use crate::usage;
+use table::{SocketId, Table};
+use time::Clocks;
+pub use time::TICK;
+pub(crate) use time::tick;
+
+/// The buffer that all sockets are read into.
+const SCRATCH_BYTES: usize = 256 << 10;
+/// Tasks that tokio runs before it looks for new events by itself: more than a turn has.
+const EVENT_INTERVAL: u32 = 1024;
+
+/// A pure core with a front end: a node or a router.
+pub(crate) trait Host: 'static {
+    /// What it asks of its driver.
+    type Effect;
+
+    /// Takes one event.
+    fn hear(&mut self, event: Event<'_>, effects: &mut Vec<Self::Effect>);
+    /// Where the output of its sockets waits.
+    fn front(&mut self) -> &mut Front;
+}
+
+/// What the tasks of one thread share.
+pub(crate) trait Keeper: 'static {
+    type Host: Host;
+
+    /// The sockets, for as long as nothing is waited for.
+    fn sockets(&self) -> RefMut<'_, Sockets<Self::Host>>;
+}
+
+/// A host with the sockets of its front end.
+pub(crate) struct Sockets<H: Host> {
+    pub(crate) host: H,
+    /// What the driver has to carry out.
+    pub(crate) effects: Vec<H::Effect>,
+    pub(crate) scratch: Box<[u8]>,
+    pub(crate) table: Table,
+    /// Wakes the driver.
+    pub(crate) wake: Rc<Notify>,
+    clocks: Clocks,
+    metrics: Arc<SocketMetrics>,
+    max_clients: u32,
+    /// The address for clients behind each address that turned out to be an HTTP interface.
+    client_addresses: BTreeMap<String, String>,
+    /// Clients paused although all of their output was taken.
+    drained: Vec<ConnId>,
+    /// Sockets that ended while effects were carried out, and why.
+    dead: Vec<(SocketId, String)>,
+}
+
+/// A runtime of the shape that the loop needs.
+pub(crate) fn runtime() -> io::Result<LocalRuntime> {
+    Builder::new_current_thread()
+        .enable_all()
+        .event_interval(EVENT_INTERVAL)
+        .build_local(LocalOptions::default())
+}
+
+/// The keys for the links of a front end that starts now.
+pub(crate) fn link_keys(secret: Option<&Secret>, need_secret: bool) -> LinkKeys {
+    LinkKeys {
+        key: secret.map(|secret| secret.mac("kvorum link", &[])),
+        salt: random(),
+        need_secret,
+    }
+}
+
+impl<H: Host> Sockets<H> {
+    /// Takes a host, and the effects of its start.
+    pub(crate) fn new(
+        host: H,
+        effects: Vec<H::Effect>,
+        max_clients: u32,
+        metrics: Arc<SocketMetrics>,
+    ) -> Self {
+        let mut sockets = Self {
+            host,
+            effects,
+            scratch: vec![0; SCRATCH_BYTES].into_boxed_slice(),
+            table: Table::default(),
+            wake: Rc::default(),
+            clocks: Clocks::new(),
+            metrics,
+            max_clients,
+            client_addresses: BTreeMap::new(),
+            drained: Vec::new(),
+            dead: Vec::new(),
+        };
+        sockets.tell_wall();
+        sockets
+    }
+
+    /// Hands an event to the host, in the driver.
+    #[inline]
+    pub(crate) fn tell(&mut self, event: Event<'_>) {
+        self.host.hear(event, &mut self.effects);
+    }
+
+    /// Hands an event to the host and has the driver run.
+    pub(crate) fn step(&mut self, event: Event<'_>) {
+        self.tell(event);
+        self.wake.notify_one();
+    }
+
+    /// Carries out one effect of the front end.
+    pub(crate) fn carry_out(&mut self, keeper: &Rc<impl Keeper>, effect: Effect) {
+        match effect {
+            Effect::Output(conn) => self.output(keeper, SocketId::Client(conn)),
+            Effect::LinkOutput(link) => self.output(keeper, SocketId::Link(link)),
+            Effect::Close(conn) => self.close_after_output(keeper, conn),
+            Effect::Pause(conn) => self.pause(conn),
+            Effect::Resume(conn) => self.resume(conn),
+            Effect::Dial { link, address } => {
+                tokio::task::spawn_local(dial::dial(keeper.clone(), link, address));
+            }
+            Effect::HangUp(link) => drop(self.table.remove(SocketId::Link(link))),
+            Effect::Note(text) => tracing::warn!("{text}"),
+            // The driver decides when the loop ends.
+            Effect::Stop => {}
+        }
+    }
+
+    /// Takes the emptied queue of effects back, and tells the host what became of sockets meanwhile. Says
+    /// whether the turn has to be ended again.
+    pub(crate) fn after_effects(&mut self, emptied: Vec<H::Effect>) -> bool {
+        let again = !(self.effects.is_empty() && self.drained.is_empty() && self.dead.is_empty());
+        if self.effects.is_empty() {
+            self.effects = emptied;
+        }
+        for conn in std::mem::take(&mut self.drained) {
+            self.step(Event::Drained { conn });
+        }
+        for (id, reason) in std::mem::take(&mut self.dead) {
+            self.close(id, &reason);
+        }
+        again
+    }
+
+    /// Tells the host what the process uses.
+    pub(crate) fn tell_process(&mut self) {
+        let usage = usage::now();
+        self.tell(Event::Process(Process {
+            id: std::process::id(),
+            memory_bytes: usage.memory_bytes,
+            machine_memory_bytes: usage.machine_memory_bytes,
+            cpu_user_us: usage.cpu_user_us,
+            cpu_system_us: usage.cpu_system_us,
+            connections_max: u64::from(self.max_clients),
+            connections_refused: self.metrics.clients_refused.get(),
+            output_bytes: self.metrics.client_bytes_out.get(),
+        }));
+    }
+
+    /// Forgets a socket and tells the host, once. Only a link's end needs a reason.
+    fn close(&mut self, id: SocketId, reason: &str) {
+        if self.table.remove(id).is_none() {
+            return;
+        }
+        self.metrics.clients_open.set(self.table.clients());
+        self.step(match id {
+            SocketId::Client(conn) => Event::Closed { conn },
+            SocketId::Link(link) => Event::LinkDown { link, reason },
+        });
+    }
+}

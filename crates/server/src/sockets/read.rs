@@ -1,0 +1,106 @@
+//! Reading from clients and links.
+//!
+//! One task for each connection, and one buffer for all of them: a read borrows the shared scratch only
+//! within its poll, and the core takes from it what it needs. Reading with `poll_read` matters: a read
+//! that does not fill the buffer tells tokio that the socket is empty, where `try_read` would ask the
+//! kernel once more after every request.
+
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, ready};
+
+use kvorum_base::ConnId;
+use kvorum_front::Event;
+use tokio::io::{AsyncRead, ReadBuf};
+use tokio::net::tcp::OwnedReadHalf;
+
+use super::table::SocketId;
+use super::{Host, Keeper, Sockets};
+
+/// Reads until the connection ends.
+pub(super) async fn read(keeper: Rc<impl Keeper>, id: SocketId, mut reader: OwnedReadHalf) {
+    std::future::poll_fn(|context| keeper.sockets().poll_read(id, &mut reader, context)).await;
+}
+
+impl<H: Host> Sockets<H> {
+    fn poll_read(
+        &mut self,
+        id: SocketId,
+        reader: &mut OwnedReadHalf,
+        context: &mut Context<'_>,
+    ) -> Poll<()> {
+        while let Some(socket) = self.table.get(id) {
+            if socket.paused {
+                socket.paused_reader = Some(context.waker().clone());
+                return Poll::Pending;
+            }
+            let mut buffer = ReadBuf::new(&mut self.scratch);
+            if let Err(error) = ready!(Pin::new(&mut *reader).poll_read(context, &mut buffer)) {
+                self.close(id, &error.to_string());
+                break;
+            }
+            let len = buffer.filled().len();
+            if len == 0 {
+                match id {
+                    // It may still read: what it asked for is answered first.
+                    SocketId::Client(conn) => self.step(Event::Ended { conn }),
+                    SocketId::Link(_) => self.close(id, "the node closed it"),
+                }
+                break;
+            }
+            self.hand_in(id, len);
+            if len == self.scratch.len() {
+                // More may be waiting. The other sockets come first, and the driver, which may call for a pause.
+                context.waker().wake_by_ref();
+                return Poll::Pending;
+            }
+        }
+        Poll::Ready(())
+    }
+
+    /// Hands the first `len` bytes of the scratch to the host.
+    fn hand_in(&mut self, id: SocketId, len: usize) {
+        let event = match id {
+            SocketId::Client(conn) => {
+                self.metrics.client_reads.one();
+                self.metrics.client_bytes_in.add(len as u64);
+                self.awake();
+                Event::Bytes {
+                    conn,
+                    data: &self.scratch[..len],
+                }
+            }
+            SocketId::Link(link) => Event::LinkBytes {
+                link,
+                data: &self.scratch[..len],
+            },
+        };
+        self.host.hear(event, &mut self.effects);
+        self.wake.notify_one();
+    }
+
+    /// A client is not to be read.
+    pub(super) fn pause(&mut self, conn: ConnId) {
+        let Some(socket) = self.table.get(SocketId::Client(conn)) else {
+            return;
+        };
+        socket.paused = true;
+        // The front end judged by what waited before the write. If the socket took all of it at once,
+        // nothing else would tell the front end, and the pause would never end.
+        let output = self.host.front().output(conn);
+        if !socket.blocked && output.is_none_or(|output| output.is_empty()) {
+            self.drained.push(conn);
+        }
+    }
+
+    /// A client is to be read again.
+    pub(super) fn resume(&mut self, conn: ConnId) {
+        let socket = self.table.get(SocketId::Client(conn));
+        if let Some(socket) = socket.filter(|socket| !socket.closing) {
+            socket.paused = false;
+            if let Some(reader) = socket.paused_reader.take() {
+                reader.wake();
+            }
+        }
+    }
+}

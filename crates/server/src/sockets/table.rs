@@ -1,0 +1,123 @@
+//! The open sockets of a front end, by their ids.
+
+use std::collections::BTreeMap;
+use std::task::Waker;
+
+use kvorum_base::ConnId;
+use kvorum_front::LinkId;
+use tokio::net::tcp::OwnedWriteHalf;
+use tokio::task::AbortHandle;
+
+/// Names a socket.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum SocketId {
+    /// One that was accepted.
+    Client(ConnId),
+    /// One that was dialled.
+    Link(LinkId),
+}
+
+/// One socket. It closes when it is dropped.
+#[derive(Debug)]
+pub(crate) struct Socket {
+    pub(super) writer: OwnedWriteHalf,
+    /// Ends the task that reads.
+    reader: AbortHandle,
+    /// The front end has asked not to read on.
+    pub(crate) paused: bool,
+    /// The reading task, waiting for the end of a pause.
+    pub(super) paused_reader: Option<Waker>,
+    /// The socket took less than everything; a task writes the rest.
+    pub(super) blocked: bool,
+    /// To be closed once the output is written.
+    pub(super) closing: bool,
+}
+
+impl Socket {
+    /// Starts the task that reads. It first runs when the calling task has ended or waits.
+    pub(super) fn new(writer: OwnedWriteHalf, read: impl Future<Output = ()> + 'static) -> Self {
+        Self {
+            writer,
+            reader: tokio::task::spawn_local(read).abort_handle(),
+            paused: false,
+            paused_reader: None,
+            blocked: false,
+            closing: false,
+        }
+    }
+}
+
+impl Drop for Socket {
+    fn drop(&mut self) {
+        self.reader.abort();
+    }
+}
+
+/// All sockets. The row of a client is used again under a new generation; the front end numbers its links.
+#[derive(Default, Debug)]
+pub(crate) struct Table {
+    rows: Vec<Row>,
+    free: Vec<u32>,
+    links: BTreeMap<LinkId, Socket>,
+}
+
+#[derive(Default, Debug)]
+struct Row {
+    generation: u32,
+    socket: Option<Socket>,
+}
+
+impl Table {
+    /// How many clients are connected.
+    pub(super) fn clients(&self) -> u64 {
+        (self.rows.len() - self.free.len()) as u64
+    }
+
+    pub(super) fn insert_client(&mut self, make: impl FnOnce(SocketId) -> Socket) -> ConnId {
+        let index = self.free.pop().unwrap_or_else(|| {
+            self.rows.push(Row::default());
+            (self.rows.len() - 1) as u32
+        });
+        let row = &mut self.rows[index as usize];
+        assert!(
+            row.socket.is_none(),
+            "row {index} was free and has a client"
+        );
+        row.generation = row.generation.wrapping_add(1);
+        let conn = ConnId {
+            index,
+            generation: row.generation,
+        };
+        row.socket = Some(make(SocketId::Client(conn)));
+        conn
+    }
+
+    pub(super) fn insert_link(&mut self, link: LinkId, socket: Socket) {
+        self.links.insert(link, socket);
+    }
+
+    /// The socket, if it is still there.
+    #[inline]
+    pub(crate) fn get(&mut self, id: SocketId) -> Option<&mut Socket> {
+        match id {
+            SocketId::Client(conn) => self.row(conn)?.socket.as_mut(),
+            SocketId::Link(link) => self.links.get_mut(&link),
+        }
+    }
+
+    pub(super) fn remove(&mut self, id: SocketId) -> Option<Socket> {
+        match id {
+            SocketId::Client(conn) => {
+                let socket = self.row(conn)?.socket.take()?;
+                self.free.push(conn.index);
+                Some(socket)
+            }
+            SocketId::Link(link) => self.links.remove(&link),
+        }
+    }
+
+    fn row(&mut self, conn: ConnId) -> Option<&mut Row> {
+        let row = self.rows.get_mut(conn.index as usize)?;
+        (row.generation == conn.generation).then_some(row)
+    }
+}
