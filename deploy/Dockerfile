@@ -12,7 +12,7 @@ USER kvorum
 WORKDIR /data
 VOLUME /data
 ENV KVORUM_DIR=/data/node
-# Clients, replica reads, other nodes, HTTP; of a router: clients and HTTP.
-EXPOSE 7001 7051 7101 7201 7379 7380
+# Cluster clients, replica reads, other nodes, one Redis, HTTP; of a router: clients and HTTP.
+EXPOSE 7001 7051 7101 7151 7201 7379 7380
 ENTRYPOINT ["kvorum"]
 CMD ["node"]

@@ -4,7 +4,7 @@
 #   openssl rand -hex 32 > secret                          readable by user 1000, who runs the nodes
 #   echo "KVORUM_PASSWORD=$(openssl rand -hex 16)" > .env
 #   docker compose up --build
-#   redis-cli -p 7379 -a PASSWORD set a 1
+#   redis-cli -p 7379 -a PASSWORD set a 1                  or at any node: 7151, 7152, 7153
 #
 # For a cluster that survives a machine, start one node on each, with the same secret and password.
 
@@ -41,17 +41,19 @@ services:
     <<: *node
     build: { context: .., dockerfile: deploy/Dockerfile }
     environment: { <<: *settings, KVORUM_ADVERTISE: node-1 }
-    # The dashboard; whoever reaches it may read.
-    ports: ["127.0.0.1:7201:7201"]
+    # One Redis, and the dashboard, which asks for no password.
+    ports: ["127.0.0.1:7151:7151", "127.0.0.1:7201:7201"]
     volumes: [node-1:/data]
   node-2:
     <<: *node
     environment: { <<: *settings, KVORUM_ADVERTISE: node-2 }
+    ports: ["127.0.0.1:7152:7151"]
     volumes: [node-2:/data]
     depends_on: [node-1]
   node-3:
     <<: *node
     environment: { <<: *settings, KVORUM_ADVERTISE: node-3 }
+    ports: ["127.0.0.1:7153:7151"]
     volumes: [node-3:/data]
     depends_on: [node-1]
 
@@ -71,6 +73,8 @@ services:
     restart: unless-stopped
     environment:
       KVORUM_PASSWORD: ${KVORUM_PASSWORD:?write it into .env, see the top of this file}
+      KVORUM_ROUTER_SECRET_FILE: /run/secrets/cluster
+    secrets: [cluster]
     ports: ["127.0.0.1:7379:7379"]
     depends_on:
       init: { condition: service_completed_successfully }

@@ -15,6 +15,16 @@ spec:
     - { name: peers, port: 7101 }
     - { name: http, port: 7201 }
 ---
+# The cluster as one Redis, at any node that is ready: redis://:PASSWORD@kvorum-redis:7151
+apiVersion: v1
+kind: Service
+metadata:
+  name: kvorum-redis
+spec:
+  selector: { app: kvorum-node }
+  ports:
+    - { name: redis, port: 7151 }
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:

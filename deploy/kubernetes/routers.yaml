@@ -1,4 +1,4 @@
-# The routers, and the address that programs use: redis://:PASSWORD@kvorum:7379
+# Optional routers, whose clients stay connected while nodes restart: redis://:PASSWORD@kvorum:7379
 
 apiVersion: v1
 kind: Service
@@ -33,6 +33,7 @@ spec:
             - router
             - --listen=0.0.0.0:7379
             - --cluster=kvorum-0.kvorum-nodes:7001,kvorum-1.kvorum-nodes:7001,kvorum-2.kvorum-nodes:7001
+            - --secret-file=/etc/kvorum/secret
           env:
             - name: KVORUM_PASSWORD
               valueFrom: { secretKeyRef: { name: kvorum, key: password } }
@@ -45,6 +46,11 @@ spec:
           readinessProbe:
             httpGet: { path: /readyz, port: 7380 }
             periodSeconds: 2
+          volumeMounts:
+            - { name: secret, mountPath: /etc/kvorum, readOnly: true }
+      volumes:
+        - name: secret
+          secret: { secretName: kvorum }
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
