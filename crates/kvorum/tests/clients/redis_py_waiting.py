@@ -1,8 +1,8 @@
 """A hundred consumers that wait for work with redis-py, while primaries are killed and come back.
 
-Arguments: `router` and its port, or `cluster` and the client ports of nodes. Asks for the primary to be
-killed, and to be started again. Each element comes to one consumer; one that was acknowledged is lost
-only with a connection that broke, or where the consumer was told that nobody knows.
+Arguments: `router` and ports that are one Redis, or `cluster` and the client ports of nodes.
+Asks for the primary to be killed, and to be started again. Each element comes to one consumer; one that was
+acknowledged is lost only with a connection that broke, or where the consumer was told that nobody knows.
 """
 
 import sys
@@ -26,23 +26,26 @@ def asked(line):
 
 
 def connected():
-    """A client that repeats nothing by itself: what it may have lost must be seen here."""
+    """Clients that repeat nothing by themselves: what they may have lost must be seen here."""
     kind, ports = sys.argv[1], [int(port) for port in sys.argv[2:]]
     # Each consumer has one while it waits, and nothing would be left for those who bring work.
     settings = {"retry": Retry(NoBackoff(), 0), "max_connections": 1000}
     if kind == "router":
-        return redis.Redis(port=ports[0], **settings)
+        return [redis.Redis(port=port, **settings) for port in ports]
     nodes = [ClusterNode("127.0.0.1", port) for port in ports]
-    return RedisCluster(startup_nodes=nodes, **settings)
+    return [RedisCluster(startup_nodes=nodes, **settings)]
 
 
 class Work:
     def __init__(self):
-        self.client = connected()
+        self.clients = connected()
         self.lock = threading.Lock()
         self.pushed, self.perhaps, self.taken = set(), set(), []
         self.unknown = self.refused = 0
         self.is_over = False
+
+    def client(self, number: int) -> redis.Redis | RedisCluster:
+        return self.clients[number % len(self.clients)]
 
     def produce(self, name):
         number = 0
@@ -50,7 +53,7 @@ class Work:
             number += 1
             token = f"{name}-{number}"
             try:
-                self.client.rpush(QUEUES[number % len(QUEUES)], token)
+                self.client(number).rpush(QUEUES[number % len(QUEUES)], token)
                 with self.lock:
                     self.pushed.add(token)
             except (redis.RedisError, RedisClusterException):
@@ -64,7 +67,7 @@ class Work:
         while True:
             was_over = self.is_over
             try:
-                found = self.client.blpop(queues, timeout=[1, 0.3, 5][number % 3])
+                found = self.client(number // 3).blpop(queues, timeout=[1, 0.3, 5][number % 3])
             except (redis.RedisError, RedisClusterException) as error:
                 broke = isinstance(error, (redis.ConnectionError, redis.TimeoutError))
                 with self.lock:
@@ -87,7 +90,7 @@ class Work:
         lost = self.pushed - taken
         assert len(lost) <= self.unknown, (len(lost), self.unknown)
         assert len(taken) > 100, len(taken)
-        left = [self.client.llen(queue) for queue in QUEUES]
+        left = [self.client(0).llen(queue) for queue in QUEUES]
         assert left == [0] * len(QUEUES), left
         counts = (len(taken), len(lost), self.unknown, self.refused)
         print("%d taken, %d lost with %d unknown, %d refused" % counts, file=sys.stderr)

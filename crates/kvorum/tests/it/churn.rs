@@ -280,10 +280,10 @@ fn nothing_is_lost_while_shards_and_nodes_come_and_go_and_processes_are_killed()
     let nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
     let routers = vec![
         Router::start(&dir, &nodes, &[]),
-        Router::start(&dir, &nodes[1..], &[]),
+        Router::start_without_secret(&dir, &nodes[1..]),
     ];
     let mut ports: Vec<u16> = routers.iter().map(|router| router.port).collect();
-    ports.extend(nodes.iter().map(|node| node.port));
+    ports.extend(nodes.iter().flat_map(|node| [node.redis_port(), node.port]));
     let mut churn = Churn {
         dir,
         nodes,

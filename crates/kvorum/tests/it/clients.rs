@@ -62,14 +62,24 @@ pub(crate) fn fetched(name: &str, fetch: impl FnOnce(&Path) -> Command) -> Resul
     result.map(|_| dir)
 }
 
-fn script(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("tests/clients")
-        .join(name)
+fn with_script(mut command: Command, name: &str) -> Command {
+    let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients");
+    command.arg(scripts.join(name));
+    command
+}
+
+/// A script that uses redis-py.
+pub(crate) fn python(name: &str) -> Result<Command, String> {
+    python_alone().map(|python| with_script(python, name))
+}
+
+/// A script that uses ioredis.
+pub(crate) fn node_js(name: &str) -> Result<Command, String> {
+    node_js_alone().map(|node| with_script(node, name))
 }
 
 /// A Python with redis-py.
-pub(crate) fn python(name: &str) -> Result<Command, String> {
+pub(crate) fn python_alone() -> Result<Command, String> {
     let library = fetched("redis-py-8.1.0", |dir| {
         let mut pip = Command::new("python3");
         pip.args(["-m", "pip", "install", "--quiet", "--target"]);
@@ -79,14 +89,12 @@ pub(crate) fn python(name: &str) -> Result<Command, String> {
     let mut command = Command::new("python3");
     command.env("PYTHONPATH", library);
     // Scripts have a module in common, and stand in the source tree.
-    command
-        .env("PYTHONDONTWRITEBYTECODE", "1")
-        .arg(script(name));
+    command.env("PYTHONDONTWRITEBYTECODE", "1");
     Ok(command)
 }
 
 /// A Node.js with ioredis.
-pub(crate) fn node_js(name: &str) -> Result<Command, String> {
+pub(crate) fn node_js_alone() -> Result<Command, String> {
     let library = fetched("ioredis-6.0.0", |dir| {
         let mut npm = Command::new("npm");
         npm.args(["install", "--silent", "--no-audit", "--no-fund", "--prefix"]);
@@ -95,7 +103,6 @@ pub(crate) fn node_js(name: &str) -> Result<Command, String> {
     })?;
     let mut command = Command::new("node");
     command.env("NODE_PATH", library.join("node_modules"));
-    command.arg(script(name));
     Ok(command)
 }
 

@@ -1,8 +1,8 @@
-//! kvorum against the real thing: the same requests to a Redis and to a kvorum of one node, and every
+//! kvorum against the real thing: the same requests to a Redis and to kvorum, and every
 //! reply compared byte by byte.
 //!
-//! Once directly, beside a Redis Cluster of one node; once through a router, beside a Redis that stands
-//! alone.
+//! Once directly, beside a Redis Cluster of one node; then through a router and a node's one-Redis port,
+//! beside a Redis that stands alone.
 //!
 //! The requests are random and of every family that kvorum has: right ones, and wrong ones of every
 //! kind, since clients and tools live by the words of errors too. What may differ is listed, with
@@ -36,19 +36,19 @@ use crate::clients::{self, ignored};
 use crate::process::{PATIENCE, TempDir, my_turn};
 use run::Run;
 pub(crate) use servers::start_redis;
-use servers::{Came, Link, Servers};
+use servers::{Came, Entrance, Link, Servers};
 
 const SEEDS: [u64; 3] = [1, 2, 3];
 const REQUESTS_EACH: u64 = 15_000;
 
 /// Both servers, or nothing where there is only one.
-fn both(dir: &TempDir, is_router: bool) -> Option<Servers> {
+fn both(dir: &TempDir, entrance: Entrance) -> Option<Servers> {
     let version = clients::run(Command::new("redis-server").arg("--version"));
     if !version.is_ok_and(|version| version.contains(" v=7.2.")) {
         ignored("there is no redis-server 7.2 on the PATH to compare with");
         return None;
     }
-    Servers::start(dir, is_router)
+    Servers::start(dir, entrance)
 }
 
 fn number_of(name: &str) -> Option<u64> {
@@ -58,25 +58,30 @@ fn number_of(name: &str) -> Option<u64> {
 
 #[test]
 fn random_requests_are_answered_as_redis_answers_them() {
-    compare(false);
+    compare(Entrance::Cluster, &SEEDS);
 }
 
 #[test]
 fn a_router_answers_as_a_redis_that_stands_alone() {
-    compare(true);
+    compare(Entrance::Router, &SEEDS);
 }
 
-fn compare(is_router: bool) {
+#[test]
+fn a_one_redis_port_answers_as_a_redis_that_stands_alone() {
+    compare(Entrance::Node, &SEEDS[..1]);
+}
+
+fn compare(entrance: Entrance, seeds: &[u64]) {
     let _turn = my_turn();
     let dir = TempDir::new();
-    let Some(servers) = both(&dir, is_router) else {
+    let Some(servers) = both(&dir, entrance) else {
         return;
     };
     let seeds = match number_of("KVORUM_SEED") {
         Some(seed) => vec![seed],
         None => {
             let fresh = u64::from(std::process::id()) << 32 | u64::from(servers.ports[0]);
-            [&SEEDS[..], &[fresh]].concat()
+            [seeds, &[fresh]].concat()
         }
     };
     let requests = number_of("KVORUM_DIFFERENTIAL_REQUESTS").unwrap_or(REQUESTS_EACH);
@@ -92,9 +97,14 @@ fn compare(is_router: bool) {
 
 #[test]
 fn written_cases_are_answered_as_redis_answers_them() {
+    compare_written_cases(Entrance::Router);
+    compare_written_cases(Entrance::Node);
+}
+
+fn compare_written_cases(entrance: Entrance) {
     let _turn = my_turn();
     let dir = TempDir::new();
-    let Some(servers) = both(&dir, true) else {
+    let Some(servers) = both(&dir, entrance) else {
         return;
     };
     let mut links = servers.ports.map(Link::connect);
@@ -119,7 +129,7 @@ fn written_cases_are_answered_as_redis_answers_them() {
 fn the_table_of_commands_is_that_of_redis() {
     let _turn = my_turn();
     let dir = TempDir::new();
-    let Some(servers) = both(&dir, false) else {
+    let Some(servers) = both(&dir, Entrance::Cluster) else {
         return;
     };
     report(&table::differences(&servers));
@@ -129,7 +139,7 @@ fn the_table_of_commands_is_that_of_redis() {
 fn what_becomes_of_keys_is_told_in_the_words_of_redis() {
     let _turn = my_turn();
     let dir = TempDir::new();
-    let Some(servers) = both(&dir, false) else {
+    let Some(servers) = both(&dir, Entrance::Cluster) else {
         return;
     };
     report(&events::differences(&servers));

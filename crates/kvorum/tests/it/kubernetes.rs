@@ -18,12 +18,12 @@ use crate::process::{TempDir, my_turn, wait_for};
 use network::in_namespaces;
 use pods::{PASSWORD, Pod, Pods, probe};
 
-/// Repeats a command at the router until it has this reply.
-fn wait_for_reply(router: &Pod, words: &[&str], reply: &str) {
+/// Repeats a command at a port of a pod until it has this reply.
+fn wait_for_reply(pod: &Pod, port: &str, words: &[&str], reply: &str) {
     wait_for(&words.join(" "), || {
         std::thread::sleep(Duration::from_millis(100));
         let mut cli = Command::new("redis-cli");
-        cli.args(["-h", &router.sandbox.address, "-p", "7379"])
+        cli.args(["-h", &pod.sandbox.address, "-p", port])
             .args(words);
         run(cli.env("REDISCLI_AUTH", PASSWORD))
             .ok()
@@ -56,7 +56,12 @@ fn pods_start_in_any_order_and_come_back_at_other_addresses() {
         pods.run_init().expect("a cluster");
         pods.run_until("readinessProbe");
         // One key in each shard.
-        wait_for_reply(&router, &["MSET", "a", "1", "b", "2", "c", "3"], "OK");
+        wait_for_reply(
+            &router,
+            "7379",
+            &["MSET", "a", "1", "b", "2", "c", "3"],
+            "OK",
+        );
 
         // The last node dials no other: the others must give their dead links up by themselves.
         for lost in [&[2][..], &[0, 1, 2]] {
@@ -64,7 +69,8 @@ fn pods_start_in_any_order_and_come_back_at_other_addresses() {
                 pods.lose(*ordinal);
             }
             pods.run_until("readinessProbe");
-            wait_for_reply(&router, &["MGET", "a", "b", "c"], "1\n2\n3");
+            wait_for_reply(&router, "7379", &["MGET", "a", "b", "c"], "1\n2\n3");
+            wait_for_reply(&pods.nodes[&0], "7151", &["MGET", "a", "b", "c"], "1\n2\n3");
         }
 
         pods.replicas += 1;

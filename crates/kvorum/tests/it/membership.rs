@@ -6,6 +6,7 @@ use crate::load::{Load, Manner};
 use crate::moves::{orders, picture, wait_until_settled};
 use crate::nodes::{Node, cluster_of};
 use crate::process::{TempDir, free_port, my_turn, wait_for};
+use crate::resp::{Client, Reply};
 use crate::routers::Router;
 
 /// What behind a router a client may be told while nothing is killed: nothing but answers.
@@ -52,7 +53,7 @@ fn shards_are_added_and_removed_and_clients_go_on() {
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 3, 1, |_| Vec::new(), &[]);
     let router = Router::start(&dir, &nodes, &[]);
-    let ports = [router.port];
+    let ports = [router.port, nodes[0].redis_port(), nodes[1].redis_port()];
     let load = Load::start(&ports, &[Manner::default()]);
     load.wait_for_more(200);
     orders(&nodes, &["shards", "add", "second", "third"]);
@@ -83,8 +84,18 @@ fn a_node_joins_another_is_drained_and_clients_go_on() {
     let dir = TempDir::new();
     let mut nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
     let router = Router::start(&dir, &nodes, &[]);
-    let ports = [router.port];
+    let ports = [router.port, nodes[1].redis_port()];
     let load = Load::start(&ports, &[Manner::default()]);
+    let mut stays = Client::connect(nodes[0].redis_port()).expect("connected");
+    let mut count_at_the_first = |count| {
+        for key in ["a", "b", "c"] {
+            assert_eq!(
+                stays.ask(&["INCR", key]).expect("a reply"),
+                Reply::Integer(count)
+            );
+        }
+    };
+    count_at_the_first(1);
     nodes.push(join(&dir, &nodes, "node-4", &[]));
     wait_for("replicas on the new node", || {
         let all = replicas(&nodes[0]);
@@ -96,6 +107,7 @@ fn a_node_joins_another_is_drained_and_clients_go_on() {
     );
     load.wait_for_more(200);
     orders(&nodes, &["nodes", "drain", "1"]);
+    count_at_the_first(2);
     wait_for("an empty node", || {
         replicas(&nodes[1]).contains(&(1, 0)).then_some(())
     });
@@ -104,6 +116,7 @@ fn a_node_joins_another_is_drained_and_clients_go_on() {
         all.settled.then_some(())
     });
     load.wait_for_more(200);
+    count_at_the_first(3);
     // It would not hear the answer itself.
     orders(&nodes[..1], &["nodes", "remove", "1"]);
     nodes[0].signal("-TERM");

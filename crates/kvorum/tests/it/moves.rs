@@ -66,10 +66,10 @@ fn nothing_acknowledged_is_lost_while_slots_move_and_processes_are_killed() {
     let mut nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
     let routers = [
         Router::start(&dir, &nodes, &[]),
-        Router::start(&dir, &nodes[1..], &[]),
+        Router::start_without_secret(&dir, &nodes[1..]),
     ];
     let mut ports: Vec<u16> = routers.iter().map(|router| router.port).collect();
-    ports.extend(nodes.iter().map(|node| node.port));
+    ports.extend(nodes.iter().flat_map(|node| [node.redis_port(), node.port]));
     let load = Load::start(&ports, &[Manner::default()]);
     let mut prng = Prng::new(11);
     for round in 0..ROUNDS {

@@ -61,6 +61,21 @@ impl Node {
         format!("127.0.0.1:{}", self.port + 200)
     }
 
+    /// Where it is one Redis.
+    pub(crate) fn redis_port(&self) -> u16 {
+        self.port + 150
+    }
+
+    /// Writes the secret of its cluster into a file, the way that docs/OPERATIONS.md says.
+    pub(crate) fn secret_file(&self) -> String {
+        let manifest = fs::read_to_string(self.dir.join("MANIFEST")).expect("a manifest");
+        let line = manifest.lines().find(|line| line.contains("\"secret\""));
+        let secret = line.and_then(|line| line.split('"').nth(3));
+        let file = self.dir.with_extension("secret");
+        fs::write(&file, secret.expect("a secret")).expect("written");
+        file.display().to_string()
+    }
+
     /// SIGKILL.
     pub(crate) fn kill(&mut self) {
         self.running = None;

@@ -12,7 +12,7 @@ fn a_value_over_the_limit_is_answered_and_the_connection_goes_on() {
     let nodes = cluster(&dir, 1);
     let router = Router::start(&dir, &nodes, &[]);
     let value = "v".repeat(100 << 20);
-    for port in [nodes[0].port, router.port] {
+    for port in [nodes[0].port, nodes[0].redis_port(), router.port] {
         let mut client = Client::connect_patient(port, PATIENCE).expect("connected");
         let mut ask = |words: &[&str]| client.ask(words).expect("a reply");
         assert_eq!(ask(&["MULTI"]), ok());

@@ -38,7 +38,7 @@ fn every_tool_takes_both_kinds_of_address() {
     succeeds(&["ctl", "init", "--nodes", &at(port)]);
     assert_eq!(eventually(router, &["SET", "a", "1"]), ok());
     assert_eq!(eventually(router, &["DBSIZE"]), Reply::Integer(1));
-    for address in [port, port + 200, router, router + 1].map(at) {
+    for address in [port, port + 150, port + 200, router, router + 1].map(at) {
         wait_for_status(&address, &[ALL_WELL]);
         succeeds(&[
             "ctl",

@@ -42,7 +42,7 @@ impl Drop for TempDir {
     }
 }
 
-/// A client port whose company (replica reads, peers, HTTP) is free too, for `count` nodes in a row.
+/// A client port whose company (replica reads, peers, one Redis, HTTP) is free too, for `count` nodes in a row.
 ///
 /// All of them lie below the ports that systems give to outgoing connections: a node that is started
 /// again must find its own still free. Other processes of these tests are kept away by a port beside
@@ -60,7 +60,7 @@ pub(crate) fn free_port(count: u16) -> u16 {
             continue;
         };
         let mut all =
-            (0..=count).flat_map(|node| [0, 50, 100, 200].map(|offset| port + node + offset));
+            (0..=count).flat_map(|node| [0, 50, 100, 150, 200].map(|offset| port + node + offset));
         if all.all(|port| free(port).is_some()) {
             claims.push(claim);
             return port;

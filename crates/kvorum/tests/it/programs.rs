@@ -1,4 +1,5 @@
-//! Programs that are written for a Redis, unchanged, through a router: what docs/PROGRAMS.md says of them.
+//! Programs that are written for a Redis, unchanged, through a router and a node:
+//! what docs/PROGRAMS.md says of them.
 //!
 //! Each script in `tests/programs` uses one as its users do, and also tries what is said not to work, so that
 //! the page stays true. They are fetched in fixed versions, as in [`crate::clients`].
@@ -7,14 +8,15 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::clients::{converse, fetched, ignored};
+use crate::cluster::eventually;
 use crate::nodes::cluster_of;
 use crate::process::{TempDir, my_turn};
 use crate::routers::Router;
 
-/// Runs a script against a router.
+/// Runs a script against a router, and against a node's one-Redis port.
 fn runs(script: &str, program: Result<Command, String>) {
     let _turn = my_turn();
-    let mut program = match program {
+    let program = match program {
         Ok(program) => program,
         Err(reason) => return ignored(&reason),
     };
@@ -22,10 +24,18 @@ fn runs(script: &str, program: Result<Command, String>) {
     let nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
     let router = Router::start(&dir, &nodes, &[]);
     let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/programs");
-    program
-        .arg(scripts.join(script))
-        .arg(router.port.to_string());
-    converse(&mut program, |_| None);
+    for port in [router.port, nodes[0].redis_port()] {
+        eventually(port, &["FLUSHALL"]);
+        let mut run = Command::new(program.get_program());
+        run.envs(
+            program
+                .get_envs()
+                .filter_map(|(name, value)| Some((name, value?))),
+        );
+        converse(run.arg(scripts.join(script)).arg(port.to_string()), |_| {
+            None
+        });
+    }
 }
 
 /// A Python with these packages.

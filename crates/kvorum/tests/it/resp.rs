@@ -11,6 +11,7 @@ pub(crate) enum Reply {
     Error(String),
     Integer(i64),
     Bulk(Option<String>),
+    /// Also a push, and the keys and values of a map.
     List(Vec<Reply>),
 }
 
@@ -80,9 +81,9 @@ impl Client {
                 Reply::Bulk(Some(String::from_utf8(bytes).expect("text")))
             }
             "*" if rest == "-1" => Reply::Bulk(None),
-            "*" => {
+            "*" | ">" | "%" => {
                 let len = rest.parse::<usize>().expect("a length");
-                let elements = (0..len).map(|_| self.reply());
+                let elements = (0..if kind == "%" { 2 * len } else { len }).map(|_| self.reply());
                 Reply::List(elements.collect::<io::Result<_>>()?)
             }
             _ => panic!("an unexpected reply: {line}"),

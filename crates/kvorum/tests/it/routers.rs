@@ -8,9 +8,11 @@ use kvorum_server::control::client::get;
 use kvorum_server::router::http::RouterReport;
 
 use crate::clients::{converse_and_kill, ignored, node_js, python, redis_cli, run};
+use crate::cluster::eventually;
 use crate::crowd::everything_is_answered_after_the_end;
 use crate::load::{Load, Manner};
 use crate::nodes::{Node, cluster, cluster_with, primary, signal, wait_for_one_state};
+use crate::one_redis::spare;
 use crate::process::{
     BUILT, Running, TempDir, free_port, kvorum, my_turn, program, refused, wait_for,
 };
@@ -24,19 +26,30 @@ pub(crate) struct Router {
 }
 
 impl Router {
-    /// Starts one in front of these nodes and waits until it reaches them.
+    /// Starts one with the cluster's secret in front of these nodes, and waits until it reaches them.
     pub(crate) fn start(dir: &TempDir, nodes: &[Node], more: &[&str]) -> Self {
-        Self::start_program(Path::new(BUILT), dir, nodes, more)
+        let secret = ["--secret-file", &nodes[0].secret_file()];
+        Self::start_program(Path::new(BUILT), dir, nodes, &[more, &secret].concat())
     }
 
-    /// The same with any version of the program.
+    /// The same without the secret: its links are answered in order.
+    pub(crate) fn start_without_secret(dir: &TempDir, nodes: &[Node]) -> Self {
+        Self::start_program(Path::new(BUILT), dir, nodes, &[])
+    }
+
+    /// Starts any version of the program and waits until it reaches the nodes.
     pub(crate) fn start_program(path: &Path, dir: &TempDir, nodes: &[Node], more: &[&str]) -> Self {
+        let router = Self::launch(path, dir, nodes, more);
+        router.wait_until_ready();
+        router
+    }
+
+    /// The same without waiting.
+    pub(crate) fn launch(path: &Path, dir: &TempDir, nodes: &[Node], more: &[&str]) -> Self {
         let port = free_port(1);
         let log = dir.path().join(format!("router-{port}.log"));
         let running = Self::spawn(path, port, nodes, more, &log);
-        let router = Self { port, log, running };
-        router.wait_until_ready();
-        router
+        Self { port, log, running }
     }
 
     fn spawn(path: &Path, port: u16, nodes: &[Node], more: &[&str], log: &Path) -> Running {
@@ -67,7 +80,7 @@ impl Router {
         self.wait_until_ready();
     }
 
-    fn report(&self) -> Option<RouterReport> {
+    pub(crate) fn report(&self) -> Option<RouterReport> {
         get(&format!("127.0.0.1:{}", self.port + 1), "/api/v1/status").ok()
     }
 
@@ -81,7 +94,7 @@ impl Router {
         })
     }
 
-    fn said(&self) -> String {
+    pub(crate) fn said(&self) -> String {
         fs::read_to_string(&self.log).expect("a log")
     }
 }
@@ -95,7 +108,7 @@ fn nothing_acknowledged_is_lost_behind_routers_when_primaries_are_killed() {
     let mut nodes = cluster(&dir, 3);
     let routers = [
         Router::start(&dir, &nodes, &[]),
-        Router::start(&dir, &nodes[..1], &[]),
+        Router::start_without_secret(&dir, &nodes[..1]),
     ];
     let ports: Vec<u16> = routers.iter().map(|router| router.port).collect();
     let load = Load::start(&ports, &[Manner::default()]);
@@ -120,7 +133,7 @@ fn nothing_acknowledged_is_lost_behind_routers_when_primaries_are_killed() {
     wait_for_one_state(&nodes);
     for router in &routers {
         let report = router.report().expect("a report");
-        assert_eq!(report.nodes.len(), 3, "{report:?}");
+        assert_eq!(report.routing.nodes.len(), 3, "{report:?}");
     }
 }
 
@@ -144,7 +157,7 @@ fn reads_behind_a_router_are_spread_over_replicas() {
         write_and_read(number);
         let report = router.report()?;
         // Three nodes, and the ports for replicas of two of them.
-        let linked = report.nodes.iter().filter(|node| node.links > 0);
+        let linked = report.routing.nodes.iter().filter(|node| node.links > 0);
         (linked.count() == 5).then_some(())
     });
     (number + 1..number + 200).for_each(write_and_read);
@@ -195,13 +208,18 @@ fn a_router_that_is_asked_to_stop_waits_for_what_it_took() {
     nodes[others[0]].kill();
     wait_for("the router to notice", || {
         let report = router.report()?;
-        let up = report.nodes.iter().filter(|node| node.links > 0).count();
+        let up = report
+            .routing
+            .nodes
+            .iter()
+            .filter(|node| node.links > 0)
+            .count();
         (up == 1).then_some(())
     });
     client.send(&["SET", "a", "2"]).expect("sent");
     client.send(&["GET", "a"]).expect("sent");
     wait_for("the router to take them", || {
-        (router.report()?.requests_waiting == 2).then_some(())
+        (router.report()?.routing.requests_waiting == 2).then_some(())
     });
     router.terminate();
     wait_for("the router to take no more clients", || {
@@ -305,16 +323,22 @@ fn redis_py_and_ioredis() {
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 3);
     let router = Router::start(&dir, &nodes, &[]);
-    for command in [python("redis_py_router.py"), node_js("ioredis_router.js")] {
+    let spare = spare(&dir, &nodes);
+    for (command, port) in [
+        (node_js("ioredis_router.js"), router.port),
+        (node_js("ioredis_router.js"), nodes[0].redis_port()),
+        (python("redis_py_router.py"), router.port),
+        (python("redis_py_router.py"), spare.redis_port()),
+    ] {
         match command {
-            Ok(mut command) => converse_and_kill(command.arg(router.port.to_string()), &mut nodes),
+            Ok(mut command) => converse_and_kill(command.arg(port.to_string()), &mut nodes),
             Err(reason) => ignored(&reason),
         }
     }
 }
 
 #[test]
-fn redis_cli_and_redis_benchmark_use_a_router_as_a_server() {
+fn redis_cli_and_redis_benchmark_use_a_router_or_a_node_as_a_server() {
     let _turn = my_turn();
     if let Err(reason) = run(Command::new("redis-cli").arg("--version")) {
         return ignored(&reason);
@@ -322,7 +346,13 @@ fn redis_cli_and_redis_benchmark_use_a_router_as_a_server() {
     let dir = TempDir::new();
     let nodes = cluster(&dir, 3);
     let router = Router::start(&dir, &nodes, &[]);
-    let cli = |arguments: &[&str]| redis_cli(router.port, arguments).expect("an answer");
+    use_as_a_server(router.port);
+    use_as_a_server(nodes[1].redis_port());
+}
+
+fn use_as_a_server(port: u16) {
+    let cli = |arguments: &[&str]| redis_cli(port, arguments).expect("an answer");
+    assert_eq!(cli(&["FLUSHALL"]), "OK");
     assert_eq!(
         cli(&["MSET", "key-1", "1", "key-2", "2", "key-3", "3"]),
         "OK"
@@ -336,7 +366,7 @@ fn redis_cli_and_redis_benchmark_use_a_router_as_a_server() {
     assert_eq!(cli(&["DBSIZE"]), "0");
     for more in [&["-P", "16"][..], &["-3", "-c", "5"][..]] {
         let mut benchmark = Command::new("redis-benchmark");
-        benchmark.args(["-p", &router.port.to_string(), "-q", "-n", "5000"]);
+        benchmark.args(["-p", &port.to_string(), "-q", "-n", "5000"]);
         benchmark
             .args(["-r", "100", "-t", "ping,set,get,incr,mset"])
             .args(more);
@@ -349,18 +379,26 @@ fn redis_cli_and_redis_benchmark_use_a_router_as_a_server() {
 }
 
 #[test]
-fn a_router_gives_the_password_and_asks_for_it() {
+fn a_router_or_a_node_gives_the_password_and_asks_for_it() {
     let _turn = my_turn();
     let dir = TempDir::new();
     let password = |_| vec!["--password".to_owned(), "a secret".to_owned()];
-    let nodes = cluster_with(&dir, 1, password, &[]);
+    let nodes = cluster_with(&dir, 2, password, &[]);
     let router = Router::start(&dir, &nodes, &["--password", "a secret"]);
-    let mut client = Client::connect(router.port).expect("connected");
-    let refused = Reply::Error("NOAUTH Authentication required.".to_owned());
-    assert_eq!(client.ask(&["GET", "a"]).expect("a reply"), refused);
-    assert_eq!(client.ask(&["AUTH", "a secret"]).expect("a reply"), ok());
-    assert_eq!(client.ask(&["SET", "a", "1"]).expect("a reply"), ok());
-    assert_eq!(client.ask(&["GET", "a"]).expect("a reply"), bulk("1"));
+    let plain = Router::start_program(Path::new(BUILT), &dir, &nodes, &["--password", "a secret"]);
+    for port in [
+        router.port,
+        plain.port,
+        nodes[0].redis_port(),
+        nodes[1].redis_port(),
+    ] {
+        let mut client = Client::connect(port).expect("connected");
+        let refused = Reply::Error("NOAUTH Authentication required.".to_owned());
+        assert_eq!(client.ask(&["GET", "a"]).expect("a reply"), refused);
+        assert_eq!(client.ask(&["AUTH", "a secret"]).expect("a reply"), ok());
+        assert_eq!(client.ask(&["SET", "a", "1"]).expect("a reply"), ok());
+        assert_eq!(client.ask(&["GET", "a"]).expect("a reply"), bulk("1"));
+    }
 }
 
 #[test]
@@ -373,6 +411,7 @@ fn up_starts_a_router_and_ends_it() {
     let child = kvorum(&["up", "--nodes", "1", "--port", &port.to_string()])
         .args(["--router-port", &(port + 3).to_string(), "--dir"])
         .arg(dir.path().join("data"))
+        .env("KVORUM_LINKS_NEED_SECRET", "true")
         .stdout(file.try_clone().expect("a file"))
         .stderr(file)
         .spawn()
@@ -405,6 +444,10 @@ fn behind_a_router_a_client_that_sends_no_more_is_answered() {
     let nodes = cluster(&dir, 3);
     let router = Router::start(&dir, &nodes, &[]);
     everything_is_answered_after_the_end(router.port);
+    for node in &nodes[..2] {
+        assert_eq!(eventually(router.port, &["FLUSHALL"]), ok());
+        everything_is_answered_after_the_end(node.redis_port());
+    }
 }
 
 #[test]

@@ -67,6 +67,9 @@ fn redis_cli_looks_at_a_router_and_at_nodes() {
     );
 
     can_be_measured(router.port, 205);
+    can_be_measured(nodes[0].redis_port(), 205);
+    let said = redis_cli(nodes[0].redis_port(), &["--bigkeys"]).expect("an answer");
+    assert!(said.contains("Sampled 205 keys in the keyspace!"), "{said}");
 
     // Nothing is evicted, so nobody counts what is hot.
     let refusal = ask(&["--hotkeys"]).expect_err("refused");

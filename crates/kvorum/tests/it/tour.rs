@@ -48,7 +48,9 @@ fn the_tour_with_a_drain_and_a_restart_ends_in_a_cluster_that_is_ready() {
     ] {
         assert!(up.said().contains(note), "{}", up.said());
     }
-    assert_eq!(eventually(router, &["GET", "a"]), bulk("1"));
+    for port in [router, port + 151] {
+        assert_eq!(eventually(port, &["GET", "a"]), bulk("1"));
+    }
     fourth.restart();
     remove(&first, 1);
     up.interrupt();

@@ -99,6 +99,33 @@ fn assert_equal_replicas(nodes: &[Node]) {
     }
 }
 
+/// A client at each port waits in each shard and listens; a client at the next port serves it.
+fn wait_and_listen(ports: &[u16]) {
+    let connect = |port: &u16| Client::connect_patient(*port, PATIENCE).expect("connected");
+    for (here, there) in ports.iter().zip(ports.iter().cycle().skip(1)) {
+        let [mut waiter, mut neighbour, mut other] = [here, here, there].map(connect);
+        for key in TAGS {
+            waiter.send(&["BLPOP", key, "0"]).expect("sent");
+            assert_eq!(
+                neighbour.ask(&["LLEN", key]).expect("a reply"),
+                Reply::Integer(0)
+            );
+            other.ask(&["RPUSH", key, "job"]).expect("a reply");
+            assert_eq!(
+                waiter.reply().expect("a reply"),
+                Reply::List([key, "job"].map(bulk).into())
+            );
+        }
+        let channel = here.to_string();
+        waiter.ask(&["SUBSCRIBE", &channel]).expect("a reply");
+        other.ask(&["PUBLISH", &channel, "news"]).expect("a reply");
+        assert_eq!(
+            waiter.reply().expect("a message"),
+            Reply::List(["message", &channel, "news"].map(bulk).into())
+        );
+    }
+}
+
 /// Does something under load. No request may fail, and no replica diverge.
 fn under_load(
     nodes: &mut [Node],
@@ -147,7 +174,11 @@ fn released_nodes_are_upgraded_one_by_one_under_load() {
     ))
     .expect("a cluster");
     nodes.iter().for_each(Node::wait_until_ready);
-    let routers = [&released, built].map(|path| Router::start_program(path, &dir, &nodes, &[]));
+    let routers = [
+        Router::start_program(&released, &dir, &nodes, &[]),
+        Router::start(&dir, &nodes, &[]),
+        Router::start_without_secret(&dir, &nodes),
+    ];
     let ports = routers.each_ref().map(|router| router.port);
     let client = Client::connect_patient(ports[1], PATIENCE).expect("connected");
     let mut prober = Prober {
@@ -161,6 +192,12 @@ fn released_nodes_are_upgraded_one_by_one_under_load() {
             replace(&mut nodes[at], path, load);
             assert!(prober.all_say(OLD));
         }
+    });
+    // The two new nodes pass requests on to each other and to the released one.
+    let ports = [&ports[..], &[nodes[0].redis_port(), nodes[1].redis_port()]].concat();
+    under_load(&mut nodes, &ports, &mut prober, |nodes, _, prober| {
+        wait_until_settled(nodes);
+        wait_and_listen(&ports);
         orders(nodes, &["shards", "move", "3290-3310", "shard-3"]);
         orders(nodes, &["shards", "move", "15490-15510", "shard-1"]);
         wait_until_settled(nodes);

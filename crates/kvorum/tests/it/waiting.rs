@@ -5,7 +5,9 @@ use std::sync::mpsc::{self, Sender};
 use std::thread;
 
 use crate::clients::{converse, ignored, python};
+use crate::cluster::eventually;
 use crate::nodes::{Node, cluster, primary};
+use crate::one_redis::spare;
 use crate::process::{TempDir, my_turn, wait_for};
 use crate::resp::{Client, Reply, bulk};
 use crate::routers::Router;
@@ -44,12 +46,20 @@ fn a_hundred_consumers_lose_nothing_that_they_are_not_told_of() {
 }
 
 #[test]
-fn behind_a_router_neither() {
+fn behind_routers_and_a_one_redis_port_neither() {
     let _turn = my_turn();
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 3);
     let router = Router::start(&dir, &nodes, &[]);
-    consumers("router", &[router.port], &mut nodes);
+    let (plain, spare) = (
+        Router::start_without_secret(&dir, &nodes),
+        spare(&dir, &nodes),
+    );
+    consumers(
+        "router",
+        &[router.port, plain.port, spare.redis_port()],
+        &mut nodes,
+    );
 }
 
 /// Sends what comes of a request of its own connection, whenever that is.
@@ -80,7 +90,8 @@ fn behind_a_router_who_waits_does_not_notice_that_the_primary_dies() {
     let router = Router::start(&dir, &nodes, &[]);
     let mut other = Client::connect(router.port).expect("connected");
     let (served, replies) = mpsc::channel();
-    (0..20).for_each(|_| wait_for_work(router.port, &served));
+    let plain = Router::start_without_secret(&dir, &nodes);
+    (0..20).for_each(|number| wait_for_work([router.port, plain.port][number % 2], &served));
     for round in 0..3 {
         wait_for("all to wait", || {
             let status = nodes[primary(&nodes)].status()?.status?;
@@ -103,4 +114,31 @@ fn behind_a_router_who_waits_does_not_notice_that_the_primary_dies() {
         replies.try_recv().is_err(),
         "more were answered than pushed"
     );
+}
+
+/// One of the two nodes becomes the primary, and serves its own waiting client from then on.
+#[test]
+fn clients_that_wait_at_other_nodes_do_not_notice_that_the_primary_dies() {
+    let _turn = my_turn();
+    let dir = TempDir::new();
+    let mut nodes = cluster(&dir, 3);
+    let old = primary(&nodes);
+    let ports = [1, 2].map(|step| nodes[(old + step) % 3].redis_port());
+    let (served, replies) = mpsc::channel();
+    for port in ports {
+        wait_for_work(port, &served);
+    }
+    wait_for("both to wait", || {
+        let status = nodes[primary(&nodes)].status()?.status?;
+        (status.queues.blocked_requests == 2).then_some(())
+    });
+    nodes[old].kill();
+    for port in ports {
+        eventually(port, &["RPUSH", "work", "job"]);
+        let reply = wait_for("a client that is served", || replies.try_recv().ok());
+        assert_eq!(
+            reply.expect("a reply"),
+            Reply::List(vec![bulk("work"), bulk("job")])
+        );
+    }
 }

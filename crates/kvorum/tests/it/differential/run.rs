@@ -34,7 +34,7 @@ impl<'a> Run<'a> {
         let mut run = Self {
             servers,
             links: servers.ports.map(Link::connect),
-            maker: Maker::new(seed, servers.is_router),
+            maker: Maker::new(seed, servers.is_one_redis),
             seed,
             sent: 0,
             differences: BTreeMap::new(),
@@ -69,7 +69,7 @@ impl<'a> Run<'a> {
     /// without a wish for a reply, or before the connection was closed.
     fn connect_anew(&mut self) {
         self.links = self.servers.ports.map(Link::connect);
-        if self.servers.is_router {
+        if self.servers.is_one_redis {
             let link = &mut self.links[1];
             wait_for("a router at rest", || {
                 let reply = link.ask(&["INFO", "clients", "router"]);
@@ -269,7 +269,7 @@ impl<'a> Run<'a> {
         let of_slot = |name: &str, more: &str, slot: u64| format!("CLUSTER {name} {slot}{more}");
         let slot = [15495, 3300, 0][self.maker.prng.index(3)];
         let mut requests = vec!["DBSIZE".to_owned()];
-        if !self.servers.is_router {
+        if !self.servers.is_one_redis {
             requests.push(of_slot("COUNTKEYSINSLOT", "", slot));
             requests.push(of_slot("GETKEYSINSLOT", " 100", slot));
         }

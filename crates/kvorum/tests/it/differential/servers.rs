@@ -7,34 +7,54 @@ use std::time::{Duration, Instant};
 
 use crate::process::{PATIENCE, Running, TempDir, free_port, kvorum, wait_for};
 
-/// Redis and a kvorum of one node, and where each serves.
+/// Where kvorum is asked.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Entrance {
+    /// The only node's port for cluster clients.
+    Cluster,
+    /// A router in front of one node.
+    Router,
+    /// The one-Redis port of one of two nodes, which has some of the shards.
+    Node,
+}
+
+/// Redis and kvorum, and where each serves.
 pub(super) struct Servers {
     pub(super) ports: [u16; 2],
-    /// The Redis stands alone, and kvorum is asked through its router.
-    pub(super) is_router: bool,
+    /// The Redis stands alone, and kvorum is asked as one Redis.
+    pub(super) is_one_redis: bool,
     _running: [Running; 2],
 }
 
 impl Servers {
     /// Starts both; `None` where there is no `redis-server`.
-    pub(super) fn start(dir: &TempDir, is_router: bool) -> Option<Self> {
+    pub(super) fn start(dir: &TempDir, entrance: Entrance) -> Option<Self> {
+        let is_one_redis = entrance != Entrance::Cluster;
         let port = free_port(5);
-        let (redis_port, router_port) = (port + 2, port + 3);
+        let (redis_port, router_port) = (port + 5, port + 3);
         let bus_port = (redis_port + 50).to_string();
-        let role = match is_router {
+        let role = match is_one_redis {
             true => ["--databases", "16", "--cluster-enabled", "no"],
             false => ["--cluster-enabled", "yes", "--cluster-port", &bus_port],
         };
         let redis = start_redis(dir, redis_port, &role)?;
-        let kvorum = start_kvorum(dir, port, if is_router { router_port } else { 0 });
+        let (asked, shape) = match entrance {
+            Entrance::Cluster => (port + 1, "--nodes=1 --shards=1 --router-port=0".to_owned()),
+            Entrance::Router => (
+                router_port,
+                format!("--nodes=1 --router-port={router_port}"),
+            ),
+            Entrance::Node => (port + 151, "--nodes=2 --router-port=0".to_owned()),
+        };
+        let kvorum = start_kvorum(dir, port, &shape);
         let servers = Self {
-            ports: [redis_port, if is_router { router_port } else { port + 1 }],
-            is_router,
+            ports: [redis_port, asked],
+            is_one_redis,
             _running: [redis, kvorum],
         };
-        if is_router {
-            let mut link = Link::connect(router_port);
-            wait_for("a router that knows the cluster", || {
+        if is_one_redis {
+            let mut link = Link::connect(asked);
+            wait_for("a front end that knows the cluster", || {
                 (link.ask(&["DBSIZE"]) == b":0\r\n").then_some(())
             });
             return Some(servers);
@@ -81,15 +101,13 @@ pub(crate) fn start_redis(dir: &TempDir, port: u16, more: &[&str]) -> Option<Run
     }
 }
 
-fn start_kvorum(dir: &TempDir, port: u16, router_port: u16) -> Running {
+fn start_kvorum(dir: &TempDir, port: u16, shape: &str) -> Running {
     let output = dir.path().join("up.out");
     let file = std::fs::File::create(&output).expect("a file");
     let data = dir.path().join("kvorum");
-    let (port, router_port) = (port.to_string(), router_port.to_string());
-    // A router has slots of several shards to put together.
-    let shards = if router_port == "0" { "1" } else { "3" };
-    let child = kvorum(&["up", "--nodes", "1", "--shards", shards, "--port", &port])
-        .args(["--router-port", &router_port, "--dir"])
+    let child = kvorum(&["up", "--replicas=1", "--port", &port.to_string()])
+        .args(shape.split(' '))
+        .arg("--dir")
         .arg(data)
         .stdout(file)
         .spawn()

@@ -1,0 +1,54 @@
+//! Who may open a link to a node.
+
+use std::fs;
+use std::path::Path;
+
+use crate::cluster::eventually;
+use crate::nodes::cluster_with;
+use crate::process::{BUILT, TempDir, my_turn, refused, wait_for};
+use crate::resp::{ask, bulk, ok};
+use crate::routers::Router;
+
+#[test]
+fn a_wrong_secret_is_always_refused_and_a_missing_one_if_the_operator_says_so() {
+    let _turn = my_turn();
+    for is_needed in [false, true] {
+        let dir = TempDir::new();
+        let setting = [("KVORUM_LINKS_NEED_SECRET", &*is_needed.to_string())];
+        let nodes = cluster_with(&dir, 2, |_| Vec::new(), &setting);
+        for node in &nodes {
+            assert_eq!(eventually(node.redis_port(), &["SET", "a", "1"]), ok());
+        }
+        let link = ask(nodes[0].port, &["KVORUM.LINK", "ROUTER"]).expect("a reply");
+        assert_eq!(link != ok(), is_needed, "{link:?}");
+
+        let wrong = dir.path().join("wrong");
+        fs::write(&wrong, "5a".repeat(32)).expect("written");
+        for (arguments, is_taken) in [
+            (&["--secret-file", &nodes[0].secret_file()][..], true),
+            (&["--secret-file", wrong.to_str().expect("text")], false),
+            (&[], !is_needed),
+        ] {
+            let arguments = [arguments, &["--deadline-ms", "500"]].concat();
+            let router = Router::launch(Path::new(BUILT), &dir, &nodes, &arguments);
+            if is_taken {
+                assert_eq!(eventually(router.port, &["GET", "a"]), bulk("1"));
+                continue;
+            }
+            wait_for("the reason in the log", || router.said().find("secret"));
+            wait_for("the reason in the status", || {
+                router.report()?.reason?.find("secret")
+            });
+            assert_ne!(ask(router.port, &["SET", "a", "2"]).expect("a reply"), ok());
+            assert_eq!(eventually(nodes[0].port, &["GET", "a"]), bulk("1"));
+        }
+    }
+}
+
+#[test]
+fn a_router_does_not_start_without_the_file_of_its_secret() {
+    let dir = TempDir::new();
+    let missing = format!("--secret-file={}/none", dir.path().display());
+    let said = refused(&["router", "--cluster", "127.0.0.1:7001", &missing]);
+    assert!(said.contains("cannot read the secret"), "{said}");
+}
