@@ -93,6 +93,8 @@ pub struct Status {
     pub held: u64,
     /// Routers with links here: the address of each one's HTTP interface, and how many links.
     pub routers: Vec<(String, u64)>,
+    /// Connections that are links of other nodes.
+    pub node_links: u64,
     /// Commands in the last full second.
     pub commands_per_second: u64,
     /// To how many channels, patterns and channels of shards clients listen.
@@ -105,7 +107,7 @@ pub struct Status {
     pub slots_known: usize,
     /// Whether any node can be asked.
     pub connected: bool,
-    /// If none can: why the first one cannot.
+    /// If none can: why each cannot.
     pub link_trouble: Option<String>,
     /// The nodes that it knows.
     pub nodes: Vec<NodeStatus>,
@@ -125,6 +127,7 @@ impl Front {
     /// What it says of itself now.
     #[must_use]
     pub fn status(&self) -> Status {
+        let links = self.clients.iter().filter(|client| client.is_link());
         Status {
             run_id: self.config.run_id.clone(),
             port: self.config.port,
@@ -139,13 +142,14 @@ impl Front {
             waiters: self.wait_queues.len() as u64,
             held: self.held(),
             routers: self.routers(),
+            node_links: links.filter(|link| link.router_http.is_none()).count() as u64,
             commands_per_second: self.rates.per_second[0],
             listened: self.messages.listeners.totals(),
             pieces: self.pieces.len(),
             piece_bytes: self.pieces.bytes(),
             slots_known: self.nodes.map.known(),
             connected: self.nodes.trouble().is_none(),
-            link_trouble: self.nodes.trouble().map(str::to_owned),
+            link_trouble: self.nodes.trouble(),
             nodes: self.nodes.status(),
             counters: self.counters,
             process: self.process,

@@ -150,10 +150,11 @@ impl Nodes {
         })
     }
 
-    /// Why the first node cannot be asked, if none can.
-    pub(crate) fn trouble(&self) -> Option<&str> {
-        let first = self.main_links().next().map_or("", |link| &link.reason);
-        (!self.links.iter().any(Link::is_up)).then_some(first)
+    /// Why each node cannot be asked, if none can.
+    pub(crate) fn trouble(&self) -> Option<String> {
+        let tried = self.main_links().filter(|link| !link.reason.is_empty());
+        let reasons = tried.map(|link| format!("{}: {}", self.address(link.id.index), link.reason));
+        (!self.links.iter().any(Link::is_up)).then(|| reasons.collect::<Vec<_>>().join("; "))
     }
 
     /// The other nodes, except those that are known to be away.

@@ -95,7 +95,7 @@ pub struct NodeView {
     pub pid: u32,
     /// Milliseconds since its start.
     pub uptime_ms: u64,
-    /// Clients connected to it, the links of routers not counted.
+    /// Clients connected to it, the links of routers and nodes not counted.
     pub clients: u64,
     /// Commands in its last full second.
     pub commands_per_second: u64,
@@ -284,7 +284,7 @@ impl Sources<'_> {
                 (None, None) => Some("it was not asked yet".to_owned()),
             };
             let links = status.map_or(0, |status| {
-                status.routers.iter().map(|(_, links)| links).sum()
+                status.routers.iter().map(|(_, links)| links).sum::<u64>() + status.node_links
             });
             NodeView {
                 node: known.node,
@@ -473,7 +473,7 @@ impl From<&Heard<RouterReport>> for RouterView {
                 reason: (said.reason.as_ref())
                     .map(|reason| reason.chars().take(REASON_CHARS_MAX).collect()),
                 clients: said.clients,
-                requests_waiting: said.requests_waiting as u64,
+                requests_waiting: said.routing.requests_waiting as u64,
             },
             Err(reason) => Self {
                 http,

@@ -36,6 +36,8 @@ pub struct NodeStatus {
     pub connections: u64,
     /// Routers with links here: the address of each one's HTTP interface, and how many links.
     pub routers: Vec<(String, u64)>,
+    /// Connections that are links of other nodes.
+    pub node_links: u64,
     /// Commands in the last full second.
     pub commands_per_second: u64,
     /// What was counted of commands.
@@ -286,6 +288,7 @@ impl From<&Status> for NodeStatus {
             sync_outstanding_ms: status.sync_outstanding_ticks * tick_ms,
             connections: status.front.clients,
             routers: status.front.routers.clone(),
+            node_links: status.front.node_links,
             commands_per_second: status.front.commands_per_second,
             statistics: Statistics::from(&status.front),
             routing: Routing::from(&status.front),

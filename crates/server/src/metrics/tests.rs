@@ -57,6 +57,8 @@ fn node() -> NodeStatus {
             done: 6,
             refused: 1,
             unknown: 0,
+            failed: 0,
+            malformed: 0,
             took_us,
         });
     core.front.refusals.push(("MOVED", 1));
