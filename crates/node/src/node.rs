@@ -207,10 +207,11 @@ impl Node {
         let owes = |group: &Group| group.raft.is_leader() || group.awaits_successor();
         let mut groups = self.store.groups.iter();
         let busy = groups.any(|group| group.is_busy() || owes(group) && has_heirs(group))
-            || !self.clients.long_reads.is_empty()
-            || !self.clients.front.is_finished();
+            || !self.clients.long_reads.is_empty();
         let in_time = self.store.shared.now_tick - since < self.store.shared.config.deadline_ticks;
-        if self.store.serving() && in_time && (busy || self.says_farewell()) {
+        // The front end passes requests on also while the node's own log takes none.
+        let forwards = !self.clients.front.is_finished();
+        if in_time && (forwards || self.store.serving() && (busy || self.says_farewell())) {
             return;
         }
         for group in &mut self.store.groups {
