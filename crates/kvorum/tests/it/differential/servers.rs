@@ -57,6 +57,14 @@ impl Servers {
             wait_for("a front end that knows the cluster", || {
                 (link.ask(&["DBSIZE"]) == b":0\r\n").then_some(())
             });
+            // A shard replies like Redis 7.2 once it has heard that all nodes can.
+            for key in ["a", "b", "c"] {
+                wait_for("the newest level", || {
+                    let version = link.ask(&["EVAL", "return redis.REDIS_VERSION", "1", key]);
+                    Value::of(&version).text().starts_with("7.2.").then_some(())
+                });
+            }
+            link.ask(&["SCRIPT", "FLUSH"]);
             return Some(servers);
         }
         let mut assigning = Link::connect(servers.ports[0]);
