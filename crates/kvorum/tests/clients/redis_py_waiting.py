@@ -30,6 +30,8 @@ def connected():
     kind, ports = sys.argv[1], [int(port) for port in sys.argv[2:]]
     # Each consumer has one while it waits, and nothing would be left for those who bring work.
     settings = {"retry": Retry(NoBackoff(), 0), "max_connections": 1000}
+    # The default of 5 s would race with the longest BLPOP, and excuse lost elements.
+    settings["socket_timeout"] = 60
     if kind == "router":
         return [redis.Redis(port=port, **settings) for port in ports]
     nodes = [ClusterNode("127.0.0.1", port) for port in ports]
