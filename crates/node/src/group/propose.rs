@@ -30,7 +30,9 @@ impl Group {
             return;
         }
         // While the leadership is handed over they wait as well: soon it is clear who leads.
+        // So they do at a primary that removes itself: it would never hear what became of later entries.
         while !self.raft.transferring()
+            && self.raft.membership().is_voter(self.replica)
             && (self.raft.uncommitted_bytes() as u64) < UNCOMMITTED_BYTES_MAX
             && let Some(batch) = self.batches.take_due(self.raft.commit(), shared.now_tick)
         {
