@@ -1,6 +1,6 @@
 //! A lane: one thread with its loop, its connections, its groups and its log.
 //!
-//! Its loop is that of [`crate::sockets`]. The lane's driver also hands in what the disk threads reported, and
+//! Its loop is that of [`crate::sockets`]. The driver also hands in what the disk threads reported, and
 //! makes one batch of the log for what all clients sent in a turn.
 //!
 //! A wake-up from another thread needs care: tokio puts such a task into a second queue, which it

@@ -42,7 +42,7 @@ impl Drop for TempDir {
     }
 }
 
-/// A client port whose company (replica reads, peers, one Redis, HTTP) is free too, for `count` nodes in a row.
+/// A client port whose four other ports are free too, for `count` nodes in a row.
 ///
 /// All of them lie below the ports that systems give to outgoing connections: a node that is started
 /// again must find its own still free. Other processes of these tests are kept away by a port beside

@@ -50,7 +50,7 @@ impl<H: Host> Sockets<H> {
             }
             self.hand_in(id, len);
             if len == self.scratch.len() {
-                // More may be waiting. The other sockets come first, and the driver, which may call for a pause.
+                // More may be waiting. The other sockets come first, and the driver, which may pause it.
                 context.waker().wake_by_ref();
                 return Poll::Pending;
             }
