@@ -120,8 +120,8 @@ pub const STOP_GRACE_TICKS: u64 = 100;
 /// the client.
 pub const CONNECTION_REQUESTS_MAX: u32 = 16 << 10;
 
-/// Ticks within which a front end tries a client again that waits for keys, after it was told to. One that does
-/// not loses its place in the queue: others must not wait behind it.
+/// Ticks within which a front end tries a client again that waits for keys, after it was told to. One that
+/// does not loses its place in the queue: others must not wait behind it.
 pub const COMES_AGAIN_TICKS: u64 = 20;
 
 /// Bytes of a message to those who listen, its channel included. A longer one is refused: every other node

@@ -244,7 +244,8 @@ impl Front {
         }
     }
 
-    /// Wakes the clients that wait for keys which scripts have changed. A primary sends the scripts' messages.
+    /// Wakes the clients that wait for keys which scripts have changed. A primary sends the scripts'
+    /// messages.
     pub fn see_to(&mut self, left: &Aftermath, is_primary: bool) {
         if left.removed_unnamed {
             self.wait_queues.stir_all();

@@ -1,9 +1,9 @@
 //! MULTI, WATCH and EXEC: what a connection gathers until all of it goes through the log as one command.
 //!
 //! Before EXEC a transaction is only here: the connection queues its commands, and keeps the versions that a
-//! linearizable read gave for its watched keys. So nothing is lost or moved with a slot, and a connection that
-//! ends leaves nothing behind. EXEC makes one write of it, even if it only reads: its shard decides at one
-//! moment whether the versions still hold.
+//! linearizable read gave for its watched keys. So nothing is lost or moved with a slot, and a connection
+//! that ends leaves nothing behind. EXEC makes one write of it, even if it only reads: its shard decides at
+//! one moment whether the versions still hold.
 //!
 //! What a client sends behind WATCH waits for the answer, so the versions are older than all that it reads.
 

@@ -9,9 +9,9 @@
 //! batch for all groups, one frame for each peer, one output for each client.
 //!
 //! Rooms: [`event`], [`effect`] (the contract) · `node` (dispatch and turn) · [`start`] · `backend` (for
-//! clients) · `group` (one replica) · [`log`](mod@log) (the write-ahead log as bytes) · [`format`](mod@format)
-//! (every layout) · [`replicas`] (made, deleted, taken in, let go) · `peers` · `clock` · [`limits`] ·
-//! [`status`].
+//! clients) · `group` (one replica) · [`log`](mod@log) (the write-ahead log as bytes) ·
+//! [`format`](mod@format) (every layout) · [`replicas`] (made, deleted, taken in, let go) · `peers` · `clock`
+//! · [`limits`] · [`status`].
 
 mod backend;
 mod clock;

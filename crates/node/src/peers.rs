@@ -552,14 +552,10 @@ impl Store {
                 index,
                 hash,
             } => {
-                let own = self
-                    .groups
-                    .iter()
-                    .position(|own| own.id == group && own.replica == replica);
-                if let Some(at) = own
-                    && self.groups[at].primary() == Some(from)
+                if let Some(own) = self.groups.iter_mut().find(|own| own.id == group)
+                    && (own.replica, own.primary()) == (replica, Some(from))
                 {
-                    self.groups[at].diverged(index, hash, &mut self.shared.outbox);
+                    own.diverged(index, hash, &mut self.shared.outbox);
                 }
             }
         }

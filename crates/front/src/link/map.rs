@@ -13,17 +13,13 @@ use kvorum_resp::answer::Elements;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub(crate) struct NodeAt(pub(crate) u16);
 
-#[derive(Clone, Copy, Debug, Default)]
-struct Known {
-    node: Option<NodeAt>,
-    /// When a redirect said so, in ticks; 0: no redirect did.
-    redirect_tick: u64,
-}
-
 /// The map.
 #[derive(Debug)]
 pub(crate) struct Map {
-    slots: Vec<Known>,
+    /// By slot. Every request looks here, so it is small.
+    owners: Vec<Option<NodeAt>>,
+    /// When a redirect said so, in ticks; 0: no redirect did.
+    redirect_ticks: Vec<u64>,
     /// Runs of slots in order, and the ports for replicas of each, as the last map told.
     pub(super) replicas: BTreeMap<(u16, u16), Vec<NodeAt>>,
     /// How often an entry has changed.
@@ -33,7 +29,8 @@ pub(crate) struct Map {
 impl Default for Map {
     fn default() -> Self {
         Self {
-            slots: vec![Known::default(); usize::from(SLOT_COUNT)],
+            owners: vec![None; SLOT_COUNT.into()],
+            redirect_ticks: vec![0; SLOT_COUNT.into()],
             replicas: BTreeMap::new(),
             changes: 0,
         }
@@ -43,22 +40,21 @@ impl Default for Map {
 impl Map {
     /// Who serves a slot.
     pub(crate) fn owner(&self, slot: Slot) -> Option<NodeAt> {
-        self.slots[usize::from(slot.get())].node
+        self.owners[usize::from(slot.get())]
     }
 
     /// A redirect says that a node serves a slot.
     pub(crate) fn redirected(&mut self, slot: Slot, node: NodeAt, now_tick: u64) {
-        let known = &mut self.slots[usize::from(slot.get())];
-        self.changes += u64::from(known.node != Some(node));
-        (known.node, known.redirect_tick) = (Some(node), now_tick);
+        let at = usize::from(slot.get());
+        self.changes += u64::from(self.owners[at].replace(node) != Some(node));
+        self.redirect_ticks[at] = now_tick;
     }
 
     /// A map that was asked for at `asked_tick` says that a node serves these slots.
     pub(crate) fn told(&mut self, (first, last): (u16, u16), node: NodeAt, asked_tick: u64) {
-        for known in &mut self.slots[usize::from(first)..=usize::from(last)] {
-            if known.node != Some(node) && known.redirect_tick < asked_tick {
-                known.node = Some(node);
-                self.changes += 1;
+        for at in usize::from(first)..=usize::from(last) {
+            if self.redirect_ticks[at] < asked_tick {
+                self.changes += u64::from(self.owners[at].replace(node) != Some(node));
             }
         }
     }
@@ -73,7 +69,7 @@ impl Map {
 
     /// How many slots have a known owner.
     pub(crate) fn known(&self) -> usize {
-        self.slots.iter().filter_map(|known| known.node).count()
+        self.owners.iter().flatten().count()
     }
 }
 

@@ -156,8 +156,8 @@ impl Front {
         }
     }
 
-    /// The routers that have links here, by the address of their HTTP interface, with how many links each has.
-    /// The host is that of the link, or a router could name any host.
+    /// The routers that have links here, by the address of their HTTP interface, with how many links each
+    /// has. The host is that of the link, or a router could name any host.
     pub(crate) fn routers(&self) -> Vec<(String, u64)> {
         let mut found = BTreeMap::new();
         for client in self.clients.iter() {

@@ -1,7 +1,7 @@
 //! Requests that the front end brings to their shards itself, as pieces: one for each slot.
 //!
-//! All requests of one-Redis clients go this way. Of a cluster client only those do whose answer is not simply
-//! passed on: WATCH, waits and sweeps. Its pieces stay in this process, and it gets their redirects.
+//! All requests of one-Redis clients go this way. Of a cluster client only those do whose answer is not
+//! simply passed on: WATCH, waits and sweeps. Its pieces stay in this process, and it gets their redirects.
 
 pub(crate) mod answers;
 pub(crate) mod gather;

@@ -185,8 +185,8 @@ impl Piece {
 pub(crate) struct Pieces {
     table: Vec<Option<Piece>>,
     free: Vec<PieceId>,
-    /// The last piece of each queue.
-    queues: BTreeMap<QueueKey, PieceId>,
+    /// The last piece of each queue, by the client's place in its table: small maps are quick.
+    queues: Vec<BTreeMap<QueueKey, PieceId>>,
     /// Pieces that may be free to go.
     due: VecDeque<PieceId>,
     parked: BTreeSet<(u64, PieceId)>,
@@ -203,12 +203,20 @@ impl Pieces {
             self.table.len() as PieceId - 1
         });
         self.bytes += piece.args.memory_bytes();
-        piece.before = self.queues.insert(piece.queue(), id);
+        piece.before = self.queues_of(&piece).insert(piece.queue(), id);
         if let Some(before) = piece.before {
             self[before].behind = Some(id);
         }
         self.table[id as usize] = Some(piece);
         self.due.push_back(id);
+    }
+
+    fn queues_of(&mut self, piece: &Piece) -> &mut BTreeMap<QueueKey, PieceId> {
+        let at = piece.asked.conn.index as usize;
+        if self.queues.len() <= at {
+            self.queues.resize(at + 1, BTreeMap::new());
+        }
+        &mut self.queues[at]
     }
 
     pub(crate) fn get(&self, id: PieceId) -> Option<&Piece> {
@@ -286,8 +294,8 @@ impl Pieces {
                 self[behind].before = before;
                 self.due.push_back(behind);
             }
-            (Some(before), None) => drop(self.queues.insert(piece.queue(), before)),
-            (None, None) => drop(self.queues.remove(&piece.queue())),
+            (Some(before), None) => drop(self.queues_of(&piece).insert(piece.queue(), before)),
+            (None, None) => drop(self.queues_of(&piece).remove(&piece.queue())),
         }
         piece
     }
@@ -295,7 +303,8 @@ impl Pieces {
     /// All pieces, each queue from its end.
     fn ids(&self) -> impl Iterator<Item = PieceId> {
         let queue = |last: &PieceId| std::iter::successors(Some(*last), |id| self[*id].before);
-        self.queues.values().flat_map(queue)
+        let lasts = self.queues.iter().flat_map(BTreeMap::values);
+        lasts.flat_map(queue)
     }
 
     pub(crate) fn overdue(&self, now_tick: u64) -> Vec<PieceId> {

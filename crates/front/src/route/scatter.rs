@@ -115,7 +115,8 @@ mod tests {
 
     #[test]
     fn each_slot_gets_its_commands_and_the_replies_come_in_their_places() {
-        let request = "kvorum.exec 0 6 3 SET a 1 0 +PONG\r\n 5 MSET a 2 b 3 2 GET {a}x 3 RENAME a b 3 DEL b c";
+        let request = "kvorum.exec 0 6 3 SET a 1 0 +PONG\r\n 5 MSET a 2 b 3 2 GET {a}x \
+            3 RENAME a b 3 DEL b c";
         let ((parts, part_of_key), from) =
             scatter(words(request).as_args()).expect("it watches nothing");
         let parts: Vec<ArgsBuf> = parts.into_iter().map(|(_, part)| part).collect();

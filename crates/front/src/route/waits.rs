@@ -216,7 +216,10 @@ impl Front {
 
     /// Tries those again that are queued over a link that is gone, or at a node that has not their slot.
     pub(crate) fn move_waits(&mut self) {
-        let is_lost = |wait: &&Wait| matches!(wait.at, Some(Via::Link(link)) if !self.nodes.serves(link, wait.slot));
+        let is_lost = |wait: &&Wait| match wait.at {
+            Some(Via::Link(link)) => !self.nodes.serves(link, wait.slot),
+            _ => false,
+        };
         let lost = self.waits.clients.values().filter(is_lost);
         for conn in lost.map(|wait| wait.asked.conn).collect::<Vec<_>>() {
             self.try_wait(conn);

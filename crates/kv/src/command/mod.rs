@@ -111,6 +111,7 @@ pub fn find(args: Args<'_>) -> Result<&'static Spec, Refusal> {
 
 /// The keys of a request, in order.
 #[must_use]
+#[inline]
 pub fn keys_of<'a>(spec: &Spec, args: Args<'a>) -> KeysOf<'a> {
     match spec.keys {
         Keys::Wrapped { at } if args.len() > at => {
@@ -403,6 +404,7 @@ pub fn keys_of_encoded(command: &[u8]) -> Vec<Vec<u8>> {
 }
 
 /// The positions of the keys among so many arguments: the first, the one behind the last, and the distance.
+#[inline]
 fn range_of(keys: Keys, len: usize, name: i32) -> (usize, usize, usize) {
     let (first, last, step) = match keys {
         Keys::Range { first, last, step } => (first, last, step),
@@ -491,8 +493,24 @@ impl<'a> KeysOf<'a> {
         self.next().map(slot_of).unwrap_or_default()
     }
 
+    #[inline]
     fn new(keys: Keys, args: Args<'a>, name: i32) -> Self {
         let (next, end, step) = range_of(keys, args.len(), name);
+        let listed = match keys {
+            Keys::Range { .. } => Vec::new(),
+            _ => Self::listed(keys, args, name),
+        };
+        Self {
+            args,
+            next,
+            end,
+            step,
+            listed,
+        }
+    }
+
+    #[inline(never)]
+    fn listed(keys: Keys, args: Args<'a>, name: i32) -> Vec<&'a [u8]> {
         let mut listed = match keys {
             Keys::Transaction if name == 0 => transaction::keys_of_request(args),
             Keys::Transaction => transaction::keys_of_logged(args),
@@ -503,19 +521,14 @@ impl<'a> KeysOf<'a> {
             _ => Vec::new(),
         };
         listed.reverse();
-        Self {
-            args,
-            next,
-            end,
-            step,
-            listed,
-        }
+        listed
     }
 }
 
 impl<'a> Iterator for KeysOf<'a> {
     type Item = &'a [u8];
 
+    #[inline]
     fn next(&mut self) -> Option<&'a [u8]> {
         let at = self.next;
         if at >= self.end {

@@ -1,12 +1,12 @@
-//! Who may open a link to a node.
+//! Who may open a link to a node, and what a link may ask.
 
 use std::fs;
 use std::path::Path;
 
-use crate::cluster::eventually;
+use crate::cluster::{Up, eventually};
 use crate::nodes::cluster_with;
-use crate::process::{BUILT, TempDir, my_turn, refused, wait_for};
-use crate::resp::{ask, bulk, ok};
+use crate::process::{BUILT, TempDir, free_port, my_turn, refused, wait_for};
+use crate::resp::{Client, ask, bulk, ok};
 use crate::routers::Router;
 
 #[test]
@@ -51,4 +51,19 @@ fn a_router_does_not_start_without_the_file_of_its_secret() {
     let missing = format!("--secret-file={}/none", dir.path().display());
     let said = refused(&["router", "--cluster", "127.0.0.1:7001", &missing]);
     assert!(said.contains("cannot read the secret"), "{said}");
+}
+
+/// One of the three nodes leads no shard, and so knows of none that has only some slots.
+#[test]
+fn no_replica_answers_a_read_over_several_shards() {
+    let _turn = my_turn();
+    let (dir, port) = (TempDir::new(), free_port(4));
+    let up = Up::launch(&dir, port, 3, &["--shards", "2", "--router-port", "0"]);
+    for node in 1..=3 {
+        let mut link = Client::connect(port + 50 + node).expect("connected");
+        assert_eq!(link.ask(&["KVORUM.LINK", "ROUTER"]).expect("a reply"), ok());
+        let reply = format!("{:?}", link.ask(&["SUNION", "a", "b"]));
+        assert!(reply.contains("CROSSSLOT"), "{reply}");
+    }
+    up.interrupt();
 }

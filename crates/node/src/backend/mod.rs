@@ -2,7 +2,7 @@
 //!
 //! - [`admission`]: which group takes a request; [`keyless`]: if it names no key; [`room`]: if it has room;
 //! - [`long`]: reads that take long, a little in each turn;
-//! - [`cluster_commands`], [`info`], [`wait_command`]: what cluster clients ask about the node and the cluster.
+//! - [`cluster_commands`], [`info`], [`wait_command`]: what cluster clients ask about node and cluster.
 
 pub(crate) mod admission;
 pub(crate) mod cluster_commands;

@@ -57,7 +57,8 @@ impl Group {
         let run = |(to, since_tick): (ReplyTo, u64),
                    spec: &'static kvorum_kv::Spec,
                    args: Args<'_>| {
-            // A write here only looks whether there is something for it. If there is, it must go through the log.
+            // A write here only looks whether there is something for it. If there is, it must go through the
+            // log.
             let has_found = spec.is_write() && !finds_nothing(spec, args, &state.keyspace);
             let mut waits_since = None;
             if has_found || state.slot_not_served(spec, args).is_some() {

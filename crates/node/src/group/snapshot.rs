@@ -399,6 +399,7 @@ impl Group {
         shared: &mut Shared,
         effects: &mut Vec<Effect>,
     ) {
+        let (outbox, counters) = (&mut shared.outbox, &mut shared.counters);
         if seq == 0 {
             let reader = ChunkReader::new(self.id, shared.config.hash_key);
             self.snapshots.staging = Some(Staging {
@@ -415,19 +416,14 @@ impl Group {
             return self.staging_failed(
                 id,
                 "its pieces are of several snapshots",
-                &mut shared.outbox,
-                &mut shared.counters,
+                outbox,
+                counters,
             );
         };
         if let Err(error) = staging.reader.feed(data) {
-            return self.staging_failed(
-                id,
-                &error.to_string(),
-                &mut shared.outbox,
-                &mut shared.counters,
-            );
+            return self.staging_failed(id, &error.to_string(), outbox, counters);
         }
-        shared.counters.snapshot_pieces += u64::from(seq > 0);
+        counters.snapshot_pieces += u64::from(seq > 0);
         if !last {
             staging.next += 1;
             self.snapshots.staging = Some(staging);
@@ -438,29 +434,19 @@ impl Group {
                 self.staging_failed(
                     id,
                     "it is of another index than it was sent for",
-                    &mut shared.outbox,
-                    &mut shared.counters,
+                    outbox,
+                    counters,
                 );
             }
             Ok(loaded) if loaded.keyspace.level() > u32::from(shared.config.level_max) => {
-                self.staging_failed(
-                    id,
-                    "a newer program made it",
-                    &mut shared.outbox,
-                    &mut shared.counters,
-                );
+                self.staging_failed(id, "a newer program made it", outbox, counters);
             }
             Ok(loaded) => {
                 let mut state = State::from(loaded);
                 state.keyspace.set_planted(shared.config.planted);
                 self.store_received(id, state, shared, effects);
             }
-            Err(error) => self.staging_failed(
-                id,
-                &error.to_string(),
-                &mut shared.outbox,
-                &mut shared.counters,
-            ),
+            Err(error) => self.staging_failed(id, &error.to_string(), outbox, counters),
         }
     }
 

@@ -4,6 +4,7 @@ mod budget;
 mod delta;
 mod formats;
 mod host;
+mod links;
 mod recovery;
 mod replicas;
 mod snapshots;

@@ -146,7 +146,11 @@ impl Desk {
         Self::start_as(config(), segments, room)
     }
 
-    fn start_as(config: Config, segments: BTreeMap<SegmentId, Vec<u8>>, room: usize) -> Self {
+    pub(crate) fn start_as(
+        config: Config,
+        segments: BTreeMap<SegmentId, Vec<u8>>,
+        room: usize,
+    ) -> Self {
         let mut recovery = Recovery::new(&config.log, !segments.is_empty());
         for (segment, bytes) in &segments {
             recovery.feed(*segment, bytes);

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use kvorum_base::ConnId;
 use kvorum_front::{Event, Front};
+use kvorum_resp::OutBuf;
 use tokio::net::tcp::OwnedWriteHalf;
 
 use super::table::SocketId;
@@ -20,6 +21,16 @@ use crate::metrics::front::SocketMetrics;
 const SLICES: usize = 64;
 /// How long a connection that is to be closed may take its last output.
 const CLOSE_PATIENCE: Duration = Duration::from_secs(10);
+
+/// One system call. Most output is one part, and `send` is cheaper than `writev`, which passes the file
+/// layer.
+fn write_once(socket: &OwnedWriteHalf, out: &OutBuf) -> io::Result<usize> {
+    if let Some(only) = out.parts().next().filter(|part| part.len() == out.len()) {
+        return socket.try_write(only);
+    }
+    let slices: Vec<_> = out.parts().take(SLICES).map(IoSlice::new).collect();
+    socket.try_write_vectored(&slices)
+}
 
 /// Writes what the socket takes; says whether that was all.
 fn write(
@@ -37,13 +48,7 @@ fn write(
         return Ok(true);
     };
     while !out.is_empty() {
-        let mut slices = [IoSlice::new(&[]); SLICES];
-        let mut count = 0;
-        for (slice, part) in slices.iter_mut().zip(out.parts()) {
-            *slice = IoSlice::new(part);
-            count += 1;
-        }
-        match socket.try_write_vectored(&slices[..count]) {
+        match write_once(socket, out) {
             Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
             Ok(len) => {
                 out.advance(len);

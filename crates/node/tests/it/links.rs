@@ -1,0 +1,89 @@
+//! A real router's link to a real node.
+
+use std::collections::BTreeMap;
+
+use kvorum_base::{ConnId, NodeId};
+use kvorum_front::{self as front, Door, Event, LinkId, LinkKeys, Router};
+use kvorum_node::Config;
+
+use crate::replicas::Desk;
+
+/// The node's number for the link, and the router's for its clients.
+const LINK: ConnId = conn(0);
+const WRITER: ConnId = conn(1);
+const READER: ConnId = conn(2);
+
+const fn conn(index: u32) -> ConnId {
+    ConnId {
+        index,
+        generation: 0,
+    }
+}
+
+fn opened(conn: ConnId, door: Door) -> Event<'static> {
+    Event::Opened {
+        conn,
+        address: "",
+        local_address: "",
+        door,
+    }
+}
+
+/// Lets both work and talk for a while. The node's disk does nothing.
+fn talk(router: &mut Router, link: LinkId, desk: &mut Desk) {
+    for _ in 0..10 {
+        router.step(Event::EndOfTurn, &mut Vec::new());
+        let data = &std::mem::take(router.front().link_output(link).expect("a link")).to_vec();
+        desk.event(kvorum_node::Event::Front(Event::Bytes { conn: LINK, data }));
+        desk.turn();
+        let data = &std::mem::take(desk.node.front().output(LINK).expect("a link")).to_vec();
+        router.step(Event::LinkBytes { link, data }, &mut Vec::new());
+    }
+}
+
+#[test]
+fn on_a_numbered_link_a_write_that_waits_for_the_disk_delays_no_other_client() {
+    let secret = LinkKeys {
+        key: Some([1; 32]),
+        ..LinkKeys::default()
+    };
+    for (links, early) in [(secret, &b"$-1\r\n"[..]), (LinkKeys::default(), b"")] {
+        let config = Config {
+            links: secret,
+            ..crate::host::config(NodeId(1), 1, 1 << 20, 1 << 20)
+        };
+        let mut desk = Desk::start_as(config, BTreeMap::new(), usize::MAX);
+        for _ in 0..200 {
+            desk.event(kvorum_node::Event::Tick);
+            desk.turn();
+            desk.sync();
+        }
+        let mut router = Router::new(front::Config {
+            seeds: vec!["127.0.0.1:7001".to_owned()],
+            links,
+            tick_ms: 10,
+            deadline_ticks: 500,
+            ..front::Config::default()
+        });
+        let effects = &mut Vec::new();
+        router.step(Event::Tick, effects);
+        router.step(Event::EndOfTurn, effects);
+        let [front::Effect::Dial { link, .. }] = effects[..] else {
+            panic!("{effects:?}")
+        };
+        desk.event(kvorum_node::Event::Front(opened(LINK, Door::Primary)));
+        router.step(Event::LinkUp { link }, effects);
+        for (conn, data) in [(WRITER, &b"SET a 1\r\n"[..]), (READER, b"GET b\r\n")] {
+            router.step(opened(conn, Door::Redis), effects);
+            router.step(Event::Bytes { conn, data }, effects);
+            talk(&mut router, link, &mut desk);
+        }
+        let told = |router: &mut Router| {
+            [WRITER, READER].map(|conn| router.front().output(conn).expect("a client").to_vec())
+        };
+        assert_eq!(told(&mut router), [b"", early]);
+        desk.sync();
+        talk(&mut router, link, &mut desk);
+        assert_eq!(told(&mut router), [b"+OK\r\n", b"$-1\r\n"]);
+    }
+}
