@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kvorum_base::{Epoch, GroupId, NodeId, ReplicaId, SlotSet};
-use kvorum_cluster::MANAGER;
+use kvorum_cluster::{MANAGER, Stage};
 
 use crate::config::{Config, LEVEL_FIRST};
 use crate::peers::Peers;
@@ -69,11 +69,12 @@ impl Topology {
         here.or_else(|| peers.primary_of(group).map(|(_, node)| node))
     }
 
-    /// Takes a newer state of the shard manager; says whether shards or nodes may have changed.
+    /// Takes a newer state of the shard manager; says whether nodes may have changed.
     pub(crate) fn learn(&mut self, cluster: &Arc<kvorum_cluster::State>) -> bool {
         self.cluster = Some(Arc::clone(cluster));
         let is_new = std::mem::replace(&mut self.learnt_epoch, cluster.epoch()) != cluster.epoch();
-        if is_new {
+        // Retiring a shard begins no epoch: no slot changes its owner.
+        if is_new || self.shards.keys().any(|group| is_retired(cluster, *group)) {
             self.learn_shards(cluster);
         }
         is_new
@@ -87,7 +88,8 @@ impl Topology {
             }
         }
         let shards = cluster.shards().iter();
-        let shards = shards.filter(|(group, _)| **group != MANAGER);
+        let shards =
+            shards.filter(|(group, _)| **group != MANAGER && !is_retired(cluster, **group));
         let known = shards.map(|(group, shard)| {
             let runs = runs.remove(group).unwrap_or_default();
             let slots = Arc::new(SlotSet::of_runs(runs));
@@ -97,6 +99,11 @@ impl Topology {
         self.shards = known.collect();
         self.crowds = crowds_of(&self.shards);
     }
+}
+
+fn is_retired(cluster: &kvorum_cluster::State, group: GroupId) -> bool {
+    let shard = cluster.shards().get(&group);
+    shard.is_none_or(|shard| shard.stage == Stage::Retired)
 }
 
 /// How many replicas of these shards each node has.

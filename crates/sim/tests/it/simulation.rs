@@ -65,6 +65,11 @@ fn a_state_is_asked_for_again_when_its_sender_fell() {
 }
 
 #[test]
+fn a_dead_node_of_a_retired_shard_holds_no_upgrade_up() {
+    passes(Options::draw(9_000_432));
+}
+
+#[test]
 fn the_same_seed_gives_the_same_course() {
     let course = || {
         let coverage = run(Options::draw(77), false).coverage;
