@@ -29,7 +29,7 @@ impl Front {
             Some(before) if before.is_quick_read() && piece.is_quick_read() => Some(before.via()?),
             Some(_) => return None,
         };
-        let (behind, owner) = (piece.behind, piece.owner);
+        let (is_first, behind, owner) = (piece.before.is_none(), piece.behind, piece.owner);
         let conn = piece.asked.conn;
         if matches!(owner, Owner::Wait(_)) && self.waits.is_over(conn)
             || piece.spec.is_read() && self.clients.get(conn).is_none()
@@ -38,7 +38,8 @@ impl Front {
             return None;
         }
         match self.back_end_for(id, ahead, groups) {
-            via if ahead.is_some() && via.as_ref().ok() != ahead.as_ref() => return None,
+            Err(_) if !is_first => return None,
+            Ok(via) if ahead.is_some_and(|ahead| ahead != via) => return None,
             Ok(Via::Groups) => self.send_to_groups(id, groups),
             Ok(via @ Via::Link(link)) => {
                 let ticket = self.pieces.attempt(id, via);
