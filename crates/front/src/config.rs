@@ -19,8 +19,6 @@ pub struct Config {
     pub tick_ms: u64,
     /// How long a request may take before it is refused or its outcome is called unknown.
     pub deadline_ticks: u64,
-    /// Whether transactions on keys of several slots are split, and are none then.
-    pub splits_transactions: bool,
     /// The port that clients reach it on; of a node, the port for cluster clients.
     pub port: u16,
     /// The port of its HTTP interface. A router tells it to the nodes, so that they can show the router.

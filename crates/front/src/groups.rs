@@ -18,7 +18,7 @@ use crate::{Door, Front, Process, Stamp};
 pub const NO_PRIMARY: &str = "CLUSTERDOWN The cluster is down";
 
 /// Where a request comes from.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub enum Origin {
     /// From a cluster client. Its requests take effect in their order.
     #[default]
@@ -29,7 +29,12 @@ pub enum Origin {
     NumberedLink,
     /// From this front end, which keeps the order itself and tries again after a refusal.
     Piece,
+    /// From the group itself. It has no reply.
+    Group,
 }
+
+/// Tells a request from all others that are on their way.
+pub type RequestKey = (ConnId, u32, Origin);
 
 /// Who waits for the reply to one request.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -62,6 +67,27 @@ impl ReplyTo {
         }
     }
 
+    /// Stands beside a step that a group puts among the commands of clients.
+    #[must_use]
+    pub fn nobody() -> Self {
+        Self {
+            origin: Origin::Group,
+            ..Self::default()
+        }
+    }
+
+    /// Whether it has a reply.
+    #[must_use]
+    pub fn is_awaited(self) -> bool {
+        self.origin != Origin::Group
+    }
+
+    /// What tells it from all others.
+    #[must_use]
+    pub fn key(self) -> RequestKey {
+        (self.conn, self.seq, self.origin)
+    }
+
     fn asked(self) -> Asked {
         let (conn, seq, stamp) = (self.conn, self.seq, self.stamp);
         Asked { conn, seq, stamp }
@@ -92,6 +118,8 @@ pub struct Request<'a> {
     pub waits: bool,
     /// Whether it was held before.
     pub was_held: bool,
+    /// Whether its connection has no other request on its way, and sends none before the reply.
+    pub is_alone: bool,
     /// When it is given up.
     pub deadline_tick: u64,
 }
@@ -109,6 +137,8 @@ pub enum Admission {
     Later(&'static str, u64),
     /// It is about all keys, and several groups have them: those of these slots.
     Spread(Box<SlotSet>),
+    /// It did not happen. A cluster client's request is taken if it comes again alone.
+    Alone,
 }
 
 /// What the groups note of a cluster client's connection, to run its requests in their order.
@@ -172,6 +202,11 @@ impl Front {
             }
             // Many clients share a link, and their front end keeps the order.
             Admission::Later(text, _) => self.refuse(to, text.as_bytes()),
+            Admission::Alone => {
+                self.go_alone(call)?;
+                let submitted = self.submit(call, groups);
+                return submitted.inspect_err(|_| self.clients[to.conn].awaits = None);
+            }
             Admission::Spread(slots) => return self.sweep(call, *slots),
         }
         Ok(())
@@ -202,6 +237,9 @@ impl Front {
             reads_at_replicas: is_readonly || door == Door::Replica,
             waits: self.wait_queues.trying(to).is_some(),
             was_held: call.was_held,
+            is_alone: client.as_ref().is_some_and(|client| {
+                client.awaits == Some(to.seq) && client.connection.is_next(to.seq)
+            }),
             deadline_tick: call.deadline_tick,
         };
         let order = client.filter(|_| !is_link).map(|client| {

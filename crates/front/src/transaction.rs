@@ -9,16 +9,19 @@
 
 use kvorum_kv::command::table;
 use kvorum_kv::{
-    CrossSlot, NodeCommand, Part, Run, ScriptCommand, Transaction, keys_of, slot_of_keys,
+    CrossSlot, NodeCommand, Part, Run, ScriptCommand, Transaction, is_about_all, keys_of,
+    slot_of_keys,
 };
 use kvorum_resp::answer::Elements;
-use kvorum_resp::{Replies, TransactionLimits, replay};
+use kvorum_resp::{Args, Replies, TransactionLimits, replay};
 
+use crate::client::Asked;
 use crate::held::Ran;
 use crate::limits::{ANSWERS_BYTES_MAX, WATCHED_BYTES_MAX, WATCHED_KEYS_MAX};
 use crate::requests::Call;
 use crate::route::answers::Answer;
-use crate::route::pieces::{Owner, Piece};
+use crate::route::gather::Goal;
+use crate::route::pieces::Owner;
 use crate::{Door, Front, Groups};
 
 const TOO_LARGE: &[u8] = b"ERR the transaction has too many commands or bytes";
@@ -64,6 +67,7 @@ impl Front {
         let refusal = match slot_of_keys(keys_of(spec, args)) {
             _ if !spec.may_be_queued() => Some(NOT_ALLOWED.to_owned()),
             _ if call.door == Door::Redis => None,
+            _ if is_about_all(spec) => Some(NOT_ALLOWED.to_owned()),
             Err(CrossSlot) => Some(CrossSlot::TEXT.to_owned()),
             Ok(slot) => slot.and_then(|slot| groups.redirection(call.door, slot)),
         };
@@ -97,20 +101,24 @@ impl Front {
         let slot = self.go_alone(call)?;
         let spec = table::lookup(b"kvorum.versions").expect("a command of the table");
         let request = call.args.skip(1).behind(&[spec.name]);
-        self.send(&call.with(spec, &request), slot, Owner::Watch);
+        let call = call.with(spec, &request);
+        match slot_of_keys(keys_of(spec, call.args)) {
+            Err(CrossSlot) if call.door == Door::Redis => self.gather(&call, Goal::Watch),
+            _ => self.send(&call, slot, Owner::Watch),
+        }
         Ok(())
     }
 
     /// The versions have come, or will not. A key that is watched already keeps the older version.
-    pub(crate) fn watch_answered(&mut self, piece: &Piece, answer: &Answer<'_>) {
+    pub(crate) fn watch_answered(&mut self, asked: Asked, request: Args<'_>, answer: &Answer<'_>) {
         let mut elements = match answer.value() {
             Ok(reply) => Elements::new(reply),
-            Err(text) => return self.reply_error(piece.asked, text),
+            Err(text) => return self.reply_error(asked, text),
         };
         elements.array();
-        let keys = piece.args.as_args().iter().skip(1);
+        let keys = request.iter().skip(1);
         let versions: Option<Vec<_>> = keys.map(|key| Some((key, elements.integer()?))).collect();
-        if let Some(client) = self.clients.get_mut(piece.asked.conn) {
+        if let Some(client) = self.clients.get_mut(asked.conn) {
             for (key, version) in versions.iter().flatten() {
                 if client.watched.iter().all(|(known, _)| known != key) {
                     client.watched.push((key.to_vec(), *version));
@@ -118,7 +126,7 @@ impl Front {
             }
         }
         let unread = "ERR the versions of the watched keys could not be read";
-        self.reply_ok(piece.asked, versions.map(drop).ok_or(unread));
+        self.reply_ok(asked, versions.map(drop).ok_or(unread));
     }
 
     /// Ends the queueing and the watching. Commands that need no shard are answered now: they change no key,
@@ -136,7 +144,10 @@ impl Front {
         }
         let (mut answers, mut room) = (Vec::new(), ANSWERS_BYTES_MAX);
         for args in queue.queued() {
-            let inner = call.with(kvorum_kv::find(args.as_args()).map_err(|_| ABORTED)?, args);
+            let inner = call.with(
+                Transaction::spec_of(args.as_args()).map_err(|_| ABORTED)?,
+                args,
+            );
             let mut stored = Vec::new();
             let mut replies = Replies::stored_within(&mut stored, room.max(1));
             match inner.spec.run {

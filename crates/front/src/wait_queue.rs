@@ -18,7 +18,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_base::ConnId;
-use kvorum_kv::{Spec, keys_of};
+use kvorum_base::slot::slot_of;
+use kvorum_kv::{Spec, keys_of, slot_of_keys};
 use kvorum_resp::{Args, ArgsBuf};
 
 use crate::limits::COMES_AGAIN_TICKS;
@@ -150,7 +151,10 @@ impl WaitQueues {
 
     /// Whether a waiter is queued and was not woken. If so its keys are stirred: nothing is missed for long.
     pub(crate) fn still_waits(&mut self, waiter: Waiter) -> bool {
-        let waits = self.is(waiter, State::Waiting);
+        // A router of the first release sets no posts, so a waiter for several slots is tried again.
+        let has_one_slot =
+            |entry: &Entry| slot_of_keys(keys_of(entry.spec, entry.args.as_args())).is_ok();
+        let waits = self.is(waiter, State::Waiting) && has_one_slot(&self.entries[&waiter]);
         if waits {
             self.set_state(waiter, State::Waiting);
         }
@@ -233,6 +237,19 @@ impl WaitQueues {
 }
 
 impl Front {
+    /// Whether any client waits for a key here.
+    #[must_use]
+    #[inline]
+    pub fn has_waiters(&self) -> bool {
+        !self.wait_queues.queues.is_empty()
+    }
+
+    /// Whether a client waits for this key here.
+    #[must_use]
+    pub fn is_awaited(&self, name: &[u8]) -> bool {
+        self.wait_queues.queues.contains_key(name)
+    }
+
     /// An entry may have put something into these keys.
     #[inline]
     pub fn stir<'a, Keys: Iterator<Item = &'a [u8]>>(&mut self, keys: impl FnOnce() -> Keys) {
@@ -245,8 +262,17 @@ impl Front {
 
     /// Has the waiters tried again that can be served now, and those whose shard is led elsewhere.
     pub(crate) fn wake_waiters(&mut self, groups: &dyn Groups) {
-        let servable =
-            |key: &[u8], entry: &Entry| groups.servable(key, entry.spec, entry.args.as_args());
+        let servable = |key: &[u8], entry: &Entry| {
+            let (args, slot) = (entry.args.as_args(), slot_of(key));
+            // A post watches that key.
+            let is_elsewhere =
+                !groups.leads(slot) && slot != keys_of(entry.spec, args).first_slot();
+            if is_elsewhere {
+                0
+            } else {
+                groups.servable(key, entry.spec, args)
+            }
+        };
         for (conn, number) in self.wait_queues.wake(self.now_tick, servable) {
             if self.clients.is_link(conn) {
                 self.push_on_link(conn, READY, |replies| replies.integer(number as i64));

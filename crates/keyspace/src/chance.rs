@@ -60,6 +60,13 @@ impl Keyspace {
     }
 
     fn drawn(&self, slot: Slot, count: u64) -> Prng {
+        if let Some(mut fixed) = self.fixed() {
+            fixed.seed = self
+                .locator
+                .draw(&(fixed.seed ^ fixed.clock.get()).to_le_bytes());
+            self.step.fixed.set(Some(fixed));
+            return Prng::new(fixed.seed);
+        }
         let mut seed = Vec::with_capacity(32);
         let version = self.slots.get(slot).version;
         for number in [version, self.clock.get(), count, u64::from(slot.get())] {

@@ -314,7 +314,10 @@ fn row_of(entry: &Entry) -> Option<Row<'_>> {
 }
 
 /// What is said of a key that holds a collection, and what of its elements.
-fn collection_change<'a>(old: Option<&Entry>, new: &'a Entry) -> (Change<'a>, VecDeque<Splice>) {
+pub(crate) fn collection_change<'a>(
+    old: Option<&Entry>,
+    new: &'a Entry,
+) -> (Change<'a>, VecDeque<Splice>) {
     // The two forms of a hash or set have no order in common, so one that changed its form is sent whole.
     let form = |entry: &Entry| match entry.value() {
         ValueRef::String(_) => None,

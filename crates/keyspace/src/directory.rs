@@ -219,6 +219,11 @@ impl<T: Clone> Directory<T> {
         }
     }
 
+    /// Becomes again what [`Self::share`] gave.
+    pub(crate) fn go_back_to(&mut self, earlier: Self) {
+        (self.root, self.len) = (earlier.root, earlier.len);
+    }
+
     /// All that is in it, to be freed elsewhere or later.
     pub(crate) fn into_walk(self) -> Walk<T> {
         Walk {

@@ -380,8 +380,8 @@ impl Entry {
         }
     }
 
-    /// Changes a string; a long one in place, if nobody else holds its bytes. It does not get
-    /// shorter, and what differs from before lies within the range, new bytes included. Says how many bytes
+    /// Changes a string; a long one in place, if nobody else holds its bytes. What differs
+    /// from before lies within the range, new and lost bytes included. Says how many bytes
     /// had to be copied because somebody does.
     pub(crate) fn edit(
         &mut self,

@@ -17,7 +17,7 @@ pub struct KeyEvent {
 /// The events that were noted.
 #[derive(Default, Debug)]
 pub(crate) struct Events {
-    noted: Vec<KeyEvent>,
+    pub(crate) noted: Vec<KeyEvent>,
     /// Those that follow the events of the running command.
     besides: Vec<KeyEvent>,
 }

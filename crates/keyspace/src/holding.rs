@@ -20,6 +20,7 @@ impl Keyspace {
         kind: Kind,
         change: impl FnOnce(&mut Edit<'_>) -> R,
     ) -> R {
+        self.save(at);
         let slot = at.position.slot();
         let keeps_order = self.follows(Rule::MembersInOrder);
         let order = |entry: &Entry| entry.compare(at.key);
@@ -70,6 +71,7 @@ impl Keyspace {
         self.meter.add(edit.spent());
         let (collection, _, _) = edit.finish();
         let nodes = collection.inner_nodes();
+        self.save(at);
         self.take_out(at);
         self.free_nodes(nodes);
         let version = self.next_version(at.position.slot());
@@ -110,8 +112,7 @@ impl Keyspace {
 
     /// How many elements the collection of a key has, expired or not; none if there is no such key.
     pub fn collection_len(&self, at: Located<'_>) -> u64 {
-        let order = |entry: &Entry| entry.compare(at.key);
-        match self.keys.find(at.position, order).map(Entry::value) {
+        match self.entry(at).map(Entry::value) {
             Some(ValueRef::Collection(collection)) => collection.len(),
             _ => 0,
         }

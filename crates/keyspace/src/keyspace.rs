@@ -30,11 +30,13 @@ use crate::fences::{self, Fences};
 use crate::hash;
 use crate::level::LEVEL_FIRST;
 use crate::limits::{GARBAGE_BUCKETS_AT_ONCE, GARBAGE_NODES_AT_ONCE, KEYLESS_UNITS};
+use crate::loans::Loans;
 use crate::pinned::{Pinned, PinnedItem};
 use crate::position::{Located, Locator, Position};
 use crate::scripts::Scripts;
 use crate::session::SessionRow;
 use crate::slots::Slots;
+use crate::step::Step;
 use crate::tree::{self, Node};
 use crate::value::{Fresh, ValueRef};
 
@@ -55,7 +57,7 @@ pub struct Keyspace {
     pub(crate) databases: Databases,
     /// How many keys are hidden: derived.
     pub(crate) hidden_keys: u64,
-    /// Of the keys of served slots: derived.
+    /// Of the keys of served slots, but for locked ones: derived.
     pub(crate) deadlines: Deadlines,
     /// When the rows of served slots end, in order: derived, as the deadlines are.
     pub(crate) row_ends: BTreeSet<(UnixMillis, Position, SessionId)>,
@@ -71,6 +73,9 @@ pub struct Keyspace {
     /// By name. What they show is no part of the state.
     pub(crate) pinned: BTreeMap<Bytes, Pinned>,
     pub(crate) fences: Arc<Fences>,
+    pub(crate) loans: Loans,
+    /// The running step: no part of the state.
+    pub(crate) step: Step,
     pub(crate) key_bytes: u64,
     pub(crate) row_bytes: u64,
     pub(crate) garbage: Vec<Garbage>,
@@ -152,6 +157,8 @@ impl Keyspace {
             open_sessions: Arc::default(),
             pinned: BTreeMap::new(),
             fences: Arc::default(),
+            loans: Loans::default(),
+            step: Step::default(),
             key_bytes: 0,
             row_bytes: 0,
             garbage: Vec::new(),
@@ -254,6 +261,12 @@ impl Keyspace {
         (!self.is_expired(entry)).then(|| entry.weight().bytes)
     }
 
+    /// Whether a key is here, expired or not.
+    #[must_use]
+    pub fn is_stored(&self, key: &[u8]) -> bool {
+        self.entry(self.locator.key(key)).is_some()
+    }
+
     /// The version of a key: that of its last change; of an absent key, that of the last removal
     /// from its slot.
     #[must_use]
@@ -263,6 +276,7 @@ impl Keyspace {
             Some(entry) if self.is_expired(entry) => EXPIRED_VERSION | entry.version(),
             Some(entry) => entry.version(),
             None if self.planted.has(Bug::AbsentVersionZero) => 0,
+            None if let Some(lent) = self.loans.key(key) => lent.version,
             None => self.slots.get(at.position.slot()).last_removal,
         }
     }
@@ -290,7 +304,9 @@ impl Keyspace {
             .map(|(first, last)| hash::numbers([4, u64::from(first), u64::from(last)]));
         let slots = (self.slots.touched_from(0)).map(|(slot, state)| state.hash(slot));
         let pinned = self.pinned().map(PinnedItem::hash);
-        let head = head.wrapping_add(fences::hash_of(&self.fences));
+        let head = head
+            .wrapping_add(fences::hash_of(&self.fences))
+            .wrapping_add(self.loans.hash());
         sessions
             .chain(served)
             .chain(pinned)
@@ -325,7 +341,10 @@ impl Keyspace {
         })
     }
 
-    fn entry(&self, at: Located<'_>) -> Option<&Entry> {
+    pub(crate) fn entry(&self, at: Located<'_>) -> Option<&Entry> {
+        if self.is_away(at) {
+            return self.loans.key(at.key)?.entry.as_ref();
+        }
         self.keys.find(at.position, |entry| entry.compare(at.key))
     }
 
@@ -343,7 +362,10 @@ impl Keyspace {
             .deadlines
             .first()
             .is_some_and(|(first, _)| first < clock);
-        if any_expired && self.entry(at).is_some_and(|entry| self.is_expired(entry)) {
+        // The index has no borrowed keys.
+        if (any_expired || self.reach().is_some())
+            && self.entry(at).is_some_and(|entry| self.is_expired(entry))
+        {
             self.remove(at);
             self.note_expired(at.key);
         }
@@ -352,6 +374,7 @@ impl Keyspace {
 
     /// Writes a whole value. With [`Lifetime::AsBefore`] the key must have been settled.
     pub fn put(&mut self, at: Located<'_>, fresh: Fresh<'_>, lifetime: Lifetime) {
+        self.save(at);
         self.meter.on_bytes(fresh.string_len());
         let version = self.next_version(at.position.slot());
         let order = |entry: &Entry| entry.compare(at.key);
@@ -365,7 +388,7 @@ impl Keyspace {
             };
             entry.replace(fresh, deadline, version, &mut garbage);
             let after = entry.weight();
-            self.deadlines.change(at.position, old, deadline);
+            self.index_deadline(at, old, deadline);
             self.weigh(at.position.slot(), before, after);
             return self.discard(garbage);
         }
@@ -379,6 +402,7 @@ impl Keyspace {
 
     /// Makes another key hold what one that is there holds, and end when that ends; whatever it held before.
     pub fn put_copy(&mut self, from: Located<'_>, to: Located<'_>) {
+        self.save(to);
         // It changes, and is not removed in between for anybody who watches it.
         self.take_out(to);
         let version = self.next_version(to.position.slot());
@@ -397,6 +421,7 @@ impl Keyspace {
         changed: Range<usize>,
         edit: impl FnOnce(&mut BytesMut),
     ) {
+        self.save_bytes(at, changed.clone());
         self.meter.on_bytes(changed.len());
         let copied = self.change(at, |entry| entry.edit(changed, edit));
         self.meter.on_own_copy(copied);
@@ -404,16 +429,18 @@ impl Keyspace {
 
     /// Sets or takes away the deadline of a key that is there.
     pub fn set_deadline(&mut self, at: Located<'_>, deadline: Option<UnixMillis>) {
+        self.save(at);
         let old = self.change(at, |entry| {
             let old = entry.deadline();
             entry.set_deadline(deadline);
             old
         });
-        self.deadlines.change(at.position, old, deadline);
+        self.index_deadline(at, old, deadline);
     }
 
     /// Removes a key, and says whether it was there, expired or not.
     pub fn remove(&mut self, at: Located<'_>) -> bool {
+        self.save(at);
         let was_there = self.take_out(at);
         if was_there {
             let state = self.slots.get_mut(at.position.slot());
@@ -430,11 +457,8 @@ impl Keyspace {
             return false;
         };
         let slot = at.position.slot();
-        if self.served.contains(slot) {
-            self.deadlines.change(at.position, entry.deadline(), None);
-        } else {
-            self.hidden_keys -= 1;
-        }
+        self.index_deadline(at, entry.deadline(), None);
+        self.hidden_keys -= u64::from(!self.served.contains(slot));
         self.weigh(slot, entry.weight(), Weight::default());
         self.databases
             .removed(at.key, slot, self.served.contains(slot));
@@ -451,6 +475,7 @@ impl Keyspace {
         // One entry may hold a hundred thousand of these: each frees what little the one before it left.
         self.meter.add(KEYLESS_UNITS);
         self.free_garbage();
+        self.save_all();
         let held: Vec<Slot> = (self.slots.touched_from(0))
             .filter(|(slot, state)| state.keys > 0 && self.served.contains(*slot))
             .map(|(slot, _)| slot)
@@ -538,16 +563,27 @@ impl Keyspace {
             return false;
         }
         let slot = at.position.slot();
-        if self.served.contains(slot) {
-            self.deadlines.change(at.position, None, deadline);
-        } else {
-            self.hidden_keys += 1;
-        }
+        self.index_deadline(at, None, deadline);
+        self.hidden_keys += u64::from(!self.served.contains(slot));
         self.weigh(slot, Weight::default(), weight);
         self.databases
             .added(at.key, slot, self.served.contains(slot));
         self.slots.get_mut(slot).keys += 1;
         true
+    }
+
+    /// Keeps the index of deadlines in step with a key.
+    #[inline]
+    pub(crate) fn index_deadline(
+        &mut self,
+        at: Located<'_>,
+        old: Option<UnixMillis>,
+        new: Option<UnixMillis>,
+    ) {
+        if old != new && self.served.contains(at.slot()) && !self.loans.locked.contains_key(at.key)
+        {
+            self.deadlines.change(at.position, old, new);
+        }
     }
 
     fn change<R>(&mut self, at: Located<'_>, change: impl FnOnce(&mut Entry) -> R) -> R {
@@ -587,6 +623,7 @@ impl Keyspace {
     pub fn check(&self) {
         self.keys.check();
         self.rows.check();
+        self.check_loans();
         let mut again = Slots::new();
         let (mut deadlines, mut databases) = (Deadlines::default(), Databases::default());
         let mut hidden_keys = 0;
@@ -603,10 +640,10 @@ impl Keyspace {
             state.keys_hash = state.keys_hash.wrapping_add(weight.hash);
             let version = self.slots.get(item.position.slot()).version;
             assert!(entry.version() <= version, "a key is newer than its slot");
-            if self.served.contains(item.position.slot()) {
-                deadlines.change(item.position, None, entry.deadline());
-            } else {
+            if !self.served.contains(slot) {
                 hidden_keys += 1;
+            } else if !self.loans.locked.contains_key(entry.key()) {
+                deadlines.change(item.position, None, entry.deadline());
             }
         }
         assert_eq!(hidden_keys, self.hidden_keys);

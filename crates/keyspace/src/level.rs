@@ -33,6 +33,8 @@ pub enum Rule {
     HexTimeouts,
     /// The counter and the lag of a consumer group allow for entries that were removed before it read them.
     LagAfterRemovals,
+    /// Shards lend keys to each other, and transactions may have commands about all keys.
+    Loans,
 }
 
 impl Rule {
@@ -44,7 +46,8 @@ impl Rule {
             | Self::LexOverScores
             | Self::ScriptsOf72
             | Self::HexTimeouts
-            | Self::LagAfterRemovals => 2,
+            | Self::LagAfterRemovals
+            | Self::Loans => 2,
         };
         level >= since
     }

@@ -19,6 +19,7 @@
 //!
 //! - move the clock ([`Keyspace::advance_clock`]) and remove what has expired;
 //! - take a [`View`] while writes go on, and load it back ([`Loader`]);
+//! - lend keys to other shards ([`loans`]), and run a step that can be taken back ([`Keyspace::step`]);
 //! - move slots: a [`Delta`] is what changed between two moments, and [`Keyspace::stage`] takes it in.
 //!
 //! The directory, the layout of entries, the nodes of trees and all indexes are private. Every write keeps
@@ -43,6 +44,7 @@ mod keyspace;
 mod level;
 pub mod limits;
 mod load;
+pub mod loans;
 mod pinned;
 mod position;
 mod rows;
@@ -51,6 +53,7 @@ mod serving;
 mod session;
 mod slots;
 mod stage;
+mod step;
 mod sweep;
 mod tree;
 pub mod value;
@@ -71,6 +74,7 @@ pub use position::{Located, Locator, Position};
 pub use rows::{NotRun, Once};
 pub use scripts::ScriptCall;
 pub use session::{Recorded, Token};
+pub use step::{Fixed, Reach, TakenBack};
 pub use value::{Fresh, Text, Value, ValueRef};
 pub use view::{Item, KeyItem, MetaItem, SessionItem, SlotItem, View};
 pub use walk::{KeyBucket, KeyWalk, StoredKey};

@@ -125,6 +125,10 @@ pub const REMOVED_AT_ONCE: u64 = 20_000;
 /// of thousands. A call that does not fit is run and not noted, so MONITOR does not show it.
 pub const NOTED_CALLS_BYTES_MAX: usize = 16 << 20;
 
+/// A key of up to so many logical bytes is lent with its value even if the request does not read it: the next
+/// request may.
+pub(crate) const LENT_UNASKED_BYTES_MAX: u64 = 512;
+
 const _: () = assert!(SLOT_COUNT.is_power_of_two());
 const _: () = assert!(BUCKET_ITEMS_JOIN < BUCKET_ITEMS_MAX / 2);
 const _: () = assert!(INLINE_BYTES_MAX < kvorum_resp::SHARED_BYTES_MIN);

@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use kvorum_base::Reader;
+
 use crate::entry::Entry;
 use crate::fences;
 use crate::keyspace::Keyspace;
@@ -42,6 +44,8 @@ pub struct Loader {
     slot: Option<SlotItem>,
     /// The last key, if it holds a collection: elements follow.
     collection: Option<Vec<u8>>,
+    /// They are taken in last: a lock needs its keys.
+    loans: Vec<u8>,
 }
 
 impl Loader {
@@ -53,6 +57,7 @@ impl Loader {
             has_meta: false,
             slot: None,
             collection: None,
+            loans: Vec::new(),
         }
     }
 
@@ -84,6 +89,12 @@ impl Loader {
         }
         self.close_collection()?;
         self.close_slot()?;
+        let mut loans = Reader::new(&self.loans);
+        while !loans.is_empty() {
+            self.keyspace
+                .load_loan(&mut loans)
+                .or_else(|error| refuse(error.to_string()))?;
+        }
         Ok(self.keyspace)
     }
 
@@ -96,7 +107,9 @@ impl Loader {
             served,
             pinned,
             fences,
+            loans,
         } = meta;
+        self.loans.clone_from(loans);
         if std::mem::replace(&mut self.has_meta, true) {
             return refuse("two meta items");
         }

@@ -68,6 +68,12 @@ impl<'a> Located<'a> {
         self.key
     }
 
+    /// Where it stands.
+    #[inline]
+    pub fn position(self) -> Position {
+        self.position
+    }
+
     /// The slot of the key.
     #[inline]
     pub fn slot(self) -> Slot {

@@ -110,6 +110,7 @@ impl Keyspace {
             reply,
         };
         let session = once.token.session;
+        self.save_row(once.slot, session);
         let at = self.row_position(once.slot, session);
         let order = |row: &Arc<SessionRow>| row.session.cmp(&session);
         if let Some(row) = self.rows.find_mut(at, order) {
@@ -184,7 +185,7 @@ impl Keyspace {
         self.row(slot, session).is_some()
     }
 
-    fn row(&self, slot: Slot, session: SessionId) -> Option<&SessionRow> {
+    pub(crate) fn row(&self, slot: Slot, session: SessionId) -> Option<&SessionRow> {
         let at = self.row_position(slot, session);
         self.rows
             .find(at, |row| row.session.cmp(&session))

@@ -34,6 +34,21 @@ struct NotedCalls {
     bytes: usize,
 }
 
+impl Scripts {
+    pub(crate) fn noted_len(&self) -> usize {
+        self.noted
+            .as_ref()
+            .map_or(0, |noted| noted.borrow().calls.len())
+    }
+
+    /// Forgets the calls of a step that was taken back.
+    pub(crate) fn forget_from(&self, len: usize) {
+        if let Some(noted) = &self.noted {
+            noted.borrow_mut().calls.truncate(len);
+        }
+    }
+}
+
 impl Keyspace {
     /// Begins a script. Returns the interpreter that [`Keyspace::end_script`] was given last, or a new one.
     pub fn begin_script<T: Any + Default>(&self) -> Box<T> {

@@ -60,6 +60,8 @@ pub struct MetaItem {
     pub pinned: Vec<PinnedItem>,
     /// The fences.
     pub fences: Arc<Fences>,
+    /// What is lent and borrowed, encoded; empty if nothing is.
+    pub loans: Vec<u8>,
 }
 
 /// What is kept for a slot. Counts and hash are what its sessions and keys come to: checked when they
@@ -193,7 +195,7 @@ impl<T: Clone> Passage<T> {
 }
 
 impl Keyspace {
-    /// Takes a view of everything as it is now. Microseconds.
+    /// Takes a view of everything as it is now. Microseconds, and a copy of what is borrowed.
     ///
     /// Every field of the keyspace is either in the view or named as derived here: a new one does
     /// not compile until somebody has thought of it.
@@ -217,6 +219,8 @@ impl Keyspace {
             open_sessions,
             pinned: _,
             fences,
+            loans,
+            step: _,
             key_bytes: _,
             row_bytes: _,
             garbage: _,
@@ -240,6 +244,7 @@ impl Keyspace {
                 served: Arc::clone(served),
                 pinned: self.pinned().cloned().collect(),
                 fences: Arc::clone(fences),
+                loans: loans.encode(),
             },
             meta_is_due: true,
             slots: slots.clone(),

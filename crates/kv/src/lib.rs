@@ -41,7 +41,6 @@ pub use command::scan::{cursor_in, scan_within};
 pub use command::spec::{
     Keys, ListenCommand, NodeCommand, Run, ScriptCommand, SlowCommand, Spec, Spread, Waits,
 };
-pub use command::wait_numbers;
 pub use command::{
     Command, CrossSlot, Fence, NO_VIEW, NOT_DONE, Operation, Part, Refusal, Session,
     TOO_MANY_CLIENTS, Transaction, apply, begin, begin_waiting, cursor_of, find, finds_nothing,
@@ -49,12 +48,16 @@ pub use command::{
     printed, read, read_view, resolve, slot_of_cursor, slot_of_keys, swept_slots, waits_ms,
     wrong_subcommand,
 };
+pub use command::{
+    answer_question, finds_keys, is_about_all, names_all_keys, wait_numbers, waits_by_key,
+};
 pub use kvorum_keyspace::collection::{Collection, CollectionRef, Kind};
 pub use kvorum_keyspace::fences::Fences;
 pub use kvorum_keyspace::{
-    Aftermath, Change, Delta, Found, Frozen, Item, KeyEvent, KeyItem, Keyspace, LEVEL_FIRST,
-    LEVEL_MAX, LoadError, Loader, MetaItem, PinnedItem, Recorded, ScriptCall, SessionChange,
-    SessionItem, SlotItem, Text, Token, Value, ValueRef, View, WARM_KEYS_MAX, value,
+    Aftermath, Change, Delta, Fixed, Found, Frozen, Item, KeyEvent, KeyItem, Keyspace, LEVEL_FIRST,
+    LEVEL_MAX, LoadError, Loader, MetaItem, PinnedItem, Reach, Recorded, Rule, ScriptCall,
+    SessionChange, SessionItem, SlotItem, TakenBack, Text, Token, Value, ValueRef, View,
+    WARM_KEYS_MAX, loans, value,
 };
 pub use limits::{KEYS_REPLY_BYTES_MAX, OUT_OF_MEMORY, TOO_MANY_KEYS, WORK_UNITS_PER_TURN};
 pub use script::{REDIS_VERSION, check_script, digest};

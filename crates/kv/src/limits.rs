@@ -129,3 +129,16 @@ pub(crate) const PENDING_LET_GO_MAX: u64 = 100_000;
 /// Elements of all collections that one command combines, each as often as it is named. More are refused:
 /// they would take longer than a primary may be silent.
 pub(crate) const COMBINED_ELEMENTS_MAX: u64 = 2_000_000;
+
+/// How many matching keys one shard lists for a transaction or script that runs in another. All shards stand
+/// still meanwhile. Beyond it KEYS is refused with a text that names SCAN, and SCAN asks again.
+pub(crate) const LISTED_KEYS_MAX: u64 = 100_000;
+
+/// The same in bytes of keys.
+pub(crate) const LISTED_BYTES_MAX: usize = 16 << 20;
+
+/// The same in units of work: about two million keys that do not match.
+pub(crate) const LISTING_UNITS_MAX: u64 = 150_000_000;
+
+/// How many keys a SCAN over shards gives a script at least, if there are as many: `unpack` takes them.
+pub(crate) const LISTED_PAGE_KEYS: u64 = 1000;

@@ -35,6 +35,7 @@ pub mod start;
 pub mod status;
 mod store;
 mod topology;
+mod transactions;
 mod turn;
 
 pub use config::{Config, GroupSpec, LEVEL_FIRST, LEVEL_MAX, Member};

@@ -12,7 +12,7 @@ pub const ENTRY_BYTES_TARGET: usize = 1 << 20;
 /// The largest entry: one command with the largest key and value, and room for what goes around it.
 pub const ENTRY_BYTES_MAX: usize = VALUE_BYTES_MAX + KEY_BYTES_MAX + (64 << 10);
 
-/// What an entry has besides its commands: its header, and the length of a command.
+/// What an entry has besides its commands: its header, the length of a command, and a step around it.
 pub const ENTRY_OVERHEAD_BYTES: usize = 64;
 
 /// An open batch is sealed beside an unacknowledged one when this many bytes wait in it: on a slow
@@ -108,6 +108,38 @@ pub const MOVE_SEAL_TICKS: u64 = 200;
 
 /// Uncommitted bytes of the target's group above which it takes no piece: its own writers come first.
 pub const MOVE_UNCOMMITTED_BYTES: usize = 1 << 20;
+
+/// Logical bytes of the values in one loan: they must travel within a request's deadline. More is refused with a
+/// text that says what to do; nothing was done.
+pub const LOAN_BYTES_MAX: u64 = 128 << 20;
+
+/// Bytes of a parcel in one step. Larger ones would make the other writers of its entry wait.
+pub const LOAN_PIECE_BYTES: usize = 1 << 20;
+
+/// Ticks between two looks at all loans: returned ones are forgotten together, idle ones are closed.
+pub const LOAN_LOOK_TICKS: u64 = 2;
+
+/// Ticks without an answer after which a message about a loan is sent again.
+pub const LOAN_RETRY_TICKS: u64 = 20;
+
+/// Ticks for which a home keeps a loan that several requests have used, after the last one.
+pub const KEPT_SHARED_TICKS: u64 = 2;
+
+/// The same for a loan of [`KEPT_LARGE_BYTES`] or more.
+pub const KEPT_LARGE_TICKS: u64 = 20;
+
+/// From here on a second journey of a loan costs more than a recall.
+pub const KEPT_LARGE_BYTES: u64 = 16 << 10;
+
+/// Ticks after which a home keeps no loan: followers of the lender cannot recall it.
+pub const KEPT_TICKS_MAX: u64 = 100;
+
+/// Ticks for which a read waits for a lock at a follower. Then it is redirected to the primary.
+pub const LOCKED_AT_FOLLOWER_TICKS: u64 = 30;
+
+/// Requests that wait for keys in one group: each turn may look at all. More are refused with TRYAGAIN, and
+/// wait at their front ends.
+pub const WAITING_REQUESTS_MAX: usize = 4096;
 
 /// Ticks between two looks at what the shard manager has to be told, or has to do. So states are sent, and
 /// clients' maps change, at most ten times a second.

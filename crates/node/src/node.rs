@@ -215,6 +215,7 @@ impl Node {
             return;
         }
         for group in &mut self.store.groups {
+            group.refuse_waiting(&mut self.store.shared);
             let unknown = group.batches.take_all_pending();
             group.answer_unknown(
                 &unknown,

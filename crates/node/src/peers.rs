@@ -15,6 +15,7 @@ use kvorum_raft::{Body, Entry, Message};
 use crate::config::{Config, LEVEL_FIRST, LEVEL_MAX};
 use crate::effect::{Effect, Level, Link};
 use crate::format::entry;
+use crate::format::loans::LoanMessage;
 use crate::format::manager::ManagerMessage;
 use crate::format::moves::{MoveMessage, MoveNote};
 use crate::format::peer::{self, Ask, PeerHeader, PeerMessage, Wish};
@@ -52,6 +53,8 @@ pub(crate) struct Peers {
     header: PeerHeader,
     /// Messages to whoever listens, for all of them.
     published: Vec<PeerMessage>,
+    /// What one group here says to another one here about loans.
+    pub(crate) loopback: Vec<LoanMessage>,
     /// Who leads a group, by the highest term heard of. Never used for a decision.
     primaries: BTreeMap<GroupId, (Term, NodeId)>,
     pub(crate) frames_sent: u64,
@@ -72,6 +75,7 @@ impl Peers {
                 incarnation,
             },
             published: Vec::new(),
+            loopback: Vec::new(),
             primaries: BTreeMap::new(),
             frames_sent: 0,
             heartbeats_sent: 0,
@@ -192,7 +196,7 @@ impl Peers {
     }
 
     /// Somebody says that it leads a group: the highest term counts.
-    fn heard_of_primary(&mut self, group: GroupId, said: (Term, NodeId)) {
+    pub(crate) fn heard_of_primary(&mut self, group: GroupId, said: (Term, NodeId)) {
         let known = self.primaries.entry(group).or_insert(said);
         *known = (*known).max(said);
     }
@@ -296,6 +300,14 @@ impl Peers {
         self.push(node, Link::Bulk, PeerMessage::Move(message));
     }
 
+    /// Sends something about a loan to the node that leads the other group, which may be this one.
+    pub(crate) fn send_loan(&mut self, node: NodeId, message: LoanMessage) {
+        match node == self.own {
+            true => self.loopback.push(message),
+            false => self.push(node, Link::Bulk, PeerMessage::Loan(message)),
+        }
+    }
+
     /// Sends something to the shard manager's primary, or from it.
     pub(crate) fn send_manager(&mut self, node: NodeId, message: ManagerMessage) {
         self.push(node, Link::Bulk, PeerMessage::Manager(message));
@@ -375,6 +387,7 @@ fn level_of(message: &PeerMessage) -> u32 {
         PeerMessage::Raft { message, .. } => {
             message_entries(message).filter_map(entry::level).max()
         }
+        PeerMessage::Loan(_) => Some(LEVEL_FIRST + 1),
         PeerMessage::Move(message) => match message.note {
             MoveNote::Piece { level, .. } => Some(level),
             _ => None,
@@ -523,6 +536,7 @@ impl Store {
                 }
             }
             PeerMessage::Move(message) => self.move_message(from, &message),
+            PeerMessage::Loan(message) => self.loan_message(from, message),
             PeerMessage::Asked(ask, wish) => {
                 // Whoever is no member has nothing that may be read.
                 if let Some(at) = self.position_of_member(ask.group, ask.replica, from) {
@@ -605,6 +619,12 @@ impl Store {
             return;
         }
         group.raft.step(replica, message);
+    }
+
+    pub(crate) fn loan_message(&mut self, from: NodeId, message: LoanMessage) {
+        if let Some(group) = self.group_mut(message.to) {
+            group.loan_message(from, message);
+        }
     }
 
     pub(crate) fn move_message(&mut self, from: NodeId, message: &MoveMessage) {

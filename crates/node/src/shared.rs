@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kvorum_base::{NodeId, ReplicaId};
+use kvorum_base::{GroupId, NodeId, ReplicaId};
 
 use crate::backend::Notices;
 use crate::clock::Clocks;
@@ -123,6 +123,16 @@ impl Shared {
         let others = cluster.nodes().iter().filter(|(id, _)| **id != own);
         let reached = others.map(|(id, node)| (*id, node.addresses.peer.to_string()));
         self.outbox.later(Effect::Peers(reached.collect()));
+    }
+
+    /// Whether a group has a primary whose node is heard here.
+    pub(crate) fn hears_primary_of(&self, group: GroupId) -> bool {
+        let is_heard = |node| {
+            self.peers.silent_ticks(node, self.now_tick) <= self.config.election_ticks_max.into()
+        };
+        self.topology
+            .primary_of(group, &self.peers)
+            .is_some_and(is_heard)
     }
 
     /// Sends something about a move to the node that leads the other group, which may be this one.

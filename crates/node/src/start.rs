@@ -18,7 +18,8 @@ use crate::effect::{Effect, Level};
 use crate::format::chunk::Loaded;
 use crate::format::entry::{self, Content, encode_raft};
 use crate::group::Group;
-use crate::group::apply::{State, run_commands};
+use crate::group::apply::State;
+use crate::group::commands::run_commands;
 use crate::limits;
 use crate::log::{Log, Recovered, RecoveredGroup};
 use crate::manager::MANAGER;
@@ -322,7 +323,13 @@ impl Group {
         {
             shared.budget.apply_units = u64::MAX;
             let mut clients = Clients::new(&shared.config);
-            run_commands(state, commands, &[], shared, &mut clients);
+            run_commands(
+                state,
+                ((entry.term, entry.index), commands),
+                (&[], &mut Vec::new()),
+                shared,
+                &mut clients,
+            );
             shared.budget.apply_units = 0;
         }
     }

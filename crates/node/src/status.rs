@@ -144,6 +144,12 @@ pub struct Counters {
     pub move_steps: u64,
     /// Commands that were refused when they were applied, since their slot was not served any more.
     pub refused_at_apply: u64,
+    /// Loans that primaries here gave to other shards.
+    pub loans: u64,
+    /// Bytes of lent keys that primaries here sent, out and back.
+    pub loan_bytes: u64,
+    /// Steps that were taken back at primaries here: they met a lock, or lacked a key.
+    pub taken_back: u64,
     /// Live entries of idle groups that were carried to the head of the log.
     pub carries: u64,
     /// Replicas made here by order.

@@ -328,6 +328,9 @@ impl Store {
         for message in std::mem::take(&mut self.shared.moving.loopback) {
             self.move_message(self.shared.config.node, &message);
         }
+        for message in std::mem::take(&mut self.shared.peers.loopback) {
+            self.loan_message(self.shared.config.node, message);
+        }
         self.shared.budget.begin_turn(self.shared.config.turn_units);
     }
 

@@ -76,6 +76,8 @@ pub struct Replies<'a> {
     missing: i64,
     /// The first word of an error of [`Reason::Other`].
     own_code: Option<Box<str>>,
+    /// It is stored only until it is known to count.
+    is_draft: bool,
 }
 
 impl<'a> Replies<'a> {
@@ -102,6 +104,15 @@ impl<'a> Replies<'a> {
         Self::new(Sink::Stored(out, bytes_max))
     }
 
+    /// The stored form for a reply that may turn out void, as long as a client's may be.
+    #[must_use]
+    pub fn draft(out: &'a mut Vec<u8>) -> Self {
+        Self {
+            is_draft: true,
+            ..Self::stored_within(out, crate::limits::OUTPUT_BYTES_MAX)
+        }
+    }
+
     /// Writes nowhere.
     #[must_use]
     pub fn nobody() -> Self {
@@ -114,6 +125,7 @@ impl<'a> Replies<'a> {
             outcome: Outcome::Nothing,
             missing: 1,
             own_code: None,
+            is_draft: false,
         }
     }
 
@@ -172,7 +184,7 @@ impl<'a> Replies<'a> {
     /// Whether the reply is kept for a retry instead of being sent.
     #[must_use]
     pub fn is_kept(&self) -> bool {
-        matches!(self.sink, Sink::Stored(..))
+        matches!(self.sink, Sink::Stored(..)) && !self.is_draft
     }
 
     /// Whether there was no room for all of it.

@@ -8,6 +8,7 @@
 //! KVORUM.LINK SCRIPTS hash ... | FORGET        -> the texts of scripts | OK
 //! KVORUM.LINK CALLS ON|OFF                     -> OK; pushes of what the link's scripts call
 //! KVORUM.AWAIT number [command ... | STILL]    -> a try of a waiter, a question, or its end
+//! KVORUM.AWAIT number POST command ...         -> a place in the queue of its key, without a try
 //! ```
 //!
 //! The port is that of a router's HTTP interface. A link differs from a cluster client in three ways:
@@ -29,7 +30,7 @@ use sha2::Sha256;
 use crate::client::handshake::same_bytes;
 use crate::held::Ran;
 use crate::requests::Call;
-use crate::{Front, Groups, Origin};
+use crate::{Front, Groups, Origin, ReplyTo};
 
 /// The pushes on a link: a waiter is to be tried again; a script has called a command.
 pub(crate) const READY: &[u8] = b"kvorum.ready";
@@ -124,7 +125,22 @@ impl Front {
             let waits = self.wait_queues.still_waits(waiter);
             return self.reply(asked, |replies| replies.integer(waits.into()));
         }
+        let is_post = args.len() > 1 && args.get(0).eq_ignore_ascii_case(b"post");
+        let args = args.skip(is_post.into());
         match kvorum_kv::find(args).and_then(|spec| Ok((spec, kvorum_kv::waits_ms(spec, args)?))) {
+            Ok((spec, Some(_))) if is_post => {
+                let to = ReplyTo::new(asked, self.clients[asked.conn].origin);
+                self.queue_post(
+                    to,
+                    waiter.1,
+                    &Call {
+                        spec,
+                        args,
+                        ..*call
+                    },
+                    groups,
+                );
+            }
             Ok((spec, Some(_))) => {
                 let mut call = Call {
                     spec,

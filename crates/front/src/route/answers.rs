@@ -6,6 +6,7 @@ use kvorum_resp::answer::Elements;
 use kvorum_resp::limits::REPLY_TOO_LONG;
 use kvorum_resp::{OutBuf, Replies};
 
+use super::gather::Goal;
 use super::pieces::{Class, Owner, Piece, PieceId, Stage, Ticket};
 use crate::limits::{ANSWER_GRACE_TICKS, OUTPUT_BYTES_MAX, REDIRECTS_AT_ONCE};
 use crate::planted::Bug;
@@ -15,9 +16,8 @@ use crate::{Door, Front, NO_PRIMARY};
 const REDIRECTED: &[u8] =
     b"CLUSTERDOWN the nodes send this request to each other; nothing was done";
 /// Said of a transaction instead of Redis' words, which do not tell what to do.
-const SEVERAL_SLOTS: &str = "CROSSSLOT Keys in request don't hash to the same slot: all keys of a \
-    transaction, watched ones too, must have the same {tag} (or see 'kvorum router --split-transactions'); \
-    nothing was executed";
+const SEVERAL_SLOTS: &str = "CROSSSLOT Keys in request don't hash to the same slot: transactions over shards \
+    work once all nodes run this version (see 'kvorum ctl status'); nothing was executed";
 
 /// The end of a piece.
 #[derive(Clone, Copy, Debug)]
@@ -200,10 +200,13 @@ impl Front {
         let asked = piece.asked;
         self.counters.unknown += u64::from(matches!(answer, Answer::Unknown(_)));
         let error = answer.value().err().unwrap_or_default();
-        let is_over_slots = piece.spec.keys == Keys::Transaction && error.starts_with(b"CROSSSLOT");
+        let is_over_slots = error.starts_with(b"CROSSSLOT");
         match piece.owner {
-            Owner::Client if is_over_slots => self.reply_error(asked, SEVERAL_SLOTS),
-            Owner::Client => self.reply(asked, |replies| answer.tell(replies)),
+            Owner::Whole if is_over_slots => self.gather(&piece.call(&piece.args), Goal::Reply),
+            Owner::Client if is_over_slots && piece.spec.keys == Keys::Transaction => {
+                self.reply_error(asked, SEVERAL_SLOTS)
+            }
+            Owner::Client | Owner::Whole => self.reply(asked, |replies| answer.tell(replies)),
             Owner::Message { heard } => {
                 // The node counts its own clients, and no routers.
                 let there = Elements::new(answer.value().unwrap_or_default()).integer();
@@ -212,11 +215,12 @@ impl Front {
                     None => answer.tell(replies),
                 });
             }
-            Owner::Watch => self.watch_answered(&piece, answer),
-            Owner::Part(part) => self.part_answered(asked, part, answer),
+            Owner::Watch => self.watch_answered(asked, piece.args.as_args(), answer),
+            Owner::Part(part) => self.part_answered(&piece, part, answer),
             Owner::Sweep => self.sweep_answered(&piece, answer),
             Owner::Survey(_) => self.survey_answered(&piece, answer),
             Owner::Wait(number) => self.wait_answered(&piece, number, answer),
+            Owner::Post(number) => self.post_answered(&piece, number, answer),
             Owner::Nobody => drop(self.resumed.insert(asked.conn)),
         }
     }

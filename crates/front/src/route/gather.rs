@@ -1,9 +1,12 @@
 //! Requests whose keys lie in several slots: split into a part for each slot, and put together again.
 //!
-//! A split request is not one step: another client can see one part done and another not. Its reply is its
-//! result if all parts were done. If a part was refused or is in doubt, a request that changes nothing is
-//! refused; one that does is refused only if every part was, and is otherwise `-UNKNOWN` with the keys that
-//! are not known to be done: a client that was told "refused" would believe that nothing had happened.
+//! A read shows one moment. It asks each slot for the versions of its keys and then for their values, and when
+//! all have answered for the versions again. If none has changed, all keys held those values between the two
+//! rounds. After three tries the read goes to one shard, which borrows the keys.
+//!
+//! A write is split only while the shards cannot lend, during an upgrade. Then it is not one step. It is refused
+//! only if every part was, and is otherwise `-UNKNOWN` with the keys that are not known to be done: a client that
+//! was told "refused" would believe that nothing had happened.
 
 use std::collections::BTreeMap;
 
@@ -15,11 +18,9 @@ use kvorum_resp::{Args, ArgsBuf, Replies};
 
 use super::FULL;
 use super::answers::Answer;
-use super::pieces::Owner;
-use super::scatter::{From, put_together};
+use super::pieces::{Owner, Piece};
 use crate::Front;
-use crate::client::Asked;
-use crate::limits::{GATHERED_BYTES_MAX, NAMED_KEYS_BYTES_MAX};
+use crate::limits::{GATHERED_BYTES_MAX, NAMED_KEYS_BYTES_MAX, READ_TRIES_MAX};
 use crate::requests::Call;
 
 /// How the parts' replies become one.
@@ -36,24 +37,26 @@ pub(crate) enum Merge {
 /// How a request can be split, if it can.
 pub(crate) fn merge_of(spec: &Spec) -> Option<Merge> {
     match spec.name {
-        "mget" => Some(Merge::Values),
+        "mget" | "kvorum.versions" => Some(Merge::Values),
         "mset" => Some(Merge::Ok),
         "del" | "unlink" | "exists" | "touch" => Some(Merge::Sum),
         _ => None,
     }
 }
 
-/// What the whole reply is made of.
-#[derive(Debug)]
-pub(crate) enum Kind {
-    /// Replies of the same command.
-    Split(Merge),
-    /// Those of a transaction's commands.
-    Scattered(Vec<From>),
+/// What the parts are for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Goal {
+    /// The reply, of whatever moments.
+    Reply,
+    /// The reply of one moment.
+    Moment { tries: u8 },
+    /// The versions of watched keys.
+    Watch,
 }
 
 /// What is known of a part.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 enum Part {
     Done(Vec<u8>),
     Refused(Vec<u8>),
@@ -64,11 +67,14 @@ enum Part {
 #[derive(Debug)]
 pub(crate) struct Gather {
     spec: &'static Spec,
-    kind: Kind,
+    goal: Goal,
     /// The request as the client sent it.
     request: ArgsBuf,
     /// For each key the number of its part.
     part_of_key: Vec<u32>,
+    /// The request of each slot.
+    requests: Vec<(Slot, ArgsBuf)>,
+    /// Their answers; for one moment then the versions before, then those after.
     parts: Vec<Part>,
     awaited: usize,
     /// What the answers hold that have come.
@@ -76,7 +82,7 @@ pub(crate) struct Gather {
 }
 
 /// The parts of a request: slot and arguments of each, and for each key the number of its part.
-pub(super) type Parts = (Vec<(Slot, ArgsBuf)>, Vec<u32>);
+type Parts = (Vec<(Slot, ArgsBuf)>, Vec<u32>);
 
 /// All split requests, and the bytes of the answers that they hold.
 #[derive(Default, Debug)]
@@ -85,7 +91,7 @@ pub(crate) struct Gathers {
     bytes: usize,
 }
 
-pub(crate) fn split(spec: &Spec, args: Args<'_>) -> Parts {
+fn split(spec: &Spec, args: Args<'_>) -> Parts {
     let kvorum_kv::Keys::Range { step, .. } = spec.keys else {
         unreachable!("{} has keys in a range", spec.name);
     };
@@ -109,18 +115,6 @@ pub(crate) fn split(spec: &Spec, args: Args<'_>) -> Parts {
 }
 
 impl Gather {
-    fn new(spec: &'static Spec, args: Args<'_>, kind: Kind, (parts, part_of_key): &Parts) -> Self {
-        Self {
-            spec,
-            kind,
-            request: args.into(),
-            part_of_key: part_of_key.clone(),
-            parts: vec![Part::Unknown; parts.len()],
-            awaited: parts.len(),
-            bytes: 0,
-        }
-    }
-
     /// Notes the answer of a part; says whether it was the last.
     fn note(&mut self, part: usize, answer: &Answer<'_>) -> bool {
         self.parts[part] = match answer.value() {
@@ -147,9 +141,13 @@ impl Gather {
         }
         let is_done = done.len() == self.parts.len();
         let is_unchanged = !self.spec.is_write() || refused.len() == self.parts.len();
-        match (&self.kind, refused.first()) {
-            (Kind::Split(how), _) if is_done => merge(*how, &done, &self.part_of_key, replies),
-            (Kind::Scattered(from), _) if is_done => put_together(from, &done, replies),
+        match (merge_of(self.spec), refused.first()) {
+            (Some(how), _) if is_done => merge(
+                how,
+                &done[..self.requests.len()],
+                &self.part_of_key,
+                replies,
+            ),
             (_, Some(text)) if is_unchanged => replies.error_bytes(text),
             _ => replies.error_bytes(&self.doubt(done.len(), refused.len())),
         }
@@ -175,14 +173,14 @@ impl Gather {
 }
 
 /// The elements of these lists.
-pub(super) fn opened<'a>(lists: &[&'a [u8]]) -> Vec<Elements<'a>> {
+fn opened<'a>(lists: &[&'a [u8]]) -> Vec<Elements<'a>> {
     let mut lists: Vec<_> = lists.iter().map(|list| Elements::new(list)).collect();
     lists.iter_mut().for_each(|list| _ = list.array());
     lists
 }
 
 /// Makes one reply of those to the parts of a command.
-pub(crate) fn merge(how: Merge, parts: &[&[u8]], part_of_key: &[u32], replies: &mut Replies<'_>) {
+fn merge(how: Merge, parts: &[&[u8]], part_of_key: &[u32], replies: &mut Replies<'_>) {
     match how {
         Merge::Ok => replies.ok(),
         Merge::Sum => {
@@ -204,17 +202,69 @@ pub(crate) fn merge(how: Merge, parts: &[&[u8]], part_of_key: &[u32], replies: &
 
 impl Front {
     /// Sends the parts of a request.
-    pub(super) fn gather(&mut self, call: &Call<'_>, kind: Kind, parts: &Parts) {
-        let gather = Gather::new(call.spec, call.args, kind, parts);
-        self.gathers.open.insert(call.asked.key(), gather);
-        self.counters.splits += 1;
-        for (part, (slot, args)) in parts.0.iter().enumerate() {
+    pub(crate) fn gather(&mut self, call: &Call<'_>, goal: Goal) {
+        let (requests, part_of_key) = split(call.spec, call.args);
+        let mut gather = Gather {
+            spec: call.spec,
+            goal,
+            request: call.args.into(),
+            part_of_key,
+            parts: vec![Part::Unknown; requests.len()],
+            awaited: requests.len(),
+            requests,
+            bytes: 0,
+        };
+        if matches!(goal, Goal::Moment { .. }) {
+            self.ask_versions(call, &mut gather);
+        }
+        for (part, (slot, args)) in gather.requests.iter().enumerate() {
             self.send(&call.with(call.spec, args), *slot, Owner::Part(part as u32));
+        }
+        self.counters.splits += 1;
+        self.gathers.open.insert(call.asked.key(), gather);
+    }
+
+    fn ask_versions(&mut self, call: &Call<'_>, gather: &mut Gather) {
+        for (slot, args) in &gather.requests {
+            let words = args.as_args().skip(1).behind(&["KVORUM.VERSIONS"]);
+            self.ask(call, &words, *slot, Owner::Part(gather.parts.len() as u32));
+            gather.parts.push(Part::Unknown);
+            gather.awaited += 1;
         }
     }
 
-    pub(super) fn part_answered(&mut self, asked: Asked, part: u32, answer: &Answer<'_>) {
-        let (Gathers { open, bytes }, key) = (&mut self.gathers, asked.key());
+    /// All parts that were sent have ended.
+    fn go_on_gathering(&mut self, last: &Piece, mut gather: Gather) {
+        let call = last.call(&last.args);
+        let is_done = gather
+            .parts
+            .iter()
+            .all(|part| matches!(part, Part::Done(_)));
+        let mut versions = gather.parts.chunks(gather.requests.len()).skip(1);
+        match (gather.goal, versions.next(), versions.next()) {
+            (Goal::Moment { .. }, _, None) if is_done => {
+                self.ask_versions(&call, &mut gather);
+                self.gathers.bytes += gather.bytes;
+                self.gathers.open.insert(call.asked.key(), gather);
+            }
+            (Goal::Moment { tries }, before, after) if is_done && before != after => {
+                let call = call.with(gather.spec, &gather.request);
+                match tries < READ_TRIES_MAX {
+                    true => self.gather(&call, Goal::Moment { tries: tries + 1 }),
+                    false => self.send(&call, gather.requests[0].0, Owner::Whole),
+                }
+            }
+            (Goal::Watch, ..) => {
+                let mut reply = Vec::new();
+                gather.reply(&mut Replies::stored(&mut reply));
+                self.watch_answered(call.asked, gather.request.as_args(), &Answer::Reply(&reply));
+            }
+            _ => self.reply(call.asked, |replies| gather.reply(replies)),
+        }
+    }
+
+    pub(super) fn part_answered(&mut self, piece: &Piece, part: u32, answer: &Answer<'_>) {
+        let (Gathers { open, bytes }, key) = (&mut self.gathers, piece.asked.key());
         let gather = open.get_mut(&key).expect("the request of a part");
         // Of what changes something no answer is long.
         let has_room = gather.spec.is_write() || *bytes <= GATHERED_BYTES_MAX;
@@ -229,7 +279,7 @@ impl Front {
         ) {
             *bytes += gather.bytes;
         } else if let Some(done) = open.remove(&key) {
-            self.reply(asked, |replies| done.reply(replies));
+            self.go_on_gathering(piece, done);
         }
     }
 }

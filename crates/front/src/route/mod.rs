@@ -6,20 +6,20 @@
 pub(crate) mod answers;
 pub(crate) mod gather;
 pub(crate) mod pieces;
-mod scatter;
+pub(crate) mod posts;
 mod sending;
 pub(crate) mod survey;
 pub(crate) mod sweeps;
 pub(crate) mod waits;
 
 use kvorum_base::{Slot, SlotSet};
-use kvorum_kv::{CrossSlot, Keys, Operation, keys_of, slot_of_keys};
+use kvorum_kv::{Operation, keys_of, names_all_keys, slot_of_keys};
 
 use crate::held::{Cause, Ran};
 use crate::limits::REQUEST_BYTES_MAX;
 use crate::requests::Call;
 use crate::{Door, Front};
-use gather::{Kind, merge_of, split};
+use gather::{Goal, merge_of};
 use pieces::{Class, Owner, Piece};
 
 const FULL: &[u8] = b"TRYAGAIN too many requests wait here; nothing was done";
@@ -45,30 +45,25 @@ impl Front {
                 self.reply_error(asked, FULL);
             }
             // A command without keys goes to the first slot.
-            Ok(slot) => self.send(call, slot.unwrap_or_default(), Owner::Client),
-            Err(CrossSlot) => return self.route_over_slots(call),
+            Ok(slot) if names_all_keys(spec, args) => {
+                self.send(call, slot.unwrap_or_default(), Owner::Client)
+            }
+            _ => return self.route_over_slots(call),
         }
         Ok(())
     }
 
-    /// Splits a command whose keys lie in several slots. One that must be one step goes to a node as it is,
-    /// which runs it if one shard has all slots.
+    /// Sends a request that may use keys of several slots to the shard of its first key, which borrows the
+    /// others. A read that can be split needs no loan.
     fn route_over_slots(&mut self, call: &Call<'_>) -> Ran {
-        let Call { spec, args, .. } = *call;
-        if spec.keys == Keys::Transaction
-            && self.config.splits_transactions
-            && let Some((parts, from)) = scatter::scatter(args)
-        {
-            self.gather(call, Kind::Scattered(from), &parts);
-        } else if let Some(how) = merge_of(spec) {
-            let check = || kvorum_kv::resolve(spec, args, &mut Vec::new());
-            match spec.is_write().then(check) {
-                Some(Err(refusal)) => self.reply_error(call.asked, refusal.text()),
-                _ => self.gather(call, Kind::Split(how), &split(spec, args)),
-            }
-        } else {
-            let slot = self.go_alone(call)?;
-            self.send(call, slot, Owner::Client);
+        self.after_earlier(call.asked)?;
+        let slot = self.go_alone(call)?;
+        let check = || kvorum_kv::resolve(call.spec, call.args, &mut Vec::new());
+        match merge_of(call.spec) {
+            None => self.send(call, slot, Owner::Client),
+            Some(_) if call.spec.is_read() => self.gather(call, Goal::Moment { tries: 1 }),
+            Some(_) if let Err(refusal) = check() => self.reply_error(call.asked, refusal.text()),
+            Some(_) => self.send(call, slot, Owner::Whole),
         }
         Ok(())
     }

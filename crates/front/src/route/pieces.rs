@@ -67,6 +67,10 @@ pub(crate) enum Owner {
     Survey(NodeAt),
     /// The client that waits for keys under this number.
     Wait(u64),
+    /// Its post of this number at a key of another slot.
+    Post(u64),
+    /// A request over several slots that went as a whole, and is split if the shards cannot lend yet.
+    Whole,
     Nobody,
 }
 
@@ -122,6 +126,7 @@ impl Piece {
     pub(crate) fn new(call: &Call<'_>, slot: Slot, owner: Owner) -> Self {
         let class = match call.spec.keys {
             Keys::Wrapped { .. } => Class::Once,
+            _ if matches!(owner, Owner::Post(_)) => Class::Read,
             _ if call.spec.is_write() || call.spec.is_message() => Class::Write,
             _ => Class::Read,
         };
@@ -161,6 +166,8 @@ impl Piece {
 
     fn queue(&self) -> QueueKey {
         match self.owner {
+            // Nothing waits behind a post, which may outlive its request.
+            Owner::Post(number) => (self.asked.conn, 1 << 31 | number as u32),
             Owner::Survey(node) => (self.asked.conn, 1 << 16 | u32::from(node.0)),
             _ => (self.asked.conn, self.slot.get().into()),
         }
@@ -176,7 +183,7 @@ impl Piece {
     pub(crate) fn is_quick_read(&self) -> bool {
         self.spec.is_read()
             && Way::of(self.spec) == Way::Quick
-            && !matches!(self.owner, Owner::Wait(_))
+            && !matches!(self.owner, Owner::Wait(_) | Owner::Post(_))
     }
 }
 

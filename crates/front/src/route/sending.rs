@@ -88,9 +88,15 @@ impl Front {
         let ticket = self.pieces.attempt(id, Via::Groups);
         let seq = self.pieces.at_groups.push(ticket);
         let piece = &mut self.pieces[id];
-        let args = std::mem::take(&mut piece.args);
+        let args = match piece.owner {
+            Owner::Post(_) => piece.args.clone(),
+            _ => std::mem::take(&mut piece.args),
+        };
         let call = piece.call(&args);
         let to = ReplyTo::new(Asked { seq, ..call.asked }, Origin::Piece);
+        if let Owner::Post(number) = piece.owner {
+            return self.queue_post(to, number, &call, groups);
+        }
         if let Owner::Wait(number) = piece.owner {
             self.wait_queues
                 .enter((to.conn, number), seq, call.spec, call.args);
@@ -102,8 +108,8 @@ impl Front {
             Admission::Refused(text) => self.refuse(to, &text),
             Admission::Later(text, _) if door == Door::Redis => self.refuse(to, text.as_bytes()),
             Admission::Later(..) => self.refuse(to, NO_PRIMARY.as_bytes()),
-            Admission::Answered(_) | Admission::Spread(_) => {
-                unreachable!("a piece is about all keys")
+            Admission::Answered(_) | Admission::Spread(_) | Admission::Alone => {
+                unreachable!("a piece is taken for the request of a cluster client")
             }
         }
     }
@@ -121,9 +127,13 @@ impl Front {
             piece.stage = Stage::Sent { via, is_handed };
             link.ask_for_calls(self.monitors.has_clients(), self.now_tick);
             let (words, awaited) = (piece.args.as_args().iter(), Awaited::Piece(ticket));
-            if let Owner::Wait(number) = piece.owner {
-                let head = ["KVORUM.AWAIT", &number.to_string()];
-                let words = piece.args.as_args().behind(&head);
+            if let Owner::Wait(number) | Owner::Post(number) = piece.owner {
+                let head = ["KVORUM.AWAIT", &number.to_string(), "POST"];
+                let is_post = matches!(piece.owner, Owner::Post(_));
+                let words = piece
+                    .args
+                    .as_args()
+                    .behind(&head[..2 + usize::from(is_post)]);
                 link.put(words.as_args().iter(), awaited, self.now_tick);
             } else {
                 link.put(words, awaited, self.now_tick);

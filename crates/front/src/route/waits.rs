@@ -19,6 +19,7 @@ use kvorum_resp::{ArgsBuf, Replies};
 
 use super::answers::Answer;
 use super::pieces::{Owner, Piece, Via};
+use super::posts::Posts;
 use crate::client::Asked;
 use crate::held::Ran;
 use crate::limits::{STILL_TICKS, WAITING_BYTES_MAX, WAITS_MAP_TICKS};
@@ -49,13 +50,14 @@ impl End {
 }
 
 #[derive(Debug)]
-struct Wait {
+pub(super) struct Wait {
     /// Names it at the primary.
     number: u64,
     asked: Asked,
-    spec: &'static Spec,
-    args: ArgsBuf,
-    slot: Slot,
+    pub(super) spec: &'static Spec,
+    pub(super) args: ArgsBuf,
+    pub(super) slot: Slot,
+    pub(super) posts: Posts,
     until_tick: u64,
     is_tried: bool,
     /// Where it is queued.
@@ -66,13 +68,24 @@ struct Wait {
     end: Option<End>,
 }
 
+impl Wait {
+    /// Its place in a wait queue and those of its posts: number, slot, and where.
+    fn places(&self) -> impl Iterator<Item = (u64, Slot, Option<Via>)> {
+        let posts = self
+            .posts
+            .iter()
+            .map(|(number, post)| (*number, post.slot, post.at));
+        std::iter::once((self.number, self.slot, self.at)).chain(posts)
+    }
+}
+
 /// All clients that wait.
 #[derive(Debug, Default)]
 pub(crate) struct Waits {
-    clients: BTreeMap<ConnId, Wait>,
-    numbers: BTreeMap<u64, ConnId>,
+    pub(super) clients: BTreeMap<ConnId, Wait>,
+    pub(super) numbers: BTreeMap<u64, ConnId>,
     due: BTreeSet<(u64, ConnId)>,
-    last_number: u64,
+    pub(super) last_number: u64,
     /// Clients whose next try waits for the end of a pause.
     paused: BTreeSet<ConnId>,
 }
@@ -113,6 +126,7 @@ impl Front {
             args: kvorum_kv::begin_waiting(call.args).unwrap_or_else(|| call.args.into()),
             slot,
             until_tick: self.now_tick.saturating_add(ticks),
+            posts: Posts::new(),
             is_tried: false,
             at: None,
             nothing_tick: None,
@@ -125,7 +139,7 @@ impl Front {
         Ok(())
     }
 
-    fn try_wait(&mut self, conn: ConnId) {
+    pub(super) fn try_wait(&mut self, conn: ConnId) {
         let Some(wait) = self.waits.clients.get_mut(&conn) else {
             return;
         };
@@ -170,7 +184,7 @@ impl Front {
             Some(end) if is_nothing || was_not_tried => {
                 self.wait_ends(conn, |replies| end.reply(replies));
             }
-            None if is_nothing => {}
+            None if is_nothing => self.set_posts(piece),
             // A cluster client is told, so that it asks another node.
             None if was_not_tried && piece.door == Door::Redis => self.try_wait(conn),
             _ => self.wait_ends(conn, |replies| answer.tell(replies)),
@@ -188,13 +202,15 @@ impl Front {
     /// A client waits no more: gives its request.
     pub(crate) fn forget_wait(&mut self, conn: ConnId) -> Option<(Asked, &'static Spec)> {
         let wait = self.waits.clients.remove(&conn)?;
-        self.waits.numbers.remove(&wait.number);
         self.waits.due.remove(&(wait.until_tick, conn));
-        self.leave_queue(wait.at, conn, wait.number);
+        for (number, _, at) in wait.places() {
+            self.waits.numbers.remove(&number);
+            self.leave_queue(at, conn, number);
+        }
         Some((wait.asked, wait.spec))
     }
 
-    fn leave_queue(&mut self, at: Option<Via>, conn: ConnId, number: u64) {
+    pub(super) fn leave_queue(&mut self, at: Option<Via>, conn: ConnId, number: u64) {
         match at {
             Some(Via::Link(link)) if self.nodes.link(link).is_some_and(|link| link.is_up()) => {
                 let (link, number) = (self.nodes.touch(link.index), number.to_string());
@@ -207,22 +223,26 @@ impl Front {
 
     /// A back end wants the waiter of this number tried again.
     pub(crate) fn woken(&mut self, via: Via, number: u64) {
-        if let Some(conn) = self.waits.numbers.get(&number)
-            && self.waits.clients[conn].at == Some(via)
-        {
-            self.try_wait(*conn);
+        let Some(conn) = self.waits.numbers.get(&number).copied() else {
+            return;
+        };
+        let wait = &self.waits.clients[&conn];
+        if wait.number != number {
+            self.post_woken(conn, number);
+        } else if wait.at == Some(via) {
+            self.try_wait(conn);
         }
     }
 
     /// Tries those again that are queued over a link that is gone, or at a node that has not their slot.
     pub(crate) fn move_waits(&mut self) {
-        let is_lost = |wait: &&Wait| match wait.at {
-            Some(Via::Link(link)) => !self.nodes.serves(link, wait.slot),
-            _ => false,
-        };
-        let lost = self.waits.clients.values().filter(is_lost);
-        for conn in lost.map(|wait| wait.asked.conn).collect::<Vec<_>>() {
-            self.try_wait(conn);
+        let places = self.waits.clients.values().flat_map(Wait::places);
+        let lost = places.filter_map(|(number, slot, at)| match at? {
+            via @ Via::Link(link) if !self.nodes.serves(link, slot) => Some((via, number)),
+            _ => None,
+        });
+        for (via, number) in lost.collect::<Vec<_>>() {
+            self.woken(via, number);
         }
     }
 
@@ -263,16 +283,25 @@ impl Front {
         if !now_tick.is_multiple_of(WAITS_MAP_TICKS) {
             return;
         }
-        for wait in self.waits.clients.values_mut() {
-            let Some(Via::Link(link)) = wait.at.filter(|_| !wait.is_tried) else {
-                continue;
-            };
-            self.nodes.want_map();
-            if wait.nothing_tick <= now_tick.checked_sub(STILL_TICKS) {
+        for wait in self
+            .waits
+            .clients
+            .values_mut()
+            .filter(|wait| !wait.is_tried)
+        {
+            let is_due = wait.nothing_tick <= now_tick.checked_sub(STILL_TICKS);
+            if is_due {
                 wait.nothing_tick = Some(now_tick);
-                let link = self.nodes.touch(link.index);
-                let words = ["KVORUM.AWAIT", &wait.number.to_string(), "STILL"];
-                link.put_text(&words, Awaited::Still(wait.number), now_tick);
+            }
+            for (number, _, at) in wait.places() {
+                let Some(Via::Link(link)) = at else { continue };
+                self.nodes.want_map();
+                if is_due && self.nodes.link(link).is_some_and(|link| link.is_up()) {
+                    let words = ["KVORUM.AWAIT", &number.to_string(), "STILL"];
+                    self.nodes
+                        .touch(link.index)
+                        .put_text(&words, Awaited::Still(number), now_tick);
+                }
             }
         }
     }

@@ -5,6 +5,7 @@ use kvorum_keyspace::Keyspace;
 use kvorum_resp::{Args, Replies};
 
 use crate::command::encode::Encoder;
+use crate::command::everywhere;
 use crate::command::refusal::{Refusal, SYNTAX};
 use crate::command::spec::{ALL_KEYS, Categories, Flags, Group, ONE_KEY, Spec};
 use crate::limits::REMOVED_AT_ONCE;
@@ -133,7 +134,10 @@ pub(super) fn database(args: Args<'_>) -> u8 {
 }
 
 fn dbsize(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
-    let len = keyspace.len_of(database(args), keyspace.served());
+    let mut len = keyspace.len_of(database(args), keyspace.served());
+    if keyspace.reaches_others() {
+        len += everywhere::count(keyspace, database(args));
+    }
     // Those that have expired and are not removed yet are counted one by one.
     keyspace.meter().on_elements(keyspace.expired_len());
     replies.integer(len as i64);
@@ -160,11 +164,16 @@ fn resolve_flushdb(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal>
 
 fn apply_flushall(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let Some(database) = args.iter().next().map(|database| database[0]) else {
+        if keyspace.reaches_others() {
+            everywhere::flush(keyspace, None);
+        }
         keyspace.clear();
         return replies.ok();
     };
     let served = std::sync::Arc::clone(keyspace.served());
-    if keyspace.removed_at_once(Some(database), &served) != *served {
+    if keyspace.removed_at_once(Some(database), &served) != *served
+        || keyspace.reaches_others() && !everywhere::flush(keyspace, Some(database))
+    {
         return replies.error(&format!(
             "ERR a shard here has more than {REMOVED_AT_ONCE} keys, and other databases among them: send \
              FLUSHDB to a router, which does it in steps"

@@ -15,6 +15,7 @@ use kvorum_base::{Slot, SlotSet, UnixMillis};
 use kvorum_keyspace::{KeyBucket, KeyWalk, Keyspace, Position, StoredKey};
 use kvorum_resp::{Args, Replies};
 
+use crate::command::everywhere;
 use crate::command::refusal::Refusal;
 use crate::command::spec::{Categories, Group, Spec};
 use crate::glob::Trial;
@@ -150,9 +151,13 @@ impl Matching {
     }
 }
 
-/// KEYS in one step, for scripts. What it counts and where it ends is the same on every replica, however each
-/// has cut its directory.
+/// KEYS in a script or transaction. What it counts and where it ends is the same on every replica, however
+/// each has cut its directory.
 pub(crate) fn keys_at_once(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    keyspace.need_all_here();
+    if keyspace.reaches_others() {
+        return everywhere::keys(keyspace, args.get(1), replies);
+    }
     let mut matching = Matching::new(keyspace, args.get(1), None);
     let mut left = SCRIPT_UNITS_MAX;
     for stored in keyspace.keys_from(Position::first_of(Slot(0))) {
@@ -223,6 +228,9 @@ fn randomkey(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let chance = args.iter().skip(1).find(|word| by_sign(word).is_none());
     match chance_of(chance.unwrap_or(b"0")) {
         Err(refusal) => refusal.reply(replies),
+        Ok(_) if keyspace.reaches_others() => {
+            replies.bulk_or_null(everywhere::some_key(keyspace, database))
+        }
         Ok(chance) => match keyspace.some_key(database, keyspace.served(), chance) {
             Some(key) => replies.bulk(key),
             None => replies.null(),

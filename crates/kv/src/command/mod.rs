@@ -16,6 +16,7 @@ mod connection;
 mod counting;
 mod dump;
 pub(crate) mod encode;
+mod everywhere;
 mod expiry;
 mod fence;
 mod flags;
@@ -32,6 +33,7 @@ mod object;
 mod operation;
 mod payload;
 mod pubsub;
+pub(crate) mod reach;
 pub(crate) mod refusal;
 pub mod refused;
 pub(crate) mod renaming;
@@ -69,9 +71,11 @@ use crate::work::{self, Work};
 
 pub use crate::command::dump::fuzz as fuzz_payload;
 pub use crate::command::encode::{Encoder, fuzz};
+pub use crate::command::everywhere::answer_question;
 pub use crate::command::fence::Fence;
 pub use crate::command::naming::named;
 pub use crate::command::operation::Operation;
+pub use crate::command::reach::{finds_keys, is_about_all, names_all_keys};
 pub use crate::command::refusal::{NOT_DONE, Refusal, TOO_MANY_CLIENTS, printed, wrong_subcommand};
 pub use crate::command::session::Session;
 pub use crate::command::streams::{begin_waiting, go_on_waiting};
@@ -80,7 +84,7 @@ pub use crate::command::sweep::{
 };
 pub use crate::command::transaction::{Part, Transaction};
 pub use crate::command::view::{NO_VIEW, named_view, read_view};
-pub use crate::command::waiting::wait_numbers;
+pub use crate::command::waiting::{wait_numbers, waits_by_key};
 
 /// The command of a request: the subcommand, where it has one. Name, number of arguments and lengths
 /// of keys are right.
@@ -221,6 +225,7 @@ pub fn finds_nothing(spec: &Spec, args: Args<'_>, keyspace: &Keyspace) -> bool {
 /// Answers a read. Anything else is answered with an error.
 pub fn read(spec: &Spec, args: Args<'_>, keyspace: &Keyspace, replies: &mut Replies<'_>) {
     keyspace.meter().add(units_of(spec));
+    reach::announce(keyspace, spec, args);
     match spec.run {
         Run::Read(read) => read(keyspace, args, replies),
         Run::Long(begin) => work::finish(keyspace, begin(keyspace, args), replies),
@@ -237,6 +242,7 @@ pub fn begin(spec: &Spec, args: Args<'_>, keyspace: &Keyspace) -> Option<Box<dyn
     match spec.run {
         Run::Long(begin) => {
             keyspace.meter().add(BEGIN_UNITS);
+            reach::announce(keyspace, spec, args);
             Some(begin(keyspace, args))
         }
         _ => None,
@@ -346,6 +352,7 @@ impl<'a> Command<'a> {
 
 pub(crate) fn run(spec: &Spec, keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     keyspace.meter().add(units_of(spec));
+    reach::announce(keyspace, spec, args);
     if keyspace.is_full() && takes_memory(keyspace, spec, args) {
         return OUT_OF_MEMORY.reply(replies);
     }
@@ -366,6 +373,7 @@ pub(crate) fn run(spec: &Spec, keyspace: &mut Keyspace, args: Args<'_>, replies:
             read(keyspace, args, replies);
             keyspace.set_reading_in_log(false);
         }
+        Run::Long(_) if spec.name == "keys" => listing::keys_at_once(keyspace, args, replies),
         Run::Long(begin) => work::finish(keyspace, begin(keyspace, args), replies),
         Run::Pure(_) | Run::Node(_) | Run::Container => {
             panic!("'{}' is in the log", spec.name);

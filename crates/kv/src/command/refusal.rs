@@ -52,7 +52,6 @@ pub(crate) const OUT_OF_RANGE: Refusal = fixed("ERR value is out of range");
 pub(crate) const INVALID_CURSOR: Refusal = fixed("ERR invalid cursor");
 pub(crate) const SLOW_PATTERN: Refusal =
     fixed("ERR this pattern takes too long: with a smaller COUNT or fewer stars it may do");
-pub(crate) const CROSSSLOT: Refusal = fixed(CrossSlot::TEXT);
 pub(crate) const OUT_OF_MEMORY: Refusal = fixed(limits::OUT_OF_MEMORY);
 pub(crate) const WRONG_TYPE: Refusal =
     fixed("WRONGTYPE Operation against a key holding the wrong kind of value");

@@ -1,7 +1,6 @@
 //! RENAME, RENAMENX and COPY: what one key holds, under another.
 //!
-//! Both keys are in one slot, as in a Redis Cluster: no step could be one over two shards. All three are one
-//! operation in the log.
+//! All three are one operation in the log.
 
 use std::borrow::Cow;
 
@@ -28,11 +27,7 @@ pub(super) const SPECS: &[Spec] = &[
     ))
     .keys(TWO_KEYS, &["OW", "update"])
     .first_key(&["RW", "access", "delete"])
-    .docs(
-        Group::Generic,
-        "1.0.0",
-        "Gives a key another name. Both are in one slot.",
-    ),
+    .docs(Group::Generic, "1.0.0", "Gives a key another name."),
     pair(Spec::write(
         0,
         "renamenx",
@@ -46,17 +41,13 @@ pub(super) const SPECS: &[Spec] = &[
     .docs(
         Group::Generic,
         "1.0.0",
-        "Gives a key another name if no key has it. Both are in one slot.",
+        "Gives a key another name if no key has it.",
     ),
     pair(Spec::write(0, "copy", -3, resolve_copy, apply_rename))
         .flags(Flags::DENYOOM)
         .keys(TWO_KEYS, &["OW", "update"])
         .first_key(&["RO", "access"])
-        .docs(
-            Group::Generic,
-            "6.2.0",
-            "Makes another key hold the same. Both are in one slot.",
-        )
+        .docs(Group::Generic, "6.2.0", "Makes another key hold the same.")
         .complexity("O(N) in the size of what it holds"),
     pair(Spec::write(0, "move", 3, resolve_move, apply_rename))
         .flags(Flags::FAST)

@@ -16,7 +16,7 @@ use kvorum_resp::{Args, ArgsBuf, Replies};
 
 use crate::command::refusal::{INVALID_CURSOR, NOT_AN_INTEGER, Refusal, SLOW_PATTERN, SYNTAX};
 use crate::command::spec::{Categories, Group, Spec};
-use crate::command::sweep;
+use crate::command::{everywhere, sweep};
 use crate::glob;
 use crate::limits::SCAN_COUNT_MAX;
 
@@ -47,7 +47,7 @@ pub(super) struct Request<'a> {
     pub(super) database: u8,
     pub(super) pattern: Option<&'a [u8]>,
     pub(super) count: u64,
-    type_name: Option<&'a [u8]>,
+    pub(super) type_name: Option<&'a [u8]>,
     /// The last slot to look at.
     pub(super) last_slot: Slot,
     /// The cursor for what comes after it.
@@ -137,6 +137,7 @@ impl<'a> Request<'a> {
 
 fn scan(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     match Request::parse(args.skip(1)) {
+        Ok(request) if keyspace.reaches_others() => everywhere::scan(keyspace, &request, replies),
         Ok(request) => walk(keyspace, &request, replies),
         Err(refusal) => refusal.reply(replies),
     }

@@ -18,10 +18,10 @@ use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies, replay};
 
 use crate::command::encode::{Encoder, number};
-use crate::command::refusal::{CROSSSLOT, NOT_AN_INTEGER, OUT_OF_MEMORY, Refusal};
+use crate::command::refusal::{NOT_AN_INTEGER, OUT_OF_MEMORY, Refusal};
 use crate::command::spec::{ALL_KEYS, Categories, Flags, Group, Keys, Spec};
 use crate::command::transaction::takes_memory;
-use crate::command::{KeysOf, Operation, find, keys_of, run, slot_of_keys, table};
+use crate::command::{KeysOf, Operation, find, keys_of, run, table};
 use crate::limits::{
     KEPT_REPLY_BYTES_MAX, SESSION_LIFE_MS_DEFAULT, SESSION_LIFE_MS_MAX, SESSIONS_MAX,
 };
@@ -130,9 +130,7 @@ impl Session {
         if matches!(inner.keys, Keys::Wrapped { .. }) {
             return Err(Refusal::new("ERR a session's command cannot wrap another"));
         }
-        if slot_of_keys(keys_of(inner, command)).is_err() {
-            return Err(CROSSSLOT);
-        }
+
         let sequence = sequence as u64;
         Ok(Operation {
             session: Some(Self { token, sequence }),

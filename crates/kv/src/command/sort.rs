@@ -1,9 +1,9 @@
 //! SORT and SORT_RO: the elements of a list, a set or a sorted set in another order, or what other keys hold
 //! of them.
 //!
-//! The other keys are named by patterns: BY says what to sort by, GET what to tell. All keys that a pattern
-//! can mean must lie in the slot of the sorted one, which is all that a shard is sure to have, so there is a
-//! hash tag before the pattern's star; since 7.4 a Redis Cluster has the same rule.
+//! The other keys are named by patterns: BY says what to sort by, GET what to tell. For a cluster client all
+//! keys that a pattern can mean must lie in the slot of the sorted one, so there is a hash tag before the
+//! pattern's star; since 7.4 a Redis Cluster has the same rule.
 //!
 //! A result can be kept, so replicas must agree on its order. Numbers that are equal are followed by the
 //! bytes of the elements, as in Redis; texts that other keys hold, by the order that the elements have in
@@ -15,7 +15,7 @@ use kvorum_base::Slot;
 use kvorum_base::name::{database_of, name_of};
 use kvorum_base::slot::{slot_of, slot_of_key};
 use kvorum_keyspace::collection::{CollectionRef, Element, Finder, Kind, put, score};
-use kvorum_keyspace::{Keyspace, Rule, Text, ValueRef};
+use kvorum_keyspace::{Keyspace, Reach, Rule, Text, ValueRef};
 use kvorum_resp::{Args, Replies};
 
 use crate::command::collections::{as_it_is, find_member, integer, member_of};
@@ -158,8 +158,8 @@ struct Request<'a> {
 
 impl<'a> Request<'a> {
     /// Reads the key and what is behind it.
-    fn parse(args: Args<'a>, may_store: bool) -> Result<Self, Refusal> {
-        let slot = slot_of(args.get(0));
+    fn parse(args: Args<'a>, may_store: bool, any_slot: bool) -> Result<Self, Refusal> {
+        let slot = (!any_slot).then(|| slot_of(args.get(0)));
         let mut request = Self {
             by: None,
             is_unsorted: false,
@@ -202,11 +202,11 @@ impl<'a> Request<'a> {
         Ok(request)
     }
 
-    fn sort_by(&mut self, pattern: &'a [u8], slot: Slot) -> Result<(), Refusal> {
+    fn sort_by(&mut self, pattern: &'a [u8], slot: Option<Slot>) -> Result<(), Refusal> {
         match Pattern::parse(pattern) {
             // Once said, it holds, as in Redis.
             None => self.is_unsorted = true,
-            Some(pattern) if pattern.is_in(slot) => self.by = Some(pattern),
+            Some(pattern) if slot.is_none_or(|slot| pattern.is_in(slot)) => self.by = Some(pattern),
             Some(_) => return Err(BY_ELSEWHERE),
         }
         Ok(())
@@ -220,11 +220,11 @@ impl<'a> Request<'a> {
     }
 }
 
-fn parse_get(pattern: &[u8], slot: Slot) -> Result<Get<'_>, Refusal> {
+fn parse_get(pattern: &[u8], slot: Option<Slot>) -> Result<Get<'_>, Refusal> {
     match Pattern::parse(pattern) {
         None if pattern == b"#" => Ok(Get::Itself),
         None => Ok(Get::Nothing),
-        Some(pattern) if pattern.is_in(slot) => Ok(Get::Of(pattern)),
+        Some(pattern) if slot.is_none_or(|slot| pattern.is_in(slot)) => Ok(Get::Of(pattern)),
         Some(_) => Err(GET_ELSEWHERE),
     }
 }
@@ -277,6 +277,7 @@ impl<'k> Looker<'k> {
             self.key.extend_from_slice(part);
         }
         let name = name_of(self.database, &self.key);
+        self.keyspace.need(&name, true);
         let value = self.keyspace.get(&name).map(|found| found.value);
         let found = match (value, pattern.field) {
             (Some(ValueRef::String(text)), None) => Some(text),
@@ -483,7 +484,11 @@ fn tell(results: &[Option<Text<'_>>], replies: &mut Replies<'_>) {
 }
 
 fn sort_ro(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
-    let request = Request::parse(args.skip(1), false);
+    let request = Request::parse(
+        args.skip(1),
+        false,
+        keyspace.reach() == Some(Reach::Cluster),
+    );
     match request.and_then(|request| results(keyspace, args.get(1), request, false)) {
         Ok(results) => tell(&results, replies),
         Err(refusal) => refusal.reply(replies),
@@ -491,13 +496,14 @@ fn sort_ro(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
 }
 
 fn resolve_sort(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    Request::parse(args.skip(1), true)?;
+    // Only its step knows which keys it may use.
+    Request::parse(args.skip(1), true, out.follows(Rule::Loans))?;
     as_it_is::<SORT>(args, out)
 }
 
 fn apply_sort(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let (key, target) = (args.get(0), stored_key(TARGET, args));
-    let request = Request::parse(args, true);
+    let request = Request::parse(args, true, keyspace.reach() == Some(Reach::Cluster));
     let results = request.and_then(|request| results(keyspace, key, request, target.is_some()));
     let results = match results {
         Ok(results) => results,
@@ -584,7 +590,7 @@ mod tests {
                 request.push(words[prng.index(words.len())].as_bytes());
             }
             let args = request.as_args();
-            if Request::parse(args, true).is_err() {
+            if Request::parse(args, true, false).is_err() {
                 continue;
             }
             let (mut at, mut meant) = (1, None);

@@ -502,19 +502,15 @@ impl Spec {
         matches!(self.run, Run::Node(NodeCommand::Listen(command)) if command.is_message())
     }
 
-    /// Whether it may be in a transaction: it names its keys, or is not about keys and changes nothing.
+    /// Whether it may be in a transaction: it is about keys, or changes nothing.
     #[must_use]
     pub const fn may_be_queued(&self) -> bool {
         match self.run {
-            Run::Read(_) | Run::Long(_) | Run::Write { .. } => {
-                matches!(
-                    self.keys,
-                    Keys::Range { .. }
-                        | Keys::Counted { .. }
-                        | Keys::Storing { .. }
-                        | Keys::Streams { .. }
-                )
-            }
+            Run::Read(_) | Run::Long(_) | Run::Write { .. } => match self.keys {
+                Keys::None => !matches!(self.group, Group::Kvorum),
+                Keys::Wrapped { .. } | Keys::Transaction => false,
+                _ => true,
+            },
             Run::Pure(_) => true,
             Run::Node(command) => command.may_be_queued(),
             Run::Container => false,

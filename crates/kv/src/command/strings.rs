@@ -400,6 +400,13 @@ fn resolve_getset(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> 
     encode_set(out, args.get(1), args.get(2), TELL_OLD, Ends::Never)
 }
 
+/// Whether a logged SET replies the old value.
+pub(super) fn tells_old(args: Args<'_>) -> bool {
+    args.get(2)
+        .first()
+        .is_some_and(|flags| flags & TELL_OLD != 0)
+}
+
 fn apply_set(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let at = keyspace.locate(args.get(0));
     let (value, mut options) = (Fresh::Text(args.get(1)), Reader::new(args.get(2)));

@@ -296,6 +296,11 @@ pub(super) fn encoded_slots(sweeping: &Sweeping, args: Args<'_>) -> Result<Vec<u
     Ok(bytes)
 }
 
+/// Whether a command names slots.
+pub(super) fn is_sweep(spec: &Spec) -> bool {
+    sweeping(spec).is_some()
+}
+
 /// Whether a command that goes through the log names slots.
 pub(super) fn is_logged_sweep(spec: &Spec) -> bool {
     spec.is_write() && sweeping(spec).is_some()

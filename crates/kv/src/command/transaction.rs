@@ -10,10 +10,9 @@
 //! The versions are what `KVORUM.VERSIONS` told of the watched keys. They are compared when the command is
 //! applied, in its place among all writes of the slot: if one differs nothing is done, and the reply is
 //! that of no list. Otherwise the commands are run one after the other, and the reply is the list of their
-//! replies. A command that fails has its error there, and the others are run all the same, as in Redis. All
-//! keys, of watches and commands, are in one shard: no other group need agree. Whoever lets the request in
-//! sees to that, and what is in one slot stays together when slots move. A transaction whose commands name no
-//! key (a script may name none) runs in the shard that gets it, as such a command does alone.
+//! replies. A command that fails has its error there, and the others are run all the same, as in Redis. Keys
+//! of other shards, watched ones too, are borrowed first ([`kvorum_keyspace::loans`]). A transaction whose
+//! commands name no key runs in the shard that gets it, as such a command does alone.
 //!
 //! All of it is one step on every replica, and nothing else happens meanwhile. So there is a most that a
 //! transaction may do ([`TRANSACTION_UNITS_MAX`]): the commands behind that are answered with an error, and
@@ -27,6 +26,7 @@
 //! command as it would stand in the log alone, or operation 0 with a reply that is known already, and keys
 //! ```
 
+use kvorum_base::name::by_sign;
 use kvorum_keyspace::Keyspace;
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, ArgsBuf, Replies, is_one_reply, replay};
@@ -37,7 +37,7 @@ use crate::command::refusal::{NOT_AN_INTEGER, Refusal};
 use crate::command::renaming::is_copy;
 use crate::command::spec::{ALL_KEYS, Categories, Flags, Group, Keys, NodeCommand, Spec};
 use crate::command::streams::makes_consumer;
-use crate::command::{KeysOf, find, name_of, resolve, run, table};
+use crate::command::{KeysOf, find, is_about_all, name_of, resolve, run, table};
 use crate::limits::{KEPT_REPLY_BYTES_MAX, TRANSACTION_COMMANDS_MAX, TRANSACTION_UNITS_MAX};
 
 const EXEC: u16 = 163;
@@ -63,7 +63,7 @@ pub(super) const SPECS: &[Spec] = &[
         .docs(
             Group::Transactions,
             "1.2.0",
-            "Runs the commands since MULTI in one step. Their keys are in one slot.",
+            "Runs the commands since MULTI in one step.",
         )
         .complexity("That of the commands"),
     transaction(Spec::node("discard", 1, NodeCommand::Discard))
@@ -93,7 +93,7 @@ pub(super) const SPECS: &[Spec] = &[
         .docs(
             Group::Kvorum,
             "kvorum",
-            "A whole transaction: runs commands on keys of one slot in one step, if the watched keys have \
+            "A whole transaction: runs commands in one step, if the watched keys have \
              the versions that KVORUM.VERSIONS told. Arguments: how many keys are watched, each with its \
              version; how many commands, each as the number of its words and the words.",
         )
@@ -131,6 +131,29 @@ impl<'a> Transaction<'a> {
     #[must_use]
     pub fn spec() -> &'static Spec {
         table::by_operation(EXEC).expect("a command of the table")
+    }
+
+    /// The command of one part, whose keys have their names already.
+    ///
+    /// # Errors
+    /// The reply to give instead.
+    pub fn spec_of(words: Args<'_>) -> Result<&'static Spec, Refusal> {
+        // DBSIZE and RANDOMKEY have the sign of their database as one more word.
+        let is_signed = |spec: &&Spec| {
+            spec.arity == 1 && spec.is_read() && words.len() == 2 && by_sign(words.get(1)).is_some()
+        };
+        find(words).or_else(|refusal| table::of_request(words).filter(is_signed).ok_or(refusal))
+    }
+
+    /// Refuses commands about all keys: for a cluster client, and before [`Rule::Loans`](crate::Rule::Loans).
+    ///
+    /// # Errors
+    /// The reply to give instead.
+    pub fn check_keyed(&self) -> Result<(), Refusal> {
+        let mut specs = self.commands().filter_map(table::of_request);
+        specs
+            .find(|spec| is_about_all(spec))
+            .map_or(Ok(()), |spec| Err(not_queued(spec)))
     }
 
     /// Takes a request apart.
@@ -270,9 +293,22 @@ pub(super) fn keys_of_logged(args: Args<'_>) -> Vec<&[u8]> {
     keys
 }
 
-/// Whether a command is about keys that its words name.
+/// Calls `each` for the commands of a logged transaction.
+pub(super) fn each_logged(args: Args<'_>, mut each: impl FnMut(&Spec, Args<'_>)) {
+    for command in commands_of(args).iter() {
+        if let Logged::Command(spec, decoded) = Logged::of(command) {
+            each(spec, decoded.args());
+        }
+    }
+}
+
+/// Whether a shard runs a command in a transaction.
 fn is_keyed(spec: &Spec) -> bool {
     spec.may_be_queued() && spec.is_of_shards()
+}
+
+fn not_queued(spec: &Spec) -> Refusal {
+    Refusal::new(format!("ERR '{}' cannot be in a transaction", spec.name))
 }
 
 /// Whether a logged command needs memory. One of a session is asked about once it is known to be new.
@@ -347,12 +383,9 @@ fn encode_part(part: Part<'_>, out: &mut Vec<u8>) -> Result<(), Refusal> {
             return Ok(());
         }
     };
-    let spec = find(words)?;
+    let spec = Transaction::spec_of(words)?;
     if !is_keyed(spec) {
-        return Err(Refusal::new(format!(
-            "ERR '{}' cannot be in a transaction",
-            spec.name
-        )));
+        return Err(not_queued(spec));
     }
     if let Err(refusal) = resolve(spec, words, out) {
         let mut reply = Vec::new();
@@ -400,6 +433,7 @@ fn apply_exec(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
     let watched = number(args.get(0)) as usize;
     let is_untouched = |pair: usize| {
         let (key, version) = (args.get(1 + 2 * pair), args.get(2 + 2 * pair));
+        keyspace.need(key, false);
         keyspace.version_of(key) == number(version)
     };
     if !(0..watched).all(is_untouched) {

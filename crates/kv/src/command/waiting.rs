@@ -6,12 +6,13 @@
 
 use kvorum_keyspace::collection::Kind;
 use kvorum_keyspace::{Keyspace, Rule, ValueRef};
-use kvorum_resp::Args;
 use kvorum_resp::number::parse_integer;
+use kvorum_resp::{Args, ArgsBuf};
 
 use crate::command::encode::{Encoder, RELATIVE_MS_MAX};
 use crate::command::refusal::{Refusal, fixed};
-use crate::command::spec::Waits;
+use crate::command::spec::{Group, Spec, Waits};
+use crate::command::{keys_of, streams};
 
 const NOT_A_TIMEOUT: Refusal = fixed("ERR timeout is not a float or out of range");
 const NEGATIVE: Refusal = fixed("ERR timeout is negative");
@@ -32,6 +33,29 @@ pub fn wait_numbers(args: Args<'_>) -> Result<(u64, u64), &'static str> {
         0..=TIMEOUT_MS_MAX => Ok((wanted.max(0) as u64, timeout as u64)),
         _ => Err("ERR timeout is out of range"),
     }
+}
+
+/// For each key that a request waits for, a short request that waits for the same in that key alone.
+#[must_use]
+pub fn waits_by_key(spec: &Spec, args: Args<'_>) -> Vec<ArgsBuf> {
+    if spec.group == Group::Stream {
+        let keys = streams::keys_at(1, args.len(), &|at| args.get(at));
+        let of_key = |at| {
+            args.iter()
+                .take(keys.start)
+                .chain([args.get(at), args.get(at + keys.len())])
+                .collect()
+        };
+        return keys.clone().map(of_key).collect();
+    }
+    let name: &[u8] = if spec.group == Group::List {
+        b"BLPOP"
+    } else {
+        b"BZPOPMIN"
+    };
+    let has_target = matches!(spec.name, "blmove" | "brpoplpush");
+    let keys = keys_of(spec, args).take(if has_target { 1 } else { usize::MAX });
+    keys.map(|key| [name, key, b"0"].iter().collect()).collect()
 }
 
 /// Whether the timeout of a write is one.

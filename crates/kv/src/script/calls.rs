@@ -1,16 +1,15 @@
 //! What scripts find under the name `redis`.
 //!
-//! A script can run what a transaction could, on the keys that its request names; on others, too, where the
-//! shard has them, since programs make names of keys in their scripts. A key that is elsewhere is refused as
-//! a cluster of Redis refuses it, and what is about all keys is refused unless one shard has them all: the
-//! answer would be about a part.
+//! A script can run what a transaction could, on any key, since programs make names of keys in their scripts.
+//! A cluster client's script has only the keys of its shard: another key is refused as a cluster of Redis refuses
+//! it, and so is what is about all keys, unless one shard has them all.
 
 use std::collections::BTreeSet;
 
 use kvorum_base::name::{DATABASES, key_of};
 use kvorum_base::slot::slot_of;
 use kvorum_base::{Slot, SlotSet};
-use kvorum_keyspace::{Keyspace, Rule};
+use kvorum_keyspace::{Keyspace, Reach, Rule};
 use kvorum_lua::{Heap, HostCall, Native, Value, number};
 use kvorum_resp::number::{parse_integer, put_double};
 use kvorum_resp::{Args, ArgsBuf, Replies, Version};
@@ -108,8 +107,9 @@ pub(super) struct Calls<'a> {
 impl<'a> Calls<'a> {
     /// For a script on keys of this slot.
     pub(super) fn new(access: Access<'a>, asked: &Asked<'a>, only_reads: bool, slot: Slot) -> Self {
+        let fixed = access.keyspace().fixed();
         Self {
-            us: access.keyspace().slot_version(slot) % 1000,
+            us: fixed.map_or(access.keyspace().slot_version(slot), |fixed| fixed.seed) % 1000,
             only_reads: only_reads || matches!(access, Access::Reads(_)),
             access,
             database: asked.database,
@@ -276,6 +276,9 @@ impl<'a> Calls<'a> {
 
     /// Whether the keys of a command are here.
     fn check_keys(&self, spec: &Spec, words: Args<'_>) -> Result<(), Vec<u8>> {
+        if self.keyspace().reach() == Some(Reach::Cluster) {
+            return Ok(());
+        }
         let served = self.keyspace().served();
         if spec.keys == Keys::None && spec.is_of_shards() && **served != SlotSet::all() {
             let text = format!(
@@ -306,7 +309,11 @@ impl<'a> Calls<'a> {
                 None => replies.simple("PONG"),
             },
             NodeCommand::Time => {
-                let ms = self.keyspace().clock().get();
+                let keyspace = self.keyspace();
+                let ms = keyspace
+                    .fixed()
+                    .map_or(keyspace.clock(), |fixed| fixed.clock)
+                    .get();
                 replies.array(2);
                 replies.bulk((ms / 1000).to_string().as_bytes());
                 replies.bulk((ms % 1000 * 1000 + self.us).to_string().as_bytes());

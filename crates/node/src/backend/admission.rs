@@ -3,11 +3,13 @@
 //! What admission decides about ownership only saves work: a group checks again when it applies. A request
 //! that is refused here was never proposed, so texts that clients retry on are in place.
 
-use kvorum_base::{Bug, GroupId, MoveId, NodeId, Slot, SlotSet};
+use kvorum_base::{Bug, GroupId, MoveId, NodeId, Slot};
 use kvorum_front::{Admission, Door, Order, Origin, ReplyTo, Request};
 use kvorum_kv::{CrossSlot, Keys, Operation, finds_nothing, slot_of_keys};
 
 use super::cluster_commands;
+use super::reach::{Way, must_go_alone};
+use crate::format::loans::{LoanStep, put_step};
 use crate::group::Group;
 use crate::group::batch::BatchNumber;
 use crate::moves::state::Whereabouts;
@@ -48,34 +50,23 @@ impl Store {
         if !self.serving() {
             return NO_PRIMARY_YET;
         }
-        let slot = match slot_of_keys(request.operation.names()) {
-            Ok(Some(slot)) => slot,
+        let (slot, has_many_slots) = match slot_of_keys(request.operation.names()) {
+            Ok(Some(slot)) => (slot, false),
             Ok(None) => return self.admit_keyless(request, order),
-            // Cluster clients are to learn it before there are more shards.
-            Err(CrossSlot) if request.is_routed && self.may_be_one_shard(request) => {
-                request.operation.names().first_slot()
-            }
+            Err(CrossSlot) if request.is_routed => (request.operation.names().first_slot(), true),
             Err(CrossSlot) => return Admission::Refused(CrossSlot::TEXT.into()),
         };
-        self.admit_to_slot(request, order, slot)
-    }
-
-    /// Whether one group serves all slots: then any keys can be in one step. Where it is not led here,
-    /// its primary knows.
-    fn may_be_one_shard(&self, request: &Request<'_>) -> bool {
-        let may_run = |group: &&Group| group.leading() || request.reads_at_replicas;
-        let mut led = self.groups.iter().filter(may_run);
-        led.all(|group| group.served().is_empty() || **group.served() == SlotSet::all())
+        self.admit_to_slot(request, order, (slot, has_many_slots))
     }
 
     pub(super) fn admit_to_slot(
         &mut self,
         request: &Request<'_>,
         order: Option<&mut Order>,
-        slot: Slot,
+        (slot, has_many_slots): (Slot, bool),
     ) -> Admission {
         if let Some(at) = self.slot_table.group_of(slot) {
-            return self.admit_to_group(request, order, at, slot);
+            return self.admit_to_group(request, order, at, (slot, has_many_slots));
         }
         match self.elsewhere(slot) {
             Elsewhere::At(node) => Admission::Refused(self.redirect(slot, node).into()),
@@ -89,28 +80,54 @@ impl Store {
         request: &Request<'_>,
         order: Option<&mut Order>,
         at: usize,
-        slot: Slot,
+        (slot, has_many_slots): (Slot, bool),
     ) -> Admission {
         let (group, own) = (&self.groups[at], self.shared.config.node);
         let is_write = request.operation.is_write();
-        let is_behind_write = last_write(order.as_deref(), group.id) > group.batches.resolved();
-        let is_wrong_door = is_write && request.door == Door::Replica;
+        let is_behind_write =
+            !request.is_alone && last_write(order.as_deref(), group.id) > group.batches.resolved();
+        let way = self.way_of(group, request, has_many_slots);
+        let is_logged = is_write || matches!(way, Ok(Way::Gathering));
+        let is_wrong_door = is_logged && request.door == Door::Replica;
         // A follower does not know yet what became of such a write, and the wait queues are the primary's.
         let may_follow =
-            request.reads_at_replicas && !is_write && !request.waits && !is_behind_write;
+            request.reads_at_replicas && !is_logged && !request.waits && !is_behind_write;
         if is_wrong_door || !(group.leading() || may_follow && group.follows(own)) {
             return match group.primary().filter(|node| *node != own || is_wrong_door) {
                 Some(primary) => Admission::Refused(self.redirect(slot, primary).into()),
                 None => NO_PRIMARY_YET,
             };
         }
+        let way = match way {
+            Ok(way) => way,
+            Err(admission) => return admission,
+        };
         let is_leaving = || group.raft.transferring() || self.stopping.is_some();
         if is_write && (is_leaving() || group.driver.holds_back(slot, self.shared.now_tick)) {
             return NO_PRIMARY_YET;
         }
-        if let Some(admission) = self.turn_away(group, request) {
+        if let Some(admission) = self.turn_away(group, request, way) {
             return admission;
         }
+        let has_reads = order
+            .as_ref()
+            .is_some_and(|order| order.reads.contains(&group.id));
+        if (is_write || is_behind_write) && must_go_alone(group, request, has_reads) {
+            return Admission::Alone;
+        }
+        self.take(request, order, (at, slot), (way, is_behind_write))
+    }
+
+    /// Gives an admitted request to its group.
+    #[inline]
+    fn take(
+        &mut self,
+        request: &Request<'_>,
+        order: Option<&mut Order>,
+        (at, slot): (usize, Slot),
+        (way, is_behind_write): (Way, bool),
+    ) -> Admission {
+        let (group, is_write) = (&self.groups[at], request.operation.is_write());
         let Operation { spec, args, .. } = *request.operation;
         // A cluster client's sweep was counted when it was spread.
         if request.is_routed || request.to.origin == Origin::Client || spec.keys != Keys::None {
@@ -122,8 +139,16 @@ impl Store {
         let only_looks = waits_in.is_some_and(|keys| finds_nothing(spec, args, keys));
         let may_overtake = self.shared.config.planted.has(Bug::ReadOvertakesWrite);
         let to = ReplyTo { slot, ..request.to };
+        if way == Way::Gathering {
+            let mut command = Vec::with_capacity(2 * args.len() + args.payload_bytes());
+            if let Err(text) = encode(request.operation, &mut command, self.command_bytes_max) {
+                return Admission::Refused(text);
+            }
+            self.groups[at].begin_transaction(to, command, request.deadline_tick);
+            return Admission::Taken;
+        }
         if is_write && !only_looks || is_behind_write && !may_overtake {
-            return self.log(request.operation, to, order, at);
+            return self.log((request.operation, way), to, order, at);
         }
         if let Some(order) = order.filter(|order| !order.reads.contains(&group.id)) {
             order.reads.push(group.id);
@@ -139,7 +164,7 @@ impl Store {
     /// they take their places before it in the log.
     fn log(
         &mut self,
-        operation: &Operation<'_>,
+        (operation, way): (&Operation<'_>, Way),
         to: ReplyTo,
         mut order: Option<&mut Order>,
         at: usize,
@@ -153,7 +178,12 @@ impl Store {
         let (now_tick, bytes_max) = (self.shared.now_tick, self.command_bytes_max);
         let mut add = |operation: &Operation<'_>, to: ReplyTo| {
             let builder = batches.open(now_tick);
-            builder.push_command(|out| encode(operation, out, bytes_max))?;
+            builder.push_command(|out| {
+                if way == Way::Finding {
+                    put_step(out, &LoanStep::Run(None, b""));
+                }
+                encode(operation, out, bytes_max)
+            })?;
             let is_read = !operation.is_write();
             let batch = batches.added(ReplyTo { is_read, ..to });
             if let Some(order) = &mut order {
@@ -201,7 +231,11 @@ impl Store {
 }
 
 /// Encodes a command for an entry. `Err` is the reply if its arguments are wrong or it does not fit.
-fn encode(operation: &Operation<'_>, out: &mut Vec<u8>, bytes_max: usize) -> Result<(), Vec<u8>> {
+pub(crate) fn encode(
+    operation: &Operation<'_>,
+    out: &mut Vec<u8>,
+    bytes_max: usize,
+) -> Result<(), Vec<u8>> {
     let before = out.len();
     operation.resolve(out)?;
     match out.len() - before {

@@ -29,7 +29,7 @@ impl Store {
             let Some((at, keyspace)) = self.holder_of(view) else {
                 return Admission::Refused(NO_VIEW.into());
             };
-            return self.admit_to_group(request, order, at, first_slot(keyspace.served()));
+            return self.admit_to_group(request, order, at, (first_slot(keyspace.served()), false));
         }
         let is_covered = |group: &&Group| {
             group.state.is_some()
@@ -76,7 +76,7 @@ impl Store {
                 ..*request
             },
             order,
-            slot,
+            (slot, false),
         )
     }
 

@@ -1,6 +1,7 @@
 //! The groups of a node as the back end of its front end ([`kvorum_front`]).
 //!
 //! - [`admission`]: which group takes a request; [`keyless`]: if it names no key; [`room`]: if it has room;
+//! - [`reach`]: whether it needs other shards, or may meet a lock;
 //! - [`long`]: reads that take long, a little in each turn;
 //! - [`cluster_commands`], [`info`], [`wait_command`]: what cluster clients ask about node and cluster.
 
@@ -9,6 +10,7 @@ pub(crate) mod cluster_commands;
 mod info;
 mod keyless;
 pub(crate) mod long;
+mod reach;
 mod room;
 pub(crate) mod wait_command;
 
@@ -16,7 +18,8 @@ use kvorum_base::Slot;
 use kvorum_base::slot::slot_of;
 use kvorum_front::{Admission, Door, Front, Groups, Order, Process, ReplyTo, Request};
 use kvorum_kv::{Keyspace, NO_VIEW, NodeCommand, Run, Spec};
-use kvorum_resp::{Args, ArgsBuf, Replies};
+use kvorum_resp::limits::REPLY_TOO_LONG;
+use kvorum_resp::{Args, ArgsBuf, Replies, replay};
 
 use crate::limits::TOLD_BYTES_PER_UNIT;
 use crate::store::Store;
@@ -51,6 +54,28 @@ impl Clients {
         {
             self.front.show_calls(to, calls);
         }
+    }
+}
+
+/// The reply of a step that may be taken back.
+#[derive(Default)]
+pub(crate) struct Draft {
+    stored: Vec<u8>,
+    is_cut: bool,
+}
+
+impl Draft {
+    pub(crate) fn write(&mut self, write: impl FnOnce(&mut Replies<'_>)) {
+        let mut replies = Replies::draft(&mut self.stored);
+        write(&mut replies);
+        self.is_cut = replies.is_cut();
+    }
+
+    pub(crate) fn send(&self, to: ReplyTo, front: &mut Front) {
+        front.answer(to, |replies| match self.is_cut {
+            true => replies.error(REPLY_TOO_LONG),
+            false => replay(&self.stored, replies),
+        });
     }
 }
 

@@ -12,9 +12,11 @@
 use kvorum_front::{Admission, Origin, Request};
 use kvorum_kv::OUT_OF_MEMORY;
 
+use super::reach::Way;
 use crate::group::Group;
 use crate::limits::{
     READS_BYTES_MAX, UNAPPLIED_BYTES_MAX, UNCOMMITTED_BYTES_MAX, UNSYNCED_CACHE_FACTOR,
+    WAITING_REQUESTS_MAX,
 };
 use crate::store::Store;
 
@@ -23,13 +25,25 @@ const DISK_FULL: &str = "MISCONF the disk of this node has no room for the log; 
 const REPLICAS_BEHIND: &str = "TRYAGAIN too many bytes of writes wait for the replicas";
 const DISK_BEHIND: &str = "TRYAGAIN too many bytes of writes wait for the disk of this node";
 const APPLY_BEHIND: &str = "TRYAGAIN too many bytes of writes wait to be carried out";
+const KEYS_AWAITED: &str = "TRYAGAIN too many requests wait here for the keys of other shards";
 const READS_BEHIND: &str = "TRYAGAIN too many bytes of reads wait here; nothing was read";
 
 impl Store {
     /// What becomes of a request for which a group has no room; `None` if it may go on.
     #[inline]
-    pub(super) fn turn_away(&self, group: &Group, request: &Request<'_>) -> Option<Admission> {
-        if !request.operation.is_write() {
+    pub(super) fn turn_away(
+        &self,
+        group: &Group,
+        request: &Request<'_>,
+        way: Way,
+    ) -> Option<Admission> {
+        let waiting = &group.transactions.requests;
+        if way == Way::Gathering
+            && (waiting.len() >= WAITING_REQUESTS_MAX
+                || waiting.bytes() as u64 >= UNCOMMITTED_BYTES_MAX)
+        {
+            Some(Admission::Later(KEYS_AWAITED, 0))
+        } else if !request.operation.is_write() {
             (group.reads.bytes() > READS_BYTES_MAX).then_some(Admission::Later(READS_BEHIND, 0))
         } else if !self.shared.log.writable() {
             Some(Admission::Refused(DISK_FULL.into()))

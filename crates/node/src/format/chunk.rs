@@ -26,7 +26,8 @@
 //! | 1 | header | group 8, index 8, term 8, membership, order 8, refused 1, moves as in `moves`, block: the
 //! | | | shard manager as in the `cluster` crate, empty in all groups but its own |
 //! | 2 | meta | clock 8, level 4, next session, count (varints), per end: end 8, count varint; count |
-//! | | | (varint) of runs of served slots, per run: first 2, last 2; pinned views and fences as in `jobs` |
+//! | | | (varint) of runs of served slots, per run: first 2, last 2; pinned views and fences as in `jobs`; |
+//! | | | loans to the end, as in the `keyspace` crate |
 //! | 3 | slot | slot 2, version, last removal, sessions, keys (varints), hash 8 |
 //! | 4 | session | id, end, last sequence, count (varints), per reply: sequence varint, hash 8, block |
 //! | 5 | string | version varint, key block, value block |
@@ -303,6 +304,7 @@ pub(super) fn put_item(out: &mut Vec<u8>, item: Item<'_>) {
             served,
             pinned,
             fences,
+            loans,
         }) => {
             out.push(2);
             out.extend_from_slice(&clock.get().to_le_bytes());
@@ -316,6 +318,7 @@ pub(super) fn put_item(out: &mut Vec<u8>, item: Item<'_>) {
             put_slots(out, served);
             put_pinned(out, pinned);
             put_fences(out, fences);
+            out.extend_from_slice(loans);
         }
         Item::Slot(SlotItem {
             slot,
@@ -631,23 +634,23 @@ impl ChunkReader {
     }
 
     fn read_meta(&mut self, reader: &mut Reader<'_>) -> Result<(), ChunkError> {
-        let mut meta = MetaItem {
-            clock: UnixMillis(reader.u64("clock")?),
-            level: reader.u32("level")?,
-            next_session: SessionId(reader.varint("next session")?),
-            open_sessions: Vec::new(),
-            served: Arc::default(),
-            pinned: Vec::new(),
-            fences: Arc::default(),
-        };
+        let (clock, level) = (UnixMillis(reader.u64("clock")?), reader.u32("level")?);
+        let next_session = SessionId(reader.varint("next session")?);
+        let mut open_sessions = Vec::new();
         for _ in 0..reader.varint("open sessions")? {
             let end = UnixMillis(reader.u64("end of sessions")?);
-            meta.open_sessions
-                .push((end, reader.varint("open sessions")?));
+            open_sessions.push((end, reader.varint("open sessions")?));
         }
-        meta.served = Arc::new(read_slots(reader)?);
-        meta.pinned = read_pinned(reader)?;
-        meta.fences = Arc::new(read_fences(reader)?);
+        let meta = MetaItem {
+            clock,
+            level,
+            next_session,
+            open_sessions,
+            served: Arc::new(read_slots(reader)?),
+            pinned: read_pinned(reader)?,
+            fences: Arc::new(read_fences(reader)?),
+            loans: reader.take(reader.remaining(), "loans")?.to_vec(),
+        };
         self.take(Item::Meta(&meta))
     }
 

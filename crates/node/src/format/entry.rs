@@ -34,7 +34,7 @@
 //! not know is proposed only once every node of the cluster knows it; kind 9 is the first of them, and makes
 //! sure that an older program cannot take part by mistake. Kind 5 was never written.
 //!
-//! What a command's bytes mean is not known here.
+//! What a command's bytes mean is not known here. Some are steps of [`loans`](super::loans).
 
 use std::sync::Arc;
 

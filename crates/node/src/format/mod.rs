@@ -7,6 +7,7 @@
 //! - [`chunk`]: a group's whole state, piece by piece; `jobs` has its pinned views and fences;
 //! - [`manager`]: what nodes and the shard manager say to each other;
 //! - [`delta`]: one thing that changed in a slot that moves to another group;
+//! - [`loans`]: keys that one shard lends to another;
 //! - [`membership`]: who takes part in a group, a part of several of the above.
 //!
 //! The identity of a data directory is a text file for people, and the shell's.
@@ -23,6 +24,7 @@ pub mod chunk;
 pub mod delta;
 pub mod entry;
 mod jobs;
+pub mod loans;
 pub mod manager;
 pub mod membership;
 pub mod moves;
@@ -42,6 +44,12 @@ fn bounded(number: u64, reader: &Reader<'_>, what: &'static str) -> Result<u64, 
         return Err(reader.malformed(what));
     }
     Ok(number)
+}
+
+fn put_numbers(out: &mut Vec<u8>, numbers: &[u64]) {
+    for number in numbers {
+        put_varint(out, *number);
+    }
 }
 
 /// A term in eight bytes.

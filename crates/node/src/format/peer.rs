@@ -28,6 +28,7 @@
 //! | 10 | read index | group, replica, incarnation 8, number, index |
 //! | 11 | manager | as in `manager` |
 //! | 12, 13 | message to whoever listens, in a channel of a shard | channel, text, each as length and bytes |
+//! | 14 | loan | as in `loans` |
 //!
 //! | body kind | | |
 //! |---|---|---|
@@ -58,10 +59,11 @@ use kvorum_base::{GroupId, Index, Malformed, Reader, ReplicaId, Term, UnixMillis
 use kvorum_front::listeners::Message as Published;
 use kvorum_raft::{AppendOutcome, Body, Chunk, Entry, Message, SnapshotId};
 
-use super::entry;
+use super::loans::{self, LoanMessage};
 use super::manager::{self, ManagerMessage};
 use super::membership::{membership_len, put_membership, read_membership};
 use super::moves::{self, MoveMessage};
+use super::{entry, put_numbers};
 
 const VERSION: u8 = 1;
 const OLDEST: u8 = 1;
@@ -157,6 +159,8 @@ pub enum PeerMessage {
     Manager(ManagerMessage),
     /// To be told to whoever listens at the receiver.
     Published(Published),
+    /// From the primary of one group to that of another, about keys that one lends.
+    Loan(LoanMessage),
 }
 
 /// Names what a replica asked, in the question and in the answer.
@@ -195,6 +199,7 @@ pub fn bytes(message: &PeerMessage) -> usize {
     const VARINT_BYTES_MAX: usize = 10;
     let message = match message {
         PeerMessage::Raft { message, .. } => message,
+        PeerMessage::Loan(message) => return loans::message_bytes(message),
         PeerMessage::Move(message) => return moves::message_bytes(message),
         PeerMessage::Manager(message) => return manager::message_bytes(message),
         PeerMessage::Published(message) => {
@@ -293,6 +298,10 @@ fn put_message(head: &mut Vec<u8>, body: &mut Vec<Bytes>, message: &PeerMessage)
             head.push(8);
             moves::put_message(head, message);
         }
+        PeerMessage::Loan(message) => {
+            head.push(14);
+            loans::put_message(head, message);
+        }
         PeerMessage::Asked(ask, wish) => {
             head.push(9);
             put_ask(head, ask);
@@ -319,12 +328,6 @@ fn put_ask(head: &mut Vec<u8>, ask: &Ask) {
     put_numbers(head, &[ask.group.0, ask.replica.0]);
     head.extend_from_slice(&ask.incarnation.to_le_bytes());
     put_varint(head, ask.number);
-}
-
-fn put_numbers(head: &mut Vec<u8>, numbers: &[u64]) {
-    for number in numbers {
-        put_varint(head, *number);
-    }
 }
 
 fn put_body(head: &mut Vec<u8>, pieces: &mut Vec<Bytes>, body: &Body) {
@@ -525,6 +528,7 @@ fn read_message(head: &mut Reader<'_>, body: &mut FrameBody<'_>) -> Result<PeerM
             channel: Bytes::copy_from_slice(head.block("channel")?),
             text: Bytes::copy_from_slice(head.block("message")?),
         }),
+        14 => PeerMessage::Loan(loans::read_message(head)?),
         _ => return Err(head.malformed("message kind")),
     })
 }

@@ -10,6 +10,7 @@ use crate::backend::Clients;
 use crate::backend::Notices;
 use crate::shared::Shared;
 use crate::status::Counters;
+use crate::transactions::reads::{Checked, Reading};
 
 const UNREAD: &str = "CLUSTERDOWN no majority of this shard answers; nothing was read";
 const UNKNOWN: &str = "UNKNOWN the write was sent to the replicas and not confirmed in time; it may or may \
@@ -53,35 +54,58 @@ impl Group {
         state.keyspace.note_calls(clients.front.wants_calls());
         let state = &*state;
         let spent_before = clients.spent(&state.keyspace);
+        let at = Reading {
+            group: self.id,
+            is_primary: self.raft.is_leader(),
+            state,
+        };
+        let mut has_more = false;
         let time = (shared.now_tick, shared.config.deadline_ticks);
         let run = |(to, since_tick): (ReplyTo, u64),
                    spec: &'static kvorum_kv::Spec,
                    args: Args<'_>| {
+            let (mut waits_since, is_served) = (None, state.slot_not_served(spec, args).is_none());
+            let checked = match is_served {
+                true => self.transactions.check_read(
+                    at,
+                    (to, since_tick),
+                    (spec, args),
+                    (shared, clients),
+                ),
+                false => Checked::Free,
+            };
             // A write here only looks whether there is something for it. If there is, it must go through the
             // log.
-            let has_found = spec.is_write() && !finds_nothing(spec, args, &state.keyspace);
-            let mut waits_since = None;
-            if has_found || state.slot_not_served(spec, args).is_some() {
+            let has_found = || spec.is_write() && !finds_nothing(spec, args, &state.keyspace);
+            if checked != Checked::Free {
+                waits_since = (checked == Checked::Waits).then_some(since_tick);
+            } else if !is_served || has_found() {
                 clients.front.give_back(to, spec, args, since_tick);
             } else if spec.is_write() {
                 clients.front.answer(to, |replies| replies.null_array());
             } else {
                 waits_since =
                     clients.answer_read((to, since_tick), &state.keyspace, (spec, args), time);
+                has_more |= waits_since.is_some();
             }
+            let has_time = clients.spent(&state.keyspace) - spent_before < shared.budget.read_units;
+            has_more |= !has_time;
             Ran {
                 waits_since,
-                has_time: clients.spent(&state.keyspace) - spent_before < shared.budget.read_units,
+                has_time,
             }
         };
         let is_left = self.reads.run_ready(state.applied, &state.keyspace, run);
         let spent = clients.spent(&state.keyspace) - spent_before;
         shared.budget.read_units = shared.budget.read_units.saturating_sub(spent);
-        shared.budget.more_to_do |= is_left;
+        // A read that waits for a lock needs no further turn: the return brings one.
+        shared.budget.more_to_do |= is_left && has_more;
     }
 
     /// Answers what has waited too long: a write that was proposed may have happened, a read has not.
     pub(super) fn refuse_overdue(&mut self, shared: &mut Shared) {
+        (self.transactions.requests)
+            .refuse_overdue(shared.now_tick, |to, text| shared.notices.refuse(to, text));
         let Some(tick) = shared.now_tick.checked_sub(shared.config.deadline_ticks) else {
             return;
         };
@@ -103,7 +127,7 @@ impl Group {
         notices: &mut Notices,
         counters: &mut Counters,
     ) {
-        for write in waiting {
+        for write in waiting.iter().filter(|to| to.is_awaited()) {
             counters.unknown += u64::from(!write.is_read);
             notices.refuse(*write, if write.is_read { UNREAD } else { UNKNOWN });
         }
@@ -111,11 +135,14 @@ impl Group {
 
     /// Whether a client waits for anything here.
     pub(crate) fn is_busy(&self) -> bool {
-        self.batches.somebody_waits() || !self.reads.is_idle()
+        self.batches.somebody_waits()
+            || !self.reads.is_idle()
+            || !self.transactions.requests.is_empty()
     }
 
     /// It is being deleted: whoever waits here is answered or tries elsewhere.
     pub(crate) fn dismiss(&mut self, shared: &mut Shared) {
+        self.refuse_waiting(shared);
         let unknown = self.batches.take_all_pending();
         self.answer_unknown(&unknown, &mut shared.notices, &mut shared.counters);
         self.refuse_unproposed(&shared.config, &mut shared.notices, &mut shared.counters);

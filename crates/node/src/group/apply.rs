@@ -11,29 +11,26 @@ use kvorum_base::crc::crc32c;
 use kvorum_base::slot::slot_of;
 use kvorum_base::{Bug, Index, ReplicaId, Slot, Term};
 use kvorum_cluster::Request;
-use kvorum_front::{Front, Origin, ReplyTo};
-use kvorum_kv::{Command, Keyspace, Spec, WARM_KEYS_MAX};
+use kvorum_front::Front;
+use kvorum_kv::{Keyspace, Spec};
 use kvorum_raft::{Entry, Membership, Payload};
-use kvorum_resp::{Args, Replies};
+use kvorum_resp::Args;
 
 use super::Group;
 use super::checkpoint::Verdict;
+use super::commands::run_commands;
 use crate::backend::Clients;
-use crate::backend::admission::MOVING;
-use crate::backend::cluster_commands;
-use crate::config::Config;
 use crate::effect::Level;
 use crate::format::entry::{self, Content, put_taken};
 use crate::format::moves::{MoveEntry, put_moves};
 use crate::limits::{ENTRY_UNITS, ENTRY_UNITS_PER_BYTE, EXPIRED_PER_ENTRY, EXPIRED_UNITS};
 use crate::manager::MANAGER;
-use crate::moves::state::{Moves, Whereabouts};
+use crate::moves::state::Moves;
 use crate::peers::Peers;
 use crate::replicas::Taken;
 use crate::replicas::evidence::members_of;
 use crate::shared::Shared;
 use crate::status::Counters;
-use crate::topology::Topology;
 use crate::turn::Outbox;
 
 /// The replicated state of a group at one applied index. Everything in it is in every snapshot.
@@ -183,6 +180,9 @@ impl Group {
         state.keyspace.note_events(is_told);
         state.keyspace.note_calls(clients.front.wants_calls());
         state.keyspace.advance_clock(entry::clock(entry));
+        if entry.term != state.applied_term && state.begun == 0 {
+            state.keyspace.close_loans();
+        }
         let content = entry::content(entry);
         if let Content::Commands(commands) = &content
             && !self.apply_commands(entry, commands, shared, clients)
@@ -216,7 +216,13 @@ impl Group {
         let waiting = pending.as_ref().map_or(&[][..], |batch| &batch.replies);
         state.keyspace.set_ceiling(commands.ceiling());
         let left = commands.clone().skip(state.begun);
-        let (count, is_done) = run_commands(state, left, waiting, shared, clients);
+        let (count, is_done) = run_commands(
+            state,
+            ((entry.term, entry.index), left),
+            (waiting, &mut self.transactions.requests.unfinished),
+            shared,
+            clients,
+        );
         tell_clients(
             &mut state.keyspace,
             self.raft.is_leader(),
@@ -453,130 +459,4 @@ fn apply_request(state: &mut State, term: Term, request: &Request, shared: &mut 
         false => manager.apply(state.applied, request),
     };
     shared.manager.asks.applied(state.applied, term, reply);
-}
-
-/// Runs commands until all are run or there is no time left in this turn; the first one is run in any case.
-/// Says how many were run, and whether those are all.
-pub(crate) fn run_commands<'a>(
-    state: &mut State,
-    commands: impl Iterator<Item = &'a [u8]>,
-    waiting: &[ReplyTo],
-    shared: &mut Shared,
-    clients: &mut Clients,
-) -> (usize, bool) {
-    // Empty when the deadline has answered the clients already.
-    let mut waiting = waiting.iter();
-    let State {
-        keyspace, moves, ..
-    } = state;
-    let spent_before = clients.spent(keyspace);
-    let spent_max = spent_before.saturating_add(shared.budget.apply_units);
-    let mut commands = commands.map(Command::decode);
-    let mut group = Vec::with_capacity(WARM_KEYS_MAX);
-    let mut count = 0;
-    let is_done = 'all: loop {
-        group.extend(commands.by_ref().take(WARM_KEYS_MAX));
-        if group.is_empty() {
-            break true;
-        }
-        keyspace.warm(group.iter().flat_map(Command::keys));
-        for command in group.drain(..) {
-            if count > 0 && clients.spent(keyspace) >= spent_max {
-                break 'all false;
-            }
-            count += 1;
-            if command.spec().is_write() {
-                clients.front.stir(|| command.keys());
-            }
-            run_command(&command, (keyspace, moves), waiting.next(), shared, clients);
-        }
-    };
-    let spent = clients.spent(keyspace) - spent_before;
-    shared.budget.apply_units = shared.budget.apply_units.saturating_sub(spent);
-    (count, is_done)
-}
-
-/// Runs one command, and answers who waits for it.
-fn run_command(
-    command: &Command<'_>,
-    (keyspace, moves): (&mut Keyspace, &Moves),
-    to: Option<&ReplyTo>,
-    shared: &mut Shared,
-    clients: &mut Clients,
-) {
-    shared.counters.commands_applied += 1;
-    if let Some(refusal) = refusal_of(moves, keyspace, command)
-        && !shared.config.planted.has(Bug::WriteAfterSealed)
-    {
-        shared.counters.refused_at_apply += 1;
-        if let Some(to) = to {
-            let text = refusal_text(
-                &refusal,
-                *to,
-                &shared.config,
-                &shared.peers,
-                &shared.topology,
-            );
-            clients.front.refuse(*to, text.as_bytes());
-        }
-        return;
-    }
-    match to {
-        Some(to) => match command.begin(&*keyspace) {
-            Some(read) => clients.long_reads.begin(*to, read, &mut clients.front),
-            None => clients.front.answer(*to, |replies| {
-                command.apply(keyspace, replies);
-            }),
-        },
-        // What nobody waits for need not be read.
-        None if command.spec().is_read() => {}
-        None => command.apply(keyspace, &mut Replies::nobody()),
-    }
-    clients.show_calls(to.copied(), keyspace);
-}
-
-/// Why a command must not be applied: whose its slot is, as of this entry.
-struct NotServed {
-    slot: Slot,
-    whose: Option<Whereabouts>,
-}
-
-/// Ownership is decided here and nowhere else: the slot may have been sealed between admission and this
-/// entry, and what the source acknowledged after that would be lost.
-fn refusal_of(moves: &Moves, keyspace: &Keyspace, command: &Command<'_>) -> Option<NotServed> {
-    if !moves.has_sealed {
-        return None;
-    }
-    if let Some(slot) = command.slot_not_served(keyspace) {
-        let whose = moves.whereabouts(slot).map(|(_, whose)| whose);
-        return Some(NotServed { slot, whose });
-    }
-    // A command about all keys would miss those that are sealed.
-    let misses = command.keys().next().is_none() && command.changes_all() && moves.is_sealing();
-    misses.then_some(NotServed {
-        slot: Slot::default(),
-        whose: Some(Whereabouts::Moving),
-    })
-}
-
-/// Clients know redirects and hardly anything else. So while nobody can say whose the slot will be, they
-/// are sent to this very node, which holds them until it is known. A piece waits by itself.
-fn refusal_text(
-    refusal: &NotServed,
-    to: ReplyTo,
-    config: &Config,
-    peers: &Peers,
-    topology: &Topology,
-) -> String {
-    let primary = match refusal.whose {
-        Some(Whereabouts::At(group)) => topology.primary_of(group, peers),
-        Some(Whereabouts::Moving) | None => None,
-    };
-    match primary {
-        None if to.origin != Origin::Client => MOVING.to_owned(),
-        primary => {
-            let node = primary.unwrap_or(config.node);
-            cluster_commands::redirect(config, refusal.slot, Some(node))
-        }
-    }
 }

@@ -5,7 +5,7 @@
 //! - [`reads`]: reads on their way to a linearizable answer;
 //! - [`asking`]: what a follower asks its primary, so that it may answer reads;
 //! - [`propose`]: what a primary appends, and when;
-//! - [`apply`]: what every replica does with a committed entry;
+//! - [`apply`]: what every replica does with a committed entry; [`commands`]: with its commands;
 //! - [`checkpoint`]: whether the replicas agree;
 //! - [`snapshot`]: storing, sending and installing whole states;
 //! - [`answering`]: how requests end other than at apply.
@@ -18,6 +18,7 @@ pub(crate) mod apply;
 mod asking;
 pub(crate) mod batch;
 pub(crate) mod checkpoint;
+pub(crate) mod commands;
 mod level;
 mod propose;
 pub(crate) mod reads;
@@ -42,6 +43,7 @@ use crate::shared::Shared;
 use crate::status::Counters;
 use crate::status::{FollowerStatus, GroupStatus};
 
+use crate::transactions::Transactions;
 use apply::{State, Whole};
 use asking::Asking;
 use batch::Batches;
@@ -71,6 +73,8 @@ pub(crate) struct Group {
     snapshots: Snapshots,
     /// What it does for moves while it leads.
     pub(crate) driver: Driver,
+    /// What it does for requests over shards.
+    pub(crate) transactions: Transactions,
     /// What it does for orders to change its members while it leads.
     pub(crate) changing: Changing,
     /// Where replicas live that wrote to this one and are no members as far as its log knows: its log may
@@ -160,6 +164,7 @@ impl Group {
             checkpoints: Checkpoints::default(),
             snapshots: Snapshots::default(),
             driver: Driver::default(),
+            transactions: Transactions::default(),
             changing: Changing::default(),
             strangers: BTreeMap::new(),
             is_wanted: true,
@@ -379,6 +384,7 @@ impl Group {
     pub(crate) fn agree(&mut self, shared: &mut Shared, effects: &mut Vec<Effect>) {
         loop {
             self.propose_level(shared);
+            self.drive_transactions(shared);
             self.propose_due(shared);
             self.ask_for_reads(shared);
             if !self.drain_raft(shared, effects) {
@@ -413,8 +419,10 @@ impl Group {
                 break;
             }
         }
+        self.transactions.begin_reads();
         self.run_reads(shared, clients);
-        if self.drive_moves(shared) {
+        self.recall_awaited(shared, &clients.front);
+        if self.drive_moves(shared) | self.transactions.end_reads() {
             self.agree(shared, effects);
         }
     }
@@ -539,6 +547,7 @@ impl Group {
             self.next_checkpoint_tick = shared.now_tick + shared.config.checkpoint_ticks;
         }
         self.forget_driven();
+        self.follow_role(shared);
         // Whoever was asked about them leads no more, or is no more asked by this replica.
         self.void_reads(&mut shared.notices);
         self.changing = Changing::default();

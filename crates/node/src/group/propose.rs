@@ -168,7 +168,7 @@ impl Group {
     }
 
     /// Tells these clients that their commands certainly did not happen, and where to go.
-    pub(super) fn refuse(
+    pub(crate) fn refuse(
         &self,
         refused: &[ReplyTo],
         config: &Config,
@@ -176,8 +176,8 @@ impl Group {
         counters: &mut Counters,
     ) {
         let primary = self.primary();
-        counters.redirects += refused.len() as u64;
-        for write in refused {
+        for write in refused.iter().filter(|to| to.is_awaited()) {
+            counters.redirects += 1;
             let text = cluster_commands::redirect(config, write.slot, primary);
             notices.refuse(*write, text);
         }

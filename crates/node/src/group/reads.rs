@@ -251,6 +251,25 @@ impl Reads {
         is_ready(self.confirmed.front())
     }
 
+    /// Whether a connection has such a read that is not answered.
+    pub(crate) fn any_of(
+        &self,
+        conn: ConnId,
+        is_such: impl Fn(&'static Spec, Args<'_>) -> bool,
+    ) -> bool {
+        let has = |round: &Round| {
+            let mut own = round.reads.iter().filter(|read| read.reply_to.conn == conn);
+            own.any(|read| is_such(read.spec, round.args(read)))
+        };
+        self.rounds().any(has)
+    }
+
+    fn rounds(&self) -> impl Iterator<Item = &Round> {
+        let asked = self.asked.iter().map(|(_, _, round)| round);
+        let confirmed = self.confirmed.iter().map(|(_, round)| round);
+        asked.chain(confirmed).chain([&self.gathering])
+    }
+
     /// Takes the unanswered reads of one connection out, in their order.
     pub(crate) fn take_of(
         &mut self,
@@ -300,10 +319,7 @@ impl Reads {
 
     /// How many are not answered.
     pub(crate) fn len(&self) -> usize {
-        let asked = self.asked.iter().map(|(_, _, round)| round);
-        let confirmed = self.confirmed.iter().map(|(_, round)| round);
-        let rounds = asked.chain(confirmed).chain([&self.gathering]);
-        rounds.map(|round| round.reads.len()).sum()
+        self.rounds().map(|round| round.reads.len()).sum()
     }
 
     pub(crate) fn is_idle(&self) -> bool {

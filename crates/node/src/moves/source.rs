@@ -283,7 +283,10 @@ impl Group {
             self.tell(node, out.to, MoveNote::Ask { id, refuse }, shared);
         }
         match &out.sealed {
-            None if source.may_seal(now_tick) && self.driver.is_due(id, 4, now_tick) => {
+            None if source.may_seal(now_tick)
+                && self.clear_for_seal(&out.slots, now_tick)
+                && self.driver.is_due(id, 4, now_tick) =>
+            {
                 let attempt = out.attempt;
                 self.propose_move(
                     &MoveEntry::Sealed { id, attempt },

@@ -35,6 +35,7 @@ use kvorum_kv::{Change, Keyspace, SessionChange};
 
 use crate::format::delta::read_change;
 use crate::format::moves::{MoveEntry, Piece, StreamSummary};
+use crate::transactions::apply::may_seal;
 
 /// A move whose slots this group had, and its log has not seen the end of it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -208,7 +209,7 @@ impl Moves {
         let Some(out) = self.outgoing.get_mut(&id) else {
             return false;
         };
-        if out.attempt != attempt || out.sealed.is_some() {
+        if out.attempt != attempt || out.sealed.is_some() || !may_seal(keyspace, &out.slots) {
             return false;
         }
         for slot in out.slots.iter() {

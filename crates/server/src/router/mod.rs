@@ -55,7 +55,6 @@ fn start(settings: &RouterSettings, logs: &Logs) -> Result<(), String> {
         own_address: None,
         links: link_keys(settings.secret.as_ref(), false),
         tick_ms: TICK.as_millis() as u64,
-        splits_transactions: settings.splits_transactions,
         deadline_ticks: (settings.deadline_ms / TICK.as_millis() as u64).max(1),
         port: clients.address.port(),
         http_port: http.address.port(),
@@ -65,6 +64,11 @@ fn start(settings: &RouterSettings, logs: &Logs) -> Result<(), String> {
     let shared = Arc::new(http::Shared::new(settings.stop_with_stdin));
     http::start(shared.clone(), http, logs.clone())
         .map_err(|error| format!("cannot start the HTTP interface: {error}"))?;
+    if settings.splits_transactions {
+        tracing::warn!(
+            "--split-transactions changes nothing: a transaction is one step over any keys"
+        );
+    }
     tracing::info!(
         "routing {} to {}",
         clients.address,

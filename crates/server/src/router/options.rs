@@ -60,9 +60,7 @@ pub struct RouterOptions {
     )]
     pub deadline_ms: u64,
 
-    /// Take transactions (MULTI) on keys of several slots, and do them slot by slot: other clients may see
-    /// one part done and another not. For programs that send everything as transactions by habit, such as
-    /// pipelines of redis-py. Not where keys are watched. With one shard leave it out: there all is one step
+    /// Changes nothing: a transaction is one step over any keys
     #[arg(long, env = "KVORUM_ROUTER_SPLIT_TRANSACTIONS")]
     pub split_transactions: bool,
 
@@ -107,7 +105,7 @@ pub struct RouterSettings {
     pub secret: Option<Secret>,
     /// How long a request may take, in milliseconds.
     pub deadline_ms: u64,
-    /// Whether transactions on keys of several slots are split.
+    /// Whether `--split-transactions` was given.
     pub splits_transactions: bool,
     /// Most client connections at a time; at least 1.
     pub max_clients: u32,

@@ -149,7 +149,8 @@ impl StateMachine {
 
     fn note_sessions(&mut self, commands: Commands<'_>) {
         for command in commands {
-            if Command::decode(command).spec().name == "kvorum.once"
+            if let Some(command) = kvorum_node::format::loans::command_in(command)
+                && Command::decode(command).spec().name == "kvorum.once"
                 && let Ok(name) = name_of_once(command)
                 && !self.once.insert(name)
             {

@@ -1,0 +1,132 @@
+//! A client that waits for keys of several slots has a *post* at each key outside the slot of the first.
+//!
+//! A post is a place in the wait queue of that key, at its primary. It is never tried. The primary says its
+//! number when the key has something, also if that came before the post, and then the whole request is tried
+//! at its home. If that finds nothing, the post is set again.
+
+use std::collections::BTreeMap;
+
+use kvorum_base::{ConnId, Slot};
+use kvorum_kv::command::table;
+use kvorum_kv::{Spec, keys_of, waits_by_key};
+use kvorum_resp::ArgsBuf;
+
+use super::answers::Answer;
+use super::pieces::{Owner, Piece, Via};
+use crate::requests::Call;
+use crate::{Door, Front, Groups, NO_PRIMARY, ReplyTo};
+
+#[derive(Debug)]
+pub(super) struct Post {
+    spec: &'static Spec,
+    args: ArgsBuf,
+    pub(super) slot: Slot,
+    /// Where it is queued.
+    pub(super) at: Option<Via>,
+    /// It is to be set after the next try.
+    is_due: bool,
+    is_on_its_way: bool,
+}
+
+/// The posts of one client, by their numbers.
+pub(super) type Posts = BTreeMap<u64, Post>;
+
+impl Front {
+    /// A try of a client's request has found nothing.
+    pub(super) fn set_posts(&mut self, tried: &Piece) {
+        let (waits, conn) = (&mut self.waits, tried.asked.conn);
+        let Some(wait) = waits.clients.get_mut(&conn) else {
+            return;
+        };
+        if wait.posts.is_empty() && keys_of(wait.spec, wait.args.as_args()).nth(1).is_some() {
+            for args in waits_by_key(wait.spec, wait.args.as_args()) {
+                let spec = table::of_request(args.as_args()).expect("a command of the table");
+                let slot = keys_of(spec, args.as_args()).first_slot();
+                if slot != wait.slot {
+                    waits.last_number += 1;
+                    waits.numbers.insert(waits.last_number, conn);
+                    let post = Post {
+                        spec,
+                        args,
+                        slot,
+                        at: None,
+                        is_due: true,
+                        is_on_its_way: false,
+                    };
+                    wait.posts.insert(waits.last_number, post);
+                }
+            }
+        }
+        let mut due = Vec::new();
+        for (number, post) in wait.posts.iter_mut().filter(|(_, post)| post.is_due) {
+            (post.is_due, post.is_on_its_way) = (false, true);
+            due.push((*number, post.spec, post.args.clone(), post.slot));
+        }
+        for (number, spec, args, slot) in due {
+            let deadline_tick = self.now_tick + self.config.deadline_ticks;
+            self.send(
+                &Call {
+                    spec,
+                    deadline_tick,
+                    ..tried.call(&args)
+                },
+                slot,
+                Owner::Post(number),
+            );
+        }
+    }
+
+    /// At a node: puts a post into the wait queue of its key.
+    pub(crate) fn queue_post(
+        &mut self,
+        to: ReplyTo,
+        number: u64,
+        call: &Call<'_>,
+        groups: &mut dyn Groups,
+    ) {
+        let slot = keys_of(call.spec, call.args).first_slot();
+        if groups.leads(slot) {
+            self.wait_queues
+                .enter((to.conn, number), to.seq, call.spec, call.args);
+            self.answer(to, |replies| replies.null_array());
+        } else {
+            let redirect = groups.redirection(Door::Primary, slot);
+            self.refuse(to, redirect.as_deref().unwrap_or(NO_PRIMARY).as_bytes());
+        }
+    }
+
+    pub(super) fn post_answered(&mut self, piece: &Piece, number: u64, answer: &Answer<'_>) {
+        let (conn, at) = (
+            piece.asked.conn,
+            piece.via().filter(|_| answer.value().is_ok()),
+        );
+        let Some(post) = self
+            .waits
+            .clients
+            .get_mut(&conn)
+            .and_then(|wait| wait.posts.get_mut(&number))
+        else {
+            return self.leave_queue(at, conn, number);
+        };
+        post.is_on_its_way = false;
+        let before = std::mem::replace(&mut post.at, at).filter(|before| Some(*before) != at);
+        self.leave_queue(before, conn, number);
+        // A node of the first release replies an error, and needs no post: its one shard has all keys.
+        if !matches!(answer, Answer::Reply(_)) {
+            self.post_woken(conn, number);
+        }
+    }
+
+    /// A post's key has something, or the post is lost.
+    pub(super) fn post_woken(&mut self, conn: ConnId, number: u64) {
+        let post = self
+            .waits
+            .clients
+            .get_mut(&conn)
+            .and_then(|wait| wait.posts.get_mut(&number));
+        if let Some(post) = post.filter(|post| !post.is_on_its_way) {
+            post.is_due = true;
+            self.try_wait(conn);
+        }
+    }
+}

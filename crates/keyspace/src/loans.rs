@@ -1,0 +1,424 @@
+//! Keys that one shard lends to another, so that a command finds all of its keys in one place.
+//!
+//! At every moment one shard at most may use a key. Five steps, each a command in a log, pass it on and back:
+//!
+//! ```text
+//! lender:  lend (locks) ─┐                                ┌─► take back (unlocks) ─┐
+//! home:                  └─► borrow ─► commands ─► close ─┘                        └─► forget
+//! ```
+//!
+//! Locked keys stand still: no command sees them and no clock removes them. Borrowed keys lie apart from the
+//! home's own, since their slot may just be moving there; only a [`step`](crate::step) reaches them.
+//!
+//! Steps come late and twice, and one that does not fit changes nothing. A lock is known by its loan *and* by
+//! the entry that made it. Otherwise:
+//!
+//! 1. Loan 7 adds 1 to `k` and returns. A client sets `k` to 50.
+//! 2. A late copy of the request for loan 7 locks `k` again.
+//! 3. A late copy of its return writes the old sum over 50.
+
+mod parcel;
+mod stored;
+mod wants;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kvorum_base::name::DATABASES;
+use kvorum_base::slot::slot_of;
+use kvorum_base::{GroupId, Index, SlotSet, Term};
+
+use crate::entry::Entry;
+use crate::keyspace::Keyspace;
+use crate::limits::LENT_UNASKED_BYTES_MAX;
+use crate::value::Fresh;
+pub use parcel::ParcelPiece;
+pub(crate) use parcel::{LentKey, Parcel};
+pub use wants::{Name, Wants};
+
+/// Names a loan for ever: a primary counts the loans of its term.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct LoanId {
+    /// The shard that borrows.
+    pub home: GroupId,
+    /// The only term of the home in which commands may use the keys.
+    pub term: Term,
+    /// Its number in that term.
+    pub number: u64,
+}
+
+/// The entry of the lender's log that made a lock.
+pub type LockedAt = (Term, Index);
+
+/// A loan at its lender.
+#[derive(Debug)]
+pub struct Lock {
+    /// The entry that made it.
+    pub since: LockedAt,
+    /// The locked keys. With a question all keys of the shard are locked.
+    pub wants: Wants,
+    /// By how many bytes the keys may grow.
+    room: u64,
+    /// What has come back so far.
+    returning: Parcel,
+}
+
+/// How far a loan is at its home.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Phase {
+    /// Some pieces have come.
+    Arriving,
+    /// Commands use the keys.
+    Open,
+    /// No command will use them again. The changes stay until the lender has them.
+    Closed,
+}
+
+/// A loan at its home.
+#[derive(Debug)]
+pub struct Borrowed {
+    /// The shard that owns the keys.
+    pub lender: GroupId,
+    /// The entry that locked them there.
+    pub since: LockedAt,
+    /// How far it is.
+    pub phase: Phase,
+    pub(crate) parcel: Parcel,
+}
+
+/// What a shard has lent and borrowed.
+///
+/// Invariants: a key is in one lock and in one open loan at most; a lock on all keys is the only lock; locked
+/// keys are in served slots.
+#[derive(Default, Debug)]
+pub struct Loans {
+    locks: BTreeMap<LoanId, Lock>,
+    pub(crate) borrowed: BTreeMap<LoanId, Borrowed>,
+    /// The keys of all locks: derived.
+    pub(crate) locked: BTreeMap<Name, LoanId>,
+    /// The keys of all open loans: derived.
+    pub(crate) open: BTreeMap<Name, LoanId>,
+}
+
+impl Lock {
+    /// The stream that brings the keys back, and how many of its bytes have come.
+    pub fn received(&self) -> (Term, u64) {
+        self.returning.received
+    }
+}
+
+impl Borrowed {
+    /// The stream that brings the keys, and how many of its bytes have come.
+    pub fn received(&self) -> (Term, u64) {
+        self.parcel.received
+    }
+}
+
+impl Loans {
+    /// Whether nothing is lent or borrowed.
+    pub fn is_empty(&self) -> bool {
+        self.locks.is_empty() && self.borrowed.is_empty()
+    }
+
+    /// What is lent.
+    #[inline]
+    pub fn locks(&self) -> &BTreeMap<LoanId, Lock> {
+        &self.locks
+    }
+
+    /// What is borrowed.
+    pub fn borrowed(&self) -> &BTreeMap<LoanId, Borrowed> {
+        &self.borrowed
+    }
+
+    /// The loan that has locked a key.
+    pub fn lock_on(&self, name: &[u8]) -> Option<LoanId> {
+        match self.locks.first_key_value()? {
+            (id, lock) if lock.wants.is_all() => Some(*id),
+            _ => self.locked.get(name).copied(),
+        }
+    }
+
+    /// Whether a key of these slots is locked.
+    pub fn locks_any_of(&self, slots: &SlotSet) -> bool {
+        self.locks.values().any(|lock| lock.wants.meets(slots))
+    }
+
+    /// A borrowed key that commands may use.
+    pub(crate) fn key(&self, name: &[u8]) -> Option<&LentKey> {
+        self.borrowed[self.open.get(name)?].parcel.keys.get(name)
+    }
+}
+
+impl Keyspace {
+    /// What this shard has lent and borrowed.
+    #[inline]
+    pub fn loans(&self) -> &Loans {
+        &self.loans
+    }
+
+    /// Whether this shard serves all of these keys.
+    pub fn can_lend(&self, wants: &Wants) -> bool {
+        let is_served = |name: &Name| self.served.contains(slot_of(name));
+        wants.keys.keys().all(is_served) && !(wants.is_all() && self.served.is_empty())
+    }
+
+    /// Locks keys, if all are served and free. Only in apply.
+    pub fn lend(&mut self, id: LoanId, since: LockedAt, wants: Wants) {
+        let loans = &self.loans;
+        let is_free = match wants.is_all() {
+            true => loans.locks.is_empty(),
+            false => wants.keys.keys().all(|name| loans.lock_on(name).is_none()),
+        };
+        if is_free && !loans.locks.contains_key(&id) && self.can_lend(&wants) {
+            let room = self.ceiling.saturating_sub(self.logical_bytes());
+            self.lock(
+                id,
+                Lock {
+                    since,
+                    wants,
+                    room,
+                    returning: Parcel::default(),
+                },
+            );
+        }
+    }
+
+    fn lock(&mut self, id: LoanId, lock: Lock) {
+        for name in lock.wants.keys.keys() {
+            let at = self.locate(name);
+            self.index_deadline(at, self.entry(at).and_then(Entry::deadline), None);
+            self.loans.locked.insert(Arc::clone(name), id);
+        }
+        self.meter.on_places(lock.wants.keys.len() as u64);
+        self.loans.locks.insert(id, lock);
+    }
+
+    /// The logical bytes of the values that would travel for these keys.
+    pub fn bytes_wanted(&self, wants: &Wants) -> u64 {
+        let valued = wants.keys.iter().filter(|(_, needs_value)| **needs_value);
+        valued.filter_map(|(name, _)| self.bytes_of(name)).sum()
+    }
+
+    /// The parcel that brings the keys of a lock to their home, with the answers to its questions.
+    pub fn pack_lent(&self, lock: &Lock, answer: impl Fn(&[u8]) -> Vec<u8>) -> Bytes {
+        let mut out = Vec::new();
+        parcel::put_head(&mut out, self.clock, lock.room, 0);
+        if lock.wants.is_all() {
+            parcel::put_slots(&mut out, &self.served);
+        }
+        for question in &lock.wants.questions {
+            parcel::put_answer(&mut out, question, &answer(question));
+        }
+        for (name, needs_value) in &lock.wants.keys {
+            let entry = self.entry(self.locate(name));
+            let is_hollow = entry
+                .is_some_and(|entry| !needs_value && entry.weight().bytes > LENT_UNASKED_BYTES_MAX);
+            let hollow = |entry: &Entry| {
+                Entry::new(name, Fresh::Text(b""), entry.deadline(), entry.version())
+            };
+            let key = LentKey {
+                version: entry.map_or_else(|| self.version_of(name), Entry::version),
+                entry: if is_hollow {
+                    entry.map(hollow)
+                } else {
+                    entry.cloned()
+                },
+                is_hollow,
+                ..LentKey::default()
+            };
+            parcel::put_key(&mut out, name, &key, None);
+        }
+        out.into()
+    }
+
+    /// Takes in a piece of a lender's parcel; the last one opens the loan. Only in apply, in the loan's term.
+    ///
+    /// A shard without slots borrows nothing: it may be retired at any moment, and changes would be lost.
+    pub fn borrow(
+        &mut self,
+        id: LoanId,
+        (lender, since): (GroupId, LockedAt),
+        piece: &ParcelPiece,
+    ) {
+        if self.served.is_empty() {
+            return;
+        }
+        let Loans { borrowed, open, .. } = &mut self.loans;
+        let loan = borrowed.entry(id).or_insert_with(|| Borrowed {
+            lender,
+            since,
+            phase: Phase::Arriving,
+            parcel: Parcel::default(),
+        });
+        let is_awaited = loan.phase == Phase::Arriving && loan.since == since;
+        if !is_awaited
+            || !loan
+                .parcel
+                .receive(piece, (&self.locator, &self.meter), |_| None)
+        {
+            return;
+        }
+        // Only a lender that was recovered without its majority lends a key twice.
+        if loan.parcel.keys.keys().any(|name| open.contains_key(name)) {
+            return self.close_loan(id);
+        }
+        loan.phase = Phase::Open;
+        open.extend(loan.parcel.keys.keys().map(|name| (Arc::clone(name), id)));
+        let clock = loan.parcel.clock;
+        self.advance_clock(clock);
+    }
+
+    /// Ends the use of borrowed keys. Only in apply.
+    pub fn close_loan(&mut self, id: LoanId) {
+        let Some(loan) = self.loans.borrowed.get_mut(&id) else {
+            return;
+        };
+        if std::mem::replace(&mut loan.phase, Phase::Closed) == Phase::Open {
+            for name in loan.parcel.keys.keys() {
+                self.loans.open.remove(name);
+            }
+        }
+        let garbage = loan.parcel.keep_only_changes();
+        self.discard(garbage);
+    }
+
+    /// A new term begins: its primary knows no loan, so all are closed. Only in apply.
+    pub fn close_loans(&mut self) {
+        for id in self.loans.borrowed.keys().copied().collect::<Vec<_>>() {
+            self.close_loan(id);
+        }
+    }
+
+    /// The parcel that brings the changes of a closed loan back; without a loan, the one that changes nothing.
+    pub fn pack_returned(&self, loan: Option<&Borrowed>) -> Bytes {
+        let mut out = Vec::new();
+        parcel::put_head(
+            &mut out,
+            self.clock,
+            0,
+            loan.map_or(0, |loan| loan.parcel.flushed),
+        );
+        if let Some(Borrowed { parcel, .. }) = loan {
+            if let Some(slots) = &parcel.slots {
+                parcel::put_slots(&mut out, slots);
+            }
+            for (name, key) in &parcel.keys {
+                parcel::put_key(&mut out, name, key, key.as_lent.as_ref());
+            }
+        }
+        out.into()
+    }
+
+    /// Takes in a piece of a home's parcel; the last one shows all changes and unlocks. Only in apply.
+    pub fn take_back(&mut self, id: LoanId, since: LockedAt, piece: &ParcelPiece) {
+        let Some(lock) = self
+            .loans
+            .locks
+            .get_mut(&id)
+            .filter(|lock| lock.since == since)
+        else {
+            return;
+        };
+        let as_lent = |name: &[u8]| {
+            let position = self.locator.key(name).position;
+            self.keys
+                .find(position, |entry| entry.compare(name))
+                .cloned()
+        };
+        if !lock
+            .returning
+            .receive(piece, (&self.locator, &self.meter), as_lent)
+        {
+            return;
+        }
+        let Some(Lock {
+            wants, returning, ..
+        }) = self.loans.locks.remove(&id)
+        else {
+            return;
+        };
+        for name in wants.keys.keys() {
+            self.loans.locked.remove(name);
+            let at = self.locate(name);
+            self.index_deadline(at, None, self.entry(at).and_then(Entry::deadline));
+        }
+        self.advance_clock(returning.clock);
+        if let Some(slots) = returning.slots.filter(|_| returning.flushed != 0) {
+            self.flush_returned(returning.flushed, &slots);
+        }
+        for (name, key) in returning.keys {
+            self.put_returned(&name, key);
+        }
+    }
+
+    fn flush_returned(&mut self, databases: u16, slots: &SlotSet) {
+        self.aftermath.removed_unnamed = true;
+        if databases == u16::MAX {
+            return self.clear_in(slots);
+        }
+        for database in (0..DATABASES).filter(|database| databases >> database & 1 == 1) {
+            self.clear_database(database, slots);
+        }
+    }
+
+    /// The key gets a version above all that it had, here or at its home: a watcher must see no old one again.
+    fn put_returned(&mut self, name: &[u8], key: LentKey) {
+        let at = self.locate(name);
+        self.take_out(at);
+        let state = self.slots.get_mut(at.slot());
+        state.version = key.version.max(state.version + 1);
+        match key.entry {
+            None => state.last_removal = state.version,
+            Some(mut entry) => {
+                entry.set_version(state.version);
+                self.put_new(at, entry);
+            }
+        }
+        self.aftermath.touched.push(name.to_vec());
+    }
+
+    /// The lender has taken a closed loan back. Only in apply.
+    pub fn forget_loan(&mut self, id: LoanId) {
+        let borrowed = &mut self.loans.borrowed;
+        if borrowed
+            .get(&id)
+            .is_some_and(|loan| loan.phase == Phase::Closed)
+            && let Some(loan) = borrowed.remove(&id)
+        {
+            let mut garbage = Vec::new();
+            loan.parcel
+                .keys
+                .into_values()
+                .for_each(|key| key.into_garbage(&mut garbage));
+            self.discard(garbage);
+        }
+    }
+
+    pub(crate) fn check_loans(&self) {
+        let Loans {
+            locks,
+            borrowed,
+            locked,
+            open,
+        } = &self.loans;
+        for (id, lock) in locks {
+            assert!(
+                self.can_lend(&lock.wants),
+                "{id:?} locks keys that are not served"
+            );
+            assert!(
+                !lock.wants.is_all() || locks.len() == 1,
+                "{id:?} is not alone"
+            );
+            assert!(lock.wants.keys.keys().all(|name| locked[name] == *id));
+        }
+        assert_eq!(
+            locked.len(),
+            locks.values().map(|lock| lock.wants.keys.len()).sum()
+        );
+        let usable = borrowed.values().filter(|loan| loan.phase == Phase::Open);
+        assert_eq!(open.len(), usable.map(|loan| loan.parcel.keys.len()).sum());
+    }
+}

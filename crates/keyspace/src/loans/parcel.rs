@@ -1,0 +1,397 @@
+//! The keys of a loan on their way, in either direction.
+//!
+//! A parcel is a stream of records, cut into pieces wherever the cut falls. The receiver builds the values
+//! piece by piece, so no step is long. A record is its length (4 bytes), its kind (1 byte) and its fields;
+//! numbers are varints.
+//!
+//! | kind | | fields |
+//! |---|---|---|
+//! | 1 | head | clock, room, flushed databases as bits |
+//! | 2 | slots, where all keys are locked | per run: first 2, last 2 |
+//! | 3 | answer | question block, answer to the end |
+//! | 4 | key | name block, flags 1 (hollow 1, changed 2), version, deadline plus 1 or 0, form 1, string to the end |
+//! | 5 | splice of a collection | name block, place, removed, elements to the end |
+//!
+//! The form is 0 for a string, a collection's type, 254 for the collection as it was lent, or 255 for no key.
+//! So one push to a long list comes back as one element.
+//!
+//! Two replicas cut their trees differently and pack different bytes. A stream is therefore named by the term
+//! of the primary that packed it, and a later one begins anew.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use kvorum_base::cursor::{put_block, put_varint};
+use kvorum_base::slot::SLOT_COUNT;
+use kvorum_base::{Malformed, Reader, SlotSet, Term, UnixMillis};
+
+use super::Name;
+use crate::budget::Meter;
+use crate::collection::{Collection, Edit, Kind};
+use crate::delta::{Change, collection_change};
+use crate::entry::{Entry, VERSION_MAX};
+use crate::hash;
+use crate::position::Locator;
+use crate::tree::Node;
+use crate::value::{Fresh, ValueRef};
+
+const HEAD: u8 = 1;
+const SLOTS: u8 = 2;
+const ANSWER: u8 = 3;
+const KEY: u8 = 4;
+const SPLICE: u8 = 5;
+
+const STRING: u8 = 0;
+const AS_LENT: u8 = 254;
+const ABSENT: u8 = 255;
+
+/// Some bytes of a parcel.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ParcelPiece {
+    /// The term of the primary that packed the parcel.
+    pub stream: Term,
+    /// How many bytes come before.
+    pub offset: u64,
+    /// Whether none come behind.
+    pub is_last: bool,
+    /// The bytes.
+    pub bytes: Bytes,
+}
+
+/// A key away from its slot.
+#[derive(Default, Debug)]
+pub(crate) struct LentKey {
+    pub(crate) entry: Option<Entry>,
+    /// That of the entry, or of the key's absence.
+    pub(crate) version: u64,
+    /// The value stayed at the lender, and an empty string stands for it.
+    pub(crate) is_hollow: bool,
+    pub(crate) is_changed: bool,
+    /// What a changed key held at first, if this replica knows: no part of the state.
+    pub(crate) as_lent: Option<Entry>,
+}
+
+/// What has arrived of a parcel.
+#[derive(Default, Debug)]
+pub(crate) struct Parcel {
+    /// The sender's clock. It moves the receiver's, or a key that has ended for one would live for the other.
+    pub(crate) clock: UnixMillis,
+    /// By how many more bytes the keys may grow.
+    pub(crate) room: u64,
+    /// The databases that a command has emptied, as bits.
+    pub(crate) flushed: u16,
+    /// The lender's slots, if all of their keys are locked.
+    pub(crate) slots: Option<Box<SlotSet>>,
+    pub(crate) answers: BTreeMap<Vec<u8>, Vec<u8>>,
+    pub(crate) keys: BTreeMap<Name, LentKey>,
+    /// The stream, and how many of its bytes have come.
+    pub(super) received: (Term, u64),
+    /// The beginning of a record.
+    partial: Vec<u8>,
+}
+
+impl ParcelPiece {
+    /// Whether it is the next one for a receiver that has come so far.
+    pub fn follows(&self, received: (Term, u64)) -> bool {
+        (self.stream, self.offset) == received || self.offset == 0 && self.stream > received.0
+    }
+}
+
+impl LentKey {
+    fn flags(&self) -> u8 {
+        u8::from(self.is_hollow) | u8::from(self.is_changed) << 1
+    }
+
+    pub(super) fn into_garbage(self, garbage: &mut Vec<Node>) {
+        for entry in self.entry.into_iter().chain(self.as_lent) {
+            entry.into_garbage(garbage);
+        }
+    }
+}
+
+fn put_record(out: &mut Vec<u8>, kind: u8, fields: impl FnOnce(&mut Vec<u8>)) {
+    let at = out.len();
+    out.extend_from_slice(&[0, 0, 0, 0, kind]);
+    fields(out);
+    let len = (out.len() - at - 4) as u32;
+    out[at..at + 4].copy_from_slice(&len.to_le_bytes());
+}
+
+pub(super) fn put_head(out: &mut Vec<u8>, clock: UnixMillis, room: u64, flushed: u16) {
+    out.reserve(128);
+    put_record(out, HEAD, |out| {
+        for number in [clock.get(), room, flushed.into()] {
+            put_varint(out, number);
+        }
+    });
+}
+
+pub(super) fn put_slots(out: &mut Vec<u8>, slots: &SlotSet) {
+    let ends = slots.runs().flat_map(<[u16; 2]>::from);
+    put_record(out, SLOTS, |out| {
+        out.extend(ends.flat_map(u16::to_le_bytes))
+    });
+}
+
+pub(super) fn put_answer(out: &mut Vec<u8>, question: &[u8], answer: &[u8]) {
+    put_record(out, ANSWER, |out| {
+        put_block(out, question);
+        out.extend_from_slice(answer);
+    });
+}
+
+/// Appends a key; of a collection only what differs from one that the receiver has.
+pub(super) fn put_key(out: &mut Vec<u8>, name: &[u8], key: &LentKey, known: Option<&Entry>) {
+    let mut put = |form: u8, text: &[u8]| {
+        put_record(out, KEY, |out| {
+            put_block(out, name);
+            out.push(key.flags());
+            put_varint(out, key.version);
+            let deadline = key.entry.as_ref().and_then(Entry::deadline);
+            put_varint(
+                out,
+                deadline.map_or(0, |deadline| deadline.get().saturating_add(1)),
+            );
+            out.push(form);
+            out.extend_from_slice(text);
+        });
+    };
+    let Some(entry) = &key.entry else {
+        return put(ABSENT, b"");
+    };
+    let collection = match entry.value() {
+        ValueRef::String(text) => return put(STRING, text.as_bytes()),
+        ValueRef::Collection(collection) => collection,
+    };
+    let (change, splices) = collection_change(known, entry);
+    match change {
+        Change::Kept { .. } => put(AS_LENT, b""),
+        _ => put(collection.kind().number(), b""),
+    }
+    for mut splice in splices {
+        while splice.removed + splice.added > 0 {
+            let (elements, count) = collection.row().piece(splice.place, splice.added);
+            put_record(out, SPLICE, |out| {
+                put_block(out, name);
+                put_varint(out, splice.place);
+                put_varint(out, splice.removed);
+                out.extend_from_slice(elements);
+            });
+            (splice.place, splice.removed, splice.added) =
+                (splice.place + count, 0, splice.added - count);
+        }
+    }
+}
+
+impl Parcel {
+    /// Takes in a piece if it is the next one; says whether the parcel is complete. One that cannot be read
+    /// begins anew.
+    pub(super) fn receive(
+        &mut self,
+        piece: &ParcelPiece,
+        tools: (&Locator, &Meter),
+        as_lent: impl Fn(&[u8]) -> Option<Entry>,
+    ) -> bool {
+        if !piece.follows(self.received) {
+            return false;
+        }
+        if piece.offset == 0 {
+            *self = Self::default();
+        }
+        self.received = (piece.stream, piece.offset + piece.bytes.len() as u64);
+        if self.unpack(&piece.bytes, tools, &as_lent).is_err() || piece.is_last && !self.is_whole()
+        {
+            *self = Self::default();
+            return false;
+        }
+        piece.is_last
+    }
+
+    /// Whether commands may meet all of its keys.
+    pub(super) fn is_whole(&self) -> bool {
+        let mut values = self
+            .keys
+            .values()
+            .flat_map(|key| &key.entry)
+            .map(Entry::value);
+        self.partial.is_empty()
+            && !values.any(|value| matches!(value, ValueRef::Collection(held) if !held.is_whole()))
+    }
+
+    pub(super) fn unpack(
+        &mut self,
+        bytes: &[u8],
+        tools: (&Locator, &Meter),
+        as_lent: &dyn Fn(&[u8]) -> Option<Entry>,
+    ) -> Result<(), Malformed> {
+        let mut joined = std::mem::take(&mut self.partial);
+        joined.extend_from_slice(bytes);
+        let mut rest = &joined[..];
+        while let Some((len, behind)) = rest.split_first_chunk()
+            && let Some((record, behind)) =
+                behind.split_at_checked(u32::from_le_bytes(*len) as usize)
+        {
+            self.read_record(&mut Reader::new(record), tools, as_lent)?;
+            rest = behind;
+        }
+        self.partial = if rest.len() == joined.len() {
+            joined
+        } else {
+            rest.to_vec()
+        };
+        Ok(())
+    }
+
+    fn read_record(
+        &mut self,
+        reader: &mut Reader<'_>,
+        (locator, meter): (&Locator, &Meter),
+        as_lent: &dyn Fn(&[u8]) -> Option<Entry>,
+    ) -> Result<(), Malformed> {
+        match reader.u8("kind of record")? {
+            HEAD => {
+                self.clock = UnixMillis(reader.varint("clock")?);
+                self.room = reader.varint("room")?;
+                self.flushed = reader.varint("flushed databases")? as u16;
+            }
+            SLOTS => {
+                let mut runs = Vec::new();
+                while !reader.is_empty() {
+                    let (first, last) = (reader.u16("first slot")?, reader.u16("last slot")?);
+                    if last < first || last >= SLOT_COUNT {
+                        return Err(reader.malformed("run of slots"));
+                    }
+                    runs.push((first, last));
+                }
+                self.slots = Some(Box::new(SlotSet::of_runs(runs)));
+            }
+            ANSWER => drop(
+                self.answers
+                    .insert(reader.block("question")?.to_vec(), reader.rest().to_vec()),
+            ),
+            KEY => {
+                let name = reader.block("key")?;
+                self.keys
+                    .insert(name.into(), read_key(name, reader, as_lent)?);
+                meter.on_places(1);
+            }
+            SPLICE => {
+                let entry = self
+                    .keys
+                    .get_mut(reader.block("key")?)
+                    .and_then(|key| key.entry.as_mut());
+                let (place, removed) = (reader.varint("place")?, reader.varint("removed")?);
+                let fits = |entry: &&mut Entry| match entry.value() {
+                    ValueRef::Collection(held) => held.fits(locator, place, removed, reader.rest()),
+                    ValueRef::String(_) => false,
+                };
+                let entry = entry.filter(fits).ok_or(reader.malformed("splice"))?;
+                let mut edit = Edit::new(entry.take_collection(), locator);
+                edit.splice(place, removed, reader.rest());
+                meter.add(edit.spent());
+                entry.put_collection(edit.finish().0, entry.version());
+            }
+            _ => return Err(reader.malformed("kind of record")),
+        }
+        Ok(())
+    }
+
+    /// Drops all that the lender need not hear; gives what is to be freed in steps.
+    pub(super) fn keep_only_changes(&mut self) -> Vec<Node> {
+        let mut garbage = Vec::new();
+        for (_, key) in self.keys.extract_if(.., |_, key| !key.is_changed) {
+            key.into_garbage(&mut garbage);
+        }
+        (self.answers, self.partial) = Default::default();
+        garbage
+    }
+
+    /// All that has arrived, as a stream that unpacks to the same.
+    pub(super) fn repack(&self) -> Vec<u8> {
+        let Self {
+            clock,
+            room,
+            flushed,
+            slots,
+            answers,
+            keys,
+            received: _,
+            partial,
+        } = self;
+        let mut out = Vec::new();
+        put_head(&mut out, *clock, *room, *flushed);
+        slots.iter().for_each(|slots| put_slots(&mut out, slots));
+        answers
+            .iter()
+            .for_each(|(question, answer)| put_answer(&mut out, question, answer));
+        keys.iter()
+            .for_each(|(name, key)| put_key(&mut out, name, key, None));
+        out.extend_from_slice(partial);
+        out
+    }
+
+    /// Slots and answers never change once they have come, so `received` stands for them.
+    pub(super) fn hash(&self) -> u64 {
+        let (stream, bytes) = self.received;
+        let head = hash::numbers([
+            self.clock.get(),
+            self.room,
+            self.flushed.into(),
+            stream.get(),
+            bytes,
+        ]);
+        self.keys.iter().fold(head, |sum, (name, key)| {
+            let held = key.entry.as_ref().map_or(0, |entry| entry.weight().hash);
+            hash::numbers([
+                sum,
+                hash::bytes(name),
+                held,
+                key.version,
+                key.flags().into(),
+            ])
+        })
+    }
+}
+
+fn read_key(
+    name: &[u8],
+    reader: &mut Reader<'_>,
+    as_lent: &dyn Fn(&[u8]) -> Option<Entry>,
+) -> Result<LentKey, Malformed> {
+    let (flags, version) = (reader.u8("flags")?, reader.varint("version")?);
+    if version > VERSION_MAX {
+        return Err(reader.malformed("version"));
+    }
+    let deadline = reader.varint("deadline")?.checked_sub(1).map(UnixMillis);
+    let entry = match reader.u8("form")? {
+        ABSENT => None,
+        STRING => Some(Entry::new(
+            name,
+            Fresh::Text(reader.rest()),
+            deadline,
+            version,
+        )),
+        AS_LENT => {
+            let mut entry = as_lent(name).ok_or(reader.malformed("a key that was not lent"))?;
+            entry.set_deadline(deadline);
+            entry.set_version(version);
+            Some(entry)
+        }
+        number => {
+            let kind = Kind::of_number(number).ok_or(reader.malformed("form"))?;
+            Some(Entry::of_collection(
+                name,
+                Collection::new(kind),
+                deadline,
+                version,
+            ))
+        }
+    };
+    Ok(LentKey {
+        entry,
+        version,
+        is_hollow: flags & 1 != 0,
+        is_changed: flags & 2 != 0,
+        as_lent: None,
+    })
+}

@@ -1,0 +1,125 @@
+//! Loans in snapshots and in the state's hash. Without loans they add nothing to either.
+//!
+//! One loan follows the other. Each has varints: home, term, number, the lock's term and index, the stream and
+//! how many of its bytes have come, and a kind. A lock (0) goes on with its room and its keys, a borrowed loan
+//! (arriving 1, open 2, closed 3) with its lender. Last comes what has arrived of the parcel, as a block.
+
+use std::sync::Arc;
+
+use kvorum_base::cursor::{put_block, put_varint};
+use kvorum_base::{GroupId, Index, Malformed, Reader, Term};
+
+use super::{Borrowed, LoanId, Loans, Lock, LockedAt, Parcel, Phase, Wants};
+use crate::hash;
+use crate::keyspace::Keyspace;
+
+fn head(id: LoanId, since: LockedAt, parcel: &Parcel, rest: [u64; 2]) -> Vec<u8> {
+    let (mut out, (stream, bytes)) = (Vec::new(), parcel.received);
+    let numbers = [
+        id.home.0,
+        id.term.0,
+        id.number,
+        since.0.get(),
+        since.1.get(),
+        stream.0,
+        bytes,
+    ];
+    for number in numbers.into_iter().chain(rest) {
+        put_varint(&mut out, number);
+    }
+    out
+}
+
+impl Loans {
+    /// Of each loan the bytes before its parcel, and the parcel.
+    fn parts(&self) -> impl Iterator<Item = (Vec<u8>, &Parcel)> {
+        let locks = self.locks.iter().map(|(id, lock)| {
+            let Lock {
+                since,
+                wants,
+                room,
+                returning,
+            } = lock;
+            let mut head = head(*id, *since, returning, [0, *room]);
+            wants.put(&mut head);
+            (head, returning)
+        });
+        locks.chain(self.borrowed.iter().map(|(id, loan)| {
+            let Borrowed {
+                lender,
+                since,
+                phase,
+                parcel,
+            } = loan;
+            (
+                head(*id, *since, parcel, [1 + *phase as u64, lender.0]),
+                parcel,
+            )
+        }))
+    }
+
+    pub(crate) fn hash(&self) -> u64 {
+        self.parts().fold(0, |sum, (head, parcel)| {
+            hash::numbers([sum, hash::bytes(&head), parcel.hash()])
+        })
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        for (head, parcel) in self.parts() {
+            out.extend(head);
+            put_block(&mut out, &parcel.repack());
+        }
+        out
+    }
+}
+
+impl Keyspace {
+    /// Takes in the next loan of a snapshot, after all keys.
+    pub(crate) fn load_loan(&mut self, reader: &mut Reader<'_>) -> Result<(), Malformed> {
+        let mut next = || reader.varint("loan");
+        let id = LoanId {
+            home: GroupId(next()?),
+            term: Term(next()?),
+            number: next()?,
+        };
+        let since = (Term(next()?), Index(next()?));
+        let mut parcel = Parcel::default();
+        parcel.received = (Term(next()?), next()?);
+        let (kind, number) = (next()?, next()?);
+        let wants = (kind == 0).then(|| Wants::read(reader)).transpose()?;
+        parcel.unpack(
+            reader.block("parcel")?,
+            (&self.locator, &self.meter),
+            &|_| None,
+        )?;
+        let unfit = reader.malformed("loan");
+        if let Some(wants) = wants {
+            self.lend(id, since, wants);
+            let lock = self.loans.locks.get_mut(&id).ok_or(unfit)?;
+            (lock.room, lock.returning) = (number, parcel);
+            return Ok(());
+        }
+        let phase = match kind {
+            1 => Phase::Arriving,
+            2 if parcel.is_whole() => Phase::Open,
+            3 => Phase::Closed,
+            _ => return Err(unfit),
+        };
+        for name in parcel.keys.keys().filter(|_| phase == Phase::Open) {
+            if self.loans.open.insert(Arc::clone(name), id).is_some() {
+                return Err(unfit);
+            }
+        }
+        let loan = Borrowed {
+            lender: GroupId(number),
+            since,
+            phase,
+            parcel,
+        };
+        self.loans
+            .borrowed
+            .insert(id, loan)
+            .map_or(Ok(()), |_| Err(unfit))
+    }
+}

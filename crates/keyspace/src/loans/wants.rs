@@ -1,0 +1,109 @@
+//! What a request needs before it can run.
+//!
+//! As bytes: the number of keys (varint), each as a block and a byte (1: with its value); the number of
+//! questions, each as a block. Both are in rising order.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use kvorum_base::cursor::{put_block, put_varint};
+use kvorum_base::slot::slot_of;
+use kvorum_base::{Malformed, Reader, SlotSet};
+
+/// The name of a key.
+pub type Name = Arc<[u8]>;
+
+/// Keys, and questions about all keys.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub struct Wants {
+    /// The keys, and for each whether its value is read.
+    pub keys: BTreeMap<Name, bool>,
+    /// What every other shard is asked about all of its keys. Commands know what the bytes mean.
+    pub questions: BTreeSet<Vec<u8>>,
+    /// Whether it needs all keys of the shard where it runs. That is no lender's matter, and is not sent.
+    pub all_here: bool,
+}
+
+impl Wants {
+    /// Whether nothing is needed.
+    pub fn is_empty(&self) -> bool {
+        self.keys.is_empty() && !self.is_all()
+    }
+
+    /// Whether it needs all keys of a shard.
+    pub fn is_all(&self) -> bool {
+        self.all_here || !self.questions.is_empty()
+    }
+
+    /// Whether it needs a key of these slots.
+    pub fn meets(&self, slots: &SlotSet) -> bool {
+        self.is_all() || self.keys.keys().any(|name| slots.contains(slot_of(name)))
+    }
+
+    /// Adds a key.
+    pub fn add(&mut self, name: &[u8], needs_value: bool) {
+        *self.keys.entry(name.into()).or_default() |= needs_value;
+    }
+
+    /// Adds others; says whether a key or a question is new.
+    pub fn merge(&mut self, more: Self) -> bool {
+        let before = self.keys.len() + self.questions.len();
+        for (name, needs_value) in more.keys {
+            *self.keys.entry(name).or_default() |= needs_value;
+        }
+        self.questions.extend(more.questions);
+        self.all_here |= more.all_here;
+        self.keys.len() + self.questions.len() > before
+    }
+
+    /// At least as many as [`Wants::put`] appends.
+    pub fn bytes(&self) -> usize {
+        let lens = self
+            .keys
+            .keys()
+            .map(|name| name.len())
+            .chain(self.questions.iter().map(Vec::len));
+        10 + lens.map(|len| len + 5).sum::<usize>()
+    }
+
+    /// Appends it.
+    pub fn put(&self, out: &mut Vec<u8>) {
+        put_varint(out, self.keys.len() as u64);
+        for (name, needs_value) in &self.keys {
+            put_block(out, name);
+            out.push(u8::from(*needs_value));
+        }
+        put_varint(out, self.questions.len() as u64);
+        self.questions
+            .iter()
+            .for_each(|question| put_block(out, question));
+    }
+
+    /// Reads it.
+    ///
+    /// # Errors
+    /// If [`Wants::put`] does not write such bytes.
+    pub fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let mut wants = Self::default();
+        for _ in 0..reader.varint("wanted keys")? {
+            let (name, flag) = (reader.block("wanted key")?, reader.u8("with value")?);
+            if flag > 1
+                || wants
+                    .keys
+                    .last_key_value()
+                    .is_some_and(|(last, _)| **last >= *name)
+            {
+                return Err(reader.malformed("wanted key"));
+            }
+            wants.add(name, flag == 1);
+        }
+        for _ in 0..reader.varint("questions")? {
+            let question = reader.block("question")?.to_vec();
+            if wants.questions.last() >= Some(&question) {
+                return Err(reader.malformed("question"));
+            }
+            wants.questions.insert(question);
+        }
+        Ok(wants)
+    }
+}

@@ -1,0 +1,285 @@
+//! A step that may need keys which this shard cannot use: locked ones, or those of other shards.
+//!
+//! A script finds that out only while it runs. Such a key is noted, and the step goes on as if a key of another
+//! shard were absent, so one run finds many. In the end it is taken back ([`undo`]) and says what it wants.
+//!
+//! A step reads a borrowed key in its loan. Before the first write the key *visits* the directory, so that
+//! commands need no second way to write. At the end of the step it goes back into its loan, and its slot is
+//! again what it was: a move may be filling that slot.
+
+mod undo;
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+
+use kvorum_base::UnixMillis;
+use kvorum_base::name::database_of;
+use kvorum_base::slot::{SLOT_COUNT, slot_of};
+
+use crate::entry::Entry;
+use crate::keyspace::Keyspace;
+use crate::loans::{LoanId, Name, Parcel, Phase, Wants};
+use crate::position::Located;
+use undo::Undo;
+
+/// Which keys a request may use.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Reach {
+    /// Those of the shard that runs it: the request of a cluster client.
+    Shard,
+    /// Any.
+    Cluster,
+}
+
+/// The time that scripts see and the chance that commands draw, for all further runs of one request. A script
+/// that makes names of them would want other keys each time.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Fixed {
+    /// The time.
+    pub clock: UnixMillis,
+    /// What chance is drawn from.
+    pub seed: u64,
+}
+
+/// Why a step has changed nothing.
+#[derive(Debug)]
+pub enum TakenBack {
+    /// It needs these.
+    Wants(Wants),
+    /// A lender has no memory for the result.
+    NoRoom,
+}
+
+/// The running step: no part of the state. In cells, since reads have only a shared reference.
+#[derive(Default, Debug)]
+pub(crate) struct Step {
+    pub(crate) reach: Cell<Option<Reach>>,
+    wants: RefCell<Wants>,
+    pub(crate) fixed: Cell<Option<Fixed>>,
+    undo: Undo,
+    /// Keys of other shards in the directory, and the version of the slot when each came.
+    visitors: BTreeMap<Name, u64>,
+    /// The databases that it has emptied in all shards, as bits.
+    flushed: u16,
+}
+
+impl Keyspace {
+    /// Runs commands as one step. Only in apply.
+    ///
+    /// # Errors
+    /// If the step was taken back; then its reply is void.
+    pub fn step(
+        &mut self,
+        reach: Reach,
+        fixed: Option<Fixed>,
+        run: impl FnOnce(&mut Self),
+    ) -> Result<(), TakenBack> {
+        self.step.reach.set(Some(reach));
+        self.step.fixed.set(fixed);
+        if !self.loans.is_empty() || !self.served.covers(0, SLOT_COUNT - 1) {
+            self.begin_undo();
+        }
+        run(self);
+        self.step.reach.set(None);
+        self.step.fixed.set(None);
+        let (wants, visitors) = (
+            self.step.wants.take(),
+            std::mem::take(&mut self.step.visitors),
+        );
+        let flushed = std::mem::take(&mut self.step.flushed);
+        let result = match wants.is_empty() {
+            true => self.keep_changes(visitors, flushed),
+            false => Err(TakenBack::Wants(wants)),
+        };
+        self.end_undo(result.is_err());
+        result
+    }
+
+    /// Runs a read as one step.
+    ///
+    /// # Errors
+    /// What it needs; then its reply is void.
+    pub fn look(&self, reach: Reach, read: impl FnOnce()) -> Result<(), Wants> {
+        let calls = self.scripts.noted_len();
+        self.step.reach.set(Some(reach));
+        read();
+        self.step.reach.set(None);
+        let wants = self.step.wants.take();
+        if wants.is_empty() {
+            return Ok(());
+        }
+        self.scripts.forget_from(calls);
+        Err(wants)
+    }
+
+    /// Puts what became of the visitors into their loans, if the lenders have room for it.
+    fn keep_changes(
+        &mut self,
+        visitors: BTreeMap<Name, u64>,
+        flushed: u16,
+    ) -> Result<(), TakenBack> {
+        let (mut changes, mut rooms) = (Vec::new(), BTreeMap::<LoanId, i128>::new());
+        let bytes =
+            |entry: Option<&Entry>| i128::from(entry.map_or(0, |entry| entry.weight().bytes));
+        for (name, came_at) in visitors {
+            let (at, id) = (self.locate(&name), self.loans.open[&name]);
+            let (entry, parcel) = (self.entry(at), &self.loans.borrowed[&id].parcel);
+            let version = entry.map_or(self.slots.get(at.slot()).last_removal, Entry::version);
+            if version > came_at {
+                let room = rooms.entry(id).or_insert(parcel.room.into());
+                *room += bytes(parcel.keys[&name].entry.as_ref()) - bytes(entry);
+                changes.push((id, entry.cloned(), version, name));
+            }
+        }
+        if rooms.values().any(|room| *room < 0) {
+            return Err(TakenBack::NoRoom);
+        }
+        let mut garbage = Vec::new();
+        for (id, entry, version, name) in changes {
+            let parcel = &mut self
+                .loans
+                .borrowed
+                .get_mut(&id)
+                .expect("an open loan")
+                .parcel;
+            parcel.room = u64::try_from(rooms[&id]).unwrap_or(u64::MAX);
+            let key = parcel.keys.get_mut(&name).expect("a key of its loan");
+            match std::mem::replace(&mut key.entry, entry) {
+                Some(before) if key.is_changed => before.into_garbage(&mut garbage),
+                Some(before) => key.as_lent = Some(before),
+                None => {}
+            }
+            (key.version, key.is_changed, key.is_hollow) = (version, true, false);
+        }
+        self.discard(garbage);
+        if flushed != 0 {
+            let open = self
+                .loans
+                .borrowed
+                .values_mut()
+                .filter(|loan| loan.phase == Phase::Open);
+            open.for_each(|loan| loan.parcel.flushed |= flushed);
+        }
+        Ok(())
+    }
+
+    /// Which keys the running command may use; `None` outside of a step.
+    #[inline]
+    pub fn reach(&self) -> Option<Reach> {
+        self.step.reach.get()
+    }
+
+    /// The time and the chance of the running step, if they are fixed.
+    pub fn fixed(&self) -> Option<Fixed> {
+        self.step.fixed.get()
+    }
+
+    /// The running step is about to use a key.
+    pub fn need(&self, name: &[u8], needs_value: bool) {
+        if self.reach().is_none() {
+            return;
+        }
+        let is_usable = match self.served.contains(slot_of(name)) {
+            true => self.loans.lock_on(name).is_none(),
+            false => self
+                .loans
+                .key(name)
+                .is_some_and(|key| !(key.is_hollow && needs_value)),
+        };
+        if !is_usable {
+            self.step.wants.borrow_mut().add(name, needs_value);
+        }
+    }
+
+    /// The running step is about to use all keys of this shard.
+    pub fn need_all_here(&self) {
+        if self.reach().is_some() && !self.loans.locks().is_empty() {
+            self.step.wants.borrow_mut().all_here = true;
+        }
+    }
+
+    /// Whether "all keys" are more than this shard has, for the running command.
+    pub fn reaches_others(&self) -> bool {
+        self.reach() == Some(Reach::Cluster) && !self.served.covers(0, SLOT_COUNT - 1)
+    }
+
+    /// What the other shards say about those keys of a database that they have not lent by name. Slots are
+    /// counted and not shards, or a slot that moves would be missed.
+    pub fn ask_others(&self, database: u8, question: &[u8]) -> Vec<&[u8]> {
+        let open = self
+            .loans
+            .borrowed
+            .values()
+            .filter(|loan| loan.phase == Phase::Open);
+        let parcels = open
+            .map(|loan| &loan.parcel)
+            .filter(|parcel| parcel.answers.contains_key(question));
+        let slots = parcels
+            .clone()
+            .flat_map(|parcel| &parcel.slots)
+            .map(|slots| slots.len());
+        if self.served.len() + slots.sum::<u32>() != u32::from(SLOT_COUNT) {
+            self.step
+                .wants
+                .borrow_mut()
+                .questions
+                .insert(question.to_vec());
+        }
+        let is_kept = |parcel: &&Parcel| (parcel.flushed | self.step.flushed) >> database & 1 == 0;
+        parcels
+            .filter(is_kept)
+            .map(|parcel| &parcel.answers[question][..])
+            .collect()
+    }
+
+    /// The borrowed keys of a database that exist for the running step.
+    pub fn borrowed_keys(&self, database: u8) -> impl Iterator<Item = Located<'_>> {
+        self.meter.on_places(self.loans.open.len() as u64);
+        let names = self
+            .loans
+            .open
+            .keys()
+            .filter(move |name| database_of(name) == database);
+        names
+            .map(|name| self.locate(name))
+            .filter(|at| self.found(*at).is_some())
+    }
+
+    /// Empties a database in all other shards, or every database. [`Keyspace::ask_others`] comes first.
+    pub fn flush_others(&mut self, database: Option<u8>) {
+        self.step.flushed |= database.map_or(u16::MAX, |database| 1 << database);
+        let is_meant = |name: &&Name| database.is_none_or(|database| database_of(name) == database);
+        for name in self
+            .loans
+            .open
+            .keys()
+            .filter(is_meant)
+            .cloned()
+            .collect::<Vec<_>>()
+        {
+            self.remove(self.locate(&name));
+        }
+    }
+
+    /// Whether the running step finds a key in a loan, or nowhere.
+    #[inline]
+    pub(crate) fn is_away(&self, at: Located<'_>) -> bool {
+        self.reach().is_some()
+            && !self.served.contains(at.slot())
+            && !self.step.visitors.contains_key(at.key)
+    }
+
+    /// Puts a key of another shard into the directory, in place of what a move may have staged there.
+    fn visit(&mut self, at: Located<'_>, name: Name) {
+        self.need(at.key, false);
+        self.take_out(at);
+        let lent = self.loans.key(at.key);
+        let (entry, version) = lent.map_or((None, 0), |key| (key.entry.clone(), key.version));
+        let state = self.slots.get_mut(at.slot());
+        state.version = state.version.max(version);
+        self.step.visitors.insert(name, state.version);
+        if let Some(entry) = entry {
+            self.put_new(at, entry);
+        }
+    }
+}

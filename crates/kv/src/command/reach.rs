@@ -1,0 +1,208 @@
+//! Which keys a command uses: those that it names, and whether there may be others.
+
+use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::loans::Wants;
+use kvorum_resp::Args;
+
+use crate::command::spec::{Group, Keys, ONE_KEY, Spec, Spread};
+use crate::command::{
+    Command, Operation, Transaction, keys_of_applied, session, strings, sweep, table, transaction,
+};
+
+/// Whether a command is about all keys of a shard, or of some slots.
+#[must_use]
+pub fn is_about_all(spec: &Spec) -> bool {
+    spec.keys == Keys::None
+        && spec.is_of_shards()
+        && (spec.spread() != Spread::One || sweep::is_sweep(spec))
+}
+
+/// Whether a command may use keys that it does not name.
+#[must_use]
+#[inline]
+pub fn finds_keys(spec: &Spec) -> bool {
+    spec.group == Group::Scripting || spec.group == Group::Generic && spec.name.starts_with("sort")
+}
+
+fn finds_keys_in_transaction(spec: &Spec) -> bool {
+    finds_keys(spec) || is_about_all(spec)
+}
+
+/// Whether a logged command looks at the values of its keys.
+fn reads_values(spec: &Spec, args: Args<'_>) -> bool {
+    match spec.name {
+        "del" | "exists" | "touch" | "mset" | "msetnx" | "kvorum.versions" => false,
+        "set" => strings::tells_old(args),
+        _ => true,
+    }
+}
+
+/// Tells the running step which keys a command is about to use. One that consists of others leaves it to them.
+#[inline]
+pub(crate) fn announce(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) {
+    if keyspace.reach().is_none() {
+        return;
+    }
+    match spec.keys {
+        Keys::None if is_about_all(spec) => keyspace.need_all_here(),
+        Keys::Wrapped { .. } | Keys::Transaction => {}
+        _ if spec.group == Group::Scripting => {}
+        _ => {
+            let needs_value = reads_values(spec, args);
+            keys_of_applied(spec, args).for_each(|name| keyspace.need(name, needs_value));
+        }
+    }
+}
+
+/// Calls `each` for the plain commands in a logged one, and says whether they are in a transaction.
+fn each_plain(spec: &Spec, args: Args<'_>, each: &mut dyn FnMut(&Spec, Args<'_>, bool)) {
+    match spec.keys {
+        Keys::Wrapped { .. } => each_plain(session::wrapped(args).1, args.skip(1), each),
+        Keys::Transaction => transaction::each_logged(args, |spec, args| each(spec, args, true)),
+        _ => each(spec, args, false),
+    }
+}
+
+impl Command<'_> {
+    /// What it needs, as far as its words tell.
+    #[must_use]
+    pub fn wants(&self) -> Wants {
+        let mut wants = Wants {
+            all_here: is_about_all(self.spec),
+            ..Wants::default()
+        };
+        self.keys().for_each(|name| wants.add(name, false));
+        each_plain(self.spec, self.decoded.args(), &mut |spec, args, _| {
+            for name in keys_of_applied(spec, args).filter(|_| reads_values(spec, args)) {
+                wants
+                    .keys
+                    .get_mut(name)
+                    .into_iter()
+                    .for_each(|needs_value| *needs_value = true);
+            }
+        });
+        wants
+    }
+
+    /// Whether it may use keys that it does not name.
+    #[must_use]
+    pub fn finds_keys(&self) -> bool {
+        let mut finds = false;
+        each_plain(self.spec, self.decoded.args(), &mut |spec, _, is_queued| {
+            finds |= if is_queued {
+                finds_keys_in_transaction(spec)
+            } else {
+                finds_keys(spec)
+            };
+        });
+        finds
+    }
+}
+
+impl Operation<'_> {
+    /// Whether it may use keys that it does not name.
+    #[must_use]
+    #[inline]
+    pub fn finds_keys(&self) -> bool {
+        match &self.transaction {
+            None => finds_keys(self.spec),
+            Some(transaction) => transaction
+                .commands()
+                .filter_map(table::of_request)
+                .any(finds_keys_in_transaction),
+        }
+    }
+}
+
+/// Whether the words of a request show that it uses only the keys that it names. Then it may pass its client's
+/// requests about other keys.
+#[must_use]
+#[inline]
+pub fn names_all_keys(spec: &'static Spec, args: Args<'_>) -> bool {
+    match spec.keys {
+        Keys::Wrapped { .. } | Keys::Transaction => parts_name_all_keys(spec, args),
+        _ if spec.group == Group::Scripting => calls_only_named_keys(args.get(1)),
+        _ => !finds_keys(spec),
+    }
+}
+
+fn parts_name_all_keys(spec: &'static Spec, args: Args<'_>) -> bool {
+    let names_all = |words: Args<'_>| {
+        let Ok(spec) = Transaction::spec_of(words) else {
+            return true;
+        };
+        spec.may_be_queued()
+            && (!spec.is_of_shards() || spec.keys != Keys::None && names_all_keys(spec, words))
+    };
+    Operation::parse(spec, args)
+        .ok()
+        .is_none_or(|operation| match &operation.transaction {
+            Some(transaction) => transaction.commands().all(names_all),
+            None => names_all(operation.args),
+        })
+}
+
+/// Whether `redis` and `KEYS` stand in a script only as `redis.call('command of one key', KEYS[number]`, and the
+/// script has no other way to reach them.
+fn calls_only_named_keys(text: &[u8]) -> bool {
+    let is_letter = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
+    let words = text.chunk_by(|one, next| is_letter(one) && is_letter(next));
+    let mut words = words.filter(|word| !word[0].is_ascii_whitespace());
+    while let Some(word) = words.next() {
+        match word {
+            b"KEYS" | b"_G" | b"load" | b"loadstring" | b"getfenv" | b"setfenv" => return false,
+            b"redis" => {
+                let call: [&[u8]; 12] = std::array::from_fn(|_| words.next().unwrap_or_default());
+                let [
+                    b".",
+                    b"call" | b"pcall",
+                    b"(",
+                    b"'" | b"\"",
+                    name,
+                    b"'" | b"\"",
+                    rest @ ..,
+                ] = call
+                else {
+                    return false;
+                };
+                let is_named = matches!(rest, [b",", b"KEYS", b"[", _, b"]", b"," | b")"]);
+                let spec = table::lookup(name).filter(|_| is_named);
+                let is_alone =
+                    |spec: &Spec| rest[5] == b")" && matches!(spec.keys, Keys::Range { .. });
+                if !spec.is_some_and(|spec| {
+                    (spec.keys == ONE_KEY || is_alone(spec)) && !finds_keys(spec)
+                }) {
+                    return false;
+                }
+            }
+            _ => {}
+        }
+    }
+    true
+}
+
+#[cfg(test)]
+mod tests {
+    use super::calls_only_named_keys;
+
+    #[test]
+    fn a_script_is_trusted_only_if_its_text_shows_all_keys() {
+        for (text, is_trusted) in [
+            ("return 1", true),
+            ("return redis.call('incr', KEYS[1])", true),
+            (
+                "if redis.call(\"GET\",KEYS[1]) == ARGV[1] then redis.pcall('del', KEYS[1]) end",
+                true,
+            ),
+            ("return redis.call('del', KEYS[1], 'other')", false),
+            ("return redis.call('get', KEYS[1] .. 'x')", false),
+            ("KEYS[1] = 'x' return redis.call('get', KEYS[1])", false),
+            ("local call = redis.call", false),
+            ("return redis.call('keys', KEYS[1])", false),
+            ("return redis.call('sort_ro', KEYS[1], 'by', 'w*')", false),
+            ("return _G['re' .. 'dis'].call('get', 'x')", false),
+        ] {
+            assert_eq!(calls_only_named_keys(text.as_bytes()), is_trusted, "{text}");
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! Admission of requests that may need the keys of other shards, or meet a lock.
+//!
+//! A step that meets a lock is taken back and runs later, and the log does not know which commands are of one
+//! connection. So a cluster client's request that may meet one goes alone. Otherwise:
+//!
+//! 1. The client pipelines `INCR k` and `SET k 5` while `k` is lent. The first is taken back.
+//! 2. The return of `k` stands between the two in the log. The second runs, then the first, and `k` is 6.
+
+use kvorum_base::SlotSet;
+use kvorum_base::slot::slot_of;
+use kvorum_front::{Admission, Origin, Request};
+use kvorum_kv::{CrossSlot, Operation, Rule, is_about_all};
+
+use crate::group::Group;
+use crate::store::Store;
+
+/// How a request gets to its keys.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Way {
+    /// It uses those of this shard.
+    Plain,
+    /// It goes into the log, and may find there that it needs others.
+    Finding,
+    /// It waits for its keys first.
+    Gathering,
+}
+
+impl Store {
+    /// The way of a request at its group; `Err` if it may not use its keys.
+    #[inline]
+    pub(super) fn way_of(
+        &self,
+        group: &Group,
+        request: &Request<'_>,
+        has_many_slots: bool,
+    ) -> Result<Way, Admission> {
+        let operation = request.operation;
+        if request.is_routed && group.lends() {
+            let is_here = |name| group.served().contains(slot_of(name));
+            let is_guarded =
+                || operation.is_write() && group.transactions.requests.guards(operation);
+            return Ok(match () {
+                () if has_many_slots && !operation.names().all(is_here) || is_guarded() => {
+                    Way::Gathering
+                }
+                () if operation.is_write() && operation.finds_keys() => Way::Finding,
+                () => Way::Plain,
+            });
+        }
+        if request.is_routed
+            && (has_many_slots || operation.finds_keys())
+            && self.is_about_to_lend(group)
+        {
+            return Err(Admission::Later(
+                "TRYAGAIN the shard is just starting; nothing was done",
+                0,
+            ));
+        }
+        // Success must not depend on where two keys happen to lie.
+        if has_many_slots && **group.served() != SlotSet::all() {
+            return Err(Admission::Refused(CrossSlot::TEXT.into()));
+        }
+        match operation
+            .transaction
+            .as_ref()
+            .map(|transaction| transaction.check_keyed())
+        {
+            Some(Err(refusal)) => Err(Admission::Refused(refusal.into())),
+            _ => Ok(Way::Plain),
+        }
+    }
+
+    /// Whether a group's level is being raised, or may be as soon as the other nodes are heard.
+    fn is_about_to_lend(&self, group: &Group) -> bool {
+        let shared = &self.shared;
+        let has_just_begun = shared.now_tick < 2 * u64::from(shared.config.election_ticks_max);
+        let level = shared.common_level(&group.raft.membership().nodes);
+        let level = level.or(has_just_begun.then_some(shared.config.level_max));
+        level.is_some_and(|level| Rule::Loans.holds_at(level.into()))
+    }
+}
+
+/// Whether a request that goes into the log must be the only one of its connection. `has_reads`: unanswered
+/// reads would go there before it.
+#[inline]
+pub(super) fn must_go_alone(group: &Group, request: &Request<'_>, has_reads: bool) -> bool {
+    if request.to.origin != Origin::Client || request.is_alone || !group.may_have_locks() {
+        return false;
+    }
+    let may_meet_lock = |operation: &Operation<'_>| {
+        // The words of COPY and MOVE do not have the name of a key in another database.
+        let hides_key = |words: kvorum_resp::Args<'_>| {
+            [b"copy", b"move"]
+                .iter()
+                .any(|name| words.get(0).eq_ignore_ascii_case(*name))
+        };
+        let queued = operation
+            .transaction
+            .iter()
+            .flat_map(|transaction| transaction.commands());
+        operation.finds_keys()
+            || is_about_all(operation.spec)
+            || operation.names().any(|name| group.may_be_locked(name))
+            || queued.chain([operation.args]).any(hides_key)
+    };
+    may_meet_lock(request.operation)
+        || has_reads
+            && group.reads.any_of(request.to.conn, |spec, args| {
+                may_meet_lock(&Operation::plain(spec, args))
+            })
+}

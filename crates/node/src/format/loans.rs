@@ -1,0 +1,314 @@
+//! Loans between shards: their steps in a log, and what two primaries say to each other. From level 2 on.
+//!
+//! A step stands among the commands of an entry. It begins with the bytes 255, 255, which are no command's
+//! operation. Numbers are varints. A loan is home, term, number; a lock is the term and index of its entry; a
+//! piece is stream, offset, last (1 byte) and a block. Wanted keys and parcels are the `keyspace` crate's.
+//!
+//! | kind | step | fields |
+//! |---|---|---|
+//! | 1 | run | fixed 1, if so clock and seed; a command to the end |
+//! | 2 | lend | loan, wanted keys |
+//! | 3 | borrow | loan, lender, lock, piece |
+//! | 4 | close | loan |
+//! | 5 | return | loan, lock, piece |
+//! | 6 | forget | loans to the end |
+//!
+//! A message is the sending group, the receiving group, the sender's stamp, the loan, a kind and its fields.
+//!
+//! | kind | message | fields |
+//! |---|---|---|
+//! | 1 | ask | age (stamp, group), wanted keys |
+//! | 2, 3 | not here, too large | - |
+//! | 4 | offer | lock, piece |
+//! | 5 | recall | age |
+//! | 6 | return | lock, piece |
+//! | 7 | returned | lock |
+//! | 8 | more | stream, offset |
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kvorum_base::cursor::{put_block, put_varint};
+use kvorum_base::{GroupId, Index, Malformed, Reader, Term, UnixMillis};
+use kvorum_kv::Fixed;
+use kvorum_kv::loans::{LoanId, LockedAt, ParcelPiece, Wants};
+
+use super::{put_numbers, read_count, read_flag};
+
+const MARK: [u8; 2] = [255, 255];
+
+/// A step in the log of a lender or a home.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum LoanStep<'a> {
+    /// A command that may use any key of the cluster.
+    Run(Option<Fixed>, &'a [u8]),
+    /// The lender locks keys.
+    Lend(LoanId, Cow<'a, Wants>),
+    /// The home takes in a piece of this lender's keys.
+    Borrow(LoanId, (GroupId, LockedAt), ParcelPiece),
+    /// The home uses them no more.
+    Close(LoanId),
+    /// The lender takes in a piece of what has changed.
+    Return(LoanId, LockedAt, ParcelPiece),
+    /// The home has heard that these are returned.
+    Forget(Vec<LoanId>),
+}
+
+/// When a request began to wait, by a counter that all messages move on, and where. The smaller is the older.
+pub type Age = (u64, GroupId);
+
+/// From the primary of one group to that of another.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct LoanMessage {
+    /// The sender.
+    pub from: GroupId,
+    /// The receiver.
+    pub to: GroupId,
+    /// The sender's counter of ages.
+    pub stamp: u64,
+    /// The loan.
+    pub id: LoanId,
+    /// What is said of it.
+    pub note: LoanNote,
+}
+
+/// What is said of a loan.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum LoanNote {
+    /// The home wants keys, for a request of this age.
+    Ask(Age, Arc<Wants>),
+    /// The lender does not serve all of them.
+    NotHere,
+    /// Their values are more than may travel.
+    TooLarge,
+    /// The lender has locked them. Repeated, it asks what became of them.
+    Offer(LockedAt, ParcelPiece),
+    /// A request of this age waits for them at the lender.
+    Recall(Age),
+    /// The home gives them back.
+    Return(LockedAt, ParcelPiece),
+    /// The lender has applied that.
+    Returned(LockedAt),
+    /// The receiver of a parcel has applied so many bytes of this stream.
+    More(Term, u64),
+}
+
+fn put_id(out: &mut Vec<u8>, id: LoanId) {
+    put_numbers(out, &[id.home.0, id.term.0, id.number]);
+}
+
+fn read_id(reader: &mut Reader<'_>) -> Result<LoanId, Malformed> {
+    let (home, term) = (
+        GroupId(reader.varint("home")?),
+        Term(read_count(reader, "term")?),
+    );
+    Ok(LoanId {
+        home,
+        term,
+        number: reader.varint("loan")?,
+    })
+}
+
+fn put_piece(out: &mut Vec<u8>, (term, index): LockedAt, piece: &ParcelPiece) {
+    put_numbers(
+        out,
+        &[
+            term.0,
+            index.0,
+            piece.stream.0,
+            piece.offset,
+            piece.is_last.into(),
+        ],
+    );
+    put_block(out, &piece.bytes);
+}
+
+fn read_lock(reader: &mut Reader<'_>) -> Result<LockedAt, Malformed> {
+    Ok((
+        Term(read_count(reader, "term")?),
+        Index(read_count(reader, "index")?),
+    ))
+}
+
+fn read_piece(reader: &mut Reader<'_>) -> Result<ParcelPiece, Malformed> {
+    Ok(ParcelPiece {
+        stream: Term(read_count(reader, "stream")?),
+        offset: read_count(reader, "offset")?,
+        is_last: read_flag(reader, "last piece")?,
+        bytes: Bytes::copy_from_slice(reader.block("piece")?),
+    })
+}
+
+fn read_age(reader: &mut Reader<'_>) -> Result<Age, Malformed> {
+    Ok((read_count(reader, "age")?, GroupId(reader.varint("group")?)))
+}
+
+/// Appends a step.
+pub fn put_step(out: &mut Vec<u8>, step: &LoanStep<'_>) {
+    out.extend_from_slice(&MARK);
+    match step {
+        LoanStep::Run(fixed, command) => {
+            out.extend_from_slice(&[1, fixed.is_some().into()]);
+            fixed
+                .iter()
+                .for_each(|fixed| put_numbers(out, &[fixed.clock.0, fixed.seed]));
+            out.extend_from_slice(command);
+        }
+        LoanStep::Lend(id, wants) => {
+            out.push(2);
+            put_id(out, *id);
+            wants.put(out);
+        }
+        LoanStep::Borrow(id, (lender, since), piece) => {
+            out.push(3);
+            put_id(out, *id);
+            put_varint(out, lender.0);
+            put_piece(out, *since, piece);
+        }
+        LoanStep::Close(id) => {
+            out.push(4);
+            put_id(out, *id);
+        }
+        LoanStep::Return(id, since, piece) => {
+            out.push(5);
+            put_id(out, *id);
+            put_piece(out, *since, piece);
+        }
+        LoanStep::Forget(ids) => {
+            out.push(6);
+            ids.iter().for_each(|id| put_id(out, *id));
+        }
+    }
+}
+
+/// Whether a command of an entry is a step, and no plain command.
+#[must_use]
+#[inline]
+pub fn is_step(logged: &[u8]) -> bool {
+    logged.starts_with(&MARK)
+}
+
+/// The client's command in a command of an entry, if there is one.
+#[must_use]
+#[inline]
+pub fn command_in(logged: &[u8]) -> Option<&[u8]> {
+    match logged {
+        [255, 255, 1, ..] if let Ok(LoanStep::Run(_, command)) = read_step(logged) => Some(command),
+        _ => (!is_step(logged)).then_some(logged),
+    }
+}
+
+/// Reads a step.
+///
+/// # Errors
+/// If the bytes are not exactly one.
+pub fn read_step(bytes: &[u8]) -> Result<LoanStep<'_>, Malformed> {
+    let reader = &mut Reader::new(bytes);
+    let step = match (is_step(reader.take(2, "mark")?), reader.u8("kind of step")?) {
+        (true, 1) => {
+            let fixed = match read_flag(reader, "fixed")? {
+                true => Some(Fixed {
+                    clock: UnixMillis(read_count(reader, "clock")?),
+                    seed: reader.varint("seed")?,
+                }),
+                false => None,
+            };
+            return Ok(LoanStep::Run(fixed, reader.rest()));
+        }
+        (true, 2) => LoanStep::Lend(read_id(reader)?, Cow::Owned(Wants::read(reader)?)),
+        (true, 3) => {
+            let (id, lender) = (read_id(reader)?, GroupId(reader.varint("lender")?));
+            LoanStep::Borrow(id, (lender, read_lock(reader)?), read_piece(reader)?)
+        }
+        (true, 4) => LoanStep::Close(read_id(reader)?),
+        (true, 5) => LoanStep::Return(read_id(reader)?, read_lock(reader)?, read_piece(reader)?),
+        (true, 6) => {
+            let ids = std::iter::from_fn(|| (!reader.is_empty()).then(|| read_id(reader)));
+            LoanStep::Forget(ids.collect::<Result<_, _>>()?)
+        }
+        _ => return Err(reader.malformed("kind of step")),
+    };
+    reader.end("step").map(|()| step)
+}
+
+/// How many bytes a message has at most.
+pub(super) fn message_bytes(message: &LoanMessage) -> usize {
+    const NUMBERS_BYTES: usize = 128;
+    NUMBERS_BYTES
+        + match &message.note {
+            LoanNote::Ask(_, wants) => wants.bytes(),
+            LoanNote::Offer(_, piece) | LoanNote::Return(_, piece) => piece.bytes.len(),
+            _ => 0,
+        }
+}
+
+pub(super) fn put_message(out: &mut Vec<u8>, message: &LoanMessage) {
+    put_numbers(out, &[message.from.0, message.to.0, message.stamp]);
+    put_id(out, message.id);
+    match &message.note {
+        LoanNote::Ask((stamp, group), wants) => {
+            put_numbers(out, &[1, *stamp, group.0]);
+            wants.put(out);
+        }
+        LoanNote::NotHere => out.push(2),
+        LoanNote::TooLarge => out.push(3),
+        LoanNote::Offer(since, piece) => {
+            out.push(4);
+            put_piece(out, *since, piece);
+        }
+        LoanNote::Recall((stamp, group)) => put_numbers(out, &[5, *stamp, group.0]),
+        LoanNote::Return(since, piece) => {
+            out.push(6);
+            put_piece(out, *since, piece);
+        }
+        LoanNote::Returned((term, index)) => put_numbers(out, &[7, term.0, index.0]),
+        LoanNote::More(stream, offset) => put_numbers(out, &[8, stream.0, *offset]),
+    }
+}
+
+pub(super) fn read_message(reader: &mut Reader<'_>) -> Result<LoanMessage, Malformed> {
+    let (from, to) = (
+        GroupId(reader.varint("group")?),
+        GroupId(reader.varint("group")?),
+    );
+    let (stamp, id) = (read_count(reader, "stamp")?, read_id(reader)?);
+    let note = match reader.u8("kind of note")? {
+        1 => LoanNote::Ask(read_age(reader)?, Arc::new(Wants::read(reader)?)),
+        2 => LoanNote::NotHere,
+        3 => LoanNote::TooLarge,
+        4 => LoanNote::Offer(read_lock(reader)?, read_piece(reader)?),
+        5 => LoanNote::Recall(read_age(reader)?),
+        6 => LoanNote::Return(read_lock(reader)?, read_piece(reader)?),
+        7 => LoanNote::Returned(read_lock(reader)?),
+        8 => LoanNote::More(
+            Term(read_count(reader, "stream")?),
+            read_count(reader, "offset")?,
+        ),
+        _ => return Err(reader.malformed("kind of note")),
+    };
+    Ok(LoanMessage {
+        from,
+        to,
+        stamp,
+        id,
+        note,
+    })
+}
+
+/// Any bytes are a step or a message, or are refused; what was read is the same bytes again.
+///
+/// # Panics
+/// If not.
+pub fn fuzz(bytes: &[u8]) {
+    let (marked, mut again) = ([&MARK, bytes].concat(), Vec::new());
+    if let Ok(step) = read_step(&marked) {
+        put_step(&mut again, &step);
+        assert_eq!(again, marked);
+    }
+    if let Ok(message) = read_message(&mut Reader::new(bytes)) {
+        again.clear();
+        put_message(&mut again, &message);
+        assert!(bytes.starts_with(&again) && again.len() <= message_bytes(&message));
+    }
+}

@@ -1,0 +1,200 @@
+//! The commands of one entry, one after the other: is the slot still served, may it meet a lock, who gets the reply.
+
+use kvorum_base::slot::slot_of;
+use kvorum_base::{Bug, Slot};
+use kvorum_front::{Origin, ReplyTo};
+use kvorum_kv::loans::LockedAt;
+use kvorum_kv::{Command, Keyspace, Reach, WARM_KEYS_MAX};
+use kvorum_resp::Replies;
+
+use super::apply::State;
+use crate::backend::admission::MOVING;
+use crate::backend::{Clients, cluster_commands};
+use crate::config::Config;
+use crate::format::loans::{LoanStep, command_in, is_step, read_step};
+use crate::moves::state::{Moves, Whereabouts};
+use crate::peers::Peers;
+use crate::shared::Shared;
+use crate::topology::Topology;
+use crate::transactions::apply::{apply_step, may_meet_lock, run_as_step};
+use crate::transactions::requests::Unfinished;
+
+/// Runs commands until all are run or there is no time left in this turn; the first one is run in any case.
+/// Says how many were run, and whether those are all.
+pub(crate) fn run_commands<'a>(
+    state: &mut State,
+    (entry, commands): (LockedAt, impl Iterator<Item = &'a [u8]>),
+    (waiting, unfinished): (&[ReplyTo], &mut Vec<Unfinished>),
+    shared: &mut Shared,
+    clients: &mut Clients,
+) -> (usize, bool) {
+    // Empty when the deadline has answered the clients already.
+    let mut waiting = waiting.iter();
+    let State {
+        keyspace, moves, ..
+    } = state;
+    let spent_before = clients.spent(keyspace);
+    let spent_max = spent_before.saturating_add(shared.budget.apply_units);
+    let mut commands = commands.map(|logged| (logged, command_in(logged).map(Command::decode)));
+    let mut group = Vec::with_capacity(WARM_KEYS_MAX);
+    let mut count = 0;
+    let is_done = 'all: loop {
+        group.clear();
+        group.extend(commands.by_ref().take(WARM_KEYS_MAX));
+        if group.is_empty() {
+            break true;
+        }
+        keyspace.warm(
+            group
+                .iter()
+                .flat_map(|(_, command)| command)
+                .flat_map(Command::keys),
+        );
+        for (logged, command) in &group {
+            if count > 0 && clients.spent(keyspace) >= spent_max {
+                break 'all false;
+            }
+            count += 1;
+            let to = waiting.next();
+            let Some(command) = command else {
+                apply_step(keyspace, step_of(logged), entry);
+                continue;
+            };
+            if command.spec().is_write() {
+                clients.front.stir(|| command.keys());
+            }
+            run_command(
+                (logged, command),
+                (keyspace, moves),
+                (to, unfinished),
+                shared,
+                clients,
+            );
+        }
+    };
+    let spent = clients.spent(keyspace) - spent_before;
+    shared.budget.apply_units = shared.budget.apply_units.saturating_sub(spent);
+    (count, is_done)
+}
+
+/// Entries have a checksum, and the level keeps steps away from programs that do not know them.
+fn step_of(logged: &[u8]) -> LoanStep<'_> {
+    read_step(logged).unwrap_or_else(|error| panic!("a logged step: {error}"))
+}
+
+/// Runs one command, and answers who waits for it.
+fn run_command(
+    (logged, command): (&[u8], &Command<'_>),
+    (keyspace, moves): (&mut Keyspace, &Moves),
+    (to, unfinished): (Option<&ReplyTo>, &mut Vec<Unfinished>),
+    shared: &mut Shared,
+    clients: &mut Clients,
+) {
+    shared.counters.commands_applied += 1;
+    let (reach, fixed, bytes) = match is_step(logged) {
+        true if let LoanStep::Run(fixed, bytes) = step_of(logged) => (Reach::Cluster, fixed, bytes),
+        _ => (Reach::Shard, None, logged),
+    };
+    if let Some(refusal) = refusal_of(moves, keyspace, command, reach)
+        && !shared.config.planted.has(Bug::WriteAfterSealed)
+    {
+        shared.counters.refused_at_apply += 1;
+        if let Some(to) = to {
+            let text = refusal_text(
+                &refusal,
+                *to,
+                &shared.config,
+                &shared.peers,
+                &shared.topology,
+            );
+            clients.front.refuse(*to, text.as_bytes());
+        }
+        return;
+    }
+    match to {
+        _ if reach == Reach::Cluster || may_meet_lock(keyspace, command) => {
+            if let (Err(wants), Some(&to)) = (
+                run_as_step(keyspace, command, (reach, fixed), to.copied(), clients),
+                to,
+            ) {
+                let command = bytes.to_vec();
+                unfinished.push(Unfinished {
+                    to,
+                    command,
+                    reach,
+                    wants,
+                });
+            }
+        }
+        Some(to) => match command.begin(&*keyspace) {
+            Some(read) => clients.long_reads.begin(*to, read, &mut clients.front),
+            None => clients.front.answer(*to, |replies| {
+                command.apply(keyspace, replies);
+            }),
+        },
+        // What nobody waits for need not be read.
+        None if command.spec().is_read() => {}
+        None => command.apply(keyspace, &mut Replies::nobody()),
+    }
+    clients.show_calls(to.copied(), keyspace);
+}
+
+/// Why a command must not be applied: whose its slot is, as of this entry.
+struct NotServed {
+    slot: Slot,
+    whose: Option<Whereabouts>,
+}
+
+/// Ownership is decided here and nowhere else: the slot may have been sealed between admission and this
+/// entry, and what the source acknowledged after that would be lost.
+fn refusal_of(
+    moves: &Moves,
+    keyspace: &Keyspace,
+    command: &Command<'_>,
+    reach: Reach,
+) -> Option<NotServed> {
+    if !moves.has_sealed {
+        return None;
+    }
+    let gone = match reach {
+        Reach::Shard => command.slot_not_served(keyspace),
+        // The others can be borrowed. The record of a session lies with the first key.
+        Reach::Cluster => command
+            .keys()
+            .next()
+            .map(slot_of)
+            .filter(|slot| !keyspace.served().contains(*slot)),
+    };
+    if let Some(slot) = gone {
+        let whose = moves.whereabouts(slot).map(|(_, whose)| whose);
+        return Some(NotServed { slot, whose });
+    }
+    // A command about all keys would miss those that are sealed.
+    let misses = command.keys().next().is_none() && command.changes_all() && moves.is_sealing();
+    misses.then_some(NotServed {
+        slot: Slot::default(),
+        whose: Some(Whereabouts::Moving),
+    })
+}
+
+/// Clients know redirects and hardly anything else. So while nobody can say whose the slot will be, they
+/// are sent to this very node, which holds them until it is known. A piece waits by itself.
+fn refusal_text(
+    refusal: &NotServed,
+    to: ReplyTo,
+    config: &Config,
+    peers: &Peers,
+    topology: &Topology,
+) -> String {
+    let primary = match refusal.whose {
+        Some(Whereabouts::At(group)) => topology.primary_of(group, peers),
+        Some(Whereabouts::Moving) | None => None,
+    };
+    match primary {
+        None if to.origin != Origin::Client => MOVING.to_owned(),
+        primary => {
+            let node = primary.unwrap_or(config.node);
+            cluster_commands::redirect(config, refusal.slot, Some(node))
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! What every replica does with the steps of loans, and with commands that may meet a lock or need a loan.
+
+use kvorum_base::SlotSet;
+use kvorum_front::ReplyTo;
+use kvorum_kv::loans::{LockedAt, Wants};
+use kvorum_kv::{Command, Fixed, Keyspace, OUT_OF_MEMORY, Reach, TakenBack, is_about_all};
+use kvorum_resp::Replies;
+
+use crate::backend::{Clients, Draft};
+use crate::format::loans::LoanStep;
+
+/// Applies a step of the entry at this term and index.
+pub(crate) fn apply_step(keyspace: &mut Keyspace, step: LoanStep<'_>, entry: LockedAt) {
+    match step {
+        LoanStep::Lend(id, wants) => keyspace.lend(id, entry, wants.into_owned()),
+        // A later primary has told the lender that nothing came of this loan.
+        LoanStep::Borrow(id, ..) if id.term != entry.0 => {}
+        LoanStep::Borrow(id, lock, piece) => keyspace.borrow(id, lock, &piece),
+        LoanStep::Close(id) => keyspace.close_loan(id),
+        LoanStep::Return(id, since, piece) => keyspace.take_back(id, since, &piece),
+        LoanStep::Forget(ids) => ids.into_iter().for_each(|id| keyspace.forget_loan(id)),
+        LoanStep::Run(..) => unreachable!("a command is run"),
+    }
+}
+
+/// Whether slots may be sealed. A move would lose their locks. And a shard keeps its last slots until its
+/// lenders have everything back, so a retired home owes nothing.
+pub(crate) fn may_seal(keyspace: &Keyspace, slots: &SlotSet) -> bool {
+    let loans = keyspace.loans();
+    !loans.locks_any_of(slots) && (loans.borrowed().is_empty() || **keyspace.served() != *slots)
+}
+
+/// Whether a plain command has to run as a step that can be taken back.
+#[inline]
+pub(crate) fn may_meet_lock(keyspace: &Keyspace, command: &Command<'_>) -> bool {
+    let loans = keyspace.loans();
+    !loans.locks().is_empty()
+        && (command.keys().any(|name| loans.lock_on(name).is_some())
+            || is_about_all(command.spec())
+            || command.finds_keys())
+}
+
+/// Runs a command as a step, and answers who waits for it.
+///
+/// # Errors
+/// What it needs first. It has changed nothing, and is not answered.
+pub(crate) fn run_as_step(
+    keyspace: &mut Keyspace,
+    command: &Command<'_>,
+    (reach, fixed): (Reach, Option<Fixed>),
+    to: Option<ReplyTo>,
+    clients: &mut Clients,
+) -> Result<(), Wants> {
+    if is_about_all(command.spec()) {
+        // Locks are all that makes it a step, and a pinned view could not be taken back.
+        return Err(Wants::default());
+    }
+    let (mut draft, mut long) = (Draft::default(), None);
+    let ran = keyspace.step(reach, fixed, |keyspace| match to {
+        Some(_) if let Some(work) = command.begin(keyspace) => long = Some(work),
+        Some(_) => draft.write(|replies| command.apply(keyspace, replies)),
+        None if command.spec().is_read() => {}
+        None => command.apply(keyspace, &mut Replies::nobody()),
+    });
+    match (ran, to, long) {
+        (Err(TakenBack::Wants(wants)), ..) => return Err(wants),
+        (_, None, _) => {}
+        (Err(TakenBack::NoRoom), Some(to), _) => clients.front.refuse(to, OUT_OF_MEMORY.as_bytes()),
+        (Ok(()), Some(to), Some(work)) => clients.long_reads.begin(to, work, &mut clients.front),
+        (Ok(()), Some(to), None) => draft.send(to, &mut clients.front),
+    }
+    Ok(())
+}

@@ -1,0 +1,349 @@
+//! The home's end of a loan.
+//!
+//! All requests of a home share its loans. A loan that one request needed is closed in the entry that runs the
+//! request. One that several needed, or a large one, is kept for a moment, unless its lender recalls it.
+//!
+//! A lender that offers a loan which is neither wanted nor in the state hears that nothing has changed. That
+//! is true for ever: a loan opens only in its own term, this primary forgets none that it has proposed, and it
+//! has applied all of earlier terms. About a later term it says nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use kvorum_base::GroupId;
+use kvorum_front::ReplyTo;
+use kvorum_kv::loans::{LoanId, LockedAt, Name, ParcelPiece, Phase, Wants};
+
+use super::primary::{Primary, Proposed};
+use crate::format::loans::{Age, LoanNote, LoanStep, put_step};
+use crate::limits::{
+    KEPT_LARGE_BYTES, KEPT_LARGE_TICKS, KEPT_SHARED_TICKS, KEPT_TICKS_MAX, LOAN_LOOK_TICKS,
+};
+
+/// How far a loan is, proposed steps included.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Stage {
+    Asked,
+    /// Refused. It stays for a moment, so that the same lender is not asked at once again.
+    NotHere,
+    TooLarge,
+    /// A piece is proposed that is not the last.
+    Arriving,
+    /// That piece is applied.
+    AwaitsMore,
+    /// A command that joins the open batch finds the keys.
+    Held,
+}
+
+/// A loan of this term that is not closed.
+#[derive(Debug)]
+pub(super) struct Loan {
+    pub(super) lender: GroupId,
+    pub(super) stage: Stage,
+    wants: Arc<Wants>,
+    /// For which age it was last asked, and when.
+    asked: Option<(Age, u64)>,
+    /// The oldest request that waits for it at the lender.
+    recalled: Option<Age>,
+    /// The oldest request that needs it here, while the queue is served.
+    needed_by: Option<Age>,
+    /// The request that it was made for, and whether another has used it.
+    made_for: Age,
+    is_shared: bool,
+    is_large: bool,
+    held_tick: u64,
+    used_tick: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Home {
+    last_number: u64,
+    loans: BTreeMap<LoanId, Loan>,
+    /// Their keys; not those of loans on all keys, which belong to one request.
+    by_key: BTreeMap<Name, LoanId>,
+    /// Loans whose closing is proposed.
+    closing: BTreeSet<LoanId>,
+    /// Closed loans that their lenders have taken back, and when it was proposed to forget each.
+    returned: BTreeMap<LoanId, Option<u64>>,
+}
+
+impl Loan {
+    fn is_worth_keeping(&self, now_tick: u64) -> bool {
+        let idle_ticks = now_tick - self.used_tick;
+        self.stage == Stage::Held
+            && now_tick < self.held_tick + KEPT_TICKS_MAX
+            && !self.wants.is_all()
+            && (self.is_shared && idle_ticks < KEPT_SHARED_TICKS
+                || self.is_large && idle_ticks < KEPT_LARGE_TICKS)
+    }
+}
+
+impl Home {
+    #[inline]
+    pub(super) fn is_idle(&self) -> bool {
+        self.loans.is_empty()
+    }
+
+    pub(super) fn loan(&self, id: LoanId) -> Option<&Loan> {
+        self.loans.get(&id)
+    }
+
+    /// The loan that has a key, or will.
+    pub(super) fn loan_with(&self, name: &[u8], needs_value: bool) -> Option<LoanId> {
+        let id = *self.by_key.get(name)?;
+        (!needs_value || self.loans[&id].wants.keys[name]).then_some(id)
+    }
+
+    /// Whether a loan was refused as too large, and was made for this request. Others try without its keys.
+    pub(super) fn is_too_large(&self, id: LoanId, age: Age) -> bool {
+        self.loan(id)
+            .is_some_and(|loan| loan.stage == Stage::TooLarge && loan.made_for == age)
+    }
+
+    /// A request needs a loan beyond this round of the queue.
+    pub(super) fn need(&mut self, id: LoanId, age: Age) {
+        if let Some(loan) = self.loans.get_mut(&id) {
+            loan.needed_by.get_or_insert(age);
+        }
+    }
+
+    pub(super) fn used(&mut self, id: LoanId, age: Age, now_tick: u64) {
+        if let Some(loan) = self.loans.get_mut(&id) {
+            (loan.is_shared, loan.used_tick) = (loan.is_shared || loan.made_for != age, now_tick);
+        }
+    }
+
+    pub(super) fn refused(&mut self, id: LoanId, stage: Stage) {
+        if let Some(loan) = self
+            .loans
+            .get_mut(&id)
+            .filter(|loan| loan.stage == Stage::Asked)
+        {
+            loan.stage = stage;
+        }
+    }
+
+    pub(super) fn recalled(&mut self, id: LoanId, age: Age) {
+        if let Some(loan) = self.loans.get_mut(&id) {
+            loan.recalled = Some(loan.recalled.map_or(age, |older| older.min(age)));
+        }
+    }
+
+    fn remove(&mut self, id: LoanId) {
+        for name in self
+            .loans
+            .remove(&id)
+            .iter()
+            .flat_map(|loan| loan.wants.keys.keys())
+        {
+            if self.by_key.get(name) == Some(&id) {
+                self.by_key.remove(name);
+            }
+        }
+    }
+}
+
+impl Primary<'_> {
+    /// Makes a loan for a request. The lender is asked when the queue has been served.
+    pub(super) fn new_loan(&mut self, lender: GroupId, wants: Wants, age: Age) -> LoanId {
+        let home = &mut self.work.home;
+        home.last_number += 1;
+        let id = LoanId {
+            home: self.group,
+            term: self.work.term,
+            number: home.last_number,
+        };
+        if !wants.is_all() {
+            home.by_key
+                .extend(wants.keys.keys().map(|name| (Arc::clone(name), id)));
+        }
+        let loan = Loan {
+            lender,
+            stage: Stage::Asked,
+            wants: Arc::new(wants),
+            asked: None,
+            recalled: None,
+            needed_by: None,
+            made_for: age,
+            is_shared: false,
+            is_large: false,
+            held_tick: 0,
+            used_tick: 0,
+        };
+        home.loans.insert(id, loan);
+        id
+    }
+
+    /// After a round of the queue: asks for the loans that are needed, and ends the others.
+    pub(super) fn settle_loans(&mut self) {
+        let (mut loans, mut ended) = (std::mem::take(&mut self.work.home.loans), Vec::new());
+        let now_tick = self.shared.now_tick;
+        for (id, loan) in &mut loans {
+            let needed_by = loan.needed_by.take();
+            let goes_on = match (loan.stage, needed_by) {
+                (Stage::Asked, Some(age)) => {
+                    if loan
+                        .asked
+                        .is_none_or(|(told, tick)| age < told || self.is_overdue(tick))
+                    {
+                        loan.asked = Some((age, now_tick));
+                        self.tell(
+                            loan.lender,
+                            *id,
+                            LoanNote::Ask(age, Arc::clone(&loan.wants)),
+                        );
+                    }
+                    !self.is_retired(loan.lender)
+                }
+                (Stage::NotHere, _) => loan
+                    .asked
+                    .is_some_and(|(_, tick)| now_tick < tick + LOAN_LOOK_TICKS),
+                (Stage::TooLarge, _) => false,
+                // At the same age the request itself waits there, for more than this loan has.
+                (_, Some(age)) => loan.recalled.is_none_or(|other| age < other),
+                (_, None) => loan.recalled.is_none() && loan.is_worth_keeping(now_tick),
+            };
+            if !goes_on {
+                self.work.is_stirred |= needed_by.is_some() && loan.stage != Stage::Asked;
+                ended.push((*id, loan.stage));
+            }
+        }
+        self.work.home.loans = loans;
+        for (id, stage) in ended {
+            self.work.home.remove(id);
+            if matches!(stage, Stage::Arriving | Stage::AwaitsMore | Stage::Held) {
+                self.close(id);
+            }
+        }
+    }
+
+    /// A lender sends a piece of its keys, or asks what became of them.
+    pub(super) fn offered(
+        &mut self,
+        id: LoanId,
+        (lender, since): (GroupId, LockedAt),
+        piece: ParcelPiece,
+    ) {
+        if id.term > self.work.term || self.work.home.closing.contains(&id) {
+            return;
+        }
+        let applied = self
+            .keyspace
+            .loans()
+            .borrowed()
+            .get(&id)
+            .filter(|loan| loan.since == since);
+        let received = applied.map(|loan| loan.received()).unwrap_or_default();
+        match self.work.home.loans.get_mut(&id) {
+            None if applied.is_none() => self.tell(
+                lender,
+                id,
+                LoanNote::Return(since, self.no_changes(self.work.term)),
+            ),
+            Some(Loan {
+                stage: Stage::Arriving | Stage::Held,
+                ..
+            })
+            | None => {}
+            Some(_) if !piece.follows(received) => {
+                self.tell(lender, id, LoanNote::More(received.0, received.1))
+            }
+            Some(loan) => {
+                loan.stage = if piece.is_last {
+                    Stage::Held
+                } else {
+                    Stage::Arriving
+                };
+                loan.is_large = piece.offset + piece.bytes.len() as u64 >= KEPT_LARGE_BYTES;
+                loan.held_tick = self.shared.now_tick;
+                self.propose(
+                    Proposed::Borrow,
+                    id,
+                    &LoanStep::Borrow(id, (lender, since), piece),
+                );
+            }
+        }
+    }
+
+    pub(super) fn borrow_ended(&mut self, id: LoanId) {
+        let Some(loan) = self.work.home.loans.get_mut(&id) else {
+            return;
+        };
+        match self.keyspace.loans().borrowed().get(&id) {
+            Some(applied) if applied.phase == Phase::Open => {}
+            Some(applied) if applied.phase == Phase::Arriving => {
+                loan.stage = Stage::AwaitsMore;
+                let (stream, offset) = applied.received();
+                self.tell(applied.lender, id, LoanNote::More(stream, offset));
+            }
+            _ => self.work.home.remove(id),
+        }
+    }
+
+    fn close(&mut self, id: LoanId) {
+        if self.work.home.closing.insert(id) {
+            self.propose(Proposed::Close, id, &LoanStep::Close(id));
+        }
+    }
+
+    pub(super) fn close_ended(&mut self, id: LoanId) {
+        self.work.home.closing.remove(&id);
+        self.maybe_return(id);
+    }
+
+    fn maybe_return(&mut self, id: LoanId) {
+        let keyspace = self.keyspace;
+        if let Some(loan) = keyspace
+            .loans()
+            .borrowed()
+            .get(&id)
+            .filter(|loan| loan.phase == Phase::Closed)
+        {
+            self.send_parcel(id, (loan.lender, loan.since), || {
+                keyspace.pack_returned(Some(loan))
+            });
+        }
+    }
+
+    pub(super) fn returned(&mut self, id: LoanId, since: LockedAt) {
+        if self
+            .keyspace
+            .loans()
+            .borrowed()
+            .get(&id)
+            .is_some_and(|loan| loan.since == since)
+        {
+            self.work.outgoing.remove(&id);
+            self.work.home.returned.entry(id).or_default();
+        }
+    }
+
+    /// Returns again what is not confirmed, and forgets what is. A retired lender had no lock left.
+    pub(super) fn look_at_borrowed(&mut self) {
+        let (borrowed, mut forgotten) = (self.keyspace.loans().borrowed(), Vec::new());
+        self.work
+            .home
+            .returned
+            .retain(|id, _| borrowed.contains_key(id));
+        for (id, loan) in borrowed {
+            match self.work.home.returned.get(id) {
+                _ if self.work.home.loans.contains_key(id) => {}
+                _ if loan.phase != Phase::Closed => self.close(*id),
+                Some(Some(tick)) if !self.is_overdue(*tick) => {}
+                Some(_) => forgotten.push(*id),
+                None if self.is_retired(loan.lender) => self.returned(*id, loan.since),
+                None => self.maybe_return(*id),
+            }
+        }
+        let now_tick = Some(self.shared.now_tick);
+        self.work
+            .home
+            .returned
+            .extend(forgotten.iter().map(|id| (*id, now_tick)));
+        for ids in forgotten.chunks((self.step_bytes_max() / size_of::<LoanId>()).max(1)) {
+            self.log(ReplyTo::nobody(), |out| {
+                put_step(out, &LoanStep::Forget(ids.to_vec()))
+            });
+        }
+    }
+}

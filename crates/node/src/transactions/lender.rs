@@ -1,0 +1,243 @@
+//! The lender's end of a loan. It never unlocks by itself: only the home knows whether a command used the keys.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use kvorum_base::{SlotSet, Term};
+use kvorum_kv::answer_question;
+use kvorum_kv::loans::{LoanId, LockedAt, Name, ParcelPiece, Wants};
+
+use super::primary::{Primary, Proposed};
+use super::queue::Reserved;
+use crate::format::NUMBER_MAX;
+use crate::format::loans::{Age, LoanNote, LoanStep};
+use crate::limits::{LOAN_BYTES_MAX, LOAN_RETRY_TICKS};
+
+/// A home's wish that waits for its turn.
+#[derive(Debug)]
+struct Ask {
+    age: Age,
+    wants: Arc<Wants>,
+    heard_tick: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Lender {
+    asks: BTreeMap<LoanId, Ask>,
+    /// Locks that are proposed, and their keys.
+    lending: BTreeMap<LoanId, Arc<Wants>>,
+    lending_keys: BTreeMap<Name, LoanId>,
+    /// Locks of which a piece of the return is proposed, and whether it is the last.
+    returning: BTreeMap<LoanId, bool>,
+    /// For which age each lock was recalled, and when.
+    recalled: BTreeMap<LoanId, (Age, u64)>,
+    /// When locks were last compared with the keys of blocked clients.
+    awaited_tick: u64,
+}
+
+impl Lender {
+    #[inline]
+    pub(super) fn is_idle(&self) -> bool {
+        self.asks.is_empty() && self.lending.is_empty()
+    }
+
+    pub(super) fn asks(&self) -> impl Iterator<Item = (Age, LoanId)> {
+        self.asks.iter().map(|(id, ask)| (ask.age, *id))
+    }
+
+    /// The proposed lock on a key.
+    pub(super) fn lending(&self, name: &[u8]) -> Option<LoanId> {
+        match self.lending.first_key_value()? {
+            (id, wants) if wants.is_all() => Some(*id),
+            _ => self.lending_keys.get(name).copied(),
+        }
+    }
+
+    pub(super) fn is_lending_any_of(&self, slots: &SlotSet) -> bool {
+        self.lending.values().any(|wants| wants.meets(slots))
+    }
+}
+
+impl Primary<'_> {
+    pub(super) fn asked(&mut self, id: LoanId, age: Age, wants: Arc<Wants>) {
+        let (lender, heard_tick) = (&mut self.work.lender, self.shared.now_tick);
+        if !self.keyspace.loans().locks().contains_key(&id) && !lender.lending.contains_key(&id) {
+            let ask = lender.asks.entry(id).or_insert(Ask {
+                age,
+                wants,
+                heard_tick,
+            });
+            (ask.age, ask.heard_tick) = (ask.age.min(age), heard_tick);
+        }
+    }
+
+    /// It is an ask's turn in the queue.
+    pub(super) fn serve_ask(&mut self, id: LoanId, reserved: &mut Reserved) {
+        let Some(ask) = self.work.lender.asks.remove(&id) else {
+            return;
+        };
+        if !self.keyspace.can_lend(&ask.wants) {
+            return self.tell(id.home, id, LoanNote::NotHere);
+        }
+        let locks = self.locks_in_the_way(&ask.wants);
+        let is_sealing = self
+            .work
+            .sealing
+            .iter()
+            .any(|(slots, _)| ask.wants.meets(slots));
+        if is_sealing || reserved.meets(&ask.wants) || !locks.is_empty() {
+            if !is_sealing && locks.iter().all(|lock| self.is_reachable(lock.home)) {
+                self.recall(locks, ask.age);
+                reserved.add(&ask.wants);
+            }
+            self.work.lender.asks.insert(id, ask);
+        } else if self.keyspace.bytes_wanted(&ask.wants) > LOAN_BYTES_MAX
+            || ask.wants.bytes() > self.step_bytes_max()
+        {
+            self.tell(id.home, id, LoanNote::TooLarge);
+        } else {
+            self.propose(
+                Proposed::Lend,
+                id,
+                &LoanStep::Lend(id, Cow::Borrowed(&ask.wants)),
+            );
+            let lender = &mut self.work.lender;
+            lender
+                .lending_keys
+                .extend(ask.wants.keys.keys().map(|name| (Arc::clone(name), id)));
+            lender.lending.insert(id, ask.wants);
+        }
+    }
+
+    /// The locks that a step would meet if it joined the open batch now.
+    pub(super) fn locks_in_the_way(&self, wants: &Wants) -> BTreeSet<LoanId> {
+        let (loans, lender) = (self.keyspace.loans(), &self.work.lender);
+        let stays = |id: &LoanId| lender.returning.get(id) != Some(&true);
+        if wants.is_all() {
+            return loans
+                .locks()
+                .keys()
+                .chain(lender.lending.keys())
+                .copied()
+                .filter(stays)
+                .collect();
+        }
+        let locks = wants
+            .keys
+            .keys()
+            .flat_map(|name| [loans.lock_on(name), lender.lending(name)]);
+        locks.flatten().filter(stays).collect()
+    }
+
+    /// Tells the homes of these locks that a request of this age waits.
+    pub(super) fn recall(&mut self, locks: impl IntoIterator<Item = LoanId>, age: Age) {
+        for id in locks {
+            let told = self.work.lender.recalled.get(&id);
+            if told.is_none_or(|(told, tick)| age < *told || self.is_overdue(*tick)) {
+                self.work
+                    .lender
+                    .recalled
+                    .insert(id, (age, self.shared.now_tick));
+                self.tell(id.home, id, LoanNote::Recall(age));
+            }
+        }
+    }
+
+    pub(super) fn recall_awaited(&mut self, is_awaited: impl Fn(&[u8]) -> bool) {
+        if std::mem::replace(&mut self.work.lender.awaited_tick, self.shared.now_tick)
+            != self.shared.now_tick
+        {
+            let locks = self.keyspace.loans().locks().iter();
+            let awaited =
+                locks.filter(|(_, lock)| lock.wants.keys.keys().any(|name| is_awaited(name)));
+            let age = self.work.next_age(self.group);
+            self.recall(awaited.map(|(id, _)| *id), age);
+        }
+    }
+
+    pub(super) fn lend_ended(&mut self, id: LoanId) {
+        let lender = &mut self.work.lender;
+        for name in lender
+            .lending
+            .remove(&id)
+            .iter()
+            .flat_map(|wants| wants.keys.keys())
+        {
+            lender.lending_keys.remove(name);
+        }
+        if self.keyspace.loans().locks().contains_key(&id) {
+            self.shared.counters.loans += 1;
+            self.offer(id);
+        } else {
+            lender.recalled.remove(&id);
+            self.tell(id.home, id, LoanNote::NotHere);
+        }
+    }
+
+    fn offer(&mut self, id: LoanId) {
+        let (keyspace, lock) = (self.keyspace, &self.keyspace.loans().locks()[&id]);
+        let answer = |question: &[u8]| answer_question(keyspace, &lock.wants, question);
+        self.send_parcel(id, (id.home, lock.since), || {
+            keyspace.pack_lent(lock, answer)
+        });
+    }
+
+    /// A piece of a return has come.
+    pub(super) fn comes_back(&mut self, id: LoanId, since: LockedAt, piece: ParcelPiece) {
+        if self.work.lender.returning.contains_key(&id) {
+            return;
+        }
+        match self.keyspace.loans().locks().get(&id) {
+            Some(lock) if lock.since == since && piece.follows(lock.received()) => {
+                self.work.lender.returning.insert(id, piece.is_last);
+                self.propose(
+                    Proposed::Return(since),
+                    id,
+                    &LoanStep::Return(id, since, piece),
+                );
+            }
+            _ => self.answer_return(id, since),
+        }
+    }
+
+    pub(super) fn return_ended(&mut self, id: LoanId, since: LockedAt) {
+        self.work.lender.returning.remove(&id);
+        if !self.keyspace.loans().locks().contains_key(&id) {
+            self.work.lender.recalled.remove(&id);
+            self.work.outgoing.remove(&id);
+        }
+        self.answer_return(id, since);
+    }
+
+    fn answer_return(&mut self, id: LoanId, since: LockedAt) {
+        let note = match self
+            .keyspace
+            .loans()
+            .locks()
+            .get(&id)
+            .filter(|lock| lock.since == since)
+        {
+            Some(lock) => LoanNote::More(lock.received().0, lock.received().1),
+            // A deposed primary may never have seen the lock.
+            None if (self.work.term, self.applied) < since => return,
+            None => LoanNote::Returned(since),
+        };
+        self.tell(id.home, id, note);
+    }
+
+    /// Asks about locks that are not returned, and drops asks that their homes do not repeat.
+    pub(super) fn look_at_locks(&mut self) {
+        let now_tick = self.shared.now_tick;
+        self.work
+            .lender
+            .asks
+            .retain(|_, ask| now_tick < ask.heard_tick + 3 * LOAN_RETRY_TICKS);
+        for (id, lock) in self.keyspace.loans().locks() {
+            match self.is_retired(id.home) {
+                true => self.comes_back(*id, lock.since, self.no_changes(Term(NUMBER_MAX))),
+                false => self.offer(*id),
+            }
+        }
+    }
+}

@@ -1,0 +1,212 @@
+//! Requests whose keys lie in several shards, and requests that meet a lent key.
+//!
+//! The keys come to the request: its *home*, the shard of its first key, borrows the others. What is safe is
+//! decided by the logs alone ([`kvorum_kv::loans`], [`apply`]). The rest is what primaries do to get there, and
+//! may be lost at any moment:
+//!
+//! - [`queue`]: who gets which keys next;
+//! - [`requests`]: requests that wait at their home; [`reads`]: reads that wait for a lock;
+//! - [`home`] and [`lender`]: the two ends of a loan;
+//! - [`primary`]: steps into the log and messages to the other end, again until they have arrived.
+
+pub(crate) mod apply;
+mod home;
+mod lender;
+mod primary;
+mod queue;
+pub(crate) mod reads;
+pub(crate) mod requests;
+
+use std::collections::{BTreeMap, VecDeque};
+
+use kvorum_base::{GroupId, Index, NodeId, SlotSet, Term};
+use kvorum_front::{Front, ReplyTo};
+use kvorum_kv::loans::LoanId;
+use kvorum_kv::{Keyspace, Rule};
+
+use crate::format::entry;
+use crate::format::loans::{Age, LoanMessage, is_step};
+use crate::group::Group;
+use crate::group::batch::BatchNumber;
+use crate::limits::{LOAN_LOOK_TICKS, MOVE_PROPOSE_TICKS};
+use crate::shared::Shared;
+use primary::{Outgoing, Primary, Proposed};
+
+/// What a replica remembers between two turns; but for waiting reads, only while it leads.
+#[derive(Debug, Default)]
+pub(crate) struct Transactions {
+    /// The term that it leads.
+    term: Term,
+    /// Rises with every request that begins to wait, and to that of every message.
+    stamp: u64,
+    pub(crate) requests: requests::Requests,
+    pub(crate) reads: reads::LockedReads,
+    home: home::Home,
+    lender: lender::Lender,
+    inbox: Vec<(NodeId, LoanMessage)>,
+    /// Steps whose batches have not come to an end, in order.
+    proposed: VecDeque<(BatchNumber, Proposed, LoanId)>,
+    /// Parcels that it sends: offers of its locks, returns of its closed loans.
+    outgoing: BTreeMap<LoanId, Outgoing>,
+    /// Slots that a move wants to seal, and until which tick.
+    sealing: Vec<(SlotSet, u64)>,
+    /// Up to this entry and this batch there may be steps of an earlier term.
+    inherited: (Index, BatchNumber),
+    /// Something has changed since the queue was last served.
+    is_stirred: bool,
+    looked_tick: u64,
+}
+
+impl Transactions {
+    fn next_age(&mut self, group: GroupId) -> Age {
+        self.stamp += 1;
+        (self.stamp, group)
+    }
+
+    #[inline]
+    fn is_idle(&self) -> bool {
+        self.requests.is_empty()
+            && self.inbox.is_empty()
+            && self.proposed.is_empty()
+            && self.home.is_idle()
+            && self.lender.is_idle()
+    }
+}
+
+impl Group {
+    /// Whether its level lets it lend and borrow.
+    pub(crate) fn lends(&self) -> bool {
+        self.keyspace()
+            .is_some_and(|keyspace| keyspace.follows(Rule::Loans))
+    }
+
+    /// Another primary says something about a loan. A replica that may not act for its group says nothing:
+    /// the sender repeats it.
+    pub(crate) fn loan_message(&mut self, from: NodeId, message: LoanMessage) {
+        if self.may_drive() && self.lends() {
+            self.transactions.inbox.push((from, message));
+        }
+    }
+
+    /// Puts the steps into the open batch that can be taken now.
+    #[inline]
+    pub(crate) fn drive_transactions(&mut self, shared: &mut Shared) {
+        let has_loans = |keyspace: &Keyspace| !keyspace.loans().is_empty();
+        if !self.transactions.is_idle()
+            || self.raft.is_leader() && self.keyspace().is_some_and(has_loans)
+        {
+            self.follow_role(shared);
+            if let Some(mut primary) = Primary::of(self, shared) {
+                primary.drive();
+            }
+        }
+        self.transactions.is_stirred = false;
+    }
+
+    /// Forgets what belongs to a term that this replica does not lead. Requests that were never proposed go
+    /// elsewhere.
+    pub(crate) fn follow_role(&mut self, shared: &mut Shared) {
+        let term = if self.leading() {
+            self.raft.term()
+        } else {
+            Term::ZERO
+        };
+        if self.leading() && term == self.transactions.term {
+            return;
+        }
+        self.refuse_waiting(shared);
+        let old = std::mem::take(&mut self.transactions);
+        let batch = old
+            .proposed
+            .back()
+            .map_or(old.inherited.1, |(batch, ..)| *batch);
+        let mut unapplied = self
+            .raft
+            .entries(self.raft.applied().next()..=self.raft.last_index());
+        let has_steps =
+            self.leading() && unapplied.any(|entry| entry::commands(entry).any(is_step));
+        self.transactions = Transactions {
+            term,
+            stamp: old.stamp,
+            inherited: (
+                if has_steps {
+                    self.raft.last_index()
+                } else {
+                    Index::ZERO
+                },
+                batch,
+            ),
+            ..Transactions::default()
+        };
+    }
+
+    /// Refuses the requests that wait for keys: nothing of them has happened.
+    pub(crate) fn refuse_waiting(&mut self, shared: &mut Shared) {
+        let waiting = self.transactions.requests.take_unproposed();
+        self.refuse(
+            &waiting,
+            &shared.config,
+            &mut shared.notices,
+            &mut shared.counters,
+        );
+    }
+
+    /// Takes a request that may need other shards; the command is encoded as for the log.
+    pub(crate) fn begin_transaction(&mut self, to: ReplyTo, command: Vec<u8>, deadline_tick: u64) {
+        let age = self.transactions.next_age(self.id);
+        self.transactions.requests.add(
+            age,
+            to,
+            (command, kvorum_kv::Reach::Cluster),
+            deadline_tick,
+        );
+        self.transactions.is_stirred = true;
+    }
+
+    /// Whether a command that joins the open batch now may find any lock when it is applied.
+    #[inline]
+    pub(crate) fn may_have_locks(&self) -> bool {
+        self.keyspace()
+            .is_some_and(|keyspace| !keyspace.loans().locks().is_empty())
+            || !self.transactions.lender.is_idle()
+            || self.inherits_steps()
+    }
+
+    /// The same for a lock on this key.
+    pub(crate) fn may_be_locked(&self, name: &[u8]) -> bool {
+        self.keyspace()
+            .is_some_and(|keyspace| keyspace.loans().lock_on(name).is_some())
+            || self.transactions.lender.lending(name).is_some()
+            || self.inherits_steps()
+    }
+
+    #[inline]
+    fn inherits_steps(&self) -> bool {
+        let (index, batch) = self.transactions.inherited;
+        self.transactions.term != self.raft.term()
+            || index > self.raft.applied()
+            || batch > self.batches.resolved()
+    }
+
+    /// A move wants to seal these slots: their loans come back, and no new ones begin. Says whether it may now.
+    pub(crate) fn clear_for_seal(&mut self, slots: &SlotSet, now_tick: u64) -> bool {
+        let sealing = &mut self.transactions.sealing;
+        sealing.retain(|(known, until_tick)| known != slots && *until_tick > now_tick);
+        sealing.push((slots.clone(), now_tick + MOVE_PROPOSE_TICKS));
+        self.transactions.is_stirred = true;
+        !self.transactions.lender.is_lending_any_of(slots)
+            && self
+                .keyspace()
+                .is_some_and(|keyspace| apply::may_seal(keyspace, slots))
+    }
+
+    /// Recalls the keys that blocked clients wait for: those are woken only by a return.
+    pub(crate) fn recall_awaited(&mut self, shared: &mut Shared, front: &Front) {
+        if front.has_waiters()
+            && shared.now_tick.is_multiple_of(LOAN_LOOK_TICKS)
+            && let Some(mut primary) = Primary::of(self, shared)
+        {
+            primary.recall_awaited(|name| front.is_awaited(name));
+        }
+    }
+}

@@ -1,0 +1,227 @@
+//! Reads that meet a lock. The home may have answered a write of that key already, so they wait for the return.
+//!
+//! They stay in their rounds and are tried again in every turn. At the primary they stand in the queue, or a hot
+//! key would be lent again before they see it. A follower has no say there, and soon sends them to the primary.
+//! A read about all keys waits only for the locks that it found: later ones hide nothing that was answered before.
+
+use std::collections::BTreeMap;
+
+use kvorum_base::slot::slot_of;
+use kvorum_base::{GroupId, Index};
+use kvorum_front::{Origin, ReplyTo, RequestKey};
+use kvorum_kv::loans::{LoanId, Wants};
+use kvorum_kv::{Keyspace, Reach, Rule, Spec, finds_keys, is_about_all, keys_of};
+use kvorum_resp::Args;
+
+use super::Transactions;
+use super::primary::Primary;
+use super::requests::{Obstacle, Unfinished};
+use crate::backend::admission::encode;
+use crate::backend::cluster_commands::redirect;
+use crate::backend::{Clients, Draft};
+use crate::format::loans::Age;
+use crate::group::apply::State;
+use crate::limits::LOCKED_AT_FOLLOWER_TICKS;
+use crate::shared::Shared;
+use crate::store::command_bytes_max;
+
+#[derive(Debug)]
+pub(crate) struct LockedRead {
+    pub(super) age: Age,
+    wants: Wants,
+    /// Of a read about all keys: the last entry whose locks it waits for.
+    upto: Option<Index>,
+}
+
+/// The reads that met a lock in this turn, and in the one before.
+#[derive(Debug, Default)]
+pub(crate) struct LockedReads {
+    now: BTreeMap<RequestKey, LockedRead>,
+    before: BTreeMap<RequestKey, LockedRead>,
+}
+
+/// What became of a read that was checked.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Checked {
+    /// It may run.
+    Free,
+    Waits,
+    /// It is answered, or goes through the log.
+    Gone,
+}
+
+/// Where a read runs.
+#[derive(Clone, Copy)]
+pub(crate) struct Reading<'a> {
+    pub(crate) group: GroupId,
+    pub(crate) is_primary: bool,
+    pub(crate) state: &'a State,
+}
+
+impl LockedReads {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &LockedRead> {
+        self.now.values()
+    }
+}
+
+impl LockedRead {
+    fn locks<'a>(&'a self, keyspace: &'a Keyspace) -> impl Iterator<Item = LoanId> {
+        let (loans, upto) = (keyspace.loans(), self.upto.unwrap_or(Index(u64::MAX)));
+        let all = loans.locks().iter().take_while(|_| self.wants.is_all());
+        let found = all
+            .filter(move |(_, lock)| lock.since.1 <= upto)
+            .map(|(id, _)| *id);
+        found.chain(
+            self.wants
+                .keys
+                .keys()
+                .filter_map(|name| loans.lock_on(name)),
+        )
+    }
+}
+
+impl Transactions {
+    /// The reads are about to be tried.
+    #[inline]
+    pub(crate) fn begin_reads(&mut self) {
+        std::mem::swap(&mut self.reads.now, &mut self.reads.before);
+    }
+
+    /// Forgets those that wait no more; says whether the queue has changed.
+    #[inline]
+    pub(crate) fn end_reads(&mut self) -> bool {
+        if !self.reads.before.is_empty() {
+            self.reads.before.clear();
+            self.is_stirred = true;
+        }
+        self.is_stirred
+    }
+
+    /// Sees whether a read meets a lock, or needs another shard. One that finds its keys is run for that.
+    #[inline]
+    pub(crate) fn check_read(
+        &mut self,
+        at: Reading<'_>,
+        asked: (ReplyTo, u64),
+        (spec, args): (&'static Spec, Args<'_>),
+        (shared, clients): (&Shared, &mut Clients),
+    ) -> Checked {
+        let (keyspace, loans) = (&at.state.keyspace, at.state.keyspace.loans());
+        let is_locked =
+            || is_about_all(spec) || keys_of(spec, args).any(|name| loans.lock_on(name).is_some());
+        match finds_keys(spec) && keyspace.follows(Rule::Loans)
+            || !loans.locks().is_empty() && is_locked()
+        {
+            true => self.try_read(at, asked, (spec, args), (shared, clients)),
+            false => Checked::Free,
+        }
+    }
+
+    #[inline(never)]
+    fn try_read(
+        &mut self,
+        at: Reading<'_>,
+        (to, since_tick): (ReplyTo, u64),
+        (spec, args): (&'static Spec, Args<'_>),
+        (shared, clients): (&Shared, &mut Clients),
+    ) -> Checked {
+        let (keyspace, known) = (&at.state.keyspace, self.reads.before.remove(&to.key()));
+        let was_stirred = std::mem::replace(&mut self.is_stirred, true);
+        let mut is_news = known.is_none();
+        let mut read = known.unwrap_or_else(|| {
+            let mut wants = Wants {
+                all_here: is_about_all(spec),
+                ..Wants::default()
+            };
+            keys_of(spec, args).for_each(|name| wants.add(name, true));
+            let upto = wants.all_here.then_some(at.state.applied.next());
+            LockedRead {
+                age: self.next_age(at.group),
+                wants,
+                upto,
+            }
+        });
+        let mut needs_others = false;
+        if read.locks(keyspace).next().is_none() {
+            if !finds_keys(spec) {
+                return Checked::Free;
+            }
+            let Err(wants) = look(keyspace, to, (spec, args), clients) else {
+                return Checked::Gone;
+            };
+            let is_here = |name: &[u8]| keyspace.served().contains(slot_of(name));
+            needs_others =
+                !wants.questions.is_empty() || !wants.keys.keys().all(|name| is_here(name));
+            is_news |= read.wants.merge(wants);
+        }
+        let waited_ticks = shared.now_tick - since_tick;
+        if !at.is_primary
+            && (needs_others || waited_ticks >= LOCKED_AT_FOLLOWER_TICKS && read.upto.is_none())
+        {
+            let primary = shared.topology.primary_of(at.group, &shared.peers);
+            clients
+                .front
+                .refuse(to, redirect(&shared.config, to.slot, primary).as_bytes());
+        } else if needs_others {
+            let (mut command, reach, wants) = (Vec::new(), Reach::Cluster, read.wants);
+            match encode(
+                &kvorum_kv::Operation::plain(spec, args),
+                &mut command,
+                command_bytes_max(&shared.config),
+            ) {
+                Ok(()) => self.requests.unfinished.push(Unfinished {
+                    to,
+                    command,
+                    reach,
+                    wants,
+                }),
+                Err(text) => clients.front.refuse(to, &text),
+            }
+        } else if waited_ticks + 1 >= shared.config.deadline_ticks {
+            let obstacle = read
+                .locks(keyspace)
+                .next()
+                .map_or(Obstacle::Others, |lock| Obstacle::Home(lock.home));
+            clients.front.refuse(to, obstacle.text().as_bytes());
+        } else {
+            self.reads.now.insert(to.key(), read);
+            self.is_stirred = was_stirred || is_news;
+            return Checked::Waits;
+        }
+        Checked::Gone
+    }
+}
+
+/// Answers a read that finds its keys, unless it needs one that it cannot use.
+fn look(
+    keyspace: &Keyspace,
+    to: ReplyTo,
+    (spec, args): (&Spec, Args<'_>),
+    clients: &mut Clients,
+) -> Result<(), Wants> {
+    let reach = if to.origin == Origin::Client {
+        Reach::Shard
+    } else {
+        Reach::Cluster
+    };
+    let mut draft = Draft::default();
+    keyspace.look(reach, || {
+        draft.write(|replies| kvorum_kv::read(spec, args, keyspace, replies))
+    })?;
+    draft.send(to, &mut clients.front);
+    clients.show_calls(Some(to), keyspace);
+    Ok(())
+}
+
+impl Primary<'_> {
+    /// It is a read's turn in the queue. Gives what it reserves.
+    pub(super) fn serve_read<'r>(&mut self, read: &'r LockedRead) -> Option<&'r Wants> {
+        let locks = match read.upto {
+            Some(_) => read.locks(self.keyspace).collect(),
+            None => self.locks_in_the_way(&read.wants),
+        };
+        let reserves = read.upto.is_none() && locks.iter().all(|lock| self.is_reachable(lock.home));
+        self.recall(locks, read.age);
+        reserves.then_some(&read.wants)
+    }
+}

@@ -1,0 +1,450 @@
+//! Requests that wait at their home for keys: those of other shards, or its own that are lent.
+//!
+//! A request is proposed when all keys will be there that it is known to need. If its step finds that it needs
+//! more, it is taken back, and waits again with its old age. While it waits nothing of it has happened.
+//!
+//! Scripts can spoil each other's findings for ever:
+//!
+//! 1. A script counts `id` up to 7, wants `job:7`, and is taken back.
+//! 2. While that key comes, another script takes the 7.
+//!
+//! So a request that has found new keys twice *guards* its keys: younger ones that name any wait behind it. If
+//! that does not help, all younger scripts do.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use kvorum_base::GroupId;
+use kvorum_base::slot::slot_of;
+use kvorum_front::ReplyTo;
+use kvorum_kv::loans::{LoanId, Wants};
+use kvorum_kv::{Command, Fixed, Operation, Reach};
+
+use super::home::Stage;
+use super::primary::Primary;
+use super::queue::Reserved;
+use crate::backend::cluster_commands::redirect;
+use crate::format::loans::{Age, LoanStep, put_step};
+use crate::group::batch::BatchNumber;
+use crate::limits::{LOAN_BYTES_MAX, LOAN_LOOK_TICKS};
+
+/// After so many runs that found new keys a request guards its keys, gets a fixed time and chance, and keeps
+/// all younger scripts back.
+const FINDINGS_TO_GUARD: u32 = 2;
+const FINDINGS_TO_FIX: u32 = 3;
+const FINDINGS_TO_EXCLUDE: u32 = 4;
+
+const TOO_LARGE: &str = "ERR this request needs more than 128 MiB of values, or too many keys, from another shard: \
+    name the largest key first, or give the keys one {tag}; nothing was done";
+const _: () = assert!(LOAN_BYTES_MAX == 128 << 20, "the text says so");
+
+/// What a request waits for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Obstacle {
+    Others,
+    Move,
+    Lender(GroupId),
+    Home(GroupId),
+}
+
+impl Obstacle {
+    /// Said at the request's deadline.
+    pub(crate) fn text(self) -> String {
+        let why = match self {
+            Self::Others => "earlier requests need the same keys".to_owned(),
+            Self::Move => "a key is being moved to another shard".to_owned(),
+            Self::Lender(group) => format!("shard {group} has not lent its keys in time"),
+            Self::Home(group) => {
+                format!("a key is lent to shard {group}, which has not given it back")
+            }
+        };
+        format!("TRYAGAIN {why} (see 'kvorum ctl status'); nothing was done")
+    }
+}
+
+/// A command whose step was taken back.
+#[derive(Debug)]
+pub(crate) struct Unfinished {
+    pub(crate) to: ReplyTo,
+    pub(crate) command: Vec<u8>,
+    pub(crate) reach: Reach,
+    pub(crate) wants: Wants,
+}
+
+#[derive(Debug)]
+struct Request {
+    to: ReplyTo,
+    command: Vec<u8>,
+    reach: Reach,
+    deadline_tick: u64,
+    wants: Wants,
+    finds_keys: bool,
+    /// How many of its runs have found new keys.
+    findings: u32,
+    fixed: Option<Fixed>,
+    /// The loans with all that it wants of other shards, while none of them has ended.
+    loans: Vec<LoanId>,
+    /// The batch that it is in.
+    batch: Option<BatchNumber>,
+    not_before_tick: u64,
+    obstacle: Obstacle,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Requests {
+    all: BTreeMap<Age, Request>,
+    /// Those in batches, in order.
+    proposed: VecDeque<(BatchNumber, Age)>,
+    pub(crate) unfinished: Vec<Unfinished>,
+    /// The keys that requests guard; all, if scripts are kept back.
+    guarded: Reserved,
+    /// Of their commands.
+    bytes: usize,
+}
+
+impl Requests {
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.all.is_empty() && self.unfinished.is_empty()
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.all.len()
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Whether a new write has to wait behind a request that guards its keys.
+    #[inline]
+    pub(crate) fn guards(&self, operation: &Operation<'_>) -> bool {
+        let Reserved { keys, is_all } = &self.guarded;
+        !keys.is_empty()
+            && !self.all.is_empty()
+            && (*is_all && operation.finds_keys()
+                || operation.names().any(|name| keys.contains(name)))
+    }
+
+    pub(super) fn add(
+        &mut self,
+        age: Age,
+        to: ReplyTo,
+        (command, reach): (Vec<u8>, Reach),
+        deadline_tick: u64,
+    ) {
+        let decoded = Command::decode(&command);
+        let (wants, finds_keys, is_read) = (
+            decoded.wants(),
+            decoded.finds_keys(),
+            decoded.spec().is_read(),
+        );
+        self.bytes += command.len();
+        let request = Request {
+            to: ReplyTo { is_read, ..to },
+            command,
+            reach,
+            deadline_tick,
+            wants,
+            finds_keys,
+            findings: 0,
+            fixed: None,
+            loans: Vec::new(),
+            batch: None,
+            not_before_tick: 0,
+            obstacle: Obstacle::Others,
+        };
+        self.all.insert(age, request);
+    }
+
+    fn remove(&mut self, age: Age) {
+        self.bytes -= self
+            .all
+            .remove(&age)
+            .map_or(0, |request| request.command.len());
+    }
+
+    /// Forgets all; gives those that no batch will answer.
+    pub(super) fn take_unproposed(&mut self) -> Vec<ReplyTo> {
+        let Self {
+            all, unfinished, ..
+        } = std::mem::take(self);
+        let waiting = all
+            .values()
+            .filter(|request| request.batch.is_none())
+            .map(|request| request.to);
+        waiting
+            .chain(unfinished.iter().map(|command| command.to))
+            .collect()
+    }
+
+    /// Refuses those that still wait at their deadline.
+    pub(crate) fn refuse_overdue(
+        &mut self,
+        now_tick: u64,
+        mut refuse: impl FnMut(ReplyTo, String),
+    ) {
+        let is_overdue = |_: &Age, request: &mut Request| {
+            request.batch.is_none() && request.deadline_tick <= now_tick
+        };
+        for (_, request) in self.all.extract_if(.., is_overdue) {
+            self.bytes -= request.command.len();
+            refuse(request.to, request.obstacle.text());
+        }
+    }
+
+    /// The requests that take part in a round of the queue: a script in the log may need its loans again.
+    pub(super) fn begin_round(&mut self) -> impl Iterator<Item = Age> {
+        self.guarded = Reserved::default();
+        let open = self
+            .all
+            .iter()
+            .filter(|(_, request)| request.batch.is_none() || request.finds_keys);
+        open.map(|(age, _)| *age)
+    }
+}
+
+impl Primary<'_> {
+    /// Requests that were taken back wait again; the others in batches that have ended are answered.
+    pub(super) fn settle_requests(&mut self, resolved: BatchNumber) {
+        if !self.work.requests.unfinished.is_empty() {
+            self.wait_again();
+        }
+        let requests = &mut self.work.requests;
+        while let Some((batch, age)) = requests
+            .proposed
+            .pop_front_if(|(batch, _)| *batch <= resolved)
+        {
+            self.work.is_stirred = true;
+            if requests
+                .all
+                .get(&age)
+                .is_some_and(|request| request.batch == Some(batch))
+            {
+                requests.remove(age);
+            }
+        }
+    }
+
+    fn wait_again(&mut self) {
+        let (work, now_tick) = (&mut *self.work, self.shared.now_tick);
+        let proposed = work
+            .requests
+            .all
+            .iter()
+            .filter(|(_, request)| request.batch.is_some());
+        let ages: BTreeMap<_, Age> = proposed
+            .map(|(age, request)| (request.to.key(), *age))
+            .collect();
+        for Unfinished {
+            to,
+            command,
+            reach,
+            wants,
+        } in std::mem::take(&mut work.requests.unfinished)
+        {
+            let is_it = |age: &Age| work.requests.all[age].command == command;
+            let age = ages
+                .get(&to.key())
+                .copied()
+                .filter(is_it)
+                .unwrap_or_else(|| {
+                    let age = work.next_age(self.group);
+                    work.requests.add(
+                        age,
+                        to,
+                        (command, reach),
+                        now_tick + self.shared.config.deadline_ticks,
+                    );
+                    age
+                });
+            let request = work.requests.all.get_mut(&age).expect("found or added");
+            let misses_slots = !wants.questions.is_empty();
+            let has_found = request.wants.merge(wants);
+            request.findings += u32::from(has_found);
+            if misses_slots && !has_found {
+                request.not_before_tick = now_tick + LOAN_LOOK_TICKS;
+            }
+            (request.batch, request.loans) = (None, Vec::new());
+            self.shared.counters.taken_back += 1;
+        }
+        work.is_stirred = true;
+    }
+
+    /// It is a request's turn in the queue. Gives what it reserves.
+    pub(super) fn serve_request<'r>(
+        &mut self,
+        requests: &'r mut Requests,
+        age: Age,
+    ) -> Option<&'r Wants> {
+        let Requests {
+            all,
+            guarded,
+            proposed,
+            ..
+        } = &mut *requests;
+        let request = all.get_mut(&age)?;
+        if request.batch.is_none() {
+            let gathered = self.gather(request, age);
+            if let Some(text) = self.refusal_of(request, age) {
+                self.shared.notices.refuse(request.to, text);
+                requests.remove(age);
+                return None;
+            }
+            let waits = gathered
+                .inspect_err(|obstacle| request.obstacle = *obstacle)
+                .ok()?;
+            let is_behind = guarded.is_all && request.finds_keys
+                || request
+                    .wants
+                    .keys
+                    .keys()
+                    .any(|name| guarded.keys.contains(name));
+            match waits.or(is_behind.then_some(Obstacle::Others)) {
+                Some(obstacle) => request.obstacle = obstacle,
+                None => proposed.push_back((self.run(request, age), age)),
+            }
+        }
+        if request.batch.is_none() || request.finds_keys {
+            request
+                .loans
+                .iter()
+                .for_each(|id| self.work.home.need(*id, age));
+        }
+        if request.findings >= FINDINGS_TO_GUARD {
+            guarded.keys.extend(request.wants.keys.keys().cloned());
+            guarded.is_all |= request.findings >= FINDINGS_TO_EXCLUDE;
+        }
+        let request = &requests.all[&age];
+        (request.batch.is_none() || request.findings > 0).then_some(&request.wants)
+    }
+
+    /// Why a request cannot wait here any longer.
+    fn refusal_of(&self, request: &Request, age: Age) -> Option<String> {
+        let (config, slot) = (&self.shared.config, request.to.slot);
+        if !self.keyspace.served().contains(slot) {
+            // Admission knows where the slot is.
+            return Some(redirect(config, slot, Some(config.node)));
+        }
+        if request.deadline_tick <= self.shared.now_tick {
+            return Some(request.obstacle.text());
+        }
+        request
+            .loans
+            .iter()
+            .any(|id| self.work.home.is_too_large(*id, age))
+            .then(|| TOO_LARGE.to_owned())
+    }
+
+    /// Sees to all keys of a request, and says what it still waits for. `Err`: that may take long, so it is to
+    /// hold nothing meanwhile.
+    fn gather(&mut self, request: &mut Request, age: Age) -> Result<Option<Obstacle>, Obstacle> {
+        let is_leaving = self
+            .work
+            .sealing
+            .iter()
+            .any(|(slots, _)| *slots == **self.keyspace.served());
+        if is_leaving || self.shared.now_tick < request.not_before_tick {
+            return Err(Obstacle::Move);
+        }
+        let locks = self.locks_in_the_way(&request.wants);
+        if let Some(lock) = locks.iter().find(|lock| !self.is_reachable(lock.home)) {
+            return Err(Obstacle::Home(lock.home));
+        }
+        let has_loans = !request.loans.is_empty()
+            && request
+                .loans
+                .iter()
+                .all(|id| self.work.home.loan(*id).is_some());
+        if request.reach == Reach::Cluster && !has_loans {
+            request.loans = self.loans_for(request, age)?;
+        }
+        let mut obstacle = locks.first().map(|lock| Obstacle::Home(lock.home));
+        for loan in request
+            .loans
+            .iter()
+            .filter_map(|id| self.work.home.loan(*id))
+        {
+            match loan.stage {
+                Stage::Held => {}
+                Stage::NotHere => return Err(Obstacle::Move),
+                _ if !self.is_reachable(loan.lender) => return Err(Obstacle::Lender(loan.lender)),
+                _ => obstacle = obstacle.or(Some(Obstacle::Lender(loan.lender))),
+            }
+        }
+        self.recall(locks, age);
+        Ok(obstacle)
+    }
+
+    /// The loans that a request needs: those that there are, and a new one at each lender for the rest.
+    fn loans_for(&mut self, request: &Request, age: Age) -> Result<Vec<LoanId>, Obstacle> {
+        let Wants {
+            keys, questions, ..
+        } = &request.wants;
+        let (mut loans, mut missing) = (Vec::new(), BTreeMap::<GroupId, Wants>::new());
+        for (name, needs_value) in keys {
+            let slot = slot_of(name);
+            if self.keyspace.served().contains(slot) {
+                continue;
+            }
+            match self
+                .work
+                .home
+                .loan_with(name, *needs_value)
+                .filter(|_| questions.is_empty())
+            {
+                Some(id) => loans.push(id),
+                None => {
+                    let wants = missing
+                        .entry(self.owner_of(slot).ok_or(Obstacle::Move)?)
+                        .or_default();
+                    wants.keys.insert(name.clone(), *needs_value);
+                }
+            }
+        }
+        for (group, shard) in self
+            .shared
+            .topology
+            .shards
+            .iter()
+            .filter(|_| !questions.is_empty())
+        {
+            if *group != self.group && !shard.slots.is_empty() {
+                missing.entry(*group).or_default();
+            }
+        }
+        if let Some(lender) = missing.keys().find(|lender| !self.is_reachable(**lender)) {
+            return Err(Obstacle::Lender(*lender));
+        }
+        for (lender, mut wants) in missing {
+            wants.questions.clone_from(questions);
+            let is_too_large = wants.bytes() > self.step_bytes_max();
+            let id = self.new_loan(lender, wants, age);
+            if is_too_large {
+                self.work.home.refused(id, Stage::TooLarge);
+            }
+            loans.push(id);
+        }
+        loans.sort_unstable();
+        loans.dedup();
+        Ok(loans)
+    }
+
+    /// Puts a request into the open batch.
+    fn run(&mut self, request: &mut Request, age: Age) -> BatchNumber {
+        if request.findings >= FINDINGS_TO_FIX {
+            request.fixed.get_or_insert(Fixed {
+                clock: self.keyspace.clock(),
+                seed: age.0 ^ age.1.get() << 48,
+            });
+        }
+        request
+            .loans
+            .iter()
+            .for_each(|id| self.work.home.used(*id, age, self.shared.now_tick));
+        let batch = self.log(request.to, |out| match request.reach {
+            Reach::Cluster => put_step(out, &LoanStep::Run(request.fixed, &request.command)),
+            Reach::Shard => out.extend_from_slice(&request.command),
+        });
+        *request.batch.insert(batch)
+    }
+}
