@@ -1,5 +1,7 @@
 //! What a node says of itself, as plain data: for INFO, the HTTP interface and the simulator.
 
+use std::collections::BTreeMap;
+
 use kvorum_base::{GroupId, MoveId, NodeId, ReplicaId};
 
 pub use kvorum_front::status::{Class, CommandStatus, Powers};
@@ -239,6 +241,14 @@ pub struct GroupStatus {
     pub sessions: u64,
     /// Reads that wait to be confirmed or for the state.
     pub waiting_reads: u64,
+    /// Requests that wait for the keys of other shards, or for lent ones.
+    pub waiting_requests: u64,
+    /// How many loans each other shard has of this one.
+    pub lent: BTreeMap<GroupId, u64>,
+    /// Those of these shards whose primary is not heard here.
+    pub stuck_at: Vec<GroupId>,
+    /// How many loans it has of each other shard, until that confirms their return.
+    pub borrowed: BTreeMap<GroupId, u64>,
     /// Bytes of writes that are not in the log yet.
     pub unproposed_bytes: u64,
     /// If it leads: bytes of entries that are not committed.

@@ -469,6 +469,11 @@ impl Store {
         let log = &self.shared.log;
         let status_of = |group: &Group| GroupStatus {
             log_bytes: log.bytes_since_snapshot(group.id),
+            stuck_at: group
+                .lent()
+                .into_keys()
+                .filter(|home| !self.shared.hears_primary_of(*home))
+                .collect(),
             ..group.status()
         };
         Status {

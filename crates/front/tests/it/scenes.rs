@@ -123,7 +123,7 @@ fn a_quiet_cluster_is_counted_and_walked_whole() {
     assert_eq!(ask(&mut world, conn, "DBSIZE"), Reply::Integer(0));
 }
 
-/// With one shard there is nothing that a Redis that stands alone does in one step and this does not.
+/// The shards of this cluster cannot lend, as during an upgrade.
 fn keys_of_several_slots_are_in_one_step_where_one_shard_has_all() {
     let (mut one, mut several) = (World::new(1, 3, 1), World::new(1, 3, 3));
     let conns = [one.open(0), several.open(0)];
@@ -150,35 +150,36 @@ fn keys_of_several_slots_are_in_one_step_where_one_shard_has_all() {
         Reply::Array(vec![bulk("3")]),
     ];
     assert_eq!(one.replies(conns[0]), expected);
-    let refused = [1, 3, 7, 8];
+    let refused = [1, 3, 7, 11];
     for (at, reply) in several.replies(conns[1]).iter().enumerate() {
         let is_refused = matches!(reply, Reply::Error(text) if text.starts_with("CROSSSLOT"));
         assert_eq!(is_refused, refused.contains(&at), "{at}: {reply:?}");
     }
 }
 
-fn a_transaction_over_several_slots_is_split_where_that_is_allowed() {
-    let mut world = World::splitting(1, 3, 3);
-    let conn = world.open(0);
-    let requests = "SET a 1;MULTI;INCR a;PING;MSET b 2 c 3;MGET a b c;RENAME a b;DEL b none;EXEC;\
-        WATCH a;MULTI;SET a 5;SET b 5;EXEC;GET a";
-    let requests: Vec<Vec<String>> = requests.split(';').map(words).collect();
-    world.send(conn, &requests);
-    run_until(&mut world, |world| world.replies(conn).len() == 15);
-    let replies = world.replies(conn);
-    let refused = "CROSSSLOT Keys in request don't hash to the same slot".to_owned();
-    let expected = Reply::Array(vec![
-        Reply::Integer(2),
-        Reply::Simple("PONG".to_owned()),
-        ok(),
-        Reply::Array(vec![bulk("2"), bulk("2"), bulk("3")]),
-        Reply::Error(refused),
-        Reply::Integer(1),
-    ]);
-    assert_eq!(replies[8], expected);
-    // Who watches means it.
-    assert!(matches!(&replies[13], Reply::Error(text) if text.starts_with("CROSSSLOT")));
-    assert_eq!(replies[14], bulk("2"));
+fn a_read_over_slots_does_not_show_half_of_a_write() {
+    let mut reads = 0;
+    for seed in 0..100 {
+        let mut world = World::new(seed, 3, 1);
+        let (writer, reader) = (world.open(0), world.open(1));
+        let writes: Vec<_> = (0..20)
+            .map(|n| words(&format!("MSET a {n} b {n} c {n}")))
+            .collect();
+        world.send(writer, &writes);
+        world.send(reader, &vec![words("MGET a b c"); 5]);
+        run_until(&mut world, |world| world.replies(reader).len() == 5);
+        for reply in world.replies(reader) {
+            let Reply::Array(values) = reply else {
+                panic!("seed {seed}: {reply:?}")
+            };
+            assert!(
+                values.iter().all(|value| *value == values[0]),
+                "seed {seed}: {values:?}"
+            );
+        }
+        reads += world.front.status().counters.splits;
+    }
+    assert!(reads > 500, "no read met a write");
 }
 
 fn each_database_has_its_own_keys_in_all_shards() {
@@ -559,7 +560,7 @@ in_each_setup! {
     flushall_leaves_nothing_behind_while_slots_move,
     a_quiet_cluster_is_counted_and_walked_whole,
     keys_of_several_slots_are_in_one_step_where_one_shard_has_all,
-    a_transaction_over_several_slots_is_split_where_that_is_allowed,
+    a_read_over_slots_does_not_show_half_of_a_write,
     each_database_has_its_own_keys_in_all_shards,
     wrong_requests_over_the_keyspace_get_redis_s_words,
     keys_of_several_slots_are_split_and_put_together,

@@ -65,14 +65,14 @@ fn a_watched_key_that_changes_keeps_a_transaction_from_being_run() {
     }
 }
 
-fn a_transaction_of_several_slots_is_refused_before_anything_is_sent() {
+fn shards_that_cannot_lend_refuse_a_transaction_of_several_slots() {
     let mut world = World::new(13, 3, 3);
     let conn = world.open(0);
     for requests in [
         &["MULTI", "SET {t}a 1", "SET {u}a 1", "EXEC"][..],
         &["MULTI", "MSET {t}a 1 {u}a 1", "EXEC"],
         &["WATCH {u}a", "MULTI", "SET {t}a 1", "EXEC"],
-        &["WATCH {u}a {t}a"],
+        &["WATCH {u}a {t}a", "MULTI", "GET {t}a", "EXEC"],
     ] {
         let replies = requests.iter().map(|text| ask(&mut world, conn, text));
         let Some(Reply::Error(text)) = replies.last() else {
@@ -84,7 +84,10 @@ fn a_transaction_of_several_slots_is_refused_before_anything_is_sent() {
     assert_eq!(count, Reply::Integer(0));
     let refused = "ERR Command not allowed inside a transaction".to_owned();
     ask(&mut world, conn, "MULTI");
-    assert_eq!(ask(&mut world, conn, "FLUSHALL"), Reply::Error(refused));
+    assert_eq!(
+        ask(&mut world, conn, "KVORUM.SESSION"),
+        Reply::Error(refused)
+    );
     let aborted = "EXECABORT Transaction discarded because of previous errors.".to_owned();
     assert_eq!(ask(&mut world, conn, "EXEC"), Reply::Error(aborted));
 }
@@ -118,7 +121,7 @@ fn a_transaction_waits_for_its_slot_and_for_a_primary() {
 fn what_is_queued_is_not_counted_as_done() {
     let mut world = World::new(16, 3, 3);
     let conn = world.open(0);
-    for text in ["MULTI", "SET {t}k 1", "FLUSHALL", "DISCARD"] {
+    for text in ["MULTI", "SET {t}k 1", "KVORUM.SESSION", "DISCARD"] {
         ask(&mut world, conn, text);
     }
     world.step(Event::Moment(1));
@@ -129,14 +132,14 @@ fn what_is_queued_is_not_counted_as_done() {
         .collect();
     assert_eq!(
         counted,
-        [("discard", 1, 0), ("flushall", 0, 1), ("multi", 1, 0)]
+        [("discard", 1, 0), ("kvorum.session", 0, 1), ("multi", 1, 0)]
     );
 }
 
 in_each_setup! {
     a_transaction_is_run_in_one_step_wherever_its_slot_is,
     a_watched_key_that_changes_keeps_a_transaction_from_being_run,
-    a_transaction_of_several_slots_is_refused_before_anything_is_sent,
+    shards_that_cannot_lend_refuse_a_transaction_of_several_slots,
     a_transaction_waits_for_its_slot_and_for_a_primary,
     what_is_queued_is_not_counted_as_done,
 }

@@ -78,20 +78,6 @@ impl World {
     }
 
     pub(crate) fn with_bug(seed: u64, nodes: usize, shards: usize, planted: Planted) -> Self {
-        Self::with(seed, (nodes, shards), planted, false)
-    }
-
-    /// One whose router splits transactions.
-    pub(crate) fn splitting(seed: u64, nodes: usize, shards: usize) -> Self {
-        Self::with(seed, (nodes, shards), Planted::default(), true)
-    }
-
-    fn with(
-        seed: u64,
-        (nodes, shards): (usize, usize),
-        planted: Planted,
-        splits_transactions: bool,
-    ) -> Self {
         let own = (SETUP.get() == Setup::InNode).then_some(nodes - 1);
         let config = Config {
             seeds: vec![address(0), address(1)],
@@ -102,7 +88,6 @@ impl World {
                 ..LinkKeys::default()
             },
             tick_ms: 10,
-            splits_transactions,
             deadline_ticks: DEADLINE_TICKS,
             port: 7379,
             http_port: 7380,

@@ -4,8 +4,8 @@ use std::borrow::Cow;
 
 use kvorum_resp::{Args, Replies};
 
+use crate::command::refused;
 use crate::command::spec::Spec;
-use crate::command::{CrossSlot, refused};
 use crate::limits::{self, KEY_BYTES_MAX};
 
 /// The first words of refusals of nodes after which a request may succeed elsewhere or later. They are sent

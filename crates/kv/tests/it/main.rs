@@ -10,6 +10,8 @@ mod databases;
 mod determinism;
 mod first_level;
 mod loading;
+mod loan_walk;
+mod loans;
 mod model;
 mod moving;
 mod noted_calls;

@@ -141,6 +141,7 @@ pub(super) fn run(nodes: &[String], options: &Options) -> Result<(), String> {
         lost.iter().for_each(print);
     }
     let Choice { chosen, others } = choose(&lost, options)?;
+    let loans = open_loans(nodes, &chosen);
     let recovered = carry_out(nodes, &chosen, options)?;
     if options.access.json {
         return print_json(&recovered);
@@ -152,7 +153,7 @@ pub(super) fn run(nodes: &[String], options: &Options) -> Result<(), String> {
          - `kvorum ctl nodes remove N` only those whose directories are destroyed: they would not hear of it",
         chosen[0].1.node
     );
-    for warning in misplaced(nodes, &recovered) {
+    for warning in misplaced(nodes, &recovered).into_iter().chain(loans) {
         println!("WARNING: {warning}");
     }
     for group in others {
@@ -162,6 +163,28 @@ pub(super) fn run(nodes: &[String], options: &Options) -> Result<(), String> {
         );
     }
     Ok(())
+}
+
+/// A lost entry can be one half of a transaction over shards. Names the shards where that is likeliest.
+fn open_loans(nodes: &[String], chosen: &[(&Group, &Left)]) -> Vec<String> {
+    let (all, mut warnings) = (look(nodes, None).unwrap_or_default(), Vec::new());
+    let deals = |left: &Left, with: &Group| {
+        let mut loans = left.replica.lent.iter().chain(&left.replica.borrowed);
+        loans.any(|(other, _)| *other == with.number)
+    };
+    for (group, left) in chosen {
+        let is_partner = |other: &&Group| {
+            deals(left, other) || other.best().is_some_and(|best| deals(best, group))
+        };
+        warnings.extend(all.iter().filter(is_partner).map(|other| {
+            format!(
+                "{} and {} had open transactions: one of the two may lack its part of them",
+                group.title(),
+                other.title()
+            )
+        }));
+    }
+    warnings
 }
 
 /// Asks all nodes what they have, until every group that is meant has a primary or had the time to elect one.

@@ -20,6 +20,7 @@ pub(crate) fn run(named: &[String], replicas: bool, json: bool) -> Result<(), St
             true => print_replicas(&survey),
             false => picture::print(&survey),
         }
+        print_stuck_loans(&survey);
         for outsider in &survey.outsiders {
             println!("  {}", picture::outsider_line(&survey, outsider));
         }
@@ -27,6 +28,27 @@ pub(crate) fn run(named: &[String], replicas: bool, json: bool) -> Result<(), St
     match survey.all().any(|answer| answer.status.is_some()) {
         true => Ok(()),
         false => Err("no node answers".to_owned()),
+    }
+}
+
+/// A healthy shard refuses the keys that it has lent to one without a primary.
+fn print_stuck_loans(survey: &Survey) {
+    let groups = survey
+        .running()
+        .flat_map(|process| &process.status)
+        .flat_map(|status| &status.groups);
+    for group in groups.filter(|group| group.role == "leader") {
+        for (home, loans) in group
+            .lent
+            .iter()
+            .filter(|(home, _)| group.stuck_at.contains(home))
+        {
+            println!(
+                "  Shard {} has lent keys to shard {home}, which has no primary (loans: {loans}). Requests \
+                 for these keys wait until it has one.",
+                group.group
+            );
+        }
     }
 }
 

@@ -612,6 +612,10 @@ impl Group {
             lookups: keyspace.map_or((0, 0), |keyspace| keyspace.lookups()),
             sessions: keyspace.map_or(0, |keyspace| keyspace.session_rows()),
             waiting_reads: self.reads.len() as u64,
+            waiting_requests: self.transactions.requests.len() as u64,
+            lent: self.lent(),
+            stuck_at: Vec::new(),
+            borrowed: self.borrowed(),
             unproposed_bytes: self.batches.unproposed_bytes() as u64,
             uncommitted_bytes: self.raft.uncommitted_bytes() as u64,
             // The log knows.

@@ -80,6 +80,24 @@ impl Group {
             .is_some_and(|keyspace| keyspace.follows(Rule::Loans))
     }
 
+    /// How many loans each other shard has of this one.
+    pub(crate) fn lent(&self) -> BTreeMap<GroupId, u64> {
+        let locks = self
+            .keyspace()
+            .into_iter()
+            .flat_map(|keyspace| keyspace.loans().locks().keys());
+        counted(locks.map(|id| id.home))
+    }
+
+    /// How many loans this shard has of each other one.
+    pub(crate) fn borrowed(&self) -> BTreeMap<GroupId, u64> {
+        let loans = self
+            .keyspace()
+            .into_iter()
+            .flat_map(|keyspace| keyspace.loans().borrowed().values());
+        counted(loans.map(|loan| loan.lender))
+    }
+
     /// Another primary says something about a loan. A replica that may not act for its group says nothing:
     /// the sender repeats it.
     pub(crate) fn loan_message(&mut self, from: NodeId, message: LoanMessage) {
@@ -209,4 +227,10 @@ impl Group {
             primary.recall_awaited(|name| front.is_awaited(name));
         }
     }
+}
+
+fn counted(groups: impl Iterator<Item = GroupId>) -> BTreeMap<GroupId, u64> {
+    let mut counts = BTreeMap::new();
+    groups.for_each(|group| *counts.entry(group).or_default() += 1);
+    counts
 }

@@ -5,6 +5,7 @@ mod delta;
 mod formats;
 mod host;
 mod links;
+mod loan_format;
 mod recovery;
 mod replicas;
 mod snapshots;

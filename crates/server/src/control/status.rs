@@ -240,6 +240,14 @@ pub struct GroupStatus {
     pub sessions: u64,
     /// Reads that wait for a majority.
     pub waiting_reads: u64,
+    /// Requests that wait for the keys of other shards, or for lent ones.
+    pub waiting_requests: u64,
+    /// The shards that have keys of this one, each with the number of its loans.
+    pub lent: Vec<(u64, u64)>,
+    /// Those of them whose primary is not heard here.
+    pub stuck_at: Vec<u64>,
+    /// The shards of which this one has keys, each with the number of loans.
+    pub borrowed: Vec<(u64, u64)>,
     /// Bytes of writes that are not in the log yet.
     pub unproposed_bytes: u64,
     /// Bytes of entries that are not committed, if it leads.
@@ -350,6 +358,9 @@ fn counters(counters: &Counters) -> BTreeMap<String, u64> {
         ("snapshots_stored", counters.snapshots_stored),
         ("snapshots_installed", counters.snapshots_installed),
         ("move_bytes", counters.move_bytes),
+        ("loans", counters.loans),
+        ("loan_bytes", counters.loan_bytes),
+        ("taken_back", counters.taken_back),
         ("moves_broken", counters.moves_broken),
         ("truncations", counters.truncations),
         ("divergences", counters.divergences),
@@ -363,6 +374,7 @@ fn counters(counters: &Counters) -> BTreeMap<String, u64> {
 
 impl From<&kvorum_node::status::GroupStatus> for GroupStatus {
     fn from(group: &kvorum_node::status::GroupStatus) -> Self {
+        let loans = |(other, count): (&kvorum_base::GroupId, &u64)| (other.get(), *count);
         let follower = |follower: &kvorum_node::status::FollowerStatus| FollowerStatus {
             replica: follower.replica.get(),
             node: follower.node.get(),
@@ -388,6 +400,10 @@ impl From<&kvorum_node::status::GroupStatus> for GroupStatus {
             logical_bytes: group.logical_bytes,
             sessions: group.sessions,
             waiting_reads: group.waiting_reads,
+            waiting_requests: group.waiting_requests,
+            lent: group.lent.iter().map(loans).collect(),
+            stuck_at: group.stuck_at.iter().map(|home| home.get()).collect(),
+            borrowed: group.borrowed.iter().map(loans).collect(),
             unproposed_bytes: group.unproposed_bytes,
             uncommitted_bytes: group.uncommitted_bytes,
             log_bytes: group.log_bytes,

@@ -88,6 +88,21 @@ const TOTALS: &[Figure<NodeStatus>] = &[
         |node| node.counted("move_bytes"),
     ),
     (
+        "kvorum_loans_total",
+        "Loans of keys that primaries here gave to other shards.",
+        |node| node.counted("loans"),
+    ),
+    (
+        "kvorum_loan_sent_bytes_total",
+        "Bytes of lent keys that primaries here sent, out and back.",
+        |node| node.counted("loan_bytes"),
+    ),
+    (
+        "kvorum_steps_taken_back_total",
+        "Runs of requests that met a lent key or lacked one, and were repeated.",
+        |node| node.counted("taken_back"),
+    ),
+    (
         "kvorum_moves_broken_total",
         "Streams of moves that arrived wrong and were begun anew.",
         |node| node.counted("moves_broken"),
@@ -177,6 +192,28 @@ const OF_SHARDS: &[Figure<GroupStatus>] = &[
         "kvorum_shard_reads_waiting",
         "Reads that wait for a majority to confirm them.",
         |shard| shard.waiting_reads as f64,
+    ),
+    (
+        "kvorum_shard_requests_waiting",
+        "Requests that wait for the keys of other shards, or for lent ones.",
+        |shard| shard.waiting_requests as f64,
+    ),
+    (
+        "kvorum_shard_loans",
+        "Loans that other shards have of this one.",
+        |shard| shard.lent.iter().map(|(_, loans)| loans).sum::<u64>() as f64,
+    ),
+    (
+        "kvorum_shard_loans_stuck",
+        "Those of them at shards without a primary.",
+        |shard| {
+            shard
+                .lent
+                .iter()
+                .filter(|(home, _)| shard.stuck_at.contains(home))
+                .map(|(_, loans)| loans)
+                .sum::<u64>() as f64
+        },
     ),
     (
         "kvorum_shard_uncommitted_bytes",

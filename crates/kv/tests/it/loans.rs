@@ -1,0 +1,324 @@
+//! Three shards that lend keys to each other answer as one keyspace does.
+
+use bytes::Bytes;
+use kvorum_base::slot::slot_of;
+use kvorum_base::{GroupId, Index, Prng, SessionId, SlotSet, Term, UnixMillis};
+use kvorum_kv::loans::{LoanId, LockedAt, ParcelPiece, Wants};
+use kvorum_kv::{
+    Command, Delta, Keyspace, LEVEL_MAX, Part, Reach, TakenBack, Transaction, answer_question,
+    find, resolve,
+};
+use kvorum_resp::{ArgsBuf, Replies};
+
+use crate::support::{SECRET, keyspace_of_level, run, send, view_and_load};
+
+const SINCE: LockedAt = (Term(1), Index(1));
+
+/// The keys `b`, `c` and `a` lie in the shards 0, 1 and 2.
+pub(crate) fn shard(number: u16) -> Keyspace {
+    let slots = SlotSet::of_runs([(number * 5462, (number * 5462 + 5461).min(16383))]);
+    let mut keyspace = Keyspace::serving(SECRET, slots, SessionId(1));
+    keyspace.raise_level(LEVEL_MAX);
+    keyspace.advance_clock(UnixMillis(1000));
+    keyspace
+}
+
+fn encoded(words: &ArgsBuf) -> Vec<u8> {
+    let mut out = Vec::new();
+    resolve(
+        find(words.as_args()).expect("a command"),
+        words.as_args(),
+        &mut out,
+    )
+    .expect("right arguments");
+    out
+}
+
+/// A transaction of the commands between the semicolons.
+pub(crate) fn transaction(text: &str) -> Vec<u8> {
+    let commands: Vec<ArgsBuf> = text
+        .split(';')
+        .map(|words| words.split_whitespace().collect())
+        .collect();
+    let parts = commands
+        .iter()
+        .map(|words| Part::Command(words.as_args()))
+        .collect();
+    encoded(
+        &Transaction {
+            versions: Vec::new(),
+            parts,
+        }
+        .words(),
+    )
+}
+
+fn script(text: &str) -> Vec<u8> {
+    encoded(&["EVAL", text, "0"].iter().collect())
+}
+
+pub(crate) fn step(keyspace: &mut Keyspace, command: &[u8]) -> Result<String, TakenBack> {
+    let (mut reply, before) = (Vec::new(), keyspace.state_hash());
+    let apply = |keyspace: &mut Keyspace| {
+        Command::decode(command).apply(keyspace, &mut Replies::draft(&mut reply))
+    };
+    let result = keyspace.step(Reach::Cluster, None, apply);
+    assert!(
+        result.is_ok() || keyspace.state_hash() == before,
+        "a step that was taken back left a trace"
+    );
+    result.map(|()| String::from_utf8_lossy(&reply).into_owned())
+}
+
+struct Cluster {
+    shards: [Keyspace; 3],
+    prng: Prng,
+    /// Of ten pieces, after so many the receiver begins anew from a snapshot.
+    restarts: u64,
+    sent_bytes: usize,
+    runs: u32,
+}
+
+impl Cluster {
+    fn new(seed: u64, restarts: u64) -> Self {
+        Self {
+            shards: [0, 1, 2].map(shard),
+            prng: Prng::new(seed),
+            restarts,
+            sent_bytes: 0,
+            runs: 0,
+        }
+    }
+
+    /// Every piece comes twice.
+    fn carry(&mut self, parcel: &Bytes, to: usize, receive: impl Fn(&mut Keyspace, &ParcelPiece)) {
+        self.sent_bytes += parcel.len();
+        let mut offset = 0;
+        while offset < parcel.len() {
+            let end = parcel.len().min(offset + 1 + self.prng.index(parcel.len()));
+            let (is_last, bytes) = (end == parcel.len(), parcel.slice(offset..end));
+            let piece = ParcelPiece {
+                stream: Term(1),
+                offset: offset as u64,
+                is_last,
+                bytes,
+            };
+            (0..2).for_each(|_| receive(&mut self.shards[to], &piece));
+            self.maybe_restart(to);
+            offset = end;
+        }
+    }
+
+    fn maybe_restart(&mut self, at: usize) {
+        if self.prng.chance(self.restarts, 10) {
+            self.shards[at].check();
+            let loaded = view_and_load(&self.shards[at]);
+            assert_eq!(loaded.state_hash(), self.shards[at].state_hash());
+            self.shards[at] = loaded;
+        }
+    }
+
+    fn run(&mut self, home: usize, command: &[u8]) -> String {
+        let mut wants = Command::decode(command).wants();
+        let id = |at: usize| LoanId {
+            home: GroupId(home as u64),
+            term: Term(1),
+            number: at as u64,
+        };
+        for _ in 0..10 {
+            for at in (0..3).filter(|at| *at != home) {
+                let (lender, mut own): (_, Wants) = (&mut self.shards[at], wants.clone());
+                own.keys
+                    .retain(|name, _| lender.served().contains(slot_of(name)));
+                lender.lend(id(at), SINCE, own);
+                let lock = &lender.loans().locks()[&id(at)];
+                let parcel = lender.pack_lent(lock, |question| {
+                    answer_question(lender, &lock.wants, question)
+                });
+                self.carry(&parcel, home, |home, piece| {
+                    home.borrow(id(at), (GroupId(at as u64), SINCE), piece)
+                });
+            }
+            self.runs += 1;
+            let result = step(&mut self.shards[home], command);
+            self.maybe_restart(home);
+            self.shards[home].close_loans();
+            for at in (0..3).filter(|at| *at != home) {
+                let parcel = self.shards[home]
+                    .pack_returned(self.shards[home].loans().borrowed().get(&id(at)));
+                self.carry(&parcel, at, |lender, piece| {
+                    lender.take_back(id(at), SINCE, piece)
+                });
+                self.shards[home].forget_loan(id(at));
+            }
+            assert!(self.shards.iter().all(|shard| shard.loans().is_empty()));
+            match result {
+                Ok(reply) => return reply,
+                Err(TakenBack::NoRoom) => return "no room".to_owned(),
+                Err(TakenBack::Wants(more)) => drop(wants.merge(more)),
+            }
+        }
+        panic!("ten runs were not enough");
+    }
+}
+
+/// `K` is any key and `N` a small number.
+const COMMANDS: &[&str] = &[
+    "SET K N",
+    "SET K N PX N",
+    "SET K N GET",
+    "GET K",
+    "INCR K",
+    "APPEND K N",
+    "SETRANGE K 1200 N",
+    "SETRANGE K 5000 N",
+    "MSET K N K N",
+    "MSETNX K N K N",
+    "DEL K K",
+    "EXISTS K K",
+    "RENAME K K",
+    "COPY K K",
+    "PEXPIRE K N",
+    "PTTL K",
+    "RPUSH K N N N",
+    "LMOVE K K LEFT RIGHT",
+    "LRANGE K 0 -1",
+    "SADD K N N",
+    "SMOVE K K N",
+    "SUNIONSTORE K K K",
+    "SMEMBERS K",
+    "ZADD K N N",
+    "ZUNIONSTORE K 2 K K",
+    "ZRANGE K 0 -1 WITHSCORES",
+    "HSET K N N",
+    "HGETALL K",
+    "XADD K * N N",
+    "XRANGE K - +",
+    "SORT K BY k* GET k* ALPHA",
+    "MOVE K 1",
+    "DBSIZE",
+    "KEYS k*",
+    "SCAN 0 COUNT 100 TYPE list",
+];
+
+fn draw_command(prng: &mut Prng) -> String {
+    let text = match prng.below(60) {
+        0 => "FLUSHALL",
+        1 => "FLUSHDB",
+        _ => COMMANDS[prng.index(COMMANDS.len())],
+    };
+    let words = text.split(' ').map(|word| match word {
+        "K" => format!("k{}", 1 + prng.below(9)),
+        "N" => (1 + prng.below(9)).to_string(),
+        word => word.to_owned(),
+    });
+    words.collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn random_transactions_and_scripts_answer_as_in_one_keyspace() {
+    for seed in 0..30 {
+        let (mut cluster, mut one) = (Cluster::new(seed, 1), keyspace_of_level(LEVEL_MAX, 1000));
+        let prng = &mut Prng::new(seed);
+        for clock in (1001..1200).map(UnixMillis) {
+            let commands: Vec<String> = (0..=prng.below(5)).map(|_| draw_command(prng)).collect();
+            let calls = commands
+                .iter()
+                .map(|words| format!("redis.pcall('{}')", words.replace(' ', "','")));
+            let command = match prng.chance(1, 2) {
+                true => transaction(&commands.join(";")),
+                false => script(&format!(
+                    "return {{{}}}",
+                    calls.collect::<Vec<_>>().join(",")
+                )),
+            };
+            for keyspace in cluster.shards.iter_mut().chain([&mut one]) {
+                keyspace.advance_clock(clock);
+                keyspace.remove_expired(prng.index(2));
+            }
+            let expected = step(&mut one, &command).expect("all keys are here");
+            assert_eq!(
+                cluster.run(prng.index(3), &command),
+                expected,
+                "seed {seed}: {commands:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn only_what_is_read_goes_out_and_only_what_changed_comes_back() {
+    let mut cluster = Cluster::new(1, 0);
+    cluster.run(
+        2,
+        &script("for n = 1, 20000 do redis.call('ZADD', 'a', n, n) end"),
+    );
+    let whole = cluster.shards[2].bytes_of(b"a").expect("the sorted set") as usize / 2;
+    cluster.run(0, &transaction("ZADD a 0 7; ZREM a 19000"));
+    assert!((whole..whole * 11 / 10).contains(&std::mem::take(&mut cluster.sent_bytes)));
+    assert_eq!(
+        cluster.run(2, &transaction("ZRANK a 7; ZCARD a")),
+        "*2\r\n:0\r\n:19999\r\n"
+    );
+    assert_eq!(cluster.run(0, &transaction("DEL a")), "*1\r\n:1\r\n");
+    assert!(cluster.sent_bytes < 500, "{} bytes", cluster.sent_bytes);
+}
+
+#[test]
+fn a_script_that_deletes_by_pattern_needs_three_runs() {
+    let mut cluster = Cluster::new(1, 0);
+    cluster.run(
+        0,
+        &script("for n = 1, 5000 do redis.call('MSET', 'x' .. n, 1, 'y' .. n, 1) end"),
+    );
+    assert_eq!(std::mem::take(&mut cluster.runs), 2);
+    let text = "local at, n = '0', 0 repeat local page = redis.call('SCAN', at, 'MATCH', 'x*') at = page[1] \
+        for _, key in ipairs(page[2]) do n = n + redis.call('DEL', key) end until at == '0' return n";
+    assert_eq!(
+        (cluster.run(1, &script(text)).as_str(), cluster.runs),
+        (":5000\r\n", 3)
+    );
+    assert_eq!(cluster.shards.iter().map(Keyspace::len).sum::<u64>(), 5000);
+}
+
+#[test]
+fn a_borrowed_key_leaves_alone_what_a_move_has_staged() {
+    let mut cluster = Cluster::new(1, 0);
+    run(&mut cluster.shards[2], "SET a 1");
+    let slots = SlotSet::clone(cluster.shards[2].served());
+    send(
+        &mut Delta::new(None, cluster.shards[2].freeze(&slots)),
+        &mut cluster.shards[0],
+    );
+    let staged = cluster.shards[0].slots_hash(&slots);
+    run(&mut cluster.shards[2], "SET a 5");
+    assert_eq!(
+        cluster.run(0, &script("return redis.call('INCR', 'a')")),
+        ":6\r\n"
+    );
+    assert_eq!(cluster.shards[0].slots_hash(&slots), staged);
+}
+
+#[test]
+fn a_result_for_which_the_lender_has_no_room_changes_nothing() {
+    let mut cluster = Cluster::new(1, 0);
+    cluster.shards[2].set_ceiling(Some(1000));
+    assert_eq!(
+        cluster.run(0, &transaction("INCR b; SETRANGE a 2000 x")),
+        "no room"
+    );
+    assert_eq!(
+        cluster.run(0, &transaction("INCR b; SETRANGE a 200 x")),
+        "*2\r\n:1\r\n:201\r\n"
+    );
+}
+
+#[test]
+fn a_key_that_came_and_went_in_a_loan_has_another_version() {
+    let mut cluster = Cluster::new(1, 0);
+    let before = cluster.shards[2].version_of(b"a");
+    cluster.run(0, &transaction("GET a; DEL a"));
+    assert_eq!(cluster.shards[2].version_of(b"a"), before);
+    cluster.run(0, &transaction("SET a 1; DEL a"));
+    assert!(cluster.shards[2].version_of(b"a") > before);
+}
