@@ -141,6 +141,7 @@ pub fn options(seed: u64, bug: Bug) -> Options {
     // Misfortunes get deepest where nothing else happens.
     (options.changes, options.spares) = (false, 0);
     (options.is_seated, options.routers) = (false, 0);
+    options.themes = &[];
     for danger in needs(bug) {
         if !options.has(*danger) && (options.nodes > 1 || danger.suits_one_node()) {
             options.dangers.push(*danger);

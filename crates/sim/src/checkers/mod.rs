@@ -16,6 +16,7 @@ pub mod owners;
 pub mod pipelines;
 pub mod promises;
 pub mod replicas;
+pub mod serializable;
 pub mod sessions;
 pub mod state_machine;
 pub mod strings;

@@ -7,8 +7,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use kvorum_base::slot::{SLOT_COUNT, slot_of};
 use kvorum_base::{GroupId, Index, Slot, SlotSet, UnixMillis};
-use kvorum_kv::Keyspace;
+use kvorum_kv::{Keyspace, LEVEL_FIRST};
 use kvorum_node::moves::state::Moves;
 
 /// What the newest state of each group says.
@@ -19,9 +20,24 @@ pub struct Owners {
     levels: BTreeMap<Slot, u32>,
     /// The clock at which a slot was sealed by the group that gives it away.
     given: BTreeMap<Slot, UnixMillis>,
+    have_loans: bool,
 }
 
 impl Owners {
+    /// The group that serves a key, unless its slot is between two.
+    #[must_use]
+    pub fn of(&self, key: &[u8]) -> Option<GroupId> {
+        let slot = slot_of(key);
+        let mut groups = self.groups.iter();
+        groups.find_map(|(group, (_, served, _))| served.contains(slot).then_some(*group))
+    }
+
+    /// Whether all slots have reached a level at which keys are lent.
+    #[must_use]
+    pub fn have_loans(&self) -> bool {
+        self.have_loans
+    }
+
     /// A replica of a group has applied this much, and then has this keyspace.
     ///
     /// # Errors
@@ -34,6 +50,14 @@ impl Owners {
         moves: &Moves,
     ) -> Result<(), String> {
         let (served, clock, level) = (keyspace.served(), keyspace.clock(), keyspace.level());
+        if !self.have_loans && level > LEVEL_FIRST {
+            let raised = self
+                .groups
+                .values()
+                .filter(|(_, _, level)| *level > LEVEL_FIRST);
+            let slots: u32 = raised.map(|(_, served, _)| served.len()).sum();
+            self.have_loans = slots == u32::from(SLOT_COUNT);
+        }
         let (newest, known, known_level) = self.groups.entry(group).or_default();
         if applied <= *newest {
             return Ok(());

@@ -310,12 +310,11 @@ impl Client {
     /// Sends requests in one pipeline, once. Says what became of each.
     pub async fn ask(&self, requests: &[Request]) -> Vec<Answer> {
         let patience = ms(500 + self.below(self.cluster.options.deadline_ms + 2_000));
-        let place = || (self.target.get(), self.door.get());
-        let before = place();
+        let before = self.place();
         let answers = self.ask_within(requests, patience).await;
         // Who is redirected has no connection either. In the storm it goes anywhere all the same, so that
         // all kinds of nodes are asked; afterwards it must get through, and goes where it is sent.
-        let is_sent = self.cluster.is_calm.get() && place() != before;
+        let is_sent = self.cluster.is_calm.get() && self.place() != before;
         if self.connection.borrow().is_none() && !is_sent {
             self.try_elsewhere();
         }
@@ -340,6 +339,11 @@ impl Client {
         answers.resize(requests.len(), Answer::Unknown);
         self.cluster.asked(&answers);
         answers
+    }
+
+    /// The machine or router that it talks to, and the port.
+    pub(super) fn place(&self) -> (usize, Door) {
+        (self.target.get(), self.door.get())
     }
 
     /// Whether it takes the cluster for one Redis: at a router, or at that port of a node.

@@ -98,6 +98,30 @@ marks! {
     Transactions = "transactions carried out",
     /// A transaction found a watched key changed.
     WatchesBroken = "transactions behind a change",
+    /// A transaction or a script that names its keys ran over several shards.
+    TransactionsOverShards = "transactions over shards",
+    /// A script used keys of other shards that its request did not name.
+    UndeclaredOverShards = "scripts with undeclared keys over shards",
+    /// An MGET read several shards.
+    ReadsOverShards = "MGETs over shards",
+    /// Accounts in several shards were added up.
+    SumsOverShards = "sums over shards",
+    /// A transaction ran that watched a key of another shard.
+    WatchesOverShards = "watches over shards that held",
+    /// Such a transaction found a watched key changed.
+    WatchesBrokenOverShards = "watches over shards that broke",
+    /// A session's script over shards was sent again, and got the same reply.
+    RepeatedOverShards = "session retries over shards",
+    /// An element went to a list of another shard.
+    ElementsOverShards = "elements moved over shards",
+    /// A large value got a name in another shard.
+    RenamesOverShards = "renames over shards",
+    /// A transaction over shards used keys that get deadlines.
+    DeadlinesOverShards = "deadlines over shards",
+    /// KEYS and DBSIZE ran inside a transaction or a script, over several shards.
+    AllKeysInOneStep = "counts of all shards in one step",
+    /// A scan looked for what a transaction over shards had just written.
+    ScansBehindTransactions = "scans behind transactions over shards",
     /// The target of a move has its slots.
     MovesReceived = "moves received",
     /// The target of a move refused it.

@@ -114,6 +114,11 @@ impl Judge {
         Rc::new(self.clock.clone())
     }
 
+    /// Who serves which slots.
+    pub(super) fn owners(&self) -> &Owners {
+        &self.owners
+    }
+
     /// A learner is ordered to become a voter.
     pub(super) fn promoted(&mut self, group: GroupId, replica: ReplicaId) {
         let group = self.groups.entry(group).or_default();

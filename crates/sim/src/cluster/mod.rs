@@ -8,6 +8,7 @@
 //! - `operator`: an operator's;
 //! - [`router`]: a router and the machine under it;
 //! - [`workload`]: what clients ask for; `transactions` and `jobs` are parts of it;
+//! - [`spans`]: clients whose requests span shards;
 //! - [`schedule`]: what goes wrong, and when;
 //! - `upgrades`: two programs in one cluster;
 //! - [`judge`]: what is checked meanwhile;
@@ -31,6 +32,7 @@ pub mod router;
 pub mod scenario;
 pub mod schedule;
 mod sockets;
+pub mod spans;
 mod transactions;
 mod upgrades;
 pub mod workload;
@@ -89,6 +91,7 @@ pub struct Cluster {
     /// What is checked.
     pub judge: RefCell<Judge>,
     neighbours: RefCell<Neighbours>,
+    spans: RefCell<spans::Records>,
     net: Net<Frame, ()>,
     /// By sender and receiver.
     ends: Vec<Vec<EndId>>,
@@ -139,6 +142,7 @@ impl Cluster {
             judge: RefCell::new(Judge::new(&options)),
             history: RefCell::default(),
             neighbours: RefCell::default(),
+            spans: RefCell::default(),
             hosts: RefCell::default(),
             routers: RefCell::default(),
             manager: RefCell::default(),

@@ -14,6 +14,7 @@ use kvorum_node::log::LogOptions;
 use kvorum_node::{Config, Member};
 
 use super::founding::CLUSTER;
+use super::spans::Theme;
 use crate::world::ms;
 
 /// The first group of the simulated cluster; often the only one.
@@ -144,6 +145,10 @@ pub struct Options {
     pub operations_min: u64,
     /// How many clients there are.
     pub clients: usize,
+    /// What the clients whose requests span shards do, round after round. Without a theme there are none.
+    pub themes: &'static [Theme],
+    /// How many things each of them does in a round.
+    pub round_activities: u64,
     /// The longest pause of a client between two requests.
     pub think_max: Duration,
     /// The longest time between two misfortunes.
@@ -202,6 +207,8 @@ impl Options {
             storm: Duration::from_secs(60),
             operations_min: 2_000,
             clients: prng.range(4, 8) as usize,
+            themes: Theme::MIXED,
+            round_activities: 4,
             think_max: ms(prng.range(40, 120)),
             calm_max: ms(*prng.pick(&[500, 2_000, 5_000]).expect("one")),
             latency: Duration::from_micros(prng.range(50, 3_000)),
@@ -231,6 +238,16 @@ impl Options {
     #[must_use]
     pub fn is_managed(&self) -> bool {
         self.shards > 1 || self.changes
+    }
+
+    /// How many more clients there are, whose requests span shards.
+    #[must_use]
+    pub fn spanners(&self) -> usize {
+        if self.is_managed() && !self.themes.is_empty() {
+            4
+        } else {
+            0
+        }
     }
 
     /// Whether the nodes hold the shard manager's group. If not, its state is kept beside them.

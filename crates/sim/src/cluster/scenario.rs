@@ -16,7 +16,7 @@ use super::coverage::Coverage;
 use super::judge::Failure;
 use super::manager::Manager;
 use super::options::Options;
-use super::{Cluster, schedule, workload};
+use super::{Cluster, schedule, spans, workload};
 use crate::checkers::expiry::LoggedStrings;
 use crate::checkers::liveness::{has_converged, position};
 use crate::checkers::strings::check_keys;
@@ -76,7 +76,8 @@ async fn play(cluster: Rc<Cluster>) {
         router.start();
         router.meet_misfortunes();
     }
-    let clients = workload::start(&cluster);
+    let mut clients = workload::start(&cluster);
+    clients.extend(spans::start(&cluster));
     schedule::start(&cluster);
     let manager = Manager::start(&cluster);
     storm(&cluster).await;
@@ -90,6 +91,7 @@ async fn play(cluster: Rc<Cluster>) {
         return;
     }
     workload::read_everything(&cluster).await;
+    spans::judge(&cluster).await;
     if cluster.failure().is_some() {
         return;
     }

@@ -35,7 +35,7 @@ fn done(answer: &Answer) -> Option<&Reply> {
     }
 }
 
-fn integer(reply: &Reply) -> Option<i64> {
+pub(super) fn integer(reply: &Reply) -> Option<i64> {
     match reply {
         Reply::Int(number) => Some(*number),
         Reply::Bulk(None) => Some(0),

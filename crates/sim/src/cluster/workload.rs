@@ -24,12 +24,12 @@ use crate::checkers::durability::Fate;
 use crate::checkers::pipelines::OwnKey;
 use crate::checkers::sessions;
 use crate::checkers::strings::{Input, KeyInput, Output, Ttl, Value};
-use crate::history::Outcome;
+use crate::history::{OperationId, Outcome};
 use crate::world::{Joining, Time, ms};
 
 /// How long some keys may take to be read when all is well: each of them may be asked for in vain for a
 /// whole deadline or two, by a client that has gone to the wrong place.
-const READ_PATIENCE: Duration = Duration::from_secs(120);
+pub(super) const READ_PATIENCE: Duration = Duration::from_secs(120);
 
 /// How long a shared key keeps its name, in seconds.
 const KEY_LIFE_SECONDS: u64 = 4;
@@ -62,13 +62,7 @@ pub(super) struct Worker {
 pub fn start(cluster: &Rc<Cluster>) -> Vec<Joining<()>> {
     (0..cluster.options.clients)
         .map(|number| {
-            let worker = Worker {
-                client: Client::new(cluster, number),
-                made: 0,
-                session: None,
-                own: None,
-                may_watch: Cell::new(false),
-            };
+            let worker = Worker::new(cluster, number);
             cluster.world.spawn(worker.run())
         })
         .collect()
@@ -87,6 +81,16 @@ pub(super) fn call(words: &[&str], input: Input) -> Call {
 }
 
 impl Worker {
+    pub(super) fn new(cluster: &Rc<Cluster>, number: usize) -> Self {
+        Self {
+            client: Client::new(cluster, number),
+            made: 0,
+            session: None,
+            own: None,
+            may_watch: Cell::new(false),
+        }
+    }
+
     async fn run(mut self) {
         let cluster = Rc::clone(&self.client.cluster);
         while !cluster.is_closing.get() {
@@ -150,7 +154,7 @@ impl Worker {
         format!("{kind}{}.{age}", self.client.below(count))
     }
 
-    fn shared(&mut self) -> Call {
+    pub(super) fn shared(&mut self) -> Call {
         if self.client.chance(250) {
             return self.count();
         }
@@ -199,8 +203,13 @@ impl Worker {
 
     fn short_lived(&mut self) -> Call {
         let key = self.key("t", 2);
+        self.with_deadline(&key, 2_500)
+    }
+
+    /// A call that gives a key a deadline, takes it away, or looks whether it has passed.
+    pub(super) fn with_deadline(&mut self, key: &str, life_ms_max: u64) -> Call {
         let value = self.unique();
-        let life = 10 + self.client.below(2_500);
+        let life = 10 + self.client.below(life_ms_max);
         let millis = life.to_string();
         let set = |exists, ttl| Input::Set {
             value: value.as_bytes().into(),
@@ -210,16 +219,16 @@ impl Worker {
         };
         let anew = Ttl::Set(ms(life));
         match self.client.below(16) {
-            0..7 => call(&["GET", &key], Input::Get),
-            7..10 => call(&["SET", &key, &value, "PX", &millis], set(None, anew)),
+            0..7 => call(&["GET", key], Input::Get),
+            7..10 => call(&["SET", key, &value, "PX", &millis], set(None, anew)),
             10..12 => call(
-                &["SET", &key, &value, "NX", "PX", &millis],
+                &["SET", key, &value, "NX", "PX", &millis],
                 set(Some(false), anew),
             ),
-            12 => call(&["SET", &key, &value, "KEEPTTL"], set(None, Ttl::Keep)),
-            13 => call(&["PEXPIRE", &key, &millis], Input::Expire(ms(life))),
-            14 => call(&["PERSIST", &key], Input::Persist),
-            _ => call(&["EXISTS", &key], Input::Exists),
+            12 => call(&["SET", key, &value, "KEEPTTL"], set(None, Ttl::Keep)),
+            13 => call(&["PEXPIRE", key, &millis], Input::Expire(ms(life))),
+            14 => call(&["PERSIST", key], Input::Persist),
+            _ => call(&["EXISTS", key], Input::Exists),
         }
     }
 
@@ -285,25 +294,45 @@ impl Worker {
         }
     }
 
-    async fn back_off(&self) {
+    pub(super) async fn back_off(&self) {
         let pause = ms(5 + self.client.below(100));
         self.client.cluster.world.sleep(pause).await;
     }
 
     /// Runs calls in one pipeline, once; returns the refused ones. With a patience it hangs up after it.
-    async fn run_calls(&self, calls: Vec<Call>, patience: Option<Duration>) -> Vec<Call> {
-        let cluster = &self.client.cluster;
-        let begun = cluster.world.now();
-        let mut ids = Vec::new();
-        for part in calls.iter().flat_map(|call| &call.parts) {
-            let mut history = cluster.history.borrow_mut();
-            ids.push(history.called(self.client.number, part.clone(), begun));
-        }
+    pub(super) async fn run_calls(
+        &self,
+        calls: Vec<Call>,
+        patience: Option<Duration>,
+    ) -> Vec<Call> {
+        let (begun, ids) = (self.client.cluster.world.now(), self.note_calls(&calls));
         let requests: Vec<Request> = calls.iter().map(|call| call.request.clone()).collect();
         let answers = match patience {
             Some(patience) => self.client.ask_within(&requests, patience).await,
             None => self.client.ask(&requests).await,
         };
+        self.note_answers(calls, ids, answers, begun)
+    }
+
+    /// Notes in the history that these calls begin.
+    pub(super) fn note_calls(&self, calls: &[Call]) -> Vec<OperationId> {
+        let cluster = &self.client.cluster;
+        let (mut history, now) = (cluster.history.borrow_mut(), cluster.world.now());
+        let parts = calls.iter().flat_map(|call| &call.parts);
+        parts
+            .map(|part| history.called(self.client.number, part.clone(), now))
+            .collect()
+    }
+
+    /// Notes how they ended; returns the refused ones.
+    pub(super) fn note_answers(
+        &self,
+        calls: Vec<Call>,
+        ids: Vec<OperationId>,
+        answers: Vec<Answer>,
+        begun: Time,
+    ) -> Vec<Call> {
+        let cluster = &self.client.cluster;
         let now = cluster.world.now();
         let mut ids = ids.into_iter();
         let mut refused = Vec::new();
@@ -648,7 +677,7 @@ fn output_of(reply: &Reply, part: usize, parts: usize) -> Option<Output> {
 }
 
 /// Whether to go on asking; a cluster in which all is well answers in time.
-fn may_go_on(cluster: &Cluster, end: Time) -> bool {
+pub(super) fn may_go_on(cluster: &Cluster, end: Time) -> bool {
     if cluster.world.now() >= end && cluster.failure().is_none() {
         cluster.trace_status();
         let text = format!("waited {READ_PATIENCE:?} for some keys to be read");
@@ -659,13 +688,7 @@ fn may_go_on(cluster: &Cluster, end: Time) -> bool {
 
 /// Reads every key that was ever used, when all is calm: what was lost shows at the latest here.
 pub async fn read_everything(cluster: &Rc<Cluster>) {
-    let worker = Worker {
-        client: Client::new(cluster, cluster.options.clients),
-        made: 0,
-        session: None,
-        own: None,
-        may_watch: Cell::new(false),
-    };
+    let worker = Worker::new(cluster, cluster.options.clients);
     let operations = cluster.history.borrow().operations().to_vec();
     let shared: std::collections::BTreeSet<Value> = operations
         .into_iter()

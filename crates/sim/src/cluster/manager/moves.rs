@@ -10,6 +10,7 @@ use kvorum_node::moves::state::Ended;
 
 use super::Manager;
 use crate::cluster::coverage::Mark;
+use crate::cluster::spans;
 
 /// As many as one move takes along.
 const SLOTS_MAX: usize = 64;
@@ -127,6 +128,11 @@ impl Manager {
                 chosen.insert(slot);
             }
         }
-        SlotRuns::of_slots(chosen.into_iter().take(SLOTS_MAX))
+        let mut lent = BTreeSet::new();
+        if self.cluster.options.spanners() > 0 {
+            lent.extend(spans::slots().filter(is_free).filter(|_| prng.chance(1, 4)));
+        }
+        lent.extend(chosen.into_iter().take(SLOTS_MAX - lent.len()));
+        SlotRuns::of_slots(lent)
     }
 }

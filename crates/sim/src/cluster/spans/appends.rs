@@ -1,0 +1,312 @@
+//! Numbers are appended to lists and strings in several shards, and read, in every way that a client has.
+//! [`crate::checkers::serializable`] judges all of it together.
+
+use std::collections::BTreeSet;
+
+use kvorum_front::Door;
+
+use super::{Fate, Form, Spanner, Step};
+use crate::checkers::serializable::{self, Access, Lists, Transaction};
+use crate::cluster::client::{Client, Request};
+use crate::cluster::coverage::Mark;
+use crate::cluster::reply::Reply;
+use crate::cluster::workload::request;
+use crate::history::Outcome;
+use crate::world::Time;
+
+/// Every number has this many digits, so a string is a list too.
+const DIGITS: usize = 6;
+
+fn is_list(key: &str) -> bool {
+    key.contains("list")
+}
+
+fn read(key: &str) -> Request {
+    match is_list(key) {
+        true => request(&["LRANGE", key, "0", "-1"]),
+        false => request(&["GET", key]),
+    }
+}
+
+fn number(digits: &[u8]) -> Option<u64> {
+    std::str::from_utf8(digits).ok()?.parse().ok()
+}
+
+fn numbers(reply: &Reply) -> Option<Vec<u64>> {
+    match reply {
+        Reply::Bulk(text) => text
+            .as_deref()
+            .unwrap_or_default()
+            .chunks(DIGITS)
+            .map(number)
+            .collect(),
+        Reply::Array(items) => items.iter().map(|item| numbers(item)?.pop()).collect(),
+        _ => None,
+    }
+}
+
+/// What a command did with its key; `None` for a read without a reply, and for a reply that makes no sense.
+fn access(command: &Request, reply: Option<&Reply>) -> Option<(String, Access)> {
+    let key = String::from_utf8_lossy(&command[1]).into_owned();
+    let unit = if is_list(&key) { 1 } else { DIGITS };
+    let access = match (&command[..], reply) {
+        ([_, _, digits], None) => Access::Append(number(digits)?, None),
+        ([_, _, digits], Some(Reply::Int(len))) => {
+            Access::Append(number(digits)?, Some(*len as usize / unit))
+        }
+        ([_, _, _], _) => return None,
+        _ => Access::Read(numbers(reply?)?),
+    };
+    Some((key, access))
+}
+
+fn alone(command: Request) -> Step {
+    Step {
+        form: Form::Plain,
+        commands: vec![command],
+    }
+}
+
+impl Spanner {
+    /// One activity of this theme.
+    pub(super) async fn appends(&mut self) {
+        let kind = if self.round.is_multiple_of(3) {
+            "list"
+        } else {
+            "text"
+        };
+        let mut keys = self.shuffled(kind, 4);
+        keys.truncate(2 + self.below(2) as usize);
+        match self.below(12) {
+            0..3 => self.write_then_read(&keys).await,
+            3..5 => {
+                let step = self.step(keys.iter().map(|key| read(key)).collect());
+                self.pipeline(self.routed(), &[step]).await;
+            }
+            5..7 => self.routed_pipeline(&keys).await,
+            7..9 => self.direct_pipeline(&keys[0]).await,
+            9..11 => self.watch_loop(&keys).await,
+            _ => self.once(&keys).await,
+        }
+    }
+
+    fn append(&self, key: &str) -> Request {
+        let number = &mut self.cluster.spans.borrow_mut().number;
+        *number += 1;
+        let name = if is_list(key) { "RPUSH" } else { "APPEND" };
+        request(&[name, key, &format!("{number:0DIGITS$}")])
+    }
+
+    fn any(&self, key: &str) -> Request {
+        match self.below(3) {
+            0 => read(key),
+            _ => self.append(key),
+        }
+    }
+
+    fn any_over(&self, keys: &[String]) -> Step {
+        self.step(keys.iter().map(|key| self.any(key)).collect())
+    }
+
+    /// The reply comes before the lenders have their keys back, so a read at once finds them locked.
+    async fn write_then_read(&self, keys: &[String]) {
+        self.pipeline(self.routed(), &[self.any_over(keys)]).await;
+        let client = match self.below(3) {
+            0 => self.routed(),
+            1 => self.direct(&keys[1], Door::Primary),
+            _ => self.direct(&keys[1], Door::Replica),
+        };
+        self.pipeline(client, &[alone(read(&keys[1]))]).await;
+    }
+
+    async fn routed_pipeline(&self, keys: &[String]) {
+        let step = |_| match self.below(5) as usize {
+            first @ 0..2 => self.any_over(&keys[first..]),
+            other => alone(self.any(&keys[other % keys.len()])),
+        };
+        let steps: Vec<Step> = (0..3).map(step).collect();
+        self.pipeline(self.routed(), &steps).await;
+    }
+
+    /// A cluster client uses a key that others borrow, and another of its slot that nobody borrows.
+    async fn direct_pipeline(&self, key: &str) {
+        let twin = format!("{key}.twin");
+        let step = |_| match self.below(5) {
+            0..2 => alone(self.any(key)),
+            2 => alone(self.any(&twin)),
+            other => Step {
+                form: if other == 3 {
+                    Form::Script
+                } else {
+                    Form::Undeclared
+                },
+                commands: vec![self.any(&twin), self.any(key)],
+            },
+        };
+        let steps: Vec<Step> = (0..2 + self.below(4)).map(step).collect();
+        self.pipeline(self.direct(key, Door::Primary), &steps).await;
+    }
+
+    /// Reads some keys behind a WATCH, and writes another. If EXEC runs, the reads are a part of it.
+    async fn watch_loop(&self, keys: &[String]) {
+        for _ in 0..3 {
+            let client = self.routed();
+            let mut watch = vec!["WATCH"];
+            watch.extend(keys[1..].iter().map(String::as_str));
+            let is_watched = matches!(self.reply_to(&watch).await, Some(Reply::Simple(_)));
+            if !is_watched || !client.is_connected() {
+                return client.disconnect();
+            }
+            let reads: Vec<Step> = keys[1..].iter().map(|key| alone(read(key))).collect();
+            let seen = self.pipeline(client, &reads).await;
+            if !client.is_connected() {
+                return;
+            }
+            let step = Step {
+                form: Form::Multi,
+                commands: vec![self.append(&keys[0])],
+            };
+            let called = self.cluster.world.now();
+            let fate = self.ask_one(&step).await;
+            let mut transaction = self.transaction(&step, &fate, called);
+            transaction
+                .accesses
+                .extend(seen.into_iter().flat_map(|read| read.accesses));
+            self.cluster
+                .spans
+                .borrow_mut()
+                .transactions
+                .push(transaction);
+            match fate {
+                Fate::NotRun => self.hit_over(Mark::WatchesBrokenOverShards, keys),
+                Fate::Run(_) => return self.hit_over(Mark::WatchesOverShards, keys),
+                Fate::Refused | Fate::Unknown => return,
+            }
+        }
+    }
+
+    /// A script in a session is sent until it is answered, and now and then once more.
+    async fn once(&mut self, keys: &[String]) {
+        let Some((token, number)) = self.next_of_session().await else {
+            return;
+        };
+        let step = Step {
+            form: if self.below(3) == 0 {
+                Form::Undeclared
+            } else {
+                Form::Script
+            },
+            commands: keys.iter().map(|key| self.append(key)).collect(),
+        };
+        let head = request(&["KVORUM.ONCE", &token, &number.to_string()]);
+        let once = alone([head, step.requests().remove(0)].concat());
+        let (called, mut fate) = (self.cluster.world.now(), Fate::Unknown);
+        while self.cluster.failure().is_none() {
+            let Fate::Run(mut replies) = self.ask_one(&once).await else {
+                self.worker.back_off().await;
+                continue;
+            };
+            match (replies.remove(0), &fate) {
+                (Reply::Error(text), _) if text.starts_with("SESSIONEXPIRED ") => {
+                    self.session = None
+                }
+                (Reply::Array(replies), Fate::Unknown) => fate = Fate::Run(replies),
+                (Reply::Array(replies), Fate::Run(first)) if replies == *first => {
+                    self.hit_over(Mark::RepeatedOverShards, keys);
+                }
+                (other, _) => {
+                    let text =
+                        format!("session {token} number {number} -> {other:?} after {fate:?}");
+                    self.cluster.fail("exactly-once", text);
+                }
+            }
+            if self.session.is_none() || self.below(3) > 0 {
+                break;
+            }
+        }
+        let transaction = self.transaction(&step, &fate, called);
+        self.cluster
+            .spans
+            .borrow_mut()
+            .transactions
+            .push(transaction);
+    }
+
+    async fn next_of_session(&mut self) -> Option<(String, u64)> {
+        if self.session.is_none()
+            && self.is_promised()
+            && let Reply::Bulk(Some(token)) = &self.reply_to(&["KVORUM.SESSION", "86400"]).await?
+        {
+            self.session = Some((String::from_utf8_lossy(token).into_owned(), 0));
+        }
+        self.session.as_mut()?.1 += 1;
+        self.session.clone()
+    }
+
+    /// Sends steps together, and records what became of them.
+    async fn pipeline(&self, client: &Client, steps: &[Step]) -> Vec<Transaction> {
+        let called = self.cluster.world.now();
+        let fates = self.ask(client, steps).await;
+        let transaction = |(step, fate)| self.transaction(step, fate, called);
+        let pipeline: Vec<Transaction> = steps.iter().zip(&fates).map(transaction).collect();
+        if let Err(text) = serializable::check_pipeline(&pipeline) {
+            self.cluster.fail("pipeline-order", text);
+        }
+        self.cluster
+            .spans
+            .borrow_mut()
+            .transactions
+            .extend_from_slice(&pipeline);
+        pipeline
+    }
+
+    fn transaction(&self, step: &Step, fate: &Fate, called: Time) -> Transaction {
+        let (outcome, replies) = match fate {
+            Fate::Run(replies) => (Outcome::Done(()), &replies[..]),
+            Fate::NotRun | Fate::Refused => (Outcome::Refused, &[][..]),
+            Fate::Unknown => (Outcome::Unknown, &[][..]),
+        };
+        let commands = step.commands.iter().enumerate();
+        let accesses: Vec<_> = commands
+            .filter_map(|(at, command)| access(command, replies.get(at)))
+            .collect();
+        if accesses.len() < replies.len() {
+            self.cluster
+                .fail("replies", format!("appends and reads -> {replies:?}"));
+        }
+        Transaction {
+            called,
+            returned: self.cluster.world.now(),
+            outcome,
+            accesses,
+        }
+    }
+
+    /// Reads all lists, and looks for an order of the transactions.
+    pub(super) async fn judge_appends(&self, transactions: &[Transaction]) {
+        let accesses = transactions
+            .iter()
+            .flat_map(|transaction| &transaction.accesses);
+        let keys: BTreeSet<&String> = accesses.map(|(key, _)| key).collect();
+        let mut lists = Lists::new();
+        for keys in Vec::from_iter(keys).chunks(20) {
+            let Some(replies) = self
+                .read_at_last(keys.iter().map(|key| read(key)).collect())
+                .await
+            else {
+                return;
+            };
+            for (key, reply) in keys.iter().zip(replies) {
+                let Some(list) = numbers(&reply) else {
+                    return self
+                        .cluster
+                        .fail("replies", format!("{key} holds {reply:?}"));
+                };
+                lists.insert((*key).clone(), list);
+            }
+        }
+        if let Err(text) = serializable::check(transactions, &lists) {
+            self.cluster.fail("serializability", text);
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! A key that was lent is a key like any other: it has its history, its deadline and its version, and a scan
+//! finds it.
+
+use std::collections::BTreeSet;
+
+use super::{Fate, Form, Spanner, Step, TAGS, tagged};
+use crate::cluster::client::Answer;
+use crate::cluster::coverage::Mark;
+use crate::cluster::reply::Reply;
+use crate::cluster::workload::{Call, request};
+
+/// Keys live about as long as a few loans take, so that many deadlines pass during one.
+const LIFE_MS_MAX: u64 = 60;
+
+fn names(keys: &[Reply]) -> impl Iterator<Item = String> {
+    keys.iter().map(|key| match key {
+        Reply::Bulk(Some(name)) => String::from_utf8_lossy(name).into_owned(),
+        other => format!("{other:?}"),
+    })
+}
+
+impl Spanner {
+    /// One activity of this theme. Each command stands in the history of its key.
+    pub(super) async fn deadlines(&mut self) {
+        let keys = self.shuffled("brief", 3);
+        let mut brief = |key: &String| self.worker.with_deadline(key, LIFE_MS_MAX);
+        let (mut calls, after): (Vec<Call>, _) =
+            (vec![brief(&keys[0]), brief(&keys[1])], brief(&keys[1]));
+        if self.below(2) == 0 {
+            calls.push(self.worker.shared());
+        }
+        let commands = calls.iter().map(|call| call.request.clone()).collect();
+        let step = Step {
+            form: Form::Multi,
+            commands,
+        };
+        let (begun, ids) = (self.cluster.world.now(), self.worker.note_calls(&calls));
+        let answers = match self.ask_one(&step).await {
+            Fate::Run(replies) => {
+                self.hit_over(Mark::DeadlinesOverShards, &keys[..2]);
+                replies.into_iter().map(Answer::Done).collect()
+            }
+            Fate::NotRun | Fate::Refused => vec![Answer::Refused; calls.len()],
+            Fate::Unknown => vec![Answer::Unknown; calls.len()],
+        };
+        self.worker.note_answers(calls, ids, answers, begun);
+        self.worker.run_calls(vec![after], None).await;
+    }
+
+    /// One activity of this theme.
+    pub(super) async fn own_keys(&mut self) {
+        let (name, first) = (format!("own-{}", self.worker.unique()), self.below(TAGS));
+        let keys = [0, 1, 2].map(|index| tagged(first + index, &name));
+        let step = self.step(keys.iter().map(|key| request(&["SET", key, "1"])).collect());
+        if !matches!(self.ask_one(&step).await, Fate::Run(_)) {
+            return;
+        }
+        if self.below(2) == 0 {
+            if self.watch_a_loan(&keys).await.is_none() {
+                // The WATCH may still stand.
+                self.worker.client.disconnect();
+            }
+        } else if let Some(found) = self.scan(&format!("*{name}")).await {
+            self.hit_over(Mark::ScansBehindTransactions, &keys);
+            if found != BTreeSet::from(keys) {
+                let text = format!("three keys {name} were written, and a scan shows {found:?}");
+                self.cluster.fail("scan", text);
+            }
+        }
+    }
+
+    /// The keys that match, by KEYS or by SCAN.
+    async fn scan(&self, pattern: &str) -> Option<BTreeSet<String>> {
+        if self.below(3) > 0 {
+            return match self.reply_to(&["KEYS", pattern]).await? {
+                Reply::Array(keys) => Some(names(&keys).collect()),
+                other => panic!("no list of keys: {other:?}"),
+            };
+        }
+        let (mut cursor, mut found) = ("0".to_owned(), BTreeSet::new());
+        while !self.cluster.is_closing.get() {
+            let page = self
+                .reply_to(&["SCAN", &cursor, "MATCH", pattern, "COUNT", "10000"])
+                .await?;
+            let Reply::Array(parts) = &page else {
+                panic!("no page of a scan: {page:?}")
+            };
+            let [Reply::Bulk(Some(next)), Reply::Array(keys)] = &parts[..] else {
+                panic!("no page of a scan: {page:?}")
+            };
+            found.extend(names(keys));
+            cursor = String::from_utf8_lossy(next).into_owned();
+            if cursor == "0" {
+                return Some(found);
+            }
+        }
+        None
+    }
+
+    /// A watched key is lent, and written or only read. EXEC must know which, also if the value is the old one.
+    async fn watch_a_loan(&self, [home, watched, other]: &[String; 3]) -> Option<()> {
+        let client = self.routed();
+        self.reply_to(&["WATCH", watched])
+            .await
+            .filter(|_| client.is_connected())?;
+        let (words, is_changed): (&[&str], _) = match self.below(5) {
+            0 => (&["MSET", home, "1", watched, "1"], true),
+            1 => (&["RENAME", home, watched], true),
+            2 => (&["DEL", home, watched], true),
+            3 => (&["MSETNX", home, "2", watched, "2"], false),
+            _ => (&["BITOP", "OR", home, watched], false),
+        };
+        self.reply_to(words)
+            .await
+            .filter(|_| client.is_connected())?;
+        let step = Step {
+            form: Form::Multi,
+            commands: vec![request(&["DEL", other])],
+        };
+        let is_run = match self.ask_one(&step).await {
+            Fate::Run(_) => true,
+            Fate::NotRun => false,
+            Fate::Refused | Fate::Unknown => return None,
+        };
+        if is_run == is_changed {
+            let text = format!("{watched} is watched, and after {words:?} run is {is_run}");
+            self.cluster.fail("transactions", text);
+        }
+        Some(())
+    }
+}
