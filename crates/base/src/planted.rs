@@ -117,6 +117,36 @@ bugs! {
     FenceIgnored = "fence-ignored",
     /// A shard that raises a fence says that all slots are covered.
     FenceOnOneShard = "fence-on-one-shard",
+    /// A step uses a key of its shard that is lent.
+    LockIgnored = "lock-ignored",
+    /// A primary answers a read of a key that is lent.
+    LockedKeyRead = "locked-key-read",
+    /// A follower does so.
+    FollowerReadsLocked = "follower-reads-locked",
+    /// A pipeline goes on behind a command that will meet a lock.
+    PipelinePassesLock = "pipeline-passes-lock",
+    /// Admission knows only the locks that are applied.
+    ProposedLockUnknown = "proposed-lock-unknown",
+    /// A lender removes a lent key at its deadline.
+    LockedKeyExpires = "locked-key-expires",
+    /// A lock is known by its loan alone, so a late copy of a return fits a late lock.
+    LateReturnApplied = "late-return-applied",
+    /// A transaction looks only at the watched keys of its home.
+    WatchedKeyNotLent = "watched-key-not-lent",
+    /// A key comes back changed, with the version that it was lent with.
+    ReturnKeepsVersion = "return-keeps-version",
+    /// A parcel does not move the clock of its receiver.
+    LoanWithoutClock = "loan-without-clock",
+    /// A read about all keys does not wait for the locks that it finds.
+    ScanPassesLocks = "scan-passes-locks",
+    /// A shard gives its last slots away while it has borrowed keys.
+    HomeLeavesWithLoans = "home-leaves-with-loans",
+    /// A slot is sealed while one of its keys is lent.
+    LockedSlotSealed = "locked-slot-sealed",
+    /// A lender unlocks at the first piece of a return.
+    ReturnShownEarly = "return-shown-early",
+    /// Shards lend keys before their level is raised.
+    LendsAtFirstLevel = "lends-at-first-level",
 }
 
 /// Which bug one has, if any: a replica one of these, others one of their own kinds.

@@ -5,7 +5,7 @@
 //! and happens in apply only, in the order of the deadlines and so many at a time, since a million
 //! keys may be due at one moment.
 
-use kvorum_base::UnixMillis;
+use kvorum_base::{Bug, UnixMillis};
 
 use crate::collection::Kind;
 use crate::keyspace::Keyspace;
@@ -60,10 +60,7 @@ impl Keyspace {
     #[inline]
     pub fn expiry_clock(&self) -> UnixMillis {
         #[cfg(feature = "planted")]
-        if self
-            .planted
-            .has(kvorum_base::planted::Bug::ExpiryByLocalClock)
-        {
+        if self.planted.has(Bug::ExpiryByLocalClock) {
             return self.local_clock;
         }
         self.clock
@@ -93,6 +90,13 @@ impl Keyspace {
         let mut removed = 0;
         while removed < limit && self.remove_first_expired() {
             removed += 1;
+        }
+        if self.planted.has(Bug::LockedKeyExpires) {
+            for name in self.loans.locked.clone().keys() {
+                if self.found(self.locate(name)).is_none() {
+                    self.remove(self.locate(name));
+                }
+            }
         }
         let rows = self.remove_ended_rows(limit);
         self.end_pinned();

@@ -180,6 +180,13 @@ impl Keyspace {
         self.planted = planted;
     }
 
+    /// Whether it has this bug on purpose.
+    #[must_use]
+    #[inline]
+    pub fn has_planted(&self, bug: Bug) -> bool {
+        self.planted.has(bug)
+    }
+
     /// How many keys there are in served slots, expired ones not counted.
     #[must_use]
     pub fn len(&self) -> u64 {

@@ -27,7 +27,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kvorum_base::name::DATABASES;
 use kvorum_base::slot::slot_of;
-use kvorum_base::{GroupId, Index, SlotSet, Term};
+use kvorum_base::{Bug, GroupId, Index, SlotSet, Term, UnixMillis};
 
 use crate::entry::Entry;
 use crate::keyspace::Keyspace;
@@ -267,7 +267,13 @@ impl Keyspace {
         loan.phase = Phase::Open;
         open.extend(loan.parcel.keys.keys().map(|name| (Arc::clone(name), id)));
         let clock = loan.parcel.clock;
-        self.advance_clock(clock);
+        self.follow_clock(clock);
+    }
+
+    fn follow_clock(&mut self, clock: UnixMillis) {
+        if !self.planted.has(Bug::LoanWithoutClock) {
+            self.advance_clock(clock);
+        }
     }
 
     /// Ends the use of borrowed keys. Only in apply.
@@ -330,6 +336,7 @@ impl Keyspace {
         if !lock
             .returning
             .receive(piece, (&self.locator, &self.meter), as_lent)
+            && !self.planted.has(Bug::ReturnShownEarly)
         {
             return;
         }
@@ -344,7 +351,7 @@ impl Keyspace {
             let at = self.locate(name);
             self.index_deadline(at, None, self.entry(at).and_then(Entry::deadline));
         }
-        self.advance_clock(returning.clock);
+        self.follow_clock(returning.clock);
         if let Some(slots) = returning.slots.filter(|_| returning.flushed != 0) {
             self.flush_returned(returning.flushed, &slots);
         }
@@ -366,13 +373,17 @@ impl Keyspace {
     /// The key gets a version above all that it had, here or at its home: a watcher must see no old one again.
     fn put_returned(&mut self, name: &[u8], key: LentKey) {
         let at = self.locate(name);
+        let kept = self
+            .planted
+            .has(Bug::ReturnKeepsVersion)
+            .then(|| self.entry(at).map(Entry::version));
         self.take_out(at);
         let state = self.slots.get_mut(at.slot());
         state.version = key.version.max(state.version + 1);
         match key.entry {
             None => state.last_removal = state.version,
             Some(mut entry) => {
-                entry.set_version(state.version);
+                entry.set_version(kept.flatten().unwrap_or(state.version));
                 self.put_new(at, entry);
             }
         }

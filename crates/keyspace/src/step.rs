@@ -12,9 +12,9 @@ mod undo;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
-use kvorum_base::UnixMillis;
 use kvorum_base::name::database_of;
 use kvorum_base::slot::{SLOT_COUNT, slot_of};
+use kvorum_base::{Bug, UnixMillis};
 
 use crate::entry::Entry;
 use crate::keyspace::Keyspace;
@@ -180,7 +180,7 @@ impl Keyspace {
             return;
         }
         let is_usable = match self.served.contains(slot_of(name)) {
-            true => self.loans.lock_on(name).is_none(),
+            true => self.loans.lock_on(name).is_none() || self.planted.has(Bug::LockIgnored),
             false => self
                 .loans
                 .key(name)

@@ -6,6 +6,7 @@
 use kvorum_base::Bug;
 
 use crate::cluster::options::{Danger, Options};
+use crate::cluster::spans::Theme;
 use crate::world::ms;
 
 /// Within this many seeds a bug must be caught.
@@ -55,7 +56,9 @@ pub fn meant_for(bug: Bug) -> &'static [&'static str] {
         Bug::DeposedRedirects => &["linearizability", "durability"],
         Bug::SessionEvicted => &["exactly-once"],
         Bug::AbsentVersionZero | Bug::VersionsNotMoved => &["versions", "transactions"],
-        Bug::ReadOvertakesWrite => &["pipeline-order"],
+        Bug::ReadOvertakesWrite | Bug::PipelinePassesLock | Bug::ProposedLockUnknown => {
+            &["pipeline-order"]
+        }
         Bug::ForeignChunkResumed => &["snapshot-transfer", "replica-equality"],
         Bug::SnapshotNewestMembership => &["replica-equality"],
         Bug::WriteAfterSealed => &["linearizability", "durability", "snapshot-transfer"],
@@ -69,6 +72,18 @@ pub fn meant_for(bug: Bug) -> &'static [&'static str] {
         Bug::MoveClosedTooEarly => &["evidence"],
         Bug::ViewTakenAnew => &["views"],
         Bug::FenceIgnored | Bug::FenceOnOneShard => &["fences"],
+        Bug::LockIgnored | Bug::ReturnShownEarly => &["conservation"],
+        Bug::LockedKeyRead => &["serializability", "pipeline-order"],
+        Bug::FollowerReadsLocked | Bug::WatchedKeyNotLent | Bug::LateReturnApplied => {
+            &["serializability"]
+        }
+        Bug::ReturnKeepsVersion => &["transactions"],
+        Bug::ScanPassesLocks => &["scan"],
+        Bug::LockedKeyExpires
+        | Bug::LoanWithoutClock
+        | Bug::HomeLeavesWithLoans
+        | Bug::LockedSlotSealed
+        | Bug::LendsAtFirstLevel => &["loans"],
         Bug::WipedNodeReturns => &[
             "promises",
             "election-safety",
@@ -105,11 +120,32 @@ pub fn needs(bug: Bug) -> &'static [Danger] {
         Bug::DeposedRedirects => &[Danger::LonelyLeader, Danger::Partition],
         Bug::ReceivedUnchecked => &[Danger::Weather, Danger::FallingLeaders],
         Bug::StagingNotInSnapshot => &[Danger::Snapshot, Danger::Kill],
-        Bug::ClockStepsBack => &[Danger::ClockJump],
+        Bug::ClockStepsBack | Bug::LoanWithoutClock => &[Danger::ClockJump],
+        Bug::LateReturnApplied => &[Danger::Weather],
         Bug::StaleOrderExecuted => &[Danger::Kill, Danger::FallingLeaders],
         Bug::DeletedReplicaMadeAgain => &[Danger::Kill],
         Bug::WipedNodeReturns => &[Danger::Wipe],
         Bug::ManagerNotInSnapshot | Bug::ViewTakenAnew => &[Danger::Snapshot, Danger::Kill],
+        _ => &[],
+    }
+}
+
+/// What clients do over shards while the bug is hunted: nothing, unless it is a bug of loans.
+fn themes(bug: Bug) -> &'static [Theme] {
+    match bug {
+        Bug::LockedKeyRead
+        | Bug::FollowerReadsLocked
+        | Bug::PipelinePassesLock
+        | Bug::ProposedLockUnknown
+        | Bug::LateReturnApplied
+        | Bug::WatchedKeyNotLent => &[Theme::Appends],
+        Bug::LockIgnored
+        | Bug::HomeLeavesWithLoans
+        | Bug::LockedSlotSealed
+        | Bug::LendsAtFirstLevel => &[Theme::Transfers],
+        Bug::ReturnShownEarly => &[Theme::Chains],
+        Bug::LockedKeyExpires | Bug::LoanWithoutClock => &[Theme::Deadlines],
+        Bug::ReturnKeepsVersion | Bug::ScanPassesLocks => &[Theme::OwnKeys],
         _ => &[],
     }
 }
@@ -141,7 +177,14 @@ pub fn options(seed: u64, bug: Bug) -> Options {
     // Misfortunes get deepest where nothing else happens.
     (options.changes, options.spares) = (false, 0);
     (options.is_seated, options.routers) = (false, 0);
-    options.themes = &[];
+    options.themes = themes(bug);
+    if !options.themes.is_empty() {
+        // Loans meet each other most where the shards are well, and other clients are few.
+        (options.nodes, options.shards, options.clients) = (3, 3, 1);
+        (options.round_activities, options.storm) = (20, ms(10_000));
+        options.upgrades = bug == Bug::LendsAtFirstLevel;
+        options.dangers.clear();
+    }
     for danger in needs(bug) {
         if !options.has(*danger) && (options.nodes > 1 || danger.suits_one_node()) {
             options.dangers.push(*danger);
@@ -171,6 +214,15 @@ pub fn options(seed: u64, bug: Bug) -> Options {
         }
         Bug::OrderRepeated | Bug::ManagerNotInSnapshot | Bug::MoveClosedTooEarly => {
             (options.is_seated, options.shards) = (true, options.shards.max(2));
+        }
+        Bug::ReturnShownEarly => options.segment_bytes = 32 << 10,
+        Bug::LateReturnApplied => options.calm_max = ms(500),
+        // No median protects the clocks of one node's shards, so a jump leaves them apart.
+        Bug::LoanWithoutClock => (options.nodes, options.calm_max) = (1, ms(500)),
+        // Only a new shard is small enough to lose all of its slots in one move.
+        Bug::HomeLeavesWithLoans => {
+            options.make_changes();
+            (options.shards, options.round_activities) = (1, 60);
         }
         Bug::PromotedTooEarly | Bug::DeletedReplicaMadeAgain | Bug::WipedNodeReturns => {
             options.make_changes();

@@ -26,7 +26,9 @@
 //! command as it would stand in the log alone, or operation 0 with a reply that is known already, and keys
 //! ```
 
+use kvorum_base::Bug;
 use kvorum_base::name::by_sign;
+use kvorum_base::slot::slot_of;
 use kvorum_keyspace::Keyspace;
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, ArgsBuf, Replies, is_one_reply, replay};
@@ -433,6 +435,10 @@ fn apply_exec(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
     let watched = number(args.get(0)) as usize;
     let is_untouched = |pair: usize| {
         let (key, version) = (args.get(1 + 2 * pair), args.get(2 + 2 * pair));
+        if keyspace.has_planted(Bug::WatchedKeyNotLent) && !keyspace.served().contains(slot_of(key))
+        {
+            return true;
+        }
         keyspace.need(key, false);
         keyspace.version_of(key) == number(version)
     };

@@ -6,8 +6,8 @@
 //! 1. The client pipelines `INCR k` and `SET k 5` while `k` is lent. The first is taken back.
 //! 2. The return of `k` stands between the two in the log. The second runs, then the first, and `k` is 6.
 
-use kvorum_base::SlotSet;
 use kvorum_base::slot::slot_of;
+use kvorum_base::{Bug, SlotSet};
 use kvorum_front::{Admission, Origin, Request};
 use kvorum_kv::{CrossSlot, Operation, Rule, is_about_all};
 
@@ -84,7 +84,11 @@ impl Store {
 /// reads would go there before it.
 #[inline]
 pub(super) fn must_go_alone(group: &Group, request: &Request<'_>, has_reads: bool) -> bool {
-    if request.to.origin != Origin::Client || request.is_alone || !group.may_have_locks() {
+    if request.to.origin != Origin::Client
+        || request.is_alone
+        || !group.may_have_locks()
+        || group.has_planted(Bug::PipelinePassesLock)
+    {
         return false;
     }
     let may_meet_lock = |operation: &Operation<'_>| {

@@ -1,6 +1,6 @@
 //! What every replica does with the steps of loans, and with commands that may meet a lock or need a loan.
 
-use kvorum_base::SlotSet;
+use kvorum_base::{Bug, SlotSet};
 use kvorum_front::ReplyTo;
 use kvorum_kv::loans::{LockedAt, Wants};
 use kvorum_kv::{Command, Fixed, Keyspace, OUT_OF_MEMORY, Reach, TakenBack, is_about_all};
@@ -12,6 +12,9 @@ use crate::format::loans::LoanStep;
 /// Applies a step of the entry at this term and index.
 pub(crate) fn apply_step(keyspace: &mut Keyspace, step: LoanStep<'_>, entry: LockedAt) {
     match step {
+        LoanStep::Lend(id, wants) if keyspace.has_planted(Bug::LateReturnApplied) => {
+            keyspace.lend(id, LockedAt::default(), wants.into_owned());
+        }
         LoanStep::Lend(id, wants) => keyspace.lend(id, entry, wants.into_owned()),
         // A later primary has told the lender that nothing came of this loan.
         LoanStep::Borrow(id, ..) if id.term != entry.0 => {}
@@ -27,7 +30,10 @@ pub(crate) fn apply_step(keyspace: &mut Keyspace, step: LoanStep<'_>, entry: Loc
 /// lenders have everything back, so a retired home owes nothing.
 pub(crate) fn may_seal(keyspace: &Keyspace, slots: &SlotSet) -> bool {
     let loans = keyspace.loans();
-    !loans.locks_any_of(slots) && (loans.borrowed().is_empty() || **keyspace.served() != *slots)
+    let is_free = !loans.locks_any_of(slots) || keyspace.has_planted(Bug::LockedSlotSealed);
+    let owes_nothing =
+        loans.borrowed().is_empty() || keyspace.has_planted(Bug::HomeLeavesWithLoans);
+    is_free && (owes_nothing || **keyspace.served() != *slots)
 }
 
 /// Whether a plain command has to run as a step that can be taken back.

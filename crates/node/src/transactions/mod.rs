@@ -19,7 +19,7 @@ pub(crate) mod requests;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use kvorum_base::{GroupId, Index, NodeId, SlotSet, Term};
+use kvorum_base::{Bug, GroupId, Index, NodeId, SlotSet, Term};
 use kvorum_front::{Front, ReplyTo};
 use kvorum_kv::loans::LoanId;
 use kvorum_kv::{Keyspace, Rule};
@@ -76,8 +76,15 @@ impl Transactions {
 impl Group {
     /// Whether its level lets it lend and borrow.
     pub(crate) fn lends(&self) -> bool {
+        self.keyspace().is_some_and(|keyspace| {
+            keyspace.follows(Rule::Loans) || keyspace.has_planted(Bug::LendsAtFirstLevel)
+        })
+    }
+
+    #[inline]
+    pub(crate) fn has_planted(&self, bug: Bug) -> bool {
         self.keyspace()
-            .is_some_and(|keyspace| keyspace.follows(Rule::Loans))
+            .is_some_and(|keyspace| keyspace.has_planted(bug))
     }
 
     /// How many loans each other shard has of this one.
@@ -195,6 +202,7 @@ impl Group {
         self.keyspace()
             .is_some_and(|keyspace| keyspace.loans().lock_on(name).is_some())
             || self.transactions.lender.lending(name).is_some()
+                && !self.has_planted(Bug::ProposedLockUnknown)
             || self.inherits_steps()
     }
 

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use kvorum_base::slot::slot_of;
-use kvorum_base::{GroupId, Index};
+use kvorum_base::{Bug, GroupId, Index};
 use kvorum_front::{Origin, ReplyTo, RequestKey};
 use kvorum_kv::loans::{LoanId, Wants};
 use kvorum_kv::{Keyspace, Reach, Rule, Spec, finds_keys, is_about_all, keys_of};
@@ -110,7 +110,7 @@ impl Transactions {
         let is_locked =
             || is_about_all(spec) || keys_of(spec, args).any(|name| loans.lock_on(name).is_some());
         match finds_keys(spec) && keyspace.follows(Rule::Loans)
-            || !loans.locks().is_empty() && is_locked()
+            || !loans.locks().is_empty() && is_locked() && !keyspace.has_planted(bug_of(spec, at))
         {
             true => self.try_read(at, asked, (spec, args), (shared, clients)),
             false => Checked::Free,
@@ -189,6 +189,15 @@ impl Transactions {
             return Checked::Waits;
         }
         Checked::Gone
+    }
+}
+
+/// The planted bug that lets this read pass a lock.
+fn bug_of(spec: &Spec, at: Reading<'_>) -> Bug {
+    match (is_about_all(spec), at.is_primary) {
+        (true, _) => Bug::ScanPassesLocks,
+        (false, true) => Bug::LockedKeyRead,
+        (false, false) => Bug::FollowerReadsLocked,
     }
 }
 

@@ -9,6 +9,7 @@ pub mod expiry;
 pub mod leader_completeness;
 pub mod linearizable;
 pub mod liveness;
+pub mod loans;
 pub mod log_matching;
 pub mod managers;
 pub mod members;

@@ -122,6 +122,20 @@ marks! {
     AllKeysInOneStep = "counts of all shards in one step",
     /// A scan looked for what a transaction over shards had just written.
     ScansBehindTransactions = "scans behind transactions over shards",
+    /// Keys were lent, and came back.
+    Loans = "loans",
+    /// They went to their home in several pieces.
+    LentInPieces = "loans sent in pieces",
+    /// They came back in several pieces.
+    ReturnedInPieces = "loans returned in pieces",
+    /// A lock outlived the term of its lender's primary.
+    LocksOverPrimaries = "loans whose lender's primary fell",
+    /// A loan outlived the term of its home's primary.
+    LoansOverPrimaries = "loans whose home's primary fell",
+    /// A late request locked the keys of a loan that was over.
+    LateLocks = "late locks",
+    /// A step met a lock or lacked a key.
+    TakenBack = "steps taken back",
     /// The target of a move has its slots.
     MovesReceived = "moves received",
     /// The target of a move refused it.

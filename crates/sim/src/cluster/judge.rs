@@ -18,6 +18,7 @@ use crate::checkers::durability::Ledger;
 use crate::checkers::election_safety::ElectionSafety;
 use crate::checkers::expiry::LoggedClock;
 use crate::checkers::leader_completeness;
+use crate::checkers::loans::Loans;
 use crate::checkers::log_matching::LogMatching;
 use crate::checkers::managers::{Decided, Managers, OrderName};
 use crate::checkers::members::Members;
@@ -79,6 +80,7 @@ pub struct Judge {
     groups: BTreeMap<GroupId, Group>,
     clock: LoggedClock,
     owners: Owners,
+    loans: Loans,
     /// The shard manager's group, if the nodes hold it.
     managers: Option<Managers>,
     /// Whether one wrong wall clock cannot decide anything.
@@ -99,6 +101,7 @@ impl Judge {
             groups: BTreeMap::new(),
             clock: LoggedClock::default(),
             owners: Owners::default(),
+            loans: Loans::default(),
             managers: options.seats().then(|| Managers::new(&options.plan())),
             has_median: options.nodes > 2,
             turns: 0,
@@ -236,6 +239,7 @@ impl Judge {
             let checker = "manager-equality";
             seen.failure.get_or_insert(Failure { checker, text });
         }
+        seen.marks.append(&mut self.loans.marks);
         seen
     }
 
@@ -336,6 +340,9 @@ impl Judge {
             self.owners
                 .observe(id, applied, keyspace, moves)
                 .map_err(named("one-owner"))?;
+            self.loans
+                .observe(id, (replica.raft.term(), applied), keyspace)
+                .map_err(named("loans"))?;
         }
         self.check_clock(index, keyspace.clock().get())
             .map_err(named("expiry"))

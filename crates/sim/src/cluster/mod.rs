@@ -62,6 +62,9 @@ use operator::Asked;
 use options::{Options, node_id};
 use router::RouterHost;
 
+/// Weather that would repeat this many frames of a thousand repeats all, where shards lend keys.
+const ECHO_FROM: u64 = 150;
+
 /// A peer frame on its way.
 struct Frame {
     from: NodeId,
@@ -306,6 +309,7 @@ impl Cluster {
             (Mark::SnapshotInstalls, |of| of.snapshots_installed),
             (Mark::SnapshotPieces, |of| of.snapshot_pieces),
             (Mark::Expired, |of| of.expired_keys),
+            (Mark::TakenBack, |of| of.taken_back),
             (Mark::Carries, |of| of.carries),
             (Mark::StreamsBegunAnew, |of| of.streams_anew),
             (Mark::ReplicasMade, |of| of.replicas_made),
@@ -364,7 +368,9 @@ impl Cluster {
     /// Sends a frame, length prefix included, to a peer.
     fn send(self: &Rc<Self>, from: usize, to: NodeId, frame: &Bytes) {
         let end = self.ends[from][to.get() as usize - 1];
-        let is_twice = self.prng.borrow_mut().chance(self.duplicates.get(), 1000);
+        // In the worst weather the network repeats whole conversations, such as all steps of a loan.
+        let is_echo = self.duplicates.get() >= ECHO_FROM && self.options.spanners() > 0;
+        let is_twice = is_echo || self.prng.borrow_mut().chance(self.duplicates.get(), 1000);
         let copies = if is_twice { 2 } else { 1 };
         if is_twice {
             self.hit(Mark::Duplicates);
@@ -376,7 +382,12 @@ impl Cluster {
                 bytes: frame.slice(kvorum_node::format::peer::PREFIX_BYTES..),
             };
             // A copy may come long after.
-            let late = copy * self.prng.borrow_mut().below(300_000);
+            let (least, spread) = if is_echo {
+                (200_000, 20_000)
+            } else {
+                (0, 300_000)
+            };
+            let late = copy * (least + self.prng.borrow_mut().below(spread));
             let delay = self.options.latency + Duration::from_micros(late);
             self.world
                 .after(delay, move || net.call(end, frame, |_| ()));

@@ -10,6 +10,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use kvorum_base::GroupId;
+use kvorum_node::Node;
 
 use super::client::{Answer, Client, Request};
 use super::coverage::Coverage;
@@ -86,6 +87,7 @@ async fn play(cluster: Rc<Cluster>) {
     if !clients_end(&cluster, clients).await
         || !moves_end(&cluster, &manager).await
         || !nodes_agree(&cluster, &manager).await
+        || !loans_end(&cluster, &manager).await
         || !write_succeeds(&cluster).await
     {
         return;
@@ -167,6 +169,19 @@ async fn nodes_agree(cluster: &Rc<Cluster>, manager: &Manager) -> bool {
     };
     let agree = || manager.groups().into_iter().all(agree);
     wait(cluster, "the same state on all live nodes", agree).await
+}
+
+async fn loans_end(cluster: &Rc<Cluster>, manager: &Manager) -> bool {
+    let has_none = |(group, voters): (GroupId, Vec<usize>)| {
+        let has_loans = |node: &Node| Some(!node.inspect(group)?.state?.1.loans().is_empty());
+        voters
+            .iter()
+            .all(|voter| cluster.hosts()[*voter].with_node(has_loans).flatten() != Some(true))
+    };
+    wait(cluster, "the end of all locks and loans", || {
+        manager.groups().into_iter().all(has_none)
+    })
+    .await
 }
 
 async fn write_succeeds(cluster: &Rc<Cluster>) -> bool {

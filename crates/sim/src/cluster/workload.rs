@@ -154,13 +154,17 @@ impl Worker {
         format!("{kind}{}.{age}", self.client.below(count))
     }
 
-    pub(super) fn shared(&mut self) -> Call {
+    fn shared(&mut self) -> Call {
         if self.client.chance(250) {
             return self.count();
         }
         if self.client.chance(250) {
             return self.collection();
         }
+        self.shared_string()
+    }
+
+    pub(super) fn shared_string(&mut self) -> Call {
         let key = self.key("k", 5);
         let value = self.unique();
         let set = |exists, get| Input::Set {

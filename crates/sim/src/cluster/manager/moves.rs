@@ -130,6 +130,11 @@ impl Manager {
         }
         let mut lent = BTreeSet::new();
         if self.cluster.options.spanners() > 0 {
+            // A small shard gives up its last slots now and then, while it may be the home of a loan.
+            let all = state.slots_of(from);
+            if all.len() as usize <= SLOTS_MAX && prng.chance(1, 2) {
+                return SlotRuns::of_slots(all.slots().filter(is_free));
+            }
             lent.extend(spans::slots().filter(is_free).filter(|_| prng.chance(1, 4)));
         }
         lent.extend(chosen.into_iter().take(SLOTS_MAX - lent.len()));

@@ -131,15 +131,11 @@ impl Spanner {
     /// A cluster client uses a key that others borrow, and another of its slot that nobody borrows.
     async fn direct_pipeline(&self, key: &str) {
         let twin = format!("{key}.twin");
-        let step = |_| match self.below(5) {
-            0..2 => alone(self.any(key)),
-            2 => alone(self.any(&twin)),
+        let step = |_| match self.below(10) {
+            0..3 => alone(self.any(key)),
+            3..6 => alone(self.any(&twin)),
             other => Step {
-                form: if other == 3 {
-                    Form::Script
-                } else {
-                    Form::Undeclared
-                },
+                form: [Form::Multi, Form::Script, Form::Undeclared][other as usize % 3],
                 commands: vec![self.any(&twin), self.any(key)],
             },
         };

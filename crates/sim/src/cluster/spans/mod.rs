@@ -313,7 +313,10 @@ impl Spanner {
 
     /// Sends steps in one pipeline, once.
     async fn ask(&self, client: &Client, steps: &[Step]) -> Vec<Fate> {
-        let (begun, is_promised) = (self.cluster.world.now(), self.is_promised());
+        let (begun, is_promised) = (
+            self.cluster.world.now(),
+            self.is_promised() && client.is_routed(),
+        );
         let place = client.place();
         let requests: Vec<Vec<Request>> = steps.iter().map(Step::requests).collect();
         let mut answers = client.ask(&requests.concat()).await.into_iter();

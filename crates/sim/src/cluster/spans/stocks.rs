@@ -19,6 +19,7 @@ const SHELVES: u64 = 2;
 const ELEMENTS: i64 = 6;
 /// The list has this many parts, and the string is all of them in a row.
 const PARCEL_PARTS: u64 = 70;
+const PART_BYTES: usize = 128;
 
 /// Fills a queue and two shelves, unless somebody has done so.
 const FILL: &str = "if redis.call('SETNX',KEYS[1],1)==0 then return 0 end \
@@ -89,10 +90,6 @@ impl Spanner {
         }
     }
 
-    fn padding(&self) -> usize {
-        (self.cluster.options.big_value_max / PARCEL_PARTS) as usize
-    }
-
     async fn fill(&self) {
         let kinds = [
             ("filled", 1),
@@ -104,7 +101,7 @@ impl Spanner {
         let sizes = [
             ELEMENTS.to_string(),
             PARCEL_PARTS.to_string(),
-            self.padding().to_string(),
+            PART_BYTES.to_string(),
         ];
         let mut words = vec!["EVAL", FILL, "4"];
         words.extend(keys.iter().chain(&sizes).map(String::as_str));
@@ -209,7 +206,7 @@ impl Spanner {
             let text = format!("the queues of round {} hold {elements:?}", self.round);
             self.cluster.fail("conservation", text);
         }
-        let padding = "x".repeat(self.padding());
+        let padding = "x".repeat(PART_BYTES);
         let mut parts: Vec<String> = (1..=PARCEL_PARTS)
             .map(|part| format!("{part}{padding}"))
             .collect();

@@ -27,7 +27,7 @@ impl Spanner {
         let (mut calls, after): (Vec<Call>, _) =
             (vec![brief(&keys[0]), brief(&keys[1])], brief(&keys[1]));
         if self.below(2) == 0 {
-            calls.push(self.worker.shared());
+            calls.push(self.worker.shared_string());
         }
         let commands = calls.iter().map(|call| call.request.clone()).collect();
         let step = Step {

@@ -1,0 +1,158 @@
+//! At every moment one shard at most may use a key, and a loan loses nothing on its way.
+//!
+//! Clients notice a broken rule of loans only if a second misfortune comes at the right moment. The states show
+//! it every time. As for [`super::owners`], the newest state of each group counts.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kvorum_base::slot::slot_of;
+use kvorum_base::{GroupId, Index, Term, UnixMillis};
+use kvorum_kv::loans::{LoanId, LockedAt, Phase};
+use kvorum_kv::{Keyspace, LEVEL_FIRST};
+
+use crate::cluster::coverage::Mark;
+
+/// What is known of one lock.
+#[derive(Debug)]
+struct Lent {
+    /// Which of its keys were there when it was made.
+    stored: Vec<bool>,
+    /// The lender's clock before the lock.
+    clock_lent: UnixMillis,
+    /// The home's clock before it closed the loan, once it has.
+    clock_closed: Option<UnixMillis>,
+    /// What came to pass with it.
+    marks: BTreeSet<Mark>,
+}
+
+#[derive(Default, Debug)]
+struct Group {
+    applied: Index,
+    clock: UnixMillis,
+    locks: BTreeMap<(LoanId, LockedAt), Lent>,
+}
+
+/// The locks and loans of all groups.
+#[derive(Default, Debug)]
+pub struct Loans {
+    groups: BTreeMap<GroupId, Group>,
+    returned: BTreeSet<LoanId>,
+    /// What came to pass with the locks that have ended, since somebody took it.
+    pub marks: Vec<Mark>,
+}
+
+impl Loans {
+    /// A replica of a group is in this term, has applied this much, and then has this keyspace.
+    ///
+    /// # Errors
+    /// If a rule of loans is broken.
+    pub fn observe(
+        &mut self,
+        id: GroupId,
+        (term, applied): (Term, Index),
+        keyspace: &Keyspace,
+    ) -> Result<(), String> {
+        let group = self.groups.entry(id).or_default();
+        if applied <= group.applied {
+            return Ok(());
+        }
+        if keyspace.level() == LEVEL_FIRST && !keyspace.loans().is_empty() {
+            return Err("it has a loan at a level that older programs apply".to_owned());
+        }
+        let mut group = std::mem::take(group);
+        self.look_at_returns(&mut group, keyspace)?;
+        look_at_locks(&mut group, term, keyspace)?;
+        self.look_at_borrowed(&group, term, keyspace)?;
+        (group.applied, group.clock) = (applied, keyspace.clock());
+        self.groups.insert(id, group);
+        Ok(())
+    }
+
+    fn look_at_returns(&mut self, group: &mut Group, keyspace: &Keyspace) -> Result<(), String> {
+        let (locks, clock) = (keyspace.loans().locks(), keyspace.clock());
+        let is_over = |(id, since): &(LoanId, LockedAt), _: &mut Lent| {
+            locks.get(id).is_none_or(|lock| lock.since != *since)
+        };
+        for ((id, _), lent) in group.locks.extract_if(.., is_over) {
+            if let Some(then) = lent.clock_closed.filter(|then| clock < *then) {
+                return Err(format!(
+                    "the clock of returned keys steps back from {then} to {clock}: {id:?}"
+                ));
+            }
+            self.marks.extend(lent.marks);
+            self.marks.push(if self.returned.insert(id) {
+                Mark::Loans
+            } else {
+                Mark::LateLocks
+            });
+        }
+        Ok(())
+    }
+
+    fn look_at_borrowed(
+        &mut self,
+        group: &Group,
+        term: Term,
+        keyspace: &Keyspace,
+    ) -> Result<(), String> {
+        for (id, loan) in keyspace.loans().borrowed() {
+            if keyspace.served().is_empty() {
+                return Err(format!(
+                    "it has no slots and may be retired, and still holds {id:?}"
+                ));
+            }
+            let lender = self.groups.entry(loan.lender).or_default();
+            let Some(lent) = lender.locks.get_mut(&(*id, loan.since)) else {
+                if loan.phase == Phase::Open && lender.applied >= loan.since.1 {
+                    return Err(format!(
+                        "it uses keys that their lender has not locked: {id:?}"
+                    ));
+                }
+                continue;
+            };
+            lent.marks
+                .extend((term > id.term).then_some(Mark::LoansOverPrimaries));
+            match loan.phase {
+                Phase::Arriving => drop(lent.marks.insert(Mark::LentInPieces)),
+                Phase::Open if keyspace.clock() < lent.clock_lent => {
+                    let (then, clock) = (lent.clock_lent, keyspace.clock());
+                    return Err(format!(
+                        "the clock of lent keys steps back from {then} to {clock}: {id:?}"
+                    ));
+                }
+                Phase::Open => {}
+                Phase::Closed => lent.clock_closed = lent.clock_closed.or(Some(group.clock)),
+            }
+        }
+        Ok(())
+    }
+}
+
+fn look_at_locks(group: &mut Group, term: Term, keyspace: &Keyspace) -> Result<(), String> {
+    for (id, lock) in keyspace.loans().locks() {
+        let names = || lock.wants.keys.keys();
+        if !names().all(|name| keyspace.served().contains(slot_of(name))) {
+            return Err(format!("a slot has left with a locked key: {id:?}"));
+        }
+        let stored: Vec<bool> = names().map(|name| keyspace.is_stored(name)).collect();
+        let lent = group
+            .locks
+            .entry((*id, lock.since))
+            .or_insert_with(|| Lent {
+                stored: stored.clone(),
+                clock_lent: group.clock,
+                clock_closed: None,
+                marks: BTreeSet::new(),
+            });
+        if lent.stored != stored {
+            return Err(format!(
+                "a locked key has come or gone at its lender: {id:?}"
+            ));
+        }
+        lent.marks
+            .extend((term > lock.since.0).then_some(Mark::LocksOverPrimaries));
+        lent.marks
+            .extend((lock.received().1 > 0).then_some(Mark::ReturnedInPieces));
+    }
+    Ok(())
+}
