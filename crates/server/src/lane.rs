@@ -4,9 +4,8 @@
 //! makes one batch of the log for what all clients sent in a turn.
 //!
 //! A wake-up from another thread needs care: tokio puts such a task into a second queue, which it
-//! looks at now and then. A driver in there would come in the middle of a turn, or too late: a busy socket's
-//! task would be run many times before it. So other threads wake a task of their own, which wakes the
-//! driver from within.
+//! looks at first. A driver in there would come in the middle of a turn. So other threads wake a task of
+//! their own, which wakes the driver from within.
 //!
 //! Nothing else may live on this thread: HTTP, metrics, signals and log lines have their own.
 
@@ -35,7 +34,7 @@ use crate::peers::frames::Frames;
 use crate::peers::handshake::Identity;
 use crate::peers::mesh::Mesh;
 use crate::sockets::accept::{Bound, accept_clients};
-use crate::sockets::{Host, Keeper, Sockets, runtime, tick};
+use crate::sockets::{Host, Keeper, Sockets, run_driver, runtime, tick};
 
 /// How often the status is published.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
@@ -123,7 +122,7 @@ pub fn run(parts: Parts) -> io::Result<End> {
     let runtime = runtime()?;
     let end = runtime.block_on(async {
         let lane = Lane::start(parts)?;
-        Ok(lane.drive().await)
+        run_driver(async move { lane.drive().await }).await
     });
     // Tasks hold sockets; whoever waits on them is told by their closing, not before the end is known.
     runtime.shutdown_background();

@@ -264,6 +264,7 @@ async fn read_link(
     lane.core().link_down(node, link, serial, &reason);
 }
 
+/// Takes all that the socket has, so that one sync covers it. Tokio's budget for a task ends a flood.
 fn poll_read(
     core: &mut Core,
     node: NodeId,
@@ -283,10 +284,6 @@ fn poll_read(
         }
         if let Err(error) = core.peer_bytes(node, frames, len) {
             return Poll::Ready(error);
-        }
-        if len == core.sockets.scratch.len() {
-            context.waker().wake_by_ref();
-            return Poll::Pending;
         }
     }
 }

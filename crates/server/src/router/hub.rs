@@ -11,7 +11,7 @@ use tokio::task::AbortHandle;
 
 use super::http::Shared;
 use crate::sockets::accept::{Bound, accept_clients};
-use crate::sockets::{Host, Keeper, Sockets, runtime, tick};
+use crate::sockets::{Host, Keeper, Sockets, run_driver, runtime, tick};
 
 /// How often the status is published.
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(250);
@@ -62,8 +62,7 @@ pub(crate) fn run(
         let accepting = accept_clients(&hub, clients, Door::Redis)?;
         tokio::task::spawn_local(tick(hub.clone()));
         tokio::task::spawn_local(hub.clone().watch_for_stop(accepting));
-        hub.drive().await;
-        Ok(())
+        run_driver(async move { hub.drive().await }).await
     });
     runtime.shutdown_background();
     end

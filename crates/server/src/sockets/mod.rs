@@ -89,7 +89,17 @@ pub(crate) fn runtime() -> io::Result<LocalRuntime> {
     Builder::new_current_thread()
         .enable_all()
         .event_interval(EVENT_INTERVAL)
+        // A task that another thread woke runs first; behind the driver it would cause an empty turn.
+        .global_queue_interval(1)
         .build_local(LocalOptions::default())
+}
+
+/// Runs a driver to its end, as a task. The future of `block_on` has no place in the run queue: tokio asks
+/// the kernel for events once more before each poll of it.
+pub(crate) async fn run_driver<T: 'static>(
+    driver: impl Future<Output = T> + 'static,
+) -> io::Result<T> {
+    Ok(tokio::task::spawn_local(driver).await?)
 }
 
 /// The keys for the links of a front end that starts now.

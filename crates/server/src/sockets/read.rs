@@ -5,6 +5,7 @@
 //! that does not fill the buffer tells tokio that the socket is empty, where `try_read` would ask the
 //! kernel once more after every request.
 
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
@@ -19,16 +20,20 @@ use super::{Host, Keeper, Sockets};
 
 /// Reads until the connection ends.
 pub(super) async fn read(keeper: Rc<impl Keeper>, id: SocketId, mut reader: OwnedReadHalf) {
-    std::future::poll_fn(|context| keeper.sockets().poll_read(id, &mut reader, context)).await;
+    while poll_fn(|context| keeper.sockets().poll_read(id, &mut reader, context)).await {
+        // The driver comes first, which may pause it; then ticks and the sockets that are ready by now.
+        tokio::task::yield_now().await;
+    }
 }
 
 impl<H: Host> Sockets<H> {
+    /// Reads until the scratch was full or the connection has ended; says whether more may be waiting.
     fn poll_read(
         &mut self,
         id: SocketId,
         reader: &mut OwnedReadHalf,
         context: &mut Context<'_>,
-    ) -> Poll<()> {
+    ) -> Poll<bool> {
         while let Some(socket) = self.table.get(id) {
             if socket.paused {
                 socket.paused_reader = Some(context.waker().clone());
@@ -50,12 +55,10 @@ impl<H: Host> Sockets<H> {
             }
             self.hand_in(id, len);
             if len == self.scratch.len() {
-                // More may be waiting. The other sockets come first, and the driver, which may pause it.
-                context.waker().wake_by_ref();
-                return Poll::Pending;
+                return Poll::Ready(true);
             }
         }
-        Poll::Ready(())
+        Poll::Ready(false)
     }
 
     /// Hands the first `len` bytes of the scratch to the host.
