@@ -34,7 +34,7 @@ use crate::peers::frames::Frames;
 use crate::peers::handshake::Identity;
 use crate::peers::mesh::Mesh;
 use crate::sockets::accept::{Bound, accept_clients};
-use crate::sockets::{Host, Keeper, Sockets, run_driver, runtime, tick};
+use crate::sockets::{Bell, Host, Keeper, Sockets, run_driver, runtime, tick};
 
 /// How often the status is published.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
@@ -84,7 +84,7 @@ pub struct Parts {
 pub(crate) struct Lane {
     core: RefCell<Core>,
     /// Wakes the driver.
-    wake: Rc<Notify>,
+    bell: Rc<Bell>,
     metrics: Arc<Metrics>,
 }
 
@@ -139,7 +139,7 @@ impl Lane {
             parts.max_clients,
             parts.metrics.sockets.clone(),
         );
-        let wake = sockets.wake.clone();
+        let bell = sockets.bell.clone();
         let identity = Rc::new(parts.identity);
         let core = Core {
             sockets,
@@ -161,7 +161,7 @@ impl Lane {
         };
         let lane = Rc::new(Self {
             core: RefCell::new(core),
-            wake,
+            bell,
             metrics: parts.metrics,
         });
         lane.core().publish();
@@ -190,7 +190,7 @@ impl Lane {
     /// The driver: a turn for each wake-up, until the end.
     async fn drive(self: &Rc<Self>) -> End {
         loop {
-            self.wake.notified().await;
+            self.bell.wait().await;
             if let Some(end) = self.core().turn(self) {
                 return end;
             }
@@ -198,7 +198,7 @@ impl Lane {
                 // A wake-up that is there already would be taken without a pause: no socket would be read
                 // and no tick come before all is done, and a primary with much to apply be voted out.
                 tokio::task::yield_now().await;
-                self.wake.notify_one();
+                self.bell.ring();
             }
         }
     }
@@ -208,7 +208,7 @@ impl Lane {
 async fn relay(lane: Rc<Lane>, mail_wake: Arc<Notify>) {
     loop {
         mail_wake.notified().await;
-        lane.wake.notify_one();
+        lane.bell.ring();
     }
 }
 
@@ -248,7 +248,7 @@ impl Core {
     /// Hands an event to the node and has the driver run.
     pub(crate) fn step(&mut self, event: Event<'_>) {
         self.hand_in(event);
-        self.sockets.wake.notify_one();
+        self.sockets.bell.ring();
     }
 
     /// Hands in the frames that the first `len` bytes of the scratch complete.
@@ -260,7 +260,7 @@ impl Core {
     ) -> Result<(), String> {
         self.metrics.peer_bytes_in.add(len as u64);
         let sockets = &mut self.sockets;
-        sockets.wake.notify_one();
+        sockets.bell.ring();
         frames.feed(&sockets.scratch[..len], |frame| {
             self.metrics.peer_frames_in.one();
             sockets

@@ -170,6 +170,21 @@ fn one_turn_carries_what_all_clients_sent() {
 }
 
 #[test]
+fn many_events_cause_no_empty_turn() {
+    let rig = rig(10);
+    let turns = || rig.lane.metrics.sockets.turns.get();
+    let turns_for_three_events = |_| {
+        let before = turns();
+        (0..3).for_each(|_| rig.lane.bell.ring());
+        rig.run_until("a turn", |_| turns() > before);
+        turns() - before
+    };
+    rig.run_until("the driver waits", |_| turns() > 0);
+    // The disk may cause a turn of its own now and then.
+    assert_eq!((0..20).map(turns_for_three_events).min(), Some(1));
+}
+
+#[test]
 fn a_pipeline_is_one_read_and_one_write() {
     let rig = rig(10);
     let mut clients = rig.connect(1);

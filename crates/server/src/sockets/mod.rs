@@ -15,6 +15,7 @@
 //! turns, so that a tokio that behaves otherwise is noticed.
 
 pub mod accept;
+mod bell;
 mod dial;
 mod read;
 pub(crate) mod table;
@@ -31,10 +32,10 @@ use kvorum_base::ConnId;
 use kvorum_front::{Effect, Event, Front, LinkKeys, Process};
 use kvorum_secret::{Secret, random};
 use tokio::runtime::{Builder, LocalOptions, LocalRuntime};
-use tokio::sync::Notify;
 
 use crate::metrics::front::SocketMetrics;
 use crate::usage;
+pub(crate) use bell::Bell;
 use table::{SocketId, Table};
 use time::Clocks;
 pub use time::TICK;
@@ -72,7 +73,7 @@ pub(crate) struct Sockets<H: Host> {
     pub(crate) scratch: Box<[u8]>,
     pub(crate) table: Table,
     /// Wakes the driver.
-    pub(crate) wake: Rc<Notify>,
+    pub(crate) bell: Rc<Bell>,
     clocks: Clocks,
     metrics: Arc<SocketMetrics>,
     max_clients: u32,
@@ -124,7 +125,7 @@ impl<H: Host> Sockets<H> {
             effects,
             scratch: vec![0; SCRATCH_BYTES].into_boxed_slice(),
             table: Table::default(),
-            wake: Rc::default(),
+            bell: Rc::default(),
             clocks: Clocks::new(),
             metrics,
             max_clients,
@@ -145,7 +146,7 @@ impl<H: Host> Sockets<H> {
     /// Hands an event to the host and has the driver run.
     pub(crate) fn step(&mut self, event: Event<'_>) {
         self.tell(event);
-        self.wake.notify_one();
+        self.bell.ring();
     }
 
     /// Carries out one effect of the front end.

@@ -79,7 +79,7 @@ impl<H: Host> Sockets<H> {
             },
         };
         self.host.hear(event, &mut self.effects);
-        self.wake.notify_one();
+        self.bell.ring();
     }
 
     /// A client is not to be read.

@@ -1,0 +1,36 @@
+//! How the tasks of a thread call its driver.
+//!
+//! Tokio's `Notify` wakes at the first call and keeps a permit at the second, so each turn that had two
+//! events would be followed by an empty one.
+
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::task::{Poll, Waker};
+
+/// Wakes one task of the same thread: once, however often it was rung before that task runs.
+#[derive(Default)]
+pub(crate) struct Bell {
+    has_rung: Cell<bool>,
+    waiter: Cell<Option<Waker>>,
+}
+
+impl Bell {
+    #[inline]
+    pub(crate) fn ring(&self) {
+        self.has_rung.set(true);
+        if let Some(waiter) = self.waiter.take() {
+            waiter.wake();
+        }
+    }
+
+    /// Waits until it has rung since the last wait ended.
+    pub(crate) fn wait(&self) -> impl Future<Output = ()> {
+        poll_fn(|context| {
+            if self.has_rung.take() {
+                return Poll::Ready(());
+            }
+            self.waiter.set(Some(context.waker().clone()));
+            Poll::Pending
+        })
+    }
+}
