@@ -60,13 +60,7 @@ impl LinkOut {
     /// Writes what the socket takes: whether that was all.
     fn write(&mut self) -> io::Result<bool> {
         while !self.queue.is_empty() {
-            let mut slices = [IoSlice::new(&[]); SLICES];
-            let mut count = 0;
-            for (slice, piece) in slices.iter_mut().zip(&self.queue) {
-                *slice = IoSlice::new(piece);
-                count += 1;
-            }
-            match self.socket.try_write_vectored(&slices[..count]) {
+            match self.write_once() {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(len) => self.advance(len),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(false),
@@ -74,6 +68,19 @@ impl LinkOut {
             }
         }
         Ok(true)
+    }
+
+    /// One system call. A frame without entries is one piece, and `send` is cheaper than `writev`.
+    fn write_once(&self) -> io::Result<usize> {
+        if self.queue.len() == 1 {
+            return self.socket.try_write(&self.queue[0]);
+        }
+        let mut slices = [IoSlice::new(&[]); SLICES];
+        for (slice, piece) in slices.iter_mut().zip(&self.queue) {
+            *slice = IoSlice::new(piece);
+        }
+        let count = self.queue.len().min(SLICES);
+        self.socket.try_write_vectored(&slices[..count])
     }
 
     fn advance(&mut self, mut len: usize) {
