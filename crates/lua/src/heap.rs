@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use crate::syntax::Function;
+use crate::code::Code;
 use crate::table::{Secret, Table};
 use crate::value::{ClosureId, Native, SharedId, TableId, Value};
 
@@ -16,7 +16,7 @@ const THING_BYTES: usize = 160;
 #[derive(Clone, Debug)]
 pub(crate) enum Closure {
     /// One of the script, with the variables that it shares with others.
-    Function(Arc<Function>, Arc<[SharedId]>),
+    Function(Arc<Code>, Arc<[SharedId]>),
     /// One that is not written in Lua, with its first argument.
     Bound(Native, Value),
 }

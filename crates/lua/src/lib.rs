@@ -5,24 +5,29 @@
 //! places of things in memory), not the last digit of a sine (the system's library may be another), not how
 //! much memory is free. That is why this is an interpreter of its own, in safe Rust:
 //!
-//! - [`parse`](Script::parse) makes a tree of a text, with each name resolved to its variable;
-//! - [`Machine::run`] walks it. All that a script may do is counted, and bounded: its work, its memory, and
+//! - [`parse`](Script::parse) makes a tree of a text, and instructions of the tree;
+//! - [`Machine::run`] runs them. All that a script may do is counted, and bounded: its work, its memory, and
 //!   how deep its calls lie in each other. Where a bound is reached is the same on every replica, too;
 //! - tables go over their keys in the order in which these came, and the few functions that C leaves to the
 //!   system are taken from one library;
 //! - nothing is collected while a script runs, and all of it is freed at its end.
 //!
-//! The language is that of the Lua 5.1 reference manual without coroutines, files and compiled chunks, with
-//! the libraries that scripts of Redis find: `string`, `table`, `math`, `bit`, `struct`, `cjson` and
-//! `cmsgpack`. Errors have the texts of C's Lua, since programs look at them.
+//! The language is that of the Lua 5.1 reference manual without files and compiled chunks, with
+//! the libraries that scripts of Redis find: `string`, `table`, `math`, `bit`, `struct`, `cjson`,
+//! `cmsgpack` and `coroutine`. Errors have the texts of C's Lua, since programs look at them.
 
 #![forbid(unsafe_code)]
 
-mod evaluate;
+mod calls;
+mod code;
+mod compiler;
+mod execute;
 mod heap;
 mod lexer;
 mod library;
+mod limits;
 pub mod number;
+mod operators;
 mod parser;
 mod run;
 mod syntax;
@@ -31,15 +36,25 @@ mod value;
 
 use std::sync::Arc;
 
+use crate::code::Code;
 use crate::heap::{Closure, Mark};
 use crate::run::Run;
-use crate::syntax::Function;
 use crate::table::Secret;
 
 pub use crate::heap::Heap;
 pub use crate::lexer::SyntaxError;
 pub use crate::table::Table;
-pub use crate::value::{ClosureId, Native, TableId, Text, Value};
+pub use crate::value::{ClosureId, CoroutineId, Native, TableId, Text, Value};
+
+/// How much of the language a machine has. All replicas must run a script in the same dialect.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Dialect {
+    /// No coroutines. Each call takes as many of [`Limits::levels`] as its function's blocks and expressions
+    /// are deep, and a call of a table is never a tail call.
+    Shallow,
+    /// Coroutines, and calls as deep as in Redis. Their frames count as memory.
+    Full,
+}
 
 /// How much a script may do.
 #[derive(Clone, Copy, Debug)]
@@ -48,8 +63,8 @@ pub struct Limits {
     pub units: u64,
     /// How many bytes it may ask for, freed ones included.
     pub bytes: usize,
-    /// How deep calls, blocks and expressions may lie in each other. Each level takes up to a kilobyte of the
-    /// thread's stack.
+    /// How deep libraries, metatables and coroutines may call each other; see also [`Dialect::Shallow`]. Each
+    /// level takes up to a kilobyte of the thread's stack.
     pub levels: u32,
     /// How many arguments and results one call of `unpack` or `string.byte` has together, if that is limited.
     pub call_values: Option<usize>,
@@ -67,7 +82,7 @@ impl Limits {
 /// A script that can be run.
 #[derive(Clone, Debug)]
 pub struct Script {
-    function: Arc<Function>,
+    code: Arc<Code>,
     chunk: Arc<str>,
 }
 
@@ -78,7 +93,7 @@ impl Script {
     /// If it is none.
     pub fn parse(source: &[u8], chunk: &str) -> Result<Self, SyntaxError> {
         Ok(Self {
-            function: Arc::new(parser::parse(source, chunk, &mut 0)?),
+            code: compiler::compile(&parser::parse(source, chunk, &mut 0)?),
             chunk: Arc::from(chunk),
         })
     }
@@ -127,23 +142,31 @@ pub struct Ended<'a> {
 pub struct Machine {
     heap: Heap,
     globals: TableId,
+    dialect: Dialect,
     /// What is there before a script begins.
     mark: Mark,
 }
 
 impl Machine {
+    /// A machine of [`Dialect::Shallow`].
+    #[must_use]
+    pub fn new(secret: [u8; 16], host: &[(&str, &str, Value)]) -> Self {
+        Self::of_dialect(Dialect::Shallow, secret, host)
+    }
+
     /// A machine with the usual libraries and those of the host: for each value the library and the name in
     /// it. The secret keeps others from making keys that fall together in tables. No result depends on it.
     #[must_use]
-    pub fn new(secret: [u8; 16], host: &[(&str, &str, Value)]) -> Self {
+    pub fn of_dialect(dialect: Dialect, secret: [u8; 16], host: &[(&str, &str, Value)]) -> Self {
         let mut heap = Heap::new(Secret(secret));
-        let globals = library::install(&mut heap, host);
+        let globals = library::install(&mut heap, dialect, host);
         let mark = heap.mark();
         // A new machine has asked for nothing, as one that has run others.
         heap.free_to(mark);
         Self {
             heap,
             globals,
+            dialect,
             mark,
         }
     }
@@ -162,9 +185,16 @@ impl Machine {
             let list = self.heap.new_list(values.iter().cloned());
             self.heap.set(self.globals, &(*name).into(), list);
         }
-        let function = Closure::Function(Arc::clone(&script.function), Arc::default());
+        let function = Closure::Function(Arc::clone(&script.code), Arc::default());
         let function = self.heap.new_closure(function);
-        let mut run = Run::new(&mut self.heap, self.globals, &script.chunk, limits, host);
+        let mut run = Run::new(
+            &mut self.heap,
+            self.globals,
+            self.dialect,
+            &script.chunk,
+            limits,
+            host,
+        );
         let done = run.call_for_one(&function, &[]);
         let done = done.map_err(|thrown| Failure {
             value: thrown.value,

@@ -426,7 +426,7 @@ impl Parser<'_> {
             self.sink()?;
         }
         self.levels = levels;
-        let function = self.function(is_method, line)?;
+        let function = Expression::Function(self.function(is_method, line)?);
         Ok(Statement::Assign(vec![target], vec![function]))
     }
 
@@ -434,10 +434,7 @@ impl Parser<'_> {
         let name = self.name()?;
         let local = self.declare(name)?;
         self.show([local]);
-        match self.function(false, line)? {
-            Expression::Function(function) => Ok(Statement::Function(local, function)),
-            _ => unreachable!("a function was read"),
-        }
+        Ok(Statement::Function(local, self.function(false, line)?))
     }
 
     fn local_statement(&mut self) -> Parsed<Statement> {
@@ -463,7 +460,7 @@ impl Parser<'_> {
         let first = self.suffixed()?;
         if !self.is("=") && !self.is(",") {
             return match first {
-                Expression::Call(call) => Ok(Statement::Call(call)),
+                Expression::Call(_) => Ok(Statement::Call(first)),
                 first if is_target(&first) => Err(self.expected("=")),
                 _ => Err(self.lexer.error_near("syntax error")),
             };
@@ -539,7 +536,7 @@ impl Parser<'_> {
             Token::Mark("{") => return self.table(),
             Token::Mark("function") => {
                 self.advance()?;
-                return self.function(false, line);
+                return self.function(false, line).map(Expression::Function);
             }
             _ => return self.suffixed(),
         };
@@ -664,7 +661,7 @@ impl Parser<'_> {
     }
 
     /// The parameters and the body of a function, from the opening bracket on.
-    fn function(&mut self, is_method: bool, line: u32) -> Parsed<Expression> {
+    fn function(&mut self, is_method: bool, line: u32) -> Parsed<Box<Function>> {
         let mut scope = Scope::new(false);
         scope.begins = self.levels;
         self.functions.push(scope);
@@ -688,8 +685,7 @@ impl Parser<'_> {
         self.show(0..parameters as u16);
         let body = self.block()?;
         self.expect_close("end", "function", line)?;
-        let function = self.close_function(parameters, body);
-        Ok(Expression::Function(Arc::new(function)))
+        Ok(Box::new(self.close_function(parameters, body)))
     }
 }
 
@@ -708,15 +704,15 @@ fn unary(mark: &'static str, of: Expression, line: u32) -> Expression {
     }
 }
 
-fn binary(mark: &'static str, left: Expression, right: Expression, line: u32) -> Expression {
+fn binary(mark: &'static str, left: Expression, mut right: Expression, line: u32) -> Expression {
     let compute = |operator| move |both| Expression::Compute(operator, both, line);
     let compare = |operator| move |both| Expression::Compare(operator, both, line);
     if mark == ".." {
         // They are joined all at once.
         let mut parts = vec![left];
-        match right {
-            Expression::Join(more, _) => parts.extend(more),
-            right => parts.push(right),
+        match &mut right {
+            Expression::Join(more, _) => parts.append(more),
+            _ => parts.push(right),
         }
         return Expression::Join(parts, line);
     }

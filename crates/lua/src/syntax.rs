@@ -1,7 +1,5 @@
 //! A script as a tree, with each name resolved to the place of its variable.
 
-use std::sync::Arc;
-
 use crate::value::Text;
 
 /// A function, or a script as a whole.
@@ -42,7 +40,7 @@ pub(crate) type Block = Vec<Statement>;
 #[derive(Debug)]
 pub(crate) enum Statement {
     /// A call whose results nobody wants.
-    Call(Box<Call>),
+    Call(Expression),
     /// Variables from this place on, as many as are said.
     Local(u16, u16, Vec<Expression>),
     Assign(Vec<Expression>, Vec<Expression>),
@@ -58,7 +56,7 @@ pub(crate) enum Statement {
     Return(Vec<Expression>),
     Break,
     /// A local function, which knows itself.
-    Function(u16, Arc<Function>),
+    Function(u16, Box<Function>),
 }
 
 #[derive(Debug)]
@@ -74,7 +72,7 @@ pub(crate) enum Expression {
     Global(Text, u32),
     Index(Box<(Expression, Expression)>, u32),
     Call(Box<Call>),
-    Function(Arc<Function>),
+    Function(Box<Function>),
     And(Box<(Expression, Expression)>),
     Or(Box<(Expression, Expression)>),
     Not(Box<Expression>),
@@ -124,4 +122,46 @@ pub(crate) struct Fields {
     pub(crate) keyed: Vec<(Expression, Expression)>,
     pub(crate) listed: Vec<Expression>,
     pub(crate) line: u32,
+}
+
+impl Expression {
+    /// The part that was read before the parser knew of this expression: `a + b` in `a + b + c`.
+    ///
+    /// The parser bounds each such chain, and how deep all other parts lie. But a chain in brackets can begin
+    /// the next one, so a tree can be tens of thousands deep on this side. Nothing may recurse along it.
+    pub(crate) fn left(&self) -> Option<&Self> {
+        match self {
+            Self::Index(both, _)
+            | Self::And(both)
+            | Self::Or(both)
+            | Self::Compute(_, both, _)
+            | Self::Compare(_, both, _) => Some(&both.0),
+            Self::Call(call) => Some(&call.function),
+            _ => None,
+        }
+    }
+
+    /// Takes that part out, if the chain goes on in it.
+    fn take_chain(&mut self) -> Option<Self> {
+        let left = match self {
+            Self::Index(both, _)
+            | Self::And(both)
+            | Self::Or(both)
+            | Self::Compute(_, both, _)
+            | Self::Compare(_, both, _) => &mut both.0,
+            Self::Call(call) => &mut call.function,
+            _ => return None,
+        };
+        left.left()?;
+        Some(std::mem::replace(left, Self::Nil))
+    }
+}
+
+impl Drop for Expression {
+    fn drop(&mut self) {
+        let mut chain = self.take_chain();
+        while let Some(mut link) = chain {
+            chain = link.take_chain();
+        }
+    }
 }

@@ -8,7 +8,7 @@ use std::hash::{BuildHasher, Hash};
 use indexmap::{Equivalent, IndexMap};
 use siphasher::sip::SipHasher13;
 
-use crate::value::{ClosureId, Native, TableId, Text, Value};
+use crate::value::{ClosureId, CoroutineId, Native, TableId, Text, Value};
 
 /// What hashes are keyed with, so that nobody can send keys that all have the same.
 #[derive(Clone, Copy, Debug)]
@@ -33,6 +33,7 @@ enum Key {
     Table(TableId),
     Closure(ClosureId),
     Native(Native),
+    Coroutine(CoroutineId),
 }
 
 /// The same text, borrowed.
@@ -64,6 +65,7 @@ impl Key {
             Value::Table(id) => Key::Table(*id),
             Value::Closure(id) => Key::Closure(*id),
             Value::Native(native) => Key::Native(*native),
+            Value::Coroutine(id) => Key::Coroutine(*id),
             Value::Nil | Value::Shared(_) => return None,
         })
     }
@@ -77,6 +79,7 @@ impl Key {
             Key::Table(id) => Value::Table(*id),
             Key::Closure(id) => Value::Closure(*id),
             Key::Native(native) => Value::Native(*native),
+            Key::Coroutine(id) => Value::Coroutine(*id),
         }
     }
 }

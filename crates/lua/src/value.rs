@@ -27,6 +27,8 @@ pub enum Value {
     Closure(ClosureId),
     /// A function of a library.
     Native(Native),
+    /// A coroutine.
+    Coroutine(CoroutineId),
     /// In the place of a local variable: where it is, since functions share it. No script sees this.
     #[doc(hidden)]
     Shared(SharedId),
@@ -39,6 +41,10 @@ pub struct TableId(pub(crate) u32);
 /// The number of a function of the script.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct ClosureId(pub(crate) u32);
+
+/// The number of a coroutine.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct CoroutineId(pub(crate) u32);
 
 /// The number of a variable that functions share.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -76,6 +82,7 @@ impl Value {
             Value::Number(_) => "number",
             Value::Text(_) => "string",
             Value::Table(_) => "table",
+            Value::Coroutine(_) => "thread",
             Value::Closure(_) | Value::Native(_) | Value::Shared(_) => "function",
         }
     }

@@ -1,9 +1,10 @@
 //! The functions that are global.
 
-use crate::evaluate::READ_ONLY;
+use crate::compiler;
 use crate::heap::{Closure, Heap};
 use crate::library::{Arguments, Body, Failure, NEXT_IN_LIST, Results};
 use crate::number;
+use crate::operators::READ_ONLY;
 use crate::parser;
 use crate::run::Run;
 use crate::value::{Native, Value};
@@ -229,7 +230,7 @@ fn compile(run: &mut Run<'_>, source: &[u8], chunk: &[u8]) -> Result<Results, Fa
     run.spend(3 * looks)?;
     match parsed {
         Ok(function) => {
-            let closure = Closure::Function(function.into(), Default::default());
+            let closure = Closure::Function(compiler::compile(&function), Default::default());
             Ok(Results::One(run.heap.new_closure(closure)))
         }
         Err(error) => Ok(Results::Many(vec![Value::Nil, error.0.into()])),
@@ -367,6 +368,7 @@ pub(super) fn text_of(run: &mut Run<'_>, value: &Value) -> Result<Value, Failure
         Value::Native(Native::Standard(library, function)) => {
             format!("function: 0x01{library:03x}{function:03x}").into()
         }
+        Value::Coroutine(id) => format!("thread: 0x{:08x}", id.0).into(),
         Value::Shared(_) => unreachable!("no script sees where a variable is"),
     })
 }

@@ -3,6 +3,7 @@
 mod base;
 mod binary;
 mod bits;
+mod coroutines;
 mod format;
 mod json;
 mod maths;
@@ -11,11 +12,13 @@ mod pattern;
 mod strings;
 mod tables;
 
+use crate::Dialect;
 use crate::heap::Heap;
 use crate::run::{Run, Thrown};
 use crate::value::{Native, TableId, Text, Value};
 
 pub(crate) use base::step;
+pub(crate) use coroutines::Coroutines;
 
 /// A function of a library.
 type Body = fn(&mut Run<'_>, &Arguments<'_>) -> Result<Results, Failure>;
@@ -151,6 +154,7 @@ impl Arguments<'_> {
 /// A library: its name, and its functions with theirs. Those of the first one are global.
 type Library = (&'static str, &'static [(&'static str, Body)]);
 
+/// `tostring` shows the places of libraries and functions, so new ones go to the end.
 const LIBRARIES: &[Library] = &[
     ("_G", base::FUNCTIONS),
     ("string", strings::FUNCTIONS),
@@ -162,29 +166,33 @@ const LIBRARIES: &[Library] = &[
     ("cmsgpack", msgpack::FUNCTIONS),
     // Those that others give out.
     ("", HIDDEN),
+    ("coroutine", coroutines::FUNCTIONS),
 ];
 
 const HIDDEN: &[(&str, Body)] = &[
     ("gmatch", strings::next_match),
     ("?", base::no_global),
     ("ipairs", base::next_in_list),
+    ("?", coroutines::resume_wrapped),
 ];
 
 const NEXT_MATCH: Native = Native::Standard(8, 0);
 const NO_GLOBAL: Native = Native::Standard(8, 1);
 const NEXT_IN_LIST: Native = Native::Standard(8, 2);
+const RESUME_WRAPPED: Native = Native::Standard(8, 3);
 
 pub(crate) fn function(library: u8, function: u8) -> (&'static str, Body) {
     LIBRARIES[usize::from(library)].1[usize::from(function)]
 }
 
 /// Makes all libraries and gives the table of the global variables. No script can change any of it.
-pub(crate) fn install(heap: &mut Heap, host: &[(&str, &str, Value)]) -> TableId {
+pub(crate) fn install(heap: &mut Heap, dialect: Dialect, host: &[(&str, &str, Value)]) -> TableId {
     let globals = heap.new_table();
     let mut all = vec![globals];
     for (at, (library, functions)) in LIBRARIES.iter().enumerate() {
         let id = match *library {
             "" => continue,
+            "coroutine" if dialect == Dialect::Shallow => continue,
             "_G" => globals,
             _ => heap.new_table(),
         };

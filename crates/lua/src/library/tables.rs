@@ -1,7 +1,7 @@
 //! `table`.
 
-use crate::evaluate::READ_ONLY;
 use crate::library::{Arguments, Body, Failure, Results};
+use crate::operators::READ_ONLY;
 use crate::run::Run;
 use crate::table::Table;
 use crate::value::{TableId, Value};

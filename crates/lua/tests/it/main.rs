@@ -1,10 +1,14 @@
 //! What scripts compute, and that none does harm.
 
+mod bounds;
+mod first_release;
+mod programs;
+
 use std::path::Path;
 
 use kvorum_base::Prng;
 use kvorum_base::script::{Command, Runner, run_folder};
-use kvorum_lua::{Ended, Limits, Machine, Script, Value};
+use kvorum_lua::{Dialect, Ended, Limits, Machine, Script, Value};
 
 const LIMITS: Limits = Limits {
     call_values: None,
@@ -40,11 +44,39 @@ fn told(machine: &mut Machine, source: &[u8], limits: Limits) -> String {
     })
 }
 
-struct Lines(Machine);
+/// What stands before each `full` script: short names, and `all`, which writes its arguments.
+const SHORT_NAMES: &str = "local c = coroutine \
+    local create, resume, yield = c.create, c.resume, c.yield \
+    local wrap, status, running = c.wrap, c.status, c.running \
+    local function all(...) \
+      local t = {} for i = 1, select('#', ...) do t[i] = tostring((select(i, ...))) end \
+      return table.concat(t, ' ') \
+    end ";
+
+fn full(secret: u8) -> Machine {
+    Machine::of_dialect(Dialect::Full, [secret; 16], &[])
+}
+
+/// `lua` runs a script in both dialects, `full` in that one.
+struct Lines {
+    shallow: Machine,
+    full: Machine,
+}
 
 impl Runner for Lines {
     fn run(&mut self, command: &Command) -> Result<String, String> {
-        Ok(told(&mut self.0, command.arg(0)?.as_bytes(), LIMITS))
+        let source = command.arg(0)?;
+        if command.name == "full" {
+            let source = format!("{SHORT_NAMES}{source}");
+            return Ok(told(&mut self.full, source.as_bytes(), LIMITS));
+        }
+        let result = told(&mut self.shallow, source.as_bytes(), LIMITS);
+        assert_eq!(
+            told(&mut self.full, source.as_bytes(), LIMITS),
+            result,
+            "{source}"
+        );
+        Ok(result)
     }
 }
 
@@ -52,19 +84,23 @@ fn folder() -> std::path::PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("testscripts")
 }
 
-/// Compared with Redis 7.0.15 when they were written down; some are compared with it again and again.
+/// Compared with Redis 7 when they were written down; some are compared with it again and again.
 #[test]
 fn scripts_compute_what_they_do_in_redis() {
-    run_folder(&folder(), |_| Lines(Machine::new([1; 16], &[])));
+    run_folder(&folder(), |_| Lines {
+        shallow: Machine::new([1; 16], &[]),
+        full: full(1),
+    });
 }
 
 /// Whatever the bytes, nothing panics, everything ends, and a machine that has run other scripts comes to the
 /// same result as a new one with another secret.
 #[test]
 fn broken_scripts_do_no_harm() {
-    let text = std::fs::read_to_string(folder().join("language")).expect("scripts");
+    let read = |name| std::fs::read_to_string(folder().join(name)).expect("scripts");
+    let text = read("language") + &read("coroutines");
     let samples: Vec<String> = (text.lines())
-        .filter_map(|line| line.strip_prefix("lua \"")?.strip_suffix('"'))
+        .filter_map(|line| line.split_once(" \"")?.1.strip_suffix('"'))
         .map(|line| line.replace("\\\"", "\"").replace("\\\\", "\\"))
         .collect();
     assert!(samples.len() > 100);
@@ -74,7 +110,7 @@ fn broken_scripts_do_no_harm() {
         ..LIMITS
     };
     let mut prng = Prng::new(11);
-    let mut old = Machine::new([1; 16], &[]);
+    let mut old = full(1);
     let (mut scripts, mut results) = (0, 0);
     for _ in 0..20_000 {
         let mut source = samples[prng.index(samples.len())].clone().into_bytes();
@@ -86,11 +122,12 @@ fn broken_scripts_do_no_harm() {
             let end = (at + prng.index(8)).min(source.len());
             source.splice(at..end, part.iter().copied());
         }
+        source.splice(..0, SHORT_NAMES.bytes());
         let result = told(&mut old, &source, limits);
         scripts += u32::from(!result.starts_with("no script"));
         results += u32::from(!result.starts_with("no script") && !result.starts_with("error"));
         if prng.chance(1, 20) {
-            let again = told(&mut Machine::new([2; 16], &[]), &source, limits);
+            let again = told(&mut full(2), &source, limits);
             assert_eq!(result, again, "{}", source.escape_ascii());
         }
     }
@@ -178,6 +215,9 @@ fn no_argument_does_harm() {
         "f",
         "g",
         "type",
+        "coroutine.create(f)",
+        "coroutine.wrap(g)",
+        "coroutine.yield",
         "setmetatable({}, {__index=f,__lt=f,__tostring=f,__call=f})",
         "string.rep('ab', 3000)",
         "unpack({1,2,3})",
@@ -193,7 +233,7 @@ fn no_argument_does_harm() {
                end \
              end \
              return table.concat(all, ' ')";
-        told(&mut Machine::new([1; 16], &[]), list.as_bytes(), LIMITS)
+        told(&mut full(1), list.as_bytes(), LIMITS)
     };
     let names: Vec<&str> = names.split(' ').collect();
     assert!(names.len() > 90, "{names:?}");
@@ -203,7 +243,7 @@ fn no_argument_does_harm() {
         ..LIMITS
     };
     let mut prng = Prng::new(5);
-    let mut machine = Machine::new([1; 16], &[]);
+    let mut machine = full(1);
     for round in 0..60_000 {
         let name = names[round % names.len()];
         let count = prng.below(5);

@@ -1,0 +1,474 @@
+//! Calls: their frames, how deep they may lie, and what they cost.
+//!
+//! A function stands on the stack with its arguments behind it, and its results take their place. When one
+//! function of the script calls another, the caller's [`Frame`] waits in a [`Chain`], and the thread's stack
+//! does not grow. A chain can therefore be long, and can be put aside: that is a coroutine.
+//!
+//! A call by a library, for a metatable or by a `for` is *nested*: Rust waits for it, and it has a chain of
+//! its own. C's Lua 5.1 draws the line at the same place, so in both only 200 such calls lie in each other,
+//! and no coroutine yields across one.
+
+use std::cell::Cell;
+use std::ops::Range;
+use std::sync::Arc;
+
+use crate::code::{Address, Code, Slot, Wanted};
+use crate::heap::Closure;
+use crate::library::{self, Arguments, Failure, Results};
+use crate::limits::{CALLS_MAX, NESTED_CALLS_MAX, UNCOUNTED_CHAIN_BYTES_MAX};
+use crate::run::{Outcome, Run, Thrown};
+use crate::value::{ClosureId, Native, SharedId, Value};
+use crate::{Dialect, HostCall};
+
+const CALL_UNITS: usize = 40;
+
+/// What it takes to move a result to the caller.
+const RESULT_UNITS: usize = 2;
+
+/// How many levels a call costs beside those of the function.
+const CALL_LEVELS: u32 = 2;
+
+/// What a chain takes of the thread's stack, as levels.
+const CHAIN_LEVELS: u32 = 3;
+
+/// What is counted for a frame. Its true size may change with the compiler, and replicas must agree.
+const FRAME_BYTES: usize = 64;
+
+/// A call of a function of the script.
+#[derive(Debug)]
+pub(crate) struct Frame {
+    pub(crate) code: Arc<Code>,
+    pub(crate) shared: Arc<[SharedId]>,
+    /// The address of the next instruction.
+    next: Cell<usize>,
+    /// Where the function stands on the stack. The arguments behind its parameters follow.
+    at: usize,
+    /// Where its slots begin, behind those.
+    base: usize,
+    wanted: Wanted,
+}
+
+/// Why the instructions of a call do not go on.
+pub(crate) enum Exit {
+    /// It calls the function of the script that stands here.
+    Call(ClosureId, usize, Wanted),
+    /// Its results stand on the stack from here on.
+    Return(usize),
+    Yield(Yield),
+}
+
+/// A call of `coroutine.yield` that has not returned.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Yield {
+    /// Where its arguments stand on the stack, and later its results.
+    pub(crate) at: usize,
+    wanted: Wanted,
+}
+
+/// Calls of functions of the script, each made by the one before.
+#[derive(Default, Debug)]
+pub(crate) struct Chain {
+    /// All but the one that runs.
+    waiting: Vec<Frame>,
+    /// Where its part of the stack begins.
+    bottom: usize,
+    /// Up to how many bytes its frames and their slots need not be counted again.
+    counted: usize,
+}
+
+impl Frame {
+    /// Where a slot is on the stack.
+    pub(crate) fn place(&self, slot: Slot) -> usize {
+        self.base + slot as usize
+    }
+
+    /// Where `...` is on the stack.
+    pub(crate) fn rest(&self) -> Range<usize> {
+        self.at + 1..self.base
+    }
+
+    pub(crate) fn constant(&self, constant: u32) -> &Value {
+        &self.code.constants[constant as usize]
+    }
+
+    /// Goes to the next instruction, and gives its address.
+    pub(crate) fn advance(&self) -> usize {
+        self.next.replace(self.next.get() + 1)
+    }
+
+    pub(crate) fn jump_if(&self, is_so: bool, to: Address) {
+        if is_so {
+            self.next.set(to as usize);
+        }
+    }
+
+    /// The line of the instruction that runs.
+    pub(crate) fn line(&self) -> u32 {
+        self.code.instructions[self.next.get() - 1].line
+    }
+
+    /// What the script calls an operand of the instruction that runs.
+    pub(crate) fn name_of(&self, operand: usize) -> Option<String> {
+        self.code.name_of(self.next.get() - 1, operand)
+    }
+}
+
+impl Run<'_> {
+    // Nested calls.
+
+    /// Calls a function for a library, which is no place in the script.
+    pub(crate) fn call_with(
+        &mut self,
+        function: &Value,
+        arguments: &[Value],
+    ) -> Outcome<Vec<Value>> {
+        let (at, line) = (self.stack.len(), self.line);
+        let done = self.call_from(0, function, arguments, Wanted::All);
+        self.line = line;
+        done.map(|()| self.stack.split_off(at))
+    }
+
+    /// The first result alone.
+    pub(crate) fn call_for_one(&mut self, function: &Value, arguments: &[Value]) -> Outcome<Value> {
+        let line = self.line;
+        let done = self.ask(function, arguments, 0);
+        self.line = line;
+        done
+    }
+
+    /// The same from a line of the script, for a metatable.
+    pub(crate) fn ask(
+        &mut self,
+        function: &Value,
+        arguments: &[Value],
+        line: u32,
+    ) -> Outcome<Value> {
+        self.call_from(line, function, arguments, Wanted::One)?;
+        Ok(self.pop())
+    }
+
+    #[inline(always)]
+    fn call_from(
+        &mut self,
+        line: u32,
+        function: &Value,
+        arguments: &[Value],
+        wanted: Wanted,
+    ) -> Outcome<()> {
+        let at = self.stack.len();
+        self.stack.push(function.clone());
+        self.stack.extend_from_slice(arguments);
+        (self.line, self.is_method) = (line, false);
+        self.call(at, wanted)
+    }
+
+    /// Calls the function that stands here, and waits for its results.
+    pub(crate) fn call(&mut self, at: usize, wanted: Wanted) -> Outcome<()> {
+        self.nest(|run| {
+            let Some(id) = run.begin_call(at)? else {
+                run.keep(at, wanted);
+                return Ok(());
+            };
+            let mut chain = Chain {
+                waiting: Vec::new(),
+                bottom: at,
+                counted: UNCOUNTED_CHAIN_BYTES_MAX,
+            };
+            let callers = run.callers.len();
+            let done = run.start(&mut chain, id, wanted);
+            run.callers.truncate(callers);
+            done.map(drop)
+        })
+    }
+
+    /// Does something as a nested call.
+    #[inline(always)]
+    pub(crate) fn nest<T>(&mut self, call: impl FnOnce(&mut Self) -> Outcome<T>) -> Outcome<T> {
+        let levels = self.levels;
+        if self.dialect == Dialect::Full {
+            if self.nested >= NESTED_CALLS_MAX {
+                return Err(self.error(self.line, "C stack overflow"));
+            }
+            self.take_levels(CHAIN_LEVELS)?;
+        }
+        self.nested += 1;
+        let done = call(self);
+        self.nested -= 1;
+        self.levels = levels;
+        done
+    }
+
+    // Chains.
+
+    /// Runs the function at the bottom of a new chain, until it returns or yields.
+    #[inline(always)]
+    pub(crate) fn start(
+        &mut self,
+        chain: &mut Chain,
+        id: ClosureId,
+        wanted: Wanted,
+    ) -> Outcome<Option<Yield>> {
+        self.callers.push(self.line);
+        let frame = self.enter(chain, id, chain.bottom, wanted)?;
+        self.drive(chain, frame)
+    }
+
+    /// Goes on with a chain that has yielded. The results of that call stand on the stack.
+    pub(crate) fn go_on(&mut self, chain: &mut Chain, from: Yield) -> Outcome<Option<Yield>> {
+        self.keep(from.at, from.wanted);
+        let frame = chain.waiting.pop().expect("the call that has yielded");
+        self.drive(chain, frame)
+    }
+
+    fn drive(&mut self, chain: &mut Chain, mut frame: Frame) -> Outcome<Option<Yield>> {
+        loop {
+            match self.execute(&frame)? {
+                Exit::Call(id, at, Wanted::Tail) => {
+                    self.stack.drain(frame.at..at);
+                    self.give_levels_back(&frame);
+                    frame = self.enter(chain, id, frame.at, frame.wanted)?;
+                }
+                Exit::Call(id, at, wanted) => {
+                    self.callers.push(self.line);
+                    chain.waiting.push(frame);
+                    frame = self.enter(chain, id, at, wanted)?;
+                }
+                Exit::Return(results) => {
+                    self.leave(&frame, results);
+                    let Some(caller) = chain.waiting.pop() else {
+                        return Ok(None);
+                    };
+                    if self.dialect == Dialect::Full {
+                        // The way back through thousands of calls is as long as a loop.
+                        self.spend(RESULT_UNITS * (self.stack.len() - frame.at))?;
+                    }
+                    frame = caller;
+                }
+                Exit::Yield(yielded) => {
+                    chain.waiting.push(frame);
+                    self.count_chain(chain)?;
+                    // Temporary values were not counted, so a chain that rests keeps no room for them.
+                    self.stack.shrink_to(2 * chain.counted / size_of::<Value>());
+                    return Ok(Some(yielded));
+                }
+            }
+        }
+    }
+
+    #[inline(always)]
+    fn enter(
+        &mut self,
+        chain: &mut Chain,
+        id: ClosureId,
+        at: usize,
+        wanted: Wanted,
+    ) -> Outcome<Frame> {
+        let Closure::Function(code, shared) = self.heap.closure(id) else {
+            unreachable!("only functions of the script have frames");
+        };
+        let (code, shared) = (Arc::clone(code), Arc::clone(shared));
+        match self.dialect {
+            Dialect::Shallow => self.take_levels(code.levels + CALL_LEVELS)?,
+            Dialect::Full if self.callers.len() > CALLS_MAX => return Err(self.overflow()),
+            Dialect::Full => {}
+        }
+        let base = self.lay_out(&code, at + 1);
+        if self.dialect == Dialect::Full {
+            self.count_chain(chain)?;
+        }
+        Ok(Frame {
+            code,
+            shared,
+            next: Cell::new(0),
+            at,
+            base,
+            wanted,
+        })
+    }
+
+    /// Makes room for the local variables of a function whose arguments stand from here on, and says where.
+    #[inline(always)]
+    fn lay_out(&mut self, code: &Code, first: usize) -> usize {
+        let (parameters, locals) = (code.parameters, code.is_shared.len());
+        self.spent += locals as u64;
+        let mut base = first;
+        let more = (self.stack.len() - first).saturating_sub(parameters);
+        if more > 0 && code.is_open {
+            self.stack[first..].rotate_left(parameters);
+            base += more;
+        }
+        // Surplus arguments may stay in these slots: each variable is set when it begins.
+        self.resize(base + locals);
+        for place in 0..parameters {
+            if code.is_shared[place] {
+                let value = std::mem::take(&mut self.stack[base + place]);
+                self.stack[base + place] = self.heap.new_shared(value);
+            }
+        }
+        base
+    }
+
+    /// Counts the memory by which a chain is larger than ever.
+    #[inline(always)]
+    fn count_chain(&mut self, chain: &mut Chain) -> Outcome<()> {
+        let slots = self.stack.len() - chain.bottom;
+        let bytes = slots * size_of::<Value>() + chain.waiting.len() * FRAME_BYTES;
+        if bytes > chain.counted {
+            self.take_new(bytes - chain.counted)?;
+            chain.counted = bytes;
+        }
+        Ok(())
+    }
+
+    #[inline(always)]
+    fn leave(&mut self, frame: &Frame, results: usize) {
+        let count = self.stack.len() - results;
+        for place in 0..count {
+            self.stack.swap(frame.at + place, results + place);
+        }
+        self.stack.truncate(frame.at + count);
+        self.keep(frame.at, frame.wanted);
+        self.callers.pop();
+        self.give_levels_back(frame);
+    }
+
+    /// Keeps what is wanted of the results that stand from here on.
+    #[inline(always)]
+    fn keep(&mut self, at: usize, wanted: Wanted) {
+        match wanted {
+            Wanted::None => self.resize(at),
+            Wanted::One => self.resize(at + 1),
+            Wanted::All | Wanted::Tail => {}
+        }
+    }
+
+    fn take_levels(&mut self, levels: u32) -> Outcome<()> {
+        self.room_for(levels)?;
+        self.levels += levels;
+        Ok(())
+    }
+
+    fn give_levels_back(&mut self, frame: &Frame) {
+        if self.dialect == Dialect::Shallow {
+            self.levels -= frame.code.levels + CALL_LEVELS;
+        }
+    }
+
+    // What is called.
+
+    /// Makes the call of an instruction. Says nothing if the results are there already.
+    #[inline(always)]
+    pub(crate) fn invoke(
+        &mut self,
+        frame: &Frame,
+        at: usize,
+        mut wanted: Wanted,
+    ) -> Outcome<Option<Exit>> {
+        let function = &self.stack[at];
+        self.check_callable(frame, function)?;
+        if wanted == Wanted::Tail
+            && self.dialect == Dialect::Shallow
+            && matches!(function, Value::Table(_))
+        {
+            wanted = Wanted::All;
+        }
+        if let Some(id) = self.begin_call(at)? {
+            return Ok(Some(Exit::Call(id, at, wanted)));
+        }
+        if std::mem::take(&mut self.coroutines.is_yielding) {
+            return Ok(Some(Exit::Yield(Yield { at, wanted })));
+        }
+        self.keep(at, wanted);
+        Ok(None)
+    }
+
+    #[inline(always)]
+    pub(crate) fn check_callable(&self, frame: &Frame, function: &Value) -> Outcome<()> {
+        let is_function = matches!(function, Value::Closure(_) | Value::Native(_));
+        match is_function || self.metamethod(function, "__call") != Value::Nil {
+            true => Ok(()),
+            false => Err(self.wrong_operand(frame, 0, "call", function)),
+        }
+    }
+
+    /// Gives the function that stands here if it is one of the script, and runs it if not.
+    #[inline(always)]
+    fn begin_call(&mut self, at: usize) -> Outcome<Option<ClosureId>> {
+        let native = loop {
+            self.spend(CALL_UNITS)?;
+            match self.stack[at] {
+                Value::Native(native) => break native,
+                Value::Closure(id) => match self.heap.closure(id) {
+                    Closure::Function(..) => return Ok(Some(id)),
+                    Closure::Bound(native, value) => {
+                        self.stack.insert(at + 1, value.clone());
+                        break *native;
+                    }
+                },
+                _ => self.refer_call(at)?,
+            }
+        };
+        self.call_native(native, at).map(|()| None)
+    }
+
+    /// Puts the function of its metatable before a value that is called.
+    #[inline(never)]
+    fn refer_call(&mut self, at: usize) -> Outcome<()> {
+        let function = self.metamethod(&self.stack[at], "__call");
+        if !matches!(function, Value::Closure(_) | Value::Native(_)) {
+            return Err(self.wrong("call", &self.stack[at], None, self.line));
+        }
+        self.stack.insert(at, function);
+        Ok(())
+    }
+
+    fn call_native(&mut self, native: Native, at: usize) -> Outcome<()> {
+        let levels = self.levels;
+        self.take_levels(CALL_LEVELS)?;
+        // It has the arguments in its hands while it may call again.
+        let stack = std::mem::take(&mut self.stack);
+        let values = &stack[at + 1..];
+        let results = match native {
+            Native::Standard(library, function) => {
+                let (name, body) = library::function(library, function);
+                let arguments = Arguments {
+                    // A library that calls gives it no name.
+                    name: if self.line == 0 { "?" } else { name },
+                    is_method: std::mem::take(&mut self.is_method),
+                    values,
+                };
+                body(self, &arguments)
+            }
+            Native::Host(function) => {
+                let call = HostCall {
+                    function,
+                    arguments: values,
+                    heap: self.heap,
+                    spent: &mut self.spent,
+                };
+                (self.host)(call).map(Results::One).map_err(Failure::Value)
+            }
+        };
+        self.stack = stack;
+        self.levels = levels;
+        self.stack.truncate(at);
+        match results {
+            Ok(Results::None) => {}
+            Ok(Results::One(value)) => self.stack.push(value),
+            Ok(Results::Many(values)) => {
+                self.take(values.len() * size_of::<Value>())?;
+                self.stack.extend(values);
+            }
+            Err(Failure::Message(message)) => return Err(self.error(self.line, &message)),
+            Err(Failure::Value(value)) => {
+                return Err(Box::new(Thrown {
+                    value,
+                    line: self.line,
+                    is_final: false,
+                }));
+            }
+            Err(Failure::Thrown(thrown)) => return Err(thrown),
+        }
+        Ok(())
+    }
+}
