@@ -27,7 +27,7 @@ pub enum Rule {
     /// BYLEX compares members whatever their scores are.
     LexOverScores,
     /// Scripts behave as in Redis 7.2 instead of 7.0: version, numbers as arguments, the limit of `unpack`,
-    /// blocking commands, SORT of a set.
+    /// blocking commands, SORT of a set, coroutines, the depth of calls.
     ScriptsOf72,
     /// The timeout of a blocking command may be hexadecimal.
     HexTimeouts,
