@@ -26,7 +26,7 @@ pub(crate) const SCRIPT_UNITS_MAX: u64 = TRANSACTION_UNITS_MAX;
 /// the script ends. Beyond that it is ended with an error.
 pub(crate) const SCRIPT_BYTES_MAX: usize = 512 << 20;
 
-/// How deep calls and blocks of a script may lie in each other. A level takes up to 800 bytes of the stack,
+/// How deep a script's calls may lie, as `Limits::levels` counts. A level takes up to 800 bytes of the stack,
 /// of which a thread has 2 MiB. Beyond that a call fails with "stack overflow", as in Lua.
 pub(crate) const SCRIPT_LEVELS_MAX: u32 = 1500;
 

@@ -369,8 +369,8 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
          work or 512 MiB; what it had written stays. A key that the request does not name may be used if \
          the shard has it. `TIME` is the clock of the log, whose microseconds are there to tell scripts \
          apart; `PUBLISH` and `WAIT` reply 0; blocking commands do not wait; \
-         what is about the node or the connection (`INFO`) is not there, nor \
-         are coroutines. An error that begins as those of nodes do (`MOVED`, `TRYAGAIN`, `NOAUTH` and the \
+         what is about the node or the connection (`INFO`) is not there. \
+         An error that begins as those of nodes do (`MOVED`, `TRYAGAIN`, `NOAUTH` and the \
          like) gets `ERR` in front.",
     ),
     (

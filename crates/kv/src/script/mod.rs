@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 use kvorum_base::Slot;
 use kvorum_base::slot::slot_of;
 use kvorum_keyspace::{Keyspace, Rule};
-use kvorum_lua::{Failure, Limits, Machine, Script, Value};
+use kvorum_lua::{Dialect, Failure, Limits, Machine, Script, Value};
 use kvorum_resp::{Replies, replay_stored};
 use sha1::{Digest, Sha1};
 
@@ -114,9 +114,13 @@ impl Interpreter {
             let mut secret = [0; 16];
             let drawn = keyspace.locator().draw(b"tables of scripts");
             secret[..8].copy_from_slice(&drawn.to_le_bytes());
+            let dialect = match keyspace.follows(Rule::ScriptsOf72) {
+                true => Dialect::Full,
+                false => Dialect::Shallow,
+            };
             (
                 keyspace.level(),
-                Machine::new(secret, &calls::library(keyspace)),
+                Machine::of_dialect(dialect, secret, &calls::library(keyspace)),
             )
         });
         machine

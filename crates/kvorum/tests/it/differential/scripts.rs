@@ -2,7 +2,7 @@
 //!
 //! Not sent, since kvorum means to differ:
 //!
-//! - coroutines, and functions of the system;
+//! - functions of the system;
 //! - chance, and what tells where something is in memory.
 
 use super::permitted::Agree;
