@@ -17,6 +17,10 @@ use crate::{Door, Front, Process, Stamp};
 /// Said for a shard whose primary is not known. Nothing was proposed.
 pub const NO_PRIMARY: &str = "CLUSTERDOWN The cluster is down";
 
+/// A refusal that ends with a slot. The front end sends the request again, with that slot as its home.
+pub const TRY_AT: &str =
+    "TRYAGAIN nothing was done; this request is to run beside a large value in slot ";
+
 /// Where a request comes from.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub enum Origin {
@@ -116,6 +120,8 @@ pub struct Request<'a> {
     pub reads_at_replicas: bool,
     /// Whether it stands in the wait queues of its keys.
     pub waits: bool,
+    /// The slot whose shard is to run it, if not that of its first key.
+    pub home: Option<Slot>,
     /// Whether it was held before.
     pub was_held: bool,
     /// Whether its connection has no other request on its way, and sends none before the reply.
@@ -236,6 +242,7 @@ impl Front {
             is_routed: is_link || door == Door::Redis,
             reads_at_replicas: is_readonly || door == Door::Replica,
             waits: self.wait_queues.trying(to).is_some(),
+            home: call.home,
             was_held: call.was_held,
             is_alone: client.as_ref().is_some_and(|client| {
                 client.awaits == Some(to.seq) && client.connection.is_next(to.seq)

@@ -137,6 +137,7 @@ impl Front {
             args: held.args.as_args(),
             deadline_tick: held.deadline_tick,
             was_held: true,
+            home: None,
         };
         held.cause = match held.cause {
             // CLIENT KILL has dropped the transaction that it may belong to.

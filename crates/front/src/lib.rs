@@ -54,7 +54,9 @@ mod wait_queue;
 pub use config::{Config, LinkKeys};
 pub use event::{Door, Effect, Event, LinkId, Process};
 pub use front::Front;
-pub use groups::{Admission, Groups, NO_PRIMARY, Order, Origin, ReplyTo, Request, RequestKey};
+pub use groups::{
+    Admission, Groups, NO_PRIMARY, Order, Origin, ReplyTo, Request, RequestKey, TRY_AT,
+};
 pub use info::{human, put_lines};
 pub use link::map::{address, parse_slots};
 pub use router::Router;

@@ -159,5 +159,6 @@ const _: () = assert!(OUTPUT_BYTES_PAUSE < OUTPUT_BYTES_MAX);
 const _: () = assert!(CLIENT_REQUEST_BYTES_MAX < REQUEST_BYTES_MAX);
 const _: () = assert!(LINK_DOUBT_TICKS < LINK_SILENCE_TICKS);
 
-/// How often a read over several slots looks for a moment at which none of its keys changes. Then it borrows them.
+/// How often a read over several slots looks for a moment at which none of its keys changes. Then it borrows
+/// them.
 pub const READ_TRIES_MAX: u8 = 3;

@@ -1,6 +1,6 @@
 //! From bytes to requests: is the command known, may this client send it, and who runs it?
 
-use kvorum_base::ConnId;
+use kvorum_base::{ConnId, Slot};
 use kvorum_kv::command::spec::{Flags, Group};
 use kvorum_kv::{Keys, NodeCommand, Run, Spec};
 use kvorum_resp::{Args, ArgsBuf, Request};
@@ -19,6 +19,8 @@ pub(crate) struct Call<'a> {
     pub(crate) args: Args<'a>,
     pub(crate) deadline_tick: u64,
     pub(crate) was_held: bool,
+    /// See [`crate::Request::home`].
+    pub(crate) home: Option<Slot>,
 }
 
 impl Call<'_> {
@@ -106,6 +108,7 @@ impl Front {
             args: named.as_ref().map_or(args, ArgsBuf::as_args),
             deadline_tick: self.now_tick + self.config.deadline_ticks,
             was_held: false,
+            home: None,
         };
         if let Err(cause) = self.prepare(&call, groups) {
             self.hold_call(&call, cause);
@@ -194,7 +197,7 @@ impl Front {
             }
             Run::Node(NodeCommand::Listen(_)) => return self.listen(call, groups),
             Run::Node(NodeCommand::Link) if call.door != Door::Redis => {
-                return self.serve_link(call);
+                return self.serve_link(call, groups);
             }
             Run::Node(NodeCommand::Await) if call.door != Door::Redis => {
                 self.serve_await(call, groups);

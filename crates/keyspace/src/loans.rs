@@ -19,6 +19,7 @@
 
 mod parcel;
 mod stored;
+mod trial;
 mod wants;
 
 use std::collections::BTreeMap;
@@ -35,6 +36,7 @@ use crate::limits::LENT_UNASKED_BYTES_MAX;
 use crate::value::Fresh;
 pub use parcel::ParcelPiece;
 pub(crate) use parcel::{LentKey, Parcel};
+pub use trial::RunTrial;
 pub use wants::{Name, Wants};
 
 /// Names a loan for ever: a primary counts the loans of its term.
@@ -60,6 +62,8 @@ pub struct Lock {
     pub wants: Wants,
     /// By how many bytes the keys may grow.
     room: u64,
+    /// The clock of its trial, and the replies.
+    tried: (UnixMillis, Vec<u8>),
     /// What has come back so far.
     returning: Parcel,
 }
@@ -165,7 +169,7 @@ impl Keyspace {
     }
 
     /// Locks keys, if all are served and free. Only in apply.
-    pub fn lend(&mut self, id: LoanId, since: LockedAt, wants: Wants) {
+    pub fn lend(&mut self, id: LoanId, since: LockedAt, wants: Wants, run: RunTrial) {
         let loans = &self.loans;
         let is_free = match wants.is_all() {
             true => loans.locks.is_empty(),
@@ -173,12 +177,14 @@ impl Keyspace {
         };
         if is_free && !loans.locks.contains_key(&id) && self.can_lend(&wants) {
             let room = self.ceiling.saturating_sub(self.logical_bytes());
+            let tried = (self.clock, self.try_out(id, &wants.trial, run));
             self.lock(
                 id,
                 Lock {
                     since,
                     wants,
                     room,
+                    tried,
                     returning: Parcel::default(),
                 },
             );
@@ -195,10 +201,13 @@ impl Keyspace {
         self.loans.locks.insert(id, lock);
     }
 
-    /// The logical bytes of the values that would travel for these keys.
-    pub fn bytes_wanted(&self, wants: &Wants) -> u64 {
-        let valued = wants.keys.iter().filter(|(_, needs_value)| **needs_value);
-        valued.filter_map(|(name, _)| self.bytes_of(name)).sum()
+    /// The keys whose values would travel from here, with their logical bytes.
+    pub fn values_wanted<'a>(&'a self, wants: &'a Wants) -> impl Iterator<Item = (&'a Name, u64)> {
+        let valued = wants
+            .keys
+            .iter()
+            .filter(|(name, needs_value)| **needs_value && self.served.contains(slot_of(name)));
+        valued.filter_map(|(name, _)| Some((name, self.bytes_of(name)?)))
     }
 
     /// The parcel that brings the keys of a lock to their home, with the answers to its questions.
@@ -207,6 +216,9 @@ impl Keyspace {
         parcel::put_head(&mut out, self.clock, lock.room, 0);
         if lock.wants.is_all() {
             parcel::put_slots(&mut out, &self.served);
+        }
+        if !lock.tried.1.is_empty() {
+            parcel::put_answer(&mut out, trial::REPLIES, &lock.tried.1);
         }
         for question in &lock.wants.questions {
             parcel::put_answer(&mut out, question, &answer(question));
@@ -297,28 +309,16 @@ impl Keyspace {
         }
     }
 
-    /// The parcel that brings the changes of a closed loan back; without a loan, the one that changes nothing.
+    /// The parcel that brings the changes of a closed loan back; without a loan, the one that changes
+    /// nothing.
     pub fn pack_returned(&self, loan: Option<&Borrowed>) -> Bytes {
-        let mut out = Vec::new();
-        parcel::put_head(
-            &mut out,
-            self.clock,
-            0,
-            loan.map_or(0, |loan| loan.parcel.flushed),
-        );
-        if let Some(Borrowed { parcel, .. }) = loan {
-            if let Some(slots) = &parcel.slots {
-                parcel::put_slots(&mut out, slots);
-            }
-            for (name, key) in &parcel.keys {
-                parcel::put_key(&mut out, name, key, key.as_lent.as_ref());
-            }
-        }
-        out.into()
+        let nothing = Parcel::default();
+        let parcel = loan.map_or(&nothing, |loan| &loan.parcel);
+        parcel.pack(self.clock, |key| key.as_lent.as_ref()).into()
     }
 
     /// Takes in a piece of a home's parcel; the last one shows all changes and unlocks. Only in apply.
-    pub fn take_back(&mut self, id: LoanId, since: LockedAt, piece: &ParcelPiece) {
+    pub fn take_back(&mut self, id: LoanId, since: LockedAt, piece: &ParcelPiece, run: RunTrial) {
         let Some(lock) = self
             .loans
             .locks
@@ -341,7 +341,10 @@ impl Keyspace {
             return;
         }
         let Some(Lock {
-            wants, returning, ..
+            wants,
+            returning,
+            tried,
+            ..
         }) = self.loans.locks.remove(&id)
         else {
             return;
@@ -352,6 +355,12 @@ impl Keyspace {
             self.index_deadline(at, None, self.entry(at).and_then(Entry::deadline));
         }
         self.follow_clock(returning.clock);
+        if returning.is_confirmed {
+            self.run_trial((id, tried.0), &wants.trial, run);
+            self.aftermath
+                .touched
+                .extend(wants.keys.keys().map(|name| name.to_vec()));
+        }
         if let Some(slots) = returning.slots.filter(|_| returning.flushed != 0) {
             self.flush_returned(returning.flushed, &slots);
         }
@@ -370,7 +379,8 @@ impl Keyspace {
         }
     }
 
-    /// The key gets a version above all that it had, here or at its home: a watcher must see no old one again.
+    /// The key gets a version above all that it had, here or at its home: a watcher must see no old one
+    /// again.
     fn put_returned(&mut self, name: &[u8], key: LentKey) {
         let at = self.locate(name);
         let kept = self

@@ -1,7 +1,8 @@
 //! A step that may need keys which this shard cannot use: locked ones, or those of other shards.
 //!
-//! A script finds that out only while it runs. Such a key is noted, and the step goes on as if a key of another
-//! shard were absent, so one run finds many. In the end it is taken back ([`undo`]) and says what it wants.
+//! A script finds that out only while it runs. Such a key is noted, and the step goes on as if a key of
+//! another shard were absent, so one run finds many. In the end it is taken back ([`undo`]) and says what it
+//! wants.
 //!
 //! A step reads a borrowed key in its loan. Before the first write the key *visits* the directory, so that
 //! commands need no second way to write. At the end of the step it goes back into its loan, and its slot is
@@ -56,6 +57,7 @@ pub(crate) struct Step {
     pub(crate) reach: Cell<Option<Reach>>,
     wants: RefCell<Wants>,
     pub(crate) fixed: Cell<Option<Fixed>>,
+    pub(crate) is_carried_out: bool,
     undo: Undo,
     /// Keys of other shards in the directory, and the version of the slot when each came.
     visitors: BTreeMap<Name, u64>,
@@ -76,6 +78,7 @@ impl Keyspace {
     ) -> Result<(), TakenBack> {
         self.step.reach.set(Some(reach));
         self.step.fixed.set(fixed);
+        self.step.is_carried_out = false;
         if !self.loans.is_empty() || !self.served.covers(0, SLOT_COUNT - 1) {
             self.begin_undo();
         }

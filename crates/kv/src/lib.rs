@@ -49,7 +49,8 @@ pub use command::{
     wrong_subcommand,
 };
 pub use command::{
-    answer_question, finds_keys, is_about_all, names_all_keys, wait_numbers, waits_by_key,
+    answer_question, finds_keys, is_about_all, names_all_keys, run_trial, wait_numbers,
+    waits_by_key,
 };
 pub use kvorum_keyspace::collection::{Collection, CollectionRef, Kind};
 pub use kvorum_keyspace::fences::Fences;

@@ -109,9 +109,16 @@ pub const MOVE_SEAL_TICKS: u64 = 200;
 /// Uncommitted bytes of the target's group above which it takes no piece: its own writers come first.
 pub const MOVE_UNCOMMITTED_BYTES: usize = 1 << 20;
 
-/// Logical bytes of the values in one loan: they must travel within a request's deadline. More is refused with a
-/// text that says what to do; nothing was done.
+/// Logical bytes of the values in one loan: they must travel within a request's deadline. More is refused
+/// with a text that says what to do; nothing was done.
 pub const LOAN_BYTES_MAX: u64 = 128 << 20;
+
+/// A value of so many logical bytes draws a request to its shard: one more hop costs less than its journey.
+pub const HOME_AT_BYTES: u64 = 32 << 10;
+
+/// From here on the commands of a transaction go to a value. Below, the value travels: requests can share a
+/// loan, and no trial.
+pub const TRIAL_BYTES: u64 = 1 << 20;
 
 /// Bytes of a parcel in one step. Larger ones would make the other writers of its entry wait.
 pub const LOAN_PIECE_BYTES: usize = 1 << 20;

@@ -4,10 +4,10 @@ pub(crate) mod command;
 pub(crate) mod handshake;
 pub(crate) mod profile;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Index, IndexMut};
 
-use kvorum_base::ConnId;
+use kvorum_base::{ConnId, Slot};
 use kvorum_resp::{Connection, OutBuf, Outcome, Replies, Version};
 
 use crate::held::Held;
@@ -50,6 +50,8 @@ pub(crate) struct Client {
     pub(crate) held: VecDeque<Held>,
     /// The request that must be answered before later ones are looked at.
     pub(crate) awaits: Option<u32>,
+    /// The slots of its MGETs, MSETs and their like that are on their way, each with the request that has it.
+    pub(crate) spanned: BTreeMap<Slot, u32>,
     /// Messages that are to come behind that answer.
     pub(crate) late: Option<Box<OutBuf>>,
     /// What the nodes were asked for its present request.
@@ -244,6 +246,9 @@ impl Front {
             let before = connection.output_bytes();
             let outcome = connection.reply(seq, write);
             self.told_bytes += connection.output_bytes().saturating_sub(before) as u64;
+            if !client.spanned.is_empty() {
+                client.spanned.retain(|_, request| *request != seq);
+            }
             if client.awaits == Some(seq) {
                 client.awaits = None;
                 client.profile.is_blocked = false;

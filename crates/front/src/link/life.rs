@@ -182,7 +182,7 @@ impl Front {
             if let Some(piece) = self.pieces.holder(ticket)
                 && (!is_handed || piece.class == Class::Read)
                 && !matches!(piece.owner, Owner::Survey(_))
-                && self.nodes.map.owner(piece.slot) != Some(link.node)
+                && self.nodes.map.owner(piece.target()) != Some(link.node)
             {
                 self.pieces.recall(ticket.id);
             }

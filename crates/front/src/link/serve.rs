@@ -6,6 +6,7 @@
 //! KVORUM.LINK ROUTER [port]                    -> OK; with the password alone, answered in order
 //! on a link:
 //! KVORUM.LINK SCRIPTS hash ... | FORGET        -> the texts of scripts | OK
+//! KVORUM.LINK AT slot command ...              -> the command, with this slot as its home
 //! KVORUM.LINK CALLS ON|OFF                     -> OK; pushes of what the link's scripts call
 //! KVORUM.AWAIT number [command ... | STILL]    -> a try of a waiter, a question, or its end
 //! KVORUM.AWAIT number POST command ...         -> a place in the queue of its key, without a try
@@ -22,11 +23,14 @@
 use std::collections::BTreeMap;
 
 use hmac::{Hmac, KeyInit, Mac};
-use kvorum_base::ConnId;
+use kvorum_base::slot::SLOT_COUNT;
+use kvorum_base::{ConnId, Slot};
+use kvorum_kv::Keys;
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Replies, Version};
 use sha2::Sha256;
 
+use crate::client::Asked;
 use crate::client::handshake::same_bytes;
 use crate::held::Ran;
 use crate::requests::Call;
@@ -48,9 +52,14 @@ pub(super) fn proof(key: &[u8; 32], challenge: &[u8]) -> [u8; 32] {
     mac.chain_update(challenge).finalize().into_bytes().into()
 }
 
+pub(crate) fn parse_slot(text: &[u8]) -> Option<Slot> {
+    let slot = u16::try_from(parse_integer(text)?).ok()?;
+    (slot < SLOT_COUNT).then_some(Slot(slot))
+}
+
 impl Front {
     /// KVORUM.LINK.
-    pub(crate) fn serve_link(&mut self, call: &Call<'_>) -> Ran {
+    pub(crate) fn serve_link(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Ran {
         let Call { asked, args, .. } = *call;
         let (client, keys) = (&self.clients[asked.conn], self.config.links);
         let challenge = proof(&keys.salt, &client.profile.serial.to_le_bytes());
@@ -75,6 +84,30 @@ impl Front {
                         replies.bulk_or_null(text.as_deref());
                     }
                 });
+            }
+            (b"at", true) if args.len() > 3 => {
+                let (home, args) = (parse_slot(word), args.skip(3));
+                match kvorum_kv::find(args).ok().filter(|spec| {
+                    spec.is_of_shards() && !matches!(spec.keys, Keys::None | Keys::Wrapped { .. })
+                }) {
+                    Some(spec) => {
+                        let asked = Asked {
+                            stamp: self.statistics.stamp(spec),
+                            ..asked
+                        };
+                        self.run_or_hold(
+                            &Call {
+                                asked,
+                                spec,
+                                args,
+                                home,
+                                ..*call
+                            },
+                            groups,
+                        );
+                    }
+                    None => self.reply_error(asked, "ERR this command cannot have another home"),
+                }
             }
             (b"forget", true) => {
                 self.scripts.forget();

@@ -9,8 +9,9 @@ use kvorum_resp::{OutBuf, Replies};
 use super::gather::Goal;
 use super::pieces::{Class, Owner, Piece, PieceId, Stage, Ticket};
 use crate::limits::{ANSWER_GRACE_TICKS, OUTPUT_BYTES_MAX, REDIRECTS_AT_ONCE};
+use crate::link::serve::parse_slot;
 use crate::planted::Bug;
-use crate::{Door, Front, NO_PRIMARY};
+use crate::{Door, Front, NO_PRIMARY, TRY_AT};
 
 /// Said of a request that was refused again and again by redirects.
 const REDIRECTED: &[u8] =
@@ -107,6 +108,12 @@ impl Front {
                 self.counters.redirects += 1;
                 let redirect = words.next().unwrap_or_default();
                 self.nodes.redirected(redirect, self.now_tick);
+                self.try_at_once(id, REDIRECTED);
+            }
+            b"TRYAGAIN"
+                if let Some(home) = text.strip_prefix(TRY_AT.as_bytes()).and_then(parse_slot) =>
+            {
+                piece.home = Some(home);
                 self.try_at_once(id, REDIRECTED);
             }
             b"UNKNOWN" if piece.class == Class::Write => self.finish(id, &Answer::Unknown(text)),

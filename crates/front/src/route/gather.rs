@@ -1,12 +1,12 @@
 //! Requests whose keys lie in several slots: split into a part for each slot, and put together again.
 //!
-//! A read shows one moment. It asks each slot for the versions of its keys and then for their values, and when
-//! all have answered for the versions again. If none has changed, all keys held those values between the two
-//! rounds. After three tries the read goes to one shard, which borrows the keys.
+//! A read shows one moment. It asks each slot for the versions of its keys and then for their values, and
+//! when all have answered for the versions again. If none has changed, all keys held those values between the
+//! two rounds. After three tries the read goes to one shard, which borrows the keys.
 //!
-//! A write is split only while the shards cannot lend, during an upgrade. Then it is not one step. It is refused
-//! only if every part was, and is otherwise `-UNKNOWN` with the keys that are not known to be done: a client that
-//! was told "refused" would believe that nothing had happened.
+//! A write is split only while the shards cannot lend, during an upgrade. Then it is not one step. It is
+//! refused only if every part was, and is otherwise `-UNKNOWN` with the keys that are not known to be done: a
+//! client that was told "refused" would believe that nothing had happened.
 
 use std::collections::BTreeMap;
 

@@ -12,9 +12,11 @@ pub(crate) mod survey;
 pub(crate) mod sweeps;
 pub(crate) mod waits;
 
+use kvorum_base::slot::slot_of;
 use kvorum_base::{Slot, SlotSet};
 use kvorum_kv::{Operation, keys_of, names_all_keys, slot_of_keys};
 
+use crate::client::Asked;
 use crate::held::{Cause, Ran};
 use crate::limits::REQUEST_BYTES_MAX;
 use crate::requests::Call;
@@ -46,6 +48,7 @@ impl Front {
             }
             // A command without keys goes to the first slot.
             Ok(slot) if names_all_keys(spec, args) => {
+                self.after_spanning(asked, slot)?;
                 self.send(call, slot.unwrap_or_default(), Owner::Client)
             }
             _ => return self.route_over_slots(call),
@@ -56,16 +59,42 @@ impl Front {
     /// Sends a request that may use keys of several slots to the shard of its first key, which borrows the
     /// others. A read that can be split needs no loan.
     fn route_over_slots(&mut self, call: &Call<'_>) -> Ran {
-        self.after_earlier(call.asked)?;
-        let slot = self.go_alone(call)?;
-        let check = || kvorum_kv::resolve(call.spec, call.args, &mut Vec::new());
-        match merge_of(call.spec) {
-            None => self.send(call, slot, Owner::Client),
-            Some(_) if call.spec.is_read() => self.gather(call, Goal::Moment { tries: 1 }),
-            Some(_) if let Err(refusal) = check() => self.reply_error(call.asked, refusal.text()),
-            Some(_) => self.send(call, slot, Owner::Whole),
+        let Call {
+            asked, spec, args, ..
+        } = *call;
+        if merge_of(spec).is_none() {
+            self.after_earlier(asked)?;
+            let slot = self.go_alone(call)?;
+            self.send(call, slot, Owner::Client);
+            return Ok(());
+        }
+        // It stands in no queue of most of its slots, so it takes them for itself.
+        let slots = || keys_of(spec, args).map(slot_of);
+        self.after_spanning(asked, slots())?;
+        if slots().any(|slot| self.pieces.has_queue(asked.conn, slot)) {
+            self.after_earlier(asked)?;
+        }
+        self.clients[asked.conn]
+            .spanned
+            .extend(slots().map(|slot| (slot, asked.seq)));
+        if spec.is_read() {
+            self.gather(call, Goal::Moment { tries: 1 });
+        } else if let Err(refusal) = kvorum_kv::resolve(spec, args, &mut Vec::new()) {
+            self.reply_error(asked, refusal.text());
+        } else {
+            self.send(call, keys_of(spec, args).first_slot(), Owner::Whole);
         }
         Ok(())
+    }
+
+    /// Lets a request go on only when no earlier one of its client has taken one of these slots.
+    #[inline]
+    fn after_spanning(&self, asked: Asked, slots: impl IntoIterator<Item = Slot>) -> Ran {
+        let spanned = &self.clients[asked.conn].spanned;
+        match !spanned.is_empty() && slots.into_iter().any(|slot| spanned.contains_key(&slot)) {
+            true => Err(Cause::Earlier),
+            false => Ok(()),
+        }
     }
 
     /// Keeps a client's later requests back until this one is answered, and gives the slot of its first key.
@@ -75,6 +104,7 @@ impl Front {
         if call.door != Door::Redis || !matches!(slot_of_keys(keys()), Ok(Some(_))) {
             self.after_earlier(call.asked)?;
         }
+        self.after_spanning(call.asked, keys().map(slot_of))?;
         self.clients[call.asked.conn].awaits = Some(call.asked.seq);
         Ok(keys().first_slot())
     }

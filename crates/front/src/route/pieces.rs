@@ -97,6 +97,8 @@ pub(crate) struct Piece {
     pub(crate) asked: Asked,
     pub(crate) door: Door,
     pub(crate) slot: Slot,
+    /// Where it is sent instead: see [`crate::TRY_AT`].
+    pub(crate) home: Option<Slot>,
     pub(crate) owner: Owner,
     pub(crate) spec: &'static Spec,
     pub(crate) args: ArgsBuf,
@@ -139,6 +141,7 @@ impl Piece {
             args: call.args.into(),
             version: Version::Resp2,
             class,
+            home: None,
             at_replica: false,
             deadline_tick: call.deadline_tick,
             stage: Stage::Queued,
@@ -161,7 +164,13 @@ impl Piece {
             args: args.as_args(),
             deadline_tick: self.deadline_tick,
             was_held: self.waits > 0,
+            home: self.home,
         }
+    }
+
+    /// The slot whose owner gets it.
+    pub(crate) fn target(&self) -> Slot {
+        self.home.unwrap_or(self.slot)
     }
 
     fn queue(&self) -> QueueKey {
@@ -224,6 +233,12 @@ impl Pieces {
             self.queues.resize(at + 1, BTreeMap::new());
         }
         &mut self.queues[at]
+    }
+
+    /// Whether a client has a piece of this slot.
+    pub(crate) fn has_queue(&self, conn: ConnId, slot: Slot) -> bool {
+        let queues = self.queues.get(conn.index as usize);
+        queues.is_some_and(|queues| queues.contains_key(&(conn, slot.get().into())))
     }
 
     pub(crate) fn get(&self, id: PieceId) -> Option<&Piece> {

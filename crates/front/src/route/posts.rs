@@ -38,11 +38,17 @@ impl Front {
         let Some(wait) = waits.clients.get_mut(&conn) else {
             return;
         };
-        if wait.posts.is_empty() && keys_of(wait.spec, wait.args.as_args()).nth(1).is_some() {
+        let has_others = wait.posts.values().any(|post| post.slot != wait.slot);
+        let has_first = wait.at.is_some() || wait.posts.values().any(|post| post.slot == wait.slot);
+        if !(has_others && has_first) && keys_of(wait.spec, wait.args.as_args()).nth(1).is_some() {
             for args in waits_by_key(wait.spec, wait.args.as_args()) {
                 let spec = table::of_request(args.as_args()).expect("a command of the table");
                 let slot = keys_of(spec, args.as_args()).first_slot();
-                if slot != wait.slot {
+                if !(if slot == wait.slot {
+                    has_first
+                } else {
+                    has_others
+                }) {
                     waits.last_number += 1;
                     waits.numbers.insert(waits.last_number, conn);
                     let post = Post {

@@ -75,10 +75,10 @@ impl Front {
             self.counters.at_replicas += u64::from(ahead.is_none());
             return Ok(Via::Link(link));
         }
-        if groups.leads(piece.slot) {
+        if groups.leads(piece.target()) {
             return Ok(Via::Groups);
         }
-        match self.nodes.to_ask(piece.slot)? {
+        match self.nodes.to_ask(piece.target())? {
             node if Some(node) == self.nodes.own => Ok(Via::Groups),
             node => self.nodes.link_to(node, kind, now_tick).map(Via::Link),
         }
@@ -97,7 +97,7 @@ impl Front {
         if let Owner::Post(number) = piece.owner {
             return self.queue_post(to, number, &call, groups);
         }
-        if let Owner::Wait(number) = piece.owner {
+        if let (Owner::Wait(number), None) = (piece.owner, piece.home) {
             self.wait_queues
                 .enter((to.conn, number), seq, call.spec, call.args);
         }
@@ -127,7 +127,13 @@ impl Front {
             piece.stage = Stage::Sent { via, is_handed };
             link.ask_for_calls(self.monitors.has_clients(), self.now_tick);
             let (words, awaited) = (piece.args.as_args().iter(), Awaited::Piece(ticket));
-            if let Owner::Wait(number) | Owner::Post(number) = piece.owner {
+            if let Some(home) = piece.home {
+                let words = piece
+                    .args
+                    .as_args()
+                    .behind(&["KVORUM.LINK", "AT", &home.to_string()]);
+                link.put(words.as_args().iter(), awaited, self.now_tick);
+            } else if let Owner::Wait(number) | Owner::Post(number) = piece.owner {
                 let head = ["KVORUM.AWAIT", &number.to_string(), "POST"];
                 let is_post = matches!(piece.owner, Owner::Post(_));
                 let words = piece

@@ -61,7 +61,7 @@ pub(super) struct Wait {
     until_tick: u64,
     is_tried: bool,
     /// Where it is queued.
-    at: Option<Via>,
+    pub(super) at: Option<Via>,
     /// When a primary last said that there was nothing, or was asked. Only after that may it be told so.
     nothing_tick: Option<u64>,
     /// Why it waits no more if the present try finds nothing.
@@ -156,13 +156,18 @@ impl Front {
             args: args.as_args(),
             deadline_tick: until_tick.min(self.now_tick + self.config.deadline_ticks),
             was_held: false,
+            home: None,
         };
         self.send(&call, slot, owner);
     }
 
     /// A try has ended.
     pub(crate) fn wait_answered(&mut self, piece: &Piece, number: u64, answer: &Answer<'_>) {
-        let (conn, at) = (piece.asked.conn, piece.via());
+        // A try at another home enters no queue, and posts stand at all of its keys.
+        let (conn, at) = (
+            piece.asked.conn,
+            piece.via().filter(|_| piece.home.is_none()),
+        );
         let Some(wait) = self.waits.clients.get_mut(&conn) else {
             return self.leave_queue(at, conn, number);
         };

@@ -9,8 +9,9 @@
 //! | 1 | head | clock, room, flushed databases as bits |
 //! | 2 | slots, where all keys are locked | per run: first 2, last 2 |
 //! | 3 | answer | question block, answer to the end |
-//! | 4 | key | name block, flags 1 (hollow 1, changed 2), version, deadline plus 1 or 0, form 1, string to the end |
+//! | 4 | key | name block, flags 1 (hollow 1, changed 2), version, deadline plus 1 or 0, form 1, string |
 //! | 5 | splice of a collection | name block, place, removed, elements to the end |
+//! | 6 | the trial is confirmed | - |
 //!
 //! The form is 0 for a string, a collection's type, 254 for the collection as it was lent, or 255 for no key.
 //! So one push to a long list comes back as one element.
@@ -40,6 +41,7 @@ const SLOTS: u8 = 2;
 const ANSWER: u8 = 3;
 const KEY: u8 = 4;
 const SPLICE: u8 = 5;
+const CONFIRMED: u8 = 6;
 
 const STRING: u8 = 0;
 const AS_LENT: u8 = 254;
@@ -80,6 +82,8 @@ pub(crate) struct Parcel {
     pub(crate) room: u64,
     /// The databases that a command has emptied, as bits.
     pub(crate) flushed: u16,
+    /// The lender is to run its trial for good.
+    pub(super) is_confirmed: bool,
     /// The lender's slots, if all of their keys are locked.
     pub(crate) slots: Option<Box<SlotSet>>,
     pub(crate) answers: BTreeMap<Vec<u8>, Vec<u8>>,
@@ -254,6 +258,7 @@ impl Parcel {
                 self.room = reader.varint("room")?;
                 self.flushed = reader.varint("flushed databases")? as u16;
             }
+            CONFIRMED => self.is_confirmed = true,
             SLOTS => {
                 let mut runs = Vec::new();
                 while !reader.is_empty() {
@@ -308,10 +313,16 @@ impl Parcel {
 
     /// All that has arrived, as a stream that unpacks to the same.
     pub(super) fn repack(&self) -> Vec<u8> {
+        self.pack(self.clock, |_| None)
+    }
+
+    /// The same with another clock, for a receiver that knows some values.
+    pub(super) fn pack(&self, clock: UnixMillis, known: fn(&LentKey) -> Option<&Entry>) -> Vec<u8> {
         let Self {
-            clock,
+            clock: _,
             room,
             flushed,
+            is_confirmed,
             slots,
             answers,
             keys,
@@ -319,13 +330,16 @@ impl Parcel {
             partial,
         } = self;
         let mut out = Vec::new();
-        put_head(&mut out, *clock, *room, *flushed);
+        put_head(&mut out, clock, *room, *flushed);
+        if *is_confirmed {
+            put_record(&mut out, CONFIRMED, |_| {});
+        }
         slots.iter().for_each(|slots| put_slots(&mut out, slots));
         answers
             .iter()
             .for_each(|(question, answer)| put_answer(&mut out, question, answer));
         keys.iter()
-            .for_each(|(name, key)| put_key(&mut out, name, key, None));
+            .for_each(|(name, key)| put_key(&mut out, name, key, known(key)));
         out.extend_from_slice(partial);
         out
     }
@@ -337,6 +351,7 @@ impl Parcel {
             self.clock.get(),
             self.room,
             self.flushed.into(),
+            self.is_confirmed.into(),
             stream.get(),
             bytes,
         ]);

@@ -1,13 +1,14 @@
 //! Loans in snapshots and in the state's hash. Without loans they add nothing to either.
 //!
-//! One loan follows the other. Each has varints: home, term, number, the lock's term and index, the stream and
-//! how many of its bytes have come, and a kind. A lock (0) goes on with its room and its keys, a borrowed loan
-//! (arriving 1, open 2, closed 3) with its lender. Last comes what has arrived of the parcel, as a block.
+//! One loan follows the other. Each has varints: home, term, number, the lock's term and index, the stream
+//! and how many of its bytes have come, and a kind. A lock (0) goes on with its room, its keys, and its
+//! trial's clock and replies (a block), a borrowed loan (arriving 1, open 2, closed 3) with its lender. Last
+//! comes what has arrived of the parcel, as a block.
 
 use std::sync::Arc;
 
 use kvorum_base::cursor::{put_block, put_varint};
-use kvorum_base::{GroupId, Index, Malformed, Reader, Term};
+use kvorum_base::{GroupId, Index, Malformed, Reader, Term, UnixMillis};
 
 use super::{Borrowed, LoanId, Loans, Lock, LockedAt, Parcel, Phase, Wants};
 use crate::hash;
@@ -39,9 +40,12 @@ impl Loans {
                 wants,
                 room,
                 returning,
+                tried,
             } = lock;
             let mut head = head(*id, *since, returning, [0, *room]);
             wants.put(&mut head);
+            put_varint(&mut head, tried.0.get());
+            put_block(&mut head, &tried.1);
             (head, returning)
         });
         locks.chain(self.borrowed.iter().map(|(id, loan)| {
@@ -87,17 +91,25 @@ impl Keyspace {
         let mut parcel = Parcel::default();
         parcel.received = (Term(next()?), next()?);
         let (kind, number) = (next()?, next()?);
-        let wants = (kind == 0).then(|| Wants::read(reader)).transpose()?;
+        let lock = match kind {
+            0 => Some((
+                Wants::read(reader)?,
+                reader.varint("clock")?,
+                reader.block("replies")?,
+            )),
+            _ => None,
+        };
         parcel.unpack(
             reader.block("parcel")?,
             (&self.locator, &self.meter),
             &|_| None,
         )?;
         let unfit = reader.malformed("loan");
-        if let Some(wants) = wants {
-            self.lend(id, since, wants);
+        if let Some((wants, clock, replies)) = lock {
+            self.lend(id, since, wants, |_, _| Vec::new());
             let lock = self.loans.locks.get_mut(&id).ok_or(unfit)?;
             (lock.room, lock.returning) = (number, parcel);
+            lock.tried = (UnixMillis(clock), replies.to_vec());
             return Ok(());
         }
         let phase = match kind {

@@ -1,7 +1,7 @@
 //! What a request needs before it can run.
 //!
 //! As bytes: the number of keys (varint), each as a block and a byte (1: with its value); the number of
-//! questions, each as a block. Both are in rising order.
+//! questions, each as a block. Both are in rising order. Then the trial, as a block.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,6 +20,8 @@ pub struct Wants {
     pub keys: BTreeMap<Name, bool>,
     /// What every other shard is asked about all of its keys. Commands know what the bytes mean.
     pub questions: BTreeSet<Vec<u8>>,
+    /// Commands on these keys that the lender is to try in place of sending the values; empty for none.
+    pub trial: Vec<u8>,
     /// Whether it needs all keys of the shard where it runs. That is no lender's matter, and is not sent.
     pub all_here: bool,
 }
@@ -63,7 +65,7 @@ impl Wants {
             .keys()
             .map(|name| name.len())
             .chain(self.questions.iter().map(Vec::len));
-        10 + lens.map(|len| len + 5).sum::<usize>()
+        15 + self.trial.len() + lens.map(|len| len + 5).sum::<usize>()
     }
 
     /// Appends it.
@@ -77,6 +79,7 @@ impl Wants {
         self.questions
             .iter()
             .for_each(|question| put_block(out, question));
+        put_block(out, &self.trial);
     }
 
     /// Reads it.
@@ -104,6 +107,7 @@ impl Wants {
             }
             wants.questions.insert(question);
         }
+        wants.trial = reader.block("trial")?.to_vec();
         Ok(wants)
     }
 }

@@ -62,7 +62,7 @@ struct AllKeys {
 }
 
 impl Keyspace {
-    pub(super) fn begin_undo(&mut self) {
+    pub(crate) fn begin_undo(&mut self) {
         let events = self.events.as_ref().map_or(0, |events| events.noted.len());
         self.step.undo.noted = (
             events,
@@ -153,7 +153,7 @@ impl Keyspace {
     }
 
     /// Ends the step. Visitors leave the directory in any case.
-    pub(super) fn end_undo(&mut self, takes_back: bool) {
+    pub(crate) fn end_undo(&mut self, takes_back: bool) {
         self.step.undo.is_on = false;
         self.step.undo.saved.clear();
         let mut garbage = Vec::new();

@@ -1,4 +1,5 @@
-//! DBSIZE, KEYS, SCAN, RANDOMKEY and FLUSHDB inside a transaction or script, where other shards have keys too.
+//! DBSIZE, KEYS, SCAN, RANDOMKEY and FLUSHDB inside a transaction or script, where other shards have keys
+//! too.
 //!
 //! The step asks every other shard a question. Each locks all of its keys, and answers for those that it does
 //! not lend by name. The home adds its own keys and the borrowed ones, as the step has left them so far.
@@ -7,7 +8,7 @@
 //! |---|---|---|
 //! | count | 1, database | a varint |
 //! | flush | 2, database or 255 for all | 1 if one step can do it, else 0 |
-//! | list | 3, database, cursor, most keys, pattern to the end | next cursor; per key: cursor, type block, key block |
+//! | list | 3, database, cursor, most keys, pattern | next cursor; per key: cursor, type block, key block |
 
 use kvorum_base::cursor::{put_block, put_varint};
 use kvorum_base::name::{database_of, key_of, parts_of};
@@ -229,8 +230,8 @@ pub(super) fn keys(keyspace: &Keyspace, pattern: &[u8], replies: &mut Replies<'_
     }
 }
 
-/// Scripts call SCAN in a loop, and each new question costs two commits. So a script asks for the long list of
-/// KEYS, and gets large pages out of it.
+/// Scripts call SCAN in a loop, and each new question costs two commits. So a script asks for the long list
+/// of KEYS, and gets large pages out of it.
 pub(super) fn scan(keyspace: &Keyspace, request: &Request<'_>, replies: &mut Replies<'_>) {
     let (from, pattern) = (request.from.cursor(), request.pattern.unwrap_or(b"*"));
     let least = if keyspace.is_in_script() {

@@ -51,6 +51,7 @@ mod subsequence;
 mod sweep;
 pub mod table;
 mod transaction;
+mod trial;
 mod view;
 mod waiting;
 
@@ -83,6 +84,7 @@ pub use crate::command::sweep::{
     cursor_of, flushed_at_once, narrow_sweep, slot_of_cursor, swept_slots,
 };
 pub use crate::command::transaction::{Part, Transaction};
+pub use crate::command::trial::run_trial;
 pub use crate::command::view::{NO_VIEW, named_view, read_view};
 pub use crate::command::waiting::{wait_numbers, waits_by_key};
 

@@ -37,7 +37,8 @@ fn reads_values(spec: &Spec, args: Args<'_>) -> bool {
     }
 }
 
-/// Tells the running step which keys a command is about to use. One that consists of others leaves it to them.
+/// Tells the running step which keys a command is about to use. One that consists of others leaves it to
+/// them.
 #[inline]
 pub(crate) fn announce(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) {
     if keyspace.reach().is_none() {
@@ -114,8 +115,8 @@ impl Operation<'_> {
     }
 }
 
-/// Whether the words of a request show that it uses only the keys that it names. Then it may pass its client's
-/// requests about other keys.
+/// Whether the words of a request show that it uses only the keys that it names. Then it may pass its
+/// client's requests about other keys.
 #[must_use]
 #[inline]
 pub fn names_all_keys(spec: &'static Spec, args: Args<'_>) -> bool {
@@ -142,8 +143,8 @@ fn parts_name_all_keys(spec: &'static Spec, args: Args<'_>) -> bool {
         })
 }
 
-/// Whether `redis` and `KEYS` stand in a script only as `redis.call('command of one key', KEYS[number]`, and the
-/// script has no other way to reach them.
+/// Whether `redis` and `KEYS` stand in a script only as `redis.call('command of one key', KEYS[number]`, and
+/// the script has no other way to reach them.
 fn calls_only_named_keys(text: &[u8]) -> bool {
     let is_letter = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
     let words = text.chunk_by(|one, next| is_letter(one) && is_letter(next));

@@ -120,17 +120,18 @@ pub const REFUSED: &[Refused] = &[
     ),
 ];
 
-const ONE_SLOT: &str = "The keys are in one slot: `CROSSSLOT` otherwise, as in a cluster. A router of a \
-     cluster with one shard takes any.";
-const SPLIT: &str = "A node takes keys of one slot, a router any: it asks each slot for its part, so over \
-     several slots it is not one step. If a part fails the reply is `-UNKNOWN` and names the keys.";
+const SPLIT: &str = "One step over any keys. During an upgrade from the first release a write over several \
+     shards is split: if a part fails the reply is `-UNKNOWN` and names the keys.";
 const IN_STEPS: &str = "A long one goes on in steps while other commands run; its answer is that of its \
      moment. In `MULTI` or a session one that needs more than a step is refused.";
 
 /// Commands that are here and differ from Redis 7.2, and how.
 pub const DIFFERENT: &[(&[&str], &str)] = &[
     (&["del", "unlink", "exists", "touch", "mget", "mset"], SPLIT),
-    (&["msetnx", "rename", "renamenx", "copy"], ONE_SLOT),
+    (
+        &["rename", "renamenx", "copy"],
+        "Between shards the value travels; see the limits in TRANSACTIONS.md.",
+    ),
     (&["bitcount", "bitpos"], IN_STEPS),
     (
         &["set", "append", "setrange"],
@@ -163,12 +164,12 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["lcs"],
-        "The keys are in one slot. A long one goes on in steps while other commands run, and is refused in \
+        "A long one goes on in steps while other commands run, and is refused in \
          `MULTI` or a session.",
     ),
     (
         &["bitop"],
-        "The keys are in one slot. The strings together have at most 32 MiB: every replica does it in one step.",
+        "The strings together have at most 32 MiB: every replica does it in one step.",
     ),
     (
         &["incrbyfloat"],
@@ -204,7 +205,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["sort", "sort_ro"],
-        "`BY` and `GET` name keys of the sorted one's slot only: a pattern has the same `{tag}` before its `*`. \
+        "For a cluster client a pattern of `BY` or `GET` has the sorted key's `{tag}` before its `*`. \
          Texts are sorted by their bytes, and no number is hexadecimal. At most 2000000 elements and named \
          keys, and 128 MiB of them. `SORT` goes through the log even if it keeps nothing; `SORT_RO` does \
          not.",
@@ -238,7 +239,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["xread", "xreadgroup"],
-        "Who waits with `BLOCK` waits for keys of one slot. One request is told at most 10000 entries or 32 MiB; \
+        "One request is told at most 10000 entries or 32 MiB; \
          the next one is told more. Where memory is full a new consumer is refused.",
     ),
     (
@@ -312,9 +313,9 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["multi", "exec", "watch"],
-        "The keys of a transaction are in one slot; behind a router of a cluster with one shard, in any. A \
-         watched key that is absent counts as changed when any key of its slot is removed. Commands about \
-         all keys (`DBSIZE`, `KEYS`, `FLUSHDB`) are refused in one. Commands for which a transaction has no \
+        "A watched key that is absent counts as changed when any key of its slot is removed. Commands about \
+         all keys (`DBSIZE`, `KEYS`, `FLUSHDB`) lock all shards for it, and a cluster client cannot \
+         queue them. Commands for which a transaction has no \
          time left, after a fifth of a second, are not run and say so.",
     ),
     (
@@ -328,7 +329,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
             "bzpopmax",
             "bzmpop",
         ],
-        "The keys are in one slot, or as those of a transaction. Who waits is served in turn; another client that comes just when there is \
+        "Who waits is served in turn; another client that comes just when there is \
          something may be faster. Behind a router waiting outlives failovers and moves; a node sends its \
          clients to the next primary. What was popped for a client just when it went is gone with it: \
          `BLMOVE` keeps it.",
@@ -366,8 +367,8 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     (
         &["eval", "eval_ro", "evalsha", "evalsha_ro"],
         "Each replica runs the script, with the same result. It is ended after about a fifth of a second of \
-         work or 512 MiB; what it had written stays. A key that the request does not name may be used if \
-         the shard has it. `TIME` is the clock of the log, whose microseconds are there to tell scripts \
+         work or 512 MiB; what it had written stays. A key that the request does not name may be used; by \
+         a cluster client only if the shard has it. `TIME` is the clock of the log, whose microseconds are there to tell scripts \
          apart; `PUBLISH` and `WAIT` reply 0; blocking commands do not wait; \
          what is about the node or the connection (`INFO`) is not there. \
          An error that begins as those of nodes do (`MOVED`, `TRYAGAIN`, `NOAUTH` and the \

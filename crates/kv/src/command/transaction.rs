@@ -332,7 +332,7 @@ fn is_growing(spec: &Spec) -> bool {
 }
 
 /// The commands of a logged transaction.
-fn commands_of(args: Args<'_>) -> Args<'_> {
+pub(super) fn commands_of(args: Args<'_>) -> Args<'_> {
     args.skip(1 + 2 * number(args.get(0)) as usize)
 }
 
@@ -398,7 +398,7 @@ fn encode_part(part: Part<'_>, out: &mut Vec<u8>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn put_answer(reply: &[u8], keys: &[&[u8]], out: &mut Vec<u8>) {
+pub(super) fn put_answer(reply: &[u8], keys: &[&[u8]], out: &mut Vec<u8>) {
     let mut encoder = Encoder::new(out);
     encoder.begin(ANSWERED, 1 + keys.len()).argument(reply);
     for key in keys {
@@ -407,13 +407,13 @@ fn put_answer(reply: &[u8], keys: &[&[u8]], out: &mut Vec<u8>) {
 }
 
 /// A command in a logged transaction.
-enum Logged<'a> {
+pub(super) enum Logged<'a> {
     Command(&'static Spec, Decoded<'a>),
     Answered(Decoded<'a>),
 }
 
 impl<'a> Logged<'a> {
-    fn of(bytes: &'a [u8]) -> Self {
+    pub(super) fn of(bytes: &'a [u8]) -> Self {
         let decoded = match Decoded::new(bytes) {
             Ok(decoded) => decoded,
             Err(error) => panic!("a logged transaction's command: {error}"),
@@ -445,6 +445,7 @@ fn apply_exec(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
     if !(0..watched).all(is_untouched) {
         return replies.null_array();
     }
+    keyspace.note_carried_out();
     let commands = commands_of(args);
     replies.array(commands.len());
     let mut kept_bytes = 0;

@@ -1,8 +1,8 @@
 //! What scripts find under the name `redis`.
 //!
 //! A script can run what a transaction could, on any key, since programs make names of keys in their scripts.
-//! A cluster client's script has only the keys of its shard: another key is refused as a cluster of Redis refuses
-//! it, and so is what is about all keys, unless one shard has them all.
+//! A cluster client's script has only the keys of its shard: another key is refused as a cluster of Redis
+//! refuses it, and so is what is about all keys, unless one shard has them all.
 
 use std::collections::BTreeSet;
 

@@ -1,8 +1,9 @@
 //! All interleavings of two transactions that borrow each other's key, on real keyspaces.
 //!
-//! Every message stays in the network and can come at any time, any number of times. A home may give its loan up
-//! at any moment, as after a recall or in a new term. Each transaction adds 1 to both keys and may run twice on a
-//! kept loan, and a plain write adds 1 to one key. A key that is not locked must show all that was answered.
+//! Every message stays in the network and can come at any time, any number of times. A home may give its loan
+//! up at any moment, as after a recall or in a new term. Each transaction adds 1 to both keys and may run
+//! twice on a kept loan, and a plain write adds 1 to one key. A key that is not locked must show all that was
+//! answered.
 
 use std::collections::BTreeSet;
 
@@ -105,7 +106,7 @@ impl World {
                 );
                 let (mut wants, was_free) = (Wants::default(), lender.loans().locks().is_empty());
                 wants.add(KEYS[1 - at].as_bytes(), true);
-                lender.lend(id, since, wants);
+                lender.lend(id, since, wants, kvorum_kv::run_trial);
                 loan.locks += u64::from(was_free);
                 let lock = &lender.loans().locks()[&id];
                 loan.offers
@@ -128,7 +129,9 @@ impl World {
                 loan.is_given_up = true;
                 home.close_loan(id);
             }
-            Action::Return(since, bytes) => lender.take_back(id, since, &whole(bytes)),
+            Action::Return(since, bytes) => {
+                lender.take_back(id, since, &whole(bytes), kvorum_kv::run_trial)
+            }
             Action::Forget => {
                 let since = home.loans().borrowed().get(&id).map(|held| held.since);
                 if lender.loans().locks().get(&id).map(|lock| lock.since) != since

@@ -130,7 +130,7 @@ impl Cluster {
                 let (lender, mut own): (_, Wants) = (&mut self.shards[at], wants.clone());
                 own.keys
                     .retain(|name, _| lender.served().contains(slot_of(name)));
-                lender.lend(id(at), SINCE, own);
+                lender.lend(id(at), SINCE, own, kvorum_kv::run_trial);
                 let lock = &lender.loans().locks()[&id(at)];
                 let parcel = lender.pack_lent(lock, |question| {
                     answer_question(lender, &lock.wants, question)
@@ -147,7 +147,7 @@ impl Cluster {
                 let parcel = self.shards[home]
                     .pack_returned(self.shards[home].loans().borrowed().get(&id(at)));
                 self.carry(&parcel, at, |lender, piece| {
-                    lender.take_back(id(at), SINCE, piece)
+                    lender.take_back(id(at), SINCE, piece, kvorum_kv::run_trial)
                 });
                 self.shards[home].forget_loan(id(at));
             }
@@ -321,4 +321,63 @@ fn a_key_that_came_and_went_in_a_loan_has_another_version() {
     assert_eq!(cluster.shards[2].version_of(b"a"), before);
     cluster.run(0, &transaction("SET a 1; DEL a"));
     assert!(cluster.shards[2].version_of(b"a") > before);
+}
+
+#[test]
+fn a_trial_has_the_same_result_later_and_counts_only_if_the_transaction_does() {
+    for is_spoiled in [false, true] {
+        let mut cluster = Cluster::new(1, 10);
+        cluster.run(
+            2,
+            &script("for n = 1, 2000 do redis.call('SADD', 'a', n) end"),
+        );
+        let watched = if is_spoiled { 1 } else { 0 };
+        let words = format!("KVORUM.EXEC 1 b {watched} 3 2 INCR b 3 PEXPIRE a 500 2 SPOP a");
+        let logged = encoded(&words.split(' ').collect());
+        let (command, id) = (
+            Command::decode(&logged),
+            LoanId {
+                home: GroupId(0),
+                term: Term(1),
+                number: 1,
+            },
+        );
+        let mut wants = Wants {
+            trial: command.trial_for(b"a").expect("a trial"),
+            ..Wants::default()
+        };
+        wants.add(b"a", false);
+        let lender = &mut cluster.shards[2];
+        lender.lend(id, SINCE, wants, kvorum_kv::run_trial);
+        lender.advance_clock(UnixMillis(1100));
+        run(lender, "SET {a}neighbour 1");
+        let parcel = lender.pack_lent(&lender.loans().locks()[&id], |_| Vec::new());
+        cluster.carry(&parcel, 0, |home, piece| {
+            home.borrow(id, (GroupId(2), SINCE), piece)
+        });
+        let home = &mut cluster.shards[0];
+        let replies = kvorum_base::Reader::new(home.trial_replies(id).expect("replies"));
+        let answered = command
+            .with_replies(vec![(b"a", replies)])
+            .expect("enough replies");
+        let reply = step(home, &answered).expect("no other key");
+        home.end_trial(id);
+        [0, 2].into_iter().for_each(|at| cluster.maybe_restart(at));
+        let parcel = cluster.shards[0].pack_returned(cluster.shards[0].loans().borrowed().get(&id));
+        cluster.carry(&parcel, 2, |lender, piece| {
+            lender.take_back(id, SINCE, piece, kvorum_kv::run_trial)
+        });
+        let popped = reply.lines().last().expect("a line");
+        let after = step(
+            &mut cluster.shards[2],
+            &transaction(&format!("SCARD a; PTTL a; SISMEMBER a {popped}")),
+        );
+        let expected = if is_spoiled {
+            "*3 :2000 :-1 :0 "
+        } else {
+            "*3 :1999 :400 :0 "
+        };
+        assert_eq!(after.expect("no lock").replace("\r\n", " "), expected);
+        assert!(cluster.sent_bytes < 500, "{} bytes", cluster.sent_bytes);
+    }
 }

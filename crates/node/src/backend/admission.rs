@@ -51,6 +51,7 @@ impl Store {
             return NO_PRIMARY_YET;
         }
         let (slot, has_many_slots) = match slot_of_keys(request.operation.names()) {
+            _ if let Some(home) = request.home => (home, true),
             Ok(Some(slot)) => (slot, false),
             Ok(None) => return self.admit_keyless(request, order),
             Err(CrossSlot) if request.is_routed => (request.operation.names().first_slot(), true),
@@ -144,7 +145,7 @@ impl Store {
             if let Err(text) = encode(request.operation, &mut command, self.command_bytes_max) {
                 return Admission::Refused(text);
             }
-            self.groups[at].begin_transaction(to, command, request.deadline_tick);
+            self.groups[at].begin_transaction(to, command, request);
             return Admission::Taken;
         }
         if is_write && !only_looks || is_behind_write && !may_overtake {
@@ -180,7 +181,7 @@ impl Store {
             let builder = batches.open(now_tick);
             builder.push_command(|out| {
                 if way == Way::Finding {
-                    put_step(out, &LoanStep::Run(None, b""));
+                    put_step(out, &LoanStep::Run(None, Vec::new(), b""));
                 }
                 encode(operation, out, bytes_max)
             })?;

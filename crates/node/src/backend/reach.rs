@@ -40,6 +40,7 @@ impl Store {
             let is_guarded =
                 || operation.is_write() && group.transactions.requests.guards(operation);
             return Ok(match () {
+                () if request.home.is_some() => Way::Gathering,
                 () if has_many_slots && !operation.names().all(is_here) || is_guarded() => {
                     Way::Gathering
                 }

@@ -6,7 +6,7 @@
 //!
 //! | kind | step | fields |
 //! |---|---|---|
-//! | 1 | run | fixed 1, if so clock and seed; a command to the end |
+//! | 1 | run | fixed 1, if so clock and seed; count and loans of trials; a command to the end |
 //! | 2 | lend | loan, wanted keys |
 //! | 3 | borrow | loan, lender, lock, piece |
 //! | 4 | close | loan |
@@ -17,13 +17,14 @@
 //!
 //! | kind | message | fields |
 //! |---|---|---|
-//! | 1 | ask | age (stamp, group), wanted keys |
+//! | 1 | ask | age (stamp, group), knows sizes 1, wanted keys |
 //! | 2, 3 | not here, too large | - |
 //! | 4 | offer | lock, piece |
 //! | 5 | recall | age |
 //! | 6 | return | lock, piece |
 //! | 7 | returned | lock |
 //! | 8 | more | stream, offset |
+//! | 9 | large | count, per key: name block, bytes |
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -32,7 +33,7 @@ use bytes::Bytes;
 use kvorum_base::cursor::{put_block, put_varint};
 use kvorum_base::{GroupId, Index, Malformed, Reader, Term, UnixMillis};
 use kvorum_kv::Fixed;
-use kvorum_kv::loans::{LoanId, LockedAt, ParcelPiece, Wants};
+use kvorum_kv::loans::{LoanId, LockedAt, Name, ParcelPiece, Wants};
 
 use super::{put_numbers, read_count, read_flag};
 
@@ -41,8 +42,8 @@ const MARK: [u8; 2] = [255, 255];
 /// A step in the log of a lender or a home.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LoanStep<'a> {
-    /// A command that may use any key of the cluster.
-    Run(Option<Fixed>, &'a [u8]),
+    /// A command that may use any key of the cluster, and rests on the trials of these loans.
+    Run(Option<Fixed>, Vec<LoanId>, &'a [u8]),
     /// The lender locks keys.
     Lend(LoanId, Cow<'a, Wants>),
     /// The home takes in a piece of this lender's keys.
@@ -76,8 +77,10 @@ pub struct LoanMessage {
 /// What is said of a loan.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LoanNote {
-    /// The home wants keys, for a request of this age.
-    Ask(Age, Arc<Wants>),
+    /// The home wants keys, for a request of this age; and whether it knows that values are large.
+    Ask(Age, bool, Arc<Wants>),
+    /// These values are large, so the home may want to do without them.
+    Large(Vec<(Name, u64)>),
     /// The lender does not serve all of them.
     NotHere,
     /// Their values are more than may travel.
@@ -148,11 +151,13 @@ fn read_age(reader: &mut Reader<'_>) -> Result<Age, Malformed> {
 pub fn put_step(out: &mut Vec<u8>, step: &LoanStep<'_>) {
     out.extend_from_slice(&MARK);
     match step {
-        LoanStep::Run(fixed, command) => {
+        LoanStep::Run(fixed, trials, command) => {
             out.extend_from_slice(&[1, fixed.is_some().into()]);
             fixed
                 .iter()
                 .for_each(|fixed| put_numbers(out, &[fixed.clock.0, fixed.seed]));
+            put_varint(out, trials.len() as u64);
+            trials.iter().for_each(|id| put_id(out, *id));
             out.extend_from_slice(command);
         }
         LoanStep::Lend(id, wants) => {
@@ -194,7 +199,9 @@ pub fn is_step(logged: &[u8]) -> bool {
 #[inline]
 pub fn command_in(logged: &[u8]) -> Option<&[u8]> {
     match logged {
-        [255, 255, 1, ..] if let Ok(LoanStep::Run(_, command)) = read_step(logged) => Some(command),
+        [255, 255, 1, ..] if let Ok(LoanStep::Run(.., command)) = read_step(logged) => {
+            Some(command)
+        }
         _ => (!is_step(logged)).then_some(logged),
     }
 }
@@ -214,7 +221,10 @@ pub fn read_step(bytes: &[u8]) -> Result<LoanStep<'_>, Malformed> {
                 }),
                 false => None,
             };
-            return Ok(LoanStep::Run(fixed, reader.rest()));
+            let trials = (0..reader.varint("trials")?)
+                .map(|_| read_id(reader))
+                .collect::<Result<_, _>>()?;
+            return Ok(LoanStep::Run(fixed, trials, reader.rest()));
         }
         (true, 2) => LoanStep::Lend(read_id(reader)?, Cow::Owned(Wants::read(reader)?)),
         (true, 3) => {
@@ -237,7 +247,8 @@ pub(super) fn message_bytes(message: &LoanMessage) -> usize {
     const NUMBERS_BYTES: usize = 128;
     NUMBERS_BYTES
         + match &message.note {
-            LoanNote::Ask(_, wants) => wants.bytes(),
+            LoanNote::Ask(.., wants) => wants.bytes(),
+            LoanNote::Large(keys) => keys.iter().map(|(name, _)| name.len() + 20).sum(),
             LoanNote::Offer(_, piece) | LoanNote::Return(_, piece) => piece.bytes.len(),
             _ => 0,
         }
@@ -247,9 +258,16 @@ pub(super) fn put_message(out: &mut Vec<u8>, message: &LoanMessage) {
     put_numbers(out, &[message.from.0, message.to.0, message.stamp]);
     put_id(out, message.id);
     match &message.note {
-        LoanNote::Ask((stamp, group), wants) => {
-            put_numbers(out, &[1, *stamp, group.0]);
+        LoanNote::Ask((stamp, group), knows_sizes, wants) => {
+            put_numbers(out, &[1, *stamp, group.0, (*knows_sizes).into()]);
             wants.put(out);
+        }
+        LoanNote::Large(keys) => {
+            put_numbers(out, &[9, keys.len() as u64]);
+            for (name, bytes) in keys {
+                put_block(out, name);
+                put_varint(out, *bytes);
+            }
         }
         LoanNote::NotHere => out.push(2),
         LoanNote::TooLarge => out.push(3),
@@ -274,7 +292,11 @@ pub(super) fn read_message(reader: &mut Reader<'_>) -> Result<LoanMessage, Malfo
     );
     let (stamp, id) = (read_count(reader, "stamp")?, read_id(reader)?);
     let note = match reader.u8("kind of note")? {
-        1 => LoanNote::Ask(read_age(reader)?, Arc::new(Wants::read(reader)?)),
+        1 => LoanNote::Ask(
+            read_age(reader)?,
+            read_flag(reader, "knows sizes")?,
+            Arc::new(Wants::read(reader)?),
+        ),
         2 => LoanNote::NotHere,
         3 => LoanNote::TooLarge,
         4 => LoanNote::Offer(read_lock(reader)?, read_piece(reader)?),
@@ -285,6 +307,11 @@ pub(super) fn read_message(reader: &mut Reader<'_>) -> Result<LoanMessage, Malfo
             Term(read_count(reader, "stream")?),
             read_count(reader, "offset")?,
         ),
+        9 => {
+            let keys = (0..reader.varint("large keys")?)
+                .map(|_| Ok((reader.block("key")?.into(), reader.varint("bytes")?)));
+            LoanNote::Large(keys.collect::<Result<_, _>>()?)
+        }
         _ => return Err(reader.malformed("kind of note")),
     };
     Ok(LoanMessage {

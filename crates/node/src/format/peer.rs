@@ -271,24 +271,21 @@ fn put_message(head: &mut Vec<u8>, body: &mut Vec<Bytes>, message: &PeerMessage)
             replica,
             index,
             hash,
+        }
+        | PeerMessage::Diverged {
+            group,
+            replica,
+            index,
+            hash,
         } => {
-            head.push(4);
+            let is_hash = matches!(message, PeerMessage::Hash { .. });
+            head.push(if is_hash { 4 } else { 6 });
             put_numbers(head, &[group.0, replica.0, index.0]);
             head.extend_from_slice(&hash.to_le_bytes());
         }
         PeerMessage::StateWanted { group, replica } => {
             head.push(5);
             put_numbers(head, &[group.0, replica.0]);
-        }
-        PeerMessage::Diverged {
-            group,
-            replica,
-            index,
-            hash,
-        } => {
-            head.push(6);
-            put_numbers(head, &[group.0, replica.0, index.0]);
-            head.extend_from_slice(&hash.to_le_bytes());
         }
         PeerMessage::Leads { group, term } => {
             head.push(7);
@@ -303,13 +300,11 @@ fn put_message(head: &mut Vec<u8>, body: &mut Vec<Bytes>, message: &PeerMessage)
             loans::put_message(head, message);
         }
         PeerMessage::Asked(ask, wish) => {
-            head.push(9);
-            put_ask(head, ask);
+            put_ask(head, 9, ask);
             head.push(*wish as u8);
         }
         PeerMessage::ReadIndex(ask, index) => {
-            head.push(10);
-            put_ask(head, ask);
+            put_ask(head, 10, ask);
             put_varint(head, index.0);
         }
         PeerMessage::Manager(message) => {
@@ -324,7 +319,8 @@ fn put_message(head: &mut Vec<u8>, body: &mut Vec<Bytes>, message: &PeerMessage)
     }
 }
 
-fn put_ask(head: &mut Vec<u8>, ask: &Ask) {
+fn put_ask(head: &mut Vec<u8>, kind: u8, ask: &Ask) {
+    head.push(kind);
     put_numbers(head, &[ask.group.0, ask.replica.0]);
     head.extend_from_slice(&ask.incarnation.to_le_bytes());
     put_varint(head, ask.number);

@@ -1,10 +1,11 @@
-//! The commands of one entry, one after the other: is the slot still served, may it meet a lock, who gets the reply.
+//! The commands of one entry, one after the other: is the slot still served, may it meet a lock, who gets the
+//! reply.
 
 use kvorum_base::slot::slot_of;
 use kvorum_base::{Bug, Slot};
 use kvorum_front::{Origin, ReplyTo};
 use kvorum_kv::loans::LockedAt;
-use kvorum_kv::{Command, Keyspace, Reach, WARM_KEYS_MAX};
+use kvorum_kv::{Command, Keys, Keyspace, Reach, WARM_KEYS_MAX};
 use kvorum_resp::Replies;
 
 use super::apply::State;
@@ -91,9 +92,11 @@ fn run_command(
     clients: &mut Clients,
 ) {
     shared.counters.commands_applied += 1;
-    let (reach, fixed, bytes) = match is_step(logged) {
-        true if let LoanStep::Run(fixed, bytes) = step_of(logged) => (Reach::Cluster, fixed, bytes),
-        _ => (Reach::Shard, None, logged),
+    let (reach, fixed, trials, bytes) = match is_step(logged) {
+        true if let LoanStep::Run(fixed, trials, bytes) = step_of(logged) => {
+            (Reach::Cluster, fixed, trials, bytes)
+        }
+        _ => (Reach::Shard, None, Vec::new(), logged),
     };
     if let Some(refusal) = refusal_of(moves, keyspace, command, reach)
         && !shared.config.planted.has(Bug::WriteAfterSealed)
@@ -114,10 +117,16 @@ fn run_command(
     match to {
         _ if reach == Reach::Cluster || may_meet_lock(keyspace, command) => {
             if let (Err(wants), Some(&to)) = (
-                run_as_step(keyspace, command, (reach, fixed), to.copied(), clients),
+                run_as_step(
+                    keyspace,
+                    command,
+                    (reach, fixed, &trials),
+                    to.copied(),
+                    clients,
+                ),
                 to,
             ) {
-                let command = bytes.to_vec();
+                let command = trials.is_empty().then(|| bytes.to_vec());
                 unfinished.push(Unfinished {
                     to,
                     command,
@@ -158,7 +167,8 @@ fn refusal_of(
     }
     let gone = match reach {
         Reach::Shard => command.slot_not_served(keyspace),
-        // The others can be borrowed. The record of a session lies with the first key.
+        // Keys can be borrowed, but the record of a session lies with the first one.
+        Reach::Cluster if !matches!(command.spec().keys, Keys::Wrapped { .. }) => None,
         Reach::Cluster => command
             .keys()
             .next()

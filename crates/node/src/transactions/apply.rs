@@ -2,8 +2,10 @@
 
 use kvorum_base::{Bug, SlotSet};
 use kvorum_front::ReplyTo;
-use kvorum_kv::loans::{LockedAt, Wants};
-use kvorum_kv::{Command, Fixed, Keyspace, OUT_OF_MEMORY, Reach, TakenBack, is_about_all};
+use kvorum_kv::loans::{LoanId, LockedAt, Wants};
+use kvorum_kv::{
+    Command, Fixed, Keyspace, OUT_OF_MEMORY, Reach, TakenBack, is_about_all, run_trial,
+};
 use kvorum_resp::Replies;
 
 use crate::backend::{Clients, Draft};
@@ -13,14 +15,14 @@ use crate::format::loans::LoanStep;
 pub(crate) fn apply_step(keyspace: &mut Keyspace, step: LoanStep<'_>, entry: LockedAt) {
     match step {
         LoanStep::Lend(id, wants) if keyspace.has_planted(Bug::LateReturnApplied) => {
-            keyspace.lend(id, LockedAt::default(), wants.into_owned());
+            keyspace.lend(id, LockedAt::default(), wants.into_owned(), run_trial);
         }
-        LoanStep::Lend(id, wants) => keyspace.lend(id, entry, wants.into_owned()),
+        LoanStep::Lend(id, wants) => keyspace.lend(id, entry, wants.into_owned(), run_trial),
         // A later primary has told the lender that nothing came of this loan.
         LoanStep::Borrow(id, ..) if id.term != entry.0 => {}
         LoanStep::Borrow(id, lock, piece) => keyspace.borrow(id, lock, &piece),
         LoanStep::Close(id) => keyspace.close_loan(id),
-        LoanStep::Return(id, since, piece) => keyspace.take_back(id, since, &piece),
+        LoanStep::Return(id, since, piece) => keyspace.take_back(id, since, &piece, run_trial),
         LoanStep::Forget(ids) => ids.into_iter().for_each(|id| keyspace.forget_loan(id)),
         LoanStep::Run(..) => unreachable!("a command is run"),
     }
@@ -53,12 +55,18 @@ pub(crate) fn may_meet_lock(keyspace: &Keyspace, command: &Command<'_>) -> bool 
 pub(crate) fn run_as_step(
     keyspace: &mut Keyspace,
     command: &Command<'_>,
-    (reach, fixed): (Reach, Option<Fixed>),
+    (reach, fixed, trials): (Reach, Option<Fixed>, &[LoanId]),
     to: Option<ReplyTo>,
     clients: &mut Clients,
 ) -> Result<(), Wants> {
     if is_about_all(command.spec()) {
         // Locks are all that makes it a step, and a pinned view could not be taken back.
+        return Err(Wants::default());
+    }
+    if trials
+        .iter()
+        .any(|id| keyspace.trial_replies(*id).is_none())
+    {
         return Err(Wants::default());
     }
     let (mut draft, mut long) = (Draft::default(), None);
@@ -68,6 +76,9 @@ pub(crate) fn run_as_step(
         None if command.spec().is_read() => {}
         None => command.apply(keyspace, &mut Replies::nobody()),
     });
+    if ran.is_ok() {
+        trials.iter().for_each(|id| keyspace.end_trial(*id));
+    }
     match (ran, to, long) {
         (Err(TakenBack::Wants(wants)), ..) => return Err(wants),
         (_, None, _) => {}

@@ -1,11 +1,11 @@
 //! The home's end of a loan.
 //!
-//! All requests of a home share its loans. A loan that one request needed is closed in the entry that runs the
-//! request. One that several needed, or a large one, is kept for a moment, unless its lender recalls it.
+//! All requests of a home share its loans. A loan that one request needed is closed in the entry that runs
+//! the request. One that several needed, or a large one, is kept for a moment, unless its lender recalls it.
 //!
 //! A lender that offers a loan which is neither wanted nor in the state hears that nothing has changed. That
-//! is true for ever: a loan opens only in its own term, this primary forgets none that it has proposed, and it
-//! has applied all of earlier terms. About a later term it says nothing.
+//! is true for ever: a loan opens only in its own term, this primary forgets none that it has proposed, and
+//! it has applied all of earlier terms. About a later term it says nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,6 +27,8 @@ pub(super) enum Stage {
     /// Refused. It stays for a moment, so that the same lender is not asked at once again.
     NotHere,
     TooLarge,
+    /// Refused for large values. Its requests learn of them, and plan anew.
+    Large,
     /// A piece is proposed that is not the last.
     Arriving,
     /// That piece is applied.
@@ -40,7 +42,10 @@ pub(super) enum Stage {
 pub(super) struct Loan {
     pub(super) lender: GroupId,
     pub(super) stage: Stage,
-    wants: Arc<Wants>,
+    pub(super) wants: Arc<Wants>,
+    /// Whether large values are to come all the same, and those that the lender has named.
+    knows_sizes: bool,
+    pub(super) large: Vec<(Name, u64)>,
     /// For which age it was last asked, and when.
     asked: Option<(Age, u64)>,
     /// The oldest request that waits for it at the lender.
@@ -59,7 +64,7 @@ pub(super) struct Loan {
 pub(super) struct Home {
     last_number: u64,
     loans: BTreeMap<LoanId, Loan>,
-    /// Their keys; not those of loans on all keys, which belong to one request.
+    /// The keys of those that can be shared.
     by_key: BTreeMap<Name, LoanId>,
     /// Loans whose closing is proposed.
     closing: BTreeSet<LoanId>,
@@ -67,12 +72,17 @@ pub(super) struct Home {
     returned: BTreeMap<LoanId, Option<u64>>,
 }
 
+/// A loan on all keys, or with a trial, belongs to one request.
+fn can_be_shared(wants: &Wants) -> bool {
+    !wants.is_all() && wants.trial.is_empty()
+}
+
 impl Loan {
     fn is_worth_keeping(&self, now_tick: u64) -> bool {
         let idle_ticks = now_tick - self.used_tick;
         self.stage == Stage::Held
             && now_tick < self.held_tick + KEPT_TICKS_MAX
-            && !self.wants.is_all()
+            && can_be_shared(&self.wants)
             && (self.is_shared && idle_ticks < KEPT_SHARED_TICKS
                 || self.is_large && idle_ticks < KEPT_LARGE_TICKS)
     }
@@ -123,6 +133,16 @@ impl Home {
         }
     }
 
+    pub(super) fn found_large(&mut self, id: LoanId, keys: Vec<(Name, u64)>) {
+        if let Some(loan) = self
+            .loans
+            .get_mut(&id)
+            .filter(|loan| loan.stage == Stage::Asked)
+        {
+            (loan.stage, loan.large) = (Stage::Large, keys);
+        }
+    }
+
     pub(super) fn recalled(&mut self, id: LoanId, age: Age) {
         if let Some(loan) = self.loans.get_mut(&id) {
             loan.recalled = Some(loan.recalled.map_or(age, |older| older.min(age)));
@@ -145,7 +165,12 @@ impl Home {
 
 impl Primary<'_> {
     /// Makes a loan for a request. The lender is asked when the queue has been served.
-    pub(super) fn new_loan(&mut self, lender: GroupId, wants: Wants, age: Age) -> LoanId {
+    pub(super) fn new_loan(
+        &mut self,
+        lender: GroupId,
+        wants: Wants,
+        (age, knows_sizes): (Age, bool),
+    ) -> LoanId {
         let home = &mut self.work.home;
         home.last_number += 1;
         let id = LoanId {
@@ -153,7 +178,7 @@ impl Primary<'_> {
             term: self.work.term,
             number: home.last_number,
         };
-        if !wants.is_all() {
+        if can_be_shared(&wants) {
             home.by_key
                 .extend(wants.keys.keys().map(|name| (Arc::clone(name), id)));
         }
@@ -161,6 +186,8 @@ impl Primary<'_> {
             lender,
             stage: Stage::Asked,
             wants: Arc::new(wants),
+            knows_sizes,
+            large: Vec::new(),
             asked: None,
             recalled: None,
             needed_by: None,
@@ -190,7 +217,7 @@ impl Primary<'_> {
                         self.tell(
                             loan.lender,
                             *id,
-                            LoanNote::Ask(age, Arc::clone(&loan.wants)),
+                            LoanNote::Ask(age, loan.knows_sizes, Arc::clone(&loan.wants)),
                         );
                     }
                     !self.is_retired(loan.lender)
@@ -198,7 +225,7 @@ impl Primary<'_> {
                 (Stage::NotHere, _) => loan
                     .asked
                     .is_some_and(|(_, tick)| now_tick < tick + LOAN_LOOK_TICKS),
-                (Stage::TooLarge, _) => false,
+                (Stage::TooLarge | Stage::Large, _) => false,
                 // At the same age the request itself waits there, for more than this loan has.
                 (_, Some(age)) => loan.recalled.is_none_or(|other| age < other),
                 (_, None) => loan.recalled.is_none() && loan.is_worth_keeping(now_tick),

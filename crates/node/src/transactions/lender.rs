@@ -1,4 +1,5 @@
-//! The lender's end of a loan. It never unlocks by itself: only the home knows whether a command used the keys.
+//! The lender's end of a loan. It never unlocks by itself: only the home knows whether a command used the
+//! keys.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,12 +13,13 @@ use super::primary::{Primary, Proposed};
 use super::queue::Reserved;
 use crate::format::NUMBER_MAX;
 use crate::format::loans::{Age, LoanNote, LoanStep};
-use crate::limits::{LOAN_BYTES_MAX, LOAN_RETRY_TICKS};
+use crate::limits::{HOME_AT_BYTES, LOAN_BYTES_MAX, LOAN_RETRY_TICKS};
 
 /// A home's wish that waits for its turn.
 #[derive(Debug)]
 struct Ask {
     age: Age,
+    knows_sizes: bool,
     wants: Arc<Wants>,
     heard_tick: u64,
 }
@@ -60,11 +62,12 @@ impl Lender {
 }
 
 impl Primary<'_> {
-    pub(super) fn asked(&mut self, id: LoanId, age: Age, wants: Arc<Wants>) {
+    pub(super) fn asked(&mut self, id: LoanId, age: Age, knows_sizes: bool, wants: Arc<Wants>) {
         let (lender, heard_tick) = (&mut self.work.lender, self.shared.now_tick);
         if !self.keyspace.loans().locks().contains_key(&id) && !lender.lending.contains_key(&id) {
             let ask = lender.asks.entry(id).or_insert(Ask {
                 age,
+                knows_sizes,
                 wants,
                 heard_tick,
             });
@@ -80,6 +83,14 @@ impl Primary<'_> {
         if !self.keyspace.can_lend(&ask.wants) {
             return self.tell(id.home, id, LoanNote::NotHere);
         }
+        let (mut bytes, mut large) = (0, Vec::new());
+        for (name, size) in self.keyspace.values_wanted(&ask.wants) {
+            bytes += size;
+            large.extend((size >= self.scaled(HOME_AT_BYTES)).then(|| (Arc::clone(name), size)));
+        }
+        if !ask.knows_sizes && !large.is_empty() {
+            return self.tell(id.home, id, LoanNote::Large(large));
+        }
         let locks = self.locks_in_the_way(&ask.wants);
         let is_sealing = self
             .work
@@ -92,9 +103,7 @@ impl Primary<'_> {
                 reserved.add(&ask.wants);
             }
             self.work.lender.asks.insert(id, ask);
-        } else if self.keyspace.bytes_wanted(&ask.wants) > LOAN_BYTES_MAX
-            || ask.wants.bytes() > self.step_bytes_max()
-        {
+        } else if bytes > LOAN_BYTES_MAX || ask.wants.bytes() > self.step_bytes_max() {
             self.tell(id.home, id, LoanNote::TooLarge);
         } else {
             self.propose(

@@ -1,16 +1,17 @@
 //! Requests whose keys lie in several shards, and requests that meet a lent key.
 //!
 //! The keys come to the request: its *home*, the shard of its first key, borrows the others. What is safe is
-//! decided by the logs alone ([`kvorum_kv::loans`], [`apply`]). The rest is what primaries do to get there, and
-//! may be lost at any moment:
+//! decided by the logs alone ([`kvorum_kv::loans`], [`apply`]). The rest is what primaries do to get there,
+//! and may be lost at any moment:
 //!
 //! - [`queue`]: who gets which keys next;
 //! - [`requests`]: requests that wait at their home; [`reads`]: reads that wait for a lock;
-//! - [`home`] and [`lender`]: the two ends of a loan;
+//! - [`home`] and [`lender`]: the two ends of a loan; [`large`]: values that should not travel;
 //! - [`primary`]: steps into the log and messages to the other end, again until they have arrived.
 
 pub(crate) mod apply;
 mod home;
+mod large;
 mod lender;
 mod primary;
 mod queue;
@@ -20,7 +21,7 @@ pub(crate) mod requests;
 use std::collections::{BTreeMap, VecDeque};
 
 use kvorum_base::{Bug, GroupId, Index, NodeId, SlotSet, Term};
-use kvorum_front::{Front, ReplyTo};
+use kvorum_front::{Front, ReplyTo, Request};
 use kvorum_kv::loans::LoanId;
 use kvorum_kv::{Keyspace, Rule};
 
@@ -177,13 +178,18 @@ impl Group {
     }
 
     /// Takes a request that may need other shards; the command is encoded as for the log.
-    pub(crate) fn begin_transaction(&mut self, to: ReplyTo, command: Vec<u8>, deadline_tick: u64) {
+    pub(crate) fn begin_transaction(
+        &mut self,
+        to: ReplyTo,
+        command: Vec<u8>,
+        request: &Request<'_>,
+    ) {
         let age = self.transactions.next_age(self.id);
         self.transactions.requests.add(
             age,
             to,
             (command, kvorum_kv::Reach::Cluster),
-            deadline_tick,
+            (request.deadline_tick, request.home.is_some()),
         );
         self.transactions.is_stirred = true;
     }
@@ -214,7 +220,8 @@ impl Group {
             || batch > self.batches.resolved()
     }
 
-    /// A move wants to seal these slots: their loans come back, and no new ones begin. Says whether it may now.
+    /// A move wants to seal these slots: their loans come back, and no new ones begin. Says whether it may
+    /// now.
     pub(crate) fn clear_for_seal(&mut self, slots: &SlotSet, now_tick: u64) -> bool {
         let sealing = &mut self.transactions.sealing;
         sealing.retain(|(known, until_tick)| known != slots && *until_tick > now_tick);

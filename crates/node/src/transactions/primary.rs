@@ -1,9 +1,9 @@
 //! A primary at work on loans: it puts steps into its open batch, and talks to the other end.
 //!
 //! It acts only once it has applied an entry of its own term, so its state has all that earlier primaries
-//! decided. Nothing that it sends is sure to arrive. Each end repeats what its state asks for: a lock is offered
-//! until it is returned, and a closed loan is returned until the lender confirms. A long parcel goes piece by
-//! piece, the next one when the last is applied.
+//! decided. Nothing that it sends is sure to arrive. Each end repeats what its state asks for: a lock is
+//! offered until it is returned, and a closed loan is returned until the lender confirms. A long parcel goes
+//! piece by piece, the next one when the last is applied.
 
 use std::convert::Infallible;
 
@@ -122,7 +122,8 @@ impl<'a> Primary<'a> {
             self.shared.peers.heard_of_primary(from, (id.term, node));
         }
         match note {
-            LoanNote::Ask(age, wants) => self.asked(id, age, wants),
+            LoanNote::Ask(age, knows_sizes, wants) => self.asked(id, age, knows_sizes, wants),
+            LoanNote::Large(keys) => self.work.home.found_large(id, keys),
             LoanNote::NotHere => self.work.home.refused(id, home::Stage::NotHere),
             LoanNote::TooLarge => self.work.home.refused(id, home::Stage::TooLarge),
             LoanNote::Offer(since, piece) => self.offered(id, (from, since), piece),
@@ -249,6 +250,11 @@ impl<'a> Primary<'a> {
     /// How many bytes of keys or of a parcel one step may have.
     pub(super) fn step_bytes_max(&self) -> usize {
         command_bytes_max(&self.shared.config) / 2
+    }
+
+    /// A size from which on a value counts as large: less where the log has small entries.
+    pub(super) fn scaled(&self, bytes: u64) -> u64 {
+        bytes.min(self.step_bytes_max() as u64)
     }
 
     /// Whether what was sent at this tick is to be sent again.

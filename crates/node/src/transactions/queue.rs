@@ -1,13 +1,13 @@
 //! Who gets which keys next: the oldest request, in the whole cluster.
 //!
-//! A primary goes over all that waits at its shard by age: its own requests, reads that met a lock, and the asks
-//! of other homes. What cannot go on reserves its keys, so no younger ask takes them, and recalls the locks in
-//! its way. A home closes a recalled loan unless an older request of its own needs it.
+//! A primary goes over all that waits at its shard by age: its own requests, reads that met a lock, and the
+//! asks of other homes. What cannot go on reserves its keys, so no younger ask takes them, and recalls the
+//! locks in its way. A home closes a recalled loan unless an older request of its own needs it.
 //!
-//! So there is no deadlock. The oldest request of all waits only for locks; each is recalled for an age that no
-//! holder beats, and comes back; and the request loses nothing that it has. A request keeps its age however often
-//! it must let go, and later ones are younger, so each becomes the oldest. This needs no order of shards, and
-//! holds for a script that learns its keys while it runs.
+//! So there is no deadlock. The oldest request of all waits only for locks; each is recalled for an age that
+//! no holder beats, and comes back; and the request loses nothing that it has. A request keeps its age
+//! however often it must let go, and later ones are younger, so each becomes the oldest. This needs no order
+//! of shards, and holds for a script that learns its keys while it runs.
 //!
 //! A request that waits for a shard without a primary reserves and holds nothing meanwhile.
 

@@ -1,8 +1,10 @@
-//! Reads that meet a lock. The home may have answered a write of that key already, so they wait for the return.
+//! Reads that meet a lock. The home may have answered a write of that key already, so they wait for the
+//! return.
 //!
-//! They stay in their rounds and are tried again in every turn. At the primary they stand in the queue, or a hot
-//! key would be lent again before they see it. A follower has no say there, and soon sends them to the primary.
-//! A read about all keys waits only for the locks that it found: later ones hide nothing that was answered before.
+//! They stay in their rounds and are tried again in every turn. At the primary they stand in the queue, or a
+//! hot key would be lent again before they see it. A follower has no say there, and soon sends them to the
+//! primary. A read about all keys waits only for the locks that it found: later ones hide nothing that was
+//! answered before.
 
 use std::collections::BTreeMap;
 
@@ -65,6 +67,17 @@ impl LockedReads {
 }
 
 impl LockedRead {
+    fn new(age: Age, spec: &Spec, args: Args<'_>, applied: Index) -> Self {
+        let mut wants = Wants {
+            all_here: is_about_all(spec),
+            ..Wants::default()
+        };
+        keys_of(spec, args).for_each(|name| wants.add(name, true));
+        // The next entry may be applied in part.
+        let upto = wants.all_here.then_some(applied.next());
+        Self { age, wants, upto }
+    }
+
     fn locks<'a>(&'a self, keyspace: &'a Keyspace) -> impl Iterator<Item = LoanId> {
         let (loans, upto) = (keyspace.loans(), self.upto.unwrap_or(Index(u64::MAX)));
         let all = loans.locks().iter().take_while(|_| self.wants.is_all());
@@ -129,17 +142,7 @@ impl Transactions {
         let was_stirred = std::mem::replace(&mut self.is_stirred, true);
         let mut is_news = known.is_none();
         let mut read = known.unwrap_or_else(|| {
-            let mut wants = Wants {
-                all_here: is_about_all(spec),
-                ..Wants::default()
-            };
-            keys_of(spec, args).for_each(|name| wants.add(name, true));
-            let upto = wants.all_here.then_some(at.state.applied.next());
-            LockedRead {
-                age: self.next_age(at.group),
-                wants,
-                upto,
-            }
+            LockedRead::new(self.next_age(at.group), spec, args, at.state.applied)
         });
         let mut needs_others = false;
         if read.locks(keyspace).next().is_none() {
@@ -171,7 +174,7 @@ impl Transactions {
             ) {
                 Ok(()) => self.requests.unfinished.push(Unfinished {
                     to,
-                    command,
+                    command: Some(command),
                     reach,
                     wants,
                 }),

@@ -1,15 +1,15 @@
 //! Requests that wait at their home for keys: those of other shards, or its own that are lent.
 //!
-//! A request is proposed when all keys will be there that it is known to need. If its step finds that it needs
-//! more, it is taken back, and waits again with its old age. While it waits nothing of it has happened.
+//! A request is proposed when all keys will be there that it is known to need. If its step finds that it
+//! needs more, it is taken back, and waits again with its old age. While it waits nothing of it has happened.
 //!
 //! Scripts can spoil each other's findings for ever:
 //!
 //! 1. A script counts `id` up to 7, wants `job:7`, and is taken back.
 //! 2. While that key comes, another script takes the 7.
 //!
-//! So a request that has found new keys twice *guards* its keys: younger ones that name any wait behind it. If
-//! that does not help, all younger scripts do.
+//! So a request that has found new keys twice *guards* its keys: younger ones that name any wait behind it.
+//! If that does not help, all younger scripts do.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -20,6 +20,7 @@ use kvorum_kv::loans::{LoanId, Wants};
 use kvorum_kv::{Command, Fixed, Operation, Reach};
 
 use super::home::Stage;
+use super::large::LargeKeys;
 use super::primary::Primary;
 use super::queue::Reserved;
 use crate::backend::cluster_commands::redirect;
@@ -33,8 +34,8 @@ const FINDINGS_TO_GUARD: u32 = 2;
 const FINDINGS_TO_FIX: u32 = 3;
 const FINDINGS_TO_EXCLUDE: u32 = 4;
 
-const TOO_LARGE: &str = "ERR this request needs more than 128 MiB of values, or too many keys, from another shard: \
-    name the largest key first, or give the keys one {tag}; nothing was done";
+const TOO_LARGE: &str = "ERR this request needs more than 128 MiB of values, or too many keys, from \
+    another shard: give the keys one {tag}; nothing was done";
 const _: () = assert!(LOAN_BYTES_MAX == 128 << 20, "the text says so");
 
 /// What a request waits for.
@@ -65,24 +66,28 @@ impl Obstacle {
 #[derive(Debug)]
 pub(crate) struct Unfinished {
     pub(crate) to: ReplyTo,
-    pub(crate) command: Vec<u8>,
+    /// `None` if the log had the replies of trials in place of the client's commands.
+    pub(crate) command: Option<Vec<u8>>,
     pub(crate) reach: Reach,
     pub(crate) wants: Wants,
 }
 
 #[derive(Debug)]
-struct Request {
-    to: ReplyTo,
-    command: Vec<u8>,
+pub(super) struct Request {
+    pub(super) to: ReplyTo,
+    pub(super) command: Vec<u8>,
     reach: Reach,
     deadline_tick: u64,
-    wants: Wants,
+    pub(super) wants: Wants,
+    pub(super) large: LargeKeys,
+    /// A large value has drawn it here.
+    pub(super) has_moved: bool,
     finds_keys: bool,
     /// How many of its runs have found new keys.
     findings: u32,
     fixed: Option<Fixed>,
     /// The loans with all that it wants of other shards, while none of them has ended.
-    loans: Vec<LoanId>,
+    pub(super) loans: Vec<LoanId>,
     /// The batch that it is in.
     batch: Option<BatchNumber>,
     not_before_tick: u64,
@@ -130,7 +135,7 @@ impl Requests {
         age: Age,
         to: ReplyTo,
         (command, reach): (Vec<u8>, Reach),
-        deadline_tick: u64,
+        (deadline_tick, has_moved): (u64, bool),
     ) {
         let decoded = Command::decode(&command);
         let (wants, finds_keys, is_read) = (
@@ -146,6 +151,8 @@ impl Requests {
             deadline_tick,
             wants,
             finds_keys,
+            large: LargeKeys::new(),
+            has_moved,
             findings: 0,
             fixed: None,
             loans: Vec::new(),
@@ -242,21 +249,22 @@ impl Primary<'_> {
             wants,
         } in std::mem::take(&mut work.requests.unfinished)
         {
-            let is_it = |age: &Age| work.requests.all[age].command == command;
-            let age = ages
-                .get(&to.key())
-                .copied()
-                .filter(is_it)
-                .unwrap_or_else(|| {
-                    let age = work.next_age(self.group);
-                    work.requests.add(
-                        age,
-                        to,
-                        (command, reach),
+            let age = match (ages.get(&to.key()), command) {
+                (Some(age), _) => *age,
+                (None, Some(command)) => {
+                    let (age, deadline_tick) = (
+                        work.next_age(self.group),
                         now_tick + self.shared.config.deadline_ticks,
                     );
+                    work.requests
+                        .add(age, to, (command, reach), (deadline_tick, false));
                     age
-                });
+                }
+                (None, None) => {
+                    self.shared.notices.refuse(to, Obstacle::Others.text());
+                    continue;
+                }
+            };
             let request = work.requests.all.get_mut(&age).expect("found or added");
             let misses_slots = !wants.questions.is_empty();
             let has_found = request.wants.merge(wants);
@@ -285,7 +293,10 @@ impl Primary<'_> {
         let request = all.get_mut(&age)?;
         if request.batch.is_none() {
             let gathered = self.gather(request, age);
-            if let Some(text) = self.refusal_of(request, age) {
+            if let Some(text) = self
+                .refusal_of(request, age)
+                .or_else(|| self.plan_for_large(request))
+            {
                 self.shared.notices.refuse(request.to, text);
                 requests.remove(age);
                 return None;
@@ -301,7 +312,7 @@ impl Primary<'_> {
                     .any(|name| guarded.keys.contains(name));
             match waits.or(is_behind.then_some(Obstacle::Others)) {
                 Some(obstacle) => request.obstacle = obstacle,
-                None => proposed.push_back((self.run(request, age), age)),
+                None => proposed.extend(self.run(request, age).map(|batch| (batch, age))),
             }
         }
         if request.batch.is_none() || request.finds_keys {
@@ -335,8 +346,8 @@ impl Primary<'_> {
             .then(|| TOO_LARGE.to_owned())
     }
 
-    /// Sees to all keys of a request, and says what it still waits for. `Err`: that may take long, so it is to
-    /// hold nothing meanwhile.
+    /// Sees to all keys of a request, and says what it still waits for. `Err`: that may take long, so it is
+    /// to hold nothing meanwhile.
     fn gather(&mut self, request: &mut Request, age: Age) -> Result<Option<Obstacle>, Obstacle> {
         let is_leaving = self
             .work
@@ -372,7 +383,7 @@ impl Primary<'_> {
             }
         }
         self.recall(locks, age);
-        Ok(obstacle)
+        Ok(obstacle.or((!self.has_trials_applied(request)).then_some(Obstacle::Others)))
     }
 
     /// The loans that a request needs: those that there are, and a new one at each lender for the rest.
@@ -393,6 +404,19 @@ impl Primary<'_> {
                 .filter(|_| questions.is_empty())
             {
                 Some(id) => loans.push(id),
+                None if let Some(Some(trial)) = request.large.get(name) => {
+                    let known = self
+                        .trials_of(request)
+                        .find(|(_, wants)| wants.keys.contains_key(name))
+                        .map(|(id, _)| id);
+                    let mut wants = Wants {
+                        trial: trial.clone(),
+                        ..Wants::default()
+                    };
+                    wants.add(name, false);
+                    let lender = self.owner_of(slot).ok_or(Obstacle::Move)?;
+                    loans.push(known.unwrap_or_else(|| self.new_loan(lender, wants, (age, true))));
+                }
                 None => {
                     let wants = missing
                         .entry(self.owner_of(slot).ok_or(Obstacle::Move)?)
@@ -418,7 +442,11 @@ impl Primary<'_> {
         for (lender, mut wants) in missing {
             wants.questions.clone_from(questions);
             let is_too_large = wants.bytes() > self.step_bytes_max();
-            let id = self.new_loan(lender, wants, age);
+            let knows_sizes = request
+                .large
+                .keys()
+                .any(|name| wants.keys.contains_key(name));
+            let id = self.new_loan(lender, wants, (age, knows_sizes));
             if is_too_large {
                 self.work.home.refused(id, Stage::TooLarge);
             }
@@ -429,8 +457,16 @@ impl Primary<'_> {
         Ok(loans)
     }
 
-    /// Puts a request into the open batch.
-    fn run(&mut self, request: &mut Request, age: Age) -> BatchNumber {
+    /// Puts a request into the open batch; but if a trial has failed, it asks for the values.
+    fn run(&mut self, request: &mut Request, age: Age) -> Option<BatchNumber> {
+        let trials: Vec<LoanId> = self.trials_of(request).map(|(id, _)| id).collect();
+        let tried = (!trials.is_empty()).then(|| self.with_trials(request));
+        if tried == Some(None) {
+            request.large.values_mut().for_each(|trial| *trial = None);
+            (request.loans, self.work.is_stirred) = (Vec::new(), true);
+            return None;
+        }
+        let command = tried.iter().flatten().next().unwrap_or(&request.command);
         if request.findings >= FINDINGS_TO_FIX {
             request.fixed.get_or_insert(Fixed {
                 clock: self.keyspace.clock(),
@@ -442,9 +478,10 @@ impl Primary<'_> {
             .iter()
             .for_each(|id| self.work.home.used(*id, age, self.shared.now_tick));
         let batch = self.log(request.to, |out| match request.reach {
-            Reach::Cluster => put_step(out, &LoanStep::Run(request.fixed, &request.command)),
-            Reach::Shard => out.extend_from_slice(&request.command),
+            Reach::Cluster => put_step(out, &LoanStep::Run(request.fixed, trials, command)),
+            Reach::Shard => out.extend_from_slice(command),
         });
-        *request.batch.insert(batch)
+        request.batch = Some(batch);
+        request.batch
     }
 }

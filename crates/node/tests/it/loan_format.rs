@@ -38,10 +38,13 @@ fn steps_have_their_bytes_and_survive_noise() {
         seed: 8,
     };
     let steps: [(LoanStep<'_>, &[u8]); 6] = [
-        (LoanStep::Run(Some(fixed), b"c"), b"\x01\x01\x07\x08c"),
+        (
+            LoanStep::Run(Some(fixed), vec![ID], b"c"),
+            b"\x01\x01\x07\x08\x01\x01\x02\x03c",
+        ),
         (
             LoanStep::Lend(ID, Cow::Owned(wants())),
-            b"\x02\x01\x02\x03\x01\x01k\x01\0",
+            b"\x02\x01\x02\x03\x01\x01k\x01\0\0",
         ),
         (
             LoanStep::Borrow(ID, (GroupId(9), SINCE), piece(b"p")),
@@ -56,7 +59,7 @@ fn steps_have_their_bytes_and_survive_noise() {
     ];
     // An ask and an offer.
     let mut samples = vec![
-        b"\x01\x09\x07\x01\x02\x03\x01\x07\x01\x01\x01k\x01\0".to_vec(),
+        b"\x01\x09\x07\x01\x02\x03\x01\x07\x01\0\x01\x01k\x01\0\0".to_vec(),
         b"\x09\x01\x07\x01\x02\x03\x04\x04\x05\x06\0\x01\x01p".to_vec(),
     ];
     for (step, golden) in steps {
@@ -77,12 +80,12 @@ fn a_parcel_has_its_bytes_and_survives_noise() {
     fn returned(bytes: &[u8]) -> Keyspace {
         let mut lender = Keyspace::new([7; 16]);
         lender.set_ceiling(Some(0));
-        lender.lend(ID, SINCE, wants());
-        lender.take_back(ID, SINCE, &piece(bytes));
+        lender.lend(ID, SINCE, wants(), kvorum_kv::run_trial);
+        lender.take_back(ID, SINCE, &piece(bytes), kvorum_kv::run_trial);
         lender
     }
     let mut lender = returned(PARCEL);
-    lender.lend(ID, SINCE, wants());
+    lender.lend(ID, SINCE, wants(), kvorum_kv::run_trial);
     assert_eq!(
         lender.pack_lent(&lender.loans().locks()[&ID], |_| Vec::new()),
         PARCEL

@@ -1,7 +1,7 @@
 //! At every moment one shard at most may use a key, and a loan loses nothing on its way.
 //!
-//! Clients notice a broken rule of loans only if a second misfortune comes at the right moment. The states show
-//! it every time. As for [`super::owners`], the newest state of each group counts.
+//! Clients notice a broken rule of loans only if a second misfortune comes at the right moment. The states
+//! show it every time. As for [`super::owners`], the newest state of each group counts.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,9 @@
 //! Clients whose requests span shards.
 //!
-//! They take the cluster for one Redis. All of them work at the same moments, on the same few keys, and rest in
-//! between: loans go wrong where they meet, and a seed can afford only some hundreds of them. Each such *round*
-//! has one theme and keys of its own. The keys lie in a few slots, which the shard manager likes to move.
+//! They take the cluster for one Redis. All of them work at the same moments, on the same few keys, and rest
+//! in between: loans go wrong where they meet, and a seed can afford only some hundreds of them. Each such
+//! *round* has one theme and keys of its own. The keys lie in a few slots, which the shard manager likes to
+//! move.
 //!
 //! - [`appends`]: lists of numbers, from which the order of all transactions follows;
 //! - [`stocks`]: money, elements and values go from key to key, and none is made or lost;
@@ -245,7 +246,8 @@ impl Spanner {
         keys
     }
 
-    /// Whether requests over shards are promised to work. Before that they are refused, split, or fail halfway.
+    /// Whether requests over shards are promised to work. Before that they are refused, split, or fail
+    /// halfway.
     fn is_promised(&self) -> bool {
         self.cluster.judge.borrow().owners().have_loans()
     }
@@ -272,7 +274,8 @@ impl Spanner {
         client
     }
 
-    /// The cluster client, at a node that has this key: at its primary or at another replica, as the door says.
+    /// The cluster client, at a node that has this key: at its primary or at another replica, as the door
+    /// says.
     fn direct(&self, key: &str, door: Door) -> &Client {
         let group = self.cluster.judge.borrow().owners().of(key.as_bytes());
         let suits = |node: &kvorum_node::Node| {

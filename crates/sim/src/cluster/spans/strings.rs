@@ -97,7 +97,8 @@ impl Spanner {
         None
     }
 
-    /// A watched key is lent, and written or only read. EXEC must know which, also if the value is the old one.
+    /// A watched key is lent, and written or only read. EXEC must know which, also if the value is the old
+    /// one.
     async fn watch_a_loan(&self, [home, watched, other]: &[String; 3]) -> Option<()> {
         let client = self.routed();
         self.reply_to(&["WATCH", watched])

@@ -1,0 +1,76 @@
+//! Commands that go to a large value, so that the value need not travel.
+//!
+//! 1. The lender runs them as it locks the key, keeps their replies, and takes the step back.
+//! 2. The home runs the rest of the transaction with those replies in their places. If the transaction is
+//!    carried out, the same step *confirms* the trial and closes the loan.
+//! 3. The lender runs the commands of a confirmed trial for good as it unlocks the key. The key stood still,
+//!    and clock and chance are those of the trial, so the result is the same.
+
+use kvorum_base::UnixMillis;
+
+use super::{LoanId, Phase};
+use crate::hash;
+use crate::keyspace::Keyspace;
+use crate::step::Fixed;
+
+/// Runs the commands of a trial and gives their replies; nothing if they are too much for one.
+pub type RunTrial = fn(&mut Keyspace, &[u8]) -> Vec<u8>;
+
+/// In a parcel the replies stand as the answer to this question.
+pub(super) const REPLIES: &[u8] = b"";
+
+impl Keyspace {
+    /// Runs a trial as of a clock. It must end alike both times, so no limit on memory stops it.
+    pub(super) fn run_trial(
+        &mut self,
+        (id, clock): (LoanId, UnixMillis),
+        trial: &[u8],
+        run: RunTrial,
+    ) -> Vec<u8> {
+        let seed = hash::numbers([id.home.get(), id.term.get(), id.number]);
+        let before = (self.clock, self.ceiling);
+        (self.clock, self.ceiling) = (clock, u64::MAX);
+        self.step.fixed.set(Some(Fixed { clock, seed }));
+        let replies = run(self, trial);
+        self.step.fixed.set(None);
+        (self.clock, self.ceiling) = before;
+        replies
+    }
+
+    /// The replies of a trial that is taken back; nothing if the result has no room.
+    pub(super) fn try_out(&mut self, id: LoanId, trial: &[u8], run: RunTrial) -> Vec<u8> {
+        if trial.is_empty() {
+            return Vec::new();
+        }
+        let bytes_max = self.ceiling.max(self.logical_bytes());
+        self.begin_undo();
+        let replies = self.run_trial((id, self.clock), trial, run);
+        let has_room = self.logical_bytes() <= bytes_max;
+        self.end_undo(true);
+        if has_room { replies } else { Vec::new() }
+    }
+
+    /// At the home: the replies of a loan's trial, as long as they are true.
+    pub fn trial_replies(&self, id: LoanId) -> Option<&[u8]> {
+        let loan = self
+            .loans
+            .borrowed
+            .get(&id)
+            .filter(|loan| loan.phase == Phase::Open)?;
+        let is_untouched = loan.parcel.keys.values().all(|key| !key.is_changed);
+        Some(loan.parcel.answers.get(REPLIES).filter(|_| is_untouched)?)
+    }
+
+    /// The running step carries out a transaction: its watches hold, and no session has run it before.
+    pub fn note_carried_out(&mut self) {
+        self.step.is_carried_out = true;
+    }
+
+    /// Closes a loan whose trial the last step has rested on. Only in apply.
+    pub fn end_trial(&mut self, id: LoanId) {
+        if let Some(loan) = self.loans.borrowed.get_mut(&id) {
+            loan.parcel.is_confirmed = self.step.is_carried_out;
+        }
+        self.close_loan(id);
+    }
+}

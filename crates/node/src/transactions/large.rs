@@ -1,0 +1,105 @@
+//! Large values do not travel without need. A lender names them before it locks anything, and then
+//!
+//! 1. the request moves its home to the largest, if that is much more than it uses here;
+//! 2. or the commands of a transaction go to the value, as a trial;
+//! 3. or the value travels after all, in pieces.
+//!
+//! The record of a session lies with the first key, so a request in a session keeps its home.
+
+use std::collections::BTreeMap;
+
+use kvorum_base::slot::slot_of;
+use kvorum_base::{Reader, SlotSet};
+use kvorum_front::{Origin, TRY_AT};
+use kvorum_kv::loans::{LoanId, Name, Phase, Wants};
+use kvorum_kv::{Command, Keys};
+
+use super::primary::Primary;
+use super::requests::Request;
+use crate::limits::TRIAL_BYTES;
+
+/// The large values that a request has heard of, each with its trial if it has one.
+pub(super) type LargeKeys = BTreeMap<Name, Option<Vec<u8>>>;
+
+impl Primary<'_> {
+    /// Takes in what lenders have said of large values. Gives the refusal that sends the request to one.
+    pub(super) fn plan_for_large(&self, request: &mut Request) -> Option<String> {
+        let named = request
+            .loans
+            .iter()
+            .filter_map(|id| self.work.home.loan(*id))
+            .flat_map(|loan| &loan.large);
+        let large = named.filter(|(name, _)| request.wants.keys.get(name) == Some(&true));
+        let (largest, bytes) = large.clone().max_by_key(|(_, bytes)| *bytes)?;
+        let command = Command::decode(&request.command);
+        let may_move = matches!(request.to.origin, Origin::Piece | Origin::NumberedLink)
+            && !matches!(command.spec().keys, Keys::Wrapped { .. });
+        if may_move && *bytes > 2 * self.bytes_at_home(request) {
+            return Some(format!("{TRY_AT}{}", slot_of(largest)));
+        }
+        for (name, bytes) in large {
+            let trial = (*bytes >= self.scaled(TRIAL_BYTES))
+                .then(|| command.trial_for(name))
+                .flatten();
+            let fits = |trial: &Vec<u8>| trial.len() + name.len() <= self.step_bytes_max() / 2;
+            request
+                .large
+                .entry(name.clone())
+                .or_insert(trial.filter(fits));
+        }
+        None
+    }
+
+    /// The value that drew a request here may be one that it does not name. Its slot stands for it, so that
+    /// each move goes to more bytes than the last.
+    fn bytes_at_home(&self, request: &Request) -> u64 {
+        let (slot, values) = (
+            request.to.slot.get(),
+            self.keyspace.values_wanted(&request.wants),
+        );
+        let drawing = request
+            .has_moved
+            .then(|| self.keyspace.slots_bytes(&SlotSet::of_runs([(slot, slot)])));
+        values
+            .map(|(_, bytes)| bytes)
+            .sum::<u64>()
+            .max(drawing.unwrap_or(0))
+    }
+
+    /// The loans of a request that have a trial.
+    pub(super) fn trials_of<'a>(
+        &'a self,
+        request: &'a Request,
+    ) -> impl Iterator<Item = (LoanId, &'a Wants)> {
+        let loans = request
+            .loans
+            .iter()
+            .take_while(|_| !request.large.is_empty());
+        let wants = loans.filter_map(|id| Some((*id, &*self.work.home.loan(*id)?.wants)));
+        wants.filter(|(_, wants)| !wants.trial.is_empty())
+    }
+
+    /// Whether the replies of all trials are in the state, as far as there are any.
+    pub(super) fn has_trials_applied(&self, request: &Request) -> bool {
+        let borrowed = self.keyspace.loans().borrowed();
+        self.trials_of(request).all(|(id, _)| {
+            borrowed
+                .get(&id)
+                .is_some_and(|loan| loan.phase != Phase::Arriving)
+        })
+    }
+
+    /// A request's command with the replies of its trials; `None` if one has failed.
+    pub(super) fn with_trials(&self, request: &Request) -> Option<Vec<u8>> {
+        let replies = self.trials_of(request).map(|(id, wants)| {
+            Some((
+                &wants.keys.keys().next()?[..],
+                Reader::new(self.keyspace.trial_replies(id)?),
+            ))
+        });
+        let command =
+            Command::decode(&request.command).with_replies(replies.collect::<Option<_>>()?)?;
+        (command.len() + request.loans.len() * size_of::<LoanId>() <= self.step_bytes_max())
+            .then_some(command)
+    }
+}
