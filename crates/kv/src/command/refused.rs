@@ -130,7 +130,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     (&["del", "unlink", "exists", "touch", "mget", "mset"], SPLIT),
     (
         &["rename", "renamenx", "copy"],
-        "Between shards the value travels; see the limits in TRANSACTIONS.md.",
+        "Between shards the value travels; see the limits in [CLIENTS.md](CLIENTS.md#transactions).",
     ),
     (&["bitcount", "bitpos"], IN_STEPS),
     (

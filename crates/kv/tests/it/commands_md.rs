@@ -20,8 +20,8 @@ What holds for all of them:
   `CROSSSLOT` as a Redis Cluster does. What this page says of a router holds for a node's
   `--redis-listen` port too. A router is one Redis in front of it: no `MOVED`,
   `cluster_enabled:0`.
-- **Atomicity.** A command, and a transaction, is one step in its slot, on every replica. What goes over
-  several slots or shards is not one step; each part is.
+- **Atomicity.** A command, a transaction or a script is one step, whatever shards its keys are in. A command
+  about all keys (`SCAN`, `FLUSHALL`) goes over the shards one after the other.
 - **Errors.** Redis's own words. Besides, `-UNKNOWN`: the write may have happened or not, and nobody retries
   it for you. `TRYAGAIN`, `CLUSTERDOWN`, `MOVED`, `OOM` and `MISCONF` say that it has not happened.
 - **Limits.** A key has at most 64 KiB, a value 32 MiB, a request 64 MiB. A larger request of up to 512 MiB is
