@@ -21,6 +21,17 @@ pub const NO_PRIMARY: &str = "CLUSTERDOWN The cluster is down";
 pub const TRY_AT: &str =
     "TRYAGAIN nothing was done; this request is to run beside a large value in slot ";
 
+/// Said of a request whose keys cannot be brought together.
+pub const TOO_LARGE: &str = "ERR this request would send more than 128 MiB of values, or too many keys, \
+    between two shards: give its keys one {tag}; nothing was done";
+const _: () = assert!(
+    kvorum_kv::limits::LOAN_BYTES_MAX == 128 << 20,
+    "the text says so"
+);
+
+/// The end of what is said of a command that does not fit the log.
+pub const OVER_AN_ENTRY: &str = "more than one entry can hold";
+
 /// Where a request comes from.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub enum Origin {

@@ -55,7 +55,8 @@ pub use config::{Config, LinkKeys};
 pub use event::{Door, Effect, Event, LinkId, Process};
 pub use front::Front;
 pub use groups::{
-    Admission, Groups, NO_PRIMARY, Order, Origin, ReplyTo, Request, RequestKey, TRY_AT,
+    Admission, Groups, NO_PRIMARY, OVER_AN_ENTRY, Order, Origin, ReplyTo, Request, RequestKey,
+    TOO_LARGE, TRY_AT,
 };
 pub use info::{human, put_lines};
 pub use link::map::{address, parse_slots};

@@ -25,6 +25,11 @@ pub(crate) struct Chance {
 }
 
 impl Chance {
+    /// A step begins that may use borrowed keys.
+    pub(crate) fn next_step(&mut self) {
+        self.logged += 1;
+    }
+
     /// Whether a read in the log is running.
     pub(crate) fn is_logged(&self) -> bool {
         self.is_logged
@@ -56,7 +61,12 @@ impl Keyspace {
 
     /// Chance for a command that changes a key of this slot.
     pub fn chance_of_write(&self, slot: Slot) -> Prng {
-        self.drawn(slot, 1 << 62)
+        // The slot of a borrowed key has the same version here in every step.
+        let is_borrowed = self.reach().is_some() && !self.served.contains(slot);
+        self.drawn(
+            slot,
+            1 << 62 | if is_borrowed { self.chance.logged } else { 0 },
+        )
     }
 
     fn drawn(&self, slot: Slot, count: u64) -> Prng {

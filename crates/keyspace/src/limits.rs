@@ -129,6 +129,20 @@ pub const NOTED_CALLS_BYTES_MAX: usize = 16 << 20;
 /// request may.
 pub(crate) const LENT_UNASKED_BYTES_MAX: u64 = 512;
 
+/// A parcel that has so many bytes takes no further value that is not read.
+pub(crate) const PARCEL_UNASKED_BYTES_MAX: usize = 16 << 10;
+
+/// Logical bytes of the values that one loan brings, and by which they may grow: they must travel within a
+/// request's deadline. More is refused with a text that says what to do; nothing was done.
+pub const LOAN_BYTES_MAX: u64 = 128 << 20;
+
+/// The same for all loans of a home: they are one item of its snapshots. Large loans wait, growth is refused.
+pub const BORROWED_BYTES_MAX: u64 = 384 << 20;
+
+/// How many loans of a home are taken to grow at once. A step that takes less than its part of what is left
+/// does not count what the others have taken.
+pub(crate) const LOANS_AT_ONCE: u64 = 8192;
+
 const _: () = assert!(SLOT_COUNT.is_power_of_two());
 const _: () = assert!(BUCKET_ITEMS_JOIN < BUCKET_ITEMS_MAX / 2);
 const _: () = assert!(INLINE_BYTES_MAX < kvorum_resp::SHARED_BYTES_MIN);

@@ -32,7 +32,11 @@ use kvorum_base::{Bug, GroupId, Index, SlotSet, Term, UnixMillis};
 
 use crate::entry::Entry;
 use crate::keyspace::Keyspace;
-use crate::limits::LENT_UNASKED_BYTES_MAX;
+use crate::limits::{
+    BORROWED_BYTES_MAX, LENT_UNASKED_BYTES_MAX, LOAN_BYTES_MAX, LOANS_AT_ONCE,
+    PARCEL_UNASKED_BYTES_MAX,
+};
+use crate::step::TakenBack;
 use crate::value::Fresh;
 pub use parcel::ParcelPiece;
 pub(crate) use parcel::{LentKey, Parcel};
@@ -149,6 +153,45 @@ impl Loans {
         self.locks.values().any(|lock| lock.wants.meets(slots))
     }
 
+    /// About how many bytes the borrowed keys have.
+    pub fn borrowed_bytes(&self) -> u64 {
+        self.borrowed
+            .values()
+            .map(|loan| loan.parcel.received.1 + loan.parcel.growth)
+            .sum()
+    }
+
+    /// Whether a step may make the keys of its loans grow by so many bytes. A lender's room is for all of its
+    /// loans together: the return cannot be refused.
+    pub(crate) fn check_growth(&self, growths: &BTreeMap<LoanId, i64>) -> Result<(), TakenBack> {
+        let more = |id: &LoanId| growths.get(id).map_or(0, |bytes| (*bytes).max(0) as u64);
+        for id in growths.keys() {
+            let Borrowed { lender, parcel, .. } = &self.borrowed[id];
+            let growth = parcel.growth + more(id);
+            if more(id) == 0 || growth <= parcel.room.min(LOAN_BYTES_MAX) / LOANS_AT_ONCE {
+                continue;
+            }
+            if growth > LOAN_BYTES_MAX
+                || self.borrowed_bytes() + growths.keys().map(more).sum::<u64>()
+                    > BORROWED_BYTES_MAX
+            {
+                return Err(TakenBack::TooLarge);
+            }
+            let of_lender = self
+                .borrowed
+                .iter()
+                .filter(|(_, loan)| loan.lender == *lender);
+            if of_lender
+                .map(|(id, loan)| loan.parcel.growth + more(id))
+                .sum::<u64>()
+                > parcel.room
+            {
+                return Err(TakenBack::NoRoom);
+            }
+        }
+        Ok(())
+    }
+
     /// A borrowed key that commands may use.
     pub(crate) fn key(&self, name: &[u8]) -> Option<&LentKey> {
         self.borrowed[self.open.get(name)?].parcel.keys.get(name)
@@ -213,7 +256,7 @@ impl Keyspace {
     /// The parcel that brings the keys of a lock to their home, with the answers to its questions.
     pub fn pack_lent(&self, lock: &Lock, answer: impl Fn(&[u8]) -> Vec<u8>) -> Bytes {
         let mut out = Vec::new();
-        parcel::put_head(&mut out, self.clock, lock.room, 0);
+        parcel::put_head(&mut out, self.clock, (lock.room, 0), 0);
         if lock.wants.is_all() {
             parcel::put_slots(&mut out, &self.served);
         }
@@ -225,10 +268,15 @@ impl Keyspace {
         }
         for (name, needs_value) in &lock.wants.keys {
             let entry = self.entry(self.locate(name));
-            let is_hollow = entry
-                .is_some_and(|entry| !needs_value && entry.weight().bytes > LENT_UNASKED_BYTES_MAX);
+            let unasked = entry
+                .filter(|_| !needs_value)
+                .map(|entry| entry.weight().bytes);
+            let is_hollow = unasked.is_some_and(|bytes| {
+                bytes > LENT_UNASKED_BYTES_MAX || out.len() > PARCEL_UNASKED_BYTES_MAX
+            });
+            let size = unasked.unwrap_or(0).to_le_bytes();
             let hollow = |entry: &Entry| {
-                Entry::new(name, Fresh::Text(b""), entry.deadline(), entry.version())
+                Entry::new(name, Fresh::Text(&size), entry.deadline(), entry.version())
             };
             let key = LentKey {
                 version: entry.map_or_else(|| self.version_of(name), Entry::version),

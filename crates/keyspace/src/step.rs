@@ -49,6 +49,8 @@ pub enum TakenBack {
     Wants(Wants),
     /// A lender has no memory for the result.
     NoRoom,
+    /// The result is more than may travel.
+    TooLarge,
 }
 
 /// The running step: no part of the state. In cells, since reads have only a shared reference.
@@ -82,7 +84,10 @@ impl Keyspace {
         if !self.loans.is_empty() || !self.served.covers(0, SLOT_COUNT - 1) {
             self.begin_undo();
         }
+        let ceiling = self.ceiling;
+        self.chance.next_step();
         run(self);
+        self.ceiling = ceiling;
         self.step.reach.set(None);
         self.step.fixed.set(None);
         let (wants, visitors) = (
@@ -121,22 +126,19 @@ impl Keyspace {
         visitors: BTreeMap<Name, u64>,
         flushed: u16,
     ) -> Result<(), TakenBack> {
-        let (mut changes, mut rooms) = (Vec::new(), BTreeMap::<LoanId, i128>::new());
-        let bytes =
-            |entry: Option<&Entry>| i128::from(entry.map_or(0, |entry| entry.weight().bytes));
+        let (mut changes, mut growths) = (Vec::new(), BTreeMap::<LoanId, i64>::new());
         for (name, came_at) in visitors {
             let (at, id) = (self.locate(&name), self.loans.open[&name]);
             let (entry, parcel) = (self.entry(at), &self.loans.borrowed[&id].parcel);
             let version = entry.map_or(self.slots.get(at.slot()).last_removal, Entry::version);
             if version > came_at {
-                let room = rooms.entry(id).or_insert(parcel.room.into());
-                *room += bytes(parcel.keys[&name].entry.as_ref()) - bytes(entry);
+                let bytes = entry.map_or(0, |entry| entry.weight().bytes);
+                *growths.entry(id).or_default() +=
+                    bytes.wrapping_sub(parcel.keys[&name].bytes()) as i64;
                 changes.push((id, entry.cloned(), version, name));
             }
         }
-        if rooms.values().any(|room| *room < 0) {
-            return Err(TakenBack::NoRoom);
-        }
+        self.loans.check_growth(&growths)?;
         let mut garbage = Vec::new();
         for (id, entry, version, name) in changes {
             let parcel = &mut self
@@ -145,7 +147,9 @@ impl Keyspace {
                 .get_mut(&id)
                 .expect("an open loan")
                 .parcel;
-            parcel.room = u64::try_from(rooms[&id]).unwrap_or(u64::MAX);
+            parcel.growth = parcel
+                .growth
+                .saturating_add_signed(growths.remove(&id).unwrap_or(0));
             let key = parcel.keys.get_mut(&name).expect("a key of its loan");
             match std::mem::replace(&mut key.entry, entry) {
                 Some(before) if key.is_changed => before.into_garbage(&mut garbage),
@@ -282,6 +286,8 @@ impl Keyspace {
         state.version = state.version.max(version);
         self.step.visitors.insert(name, state.version);
         if let Some(entry) = entry {
+            // It is no growth of this shard.
+            self.ceiling = self.ceiling.saturating_add(entry.weight().bytes);
             self.put_new(at, entry);
         }
     }

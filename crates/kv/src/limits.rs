@@ -1,13 +1,14 @@
 //! Every limit of commands, with its reason and who is told "no", and how. Those of the state are defined
 //! in [`kvorum_keyspace::limits`].
 
+pub use kvorum_keyspace::limits::{
+    BORROWED_BYTES_MAX, FENCE_LIFE_MS_MAX, FENCE_NAME_BYTES_MAX, FENCES_MAX, KEY_BYTES_MAX,
+    KEY_OVERHEAD_BYTES, LOAN_BYTES_MAX, SESSION_LIFE_MS_DEFAULT, SESSION_LIFE_MS_MAX,
+    SESSION_ROWS_MAX, SESSION_WINDOW, SESSIONS_MAX, VALUE_BYTES_MAX, VIEW_LIFE_MS_MAX,
+    VIEW_NAME_BYTES_MAX, VIEWS_MAX,
+};
 pub(crate) use kvorum_keyspace::limits::{
     ELEMENT_UNITS, KEYLESS_UNITS, LISTED_MEMBERS_MAX, PASSED_UNITS, PLACE_UNITS, REMOVED_AT_ONCE,
-};
-pub use kvorum_keyspace::limits::{
-    FENCE_LIFE_MS_MAX, FENCE_NAME_BYTES_MAX, FENCES_MAX, KEY_BYTES_MAX, KEY_OVERHEAD_BYTES,
-    SESSION_LIFE_MS_DEFAULT, SESSION_LIFE_MS_MAX, SESSION_ROWS_MAX, SESSION_WINDOW, SESSIONS_MAX,
-    VALUE_BYTES_MAX, VIEW_LIFE_MS_MAX, VIEW_NAME_BYTES_MAX, VIEWS_MAX,
 };
 
 /// How many commands one transaction has. All of them are applied in one step, and nothing else meanwhile.

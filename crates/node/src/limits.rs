@@ -4,6 +4,8 @@
 
 // The longest key and value, which have to fit an entry, a frame and a log batch.
 pub use kvorum_kv::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+// What may travel between shards.
+pub use kvorum_kv::limits::{BORROWED_BYTES_MAX, LOAN_BYTES_MAX};
 
 /// An entry is closed when its small commands reach this many bytes. Larger entries make the pipeline
 /// coarse: replies of the first command wait for the last.
@@ -109,9 +111,9 @@ pub const MOVE_SEAL_TICKS: u64 = 200;
 /// Uncommitted bytes of the target's group above which it takes no piece: its own writers come first.
 pub const MOVE_UNCOMMITTED_BYTES: usize = 1 << 20;
 
-/// Logical bytes of the values in one loan: they must travel within a request's deadline. More is refused
-/// with a text that says what to do; nothing was done.
-pub const LOAN_BYTES_MAX: u64 = 128 << 20;
+/// Ticks for which the try of a blocked client waits for other shards. Then its front end sees whether the
+/// client is still there: what is popped for one that has gone is lost.
+pub const BLOCKED_TRY_TICKS: u64 = 40;
 
 /// A value of so many logical bytes draws a request to its shard: one more hop costs less than its journey.
 pub const HOME_AT_BYTES: u64 = 32 << 10;

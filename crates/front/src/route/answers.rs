@@ -11,7 +11,7 @@ use super::pieces::{Class, Owner, Piece, PieceId, Stage, Ticket};
 use crate::limits::{ANSWER_GRACE_TICKS, OUTPUT_BYTES_MAX, REDIRECTS_AT_ONCE};
 use crate::link::serve::parse_slot;
 use crate::planted::Bug;
-use crate::{Door, Front, NO_PRIMARY, TRY_AT};
+use crate::{Door, Front, NO_PRIMARY, OVER_AN_ENTRY, TOO_LARGE, TRY_AT};
 
 /// Said of a request that was refused again and again by redirects.
 const REDIRECTED: &[u8] =
@@ -209,9 +209,15 @@ impl Front {
         let error = answer.value().err().unwrap_or_default();
         let is_over_slots = error.starts_with(b"CROSSSLOT");
         match piece.owner {
-            Owner::Whole if is_over_slots => self.gather(&piece.call(&piece.args), Goal::Reply),
+            Owner::Whole
+                if is_over_slots
+                    || error == TOO_LARGE.as_bytes()
+                    || error.ends_with(OVER_AN_ENTRY.as_bytes()) =>
+            {
+                self.gather(&piece.call(&piece.args), Goal::Reply);
+            }
             Owner::Client if is_over_slots && piece.spec.keys == Keys::Transaction => {
-                self.reply_error(asked, SEVERAL_SLOTS)
+                self.reply_error(asked, SEVERAL_SLOTS);
             }
             Owner::Client | Owner::Whole => self.reply(asked, |replies| answer.tell(replies)),
             Owner::Message { heard } => {

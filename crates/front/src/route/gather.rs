@@ -4,9 +4,9 @@
 //! when all have answered for the versions again. If none has changed, all keys held those values between the
 //! two rounds. After three tries the read goes to one shard, which borrows the keys.
 //!
-//! A write is split only while the shards cannot lend, during an upgrade. Then it is not one step. It is
-//! refused only if every part was, and is otherwise `-UNKNOWN` with the keys that are not known to be done: a
-//! client that was told "refused" would believe that nothing had happened.
+//! A write is split only during an upgrade, or if it is too large for one step. Then it is not one step. It
+//! is refused only if every part was, and is otherwise `-UNKNOWN` with the keys that are not known to be
+//! done: a client that was told "refused" would believe that nothing had happened.
 
 use std::collections::BTreeMap;
 
@@ -115,6 +115,20 @@ fn split(spec: &Spec, args: Args<'_>) -> Parts {
 }
 
 impl Gather {
+    fn new(spec: &'static Spec, args: Args<'_>, goal: Goal) -> Self {
+        let (requests, part_of_key) = split(spec, args);
+        Self {
+            spec,
+            goal,
+            request: args.into(),
+            part_of_key,
+            parts: vec![Part::Unknown; requests.len()],
+            awaited: requests.len(),
+            requests,
+            bytes: 0,
+        }
+    }
+
     /// Notes the answer of a part; says whether it was the last.
     fn note(&mut self, part: usize, answer: &Answer<'_>) -> bool {
         self.parts[part] = match answer.value() {
@@ -203,17 +217,7 @@ fn merge(how: Merge, parts: &[&[u8]], part_of_key: &[u32], replies: &mut Replies
 impl Front {
     /// Sends the parts of a request.
     pub(crate) fn gather(&mut self, call: &Call<'_>, goal: Goal) {
-        let (requests, part_of_key) = split(call.spec, call.args);
-        let mut gather = Gather {
-            spec: call.spec,
-            goal,
-            request: call.args.into(),
-            part_of_key,
-            parts: vec![Part::Unknown; requests.len()],
-            awaited: requests.len(),
-            requests,
-            bytes: 0,
-        };
+        let mut gather = Gather::new(call.spec, call.args, goal);
         if matches!(goal, Goal::Moment { .. }) {
             self.ask_versions(call, &mut gather);
         }
@@ -297,8 +301,7 @@ mod tests {
         let request = request(words);
         let args = request.as_args();
         let spec = kvorum_kv::find(args).expect("a command");
-        let kind = merge_of(spec).expect("a command that can be split");
-        let mut gather = Gather::new(spec, args, Kind::Split(kind), &split(spec, args));
+        let mut gather = Gather::new(spec, args, Goal::Reply);
         for (part, answer) in answers.iter().enumerate() {
             assert_eq!(gather.note(part, answer), part + 1 == answers.len());
         }

@@ -49,7 +49,7 @@ impl Front {
             // A command without keys goes to the first slot.
             Ok(slot) if names_all_keys(spec, args) => {
                 self.after_spanning(asked, slot)?;
-                self.send(call, slot.unwrap_or_default(), Owner::Client)
+                self.send(call, slot.unwrap_or_default(), Owner::Client);
             }
             _ => return self.route_over_slots(call),
         }

@@ -69,7 +69,7 @@ pub(crate) enum Owner {
     Wait(u64),
     /// Its post of this number at a key of another slot.
     Post(u64),
-    /// A request over several slots that went as a whole, and is split if the shards cannot lend yet.
+    /// A request over several slots that went as a whole, and is split if it cannot be one step.
     Whole,
     Nobody,
 }

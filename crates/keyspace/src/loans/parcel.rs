@@ -6,7 +6,7 @@
 //!
 //! | kind | | fields |
 //! |---|---|---|
-//! | 1 | head | clock, room, flushed databases as bits |
+//! | 1 | head | clock, room, growth, flushed databases as bits |
 //! | 2 | slots, where all keys are locked | per run: first 2, last 2 |
 //! | 3 | answer | question block, answer to the end |
 //! | 4 | key | name block, flags 1 (hollow 1, changed 2), version, deadline plus 1 or 0, form 1, string |
@@ -32,6 +32,7 @@ use crate::collection::{Collection, Edit, Kind};
 use crate::delta::{Change, collection_change};
 use crate::entry::{Entry, VERSION_MAX};
 use crate::hash;
+use crate::limits::LOAN_BYTES_MAX;
 use crate::position::Locator;
 use crate::tree::Node;
 use crate::value::{Fresh, ValueRef};
@@ -66,7 +67,7 @@ pub(crate) struct LentKey {
     pub(crate) entry: Option<Entry>,
     /// That of the entry, or of the key's absence.
     pub(crate) version: u64,
-    /// The value stayed at the lender, and an empty string stands for it.
+    /// The value stayed at the lender, and its logical bytes stand for it, as a string of 8 bytes.
     pub(crate) is_hollow: bool,
     pub(crate) is_changed: bool,
     /// What a changed key held at first, if this replica knows: no part of the state.
@@ -78,8 +79,10 @@ pub(crate) struct LentKey {
 pub(crate) struct Parcel {
     /// The sender's clock. It moves the receiver's, or a key that has ended for one would live for the other.
     pub(crate) clock: UnixMillis,
-    /// By how many more bytes the keys may grow.
+    /// How many bytes the lender had free.
     pub(crate) room: u64,
+    /// By how many the keys have grown at the home.
+    pub(crate) growth: u64,
     /// The databases that a command has emptied, as bits.
     pub(crate) flushed: u16,
     /// The lender is to run its trial for good.
@@ -102,6 +105,17 @@ impl ParcelPiece {
 }
 
 impl LentKey {
+    /// The logical bytes of the key with its value.
+    pub(crate) fn bytes(&self) -> u64 {
+        let Some(entry) = &self.entry else { return 0 };
+        match entry.value() {
+            ValueRef::String(text) if self.is_hollow => {
+                Reader::new(text.as_bytes()).u64("bytes").unwrap_or(0)
+            }
+            _ => entry.weight().bytes,
+        }
+    }
+
     fn flags(&self) -> u8 {
         u8::from(self.is_hollow) | u8::from(self.is_changed) << 1
     }
@@ -121,10 +135,15 @@ fn put_record(out: &mut Vec<u8>, kind: u8, fields: impl FnOnce(&mut Vec<u8>)) {
     out[at..at + 4].copy_from_slice(&len.to_le_bytes());
 }
 
-pub(super) fn put_head(out: &mut Vec<u8>, clock: UnixMillis, room: u64, flushed: u16) {
+pub(super) fn put_head(
+    out: &mut Vec<u8>,
+    clock: UnixMillis,
+    (room, growth): (u64, u64),
+    flushed: u16,
+) {
     out.reserve(128);
     put_record(out, HEAD, |out| {
-        for number in [clock.get(), room, flushed.into()] {
+        for number in [clock.get(), room, growth, flushed.into()] {
             put_varint(out, number);
         }
     });
@@ -133,7 +152,7 @@ pub(super) fn put_head(out: &mut Vec<u8>, clock: UnixMillis, room: u64, flushed:
 pub(super) fn put_slots(out: &mut Vec<u8>, slots: &SlotSet) {
     let ends = slots.runs().flat_map(<[u16; 2]>::from);
     put_record(out, SLOTS, |out| {
-        out.extend(ends.flat_map(u16::to_le_bytes))
+        out.extend(ends.flat_map(u16::to_le_bytes));
     });
 }
 
@@ -256,6 +275,7 @@ impl Parcel {
             HEAD => {
                 self.clock = UnixMillis(reader.varint("clock")?);
                 self.room = reader.varint("room")?;
+                self.growth = reader.varint("growth")?.min(LOAN_BYTES_MAX);
                 self.flushed = reader.varint("flushed databases")? as u16;
             }
             CONFIRMED => self.is_confirmed = true,
@@ -321,6 +341,7 @@ impl Parcel {
         let Self {
             clock: _,
             room,
+            growth,
             flushed,
             is_confirmed,
             slots,
@@ -330,7 +351,7 @@ impl Parcel {
             partial,
         } = self;
         let mut out = Vec::new();
-        put_head(&mut out, clock, *room, *flushed);
+        put_head(&mut out, clock, (*room, *growth), *flushed);
         if *is_confirmed {
             put_record(&mut out, CONFIRMED, |_| {});
         }
@@ -350,6 +371,7 @@ impl Parcel {
         let head = hash::numbers([
             self.clock.get(),
             self.room,
+            self.growth,
             self.flushed.into(),
             self.is_confirmed.into(),
             stream.get(),

@@ -161,7 +161,7 @@ impl Keyspace {
             match record {
                 _ if takes_back => self.restore(record),
                 Record::Key(_, position, ..) if !self.served.contains(position.slot()) => {
-                    self.restore(record)
+                    self.restore(record);
                 }
                 Record::Key(.., Before::Entry(Some(entry))) => entry.into_garbage(&mut garbage),
                 Record::All(all) => self.throw_away(vec![all.keys.into_walk()], all.deadlines),

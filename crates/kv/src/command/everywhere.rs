@@ -170,7 +170,7 @@ fn answer(
         }
         (FLUSH, u8::MAX) => out.push(1),
         (FLUSH, database) => {
-            out.push((keyspace.removed_at_once(Some(database), served) == **served).into())
+            out.push((keyspace.removed_at_once(Some(database), served) == **served).into());
         }
         (_, database) => {
             let (from, most) = (question.varint("cursor")?, question.varint("most keys")?);

@@ -151,6 +151,15 @@ fn resolve_set(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
 }
 
 fn apply_set(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    if keyspace.reaches_others()
+        && !keyspace
+            .served()
+            .contains(keyspace.locate(args.get(0)).slot())
+    {
+        return replies.error(
+            "ERR the fence of this key is in another shard: send KVORUM.FENCEDSET by itself",
+        );
+    }
     let (end, number) = logged_numbers(args.get(3));
     match keyspace.passes(end, args.get(2), number) {
         Ok(()) => {

@@ -229,7 +229,7 @@ fn randomkey(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     match chance_of(chance.unwrap_or(b"0")) {
         Err(refusal) => refusal.reply(replies),
         Ok(_) if keyspace.reaches_others() => {
-            replies.bulk_or_null(everywhere::some_key(keyspace, database))
+            replies.bulk_or_null(everywhere::some_key(keyspace, database));
         }
         Ok(chance) => match keyspace.some_key(database, keyspace.served(), chance) {
             Some(key) => replies.bulk(key),

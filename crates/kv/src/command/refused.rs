@@ -120,8 +120,9 @@ pub const REFUSED: &[Refused] = &[
     ),
 ];
 
-const SPLIT: &str = "One step over any keys. During an upgrade from the first release a write over several \
-     shards is split: if a part fails the reply is `-UNKNOWN` and names the keys.";
+const SPLIT: &str = "One step over any keys, up to 32 MiB of arguments and 16 MiB of keys. A larger one is \
+     split by slot, and so is any during an upgrade from the first release: if a part fails the reply is \
+     `-UNKNOWN` and names the keys.";
 const IN_STEPS: &str = "A long one goes on in steps while other commands run; its answer is that of its \
      moment. In `MULTI` or a session one that needs more than a step is refused.";
 
@@ -368,7 +369,8 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
         &["eval", "eval_ro", "evalsha", "evalsha_ro"],
         "Each replica runs the script, with the same result. It is ended after about a fifth of a second of \
          work or 512 MiB; what it had written stays. A key that the request does not name may be used; by \
-         a cluster client only if the shard has it. `TIME` is the clock of the log, whose microseconds are there to tell scripts \
+         a cluster client only if the shard has it. `TIME` is the clock of the log, \
+         whose microseconds are there to tell scripts \
          apart; `PUBLISH` and `WAIT` reply 0; blocking commands do not wait; \
          what is about the node or the connection (`INFO`) is not there. \
          An error that begins as those of nodes do (`MOVED`, `TRYAGAIN`, `NOAUTH` and the \

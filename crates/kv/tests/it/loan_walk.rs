@@ -123,14 +123,14 @@ impl World {
                 held => drop(loan.returns.insert((since, home.pack_returned(held)))),
             },
             Action::Run => {
-                loan.runs += u64::from(step(home, &transaction("INCR b; INCR c")).is_ok())
+                loan.runs += u64::from(step(home, &transaction("INCR b; INCR c")).is_ok());
             }
             Action::Close => {
                 loan.is_given_up = true;
                 home.close_loan(id);
             }
             Action::Return(since, bytes) => {
-                lender.take_back(id, since, &whole(bytes), kvorum_kv::run_trial)
+                lender.take_back(id, since, &whole(bytes), kvorum_kv::run_trial);
             }
             Action::Forget => {
                 let since = home.loans().borrowed().get(&id).map(|held| held.since);
@@ -142,7 +142,7 @@ impl World {
             }
             Action::Write => {
                 self.writes[at] +=
-                    u64::from(step(home, &transaction(&format!("INCR {}", KEYS[at]))).is_ok())
+                    u64::from(step(home, &transaction(&format!("INCR {}", KEYS[at]))).is_ok());
             }
         }
     }

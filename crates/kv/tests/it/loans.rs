@@ -60,7 +60,7 @@ fn script(text: &str) -> Vec<u8> {
 pub(crate) fn step(keyspace: &mut Keyspace, command: &[u8]) -> Result<String, TakenBack> {
     let (mut reply, before) = (Vec::new(), keyspace.state_hash());
     let apply = |keyspace: &mut Keyspace| {
-        Command::decode(command).apply(keyspace, &mut Replies::draft(&mut reply))
+        Command::decode(command).apply(keyspace, &mut Replies::draft(&mut reply));
     };
     let result = keyspace.step(Reach::Cluster, None, apply);
     assert!(
@@ -136,7 +136,7 @@ impl Cluster {
                     answer_question(lender, &lock.wants, question)
                 });
                 self.carry(&parcel, home, |home, piece| {
-                    home.borrow(id(at), (GroupId(at as u64), SINCE), piece)
+                    home.borrow(id(at), (GroupId(at as u64), SINCE), piece);
                 });
             }
             self.runs += 1;
@@ -147,7 +147,7 @@ impl Cluster {
                 let parcel = self.shards[home]
                     .pack_returned(self.shards[home].loans().borrowed().get(&id(at)));
                 self.carry(&parcel, at, |lender, piece| {
-                    lender.take_back(id(at), SINCE, piece, kvorum_kv::run_trial)
+                    lender.take_back(id(at), SINCE, piece, kvorum_kv::run_trial);
                 });
                 self.shards[home].forget_loan(id(at));
             }
@@ -155,6 +155,7 @@ impl Cluster {
             match result {
                 Ok(reply) => return reply,
                 Err(TakenBack::NoRoom) => return "no room".to_owned(),
+                Err(TakenBack::TooLarge) => return "too large".to_owned(),
                 Err(TakenBack::Wants(more)) => drop(wants.merge(more)),
             }
         }
@@ -353,7 +354,7 @@ fn a_trial_has_the_same_result_later_and_counts_only_if_the_transaction_does() {
         run(lender, "SET {a}neighbour 1");
         let parcel = lender.pack_lent(&lender.loans().locks()[&id], |_| Vec::new());
         cluster.carry(&parcel, 0, |home, piece| {
-            home.borrow(id, (GroupId(2), SINCE), piece)
+            home.borrow(id, (GroupId(2), SINCE), piece);
         });
         let home = &mut cluster.shards[0];
         let replies = kvorum_base::Reader::new(home.trial_replies(id).expect("replies"));
@@ -365,7 +366,7 @@ fn a_trial_has_the_same_result_later_and_counts_only_if_the_transaction_does() {
         [0, 2].into_iter().for_each(|at| cluster.maybe_restart(at));
         let parcel = cluster.shards[0].pack_returned(cluster.shards[0].loans().borrowed().get(&id));
         cluster.carry(&parcel, 2, |lender, piece| {
-            lender.take_back(id, SINCE, piece, kvorum_kv::run_trial)
+            lender.take_back(id, SINCE, piece, kvorum_kv::run_trial);
         });
         let popped = reply.lines().last().expect("a line");
         let after = step(
@@ -380,4 +381,28 @@ fn a_trial_has_the_same_result_later_and_counts_only_if_the_transaction_does() {
         assert_eq!(after.expect("no lock").replace("\r\n", " "), expected);
         assert!(cluster.sent_bytes < 500, "{} bytes", cluster.sent_bytes);
     }
+}
+
+#[test]
+fn only_growth_needs_room() {
+    let mut cluster = Cluster::new(1, 0);
+    cluster.run(2, &transaction("SETRANGE a 5000 x"));
+    cluster.shards[0].set_ceiling(Some(1000));
+    cluster.shards[2].set_ceiling(Some(6000));
+    assert_eq!(
+        cluster.run(0, &transaction("APPEND a x; INCR b")),
+        "*2\r\n:5002\r\n:1\r\n"
+    );
+    assert_eq!(
+        cluster.run(0, &transaction(&format!("SET a {}", "y".repeat(5000)))),
+        "*1\r\n+OK\r\n"
+    );
+}
+
+#[test]
+fn a_result_that_is_too_large_to_return_changes_nothing() {
+    let mut cluster = Cluster::new(1, 0);
+    let copies =
+        "SETRANGE b 30000000 x; COPY b {a}1; COPY b {a}2; COPY b {a}3; COPY b {a}4; COPY b {a}5";
+    assert_eq!(cluster.run(0, &transaction(copies)), "too large");
 }

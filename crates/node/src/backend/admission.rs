@@ -4,7 +4,7 @@
 //! that is refused here was never proposed, so texts that clients retry on are in place.
 
 use kvorum_base::{Bug, GroupId, MoveId, NodeId, Slot};
-use kvorum_front::{Admission, Door, Order, Origin, ReplyTo, Request};
+use kvorum_front::{Admission, Door, OVER_AN_ENTRY, Order, Origin, ReplyTo, Request};
 use kvorum_kv::{CrossSlot, Keys, Operation, finds_nothing, slot_of_keys};
 
 use super::cluster_commands;
@@ -12,6 +12,7 @@ use super::reach::{Way, must_go_alone};
 use crate::format::loans::{LoanStep, put_step};
 use crate::group::Group;
 use crate::group::batch::BatchNumber;
+use crate::limits::BLOCKED_TRY_TICKS;
 use crate::moves::state::Whereabouts;
 use crate::store::Store;
 
@@ -145,7 +146,18 @@ impl Store {
             if let Err(text) = encode(request.operation, &mut command, self.command_bytes_max) {
                 return Admission::Refused(text);
             }
-            self.groups[at].begin_transaction(to, command, request);
+            let patience = request
+                .waits
+                .then_some(self.shared.now_tick + BLOCKED_TRY_TICKS);
+            let deadline_tick = request.deadline_tick.min(patience.unwrap_or(u64::MAX));
+            self.groups[at].begin_transaction(
+                to,
+                command,
+                &Request {
+                    deadline_tick,
+                    ..*request
+                },
+            );
             return Admission::Taken;
         }
         if is_write && !only_looks || is_behind_write && !may_overtake {
@@ -241,7 +253,7 @@ pub(crate) fn encode(
     operation.resolve(out)?;
     match out.len() - before {
         bytes if bytes > bytes_max => {
-            Err(format!("ERR the command has {bytes} bytes, more than one entry can hold").into())
+            Err(format!("ERR the command has {bytes} bytes, {OVER_AN_ENTRY}").into())
         }
         _ => Ok(()),
     }

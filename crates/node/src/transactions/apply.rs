@@ -1,7 +1,7 @@
 //! What every replica does with the steps of loans, and with commands that may meet a lock or need a loan.
 
 use kvorum_base::{Bug, SlotSet};
-use kvorum_front::ReplyTo;
+use kvorum_front::{ReplyTo, TOO_LARGE};
 use kvorum_kv::loans::{LoanId, LockedAt, Wants};
 use kvorum_kv::{
     Command, Fixed, Keyspace, OUT_OF_MEMORY, Reach, TakenBack, is_about_all, run_trial,
@@ -83,6 +83,7 @@ pub(crate) fn run_as_step(
         (Err(TakenBack::Wants(wants)), ..) => return Err(wants),
         (_, None, _) => {}
         (Err(TakenBack::NoRoom), Some(to), _) => clients.front.refuse(to, OUT_OF_MEMORY.as_bytes()),
+        (Err(TakenBack::TooLarge), Some(to), _) => clients.front.refuse(to, TOO_LARGE.as_bytes()),
         (Ok(()), Some(to), Some(work)) => clients.long_reads.begin(to, work, &mut clients.front),
         (Ok(()), Some(to), None) => draft.send(to, &mut clients.front),
     }

@@ -17,7 +17,8 @@ use kvorum_kv::loans::{LoanId, LockedAt, Name, ParcelPiece, Phase, Wants};
 use super::primary::{Primary, Proposed};
 use crate::format::loans::{Age, LoanNote, LoanStep, put_step};
 use crate::limits::{
-    KEPT_LARGE_BYTES, KEPT_LARGE_TICKS, KEPT_SHARED_TICKS, KEPT_TICKS_MAX, LOAN_LOOK_TICKS,
+    BORROWED_BYTES_MAX, KEPT_LARGE_BYTES, KEPT_LARGE_TICKS, KEPT_SHARED_TICKS, KEPT_TICKS_MAX,
+    LOAN_LOOK_TICKS,
 };
 
 /// How far a loan is, proposed steps included.
@@ -56,6 +57,8 @@ pub(super) struct Loan {
     made_for: Age,
     is_shared: bool,
     is_large: bool,
+    /// The lender was asked more than once.
+    is_slow: bool,
     held_tick: u64,
     used_tick: u64,
 }
@@ -78,6 +81,17 @@ fn can_be_shared(wants: &Wants) -> bool {
 }
 
 impl Loan {
+    /// Whether it may be waiting for a key that a request does not want.
+    pub(super) fn holds_up(&self, wants: &Wants) -> bool {
+        self.is_slow
+            && self.stage == Stage::Asked
+            && self
+                .wants
+                .keys
+                .keys()
+                .any(|name| !wants.keys.contains_key(name))
+    }
+
     fn is_worth_keeping(&self, now_tick: u64) -> bool {
         let idle_ticks = now_tick - self.used_tick;
         self.stage == Stage::Held
@@ -194,6 +208,7 @@ impl Primary<'_> {
             made_for: age,
             is_shared: false,
             is_large: false,
+            is_slow: false,
             held_tick: 0,
             used_tick: 0,
         };
@@ -213,6 +228,7 @@ impl Primary<'_> {
                         .asked
                         .is_none_or(|(told, tick)| age < told || self.is_overdue(tick))
                     {
+                        loan.is_slow |= loan.asked.is_some();
                         loan.asked = Some((age, now_tick));
                         self.tell(
                             loan.lender,
@@ -273,8 +289,11 @@ impl Primary<'_> {
             })
             | None => {}
             Some(_) if !piece.follows(received) => {
-                self.tell(lender, id, LoanNote::More(received.0, received.1))
+                self.tell(lender, id, LoanNote::More(received.0, received.1));
             }
+            Some(_)
+                if piece.bytes.len() as u64 >= KEPT_LARGE_BYTES
+                    && self.keyspace.loans().borrowed_bytes() > BORROWED_BYTES_MAX => {}
             Some(loan) => {
                 loan.stage = if piece.is_last {
                     Stage::Held
@@ -369,7 +388,7 @@ impl Primary<'_> {
             .extend(forgotten.iter().map(|id| (*id, now_tick)));
         for ids in forgotten.chunks((self.step_bytes_max() / size_of::<LoanId>()).max(1)) {
             self.log(ReplyTo::nobody(), |out| {
-                put_step(out, &LoanStep::Forget(ids.to_vec()))
+                put_step(out, &LoanStep::Forget(ids.to_vec()));
             });
         }
     }

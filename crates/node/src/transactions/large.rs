@@ -37,6 +37,12 @@ impl Primary<'_> {
         if may_move && *bytes > 2 * self.bytes_at_home(request) {
             return Some(format!("{TRY_AT}{}", slot_of(largest)));
         }
+        if request.large.is_empty() {
+            // Time for the journey, also for the short try of a blocked client.
+            request.deadline_tick = request
+                .deadline_tick
+                .max(self.shared.now_tick + self.shared.config.deadline_ticks / 2);
+        }
         for (name, bytes) in large {
             let trial = (*bytes >= self.scaled(TRIAL_BYTES))
                 .then(|| command.trial_for(name))

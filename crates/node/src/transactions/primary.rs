@@ -86,6 +86,13 @@ impl<'a> Primary<'a> {
         }
         let inbox = std::mem::take(&mut self.work.inbox);
         if !self.shared.log.writable() {
+            // The homes are not to hold other keys while they wait for these.
+            for (_, ask) in inbox
+                .iter()
+                .filter(|(_, message)| matches!(message.note, LoanNote::Ask(..)))
+            {
+                self.tell(ask.from, ask.id, LoanNote::NotHere);
+            }
             return;
         }
         for (node, message) in inbox {

@@ -218,7 +218,7 @@ fn look(
     };
     let mut draft = Draft::default();
     keyspace.look(reach, || {
-        draft.write(|replies| kvorum_kv::read(spec, args, keyspace, replies))
+        draft.write(|replies| kvorum_kv::read(spec, args, keyspace, replies));
     })?;
     draft.send(to, &mut clients.front);
     clients.show_calls(Some(to), keyspace);

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use kvorum_base::GroupId;
 use kvorum_base::slot::slot_of;
-use kvorum_front::ReplyTo;
+use kvorum_front::{Origin, ReplyTo, TOO_LARGE};
 use kvorum_kv::loans::{LoanId, Wants};
 use kvorum_kv::{Command, Fixed, Operation, Reach};
 
@@ -26,17 +26,13 @@ use super::queue::Reserved;
 use crate::backend::cluster_commands::redirect;
 use crate::format::loans::{Age, LoanStep, put_step};
 use crate::group::batch::BatchNumber;
-use crate::limits::{LOAN_BYTES_MAX, LOAN_LOOK_TICKS};
+use crate::limits::{LOAN_LOOK_TICKS, WAITING_REQUESTS_MAX};
 
 /// After so many runs that found new keys a request guards its keys, gets a fixed time and chance, and keeps
 /// all younger scripts back.
 const FINDINGS_TO_GUARD: u32 = 2;
 const FINDINGS_TO_FIX: u32 = 3;
 const FINDINGS_TO_EXCLUDE: u32 = 4;
-
-const TOO_LARGE: &str = "ERR this request needs more than 128 MiB of values, or too many keys, from \
-    another shard: give the keys one {tag}; nothing was done";
-const _: () = assert!(LOAN_BYTES_MAX == 128 << 20, "the text says so");
 
 /// What a request waits for.
 #[derive(Clone, Copy, Debug)]
@@ -77,7 +73,7 @@ pub(super) struct Request {
     pub(super) to: ReplyTo,
     pub(super) command: Vec<u8>,
     reach: Reach,
-    deadline_tick: u64,
+    pub(super) deadline_tick: u64,
     pub(super) wants: Wants,
     pub(super) large: LargeKeys,
     /// A large value has drawn it here.
@@ -249,9 +245,12 @@ impl Primary<'_> {
             wants,
         } in std::mem::take(&mut work.requests.unfinished)
         {
+            // A cluster client has one at most. Others wait at their front ends.
+            let has_room =
+                to.origin == Origin::Client || work.requests.len() < WAITING_REQUESTS_MAX / 2;
             let age = match (ages.get(&to.key()), command) {
                 (Some(age), _) => *age,
-                (None, Some(command)) => {
+                (None, Some(command)) if has_room => {
                     let (age, deadline_tick) = (
                         work.next_age(self.group),
                         now_tick + self.shared.config.deadline_ticks,
@@ -260,7 +259,7 @@ impl Primary<'_> {
                         .add(age, to, (command, reach), (deadline_tick, false));
                     age
                 }
-                (None, None) => {
+                (None, _) => {
                     self.shared.notices.refuse(to, Obstacle::Others.text());
                     continue;
                 }
@@ -362,10 +361,12 @@ impl Primary<'_> {
             return Err(Obstacle::Home(lock.home));
         }
         let has_loans = !request.loans.is_empty()
-            && request
-                .loans
-                .iter()
-                .all(|id| self.work.home.loan(*id).is_some());
+            && request.loans.iter().all(|id| {
+                self.work
+                    .home
+                    .loan(*id)
+                    .is_some_and(|loan| !loan.holds_up(&request.wants))
+            });
         if request.reach == Reach::Cluster && !has_loans {
             request.loans = self.loans_for(request, age)?;
         }
@@ -397,12 +398,14 @@ impl Primary<'_> {
             if self.keyspace.served().contains(slot) {
                 continue;
             }
-            match self
-                .work
-                .home
-                .loan_with(name, *needs_value)
-                .filter(|_| questions.is_empty())
-            {
+            match self.work.home.loan_with(name, *needs_value).filter(|id| {
+                questions.is_empty()
+                    && self
+                        .work
+                        .home
+                        .loan(*id)
+                        .is_some_and(|loan| !loan.holds_up(&request.wants))
+            }) {
                 Some(id) => loans.push(id),
                 None if let Some(Some(trial)) = request.large.get(name) => {
                     let known = self

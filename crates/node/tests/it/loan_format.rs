@@ -76,7 +76,7 @@ fn steps_have_their_bytes_and_survive_noise() {
 fn a_parcel_has_its_bytes_and_survives_noise() {
     // The head, the list `k` of version 9, and its element `v`.
     const PARCEL: &[u8] =
-        b"\x04\0\0\0\x01\x07\0\0\x07\0\0\0\x04\x01k\0\x09\0\x01\x08\0\0\0\x05\x01k\0\0\0\x01v";
+        b"\x05\0\0\0\x01\x07\0\0\0\x07\0\0\0\x04\x01k\0\x09\0\x01\x08\0\0\0\x05\x01k\0\0\0\x01v";
     fn returned(bytes: &[u8]) -> Keyspace {
         let mut lender = Keyspace::new([7; 16]);
         lender.set_ceiling(Some(0));

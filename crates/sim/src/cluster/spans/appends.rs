@@ -204,7 +204,7 @@ impl Spanner {
             };
             match (replies.remove(0), &fate) {
                 (Reply::Error(text), _) if text.starts_with("SESSIONEXPIRED ") => {
-                    self.session = None
+                    self.session = None;
                 }
                 (Reply::Array(replies), Fate::Unknown) => fate = Fate::Run(replies),
                 (Reply::Array(replies), Fate::Run(first)) if replies == *first => {
