@@ -13,14 +13,22 @@
 //! The other half: the index that the read waits for is the commit index, but a fresh leader's may be
 //! behind what its predecessor told clients. It is right once an entry of the own term is committed,
 //! and rounds that begin before take their index then.
+//!
+//! A leader that only reads makes thousands of rounds a second, and each wakes every follower. So the first
+//! rounds of a tick ask all voters, and later ones ask the quorum that answered first. If that stays silent,
+//! the next tick asks the others. While entries are on their way all are asked: any follower may be busy with
+//! its disk.
 
 use std::collections::VecDeque;
 
-use kvorum_base::{Bug, Index};
+use kvorum_base::{Bug, Index, ReplicaId};
 
 use crate::effect::Effect;
 use crate::quorum;
 use crate::raft::{NotLeader, Raft, Role};
+
+/// So many rounds of a tick ask all voters. Fewer cost little, and get the earliest answer.
+const FULL_ROUNDS: u32 = 5;
 
 /// A round that is not confirmed yet.
 #[derive(Debug)]
@@ -34,6 +42,12 @@ struct Round {
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
     rounds: VecDeque<Round>,
+    /// How many began in this tick.
+    in_tick: u32,
+    /// The followers that confirmed the last one.
+    quick: Vec<ReplicaId>,
+    /// The voters that the newest round has not asked.
+    spared: Vec<ReplicaId>,
 }
 
 impl Reads {
@@ -61,22 +75,45 @@ impl Raft {
         }
         let index = (own_term || self.config.planted.has(Bug::ReadBeforeOwnTerm))
             .then(|| self.log.commit());
+        leader.reads.in_tick = leader.reads.in_tick.saturating_add(1);
+        let quick = &leader.reads.quick;
+        let asks_all = leader.reads.in_tick <= FULL_ROUNDS
+            || !leader.reads.is_empty()
+            || self.log.commit() < self.log.last_index();
         leader.reads.rounds.push_back(Round {
             number: self.read_number,
             index,
         });
         let number = self.read_number;
-        let voters: Vec<_> = leader
+        let mut voters: Vec<_> = leader
             .peers
             .keys()
             .copied()
             .filter(|id| self.history.newest().is_voter(*id))
             .collect();
+        leader.reads.spared.clear();
+        leader
+            .reads
+            .spared
+            .extend(voters.extract_if(.., |id| !asks_all && !quick.contains(id)));
         for to in voters {
             self.send_heartbeat(to);
         }
         self.maybe_confirm_reads();
         Ok(number)
+    }
+
+    /// A tick has passed: asks the voters that an open round has spared.
+    pub(crate) fn tick_reads(&mut self) {
+        let Role::Leader(leader) = &mut self.role else {
+            return;
+        };
+        leader.reads.in_tick = 0;
+        if !leader.reads.is_empty() {
+            for to in std::mem::take(&mut leader.reads.spared) {
+                self.send_heartbeat(to);
+            }
+        }
     }
 
     /// Gives rounds that began too early their index, once it is known.
@@ -118,6 +155,9 @@ impl Raft {
             leader.reads.rounds.pop_front();
         }
         if let Some((number, index)) = confirmed {
+            let quick = leader.peers.iter().filter(|(_, peer)| peer.read >= number);
+            leader.reads.quick.clear();
+            leader.reads.quick.extend(quick.map(|(id, _)| *id));
             self.out.emit(Effect::ReadConfirmed { number, index });
         }
     }

@@ -14,6 +14,7 @@ use crate::snapshot::Sending;
 impl Raft {
     pub(crate) fn tick_leader(&mut self) {
         self.tick_transfer();
+        self.tick_reads();
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
