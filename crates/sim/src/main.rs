@@ -21,6 +21,7 @@ Runs clusters of kvorum in a simulated world, through faults of all kinds, and j
 
 kvorum-sim [--seeds N] [--first-seed S] [--jobs J]          N seeds, from S on or fresh random ones
 kvorum-sim --seed S [--trace]                               one seed, told as it goes
+kvorum-sim --loans ...                                      either, with nearly all requests over shards
 kvorum-sim --seed S --dangers-of NAME [--trace]             one seed as that bug is hunted, without the bug
 kvorum-sim --planted NAME|all [--first-seed S] [--jobs J]   is the judge any good? (feature `planted`)
 
@@ -31,6 +32,7 @@ struct Args {
     first: u64,
     jobs: u64,
     is_traced: bool,
+    is_about_loans: bool,
     planted: Option<String>,
     dangers_of: Option<Bug>,
 }
@@ -41,6 +43,7 @@ fn parse() -> Result<Args, String> {
         first: fresh_seed(),
         jobs: 2,
         is_traced: false,
+        is_about_loans: false,
         planted: None,
         dangers_of: None,
     };
@@ -48,6 +51,10 @@ fn parse() -> Result<Args, String> {
     while let Some(arg) = args.next() {
         if arg == "--trace" {
             parsed.is_traced = true;
+            continue;
+        }
+        if arg == "--loans" {
+            parsed.is_about_loans = true;
             continue;
         }
         let value = args.next().ok_or(format!("{arg}: a value is missing"))?;
@@ -116,6 +123,7 @@ fn judge(args: &Args) -> ExitCode {
                     }
                     let options = match args.dangers_of {
                         Some(bug) => planted::options(seed, bug),
+                        None if args.is_about_loans => Options::draw(seed).about_loans(),
                         None => Options::draw(seed),
                     };
                     let report = scenario::run(options, args.is_traced);
@@ -134,7 +142,7 @@ fn judge(args: &Args) -> ExitCode {
             }
         }
     });
-    let missing = match args.seeds >= COVERED_FROM {
+    let missing = match args.seeds >= COVERED_FROM && !args.is_about_loans {
         true => coverage.missing(),
         false => Vec::new(),
     };
@@ -154,8 +162,9 @@ fn judge(args: &Args) -> ExitCode {
         args.seeds as f64 * 60.0 / seconds,
     );
     // Said last: of a long output the end is what is kept.
+    let loans = if args.is_about_loans { " --loans" } else { "" };
     for seed in &failures {
-        println!("  cargo run --release -p kvorum-sim -- --seed {seed} --trace");
+        println!("  cargo run --release -p kvorum-sim -- --seed {seed}{loans} --trace");
     }
     if failures.is_empty() && missing.is_empty() {
         println!("PASSED");

@@ -208,7 +208,7 @@ impl Options {
             operations_min: 2_000,
             clients: prng.range(4, 8) as usize,
             themes: Theme::MIXED,
-            round_activities: 4,
+            round_activities: 8,
             think_max: ms(prng.range(40, 120)),
             calm_max: ms(*prng.pick(&[500, 2_000, 5_000]).expect("one")),
             latency: Duration::from_micros(prng.range(50, 3_000)),
@@ -260,6 +260,21 @@ impl Options {
     pub fn make_changes(&mut self) {
         if self.nodes > 1 {
             (self.changes, self.spares) = (true, 3);
+        }
+    }
+
+    /// The same seed with a short storm in which nearly all requests span shards, so that every misfortune meets
+    /// some loan.
+    #[must_use]
+    pub fn about_loans(self) -> Self {
+        Self {
+            shards: 2 + self.seed % 3,
+            upgrades: false,
+            storm: Duration::from_secs(20),
+            clients: 1,
+            round_activities: 30,
+            calm_max: ms(2_000),
+            ..self
         }
     }
 

@@ -45,6 +45,11 @@ fn many_things_go_wrong() {
 }
 
 #[test]
+fn misfortunes_meet_loans() {
+    on_seeds(6, |seed| passes(Options::draw(1 + seed).about_loans()));
+}
+
+#[test]
 fn power_fails_everywhere_again_and_again() {
     on_seeds(2, |seed| {
         let mut options = Options::draw(2_000 + seed);
@@ -66,7 +71,10 @@ fn a_state_is_asked_for_again_when_its_sender_fell() {
 
 #[test]
 fn a_dead_node_of_a_retired_shard_holds_no_upgrade_up() {
-    passes(Options::draw(9_000_432));
+    passes(Options {
+        themes: &[],
+        ..Options::draw(9_000_432)
+    });
 }
 
 #[test]
