@@ -58,6 +58,7 @@ pub enum TakenBack {
 pub(crate) struct Step {
     pub(crate) reach: Cell<Option<Reach>>,
     wants: RefCell<Wants>,
+    lacks: Cell<u64>,
     pub(crate) fixed: Cell<Option<Fixed>>,
     pub(crate) is_carried_out: bool,
     undo: Undo,
@@ -181,6 +182,11 @@ impl Keyspace {
         self.step.fixed.get()
     }
 
+    /// Rises whenever a step needs a key that it cannot use.
+    pub fn lacks(&self) -> u64 {
+        self.step.lacks.get()
+    }
+
     /// The running step is about to use a key.
     pub fn need(&self, name: &[u8], needs_value: bool) {
         if self.reach().is_none() {
@@ -194,6 +200,7 @@ impl Keyspace {
                 .is_some_and(|key| !(key.is_hollow && needs_value)),
         };
         if !is_usable {
+            self.step.lacks.set(self.lacks() + 1);
             self.step.wants.borrow_mut().add(name, needs_value);
         }
     }

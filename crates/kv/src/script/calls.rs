@@ -18,6 +18,7 @@ use crate::command::spec::{Flags, Group, Keys, NodeCommand, Run, Spec};
 use crate::command::{self, keys_of, table};
 use crate::command::{listing, naming};
 use crate::limits::{COMMAND_UNITS, KEY_BYTES_MAX, SCRIPT_REPLY_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::script::guesses::Guesses;
 use crate::script::{Access, Asked, REDIS_VERSION, digest, values};
 
 /// The functions, by their numbers.
@@ -102,6 +103,8 @@ pub(super) struct Calls<'a> {
     /// Microseconds within the millisecond of the log's clock. They tell scripts on keys of one slot apart:
     /// programs make names of the time.
     us: u64,
+    /// Only for a request that was taken back several times.
+    guesses: Option<Guesses>,
 }
 
 impl<'a> Calls<'a> {
@@ -116,6 +119,7 @@ impl<'a> Calls<'a> {
             version: Version::Resp2,
             named: asked.names.iter().copied().collect(),
             spent: 0,
+            guesses: fixed.map(|_| Guesses::default()),
         }
     }
 
@@ -227,7 +231,7 @@ impl<'a> Calls<'a> {
             let text = b" command is not allowed with BLOCK option from scripts";
             return Err([b"ERR ", name, text].concat());
         }
-        let mut reply = Vec::new();
+        let (mut reply, lacks) = (Vec::new(), self.keyspace().lacks());
         let mut replies = Replies::stored_within(&mut reply, SCRIPT_REPLY_BYTES_MAX);
         match spec.run {
             Run::Node(command) => self.answer(command, words, &mut replies)?,
@@ -237,6 +241,12 @@ impl<'a> Calls<'a> {
             let text =
                 b"ERR it was done, and its reply is longer than the 32 MiB that a script is told";
             return Err(text.to_vec());
+        }
+        let lacks = self.keyspace().lacks() > lacks;
+        if let Some(guesses) = &mut self.guesses
+            && let Some(guess) = guesses.instead_of(spec.name, &reply, lacks)
+        {
+            reply = guess.to_vec();
         }
         self.keyspace().meter().on_bytes(reply.len());
         heap.take(reply.len());

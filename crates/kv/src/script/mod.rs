@@ -7,12 +7,14 @@
 //!
 //! - here: how a script is read, kept, run and ended;
 //! - [`calls`]: what it finds under the name `redis`, and which commands it may run on which keys;
+//! - [`guesses`]: what it is told of keys that are not here yet;
 //! - [`values`]: from replies to values of Lua, and from these to a reply.
 //!
 //! Scripts that were read are kept, for the next run of the same text. That, and everything else in
 //! [`Interpreter`], is no part of the state.
 
 mod calls;
+mod guesses;
 mod values;
 
 use std::cell::Cell;

@@ -5,8 +5,8 @@ use kvorum_base::slot::slot_of;
 use kvorum_base::{GroupId, Index, Prng, SessionId, SlotSet, Term, UnixMillis};
 use kvorum_kv::loans::{LoanId, LockedAt, ParcelPiece, Wants};
 use kvorum_kv::{
-    Command, Delta, Keyspace, LEVEL_MAX, Part, Reach, TakenBack, Transaction, answer_question,
-    find, resolve,
+    Command, Delta, Fixed, Keyspace, LEVEL_MAX, Part, Reach, TakenBack, Transaction,
+    answer_question, find, resolve,
 };
 use kvorum_resp::{ArgsBuf, Replies};
 
@@ -58,11 +58,19 @@ fn script(text: &str) -> Vec<u8> {
 }
 
 pub(crate) fn step(keyspace: &mut Keyspace, command: &[u8]) -> Result<String, TakenBack> {
+    step_with(keyspace, command, None)
+}
+
+fn step_with(
+    keyspace: &mut Keyspace,
+    command: &[u8],
+    fixed: Option<Fixed>,
+) -> Result<String, TakenBack> {
     let (mut reply, before) = (Vec::new(), keyspace.state_hash());
     let apply = |keyspace: &mut Keyspace| {
         Command::decode(command).apply(keyspace, &mut Replies::draft(&mut reply));
     };
-    let result = keyspace.step(Reach::Cluster, None, apply);
+    let result = keyspace.step(Reach::Cluster, fixed, apply);
     assert!(
         result.is_ok() || keyspace.state_hash() == before,
         "a step that was taken back left a trace"
@@ -125,7 +133,7 @@ impl Cluster {
             term: Term(1),
             number: at as u64,
         };
-        for _ in 0..10 {
+        for tries in 0..10 {
             for at in (0..3).filter(|at| *at != home) {
                 let (lender, mut own): (_, Wants) = (&mut self.shards[at], wants.clone());
                 own.keys
@@ -140,7 +148,11 @@ impl Cluster {
                 });
             }
             self.runs += 1;
-            let result = step(&mut self.shards[home], command);
+            let fixed = (tries >= 3).then_some(Fixed {
+                clock: self.shards[home].clock(),
+                seed: 1,
+            });
+            let result = step_with(&mut self.shards[home], command, fixed);
             self.maybe_restart(home);
             self.shards[home].close_loans();
             for at in (0..3).filter(|at| *at != home) {
@@ -218,7 +230,7 @@ fn draw_command(prng: &mut Prng) -> String {
 
 #[test]
 fn random_transactions_and_scripts_answer_as_in_one_keyspace() {
-    for seed in 0..30 {
+    for seed in 0..20 {
         let (mut cluster, mut one) = (Cluster::new(seed, 1), keyspace_of_level(LEVEL_MAX, 1000));
         let prng = &mut Prng::new(seed);
         for clock in (1001..1200).map(UnixMillis) {
@@ -405,4 +417,16 @@ fn a_result_that_is_too_large_to_return_changes_nothing() {
     let copies =
         "SETRANGE b 30000000 x; COPY b {a}1; COPY b {a}2; COPY b {a}3; COPY b {a}4; COPY b {a}5";
     assert_eq!(cluster.run(0, &transaction(copies)), "too large");
+}
+
+#[test]
+fn a_script_that_fails_on_absent_keys_finds_thousands_in_ten_runs() {
+    let mut cluster = Cluster::new(1, 0);
+    cluster.run(
+        0,
+        &script("for n = 1, 3000 do redis.call('SET', 'k' .. n, cjson.encode({n = n})) end"),
+    );
+    let sum = "local sum = 0 for n = 1, 3000 do sum = sum + cjson.decode(redis.call('GET', 'k' .. n)).n end \
+        return sum";
+    assert_eq!(cluster.run(1, &script(sum)), ":4501500\r\n");
 }

@@ -16,6 +16,7 @@ use kvorum_kv::{Command, Keys};
 
 use super::primary::Primary;
 use super::requests::Request;
+use crate::format::loans::Age;
 use crate::limits::TRIAL_BYTES;
 
 /// The large values that a request has heard of, each with its trial if it has one.
@@ -70,6 +71,28 @@ impl Primary<'_> {
             .map(|(_, bytes)| bytes)
             .sum::<u64>()
             .max(drawing.unwrap_or(0))
+    }
+
+    /// The loan that has a request's trial for a key; `None` while the key's slot moves.
+    pub(super) fn loan_for_trial(
+        &mut self,
+        request: &Request,
+        age: Age,
+        name: &[u8],
+        trial: &[u8],
+    ) -> Option<LoanId> {
+        if let Some((id, _)) = self
+            .trials_of(request)
+            .find(|(_, wants)| wants.keys.contains_key(name))
+        {
+            return Some(id);
+        }
+        let mut wants = Wants {
+            trial: trial.to_vec(),
+            ..Wants::default()
+        };
+        wants.add(name, false);
+        Some(self.new_loan(self.owner_of(slot_of(name))?, wants, (age, true)))
     }
 
     /// The loans of a request that have a trial.

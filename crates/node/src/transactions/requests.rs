@@ -408,17 +408,10 @@ impl Primary<'_> {
             }) {
                 Some(id) => loans.push(id),
                 None if let Some(Some(trial)) = request.large.get(name) => {
-                    let known = self
-                        .trials_of(request)
-                        .find(|(_, wants)| wants.keys.contains_key(name))
-                        .map(|(id, _)| id);
-                    let mut wants = Wants {
-                        trial: trial.clone(),
-                        ..Wants::default()
-                    };
-                    wants.add(name, false);
-                    let lender = self.owner_of(slot).ok_or(Obstacle::Move)?;
-                    loans.push(known.unwrap_or_else(|| self.new_loan(lender, wants, (age, true))));
+                    loans.push(
+                        self.loan_for_trial(request, age, name, trial)
+                            .ok_or(Obstacle::Move)?,
+                    );
                 }
                 None => {
                     let wants = missing

@@ -1,0 +1,39 @@
+//! Replies for a run of a script that will be taken back, so that it finds many keys.
+//!
+//! A script that adds up a thousand keys fails at the first one that is not here, and would need a thousand
+//! runs. So a command that lacks a key gets the last true reply of the same command: keys of one loop are
+//! much alike. A wrong guess only borrows keys without need. Guesses can make a loop endless, so there are
+//! only a few for each command that came before the first lack.
+
+use std::collections::BTreeMap;
+
+const GUESSES_PER_COMMAND: u64 = 3;
+
+#[derive(Default)]
+pub(super) struct Guesses {
+    /// By the name of the command.
+    replies: BTreeMap<&'static str, Vec<u8>>,
+    left: u64,
+    has_lacked: bool,
+}
+
+impl Guesses {
+    /// Notes the stored reply of a command; or, if it lacked a key, may give another.
+    pub(super) fn instead_of(
+        &mut self,
+        name: &'static str,
+        reply: &[u8],
+        lacks: bool,
+    ) -> Option<&[u8]> {
+        self.has_lacked |= lacks;
+        if lacks {
+            self.left = self.left.checked_sub(1)?;
+            return self.replies.get(name).map(Vec::as_slice);
+        }
+        if !self.has_lacked {
+            self.left += GUESSES_PER_COMMAND;
+            reply.clone_into(self.replies.entry(name).or_default());
+        }
+        None
+    }
+}
