@@ -144,6 +144,8 @@ fn look_at_locks(group: &mut Group, term: Term, keyspace: &Keyspace) -> Result<(
                 clock_closed: None,
                 marks: BTreeSet::new(),
             });
+        lent.marks
+            .extend((!lock.wants.trial.is_empty()).then_some(Mark::Trials));
         if lent.stored != stored {
             return Err(format!(
                 "a locked key has come or gone at its lender: {id:?}"

@@ -259,6 +259,9 @@ const REFUSALS: &[&str] = &[
     "READONLY ",
 ];
 
+/// What a request is told that has waited for a lock or a loan until its deadline.
+const WAITS_FOR_KEYS: &[&str] = &["need the same keys", "has not lent", "is lent to"];
+
 /// One client: at most one connection, and an idea of where to go with the next one.
 pub struct Client {
     /// The cluster that it talks to.
@@ -423,6 +426,10 @@ impl Client {
     }
 
     fn judge(&self, reply: Reply) -> Answer {
+        if matches!(&reply, Reply::Error(text) if WAITS_FOR_KEYS.iter().any(|why| text.contains(why)))
+        {
+            self.cluster.hit(Mark::WaitedInVain);
+        }
         let redirect = redirected_to(&reply);
         let answer = Answer::of(reply);
         if let Some(node) = redirect {

@@ -134,6 +134,10 @@ marks! {
     LoansOverPrimaries = "loans whose home's primary fell",
     /// A late request locked the keys of a loan that was over.
     LateLocks = "late locks",
+    /// A lender tried commands on a large value, which stayed there.
+    Trials = "trials at lenders",
+    /// A request waited for a lock or a loan until its deadline.
+    WaitedInVain = "deadlines passed waiting for keys",
     /// A step met a lock or lacked a key.
     TakenBack = "steps taken back",
     /// The target of a move has its slots.

@@ -1,6 +1,7 @@
 //! Whole clusters on a few seeds; thousands are the command line's business.
 
 use kvorum_base::Bug;
+use kvorum_sim::cluster::coverage::Mark;
 use kvorum_sim::cluster::options::{Danger, Options};
 use kvorum_sim::cluster::scenario::run;
 use kvorum_sim::world::ms;
@@ -47,6 +48,20 @@ fn many_things_go_wrong() {
 #[test]
 fn misfortunes_meet_loans() {
     on_seeds(6, |seed| passes(Options::draw(1 + seed).about_loans()));
+}
+
+/// Deadlines would end a deadlock, and no checker minds a refusal.
+#[test]
+fn nobody_waits_for_keys_in_vain_while_all_is_well() {
+    on_seeds(3, |seed| {
+        let mut options = Options::draw(seed).about_loans();
+        (options.changes, options.spares, options.deadline_ms) = (false, 0, 1_500);
+        options.dangers.clear();
+        let report = run(options, false);
+        assert_eq!(report.failure, None);
+        assert!(report.coverage.count(Mark::Loans) > 100);
+        assert_eq!(report.coverage.count(Mark::WaitedInVain), 0);
+    });
 }
 
 #[test]

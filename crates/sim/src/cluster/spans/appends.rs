@@ -17,6 +17,11 @@ use crate::world::Time;
 /// Every number has this many digits, so a string is a list too.
 const DIGITS: usize = 6;
 
+/// Some strings begin with so many blanks. In most seeds that is a large value, which requests go to.
+const BALLAST_BYTES: usize = 9_000;
+
+const BALLAST: &str = "return redis.call('SETNX',KEYS[1],string.rep(' ',ARGV[1]+0))";
+
 fn is_list(key: &str) -> bool {
     key.contains("list")
 }
@@ -37,6 +42,7 @@ fn numbers(reply: &Reply) -> Option<Vec<u64>> {
         Reply::Bulk(text) => text
             .as_deref()
             .unwrap_or_default()
+            .trim_ascii_start()
             .chunks(DIGITS)
             .map(number)
             .collect(),
@@ -52,7 +58,7 @@ fn access(command: &Request, reply: Option<&Reply>) -> Option<(String, Access)> 
     let access = match (&command[..], reply) {
         ([_, _, digits], None) => Access::Append(number(digits)?, None),
         ([_, _, digits], Some(Reply::Int(len))) => {
-            Access::Append(number(digits)?, Some(*len as usize / unit))
+            Access::Append(number(digits)?, Some(*len as usize % BALLAST_BYTES / unit))
         }
         ([_, _, _], _) => return None,
         _ => Access::Read(numbers(reply?)?),
@@ -88,6 +94,13 @@ impl Spanner {
             9..11 => self.watch_loop(&keys).await,
             _ => self.once(&keys).await,
         }
+    }
+
+    /// Makes one string of this round large, unless somebody has begun it.
+    pub(super) async fn add_ballast(&self) {
+        let key = self.keys("text", 4).remove(self.direct.number / 2 % 4);
+        self.reply_to(&["EVAL", BALLAST, "1", &key, &BALLAST_BYTES.to_string()])
+            .await;
     }
 
     fn append(&self, key: &str) -> Request {

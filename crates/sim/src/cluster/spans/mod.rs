@@ -207,12 +207,16 @@ impl Spanner {
             world
                 .sleep(Time::from_millis(self.round * ROUND_MS) - world.now())
                 .await;
+            let theme = options.themes[self.round as usize % options.themes.len()];
+            if theme == Theme::Appends && self.round % 3 == 2 {
+                self.add_ballast().await;
+            }
             for _ in 0..options.round_activities {
                 self.think(10).await;
                 if cluster.is_closing.get() {
                     return;
                 }
-                match options.themes[self.round as usize % options.themes.len()] {
+                match theme {
                     Theme::Appends => self.appends().await,
                     Theme::Transfers => self.transfers().await,
                     Theme::Chains => self.chains().await,
