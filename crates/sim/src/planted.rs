@@ -216,8 +216,8 @@ pub fn options(seed: u64, bug: Bug) -> Options {
             (options.is_seated, options.shards) = (true, options.shards.max(2));
         }
         Bug::ReturnShownEarly => options.segment_bytes = 32 << 10,
-        // Somebody must write between a return and its copy.
-        Bug::LateReturnApplied => (options.calm_max, options.round_activities) = (ms(500), 60),
+        // A late lock stands for one way to its home and back, and the copy of the return must come then.
+        Bug::LateReturnApplied => (options.calm_max, options.latency) = (ms(2_000), ms(10)),
         // No median protects the clocks of one node's shards, so a jump leaves them apart.
         Bug::LoanWithoutClock => (options.nodes, options.calm_max) = (1, ms(500)),
         // Only a new shard is small enough to lose all of its slots in one move.

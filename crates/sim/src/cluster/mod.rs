@@ -382,12 +382,12 @@ impl Cluster {
                 bytes: frame.slice(kvorum_node::format::peer::PREFIX_BYTES..),
             };
             // A copy may come long after.
-            let (least, spread) = if is_echo {
-                (200_000, 20_000)
-            } else {
-                (0, 300_000)
-            };
-            let late = copy * (least + self.prng.borrow_mut().below(spread));
+            let late = copy
+                * match is_echo {
+                    // At twice the speed, so that the copy of an answer comes before the answer to a copy.
+                    true => 400_000 - self.world.now().0 % 400_000 / 2,
+                    false => self.prng.borrow_mut().below(300_000),
+                };
             let delay = self.options.latency + Duration::from_micros(late);
             self.world
                 .after(delay, move || net.call(end, frame, |_| ()));

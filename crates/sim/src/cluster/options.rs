@@ -263,8 +263,8 @@ impl Options {
         }
     }
 
-    /// The same seed with a short storm in which nearly all requests span shards, so that every misfortune meets
-    /// some loan.
+    /// The same seed with a short storm in which nearly all requests span shards, so that every misfortune
+    /// meets some loan.
     #[must_use]
     pub fn about_loans(self) -> Self {
         Self {

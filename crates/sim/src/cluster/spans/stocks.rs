@@ -2,8 +2,8 @@
 //!
 //! - Money is transferred between accounts, whose sum stays zero.
 //! - Elements are moved between queues.
-//! - Two parcels, a long list and a long string, are renamed from shelf to shelf. In most seeds they are larger
-//!   than one message between two shards.
+//! - Two parcels, a long list and a long string, are renamed from shelf to shelf. In most seeds they are
+//!   larger than one message between two shards.
 
 use super::{Fate, Form, Records, Spanner, Step};
 use crate::cluster::client::Request;
