@@ -60,7 +60,7 @@ services:
   # Makes one cluster of them, once; later it finds that there is nothing to do.
   init:
     image: kvorum
-    command: ctl init --nodes node-1:7201,node-2:7201,node-3:7201 --shards 3 --secret-file /run/secrets/cluster
+    command: ctl init --nodes node-1:7201,node-2:7201,node-3:7201 --secret-file /run/secrets/cluster
     secrets: [cluster]
     depends_on:
       node-1: { condition: service_healthy }

@@ -21,7 +21,6 @@ spec:
             - ctl
             - init
             - --nodes=kvorum-0.kvorum-nodes:7201,kvorum-1.kvorum-nodes:7201,kvorum-2.kvorum-nodes:7201
-            - --shards=3
             - --secret-file=/etc/kvorum/secret
           volumeMounts:
             - { name: secret, mountPath: /etc/kvorum, readOnly: true }

@@ -46,8 +46,8 @@ enum Command {
     /// Run a router: to its clients one Redis, behind it the cluster
     #[command(
         long_about = "Run a router: to its clients one Redis, behind it the cluster.\n\nAny Redis client \
-        can use it as it would use a single server. It finds out by itself which node serves what, splits \
-        MGET, MSET, DEL, UNLINK, EXISTS and TOUCH over slots (not as one step), and waits through \
+        can use it as it would use a single server. It finds out by itself which node serves what, takes \
+        commands, transactions and scripts over the keys of any shards, and waits through \
         failovers. It keeps no data and needs no directory: run as many as you like, beside the clients \
         or behind a load balancer."
     )]

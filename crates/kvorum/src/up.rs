@@ -27,7 +27,7 @@ use crate::ctl::init::make_cluster;
 use crate::ctl::picture::one_redis_line;
 
 /// Shards of a new cluster: with three nodes each is primary of one.
-const SHARDS_DEFAULT: u16 = 3;
+pub(crate) const SHARDS_DEFAULT: u16 = 3;
 /// Replicas of a shard, where there are as many nodes: one may be lost without being missed.
 pub(crate) const REPLICAS_DEFAULT: u16 = 3;
 /// How long the nodes may take to answer at all.

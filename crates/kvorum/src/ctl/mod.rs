@@ -19,7 +19,7 @@ use kvorum_server::control::ports::http_address;
 use kvorum_server::identity::Shape;
 
 use self::survey::entrances;
-use crate::up::REPLICAS_DEFAULT;
+use crate::up::{REPLICAS_DEFAULT, SHARDS_DEFAULT};
 
 /// The group of the shard manager.
 pub(crate) const MANAGER: u64 = 0;
@@ -115,7 +115,7 @@ struct InitOptions {
     #[arg(long, value_name = "ADDR,...", value_delimiter = ',', required = true)]
     nodes: Vec<String>,
     /// Shards of the new cluster
-    #[arg(long, value_name = "N", default_value_t = 1)]
+    #[arg(long, value_name = "N", default_value_t = SHARDS_DEFAULT)]
     shards: u16,
     /// Replicas of each shard, each on another node [default: 3, or as many as there are nodes]
     #[arg(long, value_name = "N")]

@@ -4,6 +4,8 @@
 //! never serves, and is not waited for. A node that joined later is not started here, and matters only if a
 //! shard has no primary without it.
 
+use kvorum_node::LEVEL_MAX;
+
 use crate::ctl::MANAGER;
 use crate::ctl::survey::Survey;
 
@@ -46,6 +48,9 @@ pub(super) fn check(own: &[String]) -> Result<Ready, String> {
     if let Some((shard, _)) = unled.filter(|_| !absent.is_empty()) {
         return Err(waiting(format!("shard {shard} has no primary")));
     }
+    if notes.is_empty() && survey.members.len() == own.len() && is_level_rising(&survey) {
+        return Err(format!("not all shards are at level {LEVEL_MAX} yet"));
+    }
     let best = survey.running().min_by_key(|status| !status.ready);
     let best = best.ok_or_else(|| waiting("no node answers".to_owned()))?;
     notes.extend(absent);
@@ -54,6 +59,16 @@ pub(super) fn check(own: &[String]) -> Result<Ready, String> {
         client: best.addresses.client.clone(),
         notes,
     })
+}
+
+/// A new cluster begins at the first level, where scripts reach only one shard. The level only rises
+/// while every group has a primary.
+fn is_level_rising(survey: &Survey) -> bool {
+    let groups = survey.needed_groups().into_iter();
+    let levels: Option<Vec<u32>> = groups
+        .map(|(_, group)| Some(group.primary()?.level))
+        .collect();
+    levels.is_some_and(|levels| levels.iter().any(|level| *level < u32::from(LEVEL_MAX)))
 }
 
 /// Nothing for a node that serves, a line for one that never will, and an error for one that is waited for.

@@ -36,6 +36,7 @@ fn fresh_nodes_become_one_cluster_once() {
         plans[0].is_some() && plans.iter().all(|plan| *plan == plans[0]),
         "{plans:?}"
     );
+    assert_eq!(plans[0].as_ref().map(|plan| plan.shards.len()), Some(3));
     assert!(succeeds(&["ctl", "init", "--nodes", &all]).contains("nothing was done"));
     let fewer = addresses(&nodes[..2]);
     assert!(refused(&["ctl", "init", "--nodes", &fewer]).contains("of 3 nodes"));
