@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 
+use kvorum_node::LEVEL_MAX;
 use kvorum_server::control::client::get;
 use kvorum_server::control::init::InitState;
 use kvorum_server::control::status::{GroupStatus, ProcessStatus};
@@ -217,7 +218,21 @@ pub(crate) fn cluster_of(
     for node in &nodes {
         node.wait_until_ready();
     }
+    wait_for_newest_level(&nodes);
     nodes
+}
+
+/// Waits until every shard has heard that all nodes run this program, and so takes keys of other shards.
+fn wait_for_newest_level(nodes: &[Node]) {
+    for node in nodes {
+        wait_for("the newest level", || {
+            let groups = node.status()?.status?.groups;
+            groups
+                .iter()
+                .all(|group| group.level == u32::from(LEVEL_MAX))
+                .then_some(())
+        });
+    }
 }
 
 /// Which node leads, by its own word; only those are asked that `may` says so of.

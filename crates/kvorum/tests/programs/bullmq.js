@@ -2,25 +2,34 @@
 'use strict';
 
 const assert = require('node:assert');
+const { once } = require('node:events');
 const { FlowProducer, Queue, QueueEvents, Worker } = require('bullmq');
 
 const connection = { host: '127.0.0.1', port: Number(process.argv[2]), maxRetriesPerRequest: null };
-// All keys of a queue are in one slot: its scripts change several of them.
-const options = { connection, prefix: '{bull}' };
+const options = { connection };
 const patience = 60000;
+
+let isEnough = false;
+
+// Lets the test add a shard or kill a primary.
+async function midway() {
+  console.log('midway');
+  isEnough = String(await once(process.stdin, 'data')).startsWith('enough');
+}
 
 async function work(job) {
   if (job.name === 'stubborn' && job.attemptsMade < 2) {
     throw new Error('not yet');
   }
   if (job.name === 'total') {
+    await midway();
     const parts = Object.values(await job.getChildrenValues());
     return parts.reduce((sum, part) => sum + part, 0);
   }
   return job.data.one + job.data.other;
 }
 
-async function main() {
+async function round() {
   const queue = new Queue('jobs', options);
   const events = new QueueEvents('jobs', options);
   await events.waitUntilReady();
@@ -34,7 +43,7 @@ async function main() {
   const hopeless = await queue.add('stubborn', {}, { attempts: 1 });
   await assert.rejects(done(hopeless), /not yet/);
 
-  const many = Array.from({ length: 50 }, (_, one) => ({ name: 'sum', data: { one, other: one } }));
+  const many = Array.from({ length: 20 }, (_, one) => ({ name: 'sum', data: { one, other: one } }));
   const results = await Promise.all((await queue.addBulk(many)).map(done));
   assert.deepStrictEqual(results, many.map(({ data }) => 2 * data.one));
 
@@ -44,9 +53,16 @@ async function main() {
   assert.strictEqual(await done(tree.job), 6);
 
   const counts = await queue.getJobCounts('completed', 'failed', 'waiting', 'active', 'delayed');
-  assert.deepStrictEqual(counts, { completed: 57, failed: 1, waiting: 0, active: 0, delayed: 0 });
+  assert.deepStrictEqual(counts, { completed: 27, failed: 1, waiting: 0, active: 0, delayed: 0 });
   await queue.obliterate({ force: true });
   await Promise.all([...workers, events, flow, queue].map((each) => each.close()));
+}
+
+async function main() {
+  while (!isEnough) {
+    await round();
+  }
+  process.stdin.destroy();
   console.log('done');
 }
 

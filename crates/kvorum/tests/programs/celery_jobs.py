@@ -3,16 +3,14 @@
 import os
 import subprocess
 import sys
+from datetime import datetime, timedelta, timezone
 
 from celery import Celery, chord, group
+from rounds import midway, repeat
 
 if len(sys.argv) == 2:
     os.environ["STORE"] = f"redis://127.0.0.1:{sys.argv[1]}/0"
 app = Celery("celery_jobs", broker=os.environ["STORE"], backend=os.environ["STORE"])
-# All keys in one slot: Celery changes several of them in one transaction.
-app.conf.broker_transport_options = {"global_keyprefix": "{celery}:"}
-app.conf.result_backend_transport_options = {"global_keyprefix": "{celery}:"}
-app.conf.broker_connection_retry_on_startup = True
 
 
 @app.task
@@ -34,13 +32,14 @@ def second_time(self):
 
 def main():
     patience = {"timeout": 60}
+    later = add.apply_async((1, 1), eta=datetime.now(timezone.utc) + timedelta(seconds=1))
     assert add.delay(2, 3).get(**patience) == 5
-    assert add.apply_async((1, 1), countdown=1).get(**patience) == 2
+    midway()
     assert second_time.delay().get(**patience) == "at last"
     many = group(add.s(number, number) for number in range(20))
     assert many().get(**patience) == [2 * number for number in range(20)]
     assert chord(many)(total.s()).get(**patience) == 380
-    assert app.control.ping(timeout=2)
+    assert later.get(**patience) == 2
 
 
 if __name__ == "__main__":
@@ -49,7 +48,8 @@ if __name__ == "__main__":
     command = [sys.executable, "-m", "celery", "-A", "celery_jobs", "worker", "--pool=solo"]
     worker = subprocess.Popen(command, env={**os.environ, "PYTHONPATH": paths}, stdout=sys.stderr)
     try:
-        main()
+        repeat(main)
+        assert app.control.ping(timeout=60, limit=1)
     finally:
         worker.terminate()
         worker.wait()

@@ -5,8 +5,8 @@ import sys
 import dramatiq
 from dramatiq.brokers.redis import RedisBroker
 
-# Its scripts make the names of their keys from the namespace. The tag keeps them in one shard.
-broker = RedisBroker(port=int(sys.argv[1]), namespace="{dramatiq}", middleware=[])
+# Its scripts make the names of their keys themselves.
+broker = RedisBroker(port=int(sys.argv[1]), middleware=[])
 results = []
 
 
