@@ -25,6 +25,7 @@ mod requests;
 mod run;
 mod scripts;
 mod servers;
+mod shards;
 mod streams;
 mod table;
 mod transactions;
@@ -58,20 +59,32 @@ fn number_of(name: &str) -> Option<u64> {
 
 #[test]
 fn random_requests_are_answered_as_redis_answers_them() {
-    compare(Entrance::Cluster, &SEEDS);
+    compare(Entrance::Cluster, &SEEDS, requests);
 }
 
 #[test]
 fn a_router_answers_as_a_redis_that_stands_alone() {
-    compare(Entrance::Router, &SEEDS);
+    compare(Entrance::Router, &SEEDS, requests);
 }
 
 #[test]
 fn a_one_redis_port_answers_as_a_redis_that_stands_alone() {
-    compare(Entrance::Node, &SEEDS[..1]);
+    compare(Entrance::Node, &SEEDS[..1], requests);
 }
 
-fn compare(entrance: Entrance, seeds: &[u64]) {
+#[test]
+fn programs_over_three_shards_are_answered_as_redis_answers_them() {
+    for entrance in [Entrance::Router, Entrance::Node] {
+        // Each takes several commits, one after the other.
+        compare(entrance, &SEEDS[..1], |run, count| run.programs(count / 4));
+    }
+}
+
+fn requests(run: &mut Run<'_>, count: u64) {
+    run.requests(count);
+}
+
+fn compare(entrance: Entrance, seeds: &[u64], send: fn(&mut Run<'_>, u64)) {
     let _turn = my_turn();
     let dir = TempDir::new();
     let Some(servers) = both(&dir, entrance) else {
@@ -89,7 +102,7 @@ fn compare(entrance: Entrance, seeds: &[u64]) {
     for seed in seeds {
         println!("KVORUM_SEED={seed}, {requests} requests");
         let mut run = Run::new(&servers, seed);
-        run.requests(requests);
+        send(&mut run, requests);
         found.extend(run.into_differences());
     }
     report(&found.into_values().collect::<Vec<_>>());

@@ -2,8 +2,8 @@
 //!
 //! They have keys of their own, so that what is compared has one answer: no two places are as far from a
 //! third, and no text has a zero byte, which ends it for Redis when it sorts. A Redis Cluster 7.0 takes no
-//! patterns for other keys in SORT; beside one that stands alone they are sent with the tag that a router
-//! needs. What a counter holds is not read: Redis keeps its last estimate there.
+//! patterns for other keys in SORT; beside one that stands alone they are sent.
+//! What a counter holds is not read: Redis keeps its last estimate there.
 
 use super::permitted::Agree;
 use super::requests::{Args, Maker, words};

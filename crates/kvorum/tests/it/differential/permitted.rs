@@ -35,7 +35,6 @@
 //!
 //! - What is about clusters (CLUSTER, READONLY, READWRITE, ASKING, WAIT), SWAPDB and LASTSAVE: a router takes
 //!   READONLY and ASKING, and refuses the others in its own words.
-//! - Commands on keys of several slots that are one step, and transactions: they are of one slot.
 
 use super::servers::Value;
 
@@ -60,6 +59,8 @@ pub(super) enum Agree {
     Sum,
     /// Each server has an order of its own: the same elements, taken so many at a time.
     AnyOrder(usize),
+    /// The replies of a transaction, of which this one has its elements in any order.
+    AnyOrderAt(usize),
 }
 
 impl Agree {
@@ -94,6 +95,18 @@ impl Agree {
                     (reply.first().copied(), elements)
                 };
                 sorted(redis) == sorted(kvorum) && !Value::of(redis).elements().is_empty()
+            }
+            Self::AnyOrderAt(at) => {
+                let sorted = |reply: &[u8]| {
+                    let mut value = Value::of(reply);
+                    if let Value::List(_, replies) = &mut value
+                        && let Some(Value::List(_, elements)) = replies.get_mut(at)
+                    {
+                        elements.sort();
+                    }
+                    value
+                };
+                sorted(redis) == sorted(kvorum)
             }
             Self::Sum => {
                 let number = |bytes: &[u8]| Value::of(bytes).text().parse::<f64>().ok();

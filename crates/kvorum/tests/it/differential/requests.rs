@@ -1,10 +1,6 @@
 //! Random requests: right ones, wrong ones, and ones at the edges of what is right.
 
 use kvorum_base::Prng;
-use kvorum_base::name::name_of;
-use kvorum_base::slot::slot_of;
-use kvorum_kv::{find, keys_of};
-use kvorum_resp::ArgsBuf;
 use kvorum_resp::number::parse_integer;
 
 use super::permitted::Agree;
@@ -185,21 +181,7 @@ fn is_for_router(args: &Args) -> bool {
         b"asking",
         b"lastsave",
     ];
-    let over_slots: [&[u8]; 6] = [b"mget", b"mset", b"del", b"unlink", b"exists", b"touch"];
-    let mut words = ArgsBuf::new();
-    args.iter().for_each(|word| words.push(word));
-    // A router takes patterns for keys of the sorted one's slot only, whatever that holds.
-    let has_pattern = name.starts_with(b"sort") && args.iter().any(|word| word.ends_with(b"*"));
-    if has_pattern && !args[1].starts_with(b"{a}") {
-        return false;
-    }
-    let in_one_slot = find(words.as_args()).map_or(true, |spec| {
-        let keys = keys_of(spec, words.as_args());
-        let mut slots = keys.map(|key| slot_of(&name_of(0, key)));
-        let first = slots.next();
-        slots.all(|slot| Some(slot) == first)
-    });
-    !of_clusters.contains(&&name[..]) && (in_one_slot || over_slots.contains(&&name[..]))
+    !of_clusters.contains(&&name[..])
 }
 
 /// Whether a node means to answer as one of a Redis Cluster, which has one database.

@@ -65,6 +65,14 @@ impl<'a> Run<'a> {
         }
     }
 
+    /// The same with keys that have no tags.
+    pub(super) fn programs(&mut self, count: u64) {
+        while self.sent < count && self.differences.len() < KINDS_MAX {
+            let program = self.maker.program();
+            self.pipeline(&program);
+        }
+    }
+
     /// New connections, behind all that was sent on the old ones: a router may still be at work on what came
     /// without a wish for a reply, or before the connection was closed.
     fn connect_anew(&mut self) {
@@ -130,13 +138,20 @@ impl<'a> Run<'a> {
             link.send(&bytes);
         }
         self.sent += requests.len() as u64;
-        for Request { args, agree } in requests {
+        for (at, Request { args, agree }) in requests.iter().enumerate() {
             let [redis, kvorum] = self.links.each_mut().map(|link| link.next(PATIENCE));
             let (Came::Reply(redis), Came::Reply(kvorum)) = (&redis, &kvorum) else {
                 let came = [&redis, &kvorum].map(|came| format!("{came:?}").into_bytes());
                 return self.differs(&args[0], &encoded(args), &came[0], &came[1]);
             };
             if !agree.holds(redis, kvorum) {
+                println!("seed {} after {}:", self.seed, self.sent);
+                for request in &requests[..=at] {
+                    println!(
+                        "  {:.200}",
+                        request.args.join(&b' ').escape_ascii().to_string()
+                    );
+                }
                 return self.differs(&args[0], &encoded(args), redis, kvorum);
             }
         }

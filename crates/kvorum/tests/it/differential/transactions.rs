@@ -2,10 +2,9 @@
 //!
 //! Not sent, since kvorum means to differ:
 //!
-//! - commands that are not about keys they name and change something, or wait (FLUSHALL, SCAN, HELLO, WAIT,
-//!   ...), which kvorum does not queue;
-//! - WATCH of a key in another slot than the commands', which one node of Redis can compare and one shard of
-//!   kvorum cannot;
+//! - commands that are about the connection, or wait (HELLO, WAIT, ...), which kvorum does not queue;
+//! - commands about all keys, and WATCH of a key in another slot than the commands': only a client of one
+//!   Redis may send them, as [`super::shards`] does;
 //! - SELECT, which kvorum does not queue;
 //! - a removal in the slot of a watched key that is not there: to kvorum it may have been that key's.
 
@@ -65,8 +64,6 @@ impl Maker {
         if !self.for_router {
             requests.retain(is_for_cluster);
         } else {
-            // A Redis that stands alone has no slots to find keys in.
-            requests.retain(|request| !request.iter().any(|word| word.starts_with(b"{b}")));
             requests.retain(|request| !request[0].eq_ignore_ascii_case(b"cluster"));
         }
         let end = self.one(&[
