@@ -27,7 +27,6 @@ async function main() {
     await manySlots(redis);
     const run = await redis.multi().set('{t}a', 1).incr('{t}a').get('{t}a').exec();
     assert.deepEqual(run, [[null, 'OK'], [null, 2], [null, '2']]);
-    // There is one shard, so these are one step as well.
     const both = await redis.multi().set('a', 1).set('b', 2).mget('a', 'b').exec();
     assert.deepEqual(both, [[null, 'OK'], [null, 'OK'], [null, ['1', '2']]]);
     assert.match(await redis.info(), /\r\ncluster_enabled:0\r\n/);

@@ -98,13 +98,10 @@ def databases_and_shards():
     here, other = client(routers[0]), client(routers[0], db=5)
     assert other.eval("return redis.call('SET', KEYS[1], 'five')", 1, "mine") == "OK"
     assert other.get("mine") == "five" and here.get("mine") is None
-    # The first slot's shard runs what names no key. It has some of the keys.
-    for script in ("return redis.call('DBSIZE')", "for i = 1, 99 do redis.call('GET', 'k' .. i) end"):
-        try:
-            here.eval(script, 0)
-            raise AssertionError(f"{script} was run on one of several shards")
-        except redis.exceptions.ResponseError as error:
-            assert "only some" in str(error) or "non local key" in str(error), error
+    # A script that names no key reaches all shards.
+    other.eval("for i = 1, 20 do redis.call('SET', 'k' .. i, i) end", 0)
+    assert other.mget(f"k{i}" for i in range(1, 21)) == [str(i) for i in range(1, 21)]
+    assert other.eval("return redis.call('DBSIZE')", 0) == 21
 
 
 def as_a_cluster():

@@ -6,7 +6,7 @@ use std::path::Path;
 use crate::cluster::{Up, eventually};
 use crate::nodes::cluster_with;
 use crate::process::{BUILT, TempDir, free_port, my_turn, refused, wait_for};
-use crate::resp::{Client, ask, bulk, ok};
+use crate::resp::{Client, Reply, ask, bulk, ok};
 use crate::routers::Router;
 
 #[test]
@@ -55,15 +55,23 @@ fn a_router_does_not_start_without_the_file_of_its_secret() {
 
 /// One of the three nodes leads no shard, and so knows of none that has only some slots.
 #[test]
-fn no_replica_answers_a_read_over_several_shards() {
+fn no_replica_answers_a_read_over_several_shards_from_one_of_them() {
     let _turn = my_turn();
     let (dir, port) = (TempDir::new(), free_port(4));
     let up = Up::launch(&dir, port, 3, &["--shards", "2", "--router-port", "0"]);
+    for key in ["a", "b"] {
+        eventually(port + 151, &["SADD", key, "both"]);
+    }
     for node in 1..=3 {
         let mut link = Client::connect(port + 50 + node).expect("connected");
         assert_eq!(link.ask(&["KVORUM.LINK", "ROUTER"]).expect("a reply"), ok());
-        let reply = format!("{:?}", link.ask(&["SUNION", "a", "b"]));
-        assert!(reply.contains("CROSSSLOT"), "{reply}");
+        match link.ask(&["SINTER", "a", "b"]).expect("a reply") {
+            Reply::Error(text) => assert!(
+                text.starts_with("MOVED") || text.starts_with("TRYAGAIN"),
+                "{text}"
+            ),
+            reply => assert_eq!(reply, Reply::List(vec![bulk("both")])),
+        }
     }
     up.interrupt();
 }

@@ -52,5 +52,6 @@ mod stock;
 mod strangers;
 mod tools;
 mod tour;
+mod transactions;
 mod upgrade;
 mod waiting;

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use crate::nodes::{Node, cluster_with};
+use crate::nodes::{Node, cluster_of};
 use crate::process::TempDir;
 
 /// "kvorum-p", version, link, cluster, from, to, nonce.
@@ -119,12 +119,17 @@ pub(crate) struct Relayed {
 
 /// A cluster of new nodes with such a network.
 pub(crate) fn relayed(dir: &TempDir) -> Relayed {
+    relayed_of(dir, 1)
+}
+
+/// The same with so many shards.
+pub(crate) fn relayed_of(dir: &TempDir, shards: u16) -> Relayed {
     let network = Network::default();
     let arguments = |port: u16| {
         let relay = network.relay_to(port + 100);
         vec!["--advertise-peer".to_owned(), format!("127.0.0.1:{relay}")]
     };
-    let nodes = cluster_with(dir, 3, arguments, &[]);
+    let nodes = cluster_of(dir, 3, shards, arguments, &[]);
     let ports = nodes.iter().map(|node| node.port).collect();
     Relayed {
         nodes,

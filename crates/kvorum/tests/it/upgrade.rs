@@ -7,11 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use crate::clients::{ignored, run};
+use crate::cluster::eventually;
 use crate::load::{Load, Manner};
 use crate::moves::{orders, wait_until_settled};
 use crate::nodes::Node;
 use crate::process::{BUILT, PATIENCE, TempDir, free_port, my_turn, program, wait_for};
-use crate::resp::{Client, Reply, bulk};
+use crate::resp::{Client, Reply, ask, bulk, ok};
 use crate::routers::Router;
 
 /// A key of each of the three shards.
@@ -77,7 +78,7 @@ fn replace(node: &mut Node, program: &Path, load: &Load) {
 }
 
 /// Waits until the replicas of each shard have applied the same; then their states must be equal.
-fn assert_equal_replicas(nodes: &[Node]) {
+pub(crate) fn assert_equal_replicas(nodes: &[Node]) {
     wait_for("replicas that have applied the same", || {
         let mut hashes: BTreeMap<_, BTreeSet<String>> = BTreeMap::new();
         for node in nodes {
@@ -198,6 +199,12 @@ fn released_nodes_are_upgraded_one_by_one_under_load() {
     under_load(&mut nodes, &ports, &mut prober, |nodes, _, prober| {
         wait_until_settled(nodes);
         wait_and_listen(&ports);
+        for port in &ports {
+            let reply = format!("{:?}", ask(*port, &["SUNIONSTORE", "a", "b", "c"]));
+            assert!(reply.contains("CROSSSLOT"), "{port}: {reply}");
+            assert_eq!(eventually(*port, &["MSET", "a", "1", "b", "2"]), ok());
+            assert_eq!(eventually(*port, &["DEL", "a", "b"]), Reply::Integer(2));
+        }
         orders(nodes, &["shards", "move", "3290-3310", "shard-3"]);
         orders(nodes, &["shards", "move", "15490-15510", "shard-1"]);
         wait_until_settled(nodes);
@@ -210,6 +217,12 @@ fn released_nodes_are_upgraded_one_by_one_under_load() {
         orders(nodes, &["shards", "move", "3290-3310", "shard-2"]);
         wait_until_settled(nodes);
     });
+    for port in &ports[1..] {
+        assert_eq!(
+            eventually(*port, &["SUNIONSTORE", "a", "b", "c"]),
+            Reply::Integer(0)
+        );
+    }
 
     assert_shut_out(&dir, &mut nodes, released);
 }
