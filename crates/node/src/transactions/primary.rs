@@ -101,9 +101,9 @@ impl<'a> Primary<'a> {
         let now_tick = self.shared.now_tick;
         if now_tick >= self.work.looked_tick + LOAN_LOOK_TICKS {
             (self.work.looked_tick, self.work.is_stirred) = (now_tick, true);
-            self.work
-                .sealing
-                .retain(|(_, until_tick)| *until_tick > now_tick);
+            self.work.sealing.retain(|(slots, until_tick)| {
+                *until_tick > now_tick && self.keyspace.served().meets(slots)
+            });
             self.look_at_locks();
             self.look_at_borrowed();
         }
