@@ -72,6 +72,19 @@ pub fn meant_for(bug: Bug) -> &'static [&'static str] {
         Bug::MoveClosedTooEarly => &["evidence"],
         Bug::ViewTakenAnew => &["views"],
         Bug::FenceIgnored | Bug::FenceOnOneShard => &["fences"],
+        Bug::WipedNodeReturns => &[
+            "promises",
+            "election-safety",
+            "leader-completeness",
+            "state-machine-safety",
+        ],
+        _ => meant_for_loans(bug),
+    }
+}
+
+/// The same for the bugs of loans. A bug without a checker is never caught, and its hunt says so.
+fn meant_for_loans(bug: Bug) -> &'static [&'static str] {
+    match bug {
         Bug::LockIgnored | Bug::ReturnShownEarly => &["conservation"],
         Bug::LockedKeyRead => &["serializability", "pipeline-order"],
         Bug::FollowerReadsLocked | Bug::WatchedKeyNotLent | Bug::LateReturnApplied => {
@@ -84,12 +97,7 @@ pub fn meant_for(bug: Bug) -> &'static [&'static str] {
         | Bug::HomeLeavesWithLoans
         | Bug::LockedSlotSealed
         | Bug::LendsAtFirstLevel => &["loans"],
-        Bug::WipedNodeReturns => &[
-            "promises",
-            "election-safety",
-            "leader-completeness",
-            "state-machine-safety",
-        ],
+        _ => &[],
     }
 }
 
