@@ -8,13 +8,16 @@
 //! reason to try elsewhere. A try is a write like any other; if its link breaks before it is answered, its
 //! outcome is unknown. What was popped for a client just when it went is lost; BLMOVE keeps it.
 //!
+//! Over several slots even a try that finds nothing is a write, so idle workers meet that outcome. Their
+//! connection is closed instead, which says the same: workers connect again, but Celery's ends at an error.
+//!
 //! A primary that falls silent never says the number. So the map is asked for more often while a client
 //! waits, and now and then a node is asked whether its waiters are still queued.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_base::{ConnId, Slot};
-use kvorum_kv::Spec;
+use kvorum_kv::{Spec, keys_of, slot_of_keys};
 use kvorum_resp::{ArgsBuf, Replies};
 
 use super::answers::Answer;
@@ -171,6 +174,11 @@ impl Front {
         let Some(wait) = self.waits.clients.get_mut(&conn) else {
             return self.leave_queue(at, conn, number);
         };
+        if matches!(answer, Answer::Unknown(_))
+            && slot_of_keys(keys_of(wait.spec, wait.args.as_args())).is_err()
+        {
+            self.clients[conn].connection.close_before(wait.asked.seq);
+        }
         let is_nothing = matches!(answer, Answer::Reply(reply) if waits_on(&mut wait.args, reply));
         let was_not_tried = matches!(answer, Answer::Refused(_)) && wait.nothing_tick.is_some();
         let before = wait.at.take().filter(|before| Some(*before) != at);

@@ -334,7 +334,28 @@ fn waiting_ends_in_time_by_order_and_with_the_client() {
     assert_eq!(world.front.status().waiters, 0);
 }
 
+fn an_unknown_pop_over_slots_closes_the_connection() {
+    let mut closed = 0;
+    for seed in 0..20 {
+        let mut world = World::new(seed, 3, 1);
+        let conn = world.open(0);
+        ask(&mut world, conn, "RPUSH b job");
+        world.cluster.whims = 400;
+        world.send(conn, &[words("BLPOP a b 0")]);
+        run_until(&mut world, |world| {
+            world.is_closed(conn) || world.replies(conn).len() == 2
+        });
+        match world.replies(conn).get(1) {
+            Some(reply) => assert_eq!(*reply, Reply::Array(vec![bulk("b"), bulk("job")])),
+            None => closed += 1,
+        }
+        assert_eq!(world.front.status().blocked, 0);
+    }
+    assert!(closed > 0, "no outcome was unknown");
+}
+
 in_each_setup! {
+    an_unknown_pop_over_slots_closes_the_connection,
     each_element_comes_to_one_of_those_who_wait,
     who_waits_holds_up_nobody_else_and_is_served_when_something_comes,
     waiting_outlives_the_end_of_a_primary_and_of_a_link,
