@@ -287,6 +287,14 @@ fn redis_benchmark_through_a_move_and_after_a_failover() {
         // It ends at the first error that is no redirect.
         assert!(!said.to_lowercase().contains("error"), "{said}");
     };
+    // The first elections can give one node two shards, and redis-benchmark ends when one goes to a new node.
+    wait_for("a shard at each node", || {
+        let nodes = redis_cli(stage.nodes[0].port, &["CLUSTER", "NODES"]).ok()?;
+        let owners = nodes
+            .lines()
+            .filter(|line| line.split(' ').nth(8).is_some());
+        (owners.count() == 3).then_some(())
+    });
     let mut moves = 0;
     let mut running = Running {
         child: benchmark(stage.nodes[0].port, "100000")
