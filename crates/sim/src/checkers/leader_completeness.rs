@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_base::Index;
+use kvorum_base::{Index, Term};
 use kvorum_raft::Raft;
 
 use super::state_machine::Committed;
@@ -29,4 +29,30 @@ pub fn check(raft: &Raft, committed: &BTreeMap<Index, Committed>) -> Result<(), 
         }
     }
     Ok(())
+}
+
+/// The commit index that the leader of each term was last seen with.
+#[derive(Default, Debug)]
+pub struct Commits(BTreeMap<Term, Index>);
+
+impl Commits {
+    /// Looks at a replica after a turn.
+    ///
+    /// # Errors
+    /// If it leads, and has committed up to an entry of an earlier term: a later leader may lack that
+    /// (figure 8), though only one storm in hundreds elects such a one.
+    pub fn observe(&mut self, raft: &Raft) -> Result<(), String> {
+        let (term, commit) = (raft.term(), raft.commit());
+        let has_risen = raft.is_leader()
+            && self
+                .0
+                .insert(term, commit)
+                .is_some_and(|before| before < commit);
+        match raft.term_at(commit) {
+            Some(older) if has_risen && older < term => Err(format!(
+                "the leader of term {term} commits up to entry {commit} of term {older}"
+            )),
+            _ => Ok(()),
+        }
+    }
 }

@@ -59,6 +59,7 @@ type Wrong = (&'static str, String);
 #[derive(Default)]
 struct Group {
     elections: ElectionSafety,
+    commits: leader_completeness::Commits,
     promises: Promises,
     logs: LogMatching,
     machine: StateMachine,
@@ -281,6 +282,7 @@ impl Judge {
             leader_completeness::check(raft, group.machine.committed())
                 .map_err(named("leader-completeness"))?;
         }
+        (group.commits.observe(raft)).map_err(named("leader-completeness"))?;
         if has_read && raft.is_leader() && raft.term() < group.elections.newest() {
             marks.push(Mark::DeposedReads);
         }
