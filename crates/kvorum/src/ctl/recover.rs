@@ -78,6 +78,17 @@ impl Group {
         self.left.iter().any(|left| left.replica.role == "leader")
     }
 
+    /// A primary whose followers have just died calls itself one until its election timeout.
+    fn is_surely_led(&self) -> bool {
+        self.left.iter().any(|Left { replica, .. }| {
+            let answering = replica
+                .voters
+                .iter()
+                .filter(|node| self.on(**node).is_some());
+            replica.role == "leader" && 2 * answering.count() > replica.voters.len()
+        })
+    }
+
     fn best(&self) -> Option<&Left> {
         let whole = self.left.iter().filter(|left| left.is_whole());
         whole.max_by_key(|left| left.progress())
@@ -192,7 +203,7 @@ fn look_until_sure(nodes: &[String], only: Option<&str>) -> Result<Vec<Group>, S
     let begin = Instant::now();
     loop {
         let groups = look(nodes, only)?;
-        if groups.iter().all(Group::is_led) || begin.elapsed() >= ELECTION_PATIENCE {
+        if groups.iter().all(Group::is_surely_led) || begin.elapsed() >= ELECTION_PATIENCE {
             return Ok(groups);
         }
         std::thread::sleep(LOOK);
