@@ -49,7 +49,7 @@ pub use command::{
     wrong_subcommand,
 };
 pub use command::{
-    answer_question, finds_keys, is_about_all, names_all_keys, run_trial, wait_numbers,
+    REFUSAL, answer_question, finds_keys, is_about_all, names_all_keys, run_trial, wait_numbers,
     waits_by_key,
 };
 pub use kvorum_keyspace::collection::{Collection, CollectionRef, Kind};

@@ -76,7 +76,7 @@ pub use crate::command::everywhere::answer_question;
 pub use crate::command::fence::Fence;
 pub use crate::command::naming::named;
 pub use crate::command::operation::Operation;
-pub use crate::command::reach::{finds_keys, is_about_all, names_all_keys};
+pub use crate::command::reach::{REFUSAL, finds_keys, is_about_all, names_all_keys};
 pub use crate::command::refusal::{NOT_DONE, Refusal, TOO_MANY_CLIENTS, printed, wrong_subcommand};
 pub use crate::command::session::Session;
 pub use crate::command::streams::{begin_waiting, go_on_waiting};

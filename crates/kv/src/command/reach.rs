@@ -9,6 +9,11 @@ use crate::command::{
     Command, Operation, Transaction, keys_of_applied, session, strings, sweep, table, transaction,
 };
 
+/// Stands among reads for a request that a shard without loans refuses. Its one word is the error.
+pub static REFUSAL: Spec = Spec::read(0, "refusal", 1, |_, words, replies| {
+    replies.error_bytes(words.get(0))
+});
+
 /// Whether a command is about all keys of a shard, or of some slots.
 #[must_use]
 pub fn is_about_all(spec: &Spec) -> bool {

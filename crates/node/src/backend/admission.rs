@@ -102,6 +102,9 @@ impl Store {
         }
         let way = match way {
             Ok(way) => way,
+            Err(Admission::Refused(text)) if request.is_routed => {
+                return self.refuse_for_level(at, ReplyTo { slot, ..request.to }, &text);
+            }
             Err(admission) => return admission,
         };
         let is_leaving = || group.raft.transferring() || self.stopping.is_some();

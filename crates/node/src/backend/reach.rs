@@ -8,8 +8,9 @@
 
 use kvorum_base::slot::slot_of;
 use kvorum_base::{Bug, SlotSet};
-use kvorum_front::{Admission, Origin, Request};
-use kvorum_kv::{CrossSlot, Operation, Rule, is_about_all};
+use kvorum_front::{Admission, Origin, ReplyTo, Request};
+use kvorum_kv::{CrossSlot, Operation, REFUSAL, Rule, is_about_all};
+use kvorum_resp::ArgsBuf;
 
 use crate::group::Group;
 use crate::store::Store;
@@ -69,6 +70,18 @@ impl Store {
             Some(Err(refusal)) => Err(Admission::Refused(refusal.into())),
             _ => Ok(Way::Plain),
         }
+    }
+
+    /// Refuses a request for the group's level, once a round of reads has confirmed that level. Otherwise:
+    ///
+    /// 1. The primary is paused. The others elect another one, which raises the level.
+    /// 2. The old primary wakes and refuses an MSET. Its front end splits it, and other clients see a half.
+    pub(super) fn refuse_for_level(&mut self, at: usize, to: ReplyTo, text: &[u8]) -> Admission {
+        let (words, now_tick): (ArgsBuf, _) = ([text].iter().collect(), self.shared.now_tick);
+        self.groups[at]
+            .reads
+            .push(to, &REFUSAL, words.as_args(), (now_tick, now_tick));
+        Admission::Taken
     }
 
     /// Whether a group's level is being raised, or may be as soon as the other nodes are heard.

@@ -1,7 +1,7 @@
 //! How requests end other than at apply: reads are run or given back, and what waited too long is refused.
 
 use kvorum_front::ReplyTo;
-use kvorum_kv::finds_nothing;
+use kvorum_kv::{REFUSAL, Rule, finds_nothing};
 use kvorum_resp::Args;
 
 use super::Group;
@@ -77,9 +77,12 @@ impl Group {
             // A write here only looks whether there is something for it. If there is, it must go through the
             // log.
             let has_found = || spec.is_write() && !finds_nothing(spec, args, &state.keyspace);
+            let is_refusal = std::ptr::eq(spec, &raw const REFUSAL);
             if checked != Checked::Free {
                 waits_since = (checked == Checked::Waits).then_some(since_tick);
-            } else if !is_served || has_found() {
+            } else if is_refusal && !state.keyspace.follows(Rule::Loans) {
+                clients.front.refuse(to, args.get(0));
+            } else if is_refusal || !is_served || has_found() {
                 clients.front.give_back(to, spec, args, since_tick);
             } else if spec.is_write() {
                 clients.front.answer(to, |replies| replies.null_array());

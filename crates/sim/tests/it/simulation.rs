@@ -100,3 +100,8 @@ fn the_same_seed_gives_the_same_course() {
     };
     assert_eq!(course(), course());
 }
+
+#[test]
+fn a_deposed_primary_refuses_nothing_for_its_old_level() {
+    passes(Options::draw(9_200_160));
+}
