@@ -31,10 +31,31 @@ fn hash_tag(key: &[u8]) -> Option<&[u8]> {
 /// CRC16-XMODEM: polynomial 0x1021, initial value 0.
 #[must_use]
 pub fn crc16(bytes: &[u8]) -> u16 {
-    bytes.iter().fold(0u16, |crc, &byte| {
-        (crc << 8) ^ CRC16_TABLE[usize::from((crc >> 8) as u8 ^ byte)]
-    })
+    // Eight look-ups at a time that do not wait for each other.
+    let (words, rest) = bytes.as_chunks::<8>();
+    let crc = words.iter().fold(0u16, |crc, word| {
+        let word = (u64::from_be_bytes(*word) ^ u64::from(crc) << 48).to_le_bytes();
+        (0..8).fold(0, |crc, behind| {
+            crc ^ CRC16_BEFORE_ZEROS[behind][usize::from(word[behind])]
+        })
+    });
+    rest.iter().fold(crc, |crc, &byte| crc16_with(crc, byte))
 }
+
+const fn crc16_with(crc: u16, byte: u8) -> u16 {
+    (crc << 8) ^ CRC16_TABLE[((crc >> 8) as u8 ^ byte) as usize]
+}
+
+/// The checksum of each byte with none to seven zeros behind it.
+static CRC16_BEFORE_ZEROS: [[u16; 256]; 8] = {
+    let mut tables = [CRC16_TABLE; 8];
+    let mut at = 256;
+    while at < 8 * 256 {
+        tables[at / 256][at % 256] = crc16_with(tables[at / 256 - 1][at % 256], 0);
+        at += 1;
+    }
+    tables
+};
 
 const CRC16_TABLE: [u16; 256] = {
     let mut table = [0u16; 256];

@@ -101,7 +101,7 @@ impl Keyspace {
         let rows = self.remove_ended_rows(limit);
         self.end_pinned();
         self.end_fences(limit);
-        self.free_garbage();
+        self.free_buckets(1);
         self.forget_draws();
         removed + rows
     }

@@ -25,13 +25,14 @@
 use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::collections::VecDeque;
+use std::hint::black_box;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_base::{SessionId, Slot, UnixMillis};
 
 use crate::collection::Kind;
-use crate::directory::{Compared, Difference, Side};
+use crate::directory::{Bucket, Compared, Difference, Side};
 use crate::entry::Entry;
 use crate::fences::Fences;
 use crate::frozen::{Frozen, Stretch};
@@ -390,6 +391,10 @@ impl Compared for Entry {
 
     fn is_same(&self, other: &Self) -> bool {
         self.is_same_state(other)
+    }
+
+    fn warm(bucket: &Bucket<Self>) {
+        black_box(bucket.items().map(|item| item.value.look()).sum::<u64>());
     }
 }
 

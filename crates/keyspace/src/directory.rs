@@ -12,9 +12,8 @@
 //! So a bucket may cover many small slots, and a big slot has many buckets.
 //!
 //! Nodes and buckets are counted and copied on write. A consistent view of everything is one more
-//! count on the root; the first write under it copies the nodes on its path and one bucket, never
-//! more. That is why the unit is small: a map per slot would copy a million keys at once where they
-//! share a tag.
+//! count on the root; the first write under it copies the nodes on its path and one item ([`bucket`]).
+//! A map per slot would copy a million keys at once where they share a tag.
 //!
 //! Items of a bucket are sorted by position, and by the caller's order where two hashes collide, so
 //! that neither the history of splits nor a reload changes the order in which anything comes out. A
@@ -22,11 +21,15 @@
 //!
 //! What it does not do: it knows nothing of keys, time or sessions; and it does not shrink eagerly.
 
+mod bucket;
 mod difference;
+mod index;
 
 use std::cmp::Ordering;
 use std::sync::Arc;
 
+pub(crate) use bucket::Bucket;
+use bucket::{Copies, own};
 pub(crate) use difference::{Compared, Difference, Side, Span};
 
 use crate::limits::{BUCKET_ITEMS_JOIN, BUCKET_ITEMS_MAX};
@@ -35,9 +38,6 @@ use crate::position::Position;
 /// How many bits of a position one node decides.
 const NODE_BITS: u32 = 8;
 const NODE_PLACES: usize = 1 << NODE_BITS;
-
-/// How far a lookup steps from its guess before it turns to bisection.
-const STEPS_MAX: usize = 16;
 
 /// Something at a position.
 #[derive(Clone, Debug)]
@@ -52,12 +52,6 @@ pub(crate) struct Guess<'a, T> {
     bucket: &'a Bucket<T>,
     depth: u8,
     at: Position,
-}
-
-/// At most [`BUCKET_ITEMS_MAX`] items (more only if they all share one position), sorted.
-#[derive(Clone, Debug)]
-pub(crate) struct Bucket<T> {
-    items: Vec<Item<T>>,
 }
 
 /// Invariant: `depth` is how many leading bits all positions of the bucket's range share.
@@ -80,20 +74,19 @@ struct Node<T> {
 pub(crate) struct Directory<T> {
     root: Arc<Node<T>>,
     len: u64,
-    /// How many buckets were copied because a view held them.
-    copies: u64,
+    copies: Copies<T>,
 }
 
 impl<T: Clone> Default for Directory<T> {
     fn default() -> Self {
-        let bucket = Arc::new(Bucket { items: Vec::new() });
+        let bucket = Arc::new(Bucket::of(Vec::new()));
         Self {
             root: Arc::new(Node {
                 index: [0; NODE_PLACES],
                 children: vec![Child::Bucket { depth: 0, bucket }],
             }),
             len: 0,
-            copies: 0,
+            copies: Copies::default(),
         }
     }
 }
@@ -104,7 +97,43 @@ impl<T: Clone> Directory<T> {
     }
 
     pub(crate) fn copies(&self) -> u64 {
-        self.copies
+        self.copies.count
+    }
+
+    /// Looks at so many buckets with a layer, and flattens those whose views are gone; says how many it did.
+    pub(crate) fn flatten_some(&mut self, buckets: usize) -> usize {
+        let mut flattened = 0;
+        for _ in 0..buckets.min(self.copies.layered.len()) {
+            let Copies {
+                layered, looked_at, ..
+            } = &self.copies;
+            let Some(&at) = layered.range(..*looked_at).next_back().or(layered.last()) else {
+                break;
+            };
+            self.copies.looked_at = at;
+            if let Some(bucket) =
+                unshared(&mut self.root, at).filter(|bucket| bucket.has_free_base())
+            {
+                bucket.flatten(&mut self.copies);
+                flattened += 1;
+            }
+            if !self.bucket(at).0.has_layer() {
+                self.copies.layered.remove(&at);
+            }
+        }
+        flattened
+    }
+
+    /// What writes under views have replaced, and no view holds any more.
+    pub(crate) fn take_replaced(&mut self) -> Vec<T> {
+        std::mem::take(&mut self.copies.replaced)
+    }
+
+    /// The bucket of a position, and where the next one begins.
+    pub(crate) fn bucket_at(&self, at: Position) -> (&Bucket<T>, Option<Position>) {
+        let (bucket, depth) = self.bucket(at);
+        let last = at.0 | u64::MAX.checked_shr(depth.into()).unwrap_or(0);
+        (bucket, last.checked_add(1).map(Position))
     }
 
     /// The item at a position that the order calls equal. `order` compares an item with the one
@@ -112,7 +141,7 @@ impl<T: Clone> Directory<T> {
     pub(crate) fn find(&self, at: Position, order: impl Fn(&T) -> Ordering) -> Option<&T> {
         let (bucket, depth) = self.bucket(at);
         let place = bucket.search(depth, at, order).ok()?;
-        Some(&bucket.items[place].value)
+        Some(&bucket.item(place).value)
     }
 
     /// The same, to change it. Whoever may end up not changing it asks [`Self::find`] first: this
@@ -131,7 +160,7 @@ impl<T: Clone> Directory<T> {
                 Child::Bucket { depth, bucket } => {
                     let bucket = own(bucket, &mut self.copies);
                     let place = bucket.search(*depth, at, order).ok()?;
-                    return Some(&mut bucket.items[place].value);
+                    return Some(bucket.value_mut(place));
                 }
             }
             shift -= NODE_BITS;
@@ -152,7 +181,7 @@ impl<T: Clone> Directory<T> {
             // A full bucket is split until the one that the item belongs to has room.
             let full = match &node.children[child] {
                 Child::Node(_) => None,
-                Child::Bucket { depth, bucket } => (bucket.items.len() >= BUCKET_ITEMS_MAX
+                Child::Bucket { depth, bucket } => (bucket.len() >= BUCKET_ITEMS_MAX
                     && u32::from(*depth) < u64::BITS)
                     .then(|| u32::from(*depth) == u64::BITS - shift),
             };
@@ -168,14 +197,17 @@ impl<T: Clone> Directory<T> {
                 Child::Node(next) => node = Arc::make_mut(next),
                 Child::Bucket { depth, bucket } => {
                     let bucket = own(bucket, &mut self.copies);
-                    let Err(place) = bucket.search(*depth, at, order) else {
-                        return false;
-                    };
-                    bucket.make_room();
-                    let position = at;
-                    bucket.items.insert(place, Item { position, value });
-                    self.len += 1;
-                    return true;
+                    let is_new = bucket.insert(
+                        *depth,
+                        Item {
+                            position: at,
+                            value,
+                        },
+                        order,
+                        &mut self.copies,
+                    );
+                    self.len += u64::from(is_new);
+                    return is_new;
                 }
             }
             shift -= NODE_BITS;
@@ -202,8 +234,12 @@ impl<T: Clone> Directory<T> {
             match &node.children[child] {
                 Child::Node(next) => node = next,
                 Child::Bucket { depth, bucket } => {
-                    let items = bucket.items[bucket.first_at_least(*depth, from)..].iter();
-                    return Range { stack, items };
+                    let next = bucket.first_at_least(*depth, from);
+                    return Range {
+                        stack,
+                        bucket,
+                        next,
+                    };
                 }
             }
             shift -= NODE_BITS;
@@ -215,7 +251,7 @@ impl<T: Clone> Directory<T> {
         Self {
             root: Arc::clone(&self.root),
             len: self.len,
-            copies: 0,
+            copies: Copies::default(),
         }
     }
 
@@ -243,9 +279,7 @@ impl<T: Clone> Directory<T> {
     /// Empties it; gives what was in it, to be freed elsewhere or later.
     pub(crate) fn take(&mut self) -> Walk<T> {
         let walk = self.walk();
-        let copies = self.copies;
-        *self = Self::default();
-        self.copies = copies;
+        self.go_back_to(Self::default());
         walk
     }
 
@@ -287,12 +321,17 @@ impl<T: Clone> Directory<T> {
     }
 }
 
-/// The bucket to change: a copy of its own if a view holds it.
-fn own<'a, T: Clone>(bucket: &'a mut Arc<Bucket<T>>, copies: &mut u64) -> &'a mut Bucket<T> {
-    if Arc::strong_count(bucket) > 1 {
-        *copies += 1;
+/// The bucket of a position, unless a view holds it or a node above it.
+fn unshared<T: Clone>(root: &mut Arc<Node<T>>, at: Position) -> Option<&mut Bucket<T>> {
+    let (mut node, mut shift) = (Arc::get_mut(root)?, u64::BITS - NODE_BITS);
+    loop {
+        let child = node.child_at(at, shift);
+        match &mut node.children[child] {
+            Child::Node(next) => node = Arc::get_mut(next)?,
+            Child::Bucket { bucket, .. } => return Arc::get_mut(bucket),
+        }
+        shift -= NODE_BITS;
     }
-    Arc::make_mut(bucket)
 }
 
 impl<T> Guess<'_, T> {
@@ -303,84 +342,14 @@ impl<T> Guess<'_, T> {
 
     /// Looks at the position of some item near it.
     pub(crate) fn near(&self) -> Position {
-        let items = &self.bucket.items;
         let place = self.bucket.interpolated(self.depth, self.at);
-        items.get(place).map_or(self.at, |item| item.position)
+        self.bucket.get(place).map_or(self.at, |item| item.position)
     }
 
     /// The item there, or the one behind where it would be.
     pub(crate) fn item(&self) -> Option<&T> {
         let place = self.bucket.first_at_least(self.depth, self.at);
-        Some(&self.bucket.items.get(place)?.value)
-    }
-}
-
-impl<T> Bucket<T> {
-    /// What is in it, if nobody else holds it.
-    pub(crate) fn into_values(bucket: Arc<Self>) -> impl Iterator<Item = T> {
-        let items = Arc::into_inner(bucket).map_or_else(Vec::new, |bucket| bucket.items);
-        items.into_iter().map(|item| item.value)
-    }
-
-    pub(crate) fn items(&self) -> &[Item<T>] {
-        &self.items
-    }
-
-    /// Where the item is, or where it belongs.
-    fn search(
-        &self,
-        depth: u8,
-        at: Position,
-        order: impl Fn(&T) -> Ordering,
-    ) -> Result<usize, usize> {
-        let mut place = self.first_at_least(depth, at);
-        while let Some(item) = self.items.get(place)
-            && item.position == at
-        {
-            match order(&item.value) {
-                Ordering::Less => place += 1,
-                Ordering::Equal => return Ok(place),
-                Ordering::Greater => break,
-            }
-        }
-        Err(place)
-    }
-
-    /// Where a position would stand if all were spread evenly.
-    fn interpolated(&self, depth: u8, at: Position) -> usize {
-        let fraction = at.0.checked_shl(u32::from(depth)).unwrap_or(0);
-        ((u128::from(fraction) * self.items.len() as u128) >> u64::BITS) as usize
-    }
-
-    /// The first place whose position is not below this one. Positions within the bucket's range
-    /// are about uniform, so the guess is off by half the root of the length.
-    fn first_at_least(&self, depth: u8, at: Position) -> usize {
-        let len = self.items.len();
-        let mut place = self.interpolated(depth, at);
-        if place < len && self.items[place].position < at {
-            for _ in 0..STEPS_MAX {
-                place += 1;
-                if place == len || self.items[place].position >= at {
-                    return place;
-                }
-            }
-            return place + self.items[place..].partition_point(|item| item.position < at);
-        }
-        for _ in 0..STEPS_MAX {
-            if place == 0 || self.items[place - 1].position < at {
-                return place;
-            }
-            place -= 1;
-        }
-        self.items[..place].partition_point(|item| item.position < at)
-    }
-
-    /// Grows by an eighth and not twofold: half-empty tables are the largest overhead of a key.
-    fn make_room(&mut self) {
-        let len = self.items.len();
-        if len == self.items.capacity() {
-            self.items.reserve_exact((len / 8).max(4));
-        }
+        Some(&self.bucket.get(place)?.value)
     }
 }
 
@@ -405,21 +374,19 @@ impl<T: Clone> Node<T> {
     }
 
     /// Splits a bucket by the next bit of the positions.
-    fn split(&mut self, child: usize, copies: &mut u64) {
+    fn split(&mut self, child: usize, copies: &mut Copies<T>) {
         let Child::Bucket { depth, bucket } = &mut self.children[child] else {
             unreachable!("only a bucket is split");
         };
-        let bucket = own(bucket, copies);
+        let items = own(bucket, copies).rearrange(copies);
         let bit = u64::BITS - 1 - u32::from(*depth);
-        let cut = bucket
-            .items
-            .partition_point(|item| item.position.0 >> bit & 1 == 0);
-        let right = bucket.items.split_off(cut);
-        bucket.items.shrink_to_fit();
+        let cut = items.partition_point(|item| item.position.0 >> bit & 1 == 0);
+        let right = items.split_off(cut);
+        items.shrink_to_fit();
         *depth += 1;
         let right = Child::Bucket {
             depth: *depth,
-            bucket: Arc::new(Bucket { items: right }),
+            bucket: Arc::new(Bucket::of(right)),
         };
         self.children.insert(child + 1, right);
         let run = self.run(child);
@@ -444,7 +411,7 @@ impl<T: Clone> Node<T> {
         at: Position,
         shift: u32,
         order: &impl Fn(&T) -> Ordering,
-        copies: &mut u64,
+        copies: &mut Copies<T>,
     ) -> T {
         let child = self.child_at(at, shift);
         let removed;
@@ -462,14 +429,10 @@ impl<T: Clone> Node<T> {
                 let Ok(place) = bucket.search(*depth, at, order) else {
                     unreachable!("the caller found it");
                 };
-                removed = bucket.items.remove(place).value;
-                let len = bucket.items.len();
-                if bucket.items.capacity() > len + len / 4 + 8 {
-                    bucket.items.shrink_to(len + len / 8);
-                }
+                removed = bucket.remove(place);
             }
         }
-        self.maybe_join(child);
+        self.maybe_join(child, copies);
         removed
     }
 
@@ -481,7 +444,7 @@ impl<T: Clone> Node<T> {
         shift: u32,
         (first, last): (u64, u64),
         taken: &mut Vec<Child<T>>,
-        copies: &mut u64,
+        copies: &mut Copies<T>,
     ) -> u64 {
         let mut removed = 0;
         for child in 0..self.children.len() {
@@ -505,19 +468,19 @@ impl<T: Clone> Node<T> {
                     }
                 }
                 Child::Bucket { bucket, .. } if !is_whole => {
-                    let bucket = own(bucket, copies);
-                    let from = bucket.items.partition_point(|item| item.position.0 < first);
-                    let to = bucket.items.partition_point(|item| item.position.0 <= last);
-                    let items: Vec<_> = bucket.items.drain(from..to).collect();
+                    let all = own(bucket, copies).rearrange(copies);
+                    let from = all.partition_point(|item| item.position.0 < first);
+                    let to = all.partition_point(|item| item.position.0 <= last);
+                    let items: Vec<_> = all.drain(from..to).collect();
                     removed += items.len() as u64;
-                    let (depth, bucket) = (0, Arc::new(Bucket { items }));
+                    let (depth, bucket) = (0, Arc::new(Bucket::of(items)));
                     taken.push(Child::Bucket { depth, bucket });
                 }
                 _ => {
                     removed += place.count();
                     let (depth, bucket) = (
                         width.leading_zeros() as u8,
-                        Arc::new(Bucket { items: Vec::new() }),
+                        Arc::new(Bucket::of(Vec::new())),
                     );
                     taken.push(std::mem::replace(place, Child::Bucket { depth, bucket }));
                 }
@@ -526,7 +489,7 @@ impl<T: Clone> Node<T> {
         // Joining changes the numbers of those behind, so from the last on.
         for child in (0..self.children.len()).rev() {
             if child < self.children.len() && matches!(self.children[child], Child::Bucket { .. }) {
-                self.maybe_join(child);
+                self.maybe_join(child, copies);
             }
         }
         removed
@@ -534,7 +497,7 @@ impl<T: Clone> Node<T> {
 
     /// Joins a bucket with the other half of its range, again and again, while both are small and
     /// no view holds them.
-    fn maybe_join(&mut self, mut child: usize) {
+    fn maybe_join(&mut self, mut child: usize, copies: &mut Copies<T>) {
         loop {
             let run = self.run(child);
             if run.len() == NODE_PLACES {
@@ -548,15 +511,12 @@ impl<T: Clone> Node<T> {
             let Child::Bucket { bucket, .. } = self.children.remove(right) else {
                 unreachable!("checked above");
             };
-            let taken = match Arc::try_unwrap(bucket) {
-                Ok(bucket) => bucket.items,
-                Err(shared) => shared.items.clone(),
-            };
+            let taken = std::mem::take(Arc::unwrap_or_clone(bucket).rearrange(copies));
             let Child::Bucket { depth, bucket } = &mut self.children[left] else {
                 unreachable!("checked above");
             };
             *depth -= 1;
-            let items = &mut Arc::make_mut(bucket).items;
+            let items = Arc::make_mut(bucket).rearrange(copies);
             items.reserve_exact(taken.len());
             items.extend(taken);
             for index in &mut self.index {
@@ -581,7 +541,7 @@ impl<T: Clone> Node<T> {
                 },
             ) => {
                 left_depth == right_depth
-                    && left.items.len() + right.items.len() <= BUCKET_ITEMS_JOIN
+                    && left.len() + right.len() <= BUCKET_ITEMS_JOIN
                     && Arc::strong_count(left) == 1
                     && Arc::strong_count(right) == 1
             }
@@ -608,12 +568,13 @@ impl<T: Clone> Node<T> {
                         width.leading_zeros(),
                         "the depth of a bucket"
                     );
-                    let len = bucket.items.len();
+                    let len = bucket.len();
                     assert!(len <= BUCKET_ITEMS_MAX || *depth == 64, "{len} items");
-                    for pair in bucket.items.windows(2) {
-                        assert!(pair[0].position <= pair[1].position, "items are sorted");
-                    }
-                    for item in &bucket.items {
+                    assert!(
+                        bucket.items().is_sorted_by_key(|item| item.position),
+                        "items are sorted"
+                    );
+                    for item in bucket.items() {
                         assert!(item.position.0 ^ low <= width, "an item in a wrong bucket");
                     }
                     counted += len as u64;
@@ -628,7 +589,7 @@ impl<T> Child<T> {
     fn count(&self) -> u64 {
         match self {
             Self::Node(node) => node.children.iter().map(Self::count).sum(),
-            Self::Bucket { bucket, .. } => bucket.items.len() as u64,
+            Self::Bucket { bucket, .. } => bucket.len() as u64,
         }
     }
 }
@@ -637,7 +598,8 @@ impl<T> Child<T> {
 #[derive(Debug)]
 pub(crate) struct Range<'a, T> {
     stack: Vec<(&'a Node<T>, usize)>,
-    items: std::slice::Iter<'a, Item<T>>,
+    bucket: &'a Bucket<T>,
+    next: usize,
 }
 
 impl<'a, T> Iterator for Range<'a, T> {
@@ -645,7 +607,8 @@ impl<'a, T> Iterator for Range<'a, T> {
 
     fn next(&mut self) -> Option<&'a Item<T>> {
         loop {
-            if let Some(item) = self.items.next() {
+            if let Some(item) = self.bucket.get(self.next) {
+                self.next += 1;
                 return Some(item);
             }
             let (node, child) = self.stack.last_mut()?;
@@ -657,7 +620,7 @@ impl<'a, T> Iterator for Range<'a, T> {
                     *child += 1;
                     match next {
                         Child::Node(node) => self.stack.push((node, 0)),
-                        Child::Bucket { bucket, .. } => self.items = bucket.items.iter(),
+                        Child::Bucket { bucket, .. } => (self.bucket, self.next) = (bucket, 0),
                     }
                 }
             }
@@ -784,8 +747,8 @@ mod tests {
         assert!(directory.copies() > 5);
         let mut seen = Vec::new();
         while let Some(bucket) = walk.next_bucket() {
-            assert!(bucket.items().iter().all(|item| item.value == 1));
-            seen.extend(bucket.items().iter().map(|item| item.position.0));
+            assert!(bucket.items().all(|item| item.value == 1));
+            seen.extend(bucket.items().map(|item| item.position.0));
         }
         let mut sorted = positions;
         sorted.sort_unstable();
@@ -847,12 +810,7 @@ mod tests {
                 let items = |mut walk: Walk<u64>| {
                     let mut items = Vec::new();
                     while let Some(bucket) = walk.next_bucket() {
-                        items.extend(
-                            bucket
-                                .items()
-                                .iter()
-                                .map(|item| (item.position.0, item.value)),
-                        );
+                        items.extend(bucket.items().map(|item| (item.position.0, item.value)));
                     }
                     items
                 };

@@ -230,8 +230,12 @@ impl Entry {
     /// Reads a little everywhere where a command will read or write, and makes nothing of it.
     pub(crate) fn look(&self) -> u64 {
         let Self::Inline(bytes) = self else { return 0 };
-        let lines = bytes.iter().step_by(CACHE_LINE_BYTES);
-        lines.chain(bytes.last()).copied().map(u64::from).sum()
+        let (mut at, mut seen) = (0, bytes[bytes.len() - 1]);
+        while at < bytes.len() {
+            seen ^= bytes[at];
+            at += CACHE_LINE_BYTES;
+        }
+        seen.into()
     }
 
     /// How this entry's key compares with another.

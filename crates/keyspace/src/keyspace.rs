@@ -29,7 +29,9 @@ use crate::events::Events;
 use crate::fences::{self, Fences};
 use crate::hash;
 use crate::level::LEVEL_FIRST;
-use crate::limits::{GARBAGE_BUCKETS_AT_ONCE, GARBAGE_NODES_AT_ONCE, KEYLESS_UNITS};
+use crate::limits::{
+    GARBAGE_BUCKETS_AT_ONCE, GARBAGE_NODES_AT_ONCE, KEYLESS_UNITS, KEYS_PER_FREED_BUCKET,
+};
 use crate::loans::Loans;
 use crate::pinned::{Pinned, PinnedItem};
 use crate::position::{Located, Locator, Position};
@@ -79,6 +81,8 @@ pub struct Keyspace {
     pub(crate) key_bytes: u64,
     pub(crate) row_bytes: u64,
     pub(crate) garbage: Vec<Garbage>,
+    /// From where on buckets are to get an index of their keys: no part of the state.
+    pub(crate) unindexed: Cell<Option<Position>>,
     /// What commands took: no part of the state.
     pub(crate) meter: Meter,
     /// The logical bytes from which on commands are refused that need memory: no part of the state.
@@ -162,6 +166,7 @@ impl Keyspace {
             key_bytes: 0,
             row_bytes: 0,
             garbage: Vec::new(),
+            unindexed: Cell::default(),
             meter: Meter::default(),
             ceiling: u64::MAX,
             events: None,
@@ -546,11 +551,21 @@ impl Keyspace {
         }
     }
 
-    /// Frees some of what was dropped as a whole. Apply does so with each entry; a host also does it at
-    /// times, since a keyspace that is not written would keep all of it.
+    /// Frees some of what was dropped as a whole.
     pub fn free_garbage(&mut self) {
+        self.free_buckets(GARBAGE_BUCKETS_AT_ONCE);
+    }
+
+    /// The same for so many buckets, beside some nodes of large collections.
+    pub(crate) fn free_buckets(&mut self, buckets: usize) {
+        let mut nodes = Vec::new();
+        for entry in self.keys.take_replaced() {
+            entry.into_garbage(&mut nodes);
+        }
+        self.discard(nodes);
+        drop(self.rows.take_replaced());
         if let Some(garbage) = self.garbage.last_mut()
-            && !garbage.free(GARBAGE_BUCKETS_AT_ONCE)
+            && !garbage.free(buckets)
         {
             self.garbage.pop();
         }
@@ -576,6 +591,10 @@ impl Keyspace {
         self.databases
             .added(at.key, slot, self.served.contains(slot));
         self.slots.get_mut(slot).keys += 1;
+        // New keys take the memory of old ones, however little time the background gets.
+        if self.has_garbage() && self.keys.len().is_multiple_of(KEYS_PER_FREED_BUCKET) {
+            self.free_buckets(1);
+        }
         true
     }
 

@@ -29,6 +29,8 @@ pub enum Rule {
     /// Scripts behave as in Redis 7.2 instead of 7.0: version, numbers as arguments, the limit of `unpack`,
     /// blocking commands, SORT of a set, coroutines, the depth of calls.
     ScriptsOf72,
+    /// The COUNT of SCAN leaves out most keys that lack the fixed beginning of the pattern.
+    ScanSkips,
     /// The timeout of a blocking command may be hexadecimal.
     HexTimeouts,
     /// The counter and the lag of a consumer group allow for entries that were removed before it read them.
@@ -45,6 +47,7 @@ impl Rule {
             Self::MembersInOrder
             | Self::LexOverScores
             | Self::ScriptsOf72
+            | Self::ScanSkips
             | Self::HexTimeouts
             | Self::LagAfterRemovals
             | Self::Loans => 2,

@@ -56,6 +56,7 @@ mod stage;
 mod step;
 mod sweep;
 mod tree;
+mod upkeep;
 pub mod value;
 mod view;
 mod walk;

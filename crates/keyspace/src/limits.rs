@@ -84,7 +84,10 @@ pub const FENCE_LIFE_MS_MAX: u64 = 7 * 24 * 3_600_000;
 /// The longest name of a fence, in bytes. Refused with an error reply.
 pub const FENCE_NAME_BYTES_MAX: usize = 128;
 
-/// Garbage that is freed in one step, with an entry or a tick, in buckets: a fraction of a millisecond.
+/// So many new keys free one bucket of garbage, which mostly has more.
+pub(crate) const KEYS_PER_FREED_BUCKET: u64 = 32;
+
+/// Garbage that is freed in one step, in buckets: a fraction of a millisecond.
 pub(crate) const GARBAGE_BUCKETS_AT_ONCE: usize = 16;
 
 /// The same in inner nodes of large collections, each with up to 64 leaves.

@@ -48,6 +48,16 @@ impl Position {
         self.0 >> CURSOR_SHIFT
     }
 
+    /// The last position with the same cursor.
+    pub(crate) fn end_of_cursor(self) -> Self {
+        Self(self.0 | ((1 << CURSOR_SHIFT) - 1))
+    }
+
+    /// The next one, if there is one.
+    pub fn next(self) -> Option<Self> {
+        self.0.checked_add(1).map(Self)
+    }
+
     /// The first position with this cursor. Numbers that are none stand for the last.
     pub fn of_cursor(cursor: u64) -> Self {
         Self(cursor.min(u64::MAX >> CURSOR_SHIFT) << CURSOR_SHIFT)

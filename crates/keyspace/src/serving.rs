@@ -51,7 +51,12 @@ impl Keyspace {
             .keys
             .range(first)
             .take_while(|item| within(item.position));
-        for item in keys {
+        // Each key is a wait for memory, and a move hides many slots at once.
+        let may_have_deadlines = served || !self.deadlines.is_empty();
+        for item in keys
+            .take_while(|_| may_have_deadlines)
+            .filter(|item| item.value.deadline().is_some())
+        {
             let deadline = item.value.deadline();
             let (old, new) = if served {
                 (None, deadline)

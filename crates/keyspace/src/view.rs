@@ -1,7 +1,7 @@
 //! A consistent view of a keyspace, as it is at one applied index.
 //!
-//! Taking one costs a few counts, whatever the size; while it lives, the first write to a bucket
-//! copies that bucket. It is handed out item by item in the order of slots: what belongs to the whole,
+//! Taking one costs a few counts, whatever the size; while it lives, the first write to a key
+//! copies that key. It is handed out item by item in the order of slots: what belongs to the whole,
 //! then each slot with its session rows and its keys. Buckets are let go as they are passed, so a view
 //! is best consumed (or dropped) on another thread: dropping many buckets that nobody else holds any
 //! more costs milliseconds.
@@ -17,7 +17,7 @@ use kvorum_base::planted::{Bug, Planted};
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{SessionId, Slot, SlotSet, UnixMillis};
 
-use crate::directory::{Bucket, Walk};
+use crate::directory::{Bucket, Compared, Walk};
 use crate::entry::{Entry, VERSION_MAX};
 use crate::fences::Fences;
 use crate::keyspace::Keyspace;
@@ -157,7 +157,7 @@ struct Passage<T> {
     next: usize,
 }
 
-impl<T: Clone> Passage<T> {
+impl<T: Compared> Passage<T> {
     fn new(walk: Walk<T>) -> Self {
         Self {
             walk,
@@ -172,11 +172,11 @@ impl<T: Clone> Passage<T> {
             if self
                 .bucket
                 .as_ref()
-                .is_some_and(|bucket| self.next < bucket.items().len())
+                .is_some_and(|bucket| self.next < bucket.len())
             {
                 break;
             }
-            self.bucket = self.walk.next_bucket();
+            self.bucket = self.walk.next_bucket().inspect(|bucket| T::warm(bucket));
             self.next = 0;
             assert!(self.bucket.is_some(), "a slot counts more than there is");
         }
@@ -184,13 +184,13 @@ impl<T: Clone> Passage<T> {
             unreachable!("found above");
         };
         self.next += 1;
-        &bucket.items()[self.next - 1].value
+        &bucket.item(self.next - 1).value
     }
 
     /// The one that was moved to last.
     fn current(&self) -> Option<&T> {
         let place = self.next.checked_sub(1)?;
-        Some(&self.bucket.as_ref()?.items().get(place)?.value)
+        Some(&self.bucket.as_ref()?.get(place)?.value)
     }
 }
 
@@ -224,6 +224,7 @@ impl Keyspace {
             key_bytes: _,
             row_bytes: _,
             garbage: _,
+            unindexed: _,
             meter: _,
             ceiling: _,
             events: _,

@@ -12,7 +12,7 @@ use crate::directory::{Bucket, Item, Walk};
 use crate::entry::Entry;
 use crate::keyspace::Keyspace;
 use crate::limits::EXPIRED_PASSED_MAX;
-use crate::position::Position;
+use crate::position::{HASH_BITS, Position};
 use crate::value::ValueRef;
 
 /// A key as a walk meets it.
@@ -69,7 +69,20 @@ impl KeyBucket {
     /// How many keys it has.
     #[inline]
     pub fn keys_len(&self) -> usize {
-        self.0.items().len()
+        self.0.len()
+    }
+
+    /// The indexes of the names that begin so, in rising order.
+    pub fn with_prefix(&self, prefix: &[u8]) -> Vec<usize> {
+        match prefix {
+            [] => (0..self.0.len()).collect(),
+            _ => self.0.places_with(prefix),
+        }
+    }
+
+    /// Whether that has to look at all names.
+    pub fn lacks_index(&self) -> bool {
+        self.0.lacks_index()
     }
 
     /// The key at an index.
@@ -78,7 +91,7 @@ impl KeyBucket {
     /// If it has no such index.
     #[inline]
     pub fn key(&self, at: usize) -> StoredKey<'_> {
-        StoredKey(&self.0.items()[at])
+        StoredKey(self.0.item(at))
     }
 }
 
@@ -96,6 +109,55 @@ impl Keyspace {
     /// The stored keys from a position on.
     pub fn keys_from(&self, from: Position) -> impl Iterator<Item = StoredKey<'_>> {
         self.keys.range(from).map(StoredKey)
+    }
+
+    /// The stored keys from one position to another, both included, whose names begin so.
+    pub fn keys_with<'a>(
+        &'a self,
+        prefix: &[u8],
+        (from, to): (Position, Position),
+    ) -> impl Iterator<Item = StoredKey<'a>> {
+        let buckets = std::iter::successors(Some(self.keys.bucket_at(from)), move |(_, next)| {
+            Some(self.keys.bucket_at(next.filter(|next| *next <= to)?))
+        });
+        let found = buckets.flat_map(move |(bucket, _)| {
+            if bucket.lacks_index() {
+                self.want_index();
+            }
+            bucket
+                .places_with(prefix)
+                .into_iter()
+                .map(|place| bucket.item(place))
+        });
+        found
+            .filter(move |item| (from..=to).contains(&item.position))
+            .map(StoredKey)
+    }
+
+    /// Has the index of keys completed in the background.
+    pub fn want_index(&self) {
+        self.unindexed
+            .set(self.unindexed.get().or(Some(Position(0))));
+    }
+
+    /// A stretch from a position on with about so many keys, not beyond a slot: its last position, which is the
+    /// last one of a cursor, and about how many keys it has. Only the counts of slots decide, so every replica
+    /// says the same.
+    pub fn stretch_of(&self, keys: u64, from: Position, last_slot: Slot) -> (Position, u64) {
+        let mut counted = 0;
+        let slots = self.slots.touched_from(from.slot().get());
+        for (slot, state) in slots.take_while(|(slot, _)| *slot <= last_slot) {
+            let (first, last) = Position::range_of(slot);
+            let first = first.max(from).0;
+            let there =
+                ((u128::from(last.0 - first + 1) * u128::from(state.keys)) >> HASH_BITS) as u64;
+            if counted + there > keys {
+                let width = (u128::from(keys - counted) << HASH_BITS) / u128::from(state.keys);
+                return (Position(first + width as u64).end_of_cursor(), keys);
+            }
+            counted += there;
+        }
+        (Position::range_of(last_slot).1, counted)
     }
 
     /// Begins a walk over the keys as they are now.

@@ -77,6 +77,21 @@ pub(crate) fn matches_within(pattern: &[u8], text: &[u8], steps: &mut u64) -> Op
     Trial::default().go_on(pattern, text, steps)
 }
 
+/// What all texts begin with that a pattern matches.
+pub(crate) fn prefix_of(mut pattern: &[u8]) -> Vec<u8> {
+    let mut prefix = Vec::new();
+    while prefix.len() < NAME_PATTERN_BYTES_MAX {
+        match pattern {
+            [] | [b'*' | b'?' | b'[', ..] => break,
+            [b'\\', literal, rest @ ..] | [literal, rest @ ..] => {
+                prefix.push(*literal);
+                pattern = rest;
+            }
+        }
+    }
+    prefix
+}
+
 /// Whether the pattern's first element matches this byte, and how long it is.
 fn one(pattern: &[u8], byte: u8) -> (bool, usize) {
     match pattern {

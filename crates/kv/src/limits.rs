@@ -66,6 +66,13 @@ pub const KEPT_REPLY_BYTES_MAX: usize = VALUE_BYTES_MAX + KEY_BYTES_MAX;
 /// is a hint, so nobody needs to be told.
 pub(crate) const SCAN_COUNT_MAX: u64 = 10_000;
 
+/// How many keys one SCAN passes over that lack the fixed beginning of its pattern: a millisecond or two
+/// without the index of keys.
+pub(crate) const SCAN_SKIPPED_MAX: u64 = 65_536;
+
+/// What each of them counts for, in units of about a nanosecond.
+pub(crate) const SKIPPED_KEY_UNITS: u64 = 15;
+
 /// How much work a long read does in one turn, in units of about a nanosecond: two milliseconds. All long
 /// reads of a node share it.
 pub const WORK_UNITS_PER_TURN: u64 = 2_000_000;

@@ -81,6 +81,9 @@ pub(crate) trait Compared: Clone {
     fn order(&self, other: &Self) -> Ordering;
     /// Whether two states of the same thing differ in nothing.
     fn is_same(&self, other: &Self) -> bool;
+
+    /// Has the processor fetch the values of a bucket that is about to be read whole.
+    fn warm(_bucket: &Bucket<Self>) {}
 }
 
 impl<T: Clone> Directory<T> {
@@ -145,6 +148,8 @@ impl<T: Compared> Difference<T> {
         self.is_changed = false;
         loop {
             let order = match (self.old.head(), self.new.head()) {
+                // A layer and its base have most items in common.
+                (Some(old), Some(new)) if std::ptr::eq(old, new) => Ordering::Equal,
                 (Some(old), Some(new)) => {
                     (old.position.cmp(&new.position)).then_with(|| old.value.order(&new.value))
                 }
@@ -153,7 +158,12 @@ impl<T: Compared> Difference<T> {
                     self.new.open();
                     continue;
                 }
-                (None, Some(new)) if u128::from(new.position.0) < self.old.low => Ordering::Greater,
+                (None, Some(new)) if u128::from(new.position.0) < self.old.low => {
+                    if let (0, Some(bucket)) = (self.new.next, &self.new.bucket) {
+                        T::warm(bucket);
+                    }
+                    Ordering::Greater
+                }
                 (None, Some(_)) => {
                     self.old.open();
                     continue;
@@ -176,7 +186,7 @@ impl<T: Compared> Difference<T> {
             let (old, new) = (self.old.passed(), self.new.passed());
             if old
                 .zip(new)
-                .is_some_and(|(old, new)| !old.value.is_same(&new.value))
+                .is_some_and(|(old, new)| !std::ptr::eq(old, new) && !old.value.is_same(&new.value))
             {
                 self.is_changed = true;
                 return Some(Side::New);
@@ -282,12 +292,12 @@ impl<T: Clone> Passage<T> {
 
     fn head(&self) -> Option<&Item<T>> {
         let bucket = self.bucket.as_ref()?;
-        bucket.items[..self.until].get(self.next)
+        (self.next < self.until).then(|| bucket.item(self.next))
     }
 
     fn passed(&self) -> Option<&Item<T>> {
         let place = self.next.checked_sub(1)?;
-        self.bucket.as_ref()?.items.get(place)
+        self.bucket.as_ref()?.get(place)
     }
 
     /// The next child, and the shift of the node that it is in.
@@ -339,9 +349,8 @@ impl<T: Clone> Passage<T> {
             }
             Some(Child::Bucket { depth, bucket }) => {
                 self.low += bucket_width(depth);
-                let items = bucket.items();
-                self.next = items.partition_point(|item| item.position < self.first);
-                self.until = items.partition_point(|item| item.position <= self.last);
+                self.next = bucket.count_while(|position| position < self.first);
+                self.until = bucket.count_while(|position| position <= self.last);
                 self.bucket = Some(bucket);
             }
         }

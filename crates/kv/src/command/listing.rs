@@ -8,9 +8,10 @@
 //!
 //! A pattern is the name of one, as keys have names: it is for the keys of its database.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
-use kvorum_base::name::{by_sign, parts_of};
+use kvorum_base::name::{by_sign, name_of, parts_of};
 use kvorum_base::{Slot, SlotSet, UnixMillis};
 use kvorum_keyspace::{KeyBucket, KeyWalk, Keyspace, Position, StoredKey};
 use kvorum_resp::{Args, Replies};
@@ -18,7 +19,7 @@ use kvorum_resp::{Args, Replies};
 use crate::command::everywhere;
 use crate::command::refusal::Refusal;
 use crate::command::spec::{Categories, Group, Spec};
-use crate::glob::Trial;
+use crate::glob::{Trial, prefix_of};
 use crate::limits::{KEY_BYTES_MAX, KEYS_REPLY_BYTES_MAX, SCRIPT_UNITS_MAX, TOO_MANY_KEYS};
 use crate::work::Work;
 
@@ -69,8 +70,8 @@ const UNITS_PER_KEY_PASSED: u64 = 15;
 #[derive(Debug)]
 pub(super) struct Matching {
     walk: KeyWalk,
-    /// The bucket at hand, the next item in it, and how far the pattern is with that.
-    bucket: Option<(KeyBucket, usize)>,
+    /// The bucket at hand, its keys that are left to look at, and how far the pattern is with the first.
+    bucket: Option<(KeyBucket, VecDeque<usize>)>,
     trial: Trial,
     /// The slots to look at; of those that were served when it began.
     slots: Arc<SlotSet>,
@@ -80,6 +81,8 @@ pub(super) struct Matching {
     clock: UnixMillis,
     database: u8,
     pattern: Option<Vec<u8>>,
+    /// What all names begin with that match.
+    prefix: Vec<u8>,
     /// The keys as they will be sent.
     found: Vec<u8>,
     count: usize,
@@ -99,6 +102,10 @@ impl Matching {
             None => Arc::clone(keyspace.served()),
         };
         let (database, pattern) = parts_of(pattern);
+        let prefix = name_of(database, &prefix_of(pattern)).into_owned();
+        if !prefix.is_empty() {
+            keyspace.want_index();
+        }
         let is_long = pattern.len() > PATTERN_BYTES_MAX;
         let pattern = (pattern != b"*" && !is_long).then(|| pattern.to_vec());
         // Each byte of a key may meet each of the pattern.
@@ -112,6 +119,7 @@ impl Matching {
             named,
             clock: keyspace.expiry_clock(),
             database,
+            prefix,
             pattern,
             found: Vec::new(),
             count: 0,
@@ -119,6 +127,19 @@ impl Matching {
             units: units.saturating_add(steps.saturating_mul(keyspace.stored_bytes())),
             bytes: keyspace.stored_bytes().min(KEYS_REPLY_BYTES_MAX as u64),
         }
+    }
+
+    /// The next bucket, with its keys that may match.
+    fn next_bucket(&mut self, left: &mut u64) -> Option<(KeyBucket, VecDeque<usize>)> {
+        let bucket = self.walk.next_bucket()?;
+        let len = bucket.keys_len() as u64 + 1;
+        *left = left.saturating_sub(match () {
+            () if self.prefix.is_empty() => 0,
+            () if bucket.lacks_index() => len * UNITS_PER_KEY_PASSED,
+            () => u64::from(len.ilog2()) * UNITS_PER_KEY,
+        });
+        let places = bucket.with_prefix(&self.prefix);
+        Some((bucket, places.into()))
     }
 
     /// Looks at a key; false if the units were not enough, and it is to be gone on with.
@@ -178,18 +199,17 @@ impl Work for Matching {
         let mut left = units.max(1);
         while left > 0 {
             let bucket = self.bucket.take();
-            let bucket = bucket.or_else(|| Some((self.walk.next_bucket()?, 0)));
-            let Some((bucket, mut at)) = bucket else {
+            let Some((bucket, mut places)) = bucket.or_else(|| self.next_bucket(&mut left)) else {
                 return true;
             };
             let len = bucket.keys_len();
-            while left > 0 && at < len && self.refusal.is_none() {
-                at += usize::from(self.look_at(bucket.key(at), &mut left));
+            while left > 0 && self.refusal.is_none() && !places.is_empty() {
+                places.pop_front_if(|place| self.look_at(bucket.key(*place), &mut left));
             }
             if self.refusal.is_some() {
                 left = left.saturating_sub((len as u64 + 1) * UNITS_PER_KEY_PASSED);
-            } else if at < len {
-                self.bucket = Some((bucket, at));
+            } else if !places.is_empty() {
+                self.bucket = Some((bucket, places));
             } else {
                 left = left.saturating_sub(UNITS_PER_KEY);
             }

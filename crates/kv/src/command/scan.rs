@@ -8,9 +8,9 @@
 //! `KVORUM.WITHIN <last slot> <cursor>`: how far it may go here, and what it goes on with.
 
 use kvorum_base::Slot;
-use kvorum_base::name::parts_of;
+use kvorum_base::name::{name_of, parts_of};
 use kvorum_base::slot::SLOT_COUNT;
-use kvorum_keyspace::{Keyspace, Position, ValueRef};
+use kvorum_keyspace::{Keyspace, Position, Rule, StoredKey, ValueRef};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, ArgsBuf, Replies};
 
@@ -18,12 +18,15 @@ use crate::command::refusal::{INVALID_CURSOR, NOT_AN_INTEGER, Refusal, SLOW_PATT
 use crate::command::spec::{Categories, Group, Spec};
 use crate::command::{everywhere, sweep};
 use crate::glob;
-use crate::limits::SCAN_COUNT_MAX;
+use crate::limits::{SCAN_COUNT_MAX, SCAN_SKIPPED_MAX, SKIPPED_KEY_UNITS};
 
 const SCAN: u16 = 128;
 
 /// How many keys are looked at if the client does not say.
 const COUNT_DEFAULT: u64 = 10;
+
+/// The keys of the first stretch in which a call looks for the beginning of its pattern: about a bucket.
+const SKIPPED_FIRST: u64 = 256;
 
 /// The commands.
 pub(super) const SPECS: &[Spec] = &[Spec::read(SCAN, "scan", -2, scan)
@@ -143,42 +146,96 @@ fn scan(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     }
 }
 
+/// The keys that one call finds.
+struct Page<'a> {
+    keyspace: &'a Keyspace,
+    request: &'a Request<'a>,
+    keys: Vec<&'a [u8]>,
+    looked_at: u64,
+    /// What is left for the pattern.
+    steps: u64,
+}
+
+impl<'a> Page<'a> {
+    /// Looks at keys until it has looked at so many in all; gives the position of the first one that is left.
+    fn look_at(
+        &mut self,
+        keys: impl Iterator<Item = StoredKey<'a>>,
+        count: u64,
+    ) -> Result<Option<Position>, Refusal> {
+        let (keyspace, request, mut last) = (self.keyspace, self.request, None);
+        for stored in keys {
+            let cursor = Some(stored.position().cursor());
+            if self.looked_at >= count && cursor != last {
+                return Ok(Some(stored.position()));
+            }
+            (self.looked_at, last) = (self.looked_at + 1, cursor);
+            let is_wanted = keyspace.served().contains(stored.position().slot())
+                && !stored.is_expired_at(keyspace.expiry_clock())
+                && request.is_of_type(stored.value());
+            let Some(key) = request.key_of(stored.name()).filter(|_| is_wanted) else {
+                continue;
+            };
+            let matches = |pattern| glob::matches_within(pattern, key, &mut self.steps);
+            if request
+                .pattern
+                .map_or(Some(true), matches)
+                .ok_or(SLOW_PATTERN)?
+            {
+                self.keys.push(key);
+            }
+        }
+        Ok(None)
+    }
+
+    /// Looks at COUNT keys. If too few match, it goes on among those that begin as the pattern does. Gives
+    /// where the next call begins.
+    fn fill(&mut self) -> Result<Option<Position>, Refusal> {
+        let (keyspace, request) = (self.keyspace, self.request);
+        let is_within = |at: &Position| at.slot() <= request.last_slot;
+        let all = keyspace
+            .keys_from(request.from)
+            .take_while(|stored| is_within(&stored.position()));
+        let mut next = self.look_at(all, request.count)?;
+        let count = self.looked_at + request.count.saturating_sub(self.keys.len() as u64);
+        let fixed = glob::prefix_of(request.pattern.unwrap_or_default());
+        let prefix = name_of(request.database, &fixed);
+        let skips = keyspace.follows(Rule::ScanSkips) && !prefix.is_empty();
+        // Stretches grow, so that a script pays for about what it passes.
+        let mut skipped = 0;
+        while skips
+            && skipped < SCAN_SKIPPED_MAX
+            && self.looked_at < count
+            && let Some(from) = next
+        {
+            let (to, keys) =
+                keyspace.stretch_of(skipped.max(SKIPPED_FIRST), from, request.last_slot);
+            let left = self.look_at(keyspace.keys_with(&prefix, (from, to)), count)?;
+            (next, skipped) = (left.or(to.next().filter(is_within)), skipped + keys);
+        }
+        keyspace.meter().add(skipped * SKIPPED_KEY_UNITS);
+        Ok(next)
+    }
+}
+
 /// Walks up to the end of the last slot and replies the next cursor, 0 at the end, and the keys.
 pub(super) fn walk(keyspace: &Keyspace, request: &Request<'_>, replies: &mut Replies<'_>) {
-    let mut keys: Vec<&[u8]> = Vec::new();
-    let (mut looked_at, mut last, mut next) = (0, request.from.cursor(), request.beyond);
-    let mut steps = glob::STEPS_AT_ONCE;
-    for stored in keyspace.keys_from(request.from) {
-        if stored.position().slot() > request.last_slot {
-            break;
-        }
-        let cursor = stored.position().cursor();
-        if looked_at >= request.count && cursor != last {
-            next = cursor;
-            break;
-        }
-        (looked_at, last) = (looked_at + 1, cursor);
-        let is_wanted = keyspace.served().contains(stored.position().slot())
-            && !stored.is_expired_at(keyspace.expiry_clock())
-            && request.is_of_type(stored.value());
-        let Some(key) = request.key_of(stored.name()).filter(|_| is_wanted) else {
-            continue;
-        };
-        let is_match = match request.pattern {
-            Some(pattern) => glob::matches_within(pattern, key, &mut steps),
-            None => Some(true),
-        };
-        match is_match {
-            Some(true) => keys.push(key),
-            Some(false) => {}
-            None => return SLOW_PATTERN.reply(replies),
-        }
-    }
-    keyspace.meter().on_elements(looked_at);
+    let mut page = Page {
+        keyspace,
+        request,
+        keys: Vec::new(),
+        looked_at: 0,
+        steps: glob::STEPS_AT_ONCE,
+    };
+    let next = match page.fill() {
+        Ok(next) => next.map_or(request.beyond, Position::cursor),
+        Err(refusal) => return refusal.reply(replies),
+    };
+    keyspace.meter().on_elements(page.looked_at);
     replies.array(2);
     replies.bulk(next.to_string().as_bytes());
-    replies.array(keys.len());
-    for key in keys {
+    replies.array(page.keys.len());
+    for key in page.keys {
         replies.bulk(key);
     }
 }
