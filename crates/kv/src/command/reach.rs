@@ -11,7 +11,7 @@ use crate::command::{
 
 /// Stands among reads for a request that a shard without loans refuses. Its one word is the error.
 pub static REFUSAL: Spec = Spec::read(0, "refusal", 1, |_, words, replies| {
-    replies.error_bytes(words.get(0))
+    replies.error_bytes(words.get(0));
 });
 
 /// Whether a command is about all keys of a shard, or of some slots.
