@@ -9,7 +9,7 @@
 use kvorum_base::slot::slot_of;
 use kvorum_base::{Bug, SlotSet};
 use kvorum_front::{Admission, Origin, ReplyTo, Request};
-use kvorum_kv::{CrossSlot, Operation, REFUSAL, Rule, is_about_all};
+use kvorum_kv::{CrossSlot, Operation, REFUSAL, Rule, is_about_all, names_all_keys};
 use kvorum_resp::ArgsBuf;
 
 use crate::group::Group;
@@ -40,12 +40,16 @@ impl Store {
             let is_here = |name| group.served().contains(slot_of(name));
             let is_guarded =
                 || operation.is_write() && group.transactions.requests.guards(operation);
+            // A script that stays with its keys saves every replica the undo.
+            let may_leave = || {
+                operation.transaction.is_some() || !names_all_keys(operation.spec, operation.args)
+            };
             return Ok(match () {
                 () if request.home.is_some() => Way::Gathering,
                 () if has_many_slots && !operation.names().all(is_here) || is_guarded() => {
                     Way::Gathering
                 }
-                () if operation.is_write() && operation.finds_keys() => Way::Finding,
+                () if operation.is_write() && operation.finds_keys() && may_leave() => Way::Finding,
                 () => Way::Plain,
             });
         }
