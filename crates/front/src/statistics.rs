@@ -147,6 +147,8 @@ pub(crate) struct Statistics {
     codes: BTreeMap<String, u64>,
     /// What was done since the last moment: stamps that follow each other, and how often each came.
     rows: Vec<(Stamp, u64)>,
+    /// See [`crate::Front::take_latency`].
+    pub(crate) latency: (u64, u64),
     /// What took long.
     pub(crate) slow: SlowLog,
 }
@@ -238,6 +240,11 @@ impl Statistics {
             counted.done += count;
             counted.took_us.note(u64::from(took_us), count);
             self.slow.note(stamp.command, took_us, count);
+            let is_prompt = |spec: &Spec| Class::of(spec) != Class::Other && spec.waits.is_none();
+            if table::numbered(stamp.command).is_some_and(is_prompt) {
+                self.latency.0 += count;
+                self.latency.1 = self.latency.1.saturating_add(count * u64::from(took_us));
+            }
         }
     }
 

@@ -70,8 +70,7 @@ pub struct Config {
     pub chunk_bytes: usize,
     /// Replaces [`crate::limits::LOG_CACHE_BYTES`].
     pub log_cache_bytes: u64,
-    /// How many bytes of moves are sent in a tick by all groups here; `None` for as many as the targets take,
-    /// or [`crate::limits::MOVE_BYTES_BESIDE_CLIENTS`] beside clients.
+    /// How many bytes of moves are sent in a tick by all groups here; `None` for as many as clients leave.
     pub move_bytes_per_tick: Option<u64>,
     /// The highest level that this node says it can apply: that of the program, or lower to stand for an
     /// older one.

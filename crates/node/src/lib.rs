@@ -14,6 +14,7 @@
 //! · [`limits`] · [`status`].
 
 mod backend;
+mod background;
 mod clock;
 pub mod config;
 pub mod effect;
@@ -28,6 +29,7 @@ pub mod moves;
 mod node;
 mod pace;
 mod peers;
+pub mod replay;
 pub mod replicas;
 mod shared;
 mod slot_table;

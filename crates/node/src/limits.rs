@@ -80,11 +80,18 @@ pub const MOVE_PIECE_BYTES: usize = 64 << 10;
 /// Pieces of a move that are sent and not confirmed.
 pub const MOVE_WINDOW: usize = 8;
 
-/// Bytes a second of moves from a node that clients ask for something all the time, unless the operator
-/// gave another bandwidth. With all that the target takes, three nodes on two cores lost half of their
-/// requests per second, and at half load requests piled up for seconds; with this much they take twice as
-/// long at most.
-pub const MOVE_BYTES_BESIDE_CLIENTS: u64 = 10 << 20;
+/// Bytes a second of moves from a node however long its clients wait, or a move would never end under full
+/// load. Each other kind of background work gets what costs as much.
+pub const BACKGROUND_BYTES_MIN: u64 = 1 << 20;
+
+/// The most for all background work beside clients. From here it falls to the least in half a second.
+pub const BACKGROUND_BYTES_MAX: u64 = 32 << 20;
+
+/// The same at a node that only follows, and so does not see how long clients wait.
+pub const BACKGROUND_BYTES_UNMEASURED: u64 = 8 << 20;
+
+/// Steps of freeing memory or indexing keys in one tick of a group: a few milliseconds.
+pub const UPKEEP_STEPS_PER_TICK: u32 = 8;
 
 /// Slots are sealed when the last round of their stream had no more bytes than this: about what is left to be
 /// sent while nobody can write to them.

@@ -11,6 +11,7 @@ use kvorum_front::{self as front, Front};
 
 use crate::backend::Clients;
 use crate::backend::cluster_commands::EncodedMaps;
+use crate::background::{Chore, Foreground, WINDOW_TICKS};
 use crate::effect::{Effect, StopReason};
 use crate::event::{Control, Event};
 use crate::group::Group;
@@ -63,6 +64,15 @@ impl Node {
             } => store.snapshot_stored(group, number, result, effects),
             Event::Tick => {
                 front.step(front::Event::Tick, store);
+                if store.shared.now_tick.is_multiple_of(WINDOW_TICKS) {
+                    let ((requests, took_us), applied) =
+                        (front.take_latency(), store.shared.counters.commands_applied);
+                    store.shared.background.follow(Foreground {
+                        requests,
+                        took_us,
+                        applied,
+                    });
+                }
                 store.tick(effects);
                 self.go_on_stopping(effects);
             }
@@ -250,6 +260,12 @@ impl Node {
     #[must_use]
     pub fn cluster(&self) -> Option<&Arc<kvorum_cluster::State>> {
         self.store.shared.topology.cluster.as_ref()
+    }
+
+    /// Bytes a second that clients leave for snapshot files; `None` for any number.
+    #[must_use]
+    pub fn snapshot_rate(&self) -> Option<u64> {
+        self.store.shared.background.rate_of(Chore::Snapshot)
     }
 
     /// The log, to be asked how it is.

@@ -144,6 +144,14 @@ impl Peers {
         self.push(node, Link::Bulk, message);
     }
 
+    /// Tells another node of a group that this one writes a snapshot of it.
+    pub(crate) fn tell_storing(&mut self, node: NodeId, group: GroupId) {
+        let message = PeerMessage::Storing(group);
+        if self.can_apply(node, level_of(&message)) {
+            self.push(node, Link::Bulk, message);
+        }
+    }
+
     /// Asks the primary for a snapshot.
     pub(crate) fn want_state(&mut self, node: NodeId, group: GroupId, replica: ReplicaId) {
         self.push(
@@ -387,7 +395,7 @@ fn level_of(message: &PeerMessage) -> u32 {
         PeerMessage::Raft { message, .. } => {
             message_entries(message).filter_map(entry::level).max()
         }
-        PeerMessage::Loan(_) => Some(LEVEL_FIRST + 1),
+        PeerMessage::Storing(_) | PeerMessage::Loan(_) => Some(LEVEL_FIRST + 1),
         PeerMessage::Move(message) => match message.note {
             MoveNote::Piece { level, .. } => Some(level),
             _ => None,
@@ -515,6 +523,7 @@ impl Store {
                 self.raft_message(from, group, replica, to, message);
             }
             PeerMessage::Lost => self.peer_lost(from),
+            PeerMessage::Storing(group) => self.stored_elsewhere(group),
             // A leader goes on: the members are what its log says, and replicas come and go by order.
             PeerMessage::Gone { .. } => {}
             PeerMessage::Hash {
@@ -619,6 +628,13 @@ impl Store {
             return;
         }
         group.raft.step(replica, message);
+    }
+
+    fn stored_elsewhere(&mut self, id: GroupId) {
+        let now_tick = self.shared.now_tick;
+        if let Some(group) = self.group_mut(id) {
+            group.stored_elsewhere(now_tick);
+        }
     }
 
     pub(crate) fn loan_message(&mut self, from: NodeId, message: LoanMessage) {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use kvorum_base::{GroupId, NodeId, ReplicaId};
 
 use crate::backend::Notices;
+use crate::background::Background;
 use crate::clock::Clocks;
 use crate::config::{Config, Member};
 use crate::effect::Effect;
@@ -34,6 +35,9 @@ pub(crate) struct Shared {
     pub(crate) manager: Manager,
     pub(crate) moving: Moving,
     pub(crate) budget: Budget,
+    pub(crate) background: Background,
+    /// Until which tick a group here is busy with a large snapshot file.
+    pub(crate) storing_until_tick: u64,
     pub(crate) outbox: Outbox,
     pub(crate) notices: Notices,
     pub(crate) counters: Counters,
@@ -54,6 +58,8 @@ impl Shared {
             manager: Manager::default(),
             moving: Moving::default(),
             budget: Budget::default(),
+            background: Background::default(),
+            storing_until_tick: 0,
             outbox: Outbox::default(),
             notices: Notices::default(),
             counters: Counters::default(),
@@ -72,10 +78,8 @@ impl Shared {
     /// Time has gone on.
     pub(crate) fn tick(&mut self) {
         self.now_tick += 1;
-        let requests = self.counters.reads + self.counters.writes;
-        self.moving
-            .bandwidth
-            .tick(&self.config, self.now_tick, requests);
+        self.moving.bandwidth.tick(&self.config);
+        self.background.tick(self.config.tick_ms);
     }
 
     /// The highest level that every node can apply which takes part: `None` while that is not known.

@@ -48,7 +48,7 @@ pub(crate) struct Hosted<'a> {
 
 impl<'a> Hosted<'a> {
     /// One that the log knows. Of those that the cluster was made with the configuration says more.
-    fn found(group: GroupId, recovered: &'a RecoveredGroup, config: &Config) -> Self {
+    pub(crate) fn found(group: GroupId, recovered: &'a RecoveredGroup, config: &Config) -> Self {
         let replica = recovered.replica;
         let made_with = |spec: &&GroupSpec| {
             spec.group == group && spec.replica_on(config.node) == Some(replica)
@@ -86,7 +86,7 @@ impl Node {
     #[must_use]
     pub fn start(
         config: Config,
-        recovered: Option<Recovered>,
+        mut recovered: Option<Recovered>,
         mut snapshots: Snapshots,
         seed: u64,
         effects: &mut Vec<Effect>,
@@ -96,7 +96,9 @@ impl Node {
             "node {} is no member",
             config.node
         );
-        let groups = recovered.as_ref().map(|recovered| recovered.groups.clone());
+        let groups = recovered
+            .as_mut()
+            .map(|recovered| std::mem::take(&mut recovered.groups));
         let over = recovered.as_ref().map(|recovered| recovered.orders);
         let (groups, over) = (groups.unwrap_or_default(), over.unwrap_or_default());
         let log = match recovered {
@@ -181,7 +183,7 @@ pub(crate) fn start_group(
         recovered,
     } = hosted;
     let fresh = || Restored::fresh(Membership::clone(&membership));
-    let restored = recovered.map_or_else(fresh, restored_of);
+    let restored = recovered.map_or_else(fresh, |found| restored_of(found, snapshot.as_ref()));
     let (index, term) = (restored.base_index, restored.base_term);
     let alone = membership.voters.len() == 1;
 
@@ -193,15 +195,15 @@ pub(crate) fn start_group(
         .filter(|snapshot| snapshot.number > 0);
     let mut file_bytes = 0;
     let state = match (&file, snapshot) {
-        // It knows nothing of its group yet: the primary sends the state.
-        (None, _) if membership.voters.is_empty() => None,
-        (None, _) => Some(empty_state(id, &slots, &shared.config, membership)),
-        (Some(_), Some(Ok(loaded))) if is_of(&loaded, index, term) => {
+        (_, Some(Ok(loaded))) if is_of(&loaded, index, term) => {
             file_bytes = loaded.bytes;
             let mut state = State::from(loaded);
             state.keyspace.set_planted(shared.config.planted);
             Some(state)
         }
+        // It knows nothing of its group yet: the primary sends the state.
+        (None, _) if membership.voters.is_empty() => None,
+        (None, _) => Some(empty_state(id, &slots, &shared.config, membership)),
         (Some(file), other) => {
             let reason = match other {
                 Some(Err(reason)) => reason,
@@ -255,14 +257,23 @@ fn raft_of(
     Raft::new(raft_config, restored, prng)
 }
 
-fn restored_of(group: &RecoveredGroup) -> Restored {
+/// Entries that were shed are in the loaded state ([`crate::replay`]).
+fn restored_of(group: &RecoveredGroup, loaded: Option<&Result<Loaded, String>>) -> Restored {
+    let (shed, entries) = group.entries.split_at(group.shed_len());
+    let (base_index, base_term, membership) = match (shed.last(), loaded) {
+        (None, _) => (group.snapshot.index, group.snapshot.term, &group.membership),
+        (Some(last), Some(Ok(loaded))) if is_of(loaded, last.index, last.term) => {
+            (last.index, last.term, &loaded.header.membership)
+        }
+        (Some(last), _) => panic!("entries up to {} were shed and not replayed", last.index),
+    };
     Restored {
         hard_state: group.hard_state,
-        base_index: group.snapshot.index,
-        base_term: group.snapshot.term,
-        base_membership: Arc::clone(&group.membership),
-        entries: group.entries.clone(),
-        commit: group.commit,
+        base_index,
+        base_term,
+        base_membership: Arc::clone(membership),
+        entries: entries.to_vec(),
+        commit: group.commit.max(base_index),
     }
 }
 

@@ -205,6 +205,7 @@ impl Store {
 
     /// What is looked after once a second.
     fn every_second(&mut self) {
+        let snapshots_bytes = self.groups.iter().map(Group::snapshot_bytes).sum();
         // Before a segment is asked for again: a full disk is what makes groups block.
         for blocker in self.shared.log.blockers() {
             let Some(group) = self
@@ -220,7 +221,7 @@ impl Store {
             if carried {
                 self.shared.counters.carries += 1;
             } else {
-                group.want_snapshot();
+                group.keeps_oldest_segment(&self.shared, snapshots_bytes);
             }
         }
         self.shared.log.ask_again();

@@ -280,8 +280,11 @@ impl Core {
                 return self.end.take();
             }
         }
-        if self.sockets.maybe_tick() && self.published.elapsed() >= PUBLISH_INTERVAL {
-            self.publish();
+        if self.sockets.maybe_tick() {
+            self.disk.grant(self.sockets.host.snapshot_rate());
+            if self.published.elapsed() >= PUBLISH_INTERVAL {
+                self.publish();
+            }
         }
         loop {
             self.hand_in(Event::EndOfTurn);

@@ -29,6 +29,7 @@
 //! | 11 | manager | as in `manager` |
 //! | 12, 13 | message to whoever listens, in a channel of a shard | channel, text, each as length and bytes |
 //! | 14 | loan | as in `loans` |
+//! | 15 | writes a snapshot | group |
 //!
 //! | body kind | | |
 //! |---|---|---|
@@ -161,6 +162,8 @@ pub enum PeerMessage {
     Published(Published),
     /// From the primary of one group to that of another, about keys that one lends.
     Loan(LoanMessage),
+    /// The sender writes a large snapshot of this group: other replicas should wait with theirs.
+    Storing(GroupId),
 }
 
 /// Names what a replica asked, in the question and in the answer.
@@ -286,6 +289,10 @@ fn put_message(head: &mut Vec<u8>, body: &mut Vec<Bytes>, message: &PeerMessage)
         PeerMessage::StateWanted { group, replica } => {
             head.push(5);
             put_numbers(head, &[group.0, replica.0]);
+        }
+        PeerMessage::Storing(group) => {
+            head.push(15);
+            put_numbers(head, &[group.0]);
         }
         PeerMessage::Leads { group, term } => {
             head.push(7);
@@ -525,6 +532,7 @@ fn read_message(head: &mut Reader<'_>, body: &mut FrameBody<'_>) -> Result<PeerM
             text: Bytes::copy_from_slice(head.block("message")?),
         }),
         14 => PeerMessage::Loan(loans::read_message(head)?),
+        15 => PeerMessage::Storing(GroupId(head.varint("group")?)),
         _ => return Err(head.malformed("message kind")),
     })
 }

@@ -165,7 +165,12 @@ impl Group {
     }
 
     /// Applies an entry, or as many of its commands as there is time for; says whether all of it is applied.
-    fn apply(&mut self, entry: &Entry, shared: &mut Shared, clients: &mut Clients) -> bool {
+    pub(crate) fn apply(
+        &mut self,
+        entry: &Entry,
+        shared: &mut Shared,
+        clients: &mut Clients,
+    ) -> bool {
         let state = self
             .state
             .as_mut()

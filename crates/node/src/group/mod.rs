@@ -7,7 +7,7 @@
 //! - [`propose`]: what a primary appends, and when;
 //! - [`apply`]: what every replica does with a committed entry; [`commands`]: with its commands;
 //! - [`checkpoint`]: whether the replicas agree;
-//! - [`snapshot`]: storing, sending and installing whole states;
+//! - [`snapshot`]: storing, sending and installing whole states; [`snapshot_timing`]: when to store;
 //! - [`answering`]: how requests end other than at apply.
 //!
 //! Everything a group decides, it decides at the end of a turn: events only change consensus or
@@ -23,6 +23,7 @@ mod level;
 mod propose;
 pub(crate) mod reads;
 pub mod snapshot;
+mod snapshot_timing;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,10 +33,11 @@ use kvorum_kv::{Keyspace, LEVEL_FIRST};
 use kvorum_raft::{self as raft, Entry, Persist, Raft, RoleName};
 
 use crate::backend::Clients;
+use crate::background::{Background, Chore};
 use crate::config::Config;
 use crate::effect::{Discarded, Effect, Level};
 use crate::format::entry;
-use crate::limits::HOME_ENTRIES_BEHIND_MAX;
+use crate::limits::{HOME_ENTRIES_BEHIND_MAX, UPKEEP_STEPS_PER_TICK};
 use crate::log::Log;
 use crate::moves::driver::Driver;
 use crate::replicas::members::Changing;
@@ -71,6 +73,7 @@ pub(crate) struct Group {
     asking: Asking,
     pub(crate) checkpoints: Checkpoints,
     snapshots: Snapshots,
+    timing: snapshot_timing::Timing,
     /// What it does for moves while it leads.
     pub(crate) driver: Driver,
     /// What it does for requests over shards.
@@ -163,6 +166,7 @@ impl Group {
             asking: Asking::default(),
             checkpoints: Checkpoints::default(),
             snapshots: Snapshots::default(),
+            timing: snapshot_timing::Timing::default(),
             driver: Driver::default(),
             transactions: Transactions::default(),
             changing: Changing::default(),
@@ -371,13 +375,26 @@ impl Group {
         self.propose_checkpoint(shared);
         self.drive_orders(shared);
         self.maybe_ask_for_state(shared.now_tick, &shared.config, &mut shared.peers);
-        if let Some(state) = &mut self.state {
-            state.keyspace.free_garbage();
-        }
+        self.keep_up(&mut shared.background);
+        self.send_chunks(shared);
         self.awaits_whole = false;
         self.send_asked(shared);
         self.maybe_count_snapshot(&mut shared.log, effects);
         self.maybe_store_snapshot(shared, effects);
+    }
+
+    /// Frees memory and indexes keys, as far as clients leave time for it.
+    fn keep_up(&mut self, background: &mut Background) {
+        let Some(state) = &mut self.state else { return };
+        for _ in 0..UPKEEP_STEPS_PER_TICK {
+            match background
+                .has_room(Chore::Upkeep)
+                .then(|| state.keyspace.keep_up())
+            {
+                None | Some(0) => return,
+                Some(units) => background.spend(Chore::Upkeep, units),
+            }
+        }
     }
 
     /// Brings what came in this turn as far as it goes without new events and without touching the state.
@@ -472,7 +489,9 @@ impl Group {
             // Requests that waited for the new primary can go on here.
             raft::Effect::TransferFailed { .. } => shared.notices.groups_changed = true,
             raft::Effect::SnapshotWanted { to } => self.begin_sending(to, shared),
-            raft::Effect::ChunkWanted { to, snapshot, seq } => self.send_chunk(to, snapshot, seq),
+            raft::Effect::ChunkWanted { to, snapshot, seq } => {
+                self.chunk_wanted(to, snapshot, seq, shared);
+            }
             raft::Effect::SnapshotDone { to, snapshot } => {
                 let sent = self.snapshots.sent(to, snapshot);
                 shared.outbox.later(Effect::Discard(Discarded::new(sent)));

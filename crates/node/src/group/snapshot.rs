@@ -25,6 +25,8 @@ use kvorum_raft::{Entry, Membership, SnapshotId};
 
 use super::Group;
 use super::apply::{State, Whole};
+use super::snapshot_timing::Timing;
+use crate::background::Chore;
 use crate::config::Config;
 use crate::effect::{Discarded, Effect, Level};
 use crate::format::chunk::{ChunkReader, ChunkWriter, Loaded, SnapshotHeader};
@@ -79,6 +81,8 @@ pub(super) struct Sending {
     /// Pieces made and perhaps wanted again; the first has number `first`.
     made: VecDeque<(Bytes, bool)>,
     first: u64,
+    /// The piece that consensus waits for.
+    wanted: Option<u64>,
 }
 
 /// A state coming from the leader.
@@ -105,8 +109,7 @@ pub(crate) struct Snapshots {
     staging: Option<Staging>,
     /// The file of the state that consensus is installing in this very call.
     installing: Option<u64>,
-    /// An operator asked for one.
-    wanted: bool,
+
     /// The last one failed; not before this tick is another begun.
     retry_tick: u64,
 }
@@ -114,6 +117,10 @@ pub(crate) struct Snapshots {
 impl Snapshots {
     pub(crate) fn is_storing(&self) -> bool {
         self.storing.is_some()
+    }
+
+    pub(super) fn stored_bytes(&self) -> u64 {
+        self.stored.map_or(0, |(_, _, bytes)| bytes)
     }
 
     pub(crate) fn stored_index(&self) -> Index {
@@ -165,30 +172,24 @@ impl Group {
         }
     }
 
-    /// An operator, or the log, wants a snapshot soon.
-    pub(crate) fn want_snapshot(&mut self) {
-        self.snapshots.wanted = true;
-    }
-
-    /// Begins a snapshot file if enough log has come since the last.
+    /// Begins a snapshot file if it is time.
     pub(super) fn maybe_store_snapshot(&mut self, shared: &mut Shared, effects: &mut Vec<Effect>) {
-        let Some(state) = &self.state else { return };
-        if self.snapshots.storing.is_some() || state.applied <= self.snapshots.stored_index() {
+        if self.snapshots.is_storing() {
+            return self.claim_turn(shared);
+        }
+        let has_news = self
+            .state
+            .as_ref()
+            .is_some_and(|state| state.applied > self.snapshots.stored_index());
+        if !has_news || shared.now_tick < self.snapshots.retry_tick || !self.is_snapshot_due(shared)
+        {
             return;
         }
-        let last_bytes = self.snapshots.stored.map_or(0, |(_, _, bytes)| bytes);
-        let enough = shared.config.snapshot_after_log_bytes.max(last_bytes);
-        if shared.now_tick < self.snapshots.retry_tick {
-            return;
-        }
-        if !self.snapshots.wanted && shared.log.bytes_since_snapshot(self.id) < enough {
-            return;
-        }
-        let Some(state) = state.whole() else {
+        let Some(state) = self.state.as_ref().and_then(State::whole) else {
             self.awaits_whole = true;
             return;
         };
-        self.snapshots.wanted = false;
+        self.timing = Timing::default();
         let number = shared.new_snapshot_number();
         let mut header = header_of(self.id, state);
         if shared.config.planted.has(Bug::StagingNotInSnapshot) {
@@ -209,6 +210,7 @@ impl Group {
             bytes: None,
         });
         effects.push(store(self.id, number, header, state, false));
+        self.claim_turn(shared);
     }
 
     /// A snapshot file is durable, or could not be made.
@@ -359,6 +361,7 @@ impl Group {
             chunks,
             made: VecDeque::new(),
             first: 0,
+            wanted: None,
         };
         self.snapshots.sending.insert(to, sending);
         self.raft.snapshot_ready(to, id, membership);
@@ -371,16 +374,50 @@ impl Group {
         }
     }
 
-    /// Hands consensus one piece: the next, or an earlier one again.
-    pub(super) fn send_chunk(&mut self, to: ReplicaId, snapshot: SnapshotId, seq: u64) {
+    /// Consensus wants one piece: the next, or an earlier one again.
+    pub(super) fn chunk_wanted(
+        &mut self,
+        to: ReplicaId,
+        snapshot: SnapshotId,
+        seq: u64,
+        shared: &mut Shared,
+    ) {
+        if let Some(sending) = self
+            .snapshots
+            .sending
+            .get_mut(&to)
+            .filter(|sending| sending.id == snapshot)
+        {
+            sending.wanted = Some(seq);
+            self.maybe_send_chunk(to, shared);
+        }
+    }
+
+    /// Goes on with the pieces that waited for the budget.
+    pub(super) fn send_chunks(&mut self, shared: &mut Shared) {
+        for to in self.snapshots.sending.keys().copied().collect::<Vec<_>>() {
+            self.maybe_send_chunk(to, shared);
+        }
+    }
+
+    fn maybe_send_chunk(&mut self, to: ReplicaId, shared: &mut Shared) {
+        // Once the entries for the receiver pile up, a slow transfer would be given up again and again.
+        let is_urgent = self.cached_bytes > shared.config.log_cache_bytes;
+        let may_send = is_urgent || shared.background.has_room(Chore::CatchUp);
         let Some(sending) = self.snapshots.sending.get_mut(&to) else {
             return;
         };
-        if sending.id != snapshot {
+        let Some(seq) = sending.wanted.take_if(|_| may_send) else {
             return;
-        }
+        };
         match sending.piece(seq) {
-            Some((piece, last)) => self.raft.chunk_ready(to, snapshot, seq, last, piece),
+            Some((piece, last)) => {
+                shared.background.spend(
+                    Chore::CatchUp,
+                    if is_urgent { 0 } else { piece.len() as u64 },
+                );
+                self.raft.chunk_ready(to, sending.id, seq, last, piece);
+            }
             // The follower starts anew and the first pieces are gone: so must the view.
             None => {
                 self.snapshots.sending.remove(&to);
@@ -540,7 +577,7 @@ impl From<Loaded> for State {
     }
 }
 
-fn header_of(group: GroupId, state: Whole<'_>) -> SnapshotHeader {
+pub(crate) fn header_of(group: GroupId, state: Whole<'_>) -> SnapshotHeader {
     SnapshotHeader {
         group,
         index: state.applied,

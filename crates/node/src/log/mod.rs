@@ -43,6 +43,7 @@ mod seal;
 mod segments;
 
 pub use dump::{Dump, DumpLine, dump};
+pub(crate) use recover::entries_in;
 pub use recover::{Cut, Damage, Recovered, RecoveredGroup, Recovery, fuzz};
 pub use segments::{Blocker, Durable, Log, Room};
 

@@ -96,6 +96,28 @@ pub struct RecoveredGroup {
     pub commit: Index,
 }
 
+impl RecoveredGroup {
+    /// How many of the first entries were emptied by [`Recovery::shed`].
+    pub(crate) fn shed_len(&self) -> usize {
+        self.entries.partition_point(|entry| entry.data.is_empty())
+    }
+}
+
+/// All entries in a segment, whether they still count or not.
+pub(crate) fn entries_in(
+    salt: u64,
+    segment: SegmentId,
+    bytes: &[u8],
+) -> impl Iterator<Item = (GroupId, Vec<Entry>)> {
+    let mut reader =
+        SegmentReader::new(salt, segment, &bytes[..bytes.len().min(u32::MAX as usize)]);
+    let records = std::iter::from_fn(move || reader.next_batch()).flat_map(|batch| batch.records);
+    records.filter_map(|placed| match placed.record {
+        Record::Append(entries) | Record::Carry { entries, .. } => Some((placed.group, entries)),
+        _ => None,
+    })
+}
+
 /// A log that was read without damage.
 #[derive(Debug)]
 pub struct Recovered {
@@ -322,6 +344,27 @@ impl Recovery {
         }
         let expected = self.next.unwrap_or(BatchSeq(1));
         self.stops.push((segment, expected, stop.clone()));
+    }
+
+    /// Empties the committed entries of each group but for the last so many bytes. They keep index and term,
+    /// and [`crate::replay`] reads them again.
+    pub fn shed(&mut self, kept_bytes: u64) {
+        for (group, entries) in &mut self.image.entries {
+            let Some(mirror) = self.image.mirror.groups.get(group) else {
+                continue;
+            };
+            let (commit, mut bytes) = (mirror.checkpoint().commit, 0);
+            for entry in entries
+                .iter_mut()
+                .rev()
+                .take_while(|entry| !entry.data.is_empty())
+            {
+                bytes += entry.data.len() as u64;
+                if bytes > kept_bytes && entry.index <= commit {
+                    entry.data = bytes::Bytes::new();
+                }
+            }
+        }
     }
 
     /// Begins anew above a gap in the numbers.

@@ -377,6 +377,11 @@ impl Log {
             .collect()
     }
 
+    /// Whether the disk had no room for the next segment.
+    pub(crate) fn lacks_room(&self) -> bool {
+        self.refused
+    }
+
     /// Whether a record waits that frees segments of this group.
     fn is_cleaning(&self, group: GroupId) -> bool {
         let of_group = self.pending.iter().filter(|pending| pending.group == group);

@@ -1,10 +1,10 @@
-//! How many bytes of moves a node may send: one account for all of its groups.
+//! The operator's limit on the bytes of moves that a node sends: one account for all of its groups.
 //!
 //! A piece leaves whenever the account is above zero, and a round that clients wait for leaves in any case.
 //! What they take beyond the account is a debt, which later ticks pay back. So the limit holds as a mean.
 
 use crate::config::Config;
-use crate::limits::{MOVE_BYTES_BESIDE_CLIENTS, MOVE_PIECE_BYTES};
+use crate::limits::MOVE_PIECE_BYTES;
 
 /// For how many ticks unused bandwidth is saved up.
 const SAVED_TICKS: u64 = 10;
@@ -18,21 +18,12 @@ pub(crate) struct Bandwidth {
     /// What each tick adds; `None` without a limit.
     bytes_per_tick: Option<u64>,
     balance: i64,
-    /// Whether clients asked for something in about each of the last ticks.
-    is_busy: bool,
-    requests_before: u64,
 }
 
 impl Bandwidth {
-    /// A tick has passed; clients have sent so many requests since the start.
-    pub(crate) fn tick(&mut self, config: &Config, now_tick: u64, requests: u64) {
-        if now_tick.is_multiple_of(SAVED_TICKS) {
-            self.is_busy = requests - self.requests_before >= SAVED_TICKS;
-            self.requests_before = requests;
-        }
-        let beside_clients = MOVE_BYTES_BESIDE_CLIENTS * config.tick_ms / 1000;
-        self.bytes_per_tick =
-            (config.move_bytes_per_tick).or(self.is_busy.then_some(beside_clients));
+    /// A tick has passed.
+    pub(crate) fn tick(&mut self, config: &Config) {
+        self.bytes_per_tick = config.move_bytes_per_tick;
         let added = self.bytes_per_tick.unwrap_or(u64::MAX);
         self.balance = self
             .balance

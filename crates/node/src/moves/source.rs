@@ -15,6 +15,7 @@ use kvorum_base::{Bug, GroupId, MoveId, NodeId, Slot, SlotSet};
 use kvorum_kv::{Delta, Frozen, LEVEL_FIRST};
 
 use super::state::{Outgoing, Sealed};
+use crate::background::{Background, Chore};
 use crate::clock::Clocks;
 use crate::format::delta::put_change;
 use crate::format::moves::{MoveEntry, MoveNote, Piece, Progress, StreamSummary, put_piece};
@@ -100,6 +101,12 @@ impl Source {
     pub(super) fn holds_back(&self, slot: Slot, now_tick: u64) -> bool {
         let is_late = self.rounds >= MOVE_ROUNDS_FREE && !self.is_made;
         is_late && self.is_heard(now_tick) && self.slots.contains(slot)
+    }
+
+    /// Later rounds do not wait for the budget: they send what clients have written meanwhile, and would not
+    /// get smaller.
+    fn fits(&self, background: &Background) -> bool {
+        self.rounds > 0 || background.has_room(Chore::Move)
     }
 
     fn is_heard(&self, now_tick: u64) -> bool {
@@ -356,7 +363,8 @@ impl Group {
         let mut pieces = source.overdue(somebody_waits, shared.now_tick, &mut shared.moving);
         while source.unconfirmed.len() < MOVE_WINDOW
             && !source.is_made
-            && (somebody_waits || shared.moving.bandwidth.has_room())
+            && (somebody_waits
+                || shared.moving.bandwidth.has_room() && source.fits(&shared.background))
         {
             if source.is_round_over() {
                 // Another round is worth it once the one before has arrived, and if it was not small.
@@ -377,6 +385,7 @@ impl Group {
             if let Some(bytes) = piece {
                 source.sent_bytes += bytes.len() as u64;
                 shared.moving.bandwidth.spend(bytes.len());
+                shared.background.spend(Chore::Move, bytes.len() as u64);
                 source.unconfirmed.push_back(bytes.clone());
                 pieces.push(bytes);
             }

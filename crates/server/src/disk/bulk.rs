@@ -14,7 +14,7 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
@@ -26,12 +26,13 @@ use super::faults::Faults;
 use super::{make_dir, spawn, sync_dir};
 use crate::mail::{DiskReport, Mail, Mailbox};
 use crate::metrics::{Counter, Metrics};
+use crate::sockets::TICK;
 
 /// Name of the directory of snapshot files.
 pub const SNAPSHOT_DIR: &str = "snapshots";
 
-/// Bytes a second at which a snapshot is written while little comes to the log: there is no hurry then.
-const CALM_BANDWIDTH: u64 = 8 << 20;
+/// Reading so many bytes back counts as writing one.
+const READ_PER_WRITTEN: u64 = 4;
 
 /// What the bulk thread is asked.
 #[derive(Debug)]
@@ -53,6 +54,7 @@ enum Job {
 pub struct Bulk {
     jobs: Sender<Job>,
     writing: Arc<AtomicBool>,
+    granted: Arc<AtomicU64>,
     awaited: Arc<AtomicUsize>,
 }
 
@@ -81,7 +83,9 @@ impl Bulk {
         let (jobs, queue) = channel();
         let writing = Arc::new(AtomicBool::new(false));
         let awaited = Arc::new(AtomicUsize::new(0));
+        let granted = Arc::new(AtomicU64::new(u64::MAX));
         let worker = Worker {
+            granted: granted.clone(),
             dir: dir.to_owned(),
             bandwidth,
             faults,
@@ -94,6 +98,7 @@ impl Bulk {
         Ok(Self {
             jobs,
             writing,
+            granted,
             awaited,
         })
     }
@@ -102,6 +107,11 @@ impl Bulk {
     #[must_use]
     pub fn is_writing(&self) -> bool {
         self.writing.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn grant(&self, rate: Option<u64>) {
+        self.granted
+            .store(rate.unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
     pub(super) fn store(
@@ -159,6 +169,7 @@ struct Worker {
     metrics: Arc<Metrics>,
     mailbox: Mailbox,
     writing: Arc<AtomicBool>,
+    granted: Arc<AtomicU64>,
     /// How many files are still to be written for which a replica waits.
     awaited: Arc<AtomicUsize>,
 }
@@ -255,8 +266,7 @@ impl Worker {
             bandwidth: self.bandwidth.max(1),
             log_bytes: &self.metrics.log_bytes,
             log_bytes_before: self.metrics.log_bytes.get(),
-            begin: Instant::now(),
-            bytes: 0,
+            granted: &self.granted,
             awaited: &self.awaited,
         }
     }
@@ -267,33 +277,33 @@ impl Worker {
 /// - A bandwidth.
 /// - Pauses are never shorter than the piece before took. On a busy machine pieces take longer, and so others
 ///   get their turn.
-/// - Twice as fast as the log grows, and [`CALM_BANDWIDTH`] more. A snapshot begins when the log has as many
-///   bytes as the last one, and need not be done before as many have come again. With the whole bandwidth a
-///   twentieth of all requests at half load took 0.3 s, on three nodes that had 2 GB each and one disk. This
+/// - Twice as fast as the log grows, and what clients leave besides. A snapshot begins when the log has as
+///   many bytes as the last one, and must be done before as many have come again. This
 ///   one does not hold while a replica waits for a file, its own or one behind it: the log grows meanwhile by
 ///   what the replica will have to be sent, and beyond some of that the primary would give it up.
 struct Pace<'a> {
     bandwidth: u64,
     log_bytes: &'a Counter,
     log_bytes_before: u64,
-    begin: Instant,
-    bytes: u64,
+    granted: &'a AtomicU64,
     awaited: &'a AtomicUsize,
 }
 
 impl Pace<'_> {
     /// Pauses after a piece that took this long.
     fn give_way(&mut self, len: u64, took: Duration) {
-        self.bytes += len;
-        std::thread::sleep(time_for(len, self.bandwidth).saturating_sub(took).max(took));
-        loop {
-            let log_bytes = self.log_bytes.get() - self.log_bytes_before;
-            let ahead = self.bytes.saturating_sub(2 * log_bytes);
-            let early = time_for(ahead, CALM_BANDWIDTH).saturating_sub(self.begin.elapsed());
-            if early.is_zero() || self.awaited.load(Ordering::Relaxed) > 0 {
+        let mut pause = time_for(len, self.bandwidth).saturating_sub(took).max(took);
+        let (mut owed, mut passed) = (len, took);
+        while owed > 0 {
+            std::thread::sleep(pause);
+            if self.awaited.load(Ordering::Relaxed) > 0 {
                 return;
             }
-            std::thread::sleep(early.min(Duration::from_millis(100)));
+            let (log_bytes, granted) = (self.log_bytes.get(), self.granted.load(Ordering::Relaxed));
+            let grown = log_bytes - std::mem::replace(&mut self.log_bytes_before, log_bytes);
+            let earned = (std::mem::take(&mut passed) + pause).as_secs_f64() * granted as f64;
+            owed = owed.saturating_sub(2 * grown).saturating_sub(earned as u64);
+            pause = TICK;
         }
     }
 }
@@ -317,7 +327,7 @@ fn read_back(path: &Path, bytes: u64, crc: u32, mut pace: Pace<'_>) -> io::Resul
         }
         read += len as u64;
         read_crc = crc32c_from(read_crc, &piece[..len]);
-        pace.give_way(len as u64, begin.elapsed());
+        pace.give_way(len as u64 / READ_PER_WRITTEN, begin.elapsed());
     }
     if (read, read_crc) == (bytes, crc) {
         return Ok(());
@@ -338,6 +348,7 @@ mod tests {
     fn worker(dir: &TempDir, faults: Faults) -> (Worker, mpsc::Receiver<Mail>) {
         let (mailbox, mail) = Mailbox::new(Arc::new(Notify::new()));
         let worker = Worker {
+            granted: Arc::new(u64::MAX.into()),
             dir: dir.path().to_owned(),
             bandwidth: u64::MAX,
             faults,

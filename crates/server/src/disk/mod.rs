@@ -204,6 +204,11 @@ impl Disk {
         self.bulk.store(group, number, writer, is_awaited);
     }
 
+    /// So many bytes a second are left for snapshot files; `None` for any number.
+    pub fn grant(&self, rate: Option<u64>) {
+        self.bulk.grant(rate);
+    }
+
     /// Drops something large.
     pub fn discard(&self, discarded: Discarded) {
         let _ = self.discards.send(discarded);

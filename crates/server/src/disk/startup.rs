@@ -18,11 +18,12 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use kvorum_base::{GroupId, NodeId};
 use kvorum_node::format::chunk::{ChunkReader, Loaded};
-use kvorum_node::log::{LogOptions, Recovered, Recovery};
+use kvorum_node::log::{LogOptions, Recovered, Recovery, SegmentId};
+use kvorum_node::replay::{Replay, kept_bytes};
 use kvorum_node::start::Snapshots;
 use kvorum_node::{Config, Effect, Member, Node};
 
@@ -81,9 +82,11 @@ pub fn start(
     snapshot_dir: &Path,
 ) -> Result<Started, String> {
     let begin = std::time::Instant::now();
-    let recovered = match recover(manifest, &log, files)? {
+    let mut config = node_config(settings, manifest, log)?;
+    let mut bytes = Vec::new();
+    let recovered = match recover(manifest, &config, files, &mut bytes)? {
         Ok(recovered) => recovered,
-        Err(damage) => return lost(settings, manifest, log, &damage),
+        Err(damage) => return Ok(lost(settings, config, &damage)),
     };
     let wanted = snapshots_of(recovered.as_ref());
     let stale_snapshots = stale_snapshots(&wanted, snapshot_dir)?;
@@ -92,12 +95,21 @@ pub fn start(
         .as_ref()
         .map_or(0, |recovered| recovered.incarnation)
         + 1;
-    let config = node_config(settings, manifest, log, incarnation)?;
+    config.incarnation = incarnation;
+    let replayed =
+        recovered.map(|found| replay(Replay::new(&config, found, snapshots), files, bytes));
+    let (recovered, snapshots) = replayed.transpose()?.unzip();
     let mut effects = Vec::new();
     if let Some(cut) = recovered.as_ref().and_then(|recovered| recovered.cut) {
         tracing::info!(segment = %cut.segment, offset = cut.offset, "cut an unfinished batch off the log");
     }
-    let node = Node::start(config, recovered, snapshots, random_id(), &mut effects);
+    let node = Node::start(
+        config,
+        recovered,
+        snapshots.unwrap_or_default(),
+        random_id(),
+        &mut effects,
+    );
     tracing::info!(
         incarnation,
         millis = begin.elapsed().as_millis() as u64,
@@ -111,29 +123,23 @@ pub fn start(
 }
 
 /// A node that answers for itself and for nothing that it ever promised.
-fn lost(
-    settings: &Settings,
-    manifest: &Manifest,
-    log: LogOptions,
-    damage: &str,
-) -> Result<Started, String> {
+fn lost(settings: &Settings, config: Config, damage: &str) -> Started {
     tracing::error!(
         "the log in {} is damaged: {damage}. What this node promised may be lost, so it must not take \
          part again under its identity. If other nodes have replicas: move the whole directory aside \
          and replace this node. If it is the whole cluster: restore the directory from a backup",
         settings.dir.display()
     );
-    let config = node_config(settings, manifest, log, 0)?;
     let reason = format!(
         "its log is damaged ({damage}), and what it promised may be lost: its directory is to be moved \
          aside, and the node replaced"
     );
-    Ok(Started {
+    Started {
         node: Node::start_lost(config, &reason),
         effects: Vec::new(),
         // Whoever looks into the directory may want them.
         stale_snapshots: Vec::new(),
-    })
+    }
 }
 
 /// What the log says, or how it is damaged.
@@ -142,23 +148,49 @@ fn lost(
 /// If it cannot be read: another attempt may do better.
 fn recover(
     manifest: &Manifest,
-    log: &LogOptions,
+    config: &Config,
     files: &SegmentFiles,
+    bytes: &mut Vec<u8>,
 ) -> Result<Result<Option<Recovered>, String>, String> {
     let segments = files.in_use();
     if segments.is_empty() && !manifest.log_begun {
         return Ok(Ok(None));
     }
-    let mut recovery = Recovery::new(log, manifest.log_begun);
-    let mut bytes = Vec::new();
+    let mut recovery = Recovery::new(&config.log, manifest.log_begun);
     for segment in segments {
-        files
-            .read_into(segment, &mut bytes)
-            .map_err(|error| format!("cannot read segment {segment} of the log: {error}"))?;
-        recovery.feed(segment, &bytes);
+        read_segment(files, segment, bytes)?;
+        recovery.feed(segment, bytes);
+        recovery.shed(kept_bytes(config));
     }
     let recovered = recovery.finish().map(Some);
     Ok(recovered.map_err(|damage| damage.to_string()))
+}
+
+/// Reads the log again, and applies what the first reading has not kept.
+fn replay(
+    mut replay: Replay,
+    files: &SegmentFiles,
+    mut bytes: Vec<u8>,
+) -> Result<(Recovered, Snapshots), String> {
+    for segment in files.in_use() {
+        if !replay.is_done() {
+            read_segment(files, segment, &mut bytes)?;
+            replay.feed(segment, &bytes);
+        }
+    }
+    replay.finish().ok_or_else(|| {
+        "the log changed while it was read: check the disk, then start again".to_owned()
+    })
+}
+
+fn read_segment(
+    files: &SegmentFiles,
+    segment: SegmentId,
+    bytes: &mut Vec<u8>,
+) -> Result<(), String> {
+    files
+        .read_into(segment, bytes)
+        .map_err(|error| format!("cannot read segment {segment} of the log: {error}"))
 }
 
 /// The snapshots that the log refers to.
@@ -194,7 +226,22 @@ fn load_snapshots(manifest: &Manifest, wanted: &BTreeMap<GroupId, u64>, dir: &Pa
         let path = bulk::path_of(dir, *group, *number);
         (*group, load(manifest, *group, &path))
     };
-    wanted.iter().map(load).collect()
+    let left = Mutex::new(wanted.iter());
+    let work = || {
+        std::iter::from_fn(|| left.lock().ok()?.next())
+            .map(load)
+            .collect::<Vec<_>>()
+    };
+    let threads = std::thread::available_parallelism()
+        .map_or(1, usize::from)
+        .min(wanted.len());
+    std::thread::scope(|scope| {
+        let others: Vec<_> = (1..threads).map(|_| scope.spawn(work)).collect();
+        let joined = others
+            .into_iter()
+            .flat_map(|other| other.join().expect("loading does not panic"));
+        work().into_iter().chain(joined).collect()
+    })
 }
 
 fn load(manifest: &Manifest, group: GroupId, path: &Path) -> Result<Loaded, String> {
@@ -224,7 +271,6 @@ fn node_config(
     settings: &Settings,
     manifest: &Manifest,
     log: LogOptions,
-    incarnation: u64,
 ) -> Result<Config, String> {
     let tick_ms = TICK.as_millis() as u64;
     let ticks = |ms: u64| u32::try_from(ms.div_ceil(tick_ms)).unwrap_or(u32::MAX);
@@ -236,7 +282,7 @@ fn node_config(
     Ok(Config {
         node: NodeId(manifest.node),
         cluster: manifest.cluster(),
-        incarnation,
+        incarnation: 0,
         hash_key: hash_key(manifest),
         members,
         announces_replicas: !settings.hide_replicas,

@@ -23,6 +23,7 @@ use bytes::Bytes;
 use kvorum_base::{Bug, Epoch, GroupId, NodeId, Prng};
 use kvorum_front::Door;
 use kvorum_node::log::Recovery;
+use kvorum_node::replay::kept_bytes;
 use kvorum_node::start::Snapshots;
 use kvorum_node::status::Counters;
 use kvorum_node::{BatchSeq, Config, Control, Effect, LEVEL_FIRST, LEVEL_MAX, Node, SegmentId};
@@ -35,7 +36,7 @@ use super::sockets::{Arrival, Server, Sockets};
 use super::upgrades;
 use crate::disk::{Disk, FileName};
 use crate::world::{Time, ms};
-use storage::read_snapshots;
+use storage::replay;
 
 /// How often a process looks at its wall clock.
 const WALL_EVERY: Duration = ms(500);
@@ -295,6 +296,7 @@ impl Host {
         for segment in state.disk.segments() {
             let bytes = state.disk.read(&FileName::Segment(segment));
             recovery.feed(SegmentId(segment), bytes.expect("a listed segment"));
+            recovery.shed(kept_bytes(&config));
         }
         let recovered = match recovery.finish() {
             Ok(recovered) => recovered,
@@ -340,7 +342,7 @@ impl Host {
         // The last frames may be superseded by this life's first ones: a flip there would be no damage.
         let kept = state.synced.len().saturating_sub(2);
         state.synced.truncate(kept);
-        let snapshots = read_snapshots(&state.disk, &config, &recovered);
+        let (recovered, snapshots) = replay(&state.disk, &config, recovered);
         Node::start(config, Some(recovered), snapshots, seed, effects)
     }
 

@@ -8,6 +8,7 @@ use kvorum_base::{Bug, GroupId};
 use kvorum_node::format::chunk::{ChunkReader, Loaded};
 use kvorum_node::group::snapshot::SnapshotWriter;
 use kvorum_node::log::Recovered;
+use kvorum_node::replay::Replay;
 use kvorum_node::start::Snapshots;
 use kvorum_node::{BatchSeq, Config, SegmentId};
 
@@ -207,7 +208,25 @@ impl Host {
     }
 }
 
-pub(super) fn read_snapshots(disk: &Disk, config: &Config, recovered: &Recovered) -> Snapshots {
+/// The states of a directory, with the entries applied that the first reading has shed.
+pub(super) fn replay(disk: &Disk, config: &Config, recovered: Recovered) -> (Recovered, Snapshots) {
+    let snapshots = read_snapshots(disk, config, &recovered);
+    let mut replay = Replay::new(config, recovered, snapshots);
+    for segment in disk.segments() {
+        if !replay.is_done() {
+            replay.feed(
+                SegmentId(segment),
+                disk.read(&FileName::Segment(segment))
+                    .expect("a listed segment"),
+            );
+        }
+    }
+    replay
+        .finish()
+        .expect("the log is what it was a moment ago")
+}
+
+fn read_snapshots(disk: &Disk, config: &Config, recovered: &Recovered) -> Snapshots {
     let mut snapshots = Snapshots::new();
     for (group, state) in &recovered.groups {
         let number = state.snapshot.number;

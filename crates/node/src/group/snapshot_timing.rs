@@ -1,0 +1,113 @@
+//! When a replica begins a snapshot file.
+//!
+//! A file is due when as much log has come as the last one has bytes, so snapshots at most double what is
+//! written. Large ones take turns: a node writes one at a time, and tells the group's other nodes, which
+//! wait. A majority then has its disks for the log. The word is only a hint, and a replica whose log has
+//! grown by another quarter or more stops waiting.
+
+use kvorum_kv::{Keyspace, LEVEL_FIRST};
+
+use super::Group;
+use crate::background::Chore;
+use crate::shared::Shared;
+
+/// How due a file is, in percent.
+const DUE: u64 = 100;
+const OVERDUE: u64 = 125;
+/// What each later rank adds to that.
+const OVERDUE_PER_RANK: u64 = 15;
+/// Ticks between two words that a file is being written, and between the starts of two ranks.
+const WORD_TICKS: u64 = 20;
+/// After so many ticks without writes a part of the usual log is enough: the next restart is quicker.
+const UNWRITTEN_TICKS: u64 = 3000;
+/// That part. A state below this part of the usual log is small.
+const PART: u64 = 8;
+
+/// What a replica has heard since it began its last file.
+#[derive(Debug, Default)]
+pub(super) struct Timing {
+    /// An operator asked for a file, or the disk is full.
+    is_wanted: bool,
+    /// How due a file is because the group keeps the oldest segment of the log.
+    crowding: u64,
+    /// Until when another replica writes one.
+    others_until_tick: u64,
+    /// Since when nothing but its rank keeps it waiting.
+    free_since_tick: Option<u64>,
+    next_word_tick: u64,
+}
+
+impl Group {
+    /// A snapshot is to begin at once.
+    pub(crate) fn want_snapshot(&mut self) {
+        self.timing.is_wanted = true;
+    }
+
+    /// The size of its newest file.
+    pub(crate) fn snapshot_bytes(&self) -> u64 {
+        self.snapshots.stored_bytes()
+    }
+
+    /// It keeps the oldest segment of a log that is above its target. The log may grow to the size of all
+    /// snapshots of the node: with a fixed size a large node would write them back to back.
+    pub(crate) fn keeps_oldest_segment(&mut self, shared: &Shared, all_snapshots_bytes: u64) {
+        if shared.log.lacks_room() || self.is_small(shared) {
+            self.want_snapshot();
+        } else if !self.snapshots.is_storing() {
+            self.timing.crowding =
+                DUE * shared.log.bytes() / shared.config.log.target_bytes.max(all_snapshots_bytes);
+        }
+    }
+
+    /// Another node says that it writes a snapshot of this group.
+    pub(crate) fn stored_elsewhere(&mut self, now_tick: u64) {
+        self.timing.others_until_tick = now_tick + 3 * WORD_TICKS;
+    }
+
+    pub(super) fn is_snapshot_due(&mut self, shared: &Shared) -> bool {
+        let mut enough = shared
+            .config
+            .snapshot_after_log_bytes
+            .max(self.snapshot_bytes());
+        let due_at = |enough: u64| DUE * shared.log.bytes_since_snapshot(self.id) / enough.max(1);
+        let due = due_at(enough).max(self.timing.crowding);
+        if self.timing.is_wanted || self.is_small(shared) {
+            return self.timing.is_wanted || due >= DUE;
+        }
+        if shared.background.unwritten_ticks() >= UNWRITTEN_TICKS {
+            enough /= PART;
+        }
+        // Each group has another order, so the nodes begin with different groups.
+        let replicas = &self.raft.membership().nodes;
+        let rank = (replicas.range(..self.replica).count() as u64 + self.id.get())
+            % replicas.len().max(1) as u64;
+        let (now, timing) = (shared.now_tick, &mut self.timing);
+        let may = due.max(due_at(enough)) >= DUE && now >= shared.storing_until_tick;
+        let is_free = may && now >= timing.others_until_tick;
+        timing.free_since_tick = timing.free_since_tick.or(Some(now)).filter(|_| is_free);
+        timing
+            .free_since_tick
+            .is_some_and(|since| now >= since + rank * WORD_TICKS)
+            || may && due >= OVERDUE + rank * OVERDUE_PER_RANK
+    }
+
+    /// In each tick while a file is being written.
+    pub(super) fn claim_turn(&mut self, shared: &mut Shared) {
+        shared.background.spend(Chore::Snapshot, 0);
+        if self.is_small(shared) {
+            return;
+        }
+        shared.storing_until_tick = shared.now_tick + 2;
+        if shared.now_tick >= self.timing.next_word_tick && self.level > LEVEL_FIRST {
+            self.timing.next_word_tick = shared.now_tick + WORD_TICKS;
+            for node in self.raft.membership().nodes.values() {
+                shared.peers.tell_storing(*node, self.id);
+            }
+        }
+    }
+
+    fn is_small(&self, shared: &Shared) -> bool {
+        self.keyspace().map_or(0, Keyspace::logical_bytes)
+            < shared.config.snapshot_after_log_bytes / PART
+    }
+}
