@@ -26,6 +26,7 @@
 //! versions, sums and indexes in step, so no command has to. [`limits`] has every limit with its reason.
 
 mod aftermath;
+mod age;
 mod budget;
 mod chance;
 mod clock;
@@ -63,6 +64,7 @@ mod walk;
 mod warm;
 
 pub use aftermath::Aftermath;
+pub use age::Versions;
 pub use budget::Meter;
 pub use delta::{Change, Delta, SessionChange};
 pub use events::KeyEvent;

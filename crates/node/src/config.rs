@@ -64,6 +64,8 @@ pub struct Config {
     pub log: crate::log::LogOptions,
     /// Replaces [`crate::limits::SNAPSHOT_AFTER_LOG_BYTES`].
     pub snapshot_after_log_bytes: u64,
+    /// For tests: a snapshot file is a patch wherever it can be, whether that pays or not.
+    pub always_patches: bool,
     /// Bytes of entries in one message to a follower; one entry larger than this travels alone.
     pub append_bytes_max: usize,
     /// Bytes of a snapshot in one message to a follower.

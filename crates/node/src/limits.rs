@@ -90,6 +90,9 @@ pub const BACKGROUND_BYTES_MAX: u64 = 32 << 20;
 /// The same at a node that only follows, and so does not see how long clients wait.
 pub const BACKGROUND_BYTES_UNMEASURED: u64 = 8 << 20;
 
+/// A snapshot file is a patch if so many percent of the state stand in the last whole one.
+pub const PATCH_OLD_PERCENT_MIN: u64 = 60;
+
 /// Steps of freeing memory or indexing keys in one tick of a group: a few milliseconds.
 pub const UPKEEP_STEPS_PER_TICK: u32 = 8;
 

@@ -31,6 +31,8 @@ pub struct Replay {
     snapshots: Snapshots,
     /// Replicas that only apply, each with the places of the entries that it still needs.
     groups: BTreeMap<GroupId, (Group, Range<usize>)>,
+    /// The bases of the files that were patches.
+    bases: BTreeMap<GroupId, u64>,
     /// What apply counts and says goes here, and no further.
     shared: Shared,
     clients: Clients,
@@ -41,6 +43,10 @@ impl Replay {
     #[must_use]
     pub fn new(config: &Config, recovered: Recovered, mut snapshots: Snapshots) -> Self {
         let mut shared = Shared::new(config.clone(), Log::closed(config.log.clone()));
+        let bases = snapshots
+            .iter()
+            .filter_map(|(id, read)| Some((*id, read.as_ref().ok()?.base?)))
+            .collect();
         let mut groups = BTreeMap::new();
         for (id, found) in recovered
             .groups
@@ -62,6 +68,7 @@ impl Replay {
             recovered,
             snapshots,
             groups,
+            bases,
             shared,
             clients: Clients::new(config),
         }
@@ -122,6 +129,7 @@ impl Replay {
                         header,
                         keyspace: state.keyspace,
                         bytes,
+                        base: self.bases.get(&id).copied(),
                     }),
                 );
             }

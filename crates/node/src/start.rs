@@ -193,10 +193,10 @@ pub(crate) fn start_group(
     let file = recovered
         .map(|group| group.snapshot)
         .filter(|snapshot| snapshot.number > 0);
-    let mut file_bytes = 0;
+    let mut read = (0, None);
     let state = match (&file, snapshot) {
         (_, Some(Ok(loaded))) if is_of(&loaded, index, term) => {
-            file_bytes = loaded.bytes;
+            read = (loaded.bytes, loaded.base);
             let mut state = State::from(loaded);
             state.keyspace.set_planted(shared.config.planted);
             Some(state)
@@ -225,7 +225,7 @@ pub(crate) fn start_group(
     };
     let mut group = Group::new(id, slots, preferred, raft, state, batch_bytes);
     if let Some(file) = file {
-        group.snapshot_found(file.number, file.index, file_bytes);
+        group.snapshot_found(file.number, file.index, read);
     }
     group.started(shared);
     if alone {

@@ -1,25 +1,8 @@
 //! A group's whole state as a stream of pieces: a snapshot file, a snapshot on its way to a follower,
 //! and whatever else needs a consistent copy.
 //!
-//! The state is a sequence of items, as a view of the keyspace gives them, behind a header. Their
-//! bytes are one stream, cut into pieces of equal size wherever the cut falls, so that one large
-//! value does not make one large piece: pieces are what is written and synced at once, and what a
-//! frame to a follower holds. A file is its pieces, one behind the other.
-//!
-//! | offset | size | field of a piece | |
-//! |---|---|---|---|
-//! | 0 | 4 | magic | `KVSN` |
-//! | 4 | 1 | version | 1, or 2 of a keyspace whose level is above 1 |
-//! | 5 | 1 | oldest | the oldest version whose readers understand this: the same |
-//! | 6 | 1 | last | 1 in the last piece, else 0 |
-//! | 7 | 1 | reserved | 0 |
-//! | 8 | 4 | length | of the whole piece |
-//! | 12 | 4 | checksum | CRC32C of all other bytes: 0 to 12, then 16 to the end |
-//! | 16 | 8 | number | of the piece, from 0 |
-//! | 24 | 4 | previous | the checksum of the piece before; 0 in the first |
-//! | 28 | - | bytes | of the stream |
-//!
-//! Each item of the stream is a varint length and that many bytes: a kind and its fields.
+//! The state is a sequence of items, as a view of the keyspace gives them, behind a header. [`pieces`](super::pieces)
+//! carry them. Each item is a kind and its fields.
 //!
 //! | kind | item | fields |
 //! |---|---|---|
@@ -37,9 +20,10 @@
 //! | 11 | collection with a deadline | the same with the deadline (varint) behind the version |
 //! | 12 | elements | block: some of the last collection's, as below |
 //!
-//! Kinds 8, 9 and from 13 on are those of changes: see [`delta`](super::delta). An element is the lengths of
-//! its key and its value (varints), its key, its value; what these are is the keyspace's matter. Items of
-//! elements are short, or one long element: no item is as large as a collection can be.
+//! Kinds 8, 9 and from 13 on are those of changes ([`delta`](super::delta)) and of a [`patch`](super::patch).
+//! An element is the lengths of its key and its value (varints), its key, its value; what these are is the
+//! keyspace's matter. Items of elements are short, or one long element: no item is as large as a collection
+//! can be.
 //!
 //! What breaks is noticed in three ways. A flipped bit: the checksum of its piece. A piece left out,
 //! repeated, or of another snapshot, however valid by itself: its number, and the checksum of the piece
@@ -49,18 +33,15 @@
 //!
 //! Assumed of the disk: nothing. A file is read back whole before the log refers to it.
 
-use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kvorum_base::crc::{crc32c, crc32c_from};
 use kvorum_base::cursor::{put_block, put_varint};
 use kvorum_base::{GroupId, Index, Malformed, Reader, SessionId, Slot, Term, UnixMillis};
-use kvorum_kv::limits::{KEPT_REPLY_BYTES_MAX, SESSION_WINDOW};
 use kvorum_kv::value::Text;
 use kvorum_kv::{
-    CollectionRef, Item, KeyItem, Keyspace, Kind, LEVEL_FIRST, LoadError, Loader, MetaItem,
-    Recorded, SessionItem, SlotItem, ValueRef, View,
+    CollectionRef, Item, KeyItem, Keyspace, Kind, LEVEL_FIRST, Loader, MetaItem, Recorded,
+    SessionItem, SlotItem, ValueRef, View,
 };
 use kvorum_raft::Membership;
 
@@ -68,23 +49,11 @@ use super::entry::{put_taken, read_taken};
 use super::jobs::{put_fences, put_pinned, read_fences, read_pinned};
 use super::membership::{put_membership, read_membership};
 use super::moves::{put_moves, read_moves};
+use super::patch::Patching;
+use super::pieces::{ChunkError, ItemReader, PieceWriter};
 use super::{put_slots, put_version, read_slots, read_version};
 use crate::moves::state::Moves;
 use crate::replicas::Taken;
-
-const MAGIC: &[u8; 4] = b"KVSN";
-/// The version of the pieces of a keyspace with this level. Programs that know only the first level would
-/// read a state of a higher one, and take the next entries for something else than they are: so they must
-/// refuse it.
-fn version_at(level: u32) -> u8 {
-    if level == LEVEL_FIRST { 1 } else { 2 }
-}
-
-/// The bytes of a piece before its part of the stream.
-pub const PIECE_HEADER_BYTES: usize = 28;
-
-/// No item is longer: a session's row with all the replies that it may keep, with room to spare.
-const ITEM_BYTES_MAX: u64 = (SESSION_WINDOW + 1) * (KEPT_REPLY_BYTES_MAX as u64 + (1 << 20));
 
 /// What a snapshot says beside the keyspace.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -105,62 +74,83 @@ pub struct SnapshotHeader {
     pub manager: Option<Arc<kvorum_cluster::State>>,
 }
 
-/// Why pieces are not a snapshot.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum ChunkError {
-    /// Bytes that are not as the format says.
-    Malformed(Malformed),
-    /// A piece that does not follow the one before.
-    OutOfOrder {
-        /// The piece that should come.
-        expected: u64,
-        /// The piece that came.
-        found: u64,
-    },
-    /// The last piece is missing.
-    Truncated,
-    /// The items are not a keyspace.
-    Keyspace(LoadError),
-}
-
-impl fmt::Display for ChunkError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Malformed(malformed) => malformed.fmt(f),
-            Self::OutOfOrder { expected, found } => {
-                write!(f, "piece {found} does not follow, {expected} is next")
-            }
-            Self::Truncated => f.write_str("the last piece is missing"),
-            Self::Keyspace(error) => error.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for ChunkError {}
-
-impl From<Malformed> for ChunkError {
-    fn from(malformed: Malformed) -> Self {
-        Self::Malformed(malformed)
-    }
-}
-
-/// Makes the pieces of a snapshot out of a view, one at a time, on whatever thread has time. The view
-/// is let go as it is passed.
+/// Encodes the items of a snapshot, one at a time. The view is let go as it is passed.
 #[derive(Debug)]
-pub struct ChunkWriter {
-    header: SnapshotHeader,
+pub(super) struct ItemWriter {
+    /// Until it is encoded.
+    header: Option<SnapshotHeader>,
     view: View,
-    piece_bytes: usize,
-    /// Encoded items; those before `given` are in pieces already.
-    stream: Vec<u8>,
-    given: usize,
-    scratch: Vec<u8>,
+    /// The item that was encoded last.
+    pub(super) item: Vec<u8>,
+    /// What that item is about.
+    pub(super) subject: Subject,
+    slot: Slot,
     items: u64,
     hash: u64,
-    ended: bool,
-    number: u64,
-    previous: u32,
-    finished: bool,
+    pub(super) is_ended: bool,
+}
+
+/// What an item is about.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Subject {
+    Key {
+        slot: Slot,
+        version: u64,
+    },
+    /// Elements of the last key.
+    Elements,
+    Other,
+}
+
+impl ItemWriter {
+    pub(super) fn new(header: SnapshotHeader, view: View) -> Self {
+        Self {
+            header: Some(header),
+            view,
+            item: Vec::new(),
+            subject: Subject::Other,
+            slot: Slot(0),
+            items: 0,
+            hash: 0,
+            is_ended: false,
+        }
+    }
+
+    pub(super) fn advance(&mut self) {
+        self.item.clear();
+        self.subject = Subject::Other;
+        if let Some(header) = self.header.take() {
+            put_header(&mut self.item, &header);
+        } else if let Some(item) = self.view.next_item() {
+            match item {
+                Item::Slot(slot) => {
+                    (self.slot, self.hash) = (slot.slot, self.hash.wrapping_add(slot.hash));
+                }
+                Item::Key(key) => {
+                    self.subject = Subject::Key {
+                        slot: self.slot,
+                        version: key.version,
+                    }
+                }
+                Item::Elements(_) => self.subject = Subject::Elements,
+                Item::Meta(_) | Item::Session(_) => {}
+            }
+            put_item(&mut self.item, item);
+        } else {
+            self.is_ended = true;
+            self.item.push(7);
+            put_varint(&mut self.item, self.items);
+            self.item.extend_from_slice(&self.hash.to_le_bytes());
+        }
+        self.items += 1;
+    }
+}
+
+/// Makes the pieces of a snapshot out of a view, one at a time, on whatever thread has time.
+#[derive(Debug)]
+pub struct ChunkWriter {
+    items: ItemWriter,
+    pieces: PieceWriter,
 }
 
 impl ChunkWriter {
@@ -170,105 +160,26 @@ impl ChunkWriter {
     /// If a piece of that size has no room for anything.
     #[must_use]
     pub fn new(header: SnapshotHeader, view: View, piece_bytes: usize) -> Self {
-        assert!(
-            piece_bytes > PIECE_HEADER_BYTES && u32::try_from(piece_bytes).is_ok(),
-            "pieces of {piece_bytes} bytes"
-        );
-        let mut writer = Self {
-            header,
-            view,
-            piece_bytes,
-            stream: Vec::new(),
-            given: 0,
-            scratch: Vec::new(),
-            items: 0,
-            hash: 0,
-            ended: false,
-            number: 0,
-            previous: 0,
-            finished: false,
-        };
-        put_header(&mut writer.scratch, &writer.header);
-        writer.push_item();
-        writer
-    }
-
-    /// What the snapshot says beside the keyspace.
-    #[must_use]
-    pub fn header(&self) -> &SnapshotHeader {
-        &self.header
+        Self {
+            pieces: PieceWriter::new(view.meta().level, piece_bytes),
+            items: ItemWriter::new(header, view),
+        }
     }
 
     /// Whether the last piece has been made.
     #[must_use]
     pub fn is_done(&self) -> bool {
-        self.finished
+        self.pieces.is_done()
     }
 
     /// The next piece; `None` after the last.
     pub fn next_piece(&mut self) -> Option<Vec<u8>> {
-        if self.finished {
-            return None;
+        while !self.items.is_ended && !self.pieces.is_full() {
+            self.items.advance();
+            self.pieces.push(&self.items.item);
         }
-        let room = self.piece_bytes - PIECE_HEADER_BYTES;
-        while !self.ended && self.stream.len() - self.given < room {
-            self.encode_next();
-        }
-        let waiting = self.stream.len() - self.given;
-        let taken = waiting.min(room);
-        self.finished = self.ended && taken == waiting;
-        let mut piece = Vec::with_capacity(PIECE_HEADER_BYTES + taken);
-        piece.extend_from_slice(MAGIC);
-        let version = version_at(self.view.meta().level);
-        piece.extend_from_slice(&[version, version, u8::from(self.finished), 0]);
-        piece.extend_from_slice(&((PIECE_HEADER_BYTES + taken) as u32).to_le_bytes());
-        piece.extend_from_slice(&[0; 4]);
-        piece.extend_from_slice(&self.number.to_le_bytes());
-        piece.extend_from_slice(&self.previous.to_le_bytes());
-        piece.extend_from_slice(&self.stream[self.given..self.given + taken]);
-        let checksum = checksum(&piece);
-        piece[12..16].copy_from_slice(&checksum.to_le_bytes());
-        self.given += taken;
-        if self.given == self.stream.len() {
-            self.stream.clear();
-            self.given = 0;
-        }
-        self.previous = checksum;
-        self.number += 1;
-        Some(piece)
+        self.pieces.take(self.items.is_ended)
     }
-
-    fn encode_next(&mut self) {
-        self.scratch.clear();
-        match self.view.next_item() {
-            Some(item) => {
-                if let Item::Slot(slot) = item {
-                    self.hash = self.hash.wrapping_add(slot.hash);
-                }
-                put_item(&mut self.scratch, item);
-            }
-            None => {
-                self.ended = true;
-                self.scratch.push(7);
-                put_varint(&mut self.scratch, self.items);
-                self.scratch.extend_from_slice(&self.hash.to_le_bytes());
-            }
-        }
-        self.push_item();
-    }
-
-    fn push_item(&mut self) {
-        self.items += 1;
-        if self.given > self.piece_bytes {
-            self.stream.drain(..self.given);
-            self.given = 0;
-        }
-        put_block(&mut self.stream, &self.scratch);
-    }
-}
-
-fn checksum(piece: &[u8]) -> u32 {
-    crc32c_from(crc32c(&piece[..12]), &piece[16..])
 }
 
 fn put_header(out: &mut Vec<u8>, header: &SnapshotHeader) {
@@ -393,87 +304,6 @@ fn put_session(out: &mut Vec<u8>, item: SessionItem<'_>) {
     }
 }
 
-/// How long the piece that starts here is; `None` while that cannot be said. For cutting a file into
-/// its pieces.
-///
-/// # Errors
-/// If no piece starts like that.
-pub fn piece_len(bytes: &[u8]) -> Result<Option<usize>, Malformed> {
-    if bytes.len() < 12 {
-        return Ok(None);
-    }
-    let mut reader = Reader::new(bytes);
-    if reader.take(4, "piece magic")? != MAGIC {
-        return Err(reader.malformed("piece magic"));
-    }
-    reader.take(4, "piece version")?;
-    let len = reader.u32("piece length")? as usize;
-    if len < PIECE_HEADER_BYTES {
-        return Err(reader.malformed("piece length"));
-    }
-    Ok(Some(len))
-}
-
-/// Checks that pieces are whole and in order, without looking at what they say: enough to read a
-/// file back.
-#[derive(Debug, Default)]
-pub struct PieceChecker {
-    next: u64,
-    previous: u32,
-    finished: bool,
-}
-
-impl PieceChecker {
-    /// Before the first piece.
-    #[must_use]
-    pub fn new() -> Self {
-        Self::default()
-    }
-
-    /// Whether the last piece has been checked.
-    #[must_use]
-    pub fn is_finished(&self) -> bool {
-        self.finished
-    }
-
-    /// Checks the next piece, and returns its part of the stream.
-    ///
-    /// # Errors
-    /// If the bytes are not exactly one piece, or not the next one.
-    pub fn check<'a>(&mut self, piece: &'a [u8]) -> Result<&'a [u8], ChunkError> {
-        let mut reader = Reader::new(piece);
-        if piece_len(piece)? != Some(piece.len()) {
-            return Err(reader.malformed("piece length").into());
-        }
-        reader.take(4, "piece magic")?;
-        let versions = [reader.u8("piece version")?, reader.u8("oldest version")?];
-        if !matches!(versions, [1, 1] | [2, 2]) {
-            return Err(reader.malformed("piece version").into());
-        }
-        let last = match (reader.u8("last piece")?, reader.u8("reserved")?) {
-            (last @ (0 | 1), 0) => last == 1,
-            _ => return Err(reader.malformed("last piece").into()),
-        };
-        reader.u32("piece length")?;
-        let found = reader.u32("piece checksum")?;
-        if found != checksum(piece) {
-            return Err(reader.malformed("piece checksum").into());
-        }
-        let number = reader.u64("piece number")?;
-        let previous = reader.u32("previous checksum")?;
-        if self.finished || number != self.next || previous != self.previous {
-            return Err(ChunkError::OutOfOrder {
-                expected: self.next,
-                found: number,
-            });
-        }
-        self.next += 1;
-        self.previous = found;
-        self.finished = last;
-        Ok(reader.rest())
-    }
-}
-
 /// A state that was read.
 #[derive(Debug)]
 pub struct Loaded {
@@ -483,23 +313,26 @@ pub struct Loaded {
     pub keyspace: Keyspace,
     /// How many bytes its pieces have together.
     pub bytes: u64,
+    /// Of a patch: the number of its base.
+    pub base: Option<u64>,
 }
 
 /// Puts a state together again out of its pieces.
 #[derive(Debug)]
 pub struct ChunkReader {
-    group: GroupId,
-    checker: PieceChecker,
-    /// The beginning of a piece.
-    partial: Vec<u8>,
-    /// The part of the stream that is not an item yet.
-    stream: Vec<u8>,
-    /// Fewer bytes than this cannot be an item.
-    needed: usize,
-    header: Option<SnapshotHeader>,
-    loader: Loader,
+    items: ItemReader,
+    patching: Patching,
+    state: Building,
     /// Taken in so far.
     bytes: u64,
+}
+
+/// The state as far as its items have come.
+#[derive(Debug)]
+struct Building {
+    group: GroupId,
+    header: Option<SnapshotHeader>,
+    loader: Loader,
     items: u64,
     hash: u64,
     ended: bool,
@@ -509,25 +342,20 @@ impl ChunkReader {
     /// Before the first piece of a snapshot of this group. The secret is the cluster's.
     #[must_use]
     pub fn new(group: GroupId, secret: [u8; 16]) -> Self {
-        Self {
+        let state = Building {
             group,
-            checker: PieceChecker::new(),
-            partial: Vec::new(),
-            stream: Vec::new(),
-            needed: 1,
             header: None,
             loader: Loader::new(secret),
-            bytes: 0,
             items: 0,
             hash: 0,
             ended: false,
+        };
+        Self {
+            items: ItemReader::default(),
+            patching: Patching::default(),
+            state,
+            bytes: 0,
         }
-    }
-
-    /// The header, as soon as it has come.
-    #[must_use]
-    pub fn header(&self) -> Option<&SnapshotHeader> {
-        self.header.as_ref()
     }
 
     /// Takes the next bytes: a piece, or a part of a file, wherever it was cut.
@@ -536,59 +364,69 @@ impl ChunkReader {
     /// If they are not what must come here. Nothing can be fed after that.
     pub fn feed(&mut self, bytes: &[u8]) -> Result<(), ChunkError> {
         self.bytes += bytes.len() as u64;
-        let mut bytes = bytes;
-        let joined;
-        if !self.partial.is_empty() {
-            self.partial.extend_from_slice(bytes);
-            joined = std::mem::take(&mut self.partial);
-            bytes = &joined;
-        }
-        while let Some((piece, rest)) =
-            piece_len(bytes)?.and_then(|len| bytes.split_at_checked(len))
-        {
-            self.take_piece(piece)?;
-            bytes = rest;
-        }
-        self.partial = bytes.to_vec();
-        Ok(())
+        self.items.feed(bytes)?;
+        self.load_items()
     }
 
-    fn take_piece(&mut self, piece: &[u8]) -> Result<(), ChunkError> {
-        let bytes = self.checker.check(piece)?;
-        self.stream.extend_from_slice(bytes);
-        if self.stream.len() < self.needed {
-            return Ok(());
-        }
-        let stream = std::mem::take(&mut self.stream);
-        let mut reader = Reader::new(&stream);
-        while let Some(item) = self.next_block(&mut reader)? {
-            self.load(item)?;
-        }
-        self.stream = reader.rest().to_vec();
-        Ok(())
+    /// The number of the file whose next bytes a patch needs before it can go on.
+    #[must_use]
+    pub fn wanted_base(&self) -> Option<u64> {
+        self.patching.wanted_base()
     }
 
-    /// The next whole item of the stream, or `None` if more bytes are needed.
-    fn next_block<'a>(&mut self, reader: &mut Reader<'a>) -> Result<Option<&'a [u8]>, ChunkError> {
-        let mut ahead = reader.clone();
-        let len = match ahead.varint("item length") {
-            Ok(len) if len <= ITEM_BYTES_MAX => len as usize,
-            Err(_) if reader.remaining() < 10 => {
-                self.needed = reader.remaining() + 1;
-                return Ok(None);
+    /// Takes those bytes.
+    ///
+    /// # Errors
+    /// As [`Self::feed`]; also if there are none.
+    pub fn feed_base(&mut self, bytes: &[u8]) -> Result<(), ChunkError> {
+        self.bytes += bytes.len() as u64;
+        self.patching.feed_base(bytes)?;
+        self.load_items()
+    }
+
+    fn load_items(&mut self) -> Result<(), ChunkError> {
+        loop {
+            while let Some(kept) = self.patching.next_kept()? {
+                self.state.load(kept)?;
             }
-            _ => return Err(reader.malformed("item length").into()),
-        };
-        if ahead.remaining() < len {
-            self.needed = reader.remaining() - ahead.remaining() + len;
-            return Ok(None);
+            if self.wanted_base().is_some() {
+                return Ok(());
+            }
+            let Some(item) = self.items.next_item()? else {
+                return Ok(());
+            };
+            if !self.patching.take(item)? {
+                self.state.load(item)?;
+            }
         }
-        let item = ahead.take(len, "item")?;
-        *reader = ahead;
-        self.needed = 1;
-        Ok(Some(item))
     }
 
+    /// The state, once all pieces are in.
+    ///
+    /// # Errors
+    /// If some are missing, or what they say does not hold together.
+    pub fn finish(self) -> Result<Loaded, ChunkError> {
+        let is_whole = self.items.has_all_pieces() && self.wanted_base().is_none();
+        let Some(header) = self.state.header.filter(|_| is_whole) else {
+            return Err(ChunkError::Truncated);
+        };
+        if !self.state.ended || self.items.bytes_left() > 0 {
+            return Err(ChunkError::Malformed(Malformed {
+                what: "end of the items",
+                at: self.items.bytes_left(),
+            }));
+        }
+        let keyspace = self.state.loader.finish().map_err(ChunkError::Keyspace)?;
+        Ok(Loaded {
+            header,
+            keyspace,
+            bytes: self.bytes,
+            base: self.patching.base(),
+        })
+    }
+}
+
+impl Building {
     fn load(&mut self, item: &[u8]) -> Result<(), ChunkError> {
         let mut reader = Reader::new(item);
         let kind = reader.u8("item kind")?;
@@ -658,29 +496,6 @@ impl ChunkReader {
         let slot = read_slot(reader)?;
         self.hash = self.hash.wrapping_add(slot.hash);
         self.take(Item::Slot(slot))
-    }
-
-    /// The state, once all pieces are in.
-    ///
-    /// # Errors
-    /// If some are missing, or what they say does not hold together.
-    pub fn finish(self) -> Result<Loaded, ChunkError> {
-        let whole = self.checker.is_finished() && self.partial.is_empty();
-        let Some(header) = self.header.filter(|_| whole) else {
-            return Err(ChunkError::Truncated);
-        };
-        if !self.ended || !self.stream.is_empty() {
-            return Err(ChunkError::Malformed(Malformed {
-                what: "end of the items",
-                at: self.stream.len(),
-            }));
-        }
-        let keyspace = self.loader.finish().map_err(ChunkError::Keyspace)?;
-        Ok(Loaded {
-            header,
-            keyspace,
-            bytes: self.bytes,
-        })
     }
 }
 
@@ -769,13 +584,7 @@ pub(super) fn read_collection<'a>(
 pub fn fuzz(bytes: &[u8]) {
     const SECRET: [u8; 16] = [3; 16];
     // The checksum would refuse nearly everything: the bytes as the stream of one whole piece.
-    let mut piece = MAGIC.to_vec();
-    piece.extend_from_slice(&[1, 1, 1, 0]);
-    piece.extend_from_slice(&((PIECE_HEADER_BYTES + bytes.len()) as u32).to_le_bytes());
-    piece.extend_from_slice(&[0; 16]);
-    piece.extend_from_slice(bytes);
-    let checksum = checksum(&piece);
-    piece[12..16].copy_from_slice(&checksum.to_le_bytes());
+    let piece = PieceWriter::only_piece(LEVEL_FIRST, bytes);
     for input in [bytes, &piece] {
         let mut reader = ChunkReader::new(GroupId(1), SECRET);
         if reader.feed(input).is_err() {

@@ -4,7 +4,8 @@
 //!   in memory, in the log, on the wire and before apply;
 //! - [`wal`]: the records of the write-ahead log (the batches that carry them are `log::frame`'s);
 //! - [`peer`]: what nodes say to each other;
-//! - [`chunk`]: a group's whole state, piece by piece; `jobs` has its pinned views and fences;
+//! - [`chunk`]: a group's whole state, in [`pieces`]; `jobs` has its pinned views and fences;
+//! - [`patch`]: the same as what changed since an earlier file;
 //! - [`manager`]: what nodes and the shard manager say to each other;
 //! - [`delta`]: one thing that changed in a slot that moves to another group;
 //! - [`loans`]: keys that one shard lends to another;
@@ -28,7 +29,9 @@ pub mod loans;
 pub mod manager;
 pub mod membership;
 pub mod moves;
+pub mod patch;
 pub mod peer;
+pub mod pieces;
 pub mod wal;
 
 use kvorum_base::cursor::put_varint;

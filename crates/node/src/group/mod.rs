@@ -8,6 +8,7 @@
 //! - [`apply`]: what every replica does with a committed entry; [`commands`]: with its commands;
 //! - [`checkpoint`]: whether the replicas agree;
 //! - [`snapshot`]: storing, sending and installing whole states; [`snapshot_timing`]: when to store;
+//!   [`snapshot_files`]: in what form;
 //! - [`answering`]: how requests end other than at apply.
 //!
 //! Everything a group decides, it decides at the end of a turn: events only change consensus or
@@ -23,6 +24,7 @@ mod level;
 mod propose;
 pub(crate) mod reads;
 pub mod snapshot;
+mod snapshot_files;
 mod snapshot_timing;
 
 use std::collections::BTreeMap;

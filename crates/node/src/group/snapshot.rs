@@ -25,33 +25,20 @@ use kvorum_raft::{Entry, Membership, SnapshotId};
 
 use super::Group;
 use super::apply::{State, Whole};
+pub use super::snapshot_files::SnapshotWriter;
+use super::snapshot_files::{Files, Form};
 use super::snapshot_timing::Timing;
 use crate::background::Chore;
 use crate::config::Config;
 use crate::effect::{Discarded, Effect, Level};
 use crate::format::chunk::{ChunkReader, ChunkWriter, Loaded, SnapshotHeader};
 use crate::format::wal::SnapshotRef;
-use crate::limits::{
-    CARRY_BYTES_MAX, SNAPSHOT_CACHE_FACTOR, SNAPSHOT_PIECE_BYTES, SNAPSHOT_RETRY_TICKS,
-};
+use crate::limits::{CARRY_BYTES_MAX, SNAPSHOT_CACHE_FACTOR, SNAPSHOT_RETRY_TICKS};
 use crate::log::Log;
 use crate::peers::Peers;
 use crate::shared::Shared;
 use crate::status::Counters;
 use crate::turn::Outbox;
-
-/// Makes the bytes of a snapshot file, piece by piece, on whatever thread has time.
-#[derive(Debug)]
-pub struct SnapshotWriter {
-    chunks: ChunkWriter,
-}
-
-impl SnapshotWriter {
-    /// The next piece of the file, at most about 1 MiB; `None` after the last.
-    pub fn next_piece(&mut self) -> Option<Vec<u8>> {
-        self.chunks.next_piece()
-    }
-}
 
 /// A file being written.
 #[derive(Debug)]
@@ -60,6 +47,7 @@ struct Storing {
     index: Index,
     term: Term,
     membership: Arc<Membership>,
+    form: Form,
     /// Set when the file is a state received from the leader.
     install: Option<Install>,
     /// The size of the file once it is durable; it then waits for the own log to get as far.
@@ -95,21 +83,17 @@ struct Staging {
 
 /// A group's snapshots.
 ///
-/// Invariants: at most one file is being written, or waits; `stored` names a file that exists.
+/// Invariant: at most one file is being written, or waits.
 #[derive(Debug, Default)]
 pub(crate) struct Snapshots {
     storing: Option<Storing>,
-    /// Number, index and size of the newest durable file.
-    stored: Option<(u64, Index, u64)>,
-    /// The numbers of all files that exist.
-    files: Vec<u64>,
+    files: Files,
     sending: BTreeMap<ReplicaId, Sending>,
     /// Who is to be sent one as soon as the state is that of an index.
     asked: BTreeSet<ReplicaId>,
     staging: Option<Staging>,
     /// The file of the state that consensus is installing in this very call.
     installing: Option<u64>,
-
     /// The last one failed; not before this tick is another begun.
     retry_tick: u64,
 }
@@ -120,11 +104,11 @@ impl Snapshots {
     }
 
     pub(super) fn stored_bytes(&self) -> u64 {
-        self.stored.map_or(0, |(_, _, bytes)| bytes)
+        self.files.bytes
     }
 
     pub(crate) fn stored_index(&self) -> Index {
-        self.stored.map_or(Index::ZERO, |(_, index, _)| index)
+        self.files.index
     }
 
     /// The file of the snapshot that consensus is installing; asked once.
@@ -146,25 +130,26 @@ impl Snapshots {
         let waiting = self.storing.take_if(|storing| storing.bytes.is_some());
         waiting.map(|storing| storing.number)
     }
-
-    fn note_stored(&mut self, number: u64, index: Index, bytes: u64) {
-        self.stored = Some((number, index, bytes));
-        self.files.push(number);
-    }
 }
 
 impl Group {
-    /// Names the file that the restart found and read, and how long it is.
-    pub(crate) fn snapshot_found(&mut self, number: u64, index: Index, bytes: u64) {
-        self.snapshots.files.push(number);
+    /// Names the file that the restart found and read, its base, and how long both are.
+    pub(crate) fn snapshot_found(
+        &mut self,
+        number: u64,
+        index: Index,
+        (bytes, base): (u64, Option<u64>),
+    ) {
+        let files = &mut self.snapshots.files;
+        files.found(number, base);
         if self.state.is_some() {
-            self.snapshots.stored = Some((number, index, bytes));
+            (files.index, files.bytes) = (index, bytes);
         }
     }
 
     /// The log refers durably to this file: older ones can go.
     pub(crate) fn snapshot_referred(&mut self, number: u64, effects: &mut Vec<Effect>) {
-        for old in self.snapshots.files.extract_if(.., |file| *file < number) {
+        for old in self.snapshots.files.take_outdated(number) {
             effects.push(Effect::DropSnapshot {
                 group: self.id,
                 number: old,
@@ -201,15 +186,27 @@ impl Group {
         if shared.config.planted.has(Bug::SnapshotMissesLast) {
             header.index = header.index.next();
         }
+        let (index, term, membership) = (header.index, header.term, Arc::clone(&header.membership));
+        let is_small = self.is_small(shared);
+        let (form, writer) =
+            self.snapshots
+                .files
+                .begin(header, &state.keyspace, is_small, &shared.config);
         self.snapshots.storing = Some(Storing {
             number,
-            index: header.index,
-            term: header.term,
-            membership: Arc::clone(&header.membership),
+            index,
+            term,
+            membership,
+            form,
             install: None,
             bytes: None,
         });
-        effects.push(store(self.id, number, header, state, false));
+        effects.push(Effect::StoreSnapshot {
+            group: self.id,
+            number,
+            writer: Box::new(writer),
+            is_awaited: false,
+        });
         self.claim_turn(shared);
     }
 
@@ -238,6 +235,7 @@ impl Group {
             Err(reason) => {
                 let text = format!("no snapshot at {}: {reason}", storing.index);
                 shared.outbox.note(Level::Warn, Some(self.id), text);
+                self.snapshots.files.forget_base();
                 self.snapshots.retry_tick = shared.now_tick + SNAPSHOT_RETRY_TICKS;
                 if let Some(install) = storing.install {
                     self.raft.install_failed(install.id);
@@ -265,6 +263,7 @@ impl Group {
             index,
             term,
             membership,
+            form,
             bytes: Some(bytes),
             install: _,
         }) = self.snapshots.storing.take_if(may_count)
@@ -277,7 +276,7 @@ impl Group {
             term,
         };
         if log.snapshot_stored(self.id, snapshot, membership) {
-            self.snapshots.note_stored(number, index, bytes);
+            self.snapshots.files.add(number, form, index, bytes);
         } else {
             effects.push(Effect::DropSnapshot {
                 group: self.id,
@@ -326,7 +325,9 @@ impl Group {
             };
             shared.log.snapshot_stored(self.id, snapshot, membership);
         }
-        self.snapshots.note_stored(number, id.index, bytes);
+        self.snapshots
+            .files
+            .add(number, Form::Whole(None), id.index, bytes);
         let text = format!("installed a snapshot of {bytes} bytes at {}", id.index);
         shared.outbox.note(Level::Info, Some(self.id), text);
     }
@@ -514,7 +515,13 @@ impl Group {
         let whole = state.whole().expect("a state that was received is whole");
         let header = header_of(self.id, whole);
         self.raise_level(state.keyspace.level(), effects);
-        effects.push(store(self.id, number, header, whole, true));
+        let writer = Box::new(SnapshotWriter::whole(header, &state.keyspace));
+        effects.push(Effect::StoreSnapshot {
+            group: self.id,
+            number,
+            writer,
+            is_awaited: true,
+        });
         // A snapshot of the old state is of no use any more. One that is still being written is dropped
         // when it is reported.
         if let Some(old) = self.snapshots.take_waiting() {
@@ -528,6 +535,7 @@ impl Group {
             index: state.applied,
             term: state.applied_term,
             membership: Arc::clone(&state.membership),
+            form: Form::Whole(None),
             install: Some(Install { id, state }),
             bytes: None,
         });
@@ -589,22 +597,6 @@ pub(crate) fn header_of(group: GroupId, state: Whole<'_>) -> SnapshotHeader {
     }
 }
 
-fn store(
-    group: GroupId,
-    number: u64,
-    header: SnapshotHeader,
-    state: Whole<'_>,
-    is_awaited: bool,
-) -> Effect {
-    let chunks = ChunkWriter::new(header, state.keyspace.view(), SNAPSHOT_PIECE_BYTES);
-    Effect::StoreSnapshot {
-        group,
-        number,
-        writer: Box::new(SnapshotWriter { chunks }),
-        is_awaited,
-    }
-}
-
 impl Group {
     /// A replica without a state asks the primary for one, now and then; also while pieces come, since
     /// the primary that sends them may fall, or give up, and nobody says so.
@@ -658,11 +650,9 @@ impl Group {
         self.update_can_campaign();
         self.checkpoints.clear();
         self.snapshots.sending.clear();
-        let waiting = self.snapshots.take_waiting();
+        let files = self.take_files();
         self.snapshots.storing = None;
-        self.snapshots.stored = None;
-        let files = std::mem::take(&mut self.snapshots.files);
-        for number in files.into_iter().chain(waiting) {
+        for number in files {
             outbox.later(Effect::DropSnapshot {
                 group: self.id,
                 number,
@@ -674,7 +664,7 @@ impl Group {
     /// dropped when it is reported.
     pub(crate) fn take_files(&mut self) -> Vec<u64> {
         let waiting = self.snapshots.take_waiting();
-        let mut files = std::mem::take(&mut self.snapshots.files);
+        let mut files = self.snapshots.files.take_all();
         files.extend(waiting);
         files
     }

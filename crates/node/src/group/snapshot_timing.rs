@@ -106,7 +106,7 @@ impl Group {
         }
     }
 
-    fn is_small(&self, shared: &Shared) -> bool {
+    pub(super) fn is_small(&self, shared: &Shared) -> bool {
         self.keyspace().map_or(0, Keyspace::logical_bytes)
             < shared.config.snapshot_after_log_bytes / PART
     }

@@ -14,6 +14,7 @@ use kvorum_cluster as cluster;
 use kvorum_front::{self as front, Door, LinkKeys};
 use kvorum_node::format::chunk::{ChunkReader, Loaded};
 use kvorum_node::format::entry::{self, EntryBuilder};
+use kvorum_node::format::patch::Progress;
 use kvorum_node::format::peer::{self, Ask, PeerHeader, PeerMessage};
 use kvorum_node::log::{LogOptions, Recovery};
 use kvorum_node::start::Snapshots;
@@ -119,6 +120,7 @@ pub(crate) fn config(node: NodeId, nodes: u64, snapshot_after: u64, cache: u64) 
         clock_skew_ms_max: 1000,
         log: LogOptions::small(SEGMENT_BYTES),
         snapshot_after_log_bytes: snapshot_after,
+        always_patches: false,
         append_bytes_max: kvorum_node::limits::ENTRY_BYTES_TARGET,
         chunk_bytes: kvorum_node::limits::CHUNK_BYTES,
         log_cache_bytes: cache,
@@ -274,8 +276,14 @@ impl Bench {
                     is_awaited: _,
                 } => {
                     let mut bytes = Vec::new();
-                    while let Some(piece) = writer.next_piece() {
-                        bytes.extend(piece);
+                    loop {
+                        match writer.progress().expect("an intact base") {
+                            Progress::Piece(piece) => bytes.extend(piece),
+                            Progress::WantsBase(base) => writer
+                                .feed_base(&host.disk.snapshots[&(group, base)])
+                                .expect("an intact base"),
+                            Progress::Done => break,
+                        }
                     }
                     let result = Ok(bytes.len() as u64);
                     host.disk.snapshots.insert((group, number), bytes);
@@ -474,6 +482,11 @@ fn read_snapshots(disk: &Disk, config: &Config) -> Snapshots {
         let read = || -> Result<Loaded, String> {
             let mut reader = ChunkReader::new(*group, config.hash_key);
             reader.feed(bytes).map_err(|error| error.to_string())?;
+            if let Some(base) = reader.wanted_base() {
+                reader
+                    .feed_base(&disk.snapshots[&(*group, base)])
+                    .map_err(|error| error.to_string())?;
+            }
             reader.finish().map_err(|error| error.to_string())
         };
         snapshots.insert(*group, read());

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use kvorum_base::{GroupId, Index, NodeId, Prng, ReplicaId, Slot, Term, UnixMillis};
 use kvorum_cluster::OrderNumber;
 use kvorum_kv::limits::VALUE_BYTES_MAX;
-use kvorum_kv::{Keyspace, apply, find, resolve};
-use kvorum_node::format::chunk::{
-    self, ChunkError, ChunkReader, ChunkWriter, Loaded, PieceChecker, SnapshotHeader, piece_len,
-};
+use kvorum_kv::{Keyspace, Versions, apply, find, resolve};
+use kvorum_node::format::chunk::{self, ChunkReader, ChunkWriter, Loaded, SnapshotHeader};
+use kvorum_node::format::patch::{PatchWriter, Progress};
+use kvorum_node::format::pieces::{ChunkError, PieceChecker, piece_len};
 use kvorum_node::replicas::Taken;
 use kvorum_raft::Membership;
 use kvorum_resp::{ArgsBuf, Replies};
@@ -147,6 +147,7 @@ fn what_goes_in_comes_out() {
             header: found,
             keyspace: loaded,
             bytes,
+            base: _,
         } = read(&sent).expect("nothing is wrong");
         loaded.check();
         assert_eq!(
@@ -253,6 +254,104 @@ fn every_bit_of_a_piece_is_checked() {
             assert!(read(&flipped).is_err(), "bit {bit} of piece {at}");
         }
     }
+}
+
+/// A patch over a file that claims these versions. The base comes in parts of any size.
+fn patch_of(
+    keyspace: &Keyspace,
+    base: &[u8],
+    versions: Versions,
+    prng: &mut Prng,
+) -> Result<Vec<u8>, ChunkError> {
+    let mut writer = PatchWriter::new(
+        header(),
+        keyspace.view(),
+        40 + prng.index(5000),
+        (7, versions),
+    );
+    let (mut patch, mut parts) = (Vec::new(), base.chunks(1 + prng.index(50_000)));
+    loop {
+        match writer.progress()? {
+            Progress::Piece(piece) => patch.extend(piece),
+            Progress::WantsBase(_) => writer.feed_base(parts.next().unwrap_or_default())?,
+            Progress::Done => return Ok(patch),
+        }
+    }
+}
+
+fn read_patch(patch: &[u8], base: &[u8], prng: &mut Prng) -> Result<Loaded, ChunkError> {
+    let mut reader = ChunkReader::new(GroupId(1), SECRET);
+    let mut parts = base.chunks(1 + prng.index(50_000));
+    for part in patch.chunks(1 + prng.index(5000)) {
+        reader.feed(part)?;
+        while let Some(number) = reader.wanted_base() {
+            assert_eq!(number, 7);
+            reader.feed_base(parts.next().unwrap_or_default())?;
+        }
+    }
+    reader.finish()
+}
+
+/// Also over the file of a keyspace with another history, whose versions promise keys that it lacks.
+#[test]
+fn a_patch_and_its_base_are_the_state() {
+    for seed in 0..rounds(40) {
+        let mut prng = Prng::new(seed);
+        let old = random_keyspace(&mut Prng::new(seed), prng.below(200));
+        let new = random_keyspace(&mut Prng::new(seed + seed % 2), prng.below(300));
+        let base = pieces(&old, 3000).concat();
+        let patch = patch_of(&new, &base, old.versions(), &mut prng).expect("an intact base");
+        let loaded = read_patch(&patch, &base, &mut prng).expect("nothing is wrong");
+        loaded.keyspace.check();
+        assert_eq!(
+            (loaded.keyspace.state_hash(), loaded.base),
+            (new.state_hash(), Some(7)),
+            "seed {seed}"
+        );
+    }
+}
+
+#[test]
+fn a_patch_holds_what_changed_and_needs_its_base() {
+    let (mut keyspace, prng) = (Keyspace::new(SECRET), &mut Prng::new(1));
+    let key = |number: u64| format!("{{{}}}{number}", number % 50).into_bytes();
+    for number in 0..5000 {
+        write(&mut keyspace, &[b"SET", &key(number), &[b'a'; 100]]);
+        write(&mut keyspace, &[b"RPUSH", b"list", &key(number)]);
+    }
+    let (base, versions) = (pieces(&keyspace, 4000).concat(), keyspace.versions());
+    assert_eq!(keyspace.percent_older_than(&versions), 100);
+    for number in 0..500 {
+        write(&mut keyspace, &[b"SET", &key(number), &[b'b'; 100]]);
+        write(&mut keyspace, &[b"DEL", &key(500 + number)]);
+    }
+    assert!((84..=95).contains(&keyspace.percent_older_than(&versions)));
+    let patch = patch_of(&keyspace, &base, versions.clone(), prng).expect("an intact base");
+    assert!(
+        patch.len() < 500 * 135,
+        "{} bytes over {}",
+        patch.len(),
+        base.len()
+    );
+    assert_eq!(
+        read_patch(&patch, &base, prng)
+            .expect("both")
+            .keyspace
+            .state_hash(),
+        keyspace.state_hash()
+    );
+
+    let mut flipped = base.clone();
+    flipped[base.len() / 2] ^= 1;
+    for damaged in [&base[..base.len() / 2], &flipped] {
+        assert!(patch_of(&keyspace, damaged, versions.clone(), prng).is_err());
+        assert!(read_patch(&patch, damaged, prng).is_err());
+    }
+    assert!(
+        read_patch(&patch, &pieces(&keyspace, 4000).concat(), prng).is_err(),
+        "another base"
+    );
+    assert_eq!(read([&patch]).map(|_| ()), Err(ChunkError::Truncated));
 }
 
 #[test]

@@ -20,6 +20,8 @@ use std::time::{Duration, Instant};
 
 use kvorum_base::GroupId;
 use kvorum_base::crc::{crc32c, crc32c_from};
+use kvorum_node::format::patch::Progress;
+use kvorum_node::format::pieces::ChunkError;
 use kvorum_node::group::snapshot::SnapshotWriter;
 
 use super::faults::Faults;
@@ -30,6 +32,9 @@ use crate::sockets::TICK;
 
 /// Name of the directory of snapshot files.
 pub const SNAPSHOT_DIR: &str = "snapshots";
+
+/// Read at once from a snapshot file.
+const READ_BYTES: usize = 1 << 20;
 
 /// Reading so many bytes back counts as writing one.
 const READ_PER_WRITTEN: u64 = 4;
@@ -162,6 +167,46 @@ pub fn list(dir: &Path) -> io::Result<Vec<(GroupId, u64)>> {
     Ok(found)
 }
 
+/// A snapshot file that is read from its beginning. Errors name it.
+#[derive(Debug)]
+pub(super) struct SnapshotFile {
+    path: PathBuf,
+    file: Option<File>,
+    bytes: Vec<u8>,
+}
+
+impl SnapshotFile {
+    pub(super) fn new(dir: &Path, group: GroupId, number: u64) -> Self {
+        Self {
+            path: path_of(dir, group, number),
+            file: None,
+            bytes: vec![0; READ_BYTES],
+        }
+    }
+
+    /// Hands the next bytes on, and says how many they were: none at the end.
+    pub(super) fn feed(
+        &mut self,
+        to: impl FnOnce(&[u8]) -> Result<(), ChunkError>,
+    ) -> Result<usize, String> {
+        let len = self.read().map_err(|error| self.failed(&error))?;
+        to(&self.bytes[..len]).map_err(|error| self.failed(&error))?;
+        Ok(len)
+    }
+
+    fn read(&mut self) -> io::Result<usize> {
+        let file = self
+            .file
+            .take()
+            .map_or_else(|| File::open(&self.path), Ok)?;
+        self.file.insert(file).read(&mut self.bytes)
+    }
+
+    pub(super) fn failed(&self, error: &dyn std::fmt::Display) -> String {
+        format!("{}: {error}", self.path.display())
+    }
+}
+
 struct Worker {
     dir: PathBuf,
     bandwidth: u64,
@@ -185,7 +230,7 @@ impl Worker {
                     is_awaited,
                 } => {
                     self.writing.store(true, Ordering::Relaxed);
-                    let result = self.store(group, number, || writer.next_piece());
+                    let result = self.store(group, number, self.pieces_of(group, &mut writer));
                     self.writing.store(false, Ordering::Relaxed);
                     self.awaited
                         .fetch_sub(usize::from(is_awaited), Ordering::Relaxed);
@@ -211,11 +256,30 @@ impl Worker {
         }
     }
 
+    /// The pieces of a file. A part of a patch's base counts as an empty one.
+    fn pieces_of<'a>(
+        &'a self,
+        group: GroupId,
+        writer: &'a mut SnapshotWriter,
+    ) -> impl FnMut() -> io::Result<Option<Vec<u8>>> + 'a {
+        let mut base = None;
+        move || match writer.progress().map_err(io::Error::other)? {
+            Progress::Piece(piece) => Ok(Some(piece)),
+            Progress::WantsBase(number) => {
+                let base = base.get_or_insert_with(|| SnapshotFile::new(&self.dir, group, number));
+                base.feed(|bytes| writer.feed_base(bytes))
+                    .map_err(io::Error::other)?;
+                Ok(Some(Vec::new()))
+            }
+            Progress::Done => Ok(None),
+        }
+    }
+
     fn store(
         &self,
         group: GroupId,
         number: u64,
-        pieces: impl FnMut() -> Option<Vec<u8>>,
+        pieces: impl FnMut() -> io::Result<Option<Vec<u8>>>,
     ) -> io::Result<u64> {
         let path = path_of(&self.dir, group, number);
         let temporary = path.with_extension("tmp");
@@ -241,14 +305,18 @@ impl Worker {
         &self,
         path: &Path,
         room: &mut u64,
-        mut pieces: impl FnMut() -> Option<Vec<u8>>,
+        mut pieces: impl FnMut() -> io::Result<Option<Vec<u8>>>,
     ) -> io::Result<(u64, u32)> {
         let mut file = File::create(path)?;
         let mut pace = self.pace();
         let (mut bytes, mut crc) = (0, crc32c(b""));
         loop {
             let begin = Instant::now();
-            let Some(piece) = pieces() else { break };
+            let Some(piece) = pieces()? else { break };
+            if piece.is_empty() {
+                pace.give_way(READ_BYTES as u64 / READ_PER_WRITTEN, begin.elapsed());
+                continue;
+            }
             self.faults.take_room(piece.len() as u64)?;
             *room += piece.len() as u64;
             file.write_all(&piece)?;
@@ -317,7 +385,7 @@ fn read_back(path: &Path, bytes: u64, crc: u32, mut pace: Pace<'_>) -> io::Resul
     let mut file = File::open(path)?;
     // Only advice: a file system that ignores it makes this check weaker, not wrong.
     let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
-    let mut piece = vec![0; 1 << 20];
+    let mut piece = vec![0; READ_BYTES];
     let (mut read, mut read_crc) = (0, crc32c(b""));
     loop {
         let begin = Instant::now();
@@ -360,12 +428,9 @@ mod tests {
         (worker, mail)
     }
 
-    fn three_pieces() -> impl FnMut() -> Option<Vec<u8>> {
-        let mut left = 3u8;
-        move || {
-            left = left.checked_sub(1)?;
-            Some(vec![left; 1000])
-        }
+    fn three_pieces() -> impl FnMut() -> io::Result<Option<Vec<u8>>> {
+        let mut left = (0..3u8).rev();
+        move || Ok(left.next().map(|byte| vec![byte; 1000]))
     }
 
     #[test]

@@ -15,8 +15,6 @@
 //!    it every write that it stood for.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::Read;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
@@ -27,7 +25,7 @@ use kvorum_node::replay::{Replay, kept_bytes};
 use kvorum_node::start::Snapshots;
 use kvorum_node::{Config, Effect, Member, Node};
 
-use super::bulk;
+use super::bulk::{self, SnapshotFile};
 use super::segments::SegmentFiles;
 use crate::config::Settings;
 use crate::control::remembered::recall;
@@ -35,8 +33,6 @@ use crate::identity::Manifest;
 use crate::sockets::{TICK, link_keys};
 use kvorum_secret::{from_hex, random_id};
 
-/// Read at once from a snapshot file.
-const READ_BYTES: usize = 1 << 20;
 /// How long a request may wait for its outcome, in milliseconds.
 const DEADLINE_MS: u64 = 5_000;
 /// How often the replicas compare their states, in milliseconds.
@@ -89,8 +85,16 @@ pub fn start(
         Err(damage) => return Ok(lost(settings, config, &damage)),
     };
     let wanted = snapshots_of(recovered.as_ref());
-    let stale_snapshots = stale_snapshots(&wanted, snapshot_dir)?;
     let snapshots = load_snapshots(manifest, &wanted, snapshot_dir);
+    let mut stale_snapshots = stale_snapshots(&wanted, snapshot_dir)?;
+    // A file that does not read may be a patch, and an operator may still bring it back.
+    stale_snapshots.retain(|(group, number)| {
+        let is_unneeded = |read: &Result<Loaded, _>| {
+            read.as_ref()
+                .is_ok_and(|loaded| loaded.base != Some(*number))
+        };
+        snapshots.get(group).is_none_or(is_unneeded)
+    });
     let incarnation = recovered
         .as_ref()
         .map_or(0, |recovered| recovered.incarnation)
@@ -222,10 +226,7 @@ fn stale_snapshots(
 }
 
 fn load_snapshots(manifest: &Manifest, wanted: &BTreeMap<GroupId, u64>, dir: &Path) -> Snapshots {
-    let load = |(group, number): (&GroupId, &u64)| {
-        let path = bulk::path_of(dir, *group, *number);
-        (*group, load(manifest, *group, &path))
-    };
+    let load = |(group, number): (&GroupId, &u64)| (*group, load(manifest, dir, *group, *number));
     let left = Mutex::new(wanted.iter());
     let work = || {
         std::iter::from_fn(|| left.lock().ok()?.next())
@@ -244,23 +245,17 @@ fn load_snapshots(manifest: &Manifest, wanted: &BTreeMap<GroupId, u64>, dir: &Pa
     })
 }
 
-fn load(manifest: &Manifest, group: GroupId, path: &Path) -> Result<Loaded, String> {
-    let failed = |error: std::io::Error| format!("{}: {error}", path.display());
-    let mut file = File::open(path).map_err(failed)?;
+fn load(manifest: &Manifest, dir: &Path, group: GroupId, number: u64) -> Result<Loaded, String> {
     let mut reader = ChunkReader::new(group, hash_key(manifest));
-    let mut bytes = vec![0; READ_BYTES];
+    let (mut file, mut base) = (SnapshotFile::new(dir, group, number), None);
     loop {
-        let len = file.read(&mut bytes).map_err(failed)?;
-        if len == 0 {
-            break;
+        if let Some(number) = reader.wanted_base() {
+            let base = base.get_or_insert_with(|| SnapshotFile::new(dir, group, number));
+            base.feed(|bytes| reader.feed_base(bytes))?;
+        } else if file.feed(|bytes| reader.feed(bytes))? == 0 {
+            return reader.finish().map_err(|error| file.failed(&error));
         }
-        reader
-            .feed(&bytes[..len])
-            .map_err(|malformed| format!("{}: {malformed}", path.display()))?;
     }
-    reader
-        .finish()
-        .map_err(|malformed| format!("{}: {malformed}", path.display()))
 }
 
 fn hash_key(manifest: &Manifest) -> [u8; 16] {
@@ -307,6 +302,7 @@ fn node_config(
         clock_skew_ms_max: CLOCK_SKEW_MS_MAX,
         log,
         snapshot_after_log_bytes: kvorum_node::limits::SNAPSHOT_AFTER_LOG_BYTES,
+        always_patches: false,
         append_bytes_max: kvorum_node::limits::ENTRY_BYTES_TARGET,
         chunk_bytes: kvorum_node::limits::CHUNK_BYTES,
         log_cache_bytes: kvorum_node::limits::LOG_CACHE_BYTES,

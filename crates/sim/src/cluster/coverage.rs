@@ -38,6 +38,10 @@ marks! {
     SnapshotInstalls = "snapshot installs",
     /// A piece of a leader's snapshot came that was not the first.
     SnapshotPieces = "further pieces of snapshots",
+    /// A start read a snapshot that was a patch.
+    PatchesRead = "patches read",
+    /// A start applied entries while it read them.
+    Replays = "logs applied while read",
     /// A start cut a torn batch off.
     TornTails = "torn tails",
     /// A read came to a leader while another led in a newer term.

@@ -36,7 +36,6 @@ use super::sockets::{Arrival, Server, Sockets};
 use super::upgrades;
 use crate::disk::{Disk, FileName};
 use crate::world::{Time, ms};
-use storage::replay;
 
 /// How often a process looks at its wall clock.
 const WALL_EVERY: Duration = ms(500);
@@ -342,7 +341,7 @@ impl Host {
         // The last frames may be superseded by this life's first ones: a flip there would be no damage.
         let kept = state.synced.len().saturating_sub(2);
         state.synced.truncate(kept);
-        let (recovered, snapshots) = replay(&state.disk, &config, recovered);
+        let (recovered, snapshots) = self.replay(&state.disk, &config, recovered);
         Node::start(config, Some(recovered), snapshots, seed, effects)
     }
 

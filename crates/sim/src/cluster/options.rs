@@ -327,6 +327,7 @@ impl Options {
                 ..LogOptions::small(self.segment_bytes)
             },
             snapshot_after_log_bytes: self.snapshot_after,
+            always_patches: true,
             append_bytes_max: self.append_bytes,
             chunk_bytes: self.chunk_bytes,
             log_cache_bytes: self.log_cache_bytes,

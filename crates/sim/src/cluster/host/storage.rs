@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use kvorum_base::{Bug, GroupId};
 use kvorum_node::format::chunk::{ChunkReader, Loaded};
+use kvorum_node::format::patch::Progress;
 use kvorum_node::group::snapshot::SnapshotWriter;
 use kvorum_node::log::Recovered;
 use kvorum_node::replay::Replay;
@@ -147,8 +148,15 @@ impl Host {
         let mut prng = state.prng.fork();
         drop(cluster.world.spawn(async move {
             let mut bytes = Vec::new();
-            while let Some(piece) = writer.next_piece() {
-                bytes.extend_from_slice(&piece);
+            loop {
+                match host.next_piece(&mut writer, group) {
+                    Ok(Some(piece)) => bytes.extend_from_slice(&piece),
+                    Ok(None) => break,
+                    Err(error) => {
+                        return host
+                            .deliver(life, Incoming::SnapshotStored(group, number, Err(error)));
+                    }
+                }
                 world
                     .sleep(Duration::from_micros(prng.range(100, 3_000)))
                     .await;
@@ -185,6 +193,25 @@ impl Host {
         }));
     }
 
+    fn next_piece(
+        &self,
+        writer: &mut SnapshotWriter,
+        group: GroupId,
+    ) -> Result<Option<Vec<u8>>, String> {
+        loop {
+            match writer.progress().map_err(|error| error.to_string())? {
+                Progress::Piece(piece) => return Ok(Some(piece)),
+                Progress::Done => return Ok(None),
+                Progress::WantsBase(number) => {
+                    let state = self.state.borrow();
+                    let base =
+                        snapshot_file(&state.disk, group, number).ok_or("its base is not there")?;
+                    writer.feed_base(base).map_err(|error| error.to_string())?;
+                }
+            }
+        }
+    }
+
     fn snapshot_step(
         &self,
         step: u32,
@@ -206,44 +233,73 @@ impl Host {
             }
         }
     }
-}
 
-/// The states of a directory, with the entries applied that the first reading has shed.
-pub(super) fn replay(disk: &Disk, config: &Config, recovered: Recovered) -> (Recovered, Snapshots) {
-    let snapshots = read_snapshots(disk, config, &recovered);
-    let mut replay = Replay::new(config, recovered, snapshots);
-    for segment in disk.segments() {
+    /// The states of a directory, with the entries applied that the first reading has shed.
+    pub(super) fn replay(
+        &self,
+        disk: &Disk,
+        config: &Config,
+        recovered: Recovered,
+    ) -> (Recovered, Snapshots) {
+        let named = recovered
+            .groups
+            .iter()
+            .filter(|(_, found)| found.snapshot.number > 0);
+        let snapshots = named
+            .map(|(group, found)| {
+                (
+                    *group,
+                    self.read_snapshot(disk, config, *group, found.snapshot.number),
+                )
+            })
+            .collect();
+        let mut replay = Replay::new(config, recovered, snapshots);
         if !replay.is_done() {
-            replay.feed(
-                SegmentId(segment),
-                disk.read(&FileName::Segment(segment))
-                    .expect("a listed segment"),
-            );
+            self.cluster().hit(Mark::Replays);
         }
+        for segment in disk.segments() {
+            if !replay.is_done() {
+                replay.feed(
+                    SegmentId(segment),
+                    disk.read(&FileName::Segment(segment))
+                        .expect("a listed segment"),
+                );
+            }
+        }
+        replay
+            .finish()
+            .expect("the log is what it was a moment ago")
     }
-    replay
-        .finish()
-        .expect("the log is what it was a moment ago")
+
+    fn read_snapshot(
+        &self,
+        disk: &Disk,
+        config: &Config,
+        group: GroupId,
+        number: u64,
+    ) -> Result<Loaded, String> {
+        let mut reader = ChunkReader::new(group, config.hash_key);
+        let bytes = snapshot_file(disk, group, number).ok_or("it is not there")?;
+        reader.feed(bytes).map_err(|error| error.to_string())?;
+        if let Some(base) = reader.wanted_base() {
+            let fed = reader.feed_base(snapshot_file(disk, group, base).unwrap_or_default());
+            // Only the newest file has bits flipped, and a base never goes before its patch.
+            if let Err(error) = fed {
+                self.cluster().fail(
+                    "intact-log",
+                    format!("patch {number} of group {group} does not fit file {base}: {error}"),
+                );
+                return Err(error.to_string());
+            }
+            self.cluster().hit(Mark::PatchesRead);
+        }
+        reader.finish().map_err(|error| error.to_string())
+    }
 }
 
-fn read_snapshots(disk: &Disk, config: &Config, recovered: &Recovered) -> Snapshots {
-    let mut snapshots = Snapshots::new();
-    for (group, state) in &recovered.groups {
-        let number = state.snapshot.number;
-        if number == 0 {
-            continue;
-        }
-        let name = FileName::Snapshot {
-            group: group.get(),
-            number,
-        };
-        let read = || -> Result<Loaded, String> {
-            let bytes = disk.read(&name).ok_or("it is not there")?;
-            let mut reader = ChunkReader::new(*group, config.hash_key);
-            reader.feed(bytes).map_err(|error| error.to_string())?;
-            reader.finish().map_err(|error| error.to_string())
-        };
-        snapshots.insert(*group, read());
-    }
-    snapshots
+fn snapshot_file(disk: &Disk, group: GroupId, number: u64) -> Option<&[u8]> {
+    disk.read(&FileName::Snapshot {
+        group: group.get(),
+        number,
+    })
 }

@@ -1,0 +1,217 @@
+//! A snapshot file that holds only what changed since an earlier whole one, its *base*.
+//!
+//! A patch has the items of [`chunk`](super::chunk), but for the runs of them that stand in the base as well.
+//! Only a keyspace above the first level has patches.
+//!
+//! | kind | item | fields |
+//! |---|---|---|
+//! | 64 | base, once, before all others | the number of its file, varint |
+//! | 65 | kept | how many items of the base to pass over, and how many to take then (varints) |
+//!
+//! The writer reads the base beside the view, and keeps an item only if its bytes are equal. Versions of keys
+//! merely say where to look: a wrong guess costs bytes, never data. So each patch also proves that the base
+//! still reads. A collection that changed is written whole.
+
+use kvorum_base::cursor::put_varint;
+use kvorum_base::{Malformed, Reader, Slot};
+use kvorum_kv::{Versions, View};
+
+use super::chunk::{ItemWriter, SnapshotHeader, Subject};
+use super::pieces::{ChunkError, ItemReader, PieceWriter};
+
+const BASE: u8 = 64;
+const KEPT: u8 = 65;
+/// The kind of a slot's item.
+const SLOT: u8 = 3;
+
+/// What the writer of a snapshot file has next.
+#[derive(Debug)]
+pub enum Progress {
+    /// The next bytes of the file.
+    Piece(Vec<u8>),
+    /// It needs the next bytes of the group's file with this number.
+    WantsBase(u64),
+    /// The file is whole.
+    Done,
+}
+
+/// A run of the base's items.
+#[derive(Clone, Copy, Default, Debug)]
+struct Run {
+    passed: u64,
+    kept: u64,
+}
+
+/// Makes the pieces of a patch.
+#[derive(Debug)]
+pub struct PatchWriter {
+    items: ItemWriter,
+    /// Whether the last of them is still to be looked for.
+    is_seeking: bool,
+    pieces: PieceWriter,
+    base_number: u64,
+    base: ItemReader,
+    /// Those of the slots in the base.
+    versions: Versions,
+    run: Run,
+}
+
+impl PatchWriter {
+    /// For this view, over the file with that number and those versions.
+    #[must_use]
+    pub fn new(
+        header: SnapshotHeader,
+        view: View,
+        piece_bytes: usize,
+        (base_number, versions): (u64, Versions),
+    ) -> Self {
+        let mut pieces = PieceWriter::new(view.meta().level, piece_bytes);
+        pieces.push(&item_of(BASE, &[base_number]));
+        let (items, base) = (ItemWriter::new(header, view), ItemReader::default());
+        Self {
+            items,
+            is_seeking: false,
+            pieces,
+            base_number,
+            base,
+            versions,
+            run: Run::default(),
+        }
+    }
+
+    /// Goes on until a piece is full, or the bytes of the base are used up.
+    ///
+    /// # Errors
+    /// If the base is malformed.
+    pub fn progress(&mut self) -> Result<Progress, ChunkError> {
+        while self.is_seeking || !self.items.is_ended && !self.pieces.is_full() {
+            if !std::mem::replace(&mut self.is_seeking, true) {
+                self.items.advance();
+            }
+            match self.seek()? {
+                None => return Ok(Progress::WantsBase(self.base_number)),
+                Some(true) => self.run.kept += 1,
+                Some(false) => {
+                    self.close_run();
+                    self.pieces.push(&self.items.item);
+                }
+            }
+            self.is_seeking = false;
+        }
+        Ok(self
+            .pieces
+            .take(self.items.is_ended)
+            .map_or(Progress::Done, Progress::Piece))
+    }
+
+    /// Takes the next bytes of the base.
+    ///
+    /// # Errors
+    /// If they are damaged, or there are none.
+    pub fn feed_base(&mut self, bytes: &[u8]) -> Result<(), ChunkError> {
+        feed(&mut self.base, bytes)
+    }
+
+    /// Whether the base has the item at hand, which is then passed; `None` until more of the base has come.
+    fn seek(&mut self) -> Result<Option<bool>, Malformed> {
+        // Keys stand in the same order in both. Elements are only compared with what comes next.
+        let slot = match self.items.subject {
+            Subject::Key { slot, version } if version <= self.versions.of(slot) => Some(slot),
+            Subject::Elements if self.run.kept > 0 => None,
+            _ => return Ok(Some(false)),
+        };
+        while let Some(item) = self.base.peek()? {
+            if item == self.items.item {
+                self.base.next_item()?;
+                return Ok(Some(true));
+            }
+            if slot.is_none_or(|slot| opens_later_slot(item, slot)) {
+                return Ok(Some(false));
+            }
+            self.base.next_item()?;
+            self.close_run();
+            self.run.passed += 1;
+        }
+        Ok(self.base.has_all_pieces().then_some(false))
+    }
+
+    fn close_run(&mut self) {
+        if self.run.kept > 0 {
+            let Run { passed, kept } = std::mem::take(&mut self.run);
+            self.pieces.push(&item_of(KEPT, &[passed, kept]));
+        }
+    }
+}
+
+fn item_of(kind: u8, numbers: &[u64]) -> Vec<u8> {
+    let mut item = vec![kind];
+    numbers
+        .iter()
+        .for_each(|number| put_varint(&mut item, *number));
+    item
+}
+
+fn opens_later_slot(item: &[u8], slot: Slot) -> bool {
+    matches!(item, [SLOT, low, high, ..] if u16::from_le_bytes([*low, *high]) > slot.get())
+}
+
+fn feed(base: &mut ItemReader, bytes: &[u8]) -> Result<(), ChunkError> {
+    if bytes.is_empty() {
+        Err(ChunkError::Truncated)
+    } else {
+        base.feed(bytes)
+    }
+}
+
+/// What the reader of a snapshot knows of its base, if it is a patch.
+#[derive(Debug, Default)]
+pub(super) struct Patching {
+    number: Option<u64>,
+    base: ItemReader,
+    /// What is left of the last run.
+    run: Run,
+}
+
+impl Patching {
+    /// Takes an item of the file, if it is one that only patches have.
+    pub(super) fn take(&mut self, item: &[u8]) -> Result<bool, Malformed> {
+        let mut reader = Reader::new(item);
+        match (reader.u8("item kind")?, self.number) {
+            (BASE, None) => self.number = Some(reader.varint("base")?),
+            (KEPT, Some(_)) => {
+                self.run = Run {
+                    passed: reader.varint("passed items")?,
+                    kept: reader.varint("kept items")?,
+                }
+            }
+            _ => return Ok(false),
+        }
+        reader.end("item")?;
+        Ok(true)
+    }
+
+    /// The next item of the last run, if it has come.
+    pub(super) fn next_kept(&mut self) -> Result<Option<&[u8]>, Malformed> {
+        if self.run.kept == 0 {
+            return Ok(None);
+        }
+        while self.run.passed > 0 && self.base.next_item()?.is_some() {
+            self.run.passed -= 1;
+        }
+        let item = self.base.next_item()?;
+        self.run.kept -= u64::from(item.is_some());
+        Ok(item)
+    }
+
+    pub(super) fn base(&self) -> Option<u64> {
+        self.number
+    }
+
+    pub(super) fn wanted_base(&self) -> Option<u64> {
+        self.number.filter(|_| self.run.kept > 0)
+    }
+
+    pub(super) fn feed_base(&mut self, bytes: &[u8]) -> Result<(), ChunkError> {
+        feed(&mut self.base, bytes)
+    }
+}

@@ -1,0 +1,310 @@
+//! The pieces that carry the items of a snapshot.
+//!
+//! Each item is a varint length and that many bytes. All items are one stream, cut into pieces of equal size
+//! wherever the cut falls, so that one large value does not make one large piece: pieces are what is written
+//! and synced at once, and what a frame to a follower holds. A file is its pieces, one behind the other.
+//!
+//! | offset | size | field of a piece | |
+//! |---|---|---|---|
+//! | 0 | 4 | magic | `KVSN` |
+//! | 4 | 1 | version | 1, or 2 of a keyspace whose level is above 1 |
+//! | 5 | 1 | oldest | the oldest version whose readers understand this: the same |
+//! | 6 | 1 | last | 1 in the last piece, else 0 |
+//! | 7 | 1 | reserved | 0 |
+//! | 8 | 4 | length | of the whole piece |
+//! | 12 | 4 | checksum | CRC32C of all other bytes: 0 to 12, then 16 to the end |
+//! | 16 | 8 | number | of the piece, from 0 |
+//! | 24 | 4 | previous | the checksum of the piece before; 0 in the first |
+//! | 28 | - | bytes | of the stream |
+
+use std::fmt;
+use std::ops::Range;
+
+use kvorum_base::crc::{crc32c, crc32c_from};
+use kvorum_base::cursor::put_block;
+use kvorum_base::{Malformed, Reader};
+use kvorum_kv::limits::{KEPT_REPLY_BYTES_MAX, SESSION_WINDOW};
+use kvorum_kv::{LEVEL_FIRST, LoadError};
+
+const MAGIC: &[u8; 4] = b"KVSN";
+/// The version of the pieces of a keyspace with this level. Programs that know only the first level would
+/// read a state of a higher one, and take the next entries for something else than they are: so they must
+/// refuse it.
+fn version_at(level: u32) -> u8 {
+    if level == LEVEL_FIRST { 1 } else { 2 }
+}
+
+/// The bytes of a piece before its part of the stream.
+pub const PIECE_HEADER_BYTES: usize = 28;
+
+/// No item is longer: a session's row with all the replies that it may keep, with room to spare.
+const ITEM_BYTES_MAX: u64 = (SESSION_WINDOW + 1) * (KEPT_REPLY_BYTES_MAX as u64 + (1 << 20));
+
+/// Why pieces are not a snapshot.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum ChunkError {
+    /// Bytes that are not as the format says.
+    Malformed(Malformed),
+    /// A piece that does not follow the one before.
+    OutOfOrder {
+        /// The piece that should come.
+        expected: u64,
+        /// The piece that came.
+        found: u64,
+    },
+    /// The last piece is missing.
+    Truncated,
+    /// The items are not a keyspace.
+    Keyspace(LoadError),
+}
+
+impl fmt::Display for ChunkError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Malformed(malformed) => malformed.fmt(f),
+            Self::OutOfOrder { expected, found } => {
+                write!(f, "piece {found} does not follow, {expected} is next")
+            }
+            Self::Truncated => f.write_str("the last piece is missing"),
+            Self::Keyspace(error) => error.fmt(f),
+        }
+    }
+}
+
+impl std::error::Error for ChunkError {}
+
+impl From<Malformed> for ChunkError {
+    fn from(malformed: Malformed) -> Self {
+        Self::Malformed(malformed)
+    }
+}
+
+/// Cuts items into pieces.
+#[derive(Debug)]
+pub(super) struct PieceWriter {
+    version: u8,
+    /// The bytes of the stream in one piece.
+    room: usize,
+    /// Encoded items; those before `given` are in pieces already.
+    stream: Vec<u8>,
+    given: usize,
+    number: u64,
+    previous: u32,
+    finished: bool,
+}
+
+impl PieceWriter {
+    pub(super) fn new(level: u32, piece_bytes: usize) -> Self {
+        assert!(
+            piece_bytes > PIECE_HEADER_BYTES && u32::try_from(piece_bytes).is_ok(),
+            "pieces of {piece_bytes} bytes"
+        );
+        Self {
+            version: version_at(level),
+            room: piece_bytes - PIECE_HEADER_BYTES,
+            stream: Vec::new(),
+            given: 0,
+            number: 0,
+            previous: 0,
+            finished: false,
+        }
+    }
+
+    /// Any bytes as the stream of a snapshot.
+    pub(super) fn only_piece(level: u32, stream: &[u8]) -> Vec<u8> {
+        let mut writer = Self {
+            stream: stream.to_vec(),
+            ..Self::new(level, u32::MAX as usize)
+        };
+        writer.take(true).expect("the first piece")
+    }
+
+    pub(super) fn push(&mut self, item: &[u8]) {
+        self.stream.drain(..std::mem::take(&mut self.given));
+        put_block(&mut self.stream, item);
+    }
+
+    /// Whether there is enough for a piece.
+    pub(super) fn is_full(&self) -> bool {
+        self.stream.len() - self.given >= self.room
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.finished
+    }
+
+    /// The next piece; `None` after the last. `is_ended`: no further item comes.
+    pub(super) fn take(&mut self, is_ended: bool) -> Option<Vec<u8>> {
+        if self.finished {
+            return None;
+        }
+        let waiting = self.stream.len() - self.given;
+        let taken = waiting.min(self.room);
+        self.finished = is_ended && taken == waiting;
+        let mut piece = Vec::with_capacity(PIECE_HEADER_BYTES + taken);
+        piece.extend_from_slice(MAGIC);
+        piece.extend_from_slice(&[self.version, self.version, u8::from(self.finished), 0]);
+        piece.extend_from_slice(&((PIECE_HEADER_BYTES + taken) as u32).to_le_bytes());
+        piece.extend_from_slice(&[0; 4]);
+        piece.extend_from_slice(&self.number.to_le_bytes());
+        piece.extend_from_slice(&self.previous.to_le_bytes());
+        piece.extend_from_slice(&self.stream[self.given..self.given + taken]);
+        self.previous = checksum(&piece);
+        piece[12..16].copy_from_slice(&self.previous.to_le_bytes());
+        self.given += taken;
+        self.number += 1;
+        Some(piece)
+    }
+}
+
+fn checksum(piece: &[u8]) -> u32 {
+    crc32c_from(crc32c(&piece[..12]), &piece[16..])
+}
+
+/// How long the piece that starts here is; `None` while that cannot be said. For cutting a file into
+/// its pieces.
+///
+/// # Errors
+/// If no piece starts like that.
+pub fn piece_len(bytes: &[u8]) -> Result<Option<usize>, Malformed> {
+    if bytes.len() < 12 {
+        return Ok(None);
+    }
+    let mut reader = Reader::new(bytes);
+    if reader.take(4, "piece magic")? != MAGIC {
+        return Err(reader.malformed("piece magic"));
+    }
+    reader.take(4, "piece version")?;
+    let len = reader.u32("piece length")? as usize;
+    if len < PIECE_HEADER_BYTES {
+        return Err(reader.malformed("piece length"));
+    }
+    Ok(Some(len))
+}
+
+/// Checks that pieces are whole and in order, without looking at what they say: enough to read a
+/// file back.
+#[derive(Debug, Default)]
+pub struct PieceChecker {
+    next: u64,
+    previous: u32,
+    finished: bool,
+}
+
+impl PieceChecker {
+    /// Before the first piece.
+    #[must_use]
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Whether the last piece has been checked.
+    #[must_use]
+    pub fn is_finished(&self) -> bool {
+        self.finished
+    }
+
+    /// Checks the next piece, and returns its part of the stream.
+    ///
+    /// # Errors
+    /// If the bytes are not exactly one piece, or not the next one.
+    pub fn check<'a>(&mut self, piece: &'a [u8]) -> Result<&'a [u8], ChunkError> {
+        let mut reader = Reader::new(piece);
+        if piece_len(piece)? != Some(piece.len()) {
+            return Err(reader.malformed("piece length").into());
+        }
+        reader.take(4, "piece magic")?;
+        let versions = [reader.u8("piece version")?, reader.u8("oldest version")?];
+        if !matches!(versions, [1, 1] | [2, 2]) {
+            return Err(reader.malformed("piece version").into());
+        }
+        let last = match (reader.u8("last piece")?, reader.u8("reserved")?) {
+            (last @ (0 | 1), 0) => last == 1,
+            _ => return Err(reader.malformed("last piece").into()),
+        };
+        reader.u32("piece length")?;
+        let found = reader.u32("piece checksum")?;
+        if found != checksum(piece) {
+            return Err(reader.malformed("piece checksum").into());
+        }
+        let number = reader.u64("piece number")?;
+        let previous = reader.u32("previous checksum")?;
+        if self.finished || number != self.next || previous != self.previous {
+            return Err(ChunkError::OutOfOrder {
+                expected: self.next,
+                found: number,
+            });
+        }
+        self.next += 1;
+        self.previous = found;
+        self.finished = last;
+        Ok(reader.rest())
+    }
+}
+
+/// Finds the items in pieces.
+#[derive(Debug, Default)]
+pub(super) struct ItemReader {
+    checker: PieceChecker,
+    /// The beginning of a piece.
+    partial: Vec<u8>,
+    /// The items before `at` were handed out.
+    stream: Vec<u8>,
+    at: usize,
+}
+
+impl ItemReader {
+    /// Takes the next bytes of the pieces, wherever they were cut.
+    pub(super) fn feed(&mut self, bytes: &[u8]) -> Result<(), ChunkError> {
+        self.stream.drain(..std::mem::take(&mut self.at));
+        let mut bytes = bytes;
+        let joined;
+        if !self.partial.is_empty() {
+            self.partial.extend_from_slice(bytes);
+            joined = std::mem::take(&mut self.partial);
+            bytes = &joined;
+        }
+        while let Some((piece, rest)) =
+            piece_len(bytes)?.and_then(|len| bytes.split_at_checked(len))
+        {
+            self.stream.extend_from_slice(self.checker.check(piece)?);
+            bytes = rest;
+        }
+        self.partial = bytes.to_vec();
+        Ok(())
+    }
+
+    /// The next whole item, or `None` if more bytes are needed.
+    pub(super) fn peek(&self) -> Result<Option<&[u8]>, Malformed> {
+        Ok(self.find()?.map(|item| &self.stream[item]))
+    }
+
+    /// The same, and passes it.
+    pub(super) fn next_item(&mut self) -> Result<Option<&[u8]>, Malformed> {
+        let Some(item) = self.find()? else {
+            return Ok(None);
+        };
+        self.at = item.end;
+        Ok(Some(&self.stream[item]))
+    }
+
+    fn find(&self) -> Result<Option<Range<usize>>, Malformed> {
+        let mut reader = Reader::new(&self.stream[self.at..]);
+        let len = match reader.varint("item length") {
+            Ok(len) if len <= ITEM_BYTES_MAX => len as usize,
+            Err(_) if self.bytes_left() < 10 => return Ok(None),
+            _ => return Err(reader.malformed("item length")),
+        };
+        let start = self.stream.len() - reader.remaining();
+        Ok((len <= reader.remaining()).then_some(start..start + len))
+    }
+
+    pub(super) fn has_all_pieces(&self) -> bool {
+        self.checker.is_finished() && self.partial.is_empty()
+    }
+
+    /// Of the stream, behind the items that were handed out.
+    pub(super) fn bytes_left(&self) -> usize {
+        self.stream.len() - self.at
+    }
+}
