@@ -139,7 +139,7 @@ impl Front {
         self.nodes.link(link).map(|link| &mut link.out)
     }
 
-    /// How many reads and writes were answered since the last call, and how many microseconds all of them took.
+    /// How many reads and writes were answered since the last call, and how many microseconds they took.
     /// Commands that wait on purpose do not count.
     pub fn take_latency(&mut self) -> (u64, u64) {
         std::mem::take(&mut self.statistics.latency)

@@ -2,7 +2,7 @@
 //!
 //! A view that one replica takes dies with it. So taking one is a command: every replica takes it when it
 //! applies the entry, and any of them can show it later, whoever leads by then. That costs each of them a
-//! count on the root of the directory, and a copy of every bucket that is written meanwhile.
+//! count on the root of the directory, and a copy of every key that is written meanwhile.
 //!
 //! What is replicated is *that* there is such a view: its name, its slots, its end. What it shows is not in
 //! snapshots, which would hold the state once more for each view; a replica that begins with a snapshot

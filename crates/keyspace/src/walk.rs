@@ -140,9 +140,9 @@ impl Keyspace {
             .set(self.unindexed.get().or(Some(Position(0))));
     }
 
-    /// A stretch from a position on with about so many keys, not beyond a slot: its last position, which is the
-    /// last one of a cursor, and about how many keys it has. Only the counts of slots decide, so every replica
-    /// says the same.
+    /// A stretch from a position on with about so many keys, not beyond a slot: its last position, which is
+    /// the last one of a cursor, and about how many keys it has. Only the counts of slots decide, so every
+    /// replica says the same.
     pub fn stretch_of(&self, keys: u64, from: Position, last_slot: Slot) -> (Position, u64) {
         let mut counted = 0;
         let slots = self.slots.touched_from(from.slot().get());

@@ -96,13 +96,13 @@ impl Background {
             .measures
             .iter()
             .min()
-            .map_or(0, |least| least + least / 4 + TOLERATED_US);
-        let rate = match window.took_us.checked_div(window.requests) {
+            .map(|least| least + least / 4 + TOLERATED_US);
+        let rate = match window.took_us.checked_div(window.requests).zip(usual_us) {
             // Clients that all wait for one stall look idle, too.
             _ if is_idle && (self.rate.is_none() || self.idle_windows >= MEASURE_WINDOWS) => None,
             _ if is_idle || self.active() == 0 => Some(rate / 2),
             None => Some((rate + GROWTH_BYTES).min(BACKGROUND_BYTES_UNMEASURED)),
-            Some(mean_us) if mean_us > usual_us => Some(rate / 2),
+            Some((mean_us, usual_us)) if mean_us > usual_us => Some(rate / 2),
             Some(_) => Some(rate + GROWTH_BYTES),
         };
         self.rate = rate.map(|rate| rate.clamp(BACKGROUND_BYTES_MIN, BACKGROUND_BYTES_MAX));
@@ -213,6 +213,20 @@ mod tests {
             least.abs_diff(10 * BACKGROUND_BYTES_MIN) < 32_000,
             "{least}"
         );
+    }
+
+    #[test]
+    fn too_few_requests_to_measure_do_not_slow_the_work() {
+        let budget = &mut Background::default();
+        for window in 1..100 {
+            budget.spend(Chore::Move, 0);
+            budget.follow(Foreground {
+                requests: 5,
+                took_us: 5000,
+                applied: 15 * window,
+            });
+        }
+        assert_eq!(budget.rate, Some(BACKGROUND_BYTES_UNMEASURED));
     }
 
     #[test]

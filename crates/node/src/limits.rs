@@ -87,10 +87,10 @@ pub const BACKGROUND_BYTES_MIN: u64 = 1 << 20;
 /// The most for all background work beside clients. From here it falls to the least in half a second.
 pub const BACKGROUND_BYTES_MAX: u64 = 32 << 20;
 
-/// The same at a node that only follows, and so does not see how long clients wait.
+/// The same at a node that answers too few requests to see how long clients wait.
 pub const BACKGROUND_BYTES_UNMEASURED: u64 = 8 << 20;
 
-/// A snapshot file is a patch if so many percent of the state stand in the last whole one.
+/// A snapshot file is a patch if the state and the last whole file have so many percent in common.
 pub const PATCH_OLD_PERCENT_MIN: u64 = 60;
 
 /// Steps of freeing memory or indexing keys in one tick of a group: a few milliseconds.

@@ -549,13 +549,8 @@ impl Store {
             PeerMessage::Asked(ask, wish) => {
                 // Whoever is no member has nothing that may be read.
                 if let Some(at) = self.position_of_member(ask.group, ask.replica, from) {
-                    self.groups[at].asked_by_follower(
-                        from,
-                        ask,
-                        wish,
-                        self.shared.now_tick,
-                        &self.shared.config,
-                    );
+                    let (now_tick, config) = (self.shared.now_tick, &self.shared.config);
+                    self.groups[at].asked_by_follower(from, ask, wish, now_tick, config);
                 }
             }
             PeerMessage::ReadIndex(ask, index) => {

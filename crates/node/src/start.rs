@@ -211,7 +211,7 @@ pub(crate) fn start_group(
                 None => "it is not there".to_owned(),
             };
             let way_on = if alone {
-                "there is no other replica to get the state from: put the file back from a copy"
+                "there is no other replica to get the state from: put its files back from a copy"
             } else {
                 "this replica asks the primary for its state"
             };

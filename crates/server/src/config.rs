@@ -143,13 +143,13 @@ pub struct NodeOptions {
     #[arg(long, env = "KVORUM_SYNC", value_name = "MODE")]
     pub sync: Option<SyncMode>,
 
-    /// The most bandwidth for writing snapshots, in bytes a second. Less is used while little is written to
-    /// the log [default: 200mb]
+    /// The most bandwidth for writing snapshots, in bytes a second. A node uses less while its clients
+    /// wait [default: 200mb]
     #[arg(long, env = "KVORUM_SNAPSHOT_BANDWIDTH", value_name = "SIZE")]
     pub snapshot_bandwidth: Option<Size>,
 
-    /// Bandwidth for slots that move away from this node, in bytes a second as a mean over ten seconds
-    /// [default: 10mb beside clients, as much as the others take without them]
+    /// The most bandwidth for slots that move away from this node, in bytes a second as a mean over ten
+    /// seconds [default: what clients leave, at least 1mb]
     #[arg(long, env = "KVORUM_MOVE_BANDWIDTH", value_name = "SIZE")]
     pub move_bandwidth: Option<Size>,
 

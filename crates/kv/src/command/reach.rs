@@ -153,7 +153,8 @@ fn parts_name_all_keys(spec: &'static Spec, args: Args<'_>) -> bool {
 fn calls_only_named_keys(text: &[u8]) -> bool {
     let is_letter = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
     let words = text.chunk_by(|one, next| is_letter(one) && is_letter(next));
-    let mut words = words.filter(|word| !word[0].is_ascii_whitespace());
+    // A call over several lines is not trusted: its beginning may be a comment.
+    let mut words = words.filter(|word| !matches!(word, [b' ' | b'\t']));
     while let Some(word) = words.next() {
         match word {
             b"KEYS" | b"_G" | b"load" | b"loadstring" | b"getfenv" | b"setfenv" => return false,
@@ -204,6 +205,10 @@ mod tests {
             ("return redis.call('get', KEYS[1] .. 'x')", false),
             ("KEYS[1] = 'x' return redis.call('get', KEYS[1])", false),
             ("local call = redis.call", false),
+            (
+                "-- redis.call('get',\nKEYS[1], x = 'other', 1\nreturn redis.call('get', KEYS[1])",
+                false,
+            ),
             ("return redis.call('keys', KEYS[1])", false),
             ("return redis.call('sort_ro', KEYS[1], 'by', 'w*')", false),
             ("return _G['re' .. 'dis'].call('get', 'x')", false),

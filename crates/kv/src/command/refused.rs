@@ -184,7 +184,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     (
         &["scan"],
         "The cursor has 53 bits and outlives failovers and moves of slots; no key comes twice. `COUNT` is at most \
-         10000.",
+         10000. A pattern that starts with fixed text, such as `user:17:*`, passes over other keys quickly.",
     ),
     (
         &["dbsize"],

@@ -1,8 +1,8 @@
 //! A group's whole state as a stream of pieces: a snapshot file, a snapshot on its way to a follower,
 //! and whatever else needs a consistent copy.
 //!
-//! The state is a sequence of items, as a view of the keyspace gives them, behind a header. [`pieces`](super::pieces)
-//! carry them. Each item is a kind and its fields.
+//! The state is a sequence of items, as a view of the keyspace gives them, behind a header.
+//! [`pieces`](super::pieces) carry them. Each item is a kind and its fields.
 //!
 //! | kind | item | fields |
 //! |---|---|---|

@@ -265,10 +265,7 @@ fn put_message(head: &mut Vec<u8>, body: &mut Vec<Bytes>, message: &PeerMessage)
             put_body(head, body, &message.body);
         }
         PeerMessage::Lost => head.push(2),
-        PeerMessage::Gone { group, replica } => {
-            head.push(3);
-            put_numbers(head, &[group.0, replica.0]);
-        }
+        PeerMessage::Gone { group, replica } => put_kind(head, 3, &[group.0, replica.0]),
         PeerMessage::Hash {
             group,
             replica,
@@ -286,18 +283,9 @@ fn put_message(head: &mut Vec<u8>, body: &mut Vec<Bytes>, message: &PeerMessage)
             put_numbers(head, &[group.0, replica.0, index.0]);
             head.extend_from_slice(&hash.to_le_bytes());
         }
-        PeerMessage::StateWanted { group, replica } => {
-            head.push(5);
-            put_numbers(head, &[group.0, replica.0]);
-        }
-        PeerMessage::Storing(group) => {
-            head.push(15);
-            put_numbers(head, &[group.0]);
-        }
-        PeerMessage::Leads { group, term } => {
-            head.push(7);
-            put_numbers(head, &[group.0, term.0]);
-        }
+        PeerMessage::StateWanted { group, replica } => put_kind(head, 5, &[group.0, replica.0]),
+        PeerMessage::Storing(group) => put_kind(head, 15, &[group.0]),
+        PeerMessage::Leads { group, term } => put_kind(head, 7, &[group.0, term.0]),
         PeerMessage::Move(message) => {
             head.push(8);
             moves::put_message(head, message);
@@ -324,6 +312,11 @@ fn put_message(head: &mut Vec<u8>, body: &mut Vec<Bytes>, message: &PeerMessage)
             put_block(head, &message.text);
         }
     }
+}
+
+fn put_kind(head: &mut Vec<u8>, kind: u8, numbers: &[u64]) {
+    head.push(kind);
+    put_numbers(head, numbers);
 }
 
 fn put_ask(head: &mut Vec<u8>, kind: u8, ask: &Ask) {

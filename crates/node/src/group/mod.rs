@@ -526,6 +526,7 @@ impl Group {
                     .map(|entry| entry.data.len() as u64)
                     .sum::<u64>();
                 self.cached_bytes += bytes;
+                self.snapshots.pile_up(bytes);
                 self.count_truncation(entries, counters);
                 0
             }

@@ -71,6 +71,8 @@ pub(super) struct Sending {
     first: u64,
     /// The piece that consensus waits for.
     wanted: Option<u64>,
+    /// The bytes of the entries that came since the view was taken.
+    piled_bytes: u64,
 }
 
 /// A state coming from the leader.
@@ -116,6 +118,13 @@ impl Snapshots {
         self.installing
             .take()
             .expect("a log is replaced only by a stored snapshot")
+    }
+
+    /// Entries of so many bytes were appended.
+    pub(super) fn pile_up(&mut self, bytes: u64) {
+        for sending in self.sending.values_mut() {
+            sending.piled_bytes += bytes;
+        }
     }
 
     /// A snapshot has arrived: gives what was kept of it.
@@ -363,6 +372,7 @@ impl Group {
             made: VecDeque::new(),
             first: 0,
             wanted: None,
+            piled_bytes: 0,
         };
         self.snapshots.sending.insert(to, sending);
         self.raft.snapshot_ready(to, id, membership);
@@ -402,12 +412,12 @@ impl Group {
     }
 
     fn maybe_send_chunk(&mut self, to: ReplicaId, shared: &mut Shared) {
-        // Once the entries for the receiver pile up, a slow transfer would be given up again and again.
-        let is_urgent = self.cached_bytes > shared.config.log_cache_bytes;
-        let may_send = is_urgent || shared.background.has_room(Chore::CatchUp);
         let Some(sending) = self.snapshots.sending.get_mut(&to) else {
             return;
         };
+        // Once the entries for the receiver pile up, a slow transfer would be given up again and again.
+        let is_urgent = sending.piled_bytes > shared.config.log_cache_bytes / 4;
+        let may_send = is_urgent || shared.background.has_room(Chore::CatchUp);
         let Some(seq) = sending.wanted.take_if(|_| may_send) else {
             return;
         };

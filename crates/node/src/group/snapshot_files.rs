@@ -1,12 +1,12 @@
 //! The snapshot files of a replica, and whether the next one is whole or a patch.
 //!
-//! A patch always rests on the newest whole file, so a restart reads two files at most. The first file after a
-//! restart or an install is whole: only the replica that wrote a base knows the versions in it.
+//! A patch rests on the newest whole file, so a restart reads two files at most. The first file after a
+//! restart or an install is whole: only the process that wrote a base knows the versions in it.
 
 use kvorum_base::Index;
 use kvorum_kv::{Keyspace, LEVEL_FIRST, Versions};
 
-use crate::config::Config;
+use crate::config::{Config, Patches};
 use crate::format::chunk::{ChunkWriter, SnapshotHeader};
 use crate::format::patch::{PatchWriter, Progress};
 use crate::format::pieces::ChunkError;
@@ -56,8 +56,8 @@ impl SnapshotWriter {
 /// What a file is.
 #[derive(Debug)]
 pub(super) enum Form {
-    /// With the versions in it, if it may become a base.
-    Whole(Option<Versions>),
+    /// With what is in it, if it may become a base.
+    Whole(Option<Content>),
     /// With the number and the size of its base.
     Patch(u64, u64),
 }
@@ -67,7 +67,30 @@ pub(super) enum Form {
 struct Base {
     number: u64,
     bytes: u64,
+    content: Content,
+}
+
+/// What a whole file holds.
+#[derive(Debug)]
+pub(super) struct Content {
     versions: Versions,
+    logical_bytes: u64,
+}
+
+impl Content {
+    fn of(keyspace: &Keyspace) -> Self {
+        Self {
+            versions: keyspace.versions(),
+            logical_bytes: keyspace.logical_bytes(),
+        }
+    }
+
+    /// Whether both have most of their bytes in common. A base of which little is left wastes the disk.
+    fn is_most_of(&self, keyspace: &Keyspace) -> bool {
+        let bytes = keyspace.logical_bytes();
+        keyspace.percent_older_than(&self.versions) * bytes
+            >= PATCH_OLD_PERCENT_MIN * bytes.max(self.logical_bytes)
+    }
 }
 
 /// Invariant: `base` and the base of each file are among the files.
@@ -90,9 +113,9 @@ impl Files {
         is_small: bool,
         config: &Config,
     ) -> (Form, SnapshotWriter) {
-        let pays = |base: &&Base| {
-            config.always_patches
-                || !is_small && keyspace.percent_older_than(&base.versions) >= PATCH_OLD_PERCENT_MIN
+        let pays = |base: &&Base| match config.patches {
+            Patches::WherePaying => !is_small && base.content.is_most_of(keyspace),
+            other => other == Patches::Always,
         };
         match self
             .base
@@ -101,7 +124,7 @@ impl Files {
             .filter(pays)
         {
             Some(base) => {
-                let over = (base.number, base.versions.clone());
+                let over = (base.number, base.content.versions.clone());
                 let writer = PatchWriter::new(header, keyspace.view(), SNAPSHOT_PIECE_BYTES, over);
                 (
                     Form::Patch(base.number, base.bytes),
@@ -109,7 +132,7 @@ impl Files {
                 )
             }
             None => (
-                Form::Whole(Some(keyspace.versions())),
+                Form::Whole(Some(Content::of(keyspace))),
                 SnapshotWriter::whole(header, keyspace),
             ),
         }
@@ -119,12 +142,12 @@ impl Files {
     pub(super) fn add(&mut self, number: u64, form: Form, index: Index, bytes: u64) {
         (self.index, self.bytes) = (index, bytes);
         match form {
-            Form::Whole(versions) => {
+            Form::Whole(content) => {
                 self.numbers.push((number, None));
-                self.base = versions.map(|versions| Base {
+                self.base = content.map(|content| Base {
                     number,
                     bytes,
-                    versions,
+                    content,
                 });
             }
             Form::Patch(base, base_bytes) => {
@@ -170,5 +193,52 @@ impl Files {
             .rev()
             .map(|(file, _)| file)
             .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kvorum_kv::Lifetime;
+    use kvorum_kv::value::Fresh;
+
+    use super::*;
+
+    fn put(keyspace: &mut Keyspace, keys: std::ops::Range<u32>) {
+        for key in keys.map(u32::to_be_bytes) {
+            keyspace.put(
+                keyspace.locate(&key),
+                Fresh::Text(&[0; 100]),
+                Lifetime::Endless,
+            );
+        }
+    }
+
+    #[test]
+    fn a_base_pays_until_much_is_written_over_or_gone() {
+        let keyspace = &mut Keyspace::new([1; 16]);
+        put(keyspace, 0..2000);
+        let base = Content::of(keyspace);
+        put(keyspace, 0..400);
+        assert!(base.is_most_of(keyspace));
+        put(keyspace, 0..1200);
+        assert!(!base.is_most_of(keyspace));
+        let base = Content::of(keyspace);
+        for key in (0..1200).map(u32::to_be_bytes) {
+            keyspace.remove(keyspace.locate(&key));
+        }
+        assert!(!base.is_most_of(keyspace));
+    }
+
+    #[test]
+    fn a_base_goes_only_after_its_patches() {
+        let mut files = Files::default();
+        files.found(2, Some(1));
+        assert_eq!(files.take_outdated(2), []);
+        files.add(3, Form::Whole(None), Index(30), 1000);
+        files.add(4, Form::Patch(3, 1000), Index(40), 100);
+        files.add(5, Form::Patch(3, 1000), Index(50), 200);
+        assert_eq!(files.take_outdated(4), [1, 2]);
+        assert_eq!(files.take_outdated(5), [4]);
+        assert_eq!((files.bytes, files.take_all()), (1200, vec![5, 3]));
     }
 }

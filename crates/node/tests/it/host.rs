@@ -120,7 +120,7 @@ pub(crate) fn config(node: NodeId, nodes: u64, snapshot_after: u64, cache: u64) 
         clock_skew_ms_max: 1000,
         log: LogOptions::small(SEGMENT_BYTES),
         snapshot_after_log_bytes: snapshot_after,
-        always_patches: false,
+        patches: kvorum_node::config::Patches::WherePaying,
         append_bytes_max: kvorum_node::limits::ENTRY_BYTES_TARGET,
         chunk_bytes: kvorum_node::limits::CHUNK_BYTES,
         log_cache_bytes: cache,

@@ -19,6 +19,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use kvorum_base::{GroupId, NodeId};
+use kvorum_node::config::Patches;
 use kvorum_node::format::chunk::{ChunkReader, Loaded};
 use kvorum_node::log::{LogOptions, Recovered, Recovery, SegmentId};
 use kvorum_node::replay::{Replay, kept_bytes};
@@ -302,7 +303,7 @@ fn node_config(
         clock_skew_ms_max: CLOCK_SKEW_MS_MAX,
         log,
         snapshot_after_log_bytes: kvorum_node::limits::SNAPSHOT_AFTER_LOG_BYTES,
-        always_patches: false,
+        patches: Patches::WherePaying,
         append_bytes_max: kvorum_node::limits::ENTRY_BYTES_TARGET,
         chunk_bytes: kvorum_node::limits::CHUNK_BYTES,
         log_cache_bytes: kvorum_node::limits::LOG_CACHE_BYTES,
