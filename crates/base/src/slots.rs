@@ -45,11 +45,19 @@ impl SlotSet {
     pub fn of_runs(runs: impl IntoIterator<Item = (u16, u16)>) -> Self {
         let mut set = Self::none();
         for (first, last) in runs {
-            for slot in first..=last {
-                set.insert(Slot(slot));
-            }
+            set.insert_run(first, last);
         }
         set
+    }
+
+    /// Puts in the slots from one to another.
+    pub fn insert_run(&mut self, first: u16, last: u16) {
+        let (mut at, end) = (usize::from(first), usize::from(last) + 1);
+        while at < end {
+            let bits = (WORD_BITS - at % WORD_BITS).min(end - at);
+            self.words[at / WORD_BITS] |= u64::MAX >> (WORD_BITS - bits) << (at % WORD_BITS);
+            at += bits;
+        }
     }
 
     /// Whether a slot is in it.

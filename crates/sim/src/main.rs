@@ -13,6 +13,10 @@ use kvorum_sim::cluster::options::Options;
 use kvorum_sim::cluster::scenario::{self, Report};
 use kvorum_sim::planted;
 
+/// The system's allocator takes a seventh of a seed's time.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// From this many seeds on everything that is counted must have come to pass.
 const COVERED_FROM: u64 = 200;
 

@@ -210,9 +210,7 @@ fn parse_runs(args: Args<'_>, runs_max: usize) -> Option<SlotSet> {
             return None;
         }
         next = last + 1;
-        for slot in first..=last {
-            set.insert(Slot(slot));
-        }
+        set.insert_run(first, last);
     }
     Some(set)
 }
