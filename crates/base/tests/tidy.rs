@@ -21,13 +21,14 @@ const HOUSE: &[(&str, &[&str])] = &[
         &["base", "resp", "raft", "kv", "front", "cluster"],
     ),
     ("kvorum-secret", &[]),
+    ("kvorum-tls", &[]),
     (
         "kvorum-server",
         &[
-            "base", "resp", "raft", "kv", "cluster", "node", "front", "secret",
+            "base", "resp", "raft", "kv", "cluster", "node", "front", "secret", "tls",
         ],
     ),
-    ("kvorum-mapreduce", &["base", "secret"]),
+    ("kvorum-mapreduce", &["base", "secret", "tls"]),
     (
         "kvorum-sim",
         &["base", "resp", "raft", "kv", "cluster", "node", "front"],
@@ -42,6 +43,7 @@ const HOUSE: &[(&str, &[&str])] = &[
             "node",
             "front",
             "secret",
+            "tls",
             "server",
             "mapreduce",
             "rdb",

@@ -38,6 +38,13 @@ pub enum Event<'a> {
         /// The role of that port.
         door: Door,
     },
+    /// A client that has just connected has proved a certificate of a trusted authority.
+    Certified {
+        /// Its connection.
+        conn: ConnId,
+        /// The common name in it: the user that the client is, if there is such a user.
+        name: &'a str,
+    },
     /// A client is gone; nothing may be sent to it any more. Its requests go on.
     Closed {
         /// Its connection.

@@ -90,6 +90,11 @@ impl Front {
                     self.kill(conn);
                 }
             }
+            Event::Certified { conn, name } => {
+                if let Some(client) = self.clients.get_mut(conn) {
+                    crate::client::handshake::certify(client, name);
+                }
+            }
             Event::Closed { conn } => self.closed(conn),
             Event::Ended { conn } => {
                 if let Some(client) = self.clients.touch(conn) {

@@ -2,8 +2,11 @@
 
 use std::time::Duration;
 
+use clap::Args;
 use kvorum_resp::answer::{NoReply, Scanner};
 use kvorum_resp::request::put_words;
+use kvorum_tls::Tls;
+use kvorum_tls::stream::{Stream, Writer};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -17,9 +20,25 @@ const READ_BYTES: usize = 16 << 10;
 /// What is said of a server that does not keep to the protocol.
 pub(crate) const NO_REPLY: &str = "the server sends what is no reply of this protocol";
 
+/// Who a tool is at the server.
+#[derive(Args, Clone, Default)]
+pub(crate) struct Login {
+    /// The user that --password belongs to [default: default]
+    #[arg(long, value_name = "NAME", env = "KVORUM_USER")]
+    user: Option<String>,
+    /// Log in with this password
+    #[arg(
+        long,
+        value_name = "TEXT",
+        env = "KVORUM_PASSWORD",
+        hide_env_values = true
+    )]
+    password: Option<String>,
+}
+
 /// A connection.
 pub(crate) struct Link {
-    socket: TcpStream,
+    stream: Stream,
     input: Input,
 }
 
@@ -61,16 +80,31 @@ impl Input {
 }
 
 impl Link {
+    /// Connects with the TLS of this process, and logs in if there is a password.
+    pub(crate) async fn connect(address: &str, login: &Login) -> Result<Self, String> {
+        let words = match &login.password {
+            Some(password) => login.user.iter().chain([password]).collect(),
+            None => Vec::new(),
+        };
+        let words: Vec<&str> = words.into_iter().map(String::as_str).collect();
+        Self::connect_with(kvorum_tls::of_process(), address, &words).await
+    }
+
     /// Connects, and logs in with these words of AUTH if there are any: a password, or a user and a password.
-    pub(crate) async fn connect(address: &str, login: &[&str]) -> Result<Self, String> {
+    pub(crate) async fn connect_with(
+        tls: &Tls,
+        address: &str,
+        login: &[&str],
+    ) -> Result<Self, String> {
         let wrong = |error: &dyn std::fmt::Display| format!("cannot connect to {address}: {error}");
         let socket = timeout(CONNECT_PATIENCE, TcpStream::connect(address)).await;
         let socket = socket
             .map_err(|_| wrong(&"it takes too long"))?
             .map_err(|error| wrong(&error))?;
         socket.set_nodelay(true).map_err(|error| wrong(&error))?;
+        let stream = tls.dial(socket, address, CONNECT_PATIENCE).await;
         let mut link = Self {
-            socket,
+            stream: stream.map_err(|error| wrong(&error))?,
             input: Input::default(),
         };
         if !login.is_empty() {
@@ -86,8 +120,7 @@ impl Link {
 
     /// Sends what is encoded already. Its replies must be few enough to wait in the sockets meanwhile.
     pub(crate) async fn send(&mut self, requests: &[u8]) -> Result<(), String> {
-        let sent = self.socket.write_all(requests).await;
-        sent.map_err(|error| error.to_string())
+        write(&mut self.stream.writer, requests).await
     }
 
     /// The next reply, if it has been read whole.
@@ -97,7 +130,7 @@ impl Link {
 
     /// Reads what has come, or waits for it.
     pub(crate) async fn read(&mut self) -> Result<(), String> {
-        self.input.read(&mut self.socket).await
+        self.input.read(&mut self.stream.reader).await
     }
 
     /// Sends one request and gives its reply.
@@ -115,18 +148,14 @@ impl Link {
         requests: &[u8],
         count: usize,
     ) -> Result<Vec<Vec<u8>>, String> {
-        let Self { socket, input } = self;
-        let (mut from, mut to) = socket.split();
-        let write = async {
-            let written = to.write_all(requests).await;
-            written.map_err(|error| error.to_string())
-        };
+        let Self { stream, input } = self;
+        let (from, write) = (&mut stream.reader, write(&mut stream.writer, requests));
         let read = async {
             let mut replies = Vec::with_capacity(count);
             while replies.len() < count {
                 match input.next_reply() {
                     Ok(Some(reply)) => replies.push(reply.to_vec()),
-                    Ok(None) => input.read(&mut from).await?,
+                    Ok(None) => input.read(from).await?,
                     Err(NoReply) => return Err(NO_REPLY.to_owned()),
                 }
             }
@@ -135,4 +164,12 @@ impl Link {
         let ((), replies) = tokio::try_join!(write, read)?;
         Ok(replies)
     }
+}
+
+async fn write(to: &mut Writer, bytes: &[u8]) -> Result<(), String> {
+    let written = async {
+        to.write_all(bytes).await?;
+        to.flush().await
+    };
+    written.await.map_err(|error| error.to_string())
 }

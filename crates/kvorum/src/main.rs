@@ -51,7 +51,7 @@ enum Command {
         failovers. It keeps no data and needs no directory: run as many as you like, beside the clients \
         or behind a load balancer."
     )]
-    Router(RouterOptions),
+    Router(Box<RouterOptions>),
     /// Make a cluster, ask how it does, look inside
     Ctl(ctl::Options),
     /// Measure a node, a router, a cluster or any Redis
@@ -74,7 +74,7 @@ fn main() -> ExitCode {
         Command::Node(options) => {
             return kvorum_server::process::run_node(*options, &warnings, mr::pages);
         }
-        Command::Router(options) => return kvorum_server::router::run_router(options, &warnings),
+        Command::Router(options) => return kvorum_server::router::run_router(*options, &warnings),
         Command::Up(options) => up::run(options),
         Command::Ctl(options) => {
             end_with_the_reader();

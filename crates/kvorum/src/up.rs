@@ -4,6 +4,7 @@
 //! nothing works here that would not work on three machines. They stop when this process does, however
 //! that ends: each holds the other end of a pipe as its standard input.
 
+mod certificates;
 mod readiness;
 mod router;
 
@@ -21,6 +22,7 @@ use kvorum_server::control::status::ProcessStatus;
 use kvorum_server::identity::{Manifest, Plan, Shape, split_address};
 use tokio::signal::unix::{SignalKind, signal};
 
+use self::certificates::Certificates;
 use self::readiness::Ready;
 use self::router::RouterProcess;
 use crate::ctl::init::make_cluster;
@@ -75,6 +77,9 @@ pub(crate) struct Options {
     /// Start a node again when it dies, or the router
     #[arg(long)]
     supervise: bool,
+    /// Encrypt all connections, with certificates that are made in DIR/tls
+    #[arg(long)]
+    tls: bool,
     /// More arguments of each node
     #[arg(skip)]
     node_arguments: Vec<String>,
@@ -99,9 +104,19 @@ impl Options {
             port,
             router_port: 0,
             supervise: false,
+            tls: false,
             node_arguments,
             quiet: true,
         }
+    }
+
+    fn certificates(&self) -> Option<Certificates> {
+        self.tls.then(|| Certificates::of(&self.dir))
+    }
+
+    /// What nodes and the router are given for TLS.
+    fn tls_arguments(&self) -> Vec<String> {
+        (self.certificates()).map_or(Vec::new(), |certificates| certificates.arguments())
     }
 
     /// What a node is given beside its directory and its address.
@@ -111,6 +126,7 @@ impl Options {
         if [self.router_port, self.router_port + 1].contains(&redis_port) {
             arguments.push("--redis-listen=off".to_owned());
         }
+        arguments.extend(self.tls_arguments());
         arguments.extend_from_slice(&self.node_arguments);
         arguments
     }
@@ -263,6 +279,9 @@ impl Cluster {
             .map_err(|error| format!("cannot find this program to start nodes with: {error}"))?;
         kvorum_server::disk::make_dir(&options.dir)
             .map_err(|error| format!("cannot make {}: {error}", options.dir.display()))?;
+        if let Some(certificates) = options.certificates() {
+            certificates.prepare()?;
+        }
         let nodes: Vec<Node> = (1..=options.nodes)
             .map(|number| Node {
                 number,
@@ -276,7 +295,9 @@ impl Cluster {
         let ports: Vec<u16> = nodes.iter().map(|node| node.port).collect();
         let port = Some(options.router_port).filter(|port| *port > 0);
         Ok(Self {
-            router: port.map(|port| RouterProcess::new(port, &ports, &options.dir)),
+            router: port.map(|port| {
+                RouterProcess::new(port, &ports, &options.dir, options.tls_arguments())
+            }),
             options,
             program,
             nodes,
@@ -298,12 +319,18 @@ impl Cluster {
             println!("{line}");
         }
         println!("ready");
-        let client = match self.options.router_port {
+        let mut client = match self.options.router_port {
             0 => format!("redis-cli -c -p {}", split_address(&client)?.1),
             port => format!("redis-cli -p {port}"),
         };
-        println!("{client}   talks to it; kvorum ctl status --cluster {http}   says how it does");
-        println!("dashboard   http://{http}/");
+        let (mut status, mut scheme) = (format!("kvorum ctl status --cluster {http}"), "http");
+        if let Some(certificates) = self.options.certificates() {
+            client += &format!(" --tls --cacert {}", certificates.authority());
+            status += &format!(" --tls-ca {}", certificates.authority());
+            scheme = "https";
+        }
+        println!("{client}   talks to it; {status}   says how it does");
+        println!("dashboard   {scheme}://{http}/");
         loop {
             tokio::time::sleep(LOOK).await;
             self.look()?;
@@ -348,7 +375,7 @@ impl Cluster {
         let log = OpenOptions::new().create(true).append(true).open(&log_path);
         let log = log.map_err(|error| format!("cannot write {}: {error}", log_path.display()))?;
         let log_too = log.try_clone().map_err(|error| error.to_string())?;
-        let child = Command::new(&self.program)
+        let child = process_of(&self.program)
             .args(node.arguments())
             .arg("--stop-with-stdin")
             .stdin(Stdio::piped())
@@ -549,6 +576,15 @@ impl Node {
         self.ended();
         self.child.is_some()
     }
+}
+
+/// A process to be started. Only `--tls` decides on its TLS: the variables may be set for tools.
+fn process_of(program: &Path) -> Command {
+    let mut command = Command::new(program);
+    for name in kvorum_tls::settings::VARIABLES {
+        command.env_remove(name);
+    }
+    command
 }
 
 /// A command as somebody can type it.

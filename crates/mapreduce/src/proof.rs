@@ -11,7 +11,7 @@
 //! acceptor -> 1
 //! ```
 //!
-//! What follows is not authenticated: between machines, the network must keep strangers out of established
+//! Only TLS protects what follows: without it, the network must keep strangers out of established
 //! connections.
 
 use std::io::{self, Read, Write};

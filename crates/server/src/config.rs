@@ -18,6 +18,7 @@ use serde::Deserialize;
 use crate::identity::split_address;
 use crate::memory;
 use kvorum_secret::Secret;
+use kvorum_tls::{Mode, Tls};
 pub use values::{Listen, LogFormat, LogLevel, RedisListen, Size, SyncMode};
 
 /// Distance from a node's client port to its port for replica reads, where not said otherwise.
@@ -105,6 +106,24 @@ pub struct NodeOptions {
     #[arg(long, env = "KVORUM_LINKS_NEED_SECRET")]
     pub links_need_secret: bool,
 
+    /// File with the certificate for TLS on all ports (PEM), followed by those between it and its authority.
+    /// The TLS files are read again when they change
+    #[arg(long, env = "KVORUM_TLS_CERT", value_name = "FILE")]
+    pub tls_cert: Option<PathBuf>,
+
+    /// File with the private key of --tls-cert (PEM)
+    #[arg(long, env = "KVORUM_TLS_KEY", value_name = "FILE")]
+    pub tls_key: Option<PathBuf>,
+
+    /// File with the authorities that sign the certificates of nodes and of clients (PEM) [default: the
+    /// system's, and no certificates of clients]
+    #[arg(long, env = "KVORUM_TLS_CA", value_name = "FILE")]
+    pub tls_ca: Option<PathBuf>,
+
+    /// Which connections are encrypted; a running cluster goes through all three [default: require]
+    #[arg(long, env = "KVORUM_TLS_MODE", value_name = "MODE")]
+    pub tls_mode: Option<Mode>,
+
     /// Most client connections at a time [default: 10000]
     #[arg(long, env = "KVORUM_MAX_CLIENTS", value_name = "N")]
     pub max_clients: Option<u32>,
@@ -168,8 +187,8 @@ pub struct NodeOptions {
 }
 
 impl NodeOptions {
-    /// Checks everything and fills in what was not said. Reads the files named by `--config` and
-    /// `--secret-file`.
+    /// Checks everything and fills in what was not said. Reads the files of the configuration, the
+    /// secret and TLS.
     ///
     /// # Errors
     /// With a sentence for the operator, if a file cannot be read or understood, or if the settings
@@ -214,6 +233,12 @@ impl NodeOptions {
                 "advertise-http",
             )?,
         };
+        let files = [options.tls_ca, options.tls_cert, options.tls_key];
+        let tls = kvorum_tls::settings::for_server(files, options.tls_mode)?;
+        let all = &advertised;
+        for address in [&all.client, &all.replica, &all.peer, &all.http] {
+            tls.serve_at(address)?;
+        }
         let settings = Settings {
             dir: options
                 .dir
@@ -228,6 +253,7 @@ impl NodeOptions {
             password: options.password.filter(|password| !password.is_empty()),
             secret: secret.transpose()?,
             links_need_secret: options.links_need_secret,
+            tls,
             max_clients: options.max_clients.unwrap_or(10_000).max(1),
             max_memory: match options.max_memory {
                 Some(Size(0)) => None,
@@ -266,6 +292,10 @@ impl NodeOptions {
             password: self.password.or(file.password),
             secret_file: self.secret_file.or(file.secret_file),
             links_need_secret: self.links_need_secret || file.links_need_secret,
+            tls_cert: self.tls_cert.or(file.tls_cert),
+            tls_key: self.tls_key.or(file.tls_key),
+            tls_ca: self.tls_ca.or(file.tls_ca),
+            tls_mode: self.tls_mode.or(file.tls_mode),
             max_clients: self.max_clients.or(file.max_clients),
             max_memory: self.max_memory.or(file.max_memory),
             nodes_here: self.nodes_here,
@@ -317,6 +347,8 @@ pub struct Settings {
     pub secret: Option<Secret>,
     /// Whether a router must prove the secret.
     pub links_need_secret: bool,
+    /// How connections are encrypted.
+    pub tls: Tls,
     /// Most client connections at a time; at least 1.
     pub max_clients: u32,
     /// Most bytes of data; `None` for any number.

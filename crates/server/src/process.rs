@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kvorum_node::Node;
+use kvorum_tls::Tls;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::Notify;
 
@@ -92,12 +93,21 @@ pub(crate) fn warn_of_settings(warnings: &[String], password: Option<&str>) {
     warn_of_placeholder(password);
 }
 
+/// Has all connections of this process follow these settings, and logs what becomes of their files.
+pub(crate) fn install_tls(tls: &Tls) -> Result<(), String> {
+    tls.clone().install(|news| match news {
+        Ok(text) => tracing::info!("{text}"),
+        Err(text) => tracing::error!("{text}"),
+    })
+}
+
 pub(crate) fn refuse(text: &str) -> ExitCode {
     eprintln!("kvorum: {text}");
     ExitCode::FAILURE
 }
 
 fn start(settings: Settings, logs: &Logs, jobs: Arc<ReadJobs>) -> Result<End, String> {
+    install_tls(&settings.tls)?;
     let _lock = DirectoryLock::take(&settings.dir)?;
     let ports = Ports::bind(&settings)?;
     let http_port = bind(settings.http, "http")?;

@@ -7,6 +7,8 @@
 //! What is worked on is not closed for that. There is less of it than of connections, so that one can always
 //! be closed: beyond [`Limits::requests`] a request is refused, but for health checks, which take no time.
 //! Nor does anybody hold a place by not reading: TCP gives up an answer that is not taken.
+//!
+//! Where TLS is required, a plain connection still gets the health checks: many probes know no TLS.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -18,13 +20,14 @@ use std::time::{Duration, Instant};
 use axum::Router;
 use axum::body::{Body, Bytes, HttpBody, to_bytes};
 use axum::extract::{ConnectInfo, Request};
-use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Redirect, Response};
 use hyper::body::{Frame, Incoming, SizeHint};
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use kvorum_tls::{Arrival, PLAIN_REFUSAL};
 use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -129,6 +132,7 @@ async fn serve(listener: TcpListener, pages: Router, limits: Limits) -> ! {
             limits,
             waiting: waiting.clone(),
             requests: requests.clone(),
+            lacks_tls: false,
         };
         let task = tokio::spawn(attend(stream, pages.clone(), visitor));
         visits.push(Visit { waiting, task });
@@ -154,12 +158,20 @@ struct Visitor {
     limits: Limits,
     waiting: Waiting,
     requests: Arc<Semaphore>,
+    /// The connection is plain, and TLS is required.
+    lacks_tls: bool,
 }
 
-async fn attend(stream: TcpStream, pages: Router, visitor: Visitor) {
+async fn attend(stream: TcpStream, pages: Router, mut visitor: Visitor) {
     tune(&stream, KEEPALIVE_IDLE, KEEPALIVE_INTERVAL);
     let _ = SockRef::from(&stream).set_tcp_user_timeout(Some(visitor.limits.unread));
     let patience = visitor.limits.patience;
+    let accepting = kvorum_tls::of_process().accept(stream);
+    let Ok(Ok(arrival)) = tokio::time::timeout(patience, accepting).await else {
+        return;
+    };
+    visitor.lacks_tls = matches!(arrival, Arrival::Forbidden(_));
+    let (Arrival::Allowed(stream) | Arrival::Forbidden(stream)) = arrival;
     let answer = service_fn(move |request| answer(pages.clone(), visitor.clone(), request));
     let served = http1::Builder::new()
         .timer(TokioTimer::new())
@@ -188,12 +200,26 @@ async fn answer(
     if is_health_check {
         return pages.call(request).await;
     }
+    if visitor.lacks_tls {
+        return Ok(refuse_plain(&request));
+    }
     let Some(work) = Work::begin(visitor) else {
         let reason = "too much is asked of this process at once: try again\n";
         return Ok((StatusCode::SERVICE_UNAVAILABLE, reason).into_response());
     };
     let answer = pages.call(request).await?;
     Ok(answer.map(|body| Body::new(Answer { body, _work: work })))
+}
+
+/// Leads a browser to the encrypted dashboard, and tells everybody else what to do.
+fn refuse_plain(request: &Request) -> Response {
+    let host = request.headers().get(header::HOST);
+    match host.and_then(|host| host.to_str().ok()) {
+        Some(host) if request.uri().path() == "/" => {
+            Redirect::temporary(&format!("https://{host}/")).into_response()
+        }
+        _ => (StatusCode::FORBIDDEN, format!("{PLAIN_REFUSAL}\n")).into_response(),
+    }
 }
 
 /// A request that is worked on, until its answer is on its way.

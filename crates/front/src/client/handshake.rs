@@ -9,6 +9,16 @@ use super::Client;
 use super::command::check_name;
 use crate::{Door, SYNTAX};
 
+/// The only user.
+const USER: &[u8] = b"default";
+
+/// A certificate logs in as the user whose name it has. With another name the client logs in like any other.
+pub(crate) fn certify(client: &mut Client, name: &str) {
+    if name.as_bytes() == USER {
+        client.connection.set_authenticated(true);
+    }
+}
+
 /// HELLO: checks the password and does what the options say. `Err` is the reply if anything is wrong; then
 /// nothing is changed.
 pub(crate) fn hello(
@@ -93,7 +103,7 @@ pub(crate) fn auth(password: Option<&str>, args: Args<'_>) -> Result<(), &'stati
             "ERR AUTH <password> called without any password configured for the default user. Are you \
              sure your configuration is correct?",
         ),
-        2 => authenticate(password, b"default", args.get(1)),
+        2 => authenticate(password, USER, args.get(1)),
         3 => authenticate(password, args.get(1), args.get(2)),
         _ => Err(SYNTAX),
     }
@@ -101,7 +111,7 @@ pub(crate) fn auth(password: Option<&str>, args: Args<'_>) -> Result<(), &'stati
 
 fn authenticate(password: Option<&str>, user: &[u8], given: &[u8]) -> Result<(), &'static str> {
     let right = password.is_none_or(|expected| same_bytes(expected.as_bytes(), given));
-    if user == b"default" && right {
+    if user == USER && right {
         return Ok(());
     }
     Err("WRONGPASS invalid username-password pair or user is disabled.")

@@ -11,7 +11,7 @@ use tokio::time::{sleep, sleep_until};
 
 use super::run::Shared;
 use super::tally::Class;
-use crate::link::{Link, NO_REPLY};
+use crate::link::{Link, Login, NO_REPLY};
 
 /// Requests of a filling client for which it waits together.
 const FILL_PIPELINE: usize = 64;
@@ -304,8 +304,7 @@ impl Client {
     async fn link(&mut self, server: u16) -> Result<&mut Link, String> {
         if !self.links.contains_key(&server) {
             let address = self.shared.places.borrow().address(server).to_owned();
-            let password = self.shared.options.password.as_deref();
-            let link = Link::connect(&address, password.as_slice()).await?;
+            let link = Link::connect(&address, &self.shared.options.login).await?;
             self.links.insert(server, link);
         }
         Ok(self.links.get_mut(&server).expect("it was put there"))
@@ -315,10 +314,10 @@ impl Client {
 /// Asks a server one thing, before the load.
 pub(crate) async fn ask_once(
     address: &str,
-    password: Option<&str>,
+    login: &Login,
     words: &[&[u8]],
 ) -> Result<Vec<u8>, String> {
-    let mut link = Link::connect(address, password.as_slice()).await?;
+    let mut link = Link::connect(address, login).await?;
     let answer = link.ask(words).await;
     answer.map_err(|error| format!("{address}: {error}"))
 }

@@ -26,6 +26,7 @@ use clap::{Args, Subcommand, value_parser};
 use kvorum_server::control::ports::client_address;
 
 use self::keys::Distribution;
+use crate::link::Login;
 
 #[derive(Args)]
 pub(crate) struct Options {
@@ -36,7 +37,7 @@ pub(crate) struct Options {
 #[derive(Subcommand)]
 enum Command {
     /// Load a node, a router, a cluster or any Redis with reads and writes, and measure it
-    Run(RunOptions),
+    Run(Box<RunOptions>),
     /// Start clusters of several sizes on this machine and measure what each does
     ///
     /// For each size all connections read, and then all write. The result is a file for the dashboard, a
@@ -99,14 +100,8 @@ pub(crate) struct RunOptions {
     /// Write every key once before the measurement, so that no read misses
     #[arg(long)]
     fill: bool,
-    /// Log in with this password
-    #[arg(
-        long,
-        value_name = "TEXT",
-        env = "KVORUM_PASSWORD",
-        hide_env_values = true
-    )]
-    password: Option<String>,
+    #[command(flatten)]
+    login: Login,
     /// Seed of what is random; the same seed asks for the same keys
     #[arg(long, value_name = "N", default_value_t = 1)]
     seed: u64,
@@ -116,6 +111,8 @@ pub(crate) struct RunOptions {
     /// Write the result as JSON to this file, too
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
+    #[command(flatten)]
+    tls: kvorum_tls::Flags,
     /// How long all clients are at work before it counts
     #[arg(skip)]
     warm_up: Duration,
@@ -136,6 +133,7 @@ fn slots(text: &str) -> Result<RangeInclusive<u16>, String> {
 pub(crate) fn run(options: Options) -> Result<(), String> {
     match options.command {
         Command::Run(mut options) => {
+            options.tls.install(kvorum_tls::Role::Tool, None)?;
             for address in &mut options.address {
                 *address = client_address(address)?;
             }

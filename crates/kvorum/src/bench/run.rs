@@ -94,12 +94,7 @@ pub(super) fn measure(options: &RunOptions) -> Result<Totals, String> {
 async fn learn(shared: &Shared) -> Result<(), String> {
     let mut wrong = String::new();
     for address in &shared.options.address {
-        let reply = ask_once(
-            address,
-            shared.options.password.as_deref(),
-            &[b"CLUSTER", b"SLOTS"],
-        )
-        .await;
+        let reply = ask_once(address, &shared.options.login, &[b"CLUSTER", b"SLOTS"]).await;
         match reply.and_then(|reply| shared.places.borrow_mut().learn(&reply)) {
             Ok(()) => {
                 for (address, slots) in shared.places.borrow().shares() {

@@ -36,6 +36,8 @@ pub(crate) struct Options {
         value_delimiter = ','
     )]
     cluster: Vec<String>,
+    #[command(flatten)]
+    tls: kvorum_tls::Flags,
     #[command(subcommand)]
     command: Command,
 }
@@ -150,8 +152,10 @@ enum WalCommand {
 pub(crate) fn run(options: Options) -> Result<(), String> {
     let Options {
         cluster: named,
+        tls,
         command,
     } = options;
+    tls.install(kvorum_tls::Role::Tool, None)?;
     match command {
         Command::Init(options) => {
             let secret = options

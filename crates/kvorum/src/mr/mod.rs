@@ -29,6 +29,11 @@ pub(crate) fn pages(settings: &Settings) -> Arc<ReadJobs> {
         }
         _ => {}
     }
-    let jobs = Jobs::new(address.to_string(), settings.password.clone());
+    // The certificate has the advertised name.
+    let address = match settings.tls.is_on() {
+        true => settings.advertised.client.clone(),
+        false => address.to_string(),
+    };
+    let jobs = Jobs::new(address, settings.password.clone());
     Arc::new(move |job| jobs.read(job))
 }

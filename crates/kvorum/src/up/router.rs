@@ -2,7 +2,7 @@
 
 use std::fs::OpenOptions;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, ExitStatus, Stdio};
 use std::time::Instant;
 
 use kvorum_server::control::client::get;
@@ -17,6 +17,7 @@ pub(super) struct RouterProcess {
     cluster: String,
     /// Holds the cluster's secret, for its owner alone: all users can read arguments.
     secret_file: PathBuf,
+    tls_arguments: Vec<String>,
     /// `None` once it has ended.
     child: Option<Child>,
     /// When to start it again.
@@ -25,7 +26,7 @@ pub(super) struct RouterProcess {
 
 impl RouterProcess {
     /// A router that is not started yet.
-    pub(super) fn new(port: u16, nodes: &[u16], dir: &Path) -> Self {
+    pub(super) fn new(port: u16, nodes: &[u16], dir: &Path, tls_arguments: Vec<String>) -> Self {
         let secret_file = dir.join("router.secret");
         let addresses: Vec<String> = nodes
             .iter()
@@ -35,6 +36,7 @@ impl RouterProcess {
             port,
             cluster: addresses.join(","),
             secret_file: std::path::absolute(&secret_file).unwrap_or(secret_file),
+            tls_arguments,
             child: None,
             restart_at: None,
         }
@@ -54,7 +56,7 @@ impl RouterProcess {
         let log = OpenOptions::new().create(true).append(true).open(&log_path);
         let log = log.map_err(|error| format!("cannot write {}: {error}", log_path.display()))?;
         let log_too = log.try_clone().map_err(|error| error.to_string())?;
-        let child = Command::new(program)
+        let child = super::process_of(program)
             .args(self.arguments())
             .arg("--stop-with-stdin")
             .stdin(Stdio::piped())
@@ -74,8 +76,8 @@ impl RouterProcess {
     }
 
     /// The arguments with which anybody can start it.
-    pub(super) fn arguments(&self) -> [String; 7] {
-        [
+    pub(super) fn arguments(&self) -> Vec<String> {
+        let own = [
             "router".to_owned(),
             "--listen".to_owned(),
             format!("127.0.0.1:{}", self.port),
@@ -83,7 +85,8 @@ impl RouterProcess {
             self.cluster.clone(),
             "--secret-file".to_owned(),
             self.secret_file.display().to_string(),
-        ]
+        ];
+        [&own[..], &self.tls_arguments].concat()
     }
 
     /// Whether our own process gets requests to nodes; else why not.

@@ -36,6 +36,17 @@ impl Up {
 
     /// Starts it, and waits until it says "ready".
     pub(crate) fn launch(dir: &TempDir, port: u16, nodes: u16, more: &[&str]) -> Self {
+        Self::launch_in(&[], dir, port, nodes, more)
+    }
+
+    /// The same with these variables.
+    pub(crate) fn launch_in(
+        environment: &[(&str, &str)],
+        dir: &TempDir,
+        port: u16,
+        nodes: u16,
+        more: &[&str],
+    ) -> Self {
         let output = dir.path().join("up.out");
         let file = fs::File::create(&output).expect("a file");
         let (port_text, nodes_text) = (port.to_string(), nodes.to_string());
@@ -44,6 +55,7 @@ impl Up {
         let child = kvorum(&arguments)
             .arg(data)
             .args(more)
+            .envs(environment.iter().copied())
             .stdout(file.try_clone().expect("a file"))
             .stderr(file)
             .spawn()

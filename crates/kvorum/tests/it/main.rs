@@ -50,6 +50,7 @@ mod several_addresses;
 mod standing;
 mod stock;
 mod strangers;
+mod tls;
 mod tools;
 mod tour;
 mod transactions;

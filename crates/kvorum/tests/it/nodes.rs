@@ -18,7 +18,8 @@ pub(crate) struct Node {
     pub(crate) port: u16,
     /// The version that its next start runs.
     pub(crate) program: PathBuf,
-    arguments: Vec<String>,
+    /// What its next start is given.
+    pub(crate) arguments: Vec<String>,
     environment: Vec<(String, String)>,
     running: Option<Running>,
 }
@@ -67,7 +68,7 @@ impl Node {
         self.port + 150
     }
 
-    /// Writes the secret of its cluster into a file, the way that docs/OPERATIONS.md says.
+    /// Writes the secret of its cluster into a file, the way that docs/ACCESS.md says.
     pub(crate) fn secret_file(&self) -> String {
         let manifest = fs::read_to_string(self.dir.join("MANIFEST")).expect("a manifest");
         let line = manifest.lines().find(|line| line.contains("\"secret\""));

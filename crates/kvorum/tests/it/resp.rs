@@ -4,6 +4,9 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
+use kvorum_tls::Tls;
+use kvorum_tls::blocking::Stream;
+
 /// One reply.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Reply {
@@ -30,7 +33,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 
 /// One connection.
 pub(crate) struct Client {
-    stream: BufReader<TcpStream>,
+    stream: BufReader<Stream>,
 }
 
 impl Client {
@@ -40,12 +43,17 @@ impl Client {
 
     /// Connects, with a limit to how long each reply may take.
     pub(crate) fn connect_patient(port: u16, patience: Duration) -> io::Result<Self> {
+        Self::connect_with(Tls::plain(), port, patience)
+    }
+
+    /// The same, with this encryption.
+    pub(crate) fn connect_with(tls: &Tls, port: u16, patience: Duration) -> io::Result<Self> {
         let stream = TcpStream::connect(("127.0.0.1", port))?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(patience))?;
         stream.set_write_timeout(Some(patience))?;
         Ok(Self {
-            stream: BufReader::new(stream),
+            stream: BufReader::new(tls.dial_blocking(stream, &format!("127.0.0.1:{port}"))?),
         })
     }
 

@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, Parser, Subcommand};
+use kvorum_tls::{Mode, Role};
 
 use crate::app::App;
 use crate::command::site::SiteOptions;
@@ -41,6 +42,17 @@ use crate::worker::serve;
 pub struct Options {
     #[command(subcommand)]
     command: Command,
+    #[command(flatten)]
+    tls: kvorum_tls::Flags,
+    /// Which connections of workers and coordinators are encrypted [default: require]
+    #[arg(
+        long,
+        global = true,
+        env = "KVORUM_TLS_MODE",
+        value_name = "MODE",
+        help_heading = "TLS"
+    )]
+    tls_mode: Option<Mode>,
 }
 
 #[derive(Subcommand)]
@@ -132,6 +144,8 @@ pub fn run(options: Options, mut apps: Vec<App>, prefix: &[&str]) -> Result<Exit
         }
     }
     apps.sort_by_key(App::name);
+    let installed = options.tls.install(Role::Worker, options.tls_mode);
+    installed.map_err(Error::new)?;
     match options.command {
         Command::Run(options) => run::run(*options, &apps, prefix),
         Command::Worker(options) => work(options, &apps, prefix),

@@ -151,6 +151,7 @@ pub(crate) fn run(mut options: Options, apps: &[App], prefix: &[&str]) -> Result
         listen: "127.0.0.1:0".to_owned(),
         secret: Secret::draw(),
         purpose: LOCAL_PURPOSE.to_owned(),
+        tls: kvorum_tls::Tls::plain(),
     };
     match desk::run(begun, &door, (recipe, workers), progress)? {
         Some(report) => show(&report, json, quiet),

@@ -16,6 +16,9 @@ pub(crate) struct SiteOptions {
     /// Work with a cluster: client or HTTP addresses of its nodes or routers
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
     cluster: Vec<String>,
+    /// The user that --password belongs to [default: default]
+    #[arg(long, env = "KVORUM_USER", value_name = "NAME")]
+    user: Option<String>,
     /// The cluster's password, if it has one
     #[arg(
         long,
@@ -41,9 +44,12 @@ impl SiteOptions {
         let secret_file = self
             .secret_file
             .ok_or_else(|| Error::new("with --cluster a secret is needed: --secret-file"))?;
+        let served = kvorum_tls::of_process().serve_at(&self.listen);
+        served.map_err(Error::new)?;
         Ok(Some(Site {
             store: StoreOptions {
                 cluster: self.cluster,
+                user: self.user,
                 password: self.password,
             },
             secret: Secret::read(&secret_file).map_err(Error::new)?,

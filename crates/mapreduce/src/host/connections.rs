@@ -14,6 +14,8 @@ use crate::proof;
 use crate::wire::{self, ToCoordinator, ToWorker};
 use crate::worker::serve::Contact;
 use kvorum_secret::Secret;
+use kvorum_tls::blocking::Stream;
+use kvorum_tls::{Arrival, PLAIN_REFUSAL, Tls};
 
 /// A worker that does not take what is sent to it for so long is not waited for.
 const SEND_PATIENCE: Duration = Duration::from_secs(2);
@@ -27,7 +29,7 @@ pub(crate) enum Heard {
         worker: WorkerId,
         pid: u32,
         place: String,
-        stream: TcpStream,
+        stream: Stream,
     },
     Said {
         worker: WorkerId,
@@ -51,11 +53,13 @@ pub(crate) struct Door {
     pub(crate) secret: Secret,
     /// What a connection is for: a part of the proof.
     pub(crate) purpose: String,
+    /// Plain for a job on one machine, whose connections never leave it.
+    pub(crate) tls: &'static Tls,
 }
 
 /// Listens. The address is returned, with the port that was taken.
 pub(crate) fn listen(door: &Door, to: Sender<Heard>) -> Result<String> {
-    let (listener, address) = bind(&door.listen)?;
+    let (listener, address) = bind(&door.listen, door.tls)?;
     let door = door.clone();
     std::thread::spawn(move || {
         let mut next = 0;
@@ -73,8 +77,9 @@ pub(crate) fn listen(door: &Door, to: Sender<Heard>) -> Result<String> {
     Ok(address)
 }
 
-/// A listener, and the address at which others reach it.
-pub(crate) fn bind(address: &str) -> Result<(TcpListener, String)> {
+/// A listener, and the address at which others reach it. With TLS the host stays as it was given, since the
+/// certificate has that name.
+pub(crate) fn bind(address: &str, tls: &Tls) -> Result<(TcpListener, String)> {
     let what = || Error::io(format!("listen on {address}"));
     let listener = TcpListener::bind(address).map_err(what())?;
     let bound = listener.local_addr().map_err(what())?;
@@ -83,7 +88,25 @@ pub(crate) fn bind(address: &str) -> Result<(TcpListener, String)> {
             "listen on an address that other machines can reach, not on {address}"
         )));
     }
-    Ok((listener, bound.to_string()))
+    let reached = match address.rsplit_once(':') {
+        Some((host, _)) if tls.is_on() => format!("{host}:{}", bound.port()),
+        _ => bound.to_string(),
+    };
+    Ok((listener, reached))
+}
+
+/// Does the handshake of TLS, if the dialer begins one.
+pub(crate) fn begin(socket: TcpStream, tls: &Tls) -> std::io::Result<Stream> {
+    match tls.accept_blocking(socket)? {
+        Arrival::Allowed(stream) => Ok(stream),
+        Arrival::Forbidden(_) => {
+            static TOLD: std::sync::Once = std::sync::Once::new();
+            TOLD.call_once(|| {
+                warn("a worker that does not use TLS is refused: give it --tls-cert");
+            });
+            Err(std::io::Error::other(PLAIN_REFUSAL))
+        }
+    }
 }
 
 /// Writes address and secret into a file that only this user can read.
@@ -103,16 +126,17 @@ pub(crate) fn publish(layout: &Layout, contact: &Contact) -> Result<()> {
     sync_directory(&layout.job())
 }
 
-fn serve(mut stream: TcpStream, worker: WorkerId, door: &Door, to: &Sender<Heard>) {
-    let mut prepare = || -> std::io::Result<TcpStream> {
+fn serve(stream: TcpStream, worker: WorkerId, door: &Door, to: &Sender<Heard>) {
+    let prepare = || -> std::io::Result<(Stream, Stream)> {
         stream.set_nodelay(true)?;
         wire::watch(&stream)?;
         stream.set_write_timeout(Some(SEND_PATIENCE))?;
         stream.set_read_timeout(Some(HELLO_PATIENCE))?;
+        let mut stream = begin(stream, door.tls)?;
         proof::accept(&door.secret, &mut stream, &door.purpose)?;
-        stream.try_clone()
+        Ok((stream.try_clone()?, stream))
     };
-    let Ok(reading) = prepare() else {
+    let Ok((reading, mut stream)) = prepare() else {
         return;
     };
     let mut reader = BufReader::new(reading);
@@ -133,7 +157,7 @@ fn serve(mut stream: TcpStream, worker: WorkerId, door: &Door, to: &Sender<Heard
         }
         _ => return,
     };
-    if stream.set_read_timeout(None).is_err() {
+    if stream.socket().set_read_timeout(None).is_err() {
         return;
     }
     let joined = Heard::Joined {

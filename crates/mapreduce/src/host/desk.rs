@@ -1,7 +1,6 @@
 //! The loop of a job's host: hear, step, write once, sync once, then speak.
 
 use std::collections::BTreeMap;
-use std::net::TcpStream;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
@@ -31,7 +30,7 @@ const TICK: Duration = Duration::from_millis(50);
 const BACKUP_AFTER: Duration = Duration::from_secs(10);
 
 struct Connection {
-    stream: TcpStream,
+    stream: kvorum_tls::blocking::Stream,
     pid: u32,
 }
 
@@ -462,7 +461,10 @@ impl Desk {
 
     fn hang_up(&mut self, worker: WorkerId, why: &str) {
         if let Some(connection) = self.connections.remove(&worker) {
-            let _ = connection.stream.shutdown(std::net::Shutdown::Both);
+            let _ = connection
+                .stream
+                .socket()
+                .shutdown(std::net::Shutdown::Both);
             self.events.push(Event::Gone {
                 worker,
                 why: why.to_owned(),
@@ -527,7 +529,10 @@ impl Desk {
         if !durable || self.outcome == Some(Outcome::Deposed) {
             // Workers that lose this connection look for the other coordinator.
             for connection in self.connections.values() {
-                let _ = connection.stream.shutdown(std::net::Shutdown::Both);
+                let _ = connection
+                    .stream
+                    .socket()
+                    .shutdown(std::net::Shutdown::Both);
             }
             return Ok(None);
         }

@@ -39,6 +39,7 @@ impl Site {
             listen: self.listen.clone(),
             secret: self.secret.clone(),
             purpose: purpose(id),
+            tls: kvorum_tls::of_process(),
         }
     }
 }

@@ -88,6 +88,7 @@ impl Workers {
                 .arg("worker")
                 .arg("--job")
                 .arg(&self.recipe.output)
+                .envs(kvorum_tls::of_process().environment())
                 .stdin(Stdio::null())
                 .stdout(Stdio::null())
                 .spawn()

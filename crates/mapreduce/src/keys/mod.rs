@@ -24,11 +24,13 @@ use crate::store::client::{Address, Reply, Store, Try};
 /// Between two tries.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Connections to these nodes. The password is that of the environment: a job's record must not have it.
+/// Connections to these nodes. User and password are those of the environment: a job's record must not have
+/// them.
 fn open(seeds: &[String]) -> Store {
     let password = std::env::var("KVORUM_PASSWORD").ok();
     let address = Address {
         seeds: seeds.to_vec(),
+        user: std::env::var("KVORUM_USER").ok(),
         password: password.filter(|password| !password.is_empty()),
     };
     Store::new(address, PATIENCE)

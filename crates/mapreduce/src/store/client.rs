@@ -9,6 +9,8 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
+use kvorum_tls::blocking::Stream;
+
 use crate::error::{Error, Result};
 
 /// How long a connection may take, and a reply.
@@ -37,6 +39,7 @@ pub(crate) enum Reply {
 pub(crate) struct Address {
     /// Nodes or routers, HOST:PORT; any of them will do.
     pub(crate) seeds: Vec<String>,
+    pub(crate) user: Option<String>,
     pub(crate) password: Option<String>,
 }
 
@@ -45,7 +48,7 @@ pub(crate) struct Store {
     address: Address,
     /// How long one request is repeated.
     patience: Duration,
-    links: BTreeMap<String, BufReader<TcpStream>>,
+    links: BTreeMap<String, BufReader<Stream>>,
     /// Who answered for the keys of a tag, as far as known.
     homes: BTreeMap<String, String>,
     next_seed: usize,
@@ -208,9 +211,9 @@ impl Store {
         read_reply(link, 0)
     }
 
-    fn link(&mut self, at: &str) -> io::Result<&mut BufReader<TcpStream>> {
+    fn link(&mut self, at: &str) -> io::Result<&mut BufReader<Stream>> {
         if !self.links.contains_key(at) {
-            let link = connect(at, self.address.password.as_deref())?;
+            let link = connect(at, &self.address)?;
             self.links.insert(at.to_owned(), link);
         }
         Ok(self.links.get_mut(at).ok_or(io::ErrorKind::NotConnected)?)
@@ -239,14 +242,16 @@ fn senseless(command: &str, reply: &Reply) -> Error {
     Error::new(format!("the store answers {command} with {reply:?}"))
 }
 
-fn connect(at: &str, password: Option<&str>) -> io::Result<BufReader<TcpStream>> {
+fn connect(at: &str, address: &Address) -> io::Result<BufReader<Stream>> {
     let stream = super::ports::dial_client_port(at)?;
-    stream.set_read_timeout(Some(REPLY_PATIENCE))?;
-    stream.set_write_timeout(Some(REPLY_PATIENCE))?;
+    stream.socket().set_read_timeout(Some(REPLY_PATIENCE))?;
+    stream.socket().set_write_timeout(Some(REPLY_PATIENCE))?;
     let mut link = BufReader::new(stream);
-    if let Some(password) = password {
-        link.get_mut()
-            .write_all(&request(&[b"AUTH", password.as_bytes()]))?;
+    if let Some(password) = &address.password {
+        let user = address.user.as_deref();
+        let words = [Some("AUTH"), user, Some(password)].into_iter().flatten();
+        let words: Vec<&[u8]> = words.map(str::as_bytes).collect();
+        link.get_mut().write_all(&request(&words))?;
         if let Reply::Error(text) = read_reply(&mut link, 0)? {
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, text));
         }
@@ -254,14 +259,15 @@ fn connect(at: &str, password: Option<&str>) -> io::Result<BufReader<TcpStream>>
     Ok(link)
 }
 
-/// A connection to the first of a name's addresses that answers.
-pub(crate) fn dial(at: &str, patience: Duration) -> io::Result<TcpStream> {
+/// A connection to the first of a name's addresses that answers. A read on it waits for `patience`, too.
+pub(crate) fn dial(at: &str, patience: Duration) -> io::Result<Stream> {
     let mut last = io::Error::new(io::ErrorKind::NotFound, "it has no address");
     for address in at.to_socket_addrs()? {
         match TcpStream::connect_timeout(&address, patience) {
             Ok(stream) => {
                 stream.set_nodelay(true)?;
-                return Ok(stream);
+                stream.set_read_timeout(Some(patience))?;
+                return kvorum_tls::of_process().dial_blocking(stream, at);
             }
             Err(error) => last = error,
         }

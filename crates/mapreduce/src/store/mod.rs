@@ -55,6 +55,9 @@ pub(crate) struct StoreOptions {
         required = true
     )]
     pub(crate) cluster: Vec<String>,
+    /// The user that --password belongs to [default: default]
+    #[arg(long, env = "KVORUM_USER", value_name = "NAME")]
+    pub(crate) user: Option<String>,
     /// The cluster's password, if it has one
     #[arg(
         long,
@@ -70,6 +73,7 @@ impl StoreOptions {
     pub(crate) fn open(&self, patience: Duration) -> Store {
         let address = Address {
             seeds: self.cluster.clone(),
+            user: self.user.clone(),
             password: self
                 .password
                 .clone()
@@ -78,7 +82,7 @@ impl StoreOptions {
         Store::new(address, patience)
     }
 
-    /// The words that say the same to a process that is started, but for the password.
+    /// The words that say the same to a process that is started, but for user and password.
     pub(crate) fn words(&self) -> [String; 2] {
         ["--cluster".to_owned(), self.cluster.join(",")]
     }

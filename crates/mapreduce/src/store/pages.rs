@@ -47,6 +47,7 @@ impl Jobs {
     pub fn new(address: String, password: Option<String>) -> Self {
         let address = Address {
             seeds: vec![address],
+            user: None,
             password,
         };
         Self(Mutex::new(Reader {

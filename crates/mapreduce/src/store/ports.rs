@@ -1,8 +1,9 @@
 //! Reaching the port for clients of a node or a router, also when the user has named its HTTP port.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
 
+use kvorum_tls::PLAIN_REFUSAL;
+use kvorum_tls::blocking::Stream;
 use serde_json::Value;
 
 use super::client::{CONNECT_PATIENCE, REPLY_PATIENCE, dial};
@@ -11,15 +12,17 @@ use super::client::{CONNECT_PATIENCE, REPLY_PATIENCE, dial};
 const ANSWER_BYTES_MAX: u64 = 16 << 20;
 
 /// A connection to the port for clients of the process at this address.
-pub(super) fn dial_client_port(at: &str) -> io::Result<TcpStream> {
-    let stream = send(at, "*1\r\n$4\r\nPING\r\n")?;
+pub(super) fn dial_client_port(at: &str) -> io::Result<Stream> {
+    let mut stream = send(at, "*1\r\n$4\r\nPING\r\n")?;
     let mut line = String::new();
-    BufReader::new((&stream).take(ANSWER_BYTES_MAX)).read_line(&mut line)?;
+    BufReader::new((&mut stream).take(ANSWER_BYTES_MAX)).read_line(&mut line)?;
+    refuse_plain(&line)?;
     if !line.starts_with("HTTP/") {
         return Ok(stream);
     }
     let request = format!("GET /api/v1/status HTTP/1.1\r\nhost: {at}\r\nconnection: close\r\n\r\n");
     let answer = io::read_to_string(send(at, &request)?.take(ANSWER_BYTES_MAX))?;
+    refuse_plain(&answer)?;
     let foreign =
         || io::Error::other("it is an HTTP server, but does not answer like a kvorum node");
     dial(
@@ -28,9 +31,20 @@ pub(super) fn dial_client_port(at: &str) -> io::Result<TcpStream> {
     )
 }
 
-fn send(at: &str, request: &str) -> io::Result<TcpStream> {
+/// Fails for good if the port says that it takes only TLS.
+fn refuse_plain(answer: &str) -> io::Result<()> {
+    match answer.trim_end().ends_with(PLAIN_REFUSAL) {
+        true => Err(io::Error::new(
+            io::ErrorKind::PermissionDenied,
+            PLAIN_REFUSAL,
+        )),
+        false => Ok(()),
+    }
+}
+
+fn send(at: &str, request: &str) -> io::Result<Stream> {
     let mut stream = dial(at, CONNECT_PATIENCE)?;
-    stream.set_read_timeout(Some(REPLY_PATIENCE))?;
+    stream.socket().set_read_timeout(Some(REPLY_PATIENCE))?;
     stream.write_all(request.as_bytes())?;
     Ok(stream)
 }

@@ -135,9 +135,6 @@ impl Roamer<'_> {
     fn work(&mut self, id: &JobId, layout: Layout, address: &str, apps: &[App]) -> Result<()> {
         let what = || Error::io(format!("speak with the coordinator of {id} at {address}"));
         let mut stream = dial(address, DIAL_PATIENCE).map_err(what())?;
-        stream
-            .set_read_timeout(Some(DIAL_PATIENCE))
-            .map_err(what())?;
         proof::dial(&self.site.secret, &mut stream, &purpose(id)).map_err(what())?;
         let folder = shelf::folder(&self.dir, id);
         fs::create_dir_all(&folder).map_err(Error::io(format!("create {}", folder.display())))?;
@@ -173,8 +170,12 @@ impl Roamer<'_> {
             .arg(&self.site.secret_file)
             .arg("--listen")
             .arg(format!("{host}:0"))
+            .envs(kvorum_tls::of_process().environment())
             .stdin(Stdio::null())
             .stdout(Stdio::null());
+        if let Some(user) = &self.site.store.user {
+            command.env("KVORUM_USER", user);
+        }
         if let Some(password) = &self.site.store.password {
             command.env("KVORUM_PASSWORD", password);
         }

@@ -27,6 +27,7 @@ use crate::worker::pulse::Pulse;
 use crate::worker::station::Station;
 use crate::worker::task::Task;
 use kvorum_secret::Secret;
+use kvorum_tls::blocking::Stream;
 
 /// How long a worker waits for a coordinator to appear.
 const CONTACT_PATIENCE: Duration = Duration::from_secs(10);
@@ -56,7 +57,7 @@ pub(crate) enum AtEnd {
 
 /// What the threads share.
 struct Shared {
-    stream: Mutex<TcpStream>,
+    stream: Mutex<Stream>,
     /// The attempt at work.
     at_work: Mutex<Option<(AttemptId, Arc<Pulse>)>>,
     /// The connection has ended.
@@ -122,7 +123,7 @@ pub(crate) fn run(output: &Path, apps: &[App]) -> Result<ExitCode> {
 }
 
 /// A connection to the coordinator of the job in this directory; `None` if the job is over.
-fn find(layout: &Layout) -> Result<Option<(Secret, TcpStream)>> {
+fn find(layout: &Layout) -> Result<Option<(Secret, Stream)>> {
     let began = Instant::now();
     loop {
         if layout.success().exists() {
@@ -132,7 +133,7 @@ fn find(layout: &Layout) -> Result<Option<(Secret, TcpStream)>> {
             .ok()
             .and_then(|text| serde_json::from_slice::<Contact>(&text).ok());
         let connected = contact.and_then(|contact| {
-            let stream = TcpStream::connect(&contact.address).ok()?;
+            let stream = Stream::plain(TcpStream::connect(&contact.address).ok()?);
             Some((Secret::from_hex(&contact.secret)?, stream))
         });
         if connected.is_some() {
@@ -151,17 +152,17 @@ fn find(layout: &Layout) -> Result<Option<(Secret, TcpStream)>> {
 /// A connection that was welcomed, and to what.
 pub(crate) struct Joined {
     job: Job,
-    stream: TcpStream,
-    reader: BufReader<TcpStream>,
+    stream: Stream,
+    reader: BufReader<Stream>,
 }
 
 /// Says hello over a connection whose ends have proved themselves; `None` if the job is over already.
-pub(crate) fn join(stream: TcpStream, place: &str) -> Result<Option<Joined>> {
+pub(crate) fn join(stream: Stream, place: &str) -> Result<Option<Joined>> {
     let what = || Error::io("speak with the coordinator");
-    stream.set_nodelay(true).map_err(what())?;
-    wire::watch(&stream).map_err(what())?;
+    stream.socket().set_nodelay(true).map_err(what())?;
+    wire::watch(stream.socket()).map_err(what())?;
     let patience = Some(WELCOME_PATIENCE);
-    stream.set_read_timeout(patience).map_err(what())?;
+    stream.socket().set_read_timeout(patience).map_err(what())?;
     let mut writer = stream.try_clone().map_err(what())?;
     let hello = ToCoordinator::Hello {
         version: wire::VERSION,
@@ -172,7 +173,7 @@ pub(crate) fn join(stream: TcpStream, place: &str) -> Result<Option<Joined>> {
     let mut reader = BufReader::new(stream);
     match wire::receive(&mut reader).map_err(what())? {
         Some(ToWorker::Welcome(job)) => {
-            writer.set_read_timeout(None).map_err(what())?;
+            writer.socket().set_read_timeout(None).map_err(what())?;
             Ok(Some(Joined {
                 job: *job,
                 stream: writer,
@@ -227,7 +228,7 @@ pub(crate) fn session(
     // one that hears, which may still give orders.
     shared.over.store(true, Ordering::SeqCst);
     if let Ok(stream) = shared.stream.lock() {
-        let _ = stream.shutdown(std::net::Shutdown::Both);
+        let _ = stream.socket().shutdown(std::net::Shutdown::Both);
     }
     let _ = hearing.join();
     result
@@ -235,7 +236,7 @@ pub(crate) fn session(
 
 /// Hears the coordinator to the end of the connection. Whether it said that this is the end.
 fn hear(
-    reader: &mut BufReader<TcpStream>,
+    reader: &mut BufReader<Stream>,
     shared: &Shared,
     station: &Station,
     tasks: &Sender<ToWorker>,

@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::coordinator::{AttemptId, Phase};
 use crate::error::{Error, Result};
-use crate::host::connections::bind;
+use crate::host::connections::{begin, bind};
 use crate::proof;
 use crate::shuffle::run::{RunFile, Segment, SegmentReader};
 use crate::store::JobId;
@@ -30,6 +30,7 @@ use crate::wire::{self, Input};
 use crate::worker::pulse::Pulse;
 use crate::worker::station::Station;
 use kvorum_secret::Secret;
+use kvorum_tls::blocking::Stream;
 
 /// What connections between workers are for.
 const PURPOSE: &str = "outputs of maps";
@@ -61,7 +62,7 @@ enum Have {
 
 /// Serves what lies below this directory, in a folder for each job, until the process ends. Returns where.
 pub(crate) fn open(listen: &str, secret: &Secret, dir: &Path) -> Result<String> {
-    let (listener, address) = bind(listen)?;
+    let (listener, address) = bind(listen, kvorum_tls::of_process())?;
     let (secret, dir) = (secret.clone(), dir.to_owned());
     std::thread::spawn(move || {
         for stream in listener.incoming() {
@@ -77,12 +78,13 @@ pub(crate) fn open(listen: &str, secret: &Secret, dir: &Path) -> Result<String> 
     Ok(address)
 }
 
-fn serve(mut stream: TcpStream, secret: &Secret, dir: &Path) -> io::Result<()> {
+fn serve(stream: TcpStream, secret: &Secret, dir: &Path) -> io::Result<()> {
     stream.set_nodelay(true)?;
     stream.set_read_timeout(Some(PATIENCE))?;
     stream.set_write_timeout(Some(IDLE_PATIENCE))?;
+    let mut stream = begin(stream, kvorum_tls::of_process())?;
     proof::accept(secret, &mut stream, PURPOSE)?;
-    stream.set_read_timeout(Some(IDLE_PATIENCE))?;
+    stream.socket().set_read_timeout(Some(IDLE_PATIENCE))?;
     let mut bytes = vec![0; COPY_BYTES];
     while let Some(want) = wire::receive::<Want>(&mut stream)? {
         let run = match find(&want, dir) {
@@ -126,7 +128,7 @@ pub(crate) fn folder(dir: &Path, job: &JobId) -> PathBuf {
 pub(crate) struct Fetcher<'a> {
     station: &'a Station,
     attempt: AttemptId,
-    links: BTreeMap<String, TcpStream>,
+    links: BTreeMap<String, Stream>,
     /// Where it is put: a file whose name is gone already.
     file: Option<Arc<File>>,
     len: u64,
@@ -195,8 +197,7 @@ impl<'a> Fetcher<'a> {
         let own = self.station.own().ok_or(io::ErrorKind::Unsupported)?;
         if !self.links.contains_key(&input.place) {
             let mut stream = dial(&input.place, PATIENCE)?;
-            stream.set_read_timeout(Some(PATIENCE))?;
-            stream.set_write_timeout(Some(PATIENCE))?;
+            stream.socket().set_write_timeout(Some(PATIENCE))?;
             proof::dial(&own.secret, &mut stream, PURPOSE)?;
             self.links.insert(input.place.clone(), stream);
         }

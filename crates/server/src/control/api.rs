@@ -3,7 +3,7 @@
 //! Nothing here changes anything, and nothing that is shown is a key, a value or a secret: so no proof is
 //! asked for. Browsers keep it from pages of other origins, since no answer allows that; but not from a page
 //! whose own name leads here. Nobody can tell such a name from those that operators and proxies have for a
-//! node. `docs/OPERATIONS.md` says what to do where that matters.
+//! node. `docs/ACCESS.md` says what to do where that matters.
 
 use std::convert::Infallible;
 use std::sync::Arc;

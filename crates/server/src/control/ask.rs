@@ -28,6 +28,8 @@ pub(super) struct Question<'a> {
     pub(super) path: &'a str,
     /// Most bytes of an answer.
     pub(super) bytes_max: u64,
+    /// Whether a certificate for any name will do.
+    pub(super) takes_any_name: bool,
 }
 
 /// An address, and what came of asking there: an answer, or in words for people why there is none.
@@ -40,9 +42,15 @@ pub(super) async fn ask_all<T: DeserializeOwned + Send + 'static>(
 ) -> Vec<Answer<T>> {
     let mut asking = JoinSet::new();
     for address in addresses {
-        let (path, bytes_max) = (question.path.to_owned(), question.bytes_max);
+        let path = question.path.to_owned();
+        let (bytes_max, takes_any_name) = (question.bytes_max, question.takes_any_name);
         asking.spawn(async move {
-            let answer = ask(&address, &path, bytes_max).await;
+            let question = Question {
+                path: &path,
+                bytes_max,
+                takes_any_name,
+            };
+            let answer = ask(&address, question).await;
             (address, answer)
         });
     }
@@ -55,8 +63,8 @@ pub(super) async fn ask_all<T: DeserializeOwned + Send + 'static>(
     answers
 }
 
-async fn ask<T: DeserializeOwned>(address: &str, path: &str, bytes_max: u64) -> Result<T, String> {
-    let exchange = exchange(address, path, bytes_max);
+async fn ask<T: DeserializeOwned>(address: &str, question: Question<'_>) -> Result<T, String> {
+    let exchange = exchange(address, question);
     let answer = match tokio::time::timeout(PATIENCE, exchange).await {
         Ok(Ok(answer)) => answer,
         Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
@@ -77,12 +85,20 @@ fn understand<T: DeserializeOwned>(answer: &[u8]) -> Result<T, String> {
     serde_json::from_slice(body).map_err(|_| foreign.to_owned())
 }
 
-async fn exchange(address: &str, path: &str, bytes_max: u64) -> io::Result<Vec<u8>> {
-    let mut stream = TcpStream::connect(address).await?;
+async fn exchange(address: &str, question: Question<'_>) -> io::Result<Vec<u8>> {
+    let (tls, path) = (kvorum_tls::of_process(), question.path);
+    let socket = TcpStream::connect(address).await?;
+    socket.set_nodelay(true)?;
+    let mut stream = match question.takes_any_name {
+        true => tls.dial_any_name(socket, address, PATIENCE).await?,
+        false => tls.dial(socket, address, PATIENCE).await?,
+    };
     let head = format!("GET {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n");
     stream.write_all(head.as_bytes()).await?;
+    stream.flush().await?;
     let mut answer = Vec::new();
-    stream.take(bytes_max).read_to_end(&mut answer).await?;
+    let mut bounded = stream.take(question.bytes_max);
+    bounded.read_to_end(&mut answer).await?;
     Ok(answer)
 }
 
@@ -119,7 +135,12 @@ mod tests {
                 let (mut stream, _) = listener.accept().await.expect("a question");
                 while stream.write_all(&[b'7'; 4096]).await.is_ok() {}
             };
-            let (answer, ()) = tokio::join!(exchange(&address, "/", 10_000), endless);
+            let question = Question {
+                path: "/",
+                bytes_max: 10_000,
+                takes_any_name: false,
+            };
+            let (answer, ()) = tokio::join!(exchange(&address, question), endless);
             assert_eq!(answer.expect("an answer").len(), 10_000);
         });
     }

@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 
 use super::admin::{PROOF_HEADER, prove};
 use kvorum_secret::Secret;
+use kvorum_tls::PLAIN_REFUSAL;
 
 /// How long connecting may take, and an answer that needs no other node.
 pub(super) const PATIENCE: Duration = Duration::from_secs(5);
@@ -141,6 +142,7 @@ fn request(
 
 /// What was asked for, if an answer has it.
 fn body_of<'a>(address: &str, answer: &'a [u8]) -> Result<&'a [u8], Error> {
+    refuse_plain(address, answer)?;
     if let Some(reply) = answer.strip_prefix(b"-") {
         return Err(Error {
             redis_reply: Some(String::from_utf8_lossy(reply).trim().to_owned()),
@@ -165,6 +167,16 @@ fn body_of<'a>(address: &str, answer: &'a [u8]) -> Result<&'a [u8], Error> {
     })
 }
 
+/// Fails if the answer is that of a port for clients that takes only TLS.
+pub(super) fn refuse_plain(address: &str, answer: &[u8]) -> Result<(), String> {
+    match answer.strip_prefix(b"-ERR ") {
+        Some(reason) if reason.starts_with(PLAIN_REFUSAL.as_bytes()) => {
+            Err(format!("{address}: {PLAIN_REFUSAL}"))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Sends a request and reads the answer. Of another protocol than HTTP it reads one line: such a server
 /// keeps the connection open.
 pub(super) fn exchange(
@@ -175,9 +187,10 @@ pub(super) fn exchange(
     let mut last_error = std::io::Error::from(std::io::ErrorKind::NotFound);
     for target in address.to_socket_addrs()? {
         match TcpStream::connect_timeout(&target, PATIENCE) {
-            Ok(mut stream) => {
+            Ok(stream) => {
                 stream.set_read_timeout(Some(patience))?;
                 stream.set_write_timeout(Some(PATIENCE))?;
+                let mut stream = kvorum_tls::of_process().dial_blocking(stream, address)?;
                 stream.write_all(request)?;
                 let mut stream = BufReader::new(stream.take(ANSWER_BYTES_MAX));
                 let mut answer = Vec::new();

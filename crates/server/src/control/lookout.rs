@@ -27,11 +27,14 @@ const GAP_MAX: Duration = Duration::from_secs(10);
 const OF_NODES: Question<'static> = Question {
     path: STATUS_PATH,
     bytes_max: 16 << 20,
+    takes_any_name: false,
 };
 /// A router says less: a few hundred bytes of each command that it has seen.
 const OF_ROUTERS: Question<'static> = Question {
     path: STATUS_PATH,
     bytes_max: 512 << 10,
+    // A node knows only the address that its link comes from.
+    takes_any_name: true,
 };
 
 /// The cluster as it was seen, and the same as JSON: written once, for all who look.

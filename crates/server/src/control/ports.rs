@@ -68,11 +68,12 @@ pub fn http_address(address: &str) -> String {
 /// only to a server that has spoken it. An address at which nothing answers stays as it is.
 ///
 /// # Errors
-/// If an HTTP server answers that is no node and no router.
+/// If an HTTP server answers that is no node and no router, or if the port takes only TLS.
 pub fn client_address(address: &str) -> Result<String, String> {
     match client::exchange(address, b"*1\r\n$4\r\nPING\r\n", client::PATIENCE) {
         Ok(answer) if answer.starts_with(b"HTTP/") => client_address_of_http(address),
-        _ => Ok(address.to_owned()),
+        Ok(answer) => client::refuse_plain(address, &answer).map(|()| address.to_owned()),
+        Err(_) => Ok(address.to_owned()),
     }
 }
 
@@ -80,6 +81,7 @@ pub fn client_address(address: &str) -> Result<String, String> {
 pub(crate) fn client_address_of_http(http: &str) -> Result<String, String> {
     match client::get_soon::<Process>(http, STATUS_PATH) {
         Ok(process) => Ok(process.client_address(http)),
+        Err(error) if error.to_string().ends_with(kvorum_tls::PLAIN_REFUSAL) => Err(error.into()),
         Err(_) => Err(format!(
             "{http} is an HTTP server, but does not answer like a kvorum node"
         )),

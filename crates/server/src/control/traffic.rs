@@ -216,6 +216,7 @@ impl Shared {
         let question = Question {
             path: &format!("{SAMPLES_PATH}?age_ms={age_ms}"),
             bytes_max: ANSWER_BYTES_MAX,
+            takes_any_name: false,
         };
         let others = ask_all::<Vec<Sample>>(self.http_of_others(&own), question).await;
         let others = others.into_iter().filter_map(|(_, answer)| answer.ok());

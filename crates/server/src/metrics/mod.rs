@@ -13,6 +13,7 @@ pub mod front;
 pub mod node;
 pub mod page;
 pub mod process;
+mod tls;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

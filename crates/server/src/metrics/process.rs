@@ -41,6 +41,7 @@ pub fn write(page: &mut Page) {
     let usage = usage::whole();
     page.figures(Kind::Counter, TOTALS, &usage);
     page.figures(Kind::Gauge, NOW, &usage);
+    super::tls::write(page);
     let version = env!("CARGO_PKG_VERSION");
     page.family(
         "kvorum_build_info",

@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 use kvorum_base::NodeId;
 use kvorum_cluster::NodeState;
 use kvorum_node::Link;
+use kvorum_tls::Arrival;
+use kvorum_tls::stream::Stream;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 
@@ -82,14 +84,16 @@ fn is_news(lane: &Lane, dialled: Option<NodeId>, text: &str) -> bool {
     journal.is_news(dialled, text, Instant::now())
 }
 
-async fn dial(identity: &Identity, peer: &PeerAddress, link: Link) -> Result<TcpStream, String> {
-    let mut stream = timeout(PATIENCE, TcpStream::connect(&peer.address))
+async fn dial(identity: &Identity, peer: &PeerAddress, link: Link) -> Result<Stream, String> {
+    let stream = timeout(PATIENCE, TcpStream::connect(&peer.address))
         .await
         .map_err(|_| "connecting took too long".to_owned())?
         .map_err(|error| error.to_string())?;
     tune(&stream, KEEPALIVE_IDLE, KEEPALIVE_INTERVAL);
     #[cfg(target_os = "linux")]
     let _ = socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(UNDELIVERED_MAX));
+    let dialling = kvorum_tls::of_process().dial(stream, &peer.address, PATIENCE);
+    let mut stream = dialling.await.map_err(|error| error.to_string())?;
     timeout(
         PATIENCE,
         handshake::dial(&mut stream, identity, peer.node, link),
@@ -129,7 +133,7 @@ pub(crate) async fn accept_peers(lane: Rc<Lane>, identity: Rc<Identity>, listene
     }
 }
 
-async fn answer(lane: &Rc<Lane>, identity: &Identity, mut stream: TcpStream) {
+async fn answer(lane: &Rc<Lane>, identity: &Identity, stream: TcpStream) {
     tune(&stream, KEEPALIVE_IDLE, KEEPALIVE_INTERVAL);
     let from = stream.peer_addr().ok().map(|from| from.ip().to_string());
     let judge = |node: NodeId| {
@@ -145,8 +149,13 @@ async fn answer(lane: &Rc<Lane>, identity: &Identity, mut stream: TcpStream) {
             _ => Dialer::Unknown,
         }
     };
-    match timeout(PATIENCE, handshake::accept(&mut stream, identity, judge)).await {
-        Ok(Ok((node, link))) => {
+    let meeting = async {
+        let mut stream = begin(stream).await?;
+        let (node, link) = handshake::accept(&mut stream, identity, judge).await?;
+        Ok::<_, std::io::Error>((node, link, stream))
+    };
+    match timeout(PATIENCE, meeting).await {
+        Ok(Ok((node, link, stream))) => {
             lane.core().link_up(lane, node, link, stream);
         }
         Ok(Err(error)) => {
@@ -160,5 +169,17 @@ async fn answer(lane: &Rc<Lane>, identity: &Identity, mut stream: TcpStream) {
             }
         }
         Err(_) => lane.metrics().peer_handshakes_failed.one(),
+    }
+}
+
+/// Does the handshake of TLS, if the dialer begins one.
+async fn begin(socket: TcpStream) -> std::io::Result<Stream> {
+    match kvorum_tls::of_process().accept(socket).await {
+        Ok(Arrival::Allowed(stream)) => Ok(stream),
+        Ok(Arrival::Forbidden(stream)) => {
+            stream.turn_away(&[handshake::REFUSED_PLAIN]).await;
+            Err(std::io::Error::other("it does not use TLS"))
+        }
+        Err(error) => Err(std::io::Error::other(error)),
     }
 }

@@ -12,8 +12,8 @@
 //!
 //! All numbers are little-endian. A refusal is a status other than 1 and nothing behind it. The
 //! acceptor speaks its proof first; it is bound to the dialer's nonce and says "acceptor", so it can
-//! neither be kept for later nor sent back as a dialer's. The link's frames are not authenticated one
-//! by one: between machines, the network must keep strangers out of established connections.
+//! neither be kept for later nor sent back as a dialer's. Only TLS protects the frames
+//! that follow: without it, the network must keep strangers out of established connections.
 
 use std::io;
 
@@ -33,6 +33,11 @@ const REFUSED_VERSION: u8 = 2;
 const REFUSED_CLUSTER: u8 = 3;
 const REFUSED_NODE: u8 = 4;
 const REFUSED_PROOF: u8 = 5;
+/// Said to a plain connection where TLS is required, whatever it has sent.
+pub(super) const REFUSED_PLAIN: u8 = 6;
+
+const PLAIN_PEER: &str =
+    "it takes only TLS: give this node --tls-cert, and --tls-mode prefer or require";
 
 /// Who we are and what we hold.
 #[derive(Clone, Debug)]
@@ -74,13 +79,14 @@ pub async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
     hello.extend_from_slice(&identity.node.0.to_le_bytes());
     hello.extend_from_slice(&to.0.to_le_bytes());
     hello.extend_from_slice(&nonce);
-    stream.write_all(&hello).await?;
+    say(stream, &hello).await?;
 
     match stream.read_u8().await? {
         OK => {}
         REFUSED_VERSION => return Err(refused("it speaks another version of the peer protocol")),
         REFUSED_CLUSTER => return Err(refused("it belongs to another cluster")),
         REFUSED_NODE => return Err(refused("it is another node, or does not know this one")),
+        REFUSED_PLAIN => return Err(refused(PLAIN_PEER)),
         _ => return Err(refused("its answer is not one of a kvorum node")),
     }
     let mut answer = [0; NONCE_LEN + MAC_LEN];
@@ -92,9 +98,8 @@ pub async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
     {
         return Err(refused("it does not know the cluster's secret"));
     }
-    stream
-        .write_all(&identity.secret.mac("kvorum dialer", &[&hello, their_nonce]))
-        .await?;
+    let proof = identity.secret.mac("kvorum dialer", &[&hello, their_nonce]);
+    say(stream, &proof).await?;
     match stream.read_u8().await? {
         OK => Ok(()),
         _ => Err(refused(
@@ -116,14 +121,14 @@ pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     stream.read_exact(&mut hello).await?;
     let claim = Claim::read(&hello)?;
     if let Some((status, reason)) = claim.refusal(identity, judge(claim.from)) {
-        stream.write_all(&[status]).await?;
+        say(stream, &[status]).await?;
         return Err(refused(&reason));
     }
     let nonce: [u8; NONCE_LEN] = random();
     let mut answer = vec![OK];
     answer.extend_from_slice(&nonce);
     answer.extend_from_slice(&identity.secret.mac("kvorum acceptor", &[&hello, &nonce]));
-    stream.write_all(&answer).await?;
+    say(stream, &answer).await?;
 
     let mut proof = [0; MAC_LEN];
     stream.read_exact(&mut proof).await?;
@@ -131,14 +136,19 @@ pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
         .secret
         .verify("kvorum dialer", &[&hello, &nonce], &proof)
     {
-        stream.write_all(&[REFUSED_PROOF]).await?;
+        say(stream, &[REFUSED_PROOF]).await?;
         return Err(refused(&format!(
             "Refused node {}: it does not know the cluster's secret.",
             claim.from
         )));
     }
-    stream.write_all(&[OK]).await?;
+    say(stream, &[OK]).await?;
     Ok((claim.from, claim.link))
+}
+
+async fn say(stream: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
+    stream.write_all(bytes).await?;
+    stream.flush().await
 }
 
 /// What a hello says, before anything is proved.

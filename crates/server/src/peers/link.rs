@@ -10,9 +10,8 @@ use std::time::Instant;
 use bytes::{Buf, Bytes};
 use kvorum_base::NodeId;
 use kvorum_node::{Event, Link};
+use kvorum_tls::stream::{Reader, Stream, Writer};
 use tokio::io::{AsyncRead, ReadBuf};
-use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 
@@ -40,7 +39,7 @@ const TOLD_QUEUE_BYTES_MAX: usize = 4 << 20;
 /// The sending side of a link.
 #[derive(Debug)]
 pub(crate) struct LinkOut {
-    socket: OwnedWriteHalf,
+    socket: Writer,
     serial: u64,
     reader: Option<AbortHandle>,
     /// Dropped with the link: whoever dialled it waits for that.
@@ -67,7 +66,7 @@ impl LinkOut {
                 Err(error) => return Err(error),
             }
         }
-        Ok(true)
+        self.socket.try_flush()
     }
 
     /// One system call. A frame without entries is one piece, and `send` is cheaper than `writev`.
@@ -108,13 +107,13 @@ impl Core {
         lane: &Rc<Lane>,
         node: NodeId,
         link: Link,
-        stream: TcpStream,
+        stream: Stream,
     ) -> oneshot::Receiver<()> {
         let key = (node, link_number(link));
         if let Some(serial) = self.peers.links.get(&key).map(|old| old.serial) {
             self.link_down(node, link, serial, REPLACED);
         }
-        let (read, socket) = stream.into_split();
+        let (read, socket) = (stream.reader, stream.writer);
         let serial = self.peers.next_serial();
         let (end, ended) = oneshot::channel();
         let out = LinkOut {
@@ -243,7 +242,7 @@ fn poll_write(
                 out.blocked = false;
                 return Poll::Ready(());
             }
-            Ok(false) => match out.socket.as_ref().poll_write_ready(context) {
+            Ok(false) => match out.socket.socket().poll_write_ready(context) {
                 Poll::Pending => return Poll::Pending,
                 Poll::Ready(_) => {}
             },
@@ -256,13 +255,7 @@ fn poll_write(
 }
 
 /// Reads frames until the link ends.
-async fn read_link(
-    lane: Rc<Lane>,
-    node: NodeId,
-    link: Link,
-    serial: u64,
-    mut socket: OwnedReadHalf,
-) {
+async fn read_link(lane: Rc<Lane>, node: NodeId, link: Link, serial: u64, mut socket: Reader) {
     let mut frames = Frames::default();
     let reason = std::future::poll_fn(|context| {
         poll_read(&mut lane.core(), node, &mut frames, &mut socket, context)
@@ -276,7 +269,7 @@ fn poll_read(
     core: &mut Core,
     node: NodeId,
     frames: &mut Frames,
-    socket: &mut OwnedReadHalf,
+    socket: &mut Reader,
     context: &mut Context<'_>,
 ) -> Poll<String> {
     loop {

@@ -16,7 +16,7 @@ use kvorum_front::planted::Planted;
 use kvorum_front::{Config, Router};
 
 use crate::logs::Logs;
-use crate::process::{die_of_panics, raise_descriptors, refuse, warn_of_settings};
+use crate::process::{die_of_panics, install_tls, raise_descriptors, refuse, warn_of_settings};
 use crate::sockets::accept::bind;
 use crate::sockets::{TICK, link_keys};
 
@@ -46,6 +46,7 @@ pub fn run_router(options: RouterOptions, warnings: &[String]) -> ExitCode {
 }
 
 fn start(settings: &RouterSettings, logs: &Logs) -> Result<(), String> {
+    install_tls(&settings.tls)?;
     let clients = bind(settings.listen, "listen")?;
     let http = bind(settings.http, "http")?;
     let max_clients = raise_descriptors(settings.max_clients);

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use kvorum_secret::Secret;
+use kvorum_tls::{Mode, Tls};
 
 use crate::config::{Listen, LogFormat, LogLevel};
 
@@ -50,6 +51,24 @@ pub struct RouterOptions {
     /// other; nodes with --links-need-secret refuse a router without it
     #[arg(long, env = "KVORUM_ROUTER_SECRET_FILE", value_name = "FILE")]
     pub secret_file: Option<PathBuf>,
+
+    /// File with the certificate for TLS on all ports (PEM), followed by those between it and its authority.
+    /// The TLS files are read again when they change
+    #[arg(long, env = "KVORUM_TLS_CERT", value_name = "FILE")]
+    pub tls_cert: Option<PathBuf>,
+
+    /// File with the private key of --tls-cert (PEM)
+    #[arg(long, env = "KVORUM_TLS_KEY", value_name = "FILE")]
+    pub tls_key: Option<PathBuf>,
+
+    /// File with the authorities that sign the certificates of nodes and of clients (PEM) [default: the
+    /// system's, and no certificates of clients]
+    #[arg(long, env = "KVORUM_TLS_CA", value_name = "FILE")]
+    pub tls_ca: Option<PathBuf>,
+
+    /// Which connections are encrypted; a running cluster goes through all three [default: require]
+    #[arg(long, env = "KVORUM_TLS_MODE", value_name = "MODE")]
+    pub tls_mode: Option<Mode>,
 
     /// How long a request may take, in milliseconds, before it is refused or its outcome is called unknown
     #[arg(
@@ -103,6 +122,8 @@ pub struct RouterSettings {
     pub password: Option<String>,
     /// The secret of the cluster, if the operator gave it.
     pub secret: Option<Secret>,
+    /// How connections are encrypted.
+    pub tls: Tls,
     /// How long a request may take, in milliseconds.
     pub deadline_ms: u64,
     /// Whether `--split-transactions` was given.
@@ -121,7 +142,7 @@ impl RouterOptions {
     /// Checks everything and fills in what was not said.
     ///
     /// # Errors
-    /// With a sentence for the operator, if the secret cannot be read or the settings contradict each other.
+    /// With a sentence for the operator, if a file cannot be used or the settings contradict each other.
     pub fn settle(self) -> Result<RouterSettings, String> {
         let beside = || {
             let port = self.listen.port().checked_add(1).filter(|port| *port > 1);
@@ -158,12 +179,14 @@ impl RouterOptions {
                 self.deadline_ms
             ));
         }
+        let files = [self.tls_ca, self.tls_cert, self.tls_key];
         Ok(RouterSettings {
             listen: self.listen,
             http,
             cluster: self.cluster,
             password,
             secret: self.secret_file.as_deref().map(Secret::read).transpose()?,
+            tls: kvorum_tls::settings::for_server(files, self.tls_mode)?,
             deadline_ms: self.deadline_ms,
             splits_transactions: self.split_transactions,
             max_clients: self.max_clients.max(1),
@@ -191,6 +214,10 @@ mod tests {
             http: None,
             password: None,
             secret_file: None,
+            tls_cert: None,
+            tls_key: None,
+            tls_ca: None,
+            tls_mode: None,
             deadline_ms: 5000,
             split_transactions: false,
             max_clients: 1,

@@ -4,11 +4,14 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
+use kvorum_base::ConnId;
 use kvorum_front::{Door, Event};
+use kvorum_tls::stream::Stream;
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::AbortHandle;
 
+use super::greet::greet;
 use super::read::read;
 use super::{Keeper, table};
 
@@ -20,6 +23,8 @@ pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// [`KEEPALIVE_INTERVAL`].
 pub(crate) const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
 pub(crate) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
+/// The reply to a client for whom there is no room.
+pub(super) const TOO_MANY: &[u8] = b"-ERR max number of clients reached\r\n";
 
 /// A bound address, which refuses connections until it listens.
 #[derive(Debug)]
@@ -89,7 +94,7 @@ pub(crate) fn accept_clients(
     let task = tokio::task::spawn_local(async move {
         loop {
             match listener.accept().await {
-                Ok((stream, address)) => admit(&keeper, stream, address, door),
+                Ok((stream, address)) => arrive(&keeper, stream, address, door),
                 Err(error) => {
                     tracing::warn!("cannot accept a client: {error}");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -100,17 +105,29 @@ pub(crate) fn accept_clients(
     Ok(task.abort_handle())
 }
 
-fn admit(keeper: &Rc<impl Keeper>, stream: TcpStream, address: SocketAddr, door: Door) {
-    let mut sockets = keeper.sockets();
-    if sockets.table.clients() >= u64::from(sockets.max_clients) {
-        sockets.metrics.clients_refused.one();
+fn arrive(keeper: &Rc<impl Keeper>, socket: TcpStream, address: SocketAddr, door: Door) {
+    tune(&socket, KEEPALIVE_IDLE, KEEPALIVE_INTERVAL);
+    if kvorum_tls::of_process().is_on() {
+        greet(keeper, socket, address, door);
+    } else if keeper.sockets().is_full() {
+        keeper.sockets().metrics.clients_refused.one();
         // The socket is new and its buffer empty: this does not block, and may be lost.
-        let _ = SockRef::from(&stream).send(b"-ERR max number of clients reached\r\n");
-        return;
+        let _ = SockRef::from(&socket).send(TOO_MANY);
+    } else {
+        admit(keeper, Stream::plain(socket), address, door);
     }
-    tune(&stream, KEEPALIVE_IDLE, KEEPALIVE_INTERVAL);
-    let local_address = stream.local_addr().map(|local| local.to_string());
-    let (reader, writer) = stream.into_split();
+}
+
+/// Hands a client to the front end.
+pub(super) fn admit(
+    keeper: &Rc<impl Keeper>,
+    stream: Stream,
+    address: SocketAddr,
+    door: Door,
+) -> ConnId {
+    let mut sockets = keeper.sockets();
+    let Stream { reader, writer } = stream;
+    let local_address = writer.socket().local_addr().map(|local| local.to_string());
     let socket = |id| table::Socket::new(writer, read(keeper.clone(), id, reader));
     let conn = sockets.table.insert_client(socket);
     sockets.metrics.clients_accepted.one();
@@ -121,6 +138,7 @@ fn admit(keeper: &Rc<impl Keeper>, stream: TcpStream, address: SocketAddr, door:
         local_address: &local_address.unwrap_or_default(),
         door,
     });
+    conn
 }
 
 /// Sends at once, and notices a vanished other side.

@@ -4,8 +4,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use kvorum_front::{Event, LinkId};
+use kvorum_tls::stream::{Reader, Stream};
 use tokio::net::TcpStream;
-use tokio::net::tcp::OwnedReadHalf;
 
 use super::accept::tune;
 use super::read::read;
@@ -13,7 +13,7 @@ use super::table::{Socket, SocketId};
 use super::{Host, Keeper};
 use crate::control::ports::client_address_of_http;
 
-/// How long a node may take to accept a connection.
+/// How long a node may take to accept a connection, and then for the handshake of TLS.
 const DIAL_PATIENCE: Duration = Duration::from_secs(1);
 /// A node that is silent for so long is asked by TCP whether it is still there, every as many seconds.
 const KEEPALIVE: Duration = Duration::from_secs(5);
@@ -22,11 +22,9 @@ const KEEPALIVE: Duration = Duration::from_secs(5);
 pub(super) async fn dial(keeper: Rc<impl Keeper>, link: LinkId, address: String) {
     let learned = keeper.sockets().client_addresses.get(&address).cloned();
     let target = learned.unwrap_or_else(|| address.clone());
-    let connecting = tokio::time::timeout(DIAL_PATIENCE, TcpStream::connect(target));
-    let reason = match connecting.await {
-        Ok(Ok(stream)) => return connected(&keeper, link, address, stream),
-        Ok(Err(error)) => error.to_string(),
-        Err(_) => "it does not answer".to_owned(),
+    let reason = match connect(&target).await {
+        Ok(stream) => return connected(&keeper, link, address, stream),
+        Err(reason) => reason,
     };
     // The node may come back with another port for clients.
     keeper.sockets().client_addresses.remove(&address);
@@ -34,29 +32,32 @@ pub(super) async fn dial(keeper: Rc<impl Keeper>, link: LinkId, address: String)
     keeper.sockets().step(Event::LinkDown { link, reason });
 }
 
-fn connected(keeper: &Rc<impl Keeper>, link: LinkId, address: String, stream: TcpStream) {
-    tune(&stream, KEEPALIVE, KEEPALIVE);
+async fn connect(target: &str) -> Result<Stream, String> {
+    let socket = tokio::time::timeout(DIAL_PATIENCE, TcpStream::connect(target))
+        .await
+        .map_err(|_| "it does not answer".to_owned())?
+        .map_err(|error| error.to_string())?;
+    tune(&socket, KEEPALIVE, KEEPALIVE);
+    let dialling = kvorum_tls::of_process().dial(socket, target, DIAL_PATIENCE);
+    dialling.await.map_err(|error| error.to_string())
+}
+
+fn connected(keeper: &Rc<impl Keeper>, link: LinkId, address: String, stream: Stream) {
     let mut sockets = keeper.sockets();
     if sockets.host.front().link_output(link).is_none() {
         // The front end has given it up meanwhile.
         return;
     }
-    let (reader, writer) = stream.into_split();
+    let Stream { reader, writer } = stream;
     let socket = Socket::new(writer, read_link(keeper.clone(), link, address, reader));
     sockets.table.insert_link(link, socket);
     sockets.step(Event::LinkUp { link });
 }
 
 /// Reads until the link ends.
-async fn read_link(
-    keeper: Rc<impl Keeper>,
-    link: LinkId,
-    address: String,
-    mut socket: OwnedReadHalf,
-) {
+async fn read_link(keeper: Rc<impl Keeper>, link: LinkId, address: String, mut socket: Reader) {
     // No Redis reply begins like "HTTP/1.1 400".
-    let mut first = [0];
-    if socket.peek(&mut first).await.is_ok() && first == *b"H" {
+    if matches!(socket.peek().await, Ok(Some(b'H'))) {
         return learn_client_address(&*keeper, link, address).await;
     }
     read(keeper, SocketId::Link(link), socket).await;

@@ -17,6 +17,7 @@
 pub mod accept;
 mod bell;
 mod dial;
+mod greet;
 mod read;
 pub(crate) mod table;
 mod time;
@@ -77,6 +78,7 @@ pub(crate) struct Sockets<H: Host> {
     clocks: Clocks,
     metrics: Arc<SocketMetrics>,
     max_clients: u32,
+    greeted: greet::Greeted,
     /// The address for clients behind each address that turned out to be an HTTP interface.
     client_addresses: BTreeMap<String, String>,
     /// Clients paused although all of their output was taken.
@@ -129,6 +131,7 @@ impl<H: Host> Sockets<H> {
             clocks: Clocks::new(),
             metrics,
             max_clients,
+            greeted: greet::Greeted::default(),
             client_addresses: BTreeMap::new(),
             drained: Vec::new(),
             dead: Vec::new(),
@@ -196,6 +199,11 @@ impl<H: Host> Sockets<H> {
             connections_refused: self.metrics.clients_refused.get(),
             output_bytes: self.metrics.client_bytes_out.get(),
         }));
+    }
+
+    /// Whether there is no room for another client.
+    fn is_full(&self) -> bool {
+        self.table.clients() >= u64::from(self.max_clients)
     }
 
     /// Forgets a socket and tells the host, once. Only a link's end needs a reason.

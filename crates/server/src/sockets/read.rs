@@ -12,14 +12,14 @@ use std::task::{Context, Poll, ready};
 
 use kvorum_base::ConnId;
 use kvorum_front::Event;
+use kvorum_tls::stream::Reader;
 use tokio::io::{AsyncRead, ReadBuf};
-use tokio::net::tcp::OwnedReadHalf;
 
 use super::table::SocketId;
 use super::{Host, Keeper, Sockets};
 
 /// Reads until the connection ends.
-pub(super) async fn read(keeper: Rc<impl Keeper>, id: SocketId, mut reader: OwnedReadHalf) {
+pub(super) async fn read(keeper: Rc<impl Keeper>, id: SocketId, mut reader: Reader) {
     while poll_fn(|context| keeper.sockets().poll_read(id, &mut reader, context)).await {
         // The driver comes first, which may pause it; then ticks and the sockets that are ready by now.
         tokio::task::yield_now().await;
@@ -31,7 +31,7 @@ impl<H: Host> Sockets<H> {
     fn poll_read(
         &mut self,
         id: SocketId,
-        reader: &mut OwnedReadHalf,
+        reader: &mut Reader,
         context: &mut Context<'_>,
     ) -> Poll<bool> {
         while let Some(socket) = self.table.get(id) {

@@ -5,7 +5,7 @@ use std::task::Waker;
 
 use kvorum_base::ConnId;
 use kvorum_front::LinkId;
-use tokio::net::tcp::OwnedWriteHalf;
+use kvorum_tls::stream::Writer;
 use tokio::task::AbortHandle;
 
 /// Names a socket.
@@ -20,7 +20,7 @@ pub(crate) enum SocketId {
 /// One socket. It closes when it is dropped.
 #[derive(Debug)]
 pub(crate) struct Socket {
-    pub(super) writer: OwnedWriteHalf,
+    pub(super) writer: Writer,
     /// Ends the task that reads.
     reader: AbortHandle,
     /// The front end has asked not to read on.
@@ -35,7 +35,7 @@ pub(crate) struct Socket {
 
 impl Socket {
     /// Starts the task that reads. It first runs when the calling task has ended or waits.
-    pub(super) fn new(writer: OwnedWriteHalf, read: impl Future<Output = ()> + 'static) -> Self {
+    pub(super) fn new(writer: Writer, read: impl Future<Output = ()> + 'static) -> Self {
         Self {
             writer,
             reader: tokio::task::spawn_local(read).abort_handle(),

@@ -11,7 +11,7 @@ use std::time::Duration;
 use kvorum_base::ConnId;
 use kvorum_front::{Event, Front};
 use kvorum_resp::OutBuf;
-use tokio::net::tcp::OwnedWriteHalf;
+use kvorum_tls::stream::Writer;
 
 use super::table::SocketId;
 use super::{Host, Keeper, Sockets};
@@ -24,7 +24,7 @@ const CLOSE_PATIENCE: Duration = Duration::from_secs(10);
 
 /// One system call. Most output is one part, and `send` is cheaper than `writev`, which passes the file
 /// layer.
-fn write_once(socket: &OwnedWriteHalf, out: &OutBuf) -> io::Result<usize> {
+fn write_once(socket: &Writer, out: &OutBuf) -> io::Result<usize> {
     if let Some(only) = out.parts().next().filter(|part| part.len() == out.len()) {
         return socket.try_write(only);
     }
@@ -36,7 +36,7 @@ fn write_once(socket: &OwnedWriteHalf, out: &OutBuf) -> io::Result<usize> {
 fn write(
     front: &mut Front,
     id: SocketId,
-    socket: &OwnedWriteHalf,
+    socket: &Writer,
     metrics: &SocketMetrics,
 ) -> io::Result<bool> {
     let (out, written) = match id {
@@ -45,7 +45,7 @@ fn write(
     };
     // A connection that the front end has forgotten has nothing to say.
     let Some(out) = out else {
-        return Ok(true);
+        return socket.try_flush();
     };
     while !out.is_empty() {
         match write_once(socket, out) {
@@ -58,7 +58,7 @@ fn write(
             Err(error) => return Err(error),
         }
     }
-    Ok(true)
+    socket.try_flush()
 }
 
 impl<H: Host> Sockets<H> {
@@ -118,7 +118,7 @@ impl<H: Host> Sockets<H> {
                 Ok(false) => {
                     if socket
                         .writer
-                        .as_ref()
+                        .socket()
                         .poll_write_ready(context)
                         .is_pending()
                     {

@@ -17,6 +17,7 @@ use super::report::{Named, Progress};
 use super::store::Cluster;
 use super::target::Target;
 use crate::ctl::picture::amount;
+use crate::link::Login;
 
 #[derive(Args)]
 pub(in crate::ctl) struct Options {
@@ -26,14 +27,8 @@ pub(in crate::ctl) struct Options {
     /// Routers or nodes of the cluster to read [default: the nodes that --cluster knows]
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
     from: Vec<String>,
-    /// Log in there with this password
-    #[arg(
-        long,
-        value_name = "TEXT",
-        env = "KVORUM_PASSWORD",
-        hide_env_values = true
-    )]
-    password: Option<String>,
+    #[command(flatten)]
+    login: Login,
     /// Write only keys that match this pattern, as in SCAN
     #[arg(long = "match", value_name = "PATTERN")]
     pattern: Option<String>,
@@ -76,7 +71,7 @@ pub(in crate::ctl) fn run(cluster: &[String], options: &Options) -> Result<(), S
     }
     let from = super::addresses(cluster, &options.from, "--from")?;
     let runtime = &super::runtime()?;
-    let target = &mut runtime.block_on(Target::connect(&from, options.password.as_deref()))?;
+    let target = &mut runtime.block_on(Target::connect(&from, &options.login))?;
     let (file, unfinished) = temporary(&path)?;
     for kind in [SignalKind::interrupt(), SignalKind::terminate()] {
         runtime.spawn(remove_at(kind, unfinished.clone()));

@@ -27,6 +27,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use kvorum_server::control::ports::client_address;
+use kvorum_tls::{Role, Settings, Tls};
 use tokio::runtime::Runtime;
 use tokio::time::sleep;
 
@@ -35,6 +36,7 @@ use self::report::{Progress, Report, name_in, name_of};
 use self::source::{Address, Head, Load, NO_KEY, Reader, Record, Source};
 use self::target::{Put, Target, is_too_long};
 use super::survey::Survey;
+use crate::link::Login;
 
 /// How often keys are copied or compared again that were written or ended meanwhile, and the pause before a
 /// comparison.
@@ -72,7 +74,7 @@ impl FromStr for Origin {
 #[derive(Args)]
 pub(super) struct Options {
     /// An RDB file, an AOF file or folder, or a running Redis or Valkey (of a cluster any node):
-    /// redis://[[USER:]PASSWORD@]HOST[:PORT][/DATABASE]
+    /// redis://[[USER:]PASSWORD@]HOST[:PORT][/DATABASE], or rediss:// for TLS
     #[arg(
         long,
         value_name = "PATH|URL",
@@ -80,17 +82,20 @@ pub(super) struct Options {
         hide_env_values = true
     )]
     from: Origin,
+    /// With rediss://: trust the authorities in this file (PEM) [default: the system's]
+    #[arg(long, value_name = "FILE")]
+    from_tls_ca: Option<PathBuf>,
+    /// With rediss://: show the source this certificate (PEM)
+    #[arg(long, value_name = "FILE")]
+    from_tls_cert: Option<PathBuf>,
+    /// The private key of --from-tls-cert (PEM)
+    #[arg(long, value_name = "FILE")]
+    from_tls_key: Option<PathBuf>,
     /// Routers or nodes of the cluster to write to [default: the nodes that --cluster knows]
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
     to: Vec<String>,
-    /// Log in there with this password
-    #[arg(
-        long,
-        value_name = "TEXT",
-        env = "KVORUM_PASSWORD",
-        hide_env_values = true
-    )]
-    password: Option<String>,
+    #[command(flatten)]
+    login: Login,
     /// Copy only keys that match this pattern, as in SCAN
     #[arg(long = "match", value_name = "PATTERN")]
     pattern: Option<String>,
@@ -153,11 +158,29 @@ fn runtime() -> Result<Runtime, String> {
         .map_err(|error| format!("cannot start: {error}"))
 }
 
+/// The source is another server than the cluster, with authorities of its own.
+fn source_tls(from: &Address, options: &Options) -> Result<Tls, String> {
+    let settings = Settings {
+        ca: options.from_tls_ca.clone(),
+        cert: options.from_tls_cert.clone(),
+        key: options.from_tls_key.clone(),
+        role: Role::Import,
+        ..Settings::default()
+    };
+    match from.is_encrypted {
+        true => Tls::load(settings),
+        false if settings.has_files() => {
+            Err("the --from-tls flags need a source that begins with rediss://".into())
+        }
+        false => Ok(Tls::default()),
+    }
+}
+
 async fn import(from: &Address, to: &[String], options: &Options) -> Result<Report, String> {
     let began = Instant::now();
     let pattern = options.pattern.as_deref();
-    let mut sources = Source::all(from).await?;
-    let target = Target::connect(to, options.password.as_deref()).await?;
+    let mut sources = Source::all(from, &source_tls(from, options)?).await?;
+    let target = Target::connect(to, &options.login).await?;
     let mut total = 0;
     let mut report = Report::default();
     for source in &mut sources {

@@ -6,6 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use kvorum_resp::answer::{Element, Elements};
 use kvorum_resp::request::put_words;
+use kvorum_tls::Tls;
 
 use super::kind::{Kind, words_of};
 use super::target::longest_word;
@@ -29,13 +30,14 @@ pub(super) const NO_END: i64 = -1;
 /// A key that is not there.
 pub(super) const NO_KEY: i64 = -2;
 
-/// Where a source is: `redis://[[USER:]PASSWORD@]HOST[:PORT][/DATABASE]`.
+/// Where a source is: `redis://[[USER:]PASSWORD@]HOST[:PORT][/DATABASE]`, or `rediss://` for TLS.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Address {
     server: String,
     /// The words of AUTH.
     login: Vec<String>,
     database: u32,
+    pub(super) is_encrypted: bool,
 }
 
 impl FromStr for Address {
@@ -43,11 +45,9 @@ impl FromStr for Address {
 
     fn from_str(text: &str) -> Result<Self, String> {
         const FORM: &str = "give it as redis://[[USER:]PASSWORD@]HOST[:PORT][/DATABASE]";
-        let rest = match text.split_once("://") {
-            Some(("redis" | "valkey", rest)) => rest,
-            Some(("rediss" | "valkeys", _)) => {
-                return Err("there is no TLS here: go through a tunnel, such as stunnel".into());
-            }
+        let (rest, is_encrypted) = match text.split_once("://") {
+            Some(("redis" | "valkey", rest)) => (rest, false),
+            Some(("rediss" | "valkeys", rest)) => (rest, true),
             _ => return Err(FORM.into()),
         };
         let (login, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
@@ -71,6 +71,7 @@ impl FromStr for Address {
             },
             login: login.map(unescaped).collect::<Option<_>>().ok_or(FORM)?,
             database: database.parse().map_err(|_| FORM)?,
+            is_encrypted,
         })
     }
 }
@@ -157,8 +158,8 @@ pub(super) struct Source {
 
 impl Source {
     /// The server at this address, or all primaries if it is one of a cluster.
-    pub(super) async fn all(address: &Address) -> Result<Vec<Self>, String> {
-        let mut first = Self::connect(&address.server, address).await?;
+    pub(super) async fn all(address: &Address, tls: &Tls) -> Result<Vec<Self>, String> {
+        let mut first = Self::connect(&address.server, address, tls).await?;
         let info = first.ask(&[b"INFO", b"cluster"]).await?;
         if !String::from_utf8_lossy(&info).contains("cluster_enabled:1") {
             return Ok(vec![first]);
@@ -170,16 +171,16 @@ impl Source {
         for server in places.shares().into_keys() {
             // A node that was never met does not know its own host.
             let unknown = if server.starts_with(':') { host } else { "" };
-            sources.push(Self::connect(&format!("{unknown}{server}"), address).await?);
+            sources.push(Self::connect(&format!("{unknown}{server}"), address, tls).await?);
         }
         Ok(sources)
     }
 
-    async fn connect(server: &str, address: &Address) -> Result<Self, String> {
+    async fn connect(server: &str, address: &Address, tls: &Tls) -> Result<Self, String> {
         let login: Vec<&str> = address.login.iter().map(String::as_str).collect();
         let mut source = Self {
             server: server.to_owned(),
-            link: Link::connect(server, &login).await?,
+            link: Link::connect_with(tls, server, &login).await?,
             database: address.database,
             tells_ends: false,
         };
@@ -580,6 +581,7 @@ mod tests {
             server: server.to_owned(),
             login: login.iter().map(|&word| word.to_owned()).collect(),
             database,
+            is_encrypted: false,
         }
     }
 
@@ -627,7 +629,7 @@ mod tests {
             let error = text.parse::<Address>().expect_err(text);
             assert!(error.contains("redis://["), "{text}: {error}");
         }
-        let error = "rediss://old".parse::<Address>().expect_err("no TLS");
-        assert!(error.contains("tunnel"), "{error}");
+        let encrypted = "rediss://old".parse::<Address>().expect("an address");
+        assert!(encrypted.is_encrypted && encrypted.server == "old:6379");
     }
 }

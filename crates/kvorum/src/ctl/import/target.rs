@@ -18,7 +18,7 @@ use tokio::time::sleep;
 
 use super::kind::{Kind, words_of};
 use super::source::{NO_END, Record};
-use crate::link::Link;
+use crate::link::{Link, Login};
 use crate::places::Places;
 
 /// How long one request is repeated: a failover takes a second, a router that is started again some more.
@@ -92,7 +92,7 @@ struct Session {
 
 /// The cluster.
 pub(super) struct Target {
-    password: Option<String>,
+    login: Login,
     places: Places,
     links: BTreeMap<u16, Link>,
     /// A node, which counts and serves only its own part.
@@ -106,13 +106,10 @@ pub(super) struct Target {
 
 impl Target {
     /// Takes the first of some routers or nodes that answers.
-    pub(super) async fn connect(
-        addresses: &[String],
-        password: Option<&str>,
-    ) -> Result<Self, String> {
+    pub(super) async fn connect(addresses: &[String], login: &Login) -> Result<Self, String> {
         let mut result = Err("there is no address to write to".into());
         for at in 0..addresses.len() {
-            result = Self::connect_to(addresses, at, password).await;
+            result = Self::connect_to(addresses, at, login).await;
             if result.is_ok() {
                 break;
             }
@@ -120,13 +117,9 @@ impl Target {
         result
     }
 
-    async fn connect_to(
-        addresses: &[String],
-        at: usize,
-        password: Option<&str>,
-    ) -> Result<Self, String> {
+    async fn connect_to(addresses: &[String], at: usize, login: &Login) -> Result<Self, String> {
         let address = &addresses[at];
-        let mut link = Link::connect(address, password.as_slice()).await?;
+        let mut link = Link::connect(address, login).await?;
         let info = link.ask(&[b"INFO", b"server", b"cluster"]).await;
         let info = info.map_err(|error| format!("{address}: {error}"))?;
         let info = String::from_utf8_lossy(&info);
@@ -139,7 +132,7 @@ impl Target {
             ));
         }
         Ok(Self {
-            password: password.map(str::to_owned),
+            login: login.clone(),
             places: Places::new(addresses),
             links: BTreeMap::from([(at as u16, link)]),
             is_node: info.contains("cluster_enabled:1"),
@@ -409,9 +402,8 @@ impl Target {
         places: &[usize],
     ) -> Result<Vec<Vec<u8>>, String> {
         if !self.links.contains_key(&server) {
-            let password = self.password.as_deref();
             let address = self.places.address(server);
-            let mut link = Link::connect(address, password.as_slice()).await?;
+            let mut link = Link::connect(address, &self.login).await?;
             if self.database != 0 {
                 let reply = link
                     .ask(&[b"SELECT", self.database.to_string().as_bytes()])

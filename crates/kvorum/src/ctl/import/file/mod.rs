@@ -136,7 +136,7 @@ pub(super) fn import(
 ) -> Result<Report, String> {
     let began = Instant::now();
     let files = Opened::all(path)?;
-    let target = runtime.block_on(Target::connect(to, options.password.as_deref()))?;
+    let target = runtime.block_on(Target::connect(to, &options.login))?;
     let mut report = Report::default();
     let contents = Contents::read(&files, options.pattern.as_deref(), &mut report)
         .map_err(|error| format!("{error}. Nothing is copied"))?;

@@ -1,0 +1,84 @@
+//! Clients of a process that has TLS, until their first byte and their handshake show who they are.
+//!
+//! The front end hears of a client only then. Meanwhile it counts among the connections all the same.
+
+use std::io;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use kvorum_front::{Door, Event};
+use kvorum_tls::stream::{HANDSHAKE_PATIENCE, Stream};
+use kvorum_tls::{Arrival, PLAIN_REFUSAL};
+use tokio::net::TcpStream;
+
+use super::Keeper;
+use super::accept::{TOO_MANY, admit};
+
+/// Connections beyond `--max-clients` that get a handshake, so that they can read why they are refused.
+const SPARE: u64 = 16;
+/// The log tells of one client that is turned away in so long.
+const QUIET: Duration = Duration::from_secs(10);
+
+/// The clients that are not admitted yet.
+#[derive(Default)]
+pub(super) struct Greeted {
+    count: u64,
+    logged: Option<Instant>,
+}
+
+/// Starts a task that admits a client or turns it away.
+pub(super) fn greet(keeper: &Rc<impl Keeper>, socket: TcpStream, from: SocketAddr, door: Door) {
+    let mut sockets = keeper.sockets();
+    if sockets.table.clients() + sockets.greeted.count >= u64::from(sockets.max_clients) + SPARE {
+        return sockets.metrics.clients_refused.one();
+    }
+    sockets.greeted.count += 1;
+    let keeper = keeper.clone();
+    tokio::task::spawn_local(async move {
+        match arrival(socket).await {
+            Ok(Arrival::Allowed(stream)) => welcome(&keeper, stream, from, door).await,
+            Ok(Arrival::Forbidden(stream)) => {
+                maybe_log(&*keeper, from, "it does not use TLS");
+                let reply = format!("-ERR {PLAIN_REFUSAL}\r\n");
+                stream.turn_away(reply.as_bytes()).await;
+            }
+            // Load balancers connect only to see whether they can.
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {}
+            Err(error) => maybe_log(&*keeper, from, &error.to_string()),
+        }
+        keeper.sockets().greeted.count -= 1;
+    });
+}
+
+/// A plain client may connect long before its first request. One with TLS speaks at once.
+async fn arrival(socket: TcpStream) -> io::Result<Arrival<Stream>> {
+    let tls = kvorum_tls::of_process();
+    if tls.is_required() {
+        tokio::time::timeout(HANDSHAKE_PATIENCE, socket.peek(&mut [0]))
+            .await
+            .map_err(|_| io::Error::other("it does not begin a TLS handshake"))?
+            .map_err(|_| io::ErrorKind::UnexpectedEof)?;
+    }
+    tls.accept_client(socket).await
+}
+
+async fn welcome(keeper: &Rc<impl Keeper>, stream: Stream, from: SocketAddr, door: Door) {
+    if keeper.sockets().is_full() {
+        keeper.sockets().metrics.clients_refused.one();
+        return stream.turn_away(TOO_MANY).await;
+    }
+    let name = stream.common_name();
+    let conn = admit(keeper, stream, from, door);
+    if let Some(name) = &name {
+        keeper.sockets().step(Event::Certified { conn, name });
+    }
+}
+
+fn maybe_log(keeper: &impl Keeper, from: SocketAddr, reason: &str) {
+    let logged = &mut keeper.sockets().greeted.logged;
+    if logged.is_none_or(|when| when.elapsed() >= QUIET) {
+        *logged = Some(Instant::now());
+        tracing::warn!(%from, "a client was turned away: {reason}");
+    }
+}

@@ -1,0 +1,113 @@
+//! Why a certificate or a connection was refused, in words that name the file to look at.
+
+use std::io;
+
+use rustls::{AlertDescription, CertificateError, Error};
+
+use crate::certificate::moment;
+use crate::settings::Settings;
+
+/// Said of a server that answers a handshake with something else, or with nothing.
+pub(crate) const NO_TLS: &str = "it does not answer the TLS handshake: does it have a certificate?";
+
+/// What is wrong with a certificate, as the rest of a sentence about it.
+pub(crate) fn of_certificate(settings: &Settings, error: &Error) -> String {
+    let Error::InvalidCertificate(error) = error else {
+        return format!("cannot be used: {error}");
+    };
+    match error {
+        CertificateError::ExpiredContext { not_after, .. } => expired(not_after.as_secs()),
+        CertificateError::NotValidYetContext { not_before, .. } => early(not_before.as_secs()),
+        CertificateError::UnknownIssuer | CertificateError::BadSignature => {
+            let flag = settings.flag("ca");
+            match &settings.ca {
+                Some(ca) => format!("is not signed by an authority in {} ({flag})", ca.display()),
+                None => format!("is not signed by an authority of the system: give {flag}"),
+            }
+        }
+        CertificateError::NotValidForNameContext {
+            expected,
+            presented,
+        } => {
+            let names: Vec<&str> = presented.iter().map(|name| bare(name)).collect();
+            let names = match names.is_empty() {
+                true => "no host (it has no subjectAltName)".to_owned(),
+                false => names.join(", "),
+            };
+            let expected = expected.to_str();
+            format!("has the wrong name: it is for {names}, and not for {expected}")
+        }
+        CertificateError::InvalidPurposeContext { required, .. } => {
+            format!("is not made for {required} (extendedKeyUsage)")
+        }
+        other => match format!("{other:?}") {
+            text if text.contains("CaUsedAsEndEntity") => {
+                "is that of an authority (CA:TRUE): use one that the authority has signed".into()
+            }
+            text if text.contains("UnsupportedCertVersion") => {
+                "is of X.509 version 1: make it with an extension, such as subjectAltName".into()
+            }
+            text => format!("cannot be used: {text}"),
+        },
+    }
+}
+
+pub(crate) fn expired(seconds: u64) -> String {
+    format!("expired on {}", moment(seconds))
+}
+
+pub(crate) fn early(seconds: u64) -> String {
+    format!("is not valid before {}", moment(seconds))
+}
+
+/// `db1` of `DnsName("db1")`.
+fn bare(name: &str) -> &str {
+    let inner = name.split_once('(').map_or(name, |(_, inner)| inner);
+    inner.trim_matches(['"', ')'])
+}
+
+/// Why a connection has ended. Its kind is `PermissionDenied` where another try would end in the same way.
+pub(crate) fn of_connection(settings: &Settings, error: &Error) -> io::Error {
+    let text = match error {
+        Error::InvalidCertificate(_) => {
+            format!("its certificate {}", of_certificate(settings, error))
+        }
+        Error::AlertReceived(alert) if is_about_certificate(*alert) => {
+            let flag = settings.flag("cert");
+            match &settings.cert {
+                Some(cert) => format!(
+                    "it refuses the certificate {} ({flag}): {alert:?}",
+                    cert.display()
+                ),
+                None => format!("it asks for a certificate: give {flag}"),
+            }
+        }
+        _ => return io::Error::new(io::ErrorKind::InvalidData, format!("TLS: {error}")),
+    };
+    io::Error::new(io::ErrorKind::PermissionDenied, text)
+}
+
+fn is_about_certificate(alert: AlertDescription) -> bool {
+    matches!(
+        alert,
+        AlertDescription::BadCertificate
+            | AlertDescription::UnsupportedCertificate
+            | AlertDescription::CertificateRevoked
+            | AlertDescription::CertificateExpired
+            | AlertDescription::CertificateUnknown
+            | AlertDescription::CertificateRequired
+            | AlertDescription::UnknownCA
+            | AlertDescription::DecryptError
+    )
+}
+
+/// Why the handshake of a connection that was dialled has failed.
+pub(crate) fn of_dialling(error: io::Error) -> io::Error {
+    match error.kind() {
+        io::ErrorKind::PermissionDenied => error,
+        io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => {
+            io::Error::new(io::ErrorKind::TimedOut, NO_TLS)
+        }
+        kind => io::Error::new(kind, format!("{NO_TLS} ({error})")),
+    }
+}

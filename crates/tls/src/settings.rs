@@ -1,0 +1,184 @@
+//! What a process is given for TLS: files, and how far its cluster has changed over.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use clap::{Args, ValueEnum};
+use serde::Deserialize;
+
+use crate::Tls;
+
+/// All variables that say something about TLS.
+pub const VARIABLES: [&str; 5] = [
+    "KVORUM_TLS",
+    "KVORUM_TLS_MODE",
+    "KVORUM_TLS_CA",
+    "KVORUM_TLS_CERT",
+    "KVORUM_TLS_KEY",
+];
+
+/// The steps from plain connections to encrypted ones.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, ValueEnum, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Mode {
+    /// Accept both kinds of connection, and dial plain ones
+    Allow,
+    /// Accept both kinds, and dial with TLS
+    Prefer,
+    /// Accept only TLS, and dial with it
+    #[default]
+    Require,
+}
+
+/// What a process does with its certificate.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub enum Role {
+    /// A tool shows it to the servers that it dials.
+    #[default]
+    Tool,
+    /// The same for the server that an import reads, whose flags begin with `--from-tls`.
+    Import,
+    /// A node or a router shows it to those who connect. It proves the secret to those that it dials.
+    Server,
+    /// A process of MapReduce does both, as far as the certificate is made for it.
+    Worker,
+}
+
+/// The files, in PEM, and their use.
+#[derive(Clone, Default, Debug)]
+pub struct Settings {
+    /// The authorities that are trusted. Without the file those of the system are, for servers only.
+    pub ca: Option<PathBuf>,
+    /// The certificate, followed by those between it and its authority.
+    pub cert: Option<PathBuf>,
+    /// Its private key.
+    pub key: Option<PathBuf>,
+    /// Which connections are encrypted.
+    pub mode: Mode,
+    /// What the certificate is for.
+    pub role: Role,
+}
+
+impl Settings {
+    /// Whether any file is named.
+    #[must_use]
+    pub fn has_files(&self) -> bool {
+        self.ca.is_some() || self.cert.is_some() || self.key.is_some()
+    }
+
+    pub(crate) fn check(&self) -> Result<(), String> {
+        let (cert, key) = (self.flag("cert"), self.flag("key"));
+        match (&self.cert, &self.key) {
+            (Some(_), None) => Err(format!("{cert} needs its private key: give {key}")),
+            (None, Some(_)) => Err(format!("{key} needs its certificate: give {cert}")),
+            (None, None) if self.role == Role::Server => Err(self.no_certificate()),
+            _ => Ok(()),
+        }
+    }
+
+    pub(crate) fn no_certificate(&self) -> String {
+        let (cert, key) = (self.flag("cert"), self.flag("key"));
+        format!("others connect to this process, so TLS needs a certificate: give {cert} and {key}")
+    }
+
+    /// The flag for `ca`, `cert` or `key`.
+    pub(crate) fn flag(&self, name: &str) -> String {
+        match self.role {
+            Role::Import => format!("--from-tls-{name}"),
+            _ => format!("--tls-{name}"),
+        }
+    }
+
+    pub(crate) fn environment(&self) -> Vec<(&'static str, OsString)> {
+        let mode = self.mode.to_possible_value();
+        let mode = mode.map(|mode| mode.get_name().into());
+        let file = |path: &Option<PathBuf>| path.clone().map(OsString::from);
+        let values = [
+            Some("true".into()),
+            mode,
+            file(&self.ca),
+            file(&self.cert),
+            file(&self.key),
+        ];
+        let pairs = VARIABLES.into_iter().zip(values);
+        pairs
+            .filter_map(|(name, value)| Some((name, value?)))
+            .collect()
+    }
+}
+
+/// The TLS of a node or a router: none if nothing is said.
+///
+/// # Errors
+/// With the file and the reason.
+pub fn for_server(
+    [ca, cert, key]: [Option<PathBuf>; 3],
+    mode: Option<Mode>,
+) -> Result<Tls, String> {
+    let settings = Settings {
+        ca,
+        cert,
+        key,
+        mode: mode.unwrap_or_default(),
+        role: Role::Server,
+    };
+    match settings.has_files() || mode.is_some() {
+        true => Tls::load(settings),
+        false => Ok(Tls::default()),
+    }
+}
+
+/// The flags of a tool.
+#[derive(Args, Clone, Default, Debug)]
+pub struct Flags {
+    /// Connect with TLS, and trust the system's authorities unless --tls-ca names others
+    #[arg(long, global = true, env = "KVORUM_TLS", help_heading = "TLS")]
+    tls: bool,
+    /// Connect with TLS, and trust the authorities in this file (PEM)
+    #[arg(
+        long,
+        global = true,
+        env = "KVORUM_TLS_CA",
+        value_name = "FILE",
+        help_heading = "TLS"
+    )]
+    tls_ca: Option<PathBuf>,
+    /// Connect with TLS, and show this certificate (PEM)
+    #[arg(
+        long,
+        global = true,
+        env = "KVORUM_TLS_CERT",
+        value_name = "FILE",
+        help_heading = "TLS"
+    )]
+    tls_cert: Option<PathBuf>,
+    /// The private key of --tls-cert (PEM)
+    #[arg(
+        long,
+        global = true,
+        env = "KVORUM_TLS_KEY",
+        value_name = "FILE",
+        help_heading = "TLS"
+    )]
+    tls_key: Option<PathBuf>,
+}
+
+impl Flags {
+    /// Installs for this process what they say.
+    ///
+    /// # Errors
+    /// With the file and the reason.
+    pub fn install(&self, role: Role, mode: Option<Mode>) -> Result<(), String> {
+        let settings = Settings {
+            ca: self.tls_ca.clone(),
+            cert: self.tls_cert.clone(),
+            key: self.tls_key.clone(),
+            mode: mode.unwrap_or_default(),
+            role,
+        };
+        if !self.tls && !settings.has_files() && mode.is_none() {
+            return Ok(());
+        }
+        Tls::load(settings)?.install(crate::report_on_stderr)
+    }
+}

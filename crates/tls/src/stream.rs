@@ -1,0 +1,452 @@
+//! A connection on a socket of tokio, plain or encrypted.
+//!
+//! The loop of a node reads in tasks and writes in its driver, without waiting. So a stream has two halves,
+//! and the writing one can be tried. For a plain connection each half is that of the socket, behind one
+//! comparison.
+//!
+//! An encrypted half keeps sealed bytes that the socket did not take. Whoever writes has to flush, too.
+//!
+//! The end of the socket is the end of the text, also without the closing message of TLS: many clients send
+//! none, and every protocol here notices a message that is cut off.
+
+use std::io::{self, IoSlice, Read, Write};
+use std::mem::MaybeUninit;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use rustls::{ClientConfig, ServerConfig};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::net::TcpStream;
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use crate::files::Loaded;
+use crate::session::{READ_BYTES, Session};
+use crate::{Arrival, HANDSHAKE, Tls, lock, reasons};
+
+/// How long a handshake may take.
+pub const HANDSHAKE_PATIENCE: Duration = Duration::from_secs(10);
+/// How long somebody who is turned away has to read why.
+const FAREWELL: Duration = Duration::from_millis(500);
+/// Threads that compute the handshakes of clients. A signature takes up to milliseconds, and thousands of
+/// clients may come at once: on the thread that accepts them, they would hold up its heartbeats.
+static CLIENT_HANDSHAKES: Semaphore = Semaphore::const_new(2);
+
+/// A connection.
+#[derive(Debug)]
+pub struct Stream {
+    /// The half that reads.
+    pub reader: Reader,
+    /// The half that writes.
+    pub writer: Writer,
+}
+
+/// The half of a [`Stream`] that reads.
+#[derive(Debug)]
+pub struct Reader {
+    socket: OwnedReadHalf,
+    session: Option<Arc<Mutex<Session>>>,
+}
+
+/// The half of a [`Stream`] that writes. Dropping it tells the other side that nothing more comes.
+#[derive(Debug)]
+pub struct Writer {
+    socket: OwnedWriteHalf,
+    session: Option<Arc<Mutex<Session>>>,
+}
+
+impl Tls {
+    /// Begins a connection that was dialled to this address, `HOST:PORT`.
+    ///
+    /// # Errors
+    /// If the handshake fails or takes longer than `patience`; with the reason.
+    pub async fn dial(
+        &self,
+        socket: TcpStream,
+        address: &str,
+        patience: Duration,
+    ) -> io::Result<Stream> {
+        let config = |loaded: &Loaded| loaded.dial.clone();
+        self.dial_with(config, socket, address, patience).await
+    }
+
+    /// The same for a server whose name is not known: any certificate of a trusted authority will do. Nothing
+    /// secret may be sent to it.
+    ///
+    /// # Errors
+    /// As for [`Self::dial`].
+    pub async fn dial_any_name(
+        &self,
+        socket: TcpStream,
+        address: &str,
+        patience: Duration,
+    ) -> io::Result<Stream> {
+        let config = |loaded: &Loaded| loaded.dial_any_name.clone();
+        self.dial_with(config, socket, address, patience).await
+    }
+
+    async fn dial_with(
+        &self,
+        config: fn(&Loaded) -> Arc<ClientConfig>,
+        socket: TcpStream,
+        address: &str,
+        patience: Duration,
+    ) -> io::Result<Stream> {
+        let Some(state) = self.dialling() else {
+            return Ok(Stream::plain(socket));
+        };
+        let session = Session::dial(&state.settings, config(&state.loaded()), address)?;
+        let shaken = in_time(patience, shake(&socket, session, None)).await;
+        let session = shaken.map_err(reasons::of_dialling)?;
+        Ok(Stream::new(socket, Some(session)))
+    }
+
+    /// Begins a connection that was accepted. With TLS it waits for the first byte, however long that takes.
+    /// The caller bounds how many do so at once.
+    ///
+    /// # Errors
+    /// If the handshake fails; `UnexpectedEof` if the other side has left without a word.
+    pub async fn accept(&self, socket: TcpStream) -> io::Result<Arrival<Stream>> {
+        let config = |loaded: &Loaded| loaded.accept.clone();
+        self.accept_with(config, socket, None).await
+    }
+
+    /// The same for a client, who may show a certificate and may come in a crowd.
+    ///
+    /// # Errors
+    /// As for [`Self::accept`].
+    pub async fn accept_client(&self, socket: TcpStream) -> io::Result<Arrival<Stream>> {
+        let config = |loaded: &Loaded| loaded.accept_client.clone();
+        self.accept_with(config, socket, Some(&CLIENT_HANDSHAKES))
+            .await
+    }
+
+    async fn accept_with(
+        &self,
+        config: fn(&Loaded) -> Option<Arc<ServerConfig>>,
+        socket: TcpStream,
+        queue: Option<&Semaphore>,
+    ) -> io::Result<Arrival<Stream>> {
+        let Some(state) = &self.0 else {
+            return Ok(Arrival::Allowed(Stream::plain(socket)));
+        };
+        let mut first = [0];
+        if !matches!(socket.peek(&mut first).await, Ok(1)) {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        if first != [HANDSHAKE] {
+            return Ok(state.judge_plain(Stream::plain(socket)));
+        }
+        let session = Session::accept(&state.settings, config(&state.loaded()))?;
+        match in_time(HANDSHAKE_PATIENCE, shake(&socket, session, queue)).await {
+            Ok(session) => Ok(Arrival::Allowed(Stream::new(socket, Some(session)))),
+            Err(error) => {
+                state.count_failure();
+                Stream::plain(socket).turn_away(b"").await;
+                Err(error)
+            }
+        }
+    }
+}
+
+async fn in_time<T>(
+    patience: Duration,
+    work: impl Future<Output = io::Result<T>>,
+) -> io::Result<T> {
+    let late = |_| Err(io::ErrorKind::TimedOut.into());
+    timeout(patience, work).await.unwrap_or_else(late)
+}
+
+/// Does the handshake, and has other threads compute it.
+async fn shake(
+    socket: &TcpStream,
+    mut session: Box<Session>,
+    queue: Option<&Semaphore>,
+) -> io::Result<Box<Session>> {
+    loop {
+        while is_blocked(flush(&mut session, socket))? {
+            socket.writable().await?;
+        }
+        if !session.connection.is_handshaking() {
+            return Ok(session);
+        }
+        socket.readable().await?;
+        match session.connection.read_tls(&mut Trying(socket)) {
+            Ok(0) => return Err(io::ErrorKind::ConnectionAborted.into()),
+            Ok(_) => {}
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => continue,
+            Err(error) => return Err(error),
+        }
+        let _place = match queue {
+            Some(queue) => queue.acquire().await.ok(),
+            None => None,
+        };
+        let computed;
+        (computed, session) = tokio::task::spawn_blocking(|| (session.process(), session)).await?;
+        if let Err(error) = computed {
+            // An alert tells the other side why.
+            let _ = flush(&mut session, socket);
+            return Err(error);
+        }
+    }
+}
+
+fn is_blocked(result: io::Result<()>) -> io::Result<bool> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(true),
+        other => other.map(|()| false),
+    }
+}
+
+/// Hands the socket all sealed bytes, or fails with `WouldBlock`.
+fn flush(session: &mut Session, socket: &TcpStream) -> io::Result<()> {
+    while session.connection.wants_write() {
+        if session.connection.write_tls(&mut Trying(socket))? == 0 {
+            return Err(io::ErrorKind::WriteZero.into());
+        }
+    }
+    Ok(())
+}
+
+/// A socket that fails with `WouldBlock` where it would have to wait.
+struct Trying<'a>(&'a TcpStream);
+
+impl Read for Trying<'_> {
+    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        self.0.try_read(bytes)
+    }
+}
+
+impl Write for Trying<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.try_write(bytes)
+    }
+
+    fn write_vectored(&mut self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
+        match parts {
+            [only] => self.0.try_write(only),
+            _ => self.0.try_write_vectored(parts),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Stream {
+    /// One without encryption.
+    #[must_use]
+    pub fn plain(socket: TcpStream) -> Self {
+        Self::new(socket, None)
+    }
+
+    fn new(socket: TcpStream, session: Option<Box<Session>>) -> Self {
+        let session = session.map(|session| Arc::new(Mutex::new(*session)));
+        let (read, write) = socket.into_split();
+        Self {
+            reader: Reader {
+                socket: read,
+                session: session.clone(),
+            },
+            writer: Writer {
+                socket: write,
+                session,
+            },
+        }
+    }
+
+    /// The common name in the certificate that the other side has proved, if any.
+    #[must_use]
+    pub fn common_name(&self) -> Option<String> {
+        lock(self.reader.session.as_ref()?).common_name()
+    }
+
+    /// Says this and ends. Reads on for a moment: closing a socket with unread bytes resets the connection,
+    /// and the other side might not see the text.
+    pub async fn turn_away(mut self, text: &[u8]) {
+        let farewell = async {
+            self.write_all(text).await?;
+            self.shutdown().await?;
+            tokio::io::copy(&mut self.reader, &mut tokio::io::sink()).await
+        };
+        let _ = timeout(FAREWELL, farewell).await;
+    }
+}
+
+impl Reader {
+    /// The next byte, which stays to be read; `None` at the end.
+    ///
+    /// # Errors
+    /// As reading has them.
+    pub async fn peek(&mut self) -> io::Result<Option<u8>> {
+        let mut next = [0];
+        let Some(session) = self.session.clone() else {
+            return Ok((self.socket.peek(&mut next).await? == 1).then_some(next[0]));
+        };
+        let next = (self.read(&mut next).await? == 1).then_some(next[0]);
+        lock(&session).ahead = next;
+        Ok(next)
+    }
+}
+
+/// Reads until `text` is full or the socket is empty, as one read of a plain socket does.
+#[inline(never)]
+fn poll_open(
+    socket: &mut OwnedReadHalf,
+    session: &mut Session,
+    context: &mut Context<'_>,
+    text: &mut ReadBuf<'_>,
+) -> Poll<io::Result<()>> {
+    let before = text.filled().len();
+    let mut room = [const { MaybeUninit::uninit() }; READ_BYTES];
+    let mut wants_more = session.open_left(text)?;
+    while wants_more {
+        let mut sealed = ReadBuf::uninit(&mut room);
+        match Pin::new(&mut *socket).poll_read(context, &mut sealed) {
+            Poll::Ready(Ok(())) if !sealed.filled().is_empty() => {
+                wants_more = session.open(sealed.filled(), text)?;
+            }
+            _ if text.filled().len() > before => break,
+            nothing => return nothing,
+        }
+    }
+    Poll::Ready(Ok(()))
+}
+
+impl AsyncRead for Reader {
+    #[inline]
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        text: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let Self { socket, session } = self.get_mut();
+        match session {
+            None => Pin::new(socket).poll_read(context, text),
+            Some(session) => poll_open(socket, &mut lock(session), context, text),
+        }
+    }
+}
+
+impl Writer {
+    /// The socket, to wait until it has room.
+    #[must_use]
+    pub fn socket(&self) -> &TcpStream {
+        self.socket.as_ref()
+    }
+
+    /// Takes what it can without waiting.
+    ///
+    /// # Errors
+    /// `WouldBlock` if that is nothing.
+    #[inline]
+    pub fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
+        match &self.session {
+            None => self.socket.try_write(bytes),
+            Some(session) => self.seal(session, &[IoSlice::new(bytes)]),
+        }
+    }
+
+    /// The same for several parts.
+    ///
+    /// # Errors
+    /// As for [`Self::try_write`].
+    #[inline]
+    pub fn try_write_vectored(&self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
+        match &self.session {
+            None => self.socket.try_write_vectored(parts),
+            Some(session) => self.seal(session, parts),
+        }
+    }
+
+    /// Hands the socket what was taken; says whether that was all.
+    ///
+    /// # Errors
+    /// If the connection is broken.
+    #[inline]
+    pub fn try_flush(&self) -> io::Result<bool> {
+        match &self.session {
+            None => Ok(true),
+            Some(session) => Ok(!is_blocked(flush(&mut lock(session), self.socket()))?),
+        }
+    }
+
+    /// Takes more only when the socket has all that was taken before: so little waits here.
+    fn seal(&self, session: &Mutex<Session>, parts: &[IoSlice<'_>]) -> io::Result<usize> {
+        let mut session = lock(session);
+        flush(&mut session, self.socket())?;
+        session.connection.writer().write_vectored(parts)
+    }
+
+    fn say_goodbye(&self) {
+        if let Some(session) = &self.session {
+            lock(session).connection.send_close_notify();
+        }
+    }
+}
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        self.say_goodbye();
+        let _ = self.try_flush();
+    }
+}
+
+impl AsyncWrite for Writer {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        if self.session.is_none() {
+            return Pin::new(&mut self.socket).poll_write(context, bytes);
+        }
+        ready!(self.as_mut().poll_flush(context))?;
+        Poll::Ready(self.try_write(bytes))
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while !self.try_flush()? {
+            ready!(self.socket().poll_write_ready(context))?;
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.say_goodbye();
+        ready!(self.as_mut().poll_flush(context))?;
+        Pin::new(&mut self.socket).poll_shutdown(context)
+    }
+}
+
+impl AsyncRead for Stream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        text: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.reader).poll_read(context, text)
+    }
+}
+
+impl AsyncWrite for Stream {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.writer).poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.writer).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.writer).poll_shutdown(context)
+    }
+}
