@@ -147,7 +147,7 @@ impl Front {
                 replies.verbatim("txt", &lines.collect::<String>());
             }
             Run::Node(Is::ClientKill) => {
-                let is_meant = command::killed(own, args)?;
+                let is_meant = command::killed(own, args, self.now_tick)?;
                 all.retain(|other| is_meant(other));
                 match (args.len(), all.len()) {
                     (3, 0) => replies.error("ERR No such client"),

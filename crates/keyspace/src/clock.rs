@@ -3,14 +3,16 @@
 //! A key is expired exactly when the logged clock has passed its deadline: a comparison in every
 //! read, scan, count and version, the same on every replica. Removing it is a change like any other
 //! and happens in apply only, in the order of the deadlines and so many at a time, since a million
-//! keys may be due at one moment.
+//! keys may be due at one moment. The same holds for the fields of a hash.
 
 use kvorum_base::{Bug, UnixMillis};
 
 use crate::collection::Kind;
+use crate::deadlines::Due;
+use crate::entry::Entry;
 use crate::keyspace::Keyspace;
 use crate::limits::CLOCK_WAVER_MS_MAX;
-use crate::position::Located;
+use crate::position::{Located, Position};
 use crate::value::ValueRef;
 
 impl Keyspace {
@@ -72,25 +74,27 @@ impl Keyspace {
         self.local_clock = clock;
     }
 
-    /// The first moment at which a key, a session row, a pinned view or a fence ends: with a clock past
+    /// The first moment at which a key, a field, a session row, a pinned view or a fence ends: with a clock past
     /// it there is something to remove.
     #[must_use]
     pub fn next_deadline(&self) -> Option<UnixMillis> {
-        let key = self.deadlines.first().map(|(deadline, _)| deadline);
+        let firsts = [self.deadlines.first(), self.deadlines.first_field()];
+        let key = firsts.into_iter().flatten().map(|(deadline, _)| deadline);
         let row = self.row_ends.first().map(|&(end, _, _)| end);
         let view = self.pinned().map(|view| view.end);
         let fence = self.fences.first_key_value().map(|((end, _), _)| *end);
-        key.into_iter().chain(row).chain(view).chain(fence).min()
+        key.chain(row).chain(view).chain(fence).min()
     }
 
-    /// Removes keys and session rows that the clock has passed, at most `limit` of each, in the order
-    /// of their ends; says how many. Views and fences go as well, and are not counted. Every entry's
+    /// Removes keys, fields and session rows that the clock has passed, at most `limit` of each, in the order
+    /// of their ends; says how many keys and rows. Views and fences go as well. Every entry's
     /// apply calls it once with the same fixed limit.
     pub fn remove_expired(&mut self, limit: usize) -> usize {
         let mut removed = 0;
         while removed < limit && self.remove_first_expired() {
             removed += 1;
         }
+        self.remove_ended_fields(limit);
         if self.planted.has(Bug::LockedKeyExpires) {
             for name in self.loans.locked.clone().keys() {
                 if self.found(self.locate(name)).is_none() {
@@ -113,21 +117,57 @@ impl Keyspace {
         if deadline >= self.expiry_clock() {
             return false;
         }
-        // Where hashes collide the smallest key goes first, as on every other replica.
-        let entry = self
-            .keys
-            .range(position)
-            .take_while(|item| item.position == position)
-            .find(|item| item.value.deadline() == Some(deadline))
-            .map(|item| &item.value)
-            .unwrap_or_else(|| panic!("no key at {position:?} ends at {deadline}"));
+        let entry = self.due_at(position, |due| due.end() == Some(deadline));
         let key = entry.key().to_vec();
         if matches!(entry.value(), ValueRef::Collection(held) if held.kind() == Kind::Stream) {
             // Consumers that wait for it are told that their group is gone.
             self.aftermath.touched.push(key.clone());
         }
         let key = &key[..];
-        self.note_expired(key);
-        self.remove(Located { key, position })
+        self.expire(Located { key, position });
+        true
+    }
+
+    fn remove_ended_fields(&mut self, mut limit: usize) {
+        while limit > 0
+            && let Some((deadline, position)) = self.deadlines.first_field()
+            && deadline < self.expiry_clock()
+        {
+            let entry = self.due_at(position, |due| due.first_field == Some(deadline));
+            let (key, is_expired) = (&entry.key().to_vec()[..], self.is_expired(entry));
+            let at = Located { key, position };
+            if is_expired {
+                self.expire(at);
+                limit -= 1;
+            } else {
+                limit -= self.edit_collection(at, Kind::Hash, |hash| hash.take_ended(limit));
+                self.note_event("hexpired".to_owned(), key);
+            }
+        }
+    }
+
+    /// The key that the index means. Where hashes collide the smallest goes first, as on every other replica.
+    fn due_at(&self, position: Position, is_meant: impl Fn(Due) -> bool) -> &Entry {
+        let there = self.keys.range(position);
+        let there = there.take_while(|item| item.position == position);
+        there
+            .map(|item| &item.value)
+            .find(|entry| is_meant(entry.due()))
+            .unwrap_or_else(|| panic!("no key at {position:?} is due"))
+    }
+
+    /// Removes a key that has come to its end.
+    pub(crate) fn expire(&mut self, at: Located<'_>) {
+        if self.notes_events() {
+            let due = self.entry(at).map(Entry::due).unwrap_or_default();
+            let events: &[&str] = match due.end() == due.key {
+                true => &["expired"],
+                false => &["hexpired", "del"],
+            };
+            for event in events {
+                self.note_event((*event).to_owned(), at.key);
+            }
+        }
+        self.remove(at);
     }
 }

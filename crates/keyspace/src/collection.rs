@@ -4,7 +4,7 @@
 //! |---|---|---|---|
 //! | list | - | the element | as the client made it |
 //! | set | hash 4, member | - | as they came ([`order`]); if many, of the hash, then the member |
-//! | hash | hash 4, field | the value | likewise |
+//! | hash | hash 4, field | the value, perhaps with a deadline | likewise |
 //! | sorted set | score 8, member | - | of the score, then the member |
 //! | stream | id, or what [`stream`] says | fields with values | of the id, then all else |
 //!
@@ -13,11 +13,13 @@
 //! members of one place on purpose.
 //!
 //! A sorted set that is not small has a second tree, from its members to their scores, in the order of a
-//! set. It is derived, so no snapshot has it. In a small one a look at every member does.
+//! set. It is derived, so no snapshot has it. In a small one a look at every member does. A hash has a second
+//! tree as long as a field has a deadline ([`fields`]).
 //!
 //! A collection that fits is one leaf, and lies beside its key like a short string.
 
 mod edit;
+mod fields;
 pub mod order;
 pub mod score;
 pub mod stream;
@@ -31,6 +33,7 @@ use crate::tree::{Node, Tree};
 
 pub use crate::tree::{Element, Elements, LEAF_ELEMENTS_MAX, Range, Row, put};
 pub use edit::Edit;
+pub use fields::Fields;
 pub use order::Finder;
 
 /// What kind of collection.
@@ -62,8 +65,8 @@ pub const HASH_BYTES: usize = 4;
 pub struct Collection {
     kind: Kind,
     elements: Tree,
-    /// From members to scores: of a sorted set that is not small.
-    members: Option<Tree>,
+    /// Derived: of a sorted set that is not small from members to scores, of a hash its deadlines in order.
+    index: Option<Tree>,
 }
 
 /// A collection where it lies.
@@ -71,7 +74,7 @@ pub struct Collection {
 pub struct CollectionRef<'a> {
     kind: Kind,
     elements: Row<'a>,
-    members: Option<Row<'a>>,
+    index: Option<Row<'a>>,
 }
 
 impl Kind {
@@ -123,7 +126,7 @@ impl Collection {
         Self {
             kind,
             elements: Tree::of_leaf(leaf),
-            members: None,
+            index: None,
         }
     }
 
@@ -134,27 +137,27 @@ impl Collection {
     /// The leaf, if it is no more than one.
     pub(crate) fn as_leaf(&self) -> Option<&[u8]> {
         let leaf = self.elements.as_leaf()?;
-        self.members.is_none().then_some(leaf)
+        self.index.is_none().then_some(leaf)
     }
 
     pub(crate) fn view(&self) -> CollectionRef<'_> {
         CollectionRef {
             kind: self.kind,
             elements: self.elements.row(),
-            members: self.members.as_ref().map(Tree::row),
+            index: self.index.as_ref().map(Tree::row),
         }
     }
 
     /// How many steps it takes to free it.
     pub(crate) fn inner_nodes(&self) -> usize {
-        let members = self.members.as_ref().map_or(0, Tree::inner_nodes);
+        let members = self.index.as_ref().map_or(0, Tree::inner_nodes);
         self.elements.inner_nodes() + members
     }
 
     /// What is to be freed of it in steps.
     pub(crate) fn into_garbage(self, garbage: &mut Vec<Node>) {
         self.elements.into_garbage(garbage);
-        if let Some(members) = self.members {
+        if let Some(members) = self.index {
             members.into_garbage(garbage);
         }
     }
@@ -174,17 +177,18 @@ impl Collection {
                 last = Some(key);
             }
         }
-        if let Some(members) = &self.members {
-            members.check();
-            assert_eq!(members.row().len(), view.len());
+        self.index.iter().for_each(Tree::check);
+        view.check_deadlines();
+        if let Some(members) = view.members() {
+            assert_eq!(members.len(), view.len());
             for element in view.elements.iter() {
                 let member = locator.member(score::member_of(element));
-                let found = members.row().find(&member).expect("a member of the index");
+                let found = members.find(&member).expect("a member of the index");
                 assert_eq!(found.value, score::indexed(element));
             }
         }
         let needs_members = self.kind == Kind::SortedSet && !view.is_small();
-        assert!(!needs_members || self.members.is_some());
+        assert!(!needs_members || self.index.is_some());
     }
 }
 
@@ -203,7 +207,7 @@ impl<'a> CollectionRef<'a> {
         CollectionRef {
             kind,
             elements: Row::EMPTY,
-            members: None,
+            index: None,
         }
     }
 
@@ -212,7 +216,7 @@ impl<'a> CollectionRef<'a> {
         Self {
             kind,
             elements: Row::of_leaf(leaf),
-            members: None,
+            index: None,
         }
     }
 
@@ -253,7 +257,7 @@ impl<'a> CollectionRef<'a> {
 
     /// The members of a sorted set with their scores in the order of a set, if it has them like that.
     pub fn members(self) -> Option<Row<'a>> {
-        self.members
+        self.index.filter(|_| self.kind == Kind::SortedSet)
     }
 
     /// Whether it is handed out at once: a matter of its elements, never of the tree's shape.
@@ -273,7 +277,7 @@ impl<'a> CollectionRef<'a> {
         let has_members = self.kind == Kind::SortedSet && !self.is_small();
         Weight {
             hash: hash::numbers([sums.count, sums.hash]),
-            bytes: sums.bytes * if has_members { 2 } else { 1 },
+            bytes: sums.bytes * if has_members { 2 } else { 1 } + self.deadlines().bytes(),
         }
     }
 
@@ -284,7 +288,7 @@ impl<'a> CollectionRef<'a> {
         let Some(end) = place.checked_add(removed).filter(|end| *end <= len) else {
             return false;
         };
-        if !crate::tree::is_leaf(fresh) {
+        if !crate::tree::are_elements(fresh, self.kind == Kind::Hash) {
             return false;
         }
         let of_kind = |element: Element<'_>| match self.kind {
@@ -341,10 +345,11 @@ impl Eq for CollectionRef<'_> {}
 impl fmt::Debug for CollectionRef<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut list = f.debug_list();
-        for Element { key, value } in self.elements.iter() {
+        for element in self.elements.iter() {
             list.entry(&(
-                key.escape_ascii().to_string(),
-                value.escape_ascii().to_string(),
+                element.key.escape_ascii().to_string(),
+                element.value.escape_ascii().to_string(),
+                element.deadline,
             ));
         }
         list.finish()

@@ -1,4 +1,4 @@
-//! Which keys end when: derived from the keys, never part of a snapshot.
+//! Which keys and fields end when: derived from the keys, never part of a snapshot.
 
 use std::collections::BTreeMap;
 
@@ -6,17 +6,49 @@ use kvorum_base::UnixMillis;
 
 use crate::position::Position;
 
-/// The deadlines in order; for each and each position, how many keys (two only if hashes collide).
+/// When something of a key ends.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub(crate) struct Due {
+    /// The key's own deadline.
+    pub(crate) key: Option<UnixMillis>,
+    /// That of the first field of a hash.
+    pub(crate) first_field: Option<UnixMillis>,
+    /// That of its last field, if all have one.
+    pub(crate) last_field: Option<UnixMillis>,
+}
+
+/// Moments in order; for each and each position, how many keys (two only if hashes collide).
+type Moments = BTreeMap<(UnixMillis, Position), u32>;
+
+/// The index.
 #[derive(Default, PartialEq, Eq, Debug)]
 pub(crate) struct Deadlines {
-    at: BTreeMap<(UnixMillis, Position), u32>,
+    /// When keys end: [`Due::end`].
+    at: Moments,
+    /// When the first fields of hashes end.
+    fields: Moments,
     len: u64,
 }
 
+impl Due {
+    /// When the key is gone: at its deadline, or with its last field.
+    #[inline]
+    pub(crate) fn end(self) -> Option<UnixMillis> {
+        match (self.key, self.last_field) {
+            (Some(key), Some(field)) => Some(key.min(field)),
+            (key, field) => key.or(field),
+        }
+    }
+}
+
 impl Deadlines {
-    /// How many keys have a deadline.
+    /// How many keys have a deadline of their own.
     pub(crate) fn len(&self) -> u64 {
         self.len
+    }
+
+    pub(crate) fn first_field(&self) -> Option<(UnixMillis, Position)> {
+        self.fields.first_key_value().map(|(&first, _)| first)
     }
 
     pub(crate) fn first(&self) -> Option<(UnixMillis, Position)> {
@@ -41,41 +73,40 @@ impl Deadlines {
             .sum()
     }
 
-    pub(crate) fn change(
-        &mut self,
-        at: Position,
-        old: Option<UnixMillis>,
-        new: Option<UnixMillis>,
-    ) {
-        if old == new {
-            return;
-        }
-        if let Some(deadline) = old {
-            let count = self.at.get_mut(&(deadline, at)).unwrap_or_else(|| {
-                panic!("the deadline {deadline} at {at:?} is not in the index");
-            });
-            *count -= 1;
-            if *count == 0 {
-                self.at.remove(&(deadline, at));
-            }
-            self.len -= 1;
-        }
-        if let Some(deadline) = new {
-            *self.at.entry((deadline, at)).or_insert(0) += 1;
-            self.len += 1;
-        }
+    pub(crate) fn change(&mut self, at: Position, old: Due, new: Due) {
+        shift(&mut self.at, at, old.end(), new.end());
+        shift(&mut self.fields, at, old.first_field, new.first_field);
+        self.len = self.len + u64::from(new.key.is_some()) - u64::from(old.key.is_some());
     }
 
     /// Takes some out without order or meaning, to free them in bounded steps.
     pub(crate) fn discard(&mut self, limit: usize) {
         for _ in 0..limit {
-            if self.at.pop_first().is_none() {
+            if self.at.pop_first().is_none() && self.fields.pop_first().is_none() {
                 break;
             }
         }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.at.is_empty()
+        self.at.is_empty() && self.fields.is_empty()
+    }
+}
+
+fn shift(moments: &mut Moments, at: Position, old: Option<UnixMillis>, new: Option<UnixMillis>) {
+    if old == new {
+        return;
+    }
+    if let Some(deadline) = old {
+        let count = moments.get_mut(&(deadline, at)).unwrap_or_else(|| {
+            panic!("the deadline {deadline} at {at:?} is not in the index");
+        });
+        *count -= 1;
+        if *count == 0 {
+            moments.remove(&(deadline, at));
+        }
+    }
+    if let Some(deadline) = new {
+        *moments.entry((deadline, at)).or_insert(0) += 1;
     }
 }

@@ -18,6 +18,7 @@ use bytes::{Bytes, BytesMut};
 use kvorum_base::UnixMillis;
 
 use crate::collection::{Collection, CollectionRef, Kind};
+use crate::deadlines::Due;
 use crate::hash::{self, BLOCK_BYTES};
 use crate::limits::{INLINE_BYTES_MAX, INLINE_KEY_BYTES_MAX, KEY_OVERHEAD_BYTES};
 use crate::tree::Node;
@@ -264,6 +265,28 @@ impl Entry {
             Self::Inline(_) => None,
             Self::Large(large) => large.deadline,
         }
+    }
+
+    /// When it ends, and its fields. A hash with such fields is never inline.
+    #[inline]
+    pub(crate) fn due(&self) -> Due {
+        let mut due = Due {
+            key: self.deadline(),
+            ..Due::default()
+        };
+        if let Self::Large(large) = self
+            && let ValueRef::Collection(hash) = large.value()
+            && hash.has_deadlines()
+        {
+            (due.first_field, due.last_field) = (hash.first_deadline(), hash.last_deadline());
+        }
+        due
+    }
+
+    /// Whether this clock has passed its deadline, or those of all its fields.
+    #[inline]
+    pub(crate) fn is_expired_at(&self, clock: UnixMillis) -> bool {
+        self.due().end().is_some_and(|end| end < clock)
     }
 
     pub(crate) fn value(&self) -> ValueRef<'_> {

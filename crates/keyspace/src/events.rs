@@ -1,7 +1,7 @@
 //! The list of what became of keys, for keyspace notifications. No part of the state.
 //!
 //! The node has events noted while a client listens, and takes them after each entry. The keyspace itself
-//! notes only that a key has expired; commands note all other events.
+//! notes only that a key or a field has expired; commands note all other events.
 
 use crate::keyspace::Keyspace;
 
@@ -34,11 +34,6 @@ impl Keyspace {
     pub fn take_events(&mut self) -> Vec<KeyEvent> {
         let events = self.events.as_mut();
         events.map_or_else(Vec::new, |events| std::mem::take(&mut events.noted))
-    }
-
-    /// A key has come to its end.
-    pub(crate) fn note_expired(&mut self, name: &[u8]) {
-        self.note_event("expired".to_owned(), name);
     }
 
     /// The running command does something besides its main change, or without any change.

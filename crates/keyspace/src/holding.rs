@@ -22,11 +22,11 @@ impl Keyspace {
     ) -> R {
         self.save(at);
         let slot = at.position.slot();
-        let keeps_order = self.follows(Rule::MembersInOrder);
+        let (keeps_order, clock) = (self.follows(Rule::MembersInOrder), self.expiry_clock());
         let order = |entry: &Entry| entry.compare(at.key);
         let Some(entry) = self.keys.find_mut(at.position, order) else {
             let mut edit =
-                Edit::new(Collection::new(kind), &self.locator).keeping_order(keeps_order);
+                Edit::new(Collection::new(kind), &self.locator).of_command(keeps_order, clock);
             let result = change(&mut edit);
             self.meter.add(edit.spent());
             let (collection, garbage, _) = edit.finish();
@@ -38,8 +38,9 @@ impl Keyspace {
             self.discard(garbage);
             return result;
         };
-        let (before, mut version) = (entry.weight(), entry.version());
-        let mut edit = Edit::new(entry.take_collection(), &self.locator).keeping_order(keeps_order);
+        let (before, old, mut version) = (entry.weight(), entry.due(), entry.version());
+        let mut edit =
+            Edit::new(entry.take_collection(), &self.locator).of_command(keeps_order, clock);
         let result = change(&mut edit);
         self.meter.add(edit.spent());
         let (collection, garbage, is_changed) = edit.finish();
@@ -50,7 +51,8 @@ impl Keyspace {
             version = state.version;
         }
         entry.put_collection(collection, version);
-        let after = entry.weight();
+        let (after, new) = (entry.weight(), entry.due());
+        self.index_deadline(at, old, new);
         self.weigh(slot, before, after);
         self.discard(garbage);
         if is_emptied {
@@ -99,12 +101,13 @@ impl Keyspace {
         let Some(entry) = self.keys.find_mut(at.position, order) else {
             unreachable!("found above");
         };
-        let (before, version) = (entry.weight(), entry.version());
+        let (before, old, version) = (entry.weight(), entry.due(), entry.version());
         let mut edit = Edit::new(entry.take_collection(), &self.locator);
         edit.splice(place, removed, fresh);
         let (collection, garbage, _) = edit.finish();
         entry.put_collection(collection, version);
-        let after = entry.weight();
+        let (after, new) = (entry.weight(), entry.due());
+        self.index_deadline(at, old, new);
         self.weigh(at.position.slot(), before, after);
         self.discard(garbage);
         true

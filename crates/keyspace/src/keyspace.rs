@@ -22,7 +22,7 @@ use crate::aftermath::Aftermath;
 use crate::budget::Meter;
 use crate::chance::Chance;
 use crate::databases::Databases;
-use crate::deadlines::Deadlines;
+use crate::deadlines::{Deadlines, Due};
 use crate::directory::{Bucket, Directory, Walk};
 use crate::entry::{Entry, Weight};
 use crate::events::Events;
@@ -45,6 +45,10 @@ use crate::value::{Fresh, ValueRef};
 /// Set in the version of a key that is expired and not removed yet: neither its own version, which
 /// it had while it was there, nor that of the last removal, which it had before it was set.
 const EXPIRED_VERSION: u64 = 1 << 62;
+
+/// Set in the version of a hash with fields that have ended and are not removed yet. More may end with any entry,
+/// so the rest of that version depends on the clock.
+const FIELDS_ENDED_VERSION: u64 = 1 << 61;
 
 /// The keys of one group and everything that is replicated with them.
 #[derive(Debug)]
@@ -283,9 +287,12 @@ impl Keyspace {
     /// from its slot.
     #[must_use]
     pub fn version_of(&self, key: &[u8]) -> u64 {
-        let at = self.locator.key(key);
+        let (at, clock) = (self.locator.key(key), self.expiry_clock());
         match self.entry(at) {
             Some(entry) if self.is_expired(entry) => EXPIRED_VERSION | entry.version(),
+            Some(entry) if entry.due().first_field.is_some_and(|first| first < clock) => {
+                FIELDS_ENDED_VERSION | hash::numbers([entry.version(), clock.get()]) >> 3
+            }
             Some(entry) => entry.version(),
             None if self.planted.has(Bug::AbsentVersionZero) => 0,
             None if let Some(lent) = self.loans.key(key) => lent.version,
@@ -361,9 +368,7 @@ impl Keyspace {
     }
 
     pub(crate) fn is_expired(&self, entry: &Entry) -> bool {
-        entry
-            .deadline()
-            .is_some_and(|deadline| deadline < self.expiry_clock())
+        entry.is_expired_at(self.expiry_clock())
     }
 
     /// A key that is about to be written: removed first if it is expired, so that what comes next
@@ -378,8 +383,7 @@ impl Keyspace {
         if (any_expired || self.reach().is_some())
             && self.entry(at).is_some_and(|entry| self.is_expired(entry))
         {
-            self.remove(at);
-            self.note_expired(at.key);
+            self.expire(at);
         }
         self.found(at)
     }
@@ -392,15 +396,15 @@ impl Keyspace {
         let order = |entry: &Entry| entry.compare(at.key);
         if let Some(entry) = self.keys.find_mut(at.position, order) {
             let mut garbage = Vec::new();
-            let (before, old) = (entry.weight(), entry.deadline());
+            let (before, old) = (entry.weight(), entry.due());
             let deadline = match lifetime {
                 Lifetime::Endless => None,
                 Lifetime::Until(deadline) => Some(deadline),
-                Lifetime::AsBefore => old,
+                Lifetime::AsBefore => old.key,
             };
             entry.replace(fresh, deadline, version, &mut garbage);
-            let after = entry.weight();
-            self.index_deadline(at, old, deadline);
+            let (after, new) = (entry.weight(), entry.due());
+            self.index_deadline(at, old, new);
             self.weigh(at.position.slot(), before, after);
             return self.discard(garbage);
         }
@@ -443,11 +447,12 @@ impl Keyspace {
     pub fn set_deadline(&mut self, at: Located<'_>, deadline: Option<UnixMillis>) {
         self.save(at);
         let old = self.change(at, |entry| {
-            let old = entry.deadline();
+            let old = entry.due();
             entry.set_deadline(deadline);
             old
         });
-        self.index_deadline(at, old, deadline);
+        let key = deadline;
+        self.index_deadline(at, old, Due { key, ..old });
     }
 
     /// Removes a key, and says whether it was there, expired or not.
@@ -469,7 +474,7 @@ impl Keyspace {
             return false;
         };
         let slot = at.position.slot();
-        self.index_deadline(at, entry.deadline(), None);
+        self.index_deadline(at, entry.due(), Due::default());
         self.hidden_keys -= u64::from(!self.served.contains(slot));
         self.weigh(slot, entry.weight(), Weight::default());
         self.databases
@@ -579,13 +584,13 @@ impl Keyspace {
 
     /// Puts in a key that is not there; false, and nothing done, if it is.
     pub(crate) fn put_new(&mut self, at: Located<'_>, entry: Entry) -> bool {
-        let (weight, deadline) = (entry.weight(), entry.deadline());
+        let (weight, due) = (entry.weight(), entry.due());
         let order = |other: &Entry| other.compare(at.key);
         if !self.keys.insert(at.position, entry, order) {
             return false;
         }
         let slot = at.position.slot();
-        self.index_deadline(at, None, deadline);
+        self.index_deadline(at, Due::default(), due);
         self.hidden_keys += u64::from(!self.served.contains(slot));
         self.weigh(slot, Weight::default(), weight);
         self.databases
@@ -600,12 +605,7 @@ impl Keyspace {
 
     /// Keeps the index of deadlines in step with a key.
     #[inline]
-    pub(crate) fn index_deadline(
-        &mut self,
-        at: Located<'_>,
-        old: Option<UnixMillis>,
-        new: Option<UnixMillis>,
-    ) {
+    pub(crate) fn index_deadline(&mut self, at: Located<'_>, old: Due, new: Due) {
         if old != new && self.served.contains(at.slot()) && !self.loans.locked.contains_key(at.key)
         {
             self.deadlines.change(at.position, old, new);
@@ -669,7 +669,7 @@ impl Keyspace {
             if !self.served.contains(slot) {
                 hidden_keys += 1;
             } else if !self.loans.locked.contains_key(entry.key()) {
-                deadlines.change(item.position, None, entry.deadline());
+                deadlines.change(item.position, Due::default(), entry.due());
             }
         }
         assert_eq!(hidden_keys, self.hidden_keys);

@@ -37,6 +37,8 @@ pub enum Rule {
     LagAfterRemovals,
     /// Shards lend keys to each other, and transactions may have commands about all keys.
     Loans,
+    /// The commands and options that came after Redis 7.2, and with them deadlines of fields.
+    NewerCommands,
 }
 
 impl Rule {
@@ -50,7 +52,8 @@ impl Rule {
             | Self::ScanSkips
             | Self::HexTimeouts
             | Self::LagAfterRemovals
-            | Self::Loans => 2,
+            | Self::Loans
+            | Self::NewerCommands => 2,
         };
         level >= since
     }

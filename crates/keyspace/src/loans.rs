@@ -30,6 +30,7 @@ use kvorum_base::name::DATABASES;
 use kvorum_base::slot::slot_of;
 use kvorum_base::{Bug, GroupId, Index, SlotSet, Term, UnixMillis};
 
+use crate::deadlines::Due;
 use crate::entry::Entry;
 use crate::keyspace::Keyspace;
 use crate::limits::{
@@ -37,7 +38,6 @@ use crate::limits::{
     PARCEL_UNASKED_BYTES_MAX,
 };
 use crate::step::TakenBack;
-use crate::value::Fresh;
 pub use parcel::ParcelPiece;
 pub(crate) use parcel::{LentKey, Parcel};
 pub use trial::RunTrial;
@@ -237,7 +237,8 @@ impl Keyspace {
     fn lock(&mut self, id: LoanId, lock: Lock) {
         for name in lock.wants.keys.keys() {
             let at = self.locate(name);
-            self.index_deadline(at, self.entry(at).and_then(Entry::deadline), None);
+            let due = self.entry(at).map(Entry::due).unwrap_or_default();
+            self.index_deadline(at, due, Due::default());
             self.loans.locked.insert(Arc::clone(name), id);
         }
         self.meter.on_places(lock.wants.keys.len() as u64);
@@ -274,10 +275,7 @@ impl Keyspace {
             let is_hollow = unasked.is_some_and(|bytes| {
                 bytes > LENT_UNASKED_BYTES_MAX || out.len() > PARCEL_UNASKED_BYTES_MAX
             });
-            let size = unasked.unwrap_or(0).to_le_bytes();
-            let hollow = |entry: &Entry| {
-                Entry::new(name, Fresh::Text(&size), entry.deadline(), entry.version())
-            };
+            let hollow = |entry| parcel::hollow(entry, &self.locator);
             let key = LentKey {
                 version: entry.map_or_else(|| self.version_of(name), Entry::version),
                 entry: if is_hollow {
@@ -400,7 +398,8 @@ impl Keyspace {
         for name in wants.keys.keys() {
             self.loans.locked.remove(name);
             let at = self.locate(name);
-            self.index_deadline(at, None, self.entry(at).and_then(Entry::deadline));
+            let due = self.entry(at).map(Entry::due).unwrap_or_default();
+            self.index_deadline(at, Due::default(), due);
         }
         self.follow_clock(returning.clock);
         if returning.is_confirmed {

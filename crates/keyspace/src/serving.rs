@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use kvorum_base::{Slot, SlotSet};
 
-use crate::deadlines::Deadlines;
+use crate::deadlines::{Deadlines, Due};
 use crate::keyspace::Keyspace;
 use crate::position::Position;
 
@@ -53,15 +53,10 @@ impl Keyspace {
             .take_while(|item| within(item.position));
         // Each key is a wait for memory, and a move hides many slots at once.
         let may_have_deadlines = served || !self.deadlines.is_empty();
-        for item in keys
-            .take_while(|_| may_have_deadlines)
-            .filter(|item| item.value.deadline().is_some())
-        {
-            let deadline = item.value.deadline();
-            let (old, new) = if served {
-                (None, deadline)
-            } else {
-                (deadline, None)
+        for item in keys.take_while(|_| may_have_deadlines) {
+            let (old, new) = match served {
+                true => (Due::default(), item.value.due()),
+                false => (item.value.due(), Due::default()),
             };
             self.deadlines.change(item.position, old, new);
         }

@@ -27,8 +27,8 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 pub(crate) use difference::{Splice, splices};
-pub(crate) use leaf::is_leaf;
 pub use leaf::{Element, Elements, put};
+pub(crate) use leaf::{are_elements, is_leaf};
 pub(crate) use sums::Sums;
 
 /// How many elements a leaf has at most: what a change writes anew.
@@ -286,9 +286,9 @@ impl<'a> Row<'a> {
     /// depends on the elements alone.
     pub(crate) fn pack(self, place: u64, out: &mut Vec<u8>) -> u64 {
         let mut count = 0;
-        for Element { key, value } in self.range(place, place + LEAF_ELEMENTS_MAX as u64) {
+        for element in self.range(place, place + LEAF_ELEMENTS_MAX as u64) {
             let len = out.len();
-            put(out, key, value);
+            element.put(out);
             if count > 0 && out.len() > LEAF_BYTES_MAX {
                 out.truncate(len);
                 break;

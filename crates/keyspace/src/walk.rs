@@ -51,10 +51,10 @@ impl<'a> StoredKey<'a> {
         self.0.value.weight().bytes
     }
 
-    /// Whether this clock has passed its deadline.
+    /// Whether this clock has passed its deadline, or those of all its fields.
     #[inline]
     pub fn is_expired_at(self, clock: UnixMillis) -> bool {
-        self.0.value.deadline().is_some_and(|end| end < clock)
+        self.0.value.is_expired_at(clock)
     }
 }
 

@@ -18,7 +18,8 @@ use crate::command::{keys_of_applied, renaming, sorted};
 type Look = Option<(u64, Option<UnixMillis>)>;
 
 /// Commands whose events do not follow from a change of the key. Of consumer groups Redis tells only new
-/// consumers, and XSETID is told even if it changes nothing.
+/// consumers, and XSETID is told even if it changes nothing. The others have several events, or none for some
+/// changes.
 const UNTOLD: &[&str] = &[
     "xreadgroup",
     "xack",
@@ -26,6 +27,17 @@ const UNTOLD: &[&str] = &[
     "xautoclaim",
     "xgroup|createconsumer",
     "xsetid",
+    "xdelex",
+    "xackdel",
+    "msetex",
+    "hexpire",
+    "hpexpire",
+    "hexpireat",
+    "hpexpireat",
+    "hpersist",
+    "hgetex",
+    "hgetdel",
+    "hsetex",
 ];
 
 /// Commands that change a key as often as they name it.
@@ -124,8 +136,9 @@ fn note_change(
     after: Look,
 ) {
     let is_deadline = matches!(spec.name, "expire" | "pexpire" | "pexpireat" | "getex");
+    let is_removal = matches!(spec.name, "del" | "getdel" | "delex" | "delifeq");
     match after {
-        None if is_deadline || matches!(spec.name, "del" | "getdel") || stores(spec) => {
+        None if is_deadline || is_removal || stores(spec) => {
             keyspace.note_event("del".to_owned(), name);
         }
         None => {

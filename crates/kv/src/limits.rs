@@ -150,3 +150,7 @@ pub(crate) const LISTING_UNITS_MAX: u64 = 150_000_000;
 
 /// How many keys a SCAN over shards gives a script at least, if there are as many: `unpack` takes them.
 pub(crate) const LISTED_PAGE_KEYS: u64 = 1000;
+
+/// How often one command looks into a group of a stream for an entry that is to go: each look is a search, and may
+/// be two changes. XDELEX and XACKDEL with more are refused; trimming stops there.
+pub const REFERENCES_AT_ONCE: u64 = 200_000;

@@ -31,4 +31,4 @@ pub use part::{Counters, Id, Kind, Part};
 pub use reader::{Item, Key, Reader, is_rdb, open_payload};
 pub use value::{Encoding, read_value};
 pub use value_writer::ValueWriter;
-pub use writer::Writer;
+pub use writer::{Version, Writer};

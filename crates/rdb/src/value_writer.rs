@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Seek, Write};
 
 use crate::packed::Listpack;
+use crate::writer::Version;
 use crate::{Counters, Dialect, Id, Kind, Output, Part, code};
 
 /// A node of a stream is closed at the sizes that Redis has by default.
@@ -16,6 +17,8 @@ pub struct ValueWriter<'a, W> {
     /// The place of the count of elements, nodes or groups; a string has none.
     room: Option<u64>,
     count: u64,
+    /// How fields have their deadlines.
+    version: Version,
     /// Of a stream: its first id, its length, and what is not written yet.
     first: Option<Id>,
     entries: u64,
@@ -42,10 +45,20 @@ struct Group {
 impl<'a, W: Write + Seek> ValueWriter<'a, W> {
     /// Writes the code of the encoding, and the key: a file has one, a payload has none.
     pub fn new(out: &'a mut Output<W>, kind: Kind, key: Option<&[u8]>) -> Self {
+        Self::of_version(out, (kind, Version::Common), key)
+    }
+
+    pub(crate) fn of_version(
+        out: &'a mut Output<W>,
+        (kind, version): (Kind, Version),
+        key: Option<&[u8]>,
+    ) -> Self {
         out.bytes(&[match kind {
             Kind::String => code::STRING,
             Kind::List => code::LIST,
             Kind::Set => code::SET,
+            Kind::Hash if version == Version::Redis74 => code::HASH_EARLIEST,
+            Kind::Hash if version == Version::Valkey9 => code::HASH_ENDS,
             Kind::Hash => code::HASH,
             Kind::SortedSet => code::SORTED,
             Kind::Stream => code::STREAM_COUNTED,
@@ -53,7 +66,12 @@ impl<'a, W: Write + Seek> ValueWriter<'a, W> {
         if let Some(key) = key {
             out.string(key);
         }
+        if version == Version::Redis74 {
+            // Deadlines count from the earliest one, which has 1. It is not known yet, and any earlier time does.
+            out.bytes(&1_i64.to_le_bytes());
+        }
         Self {
+            version,
             room: (kind != Kind::String).then(|| out.room()),
             out,
             count: 0,
@@ -72,9 +90,10 @@ impl<'a, W: Write + Seek> ValueWriter<'a, W> {
     pub fn put(&mut self, part: Part<'_>) -> io::Result<()> {
         match (part, &mut self.group) {
             (Part::Text(text), _) => self.counted(text),
-            (Part::Field(field, value, None), _) => {
-                self.counted(field);
-                self.out.string(value);
+            (Part::Field(field, value, end), _)
+                if end.is_none() || self.version != Version::Common =>
+            {
+                self.field(field, value, end);
             }
             (Part::Scored(member, score), _) => {
                 self.counted(member);
@@ -122,6 +141,20 @@ impl<'a, W: Write + Seek> ValueWriter<'a, W> {
     pub fn finish(mut self) -> io::Result<()> {
         self.close_group();
         self.close_count()
+    }
+
+    fn field(&mut self, field: &[u8], value: &[u8], end: Option<i64>) {
+        /// The latest deadline that Redis takes: in the year 4199.
+        const REDIS_END_MAX: i64 = (1 << 46) - 1;
+        if self.version == Version::Redis74 {
+            self.out
+                .number(end.map_or(0, |end| end.clamp(1, REDIS_END_MAX)) as u64);
+        }
+        self.counted(field);
+        self.out.string(value);
+        if self.version == Version::Valkey9 {
+            self.out.bytes(&end.unwrap_or(-1).to_le_bytes());
+        }
     }
 
     /// Begins an element, a node or a group.

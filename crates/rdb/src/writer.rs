@@ -1,13 +1,27 @@
-//! Writes an RDB file of version 10, which Redis 7.0, Valkey and all their successors load.
+//! Writes an RDB file: of version 10, which Redis 7.0, Valkey and all their successors load, or of the first
+//! version of Redis or Valkey in which fields have deadlines.
 
 use std::io::{self, BufReader, Read, Seek, Write};
 
 use crate::input::Input;
 use crate::{Dialect, Kind, Output, ValueWriter, code};
 
+/// Whose files one is like.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub enum Version {
+    /// Version 10, without deadlines of fields.
+    #[default]
+    Common,
+    /// Version 12.
+    Redis74,
+    /// Valkey's version 80.
+    Valkey9,
+}
+
 /// Takes keys in any order. Redis refuses a file that has one of them twice.
 pub struct Writer<W> {
     out: Output<W>,
+    version: Version,
     database: Option<u64>,
     /// Where the last key begins.
     key_offset: u64,
@@ -15,12 +29,17 @@ pub struct Writer<W> {
 
 impl<W: Read + Write + Seek> Writer<W> {
     /// Begins a file.
-    pub fn new(to: W, dialect: Dialect) -> Self {
+    pub fn new(to: W, version: Version, dialect: Dialect) -> Self {
         let mut out = Output::new(to, dialect);
-        out.bytes(b"REDIS0010");
+        out.bytes(match version {
+            Version::Common => b"REDIS0010",
+            Version::Redis74 => b"REDIS0012",
+            Version::Valkey9 => b"VALKEY080",
+        });
         Self {
             key_offset: out.offset(),
             out,
+            version,
             database: None,
         }
     }
@@ -38,6 +57,22 @@ impl<W: Read + Write + Seek> Writer<W> {
         end: Option<i64>,
         kind: Kind,
     ) -> ValueWriter<'_, W> {
+        self.begin_key(database, end);
+        ValueWriter::new(&mut self.out, kind, Some(name))
+    }
+
+    /// The same for a hash whose fields have deadlines, if the version has those.
+    pub fn timed_hash(
+        &mut self,
+        database: u64,
+        name: &[u8],
+        end: Option<i64>,
+    ) -> ValueWriter<'_, W> {
+        self.begin_key(database, end);
+        ValueWriter::of_version(&mut self.out, (Kind::Hash, self.version), Some(name))
+    }
+
+    fn begin_key(&mut self, database: u64, end: Option<i64>) {
         if self.database.replace(database) != Some(database) {
             self.out.bytes(&[code::DATABASE]);
             self.out.number(database);
@@ -47,7 +82,6 @@ impl<W: Read + Write + Seek> Writer<W> {
             self.out.bytes(&[code::END_MS]);
             self.out.bytes(&end.to_le_bytes());
         }
-        ValueWriter::new(&mut self.out, kind, Some(name))
     }
 
     /// Takes the last key back, finished or not.

@@ -152,7 +152,7 @@ fn what_is_written_is_read_again() {
     let (original, mut copy) = (file("redis-7.2.rdb"), Cursor::new(Vec::new()));
     let (mut reader, mut writer) = (
         Reader::new(&original[..]).expect("a header"),
-        Writer::new(&mut copy, Dialect::Padded),
+        Writer::new(&mut copy, kvorum_rdb::Version::Common, Dialect::Padded),
     );
     while let Some(item) = reader.item().expect("an item") {
         let Item::Key(key) = item else { continue };
@@ -188,7 +188,7 @@ fn each_dialect_has_its_own_length_behind_a_text() {
         (Dialect::Tight, b"xx\x7f\xff"),
     ] {
         let mut file = Cursor::new(Vec::new());
-        let mut writer = Writer::new(&mut file, dialect);
+        let mut writer = Writer::new(&mut file, kvorum_rdb::Version::Common, dialect);
         let mut value = writer.key(0, b"k", None, Kind::Stream);
         value
             .put(Part::Entry(Id(1, 0), &[b"f", &[b'x'; 16_378]]))

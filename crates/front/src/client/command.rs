@@ -128,14 +128,22 @@ pub(crate) fn listed(own: ConnId, args: Args<'_>) -> Result<Filter<'_>, Vec<u8>>
 }
 
 /// The clients that CLIENT KILL means. As in Redis, errors come pair by pair, and the last option counts.
-pub(crate) fn killed(own: ConnId, args: Args<'_>) -> Result<Filter<'_>, Vec<u8>> {
+pub(crate) fn killed(own: ConnId, args: Args<'_>, now_tick: u64) -> Result<Filter<'_>, Vec<u8>> {
     if args.len() == 3 {
         return filter(b"addr", args.get(2), own);
     }
     let mut filters = BTreeMap::from([(b"skipme".to_vec(), filter(b"skipme", b"yes", own)?)]);
     let mut words = args.iter().skip(2);
     while let Some(option) = words.next().map(<[u8]>::to_ascii_lowercase) {
-        let filter = filter(&option, words.next().ok_or(SYNTAX)?, own)?;
+        let value = words.next().ok_or(SYNTAX)?;
+        let filter: Filter<'_> = match (&option[..], parse_integer(value)) {
+            (b"maxage", Some(age @ 1..)) => {
+                Box::new(move |other| other.age(now_tick) >= age as u64)
+            }
+            (b"maxage", Some(_)) => return Err("ERR maxage should be greater than 0".into()),
+            (b"maxage", None) => return Err("ERR maxage is not an integer or out of range".into()),
+            _ => filter(&option, value, own)?,
+        };
         filters.insert(option, filter);
     }
     Ok(Box::new(move |other| filters.values().all(|is| is(other))))

@@ -5,6 +5,9 @@ use kvorum_resp::Version;
 
 use crate::Door;
 
+/// Every configuration uses ticks of 10 ms.
+const TICKS_PER_SECOND: u64 = 100;
+
 /// What a connection is and says of itself.
 #[derive(Default, Debug)]
 pub(crate) struct Profile {
@@ -63,11 +66,13 @@ impl Profile {
         self.is_listening() && self.protocol == Version::Resp2.number()
     }
 
+    /// For how many whole seconds it has been open.
+    pub(crate) fn age(&self, now_tick: u64) -> u64 {
+        now_tick.saturating_sub(self.opened_tick) / TICKS_PER_SECOND
+    }
+
     /// Its line in CLIENT LIST.
     pub(crate) fn line(&self, now_tick: u64) -> String {
-        /// Ticks of 10 ms are what every configuration uses; nothing is decided by these figures.
-        const TICKS_PER_SECOND: u64 = 100;
-        let seconds = |since: u64| now_tick.saturating_sub(since) / TICKS_PER_SECOND;
         let flags = match (self.is_listening(), self.is_blocked) {
             (true, true) => "Pb",
             (true, false) => "P",
@@ -84,8 +89,8 @@ impl Profile {
             self.address,
             self.local_address,
             String::from_utf8_lossy(&self.name),
-            seconds(self.opened_tick),
-            seconds(self.active_tick),
+            self.age(now_tick),
+            now_tick.saturating_sub(self.active_tick) / TICKS_PER_SECOND,
             self.database,
             self.last_command,
             self.protocol,

@@ -1,13 +1,16 @@
 //! Changing a collection.
 //!
-//! All changes are splices of its row of elements. A sorted set's other tree follows here, and nowhere else.
+//! All changes are splices of its row of elements. The second tree follows here, and nowhere else.
 
 use std::collections::BTreeMap;
 
-use super::{Collection, CollectionRef, Finder, Kind, SMALL_ELEMENTS_MAX, order, score};
+use kvorum_base::UnixMillis;
+
+use super::{Collection, CollectionRef, Finder, Kind, SMALL_ELEMENTS_MAX, fields, order, score};
+use crate::keyspace::Lifetime;
 use crate::limits::{PASSED_UNITS, PLACE_UNITS, SPLICE_UNITS};
 use crate::position::Locator;
-use crate::tree::{Elements, Node, Tree, put};
+use crate::tree::{Element, Elements, Node, Tree, put};
 
 /// If more than one of so many members of a sorted set goes at once, its second tree is made anew: to put a
 /// member in takes about as long as to take it out.
@@ -20,6 +23,8 @@ pub struct Edit<'a> {
     locator: &'a Locator,
     /// Whether a listed collection takes new members in the order in which they come.
     keeps_order: bool,
+    /// Fields whose deadlines this has passed are not there.
+    clock: UnixMillis,
     finder: Finder,
     /// What was let go and is large.
     garbage: Vec<Node>,
@@ -34,6 +39,7 @@ impl<'a> Edit<'a> {
             collection,
             locator,
             keeps_order: false,
+            clock: UnixMillis::ZERO,
             finder: Finder::default(),
             garbage: Vec::new(),
             is_changed: false,
@@ -41,10 +47,12 @@ impl<'a> Edit<'a> {
         }
     }
 
-    /// Says whether a listed collection takes new members in the order in which they come.
-    pub(crate) fn keeping_order(self, keeps_order: bool) -> Self {
+    /// For a command: whether a listed collection takes new members in the order in which they come, and the
+    /// clock by which fields end.
+    pub(crate) fn of_command(self, keeps_order: bool, clock: UnixMillis) -> Self {
         Self {
             keeps_order,
+            clock,
             ..self
         }
     }
@@ -83,15 +91,25 @@ impl<'a> Edit<'a> {
         }
         self.is_changed = true;
         self.finder = Finder::default();
+        if self.collection.kind == Kind::Hash {
+            let Collection {
+                elements, index, ..
+            } = &mut self.collection;
+            let gone = elements.row().range(place, place + removed);
+            let indexed = fields::follow(index, gone, fresh, &mut self.garbage);
+            elements.splice(place, removed, fresh, &mut self.garbage);
+            self.spent += (1 + indexed) * SPLICE_UNITS + fresh.len() as u64;
+            return;
+        }
         let before = self.view();
         let (len, was_small) = (before.len(), before.is_small());
         // Taken out of the other tree one by one a million members would take seconds. It is derived:
         // without it one is made of what is left.
         let is_much = removed > SMALL_ELEMENTS_MAX && removed > len / REBUILD_PART;
-        if is_much && let Some(members) = self.collection.members.take() {
+        if is_much && let Some(members) = self.collection.index.take() {
             members.into_garbage(&mut self.garbage);
         }
-        if let Some(members) = &mut self.collection.members {
+        if let Some(members) = &mut self.collection.index {
             let row = self.collection.elements.row();
             for element in row.range(place, place + removed) {
                 let member = self.locator.member(score::member_of(element));
@@ -155,18 +173,30 @@ impl<'a> Edit<'a> {
                 }
                 let mut members = Tree::new();
                 members.splice(0, 0, &indexed, &mut self.garbage);
-                self.collection.members = Some(members);
+                self.collection.index = Some(members);
             }
             (true, Some(_)) if view.len() <= SMALL_ELEMENTS_MAX / 2 => {
-                self.collection.members = None;
+                self.collection.index = None;
             }
             _ => {}
         }
     }
 
     /// Puts in a member of a set, or gives a field of a hash its value; says whether it is new.
+    /// The field loses its deadline.
     pub fn put(&mut self, member: &[u8], value: &[u8]) -> bool {
+        self.put_field(member, value, Lifetime::Endless)
+    }
+
+    /// The same, and says what becomes of the field's deadline.
+    pub fn put_field(&mut self, member: &[u8], value: &[u8], lifetime: Lifetime) -> bool {
         let key = self.locator.member(member);
+        let old = self.view().has_deadlines().then(|| self.settled(&key));
+        let deadline = match lifetime {
+            Lifetime::Endless => None,
+            Lifetime::Until(deadline) => Some(deadline),
+            Lifetime::AsBefore => old.flatten(),
+        };
         let is_listed = self.keeps_order && self.view().is_listed();
         let place = match is_listed {
             true => self
@@ -178,7 +208,13 @@ impl<'a> Edit<'a> {
             return false;
         }
         let mut fresh = Vec::with_capacity(key.len() + value.len() + 8);
-        put(&mut fresh, &key, value);
+        let key = &key[..];
+        Element {
+            key,
+            value,
+            deadline,
+        }
+        .put(&mut fresh);
         match place {
             Ok(place) => {
                 // All members stay in their places.
@@ -199,8 +235,53 @@ impl<'a> Edit<'a> {
         let Some(place) = self.place_of(&self.locator.member(member)) else {
             return false;
         };
+        if self.view().has_deadlines() && self.living(place).is_none() {
+            return false;
+        }
         self.splice(place, 1, &[]);
         true
+    }
+
+    /// A field of a hash, unless it is absent or has ended.
+    pub fn field(&mut self, field: &[u8]) -> Option<Element<'_>> {
+        self.count_places(1);
+        let place = self.place_of(&self.locator.member(field))?;
+        self.living(place)
+    }
+
+    /// Sets or takes away the deadline of a field that is there.
+    pub fn set_deadline(&mut self, field: &[u8], deadline: Option<UnixMillis>) {
+        if let Some(value) = self.field(field).map(|found| found.value.to_vec()) {
+            let lifetime = deadline.map_or(Lifetime::Endless, Lifetime::Until);
+            self.put_field(field, &value, lifetime);
+        }
+    }
+
+    /// Takes out the fields that ended first, at most so many; says how many.
+    pub(crate) fn take_ended(&mut self, limit: usize) -> usize {
+        let ended = self.view().fields(self.clock).ended_keys().take(limit);
+        let ended: Vec<Vec<u8>> = ended.map(<[u8]>::to_vec).collect();
+        for key in &ended {
+            let place = self.place_of(key).expect("a field of the index");
+            self.splice(place, 1, &[]);
+        }
+        ended.len()
+    }
+
+    fn living(&self, place: u64) -> Option<Element<'_>> {
+        let found = self.view().row().get(place);
+        found.filter(|field| !field.has_ended(self.clock))
+    }
+
+    /// The deadline of a field that is about to be written. One that has ended is taken out, so that it comes
+    /// anew however far removal is.
+    fn settled(&mut self, key: &[u8]) -> Option<UnixMillis> {
+        let place = self.place_of(key)?;
+        let found = self.living(place).map(|field| field.deadline);
+        if found.is_none() {
+            self.splice(place, 1, &[]);
+        }
+        found.flatten()
     }
 
     fn place_of(&mut self, key: &[u8]) -> Option<u64> {
@@ -265,7 +346,7 @@ impl<'a> Edit<'a> {
 impl CollectionRef<'_> {
     /// The score of a member of a sorted set.
     pub fn score_of(self, locator: &Locator, member: &[u8]) -> Option<f64> {
-        if let Some(members) = self.members {
+        if let Some(members) = self.index {
             let found = members.find(&locator.member(member))?;
             return Some(score::score_in(found.value));
         }

@@ -16,7 +16,7 @@ use kvorum_resp::number::parse_integer;
 
 use super::{CollectionRef, HASH_BYTES, Kind};
 use crate::limits::{LISTED_BYTES_MAX, LISTED_MEMBERS_MAX};
-use crate::tree::{Element, Elements, put};
+use crate::tree::{Element, Elements};
 
 /// After so many searches from the front, an index costs less than further ones.
 const SEARCHES_BEFORE_INDEX: u32 = 16;
@@ -40,8 +40,8 @@ pub fn integer_in(key: &[u8]) -> Option<i64> {
 /// Elements as they lie in a leaf.
 fn packed(elements: &[Element<'_>]) -> Vec<u8> {
     let mut leaf = Vec::new();
-    for Element { key, value } in elements {
-        put(&mut leaf, key, value);
+    for element in elements {
+        element.put(&mut leaf);
     }
     leaf
 }

@@ -79,7 +79,11 @@ mod tests {
         let keys: Vec<Vec<u8>> = scores.iter().map(|score| key(*score, b"")).collect();
         assert!(keys.is_sorted());
         for (score, key) in scores.iter().zip(&keys) {
-            let element = Element { key, value: b"" };
+            let element = Element {
+                key,
+                value: b"",
+                deadline: None,
+            };
             assert_eq!(score_of(element).to_bits(), score.to_bits());
             assert!(is_scored(element));
         }
@@ -92,7 +96,11 @@ mod tests {
         let not_a_number = f64::NAN.to_bits() | SIGN;
         for rank in [minus_zero, not_a_number] {
             let key = &rank.to_be_bytes();
-            assert!(!is_scored(Element { key, value: b"" }));
+            assert!(!is_scored(Element {
+                key,
+                value: b"",
+                deadline: None
+            }));
         }
     }
 }

@@ -317,7 +317,7 @@ fn places_between(row: Row<'_>, prefix: &[u8], from: Id, to: Id) -> Range<u64> {
 
 /// Whether an element from outside is one of a stream.
 pub(super) fn is_element(element: Element<'_>) -> bool {
-    let Element { key, value } = element;
+    let Element { key, value, .. } = element;
     let ids = |bytes: &[u8]| numbers::<2>(bytes).is_some();
     match key.split_first() {
         Some((&ENTRY, id)) => ids(id) && !value.is_empty() && is_leaf(value),

@@ -32,6 +32,7 @@ use crate::collection::{Collection, Edit, Kind};
 use crate::delta::{Change, collection_change};
 use crate::entry::{Entry, VERSION_MAX};
 use crate::hash;
+use crate::keyspace::Lifetime;
 use crate::limits::LOAN_BYTES_MAX;
 use crate::position::Locator;
 use crate::tree::Node;
@@ -67,7 +68,7 @@ pub(crate) struct LentKey {
     pub(crate) entry: Option<Entry>,
     /// That of the entry, or of the key's absence.
     pub(crate) version: u64,
-    /// The value stayed at the lender, and its logical bytes stand for it, as a string of 8 bytes.
+    /// The value stayed at the lender, and [`hollow`] stands for it.
     pub(crate) is_hollow: bool,
     pub(crate) is_changed: bool,
     /// What a changed key held at first, if this replica knows: no part of the state.
@@ -108,12 +109,12 @@ impl LentKey {
     /// The logical bytes of the key with its value.
     pub(crate) fn bytes(&self) -> u64 {
         let Some(entry) = &self.entry else { return 0 };
-        match entry.value() {
-            ValueRef::String(text) if self.is_hollow => {
-                Reader::new(text.as_bytes()).u64("bytes").unwrap_or(0)
-            }
-            _ => entry.weight().bytes,
-        }
+        let size = match entry.value() {
+            _ if !self.is_hollow => return entry.weight().bytes,
+            ValueRef::String(text) => text.as_bytes(),
+            ValueRef::Collection(hash) => hash.row().get(0).map_or(&[][..], |field| field.value),
+        };
+        Reader::new(size).u64("bytes").unwrap_or(0)
     }
 
     fn flags(&self) -> u8 {
@@ -125,6 +126,24 @@ impl LentKey {
             entry.into_garbage(garbage);
         }
     }
+}
+
+/// What stands for a value that stays at its lender: its logical bytes, as a string of 8 bytes. A hash whose fields
+/// end has them in two fields that end with its first and its last one, so that its key changes and ends alike.
+pub(super) fn hollow(entry: &Entry, locator: &Locator) -> Entry {
+    let (size, due) = (entry.weight().bytes.to_le_bytes(), entry.due());
+    if due.first_field.is_none() {
+        return Entry::new(entry.key(), Fresh::Text(&size), due.key, entry.version());
+    }
+    let mut edit = Edit::new(Collection::new(Kind::Hash), locator);
+    for (field, deadline) in [(b"0", due.first_field), (b"1", due.last_field)] {
+        edit.put_field(
+            field,
+            &size,
+            deadline.map_or(Lifetime::Endless, Lifetime::Until),
+        );
+    }
+    Entry::of_collection(entry.key(), edit.finish().0, due.key, entry.version())
 }
 
 fn put_record(out: &mut Vec<u8>, kind: u8, fields: impl FnOnce(&mut Vec<u8>)) {

@@ -7,9 +7,17 @@
 //! An element of a list has no key; one of a set has no value. There is no count and no index: a leaf is
 //! short, and walking over it takes less than a cache miss. These are also the bytes that travel and lie
 //! in snapshots.
+//!
+//! A field of a hash that has a deadline has ten bytes in front: `| 0x80 0x00 | deadline, 8 LE |`. No length is
+//! written like that, so elements without a deadline pay nothing for it.
 
-use kvorum_base::Reader;
 use kvorum_base::cursor::put_varint;
+use kvorum_base::{Reader, UnixMillis};
+
+/// Stands before a deadline.
+const DEADLINE_MARK: [u8; 2] = [0x80, 0x00];
+/// The mark and the deadline.
+const DEADLINE_BYTES: usize = 10;
 
 /// One element, where it lies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -18,9 +26,29 @@ pub struct Element<'a> {
     pub key: &'a [u8],
     /// What else it holds.
     pub value: &'a [u8],
+    /// When it ends; only a field of a hash can.
+    pub deadline: Option<UnixMillis>,
 }
 
-/// Appends an element.
+impl Element<'_> {
+    /// Whether this clock has passed its deadline.
+    #[inline]
+    pub fn has_ended(self, clock: UnixMillis) -> bool {
+        self.deadline.is_some_and(|deadline| deadline < clock)
+    }
+
+    /// Appends it.
+    #[inline]
+    pub fn put(self, out: &mut Vec<u8>) {
+        if let Some(deadline) = self.deadline {
+            out.extend_from_slice(&DEADLINE_MARK);
+            out.extend_from_slice(&deadline.get().to_le_bytes());
+        }
+        put(out, self.key, self.value);
+    }
+}
+
+/// Appends an element without a deadline.
 #[inline]
 pub fn put(out: &mut Vec<u8>, key: &[u8], value: &[u8]) {
     put_varint(out, key.len() as u64);
@@ -53,6 +81,7 @@ impl<'a> Iterator for Elements<'a> {
         let element = Element {
             key: &self.rest[key_at..value_at],
             value: &self.rest[value_at..end],
+            deadline: deadline_in(&self.rest[..key_at]),
         };
         self.rest = &self.rest[end..];
         Some(element)
@@ -74,10 +103,23 @@ pub(crate) fn offset(leaf: &[u8], count: u64) -> usize {
 /// Where the first element's key and value begin, and where it ends.
 #[inline]
 fn bounds(leaf: &[u8]) -> (usize, usize, usize) {
-    let mut at = 0;
+    if let [key_len @ ..0x80, value_len @ ..0x80, ..] = *leaf {
+        let value_at = 2 + usize::from(key_len);
+        return (2, value_at, value_at + usize::from(value_len));
+    }
+    let mut at = DEADLINE_BYTES * usize::from(leaf.starts_with(&DEADLINE_MARK));
     let key_len = length(leaf, &mut at);
     let value_len = length(leaf, &mut at);
     (at, at + key_len, at + key_len + value_len)
+}
+
+/// The deadline among the bytes before a key, if there is one.
+#[inline]
+fn deadline_in(head: &[u8]) -> Option<UnixMillis> {
+    let [0x80, 0x00, deadline @ ..] = *head.first_chunk::<DEADLINE_BYTES>()? else {
+        return None;
+    };
+    Some(UnixMillis(u64::from_le_bytes(deadline)))
 }
 
 #[inline]
@@ -94,10 +136,19 @@ fn length(leaf: &[u8], at: &mut usize) -> usize {
     }
 }
 
-/// Whether bytes from outside are elements, each in its one form.
+/// Whether bytes from outside are elements without deadlines, each in its one form.
 pub(crate) fn is_leaf(bytes: &[u8]) -> bool {
+    are_elements(bytes, false)
+}
+
+/// The same for elements that may have deadlines.
+pub(crate) fn are_elements(bytes: &[u8], may_end: bool) -> bool {
     let mut reader = Reader::new(bytes);
     while !reader.is_empty() {
+        let has_deadline = may_end && bytes[reader.position()..].starts_with(&DEADLINE_MARK);
+        if has_deadline && reader.take(DEADLINE_BYTES, "deadline").is_err() {
+            return false;
+        }
         let (Ok(key), Ok(value)) = (reader.varint("key"), reader.varint("value")) else {
             return false;
         };
@@ -134,6 +185,22 @@ mod tests {
             let is_end = (0..4).any(|count| offset(&leaf, count) == end);
             assert_eq!(is_leaf(&leaf[..end]), is_end, "cut at {end}");
         }
+    }
+
+    #[test]
+    fn an_element_with_a_deadline_has_these_bytes() {
+        let element = Element {
+            key: b"k",
+            value: b"v",
+            deadline: Some(UnixMillis(0x0102)),
+        };
+        let mut leaf = Vec::new();
+        element.put(&mut leaf);
+        assert_eq!(leaf, b"\x80\0\x02\x01\0\0\0\0\0\0\x01\x01kv");
+        assert_eq!(Elements::new(&leaf).collect::<Vec<_>>(), [element]);
+        assert!(are_elements(&leaf, true) && !is_leaf(&leaf));
+        assert!((1..leaf.len()).all(|end| !are_elements(&leaf[..end], true)));
+        assert!(!are_elements(&[&leaf[..10], &leaf].concat(), true));
     }
 
     #[test]

@@ -5,6 +5,8 @@
 //! put together by one multiplication. So the hash is a matter of the elements alone: however a tree cuts
 //! them into leaves, it comes out the same, and a change costs the sums on its path.
 
+use kvorum_base::UnixMillis;
+
 use crate::hash;
 use crate::tree::leaf::{Element, Elements};
 
@@ -61,8 +63,9 @@ impl Sums {
 }
 
 fn hash_of(element: Element<'_>) -> u64 {
-    let Element { key, value } = element;
-    hash::numbers([hash::bytes(key), hash::value(value)]) % MODULUS
+    let plain = hash::numbers([hash::bytes(element.key), hash::value(element.value)]);
+    let with = |deadline: UnixMillis| hash::numbers([plain, deadline.get()]);
+    element.deadline.map_or(plain, with) % MODULUS
 }
 
 fn times(left: u64, right: u64) -> u64 {

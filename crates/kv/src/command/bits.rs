@@ -4,7 +4,7 @@
 //! key. Only BITPOS tells an absent key from an empty string, as Redis does.
 
 use bytes::Bytes;
-use kvorum_keyspace::{Keyspace, Text};
+use kvorum_keyspace::{Keyspace, Rule, Text};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
@@ -423,6 +423,14 @@ mod operation {
     pub(super) const OR: u8 = 1;
     pub(super) const XOR: u8 = 2;
     pub(super) const NOT: u8 = 3;
+    /// Bits of the first string that no other has.
+    pub(super) const DIFF: u8 = 4;
+    /// Bits of any other string that the first has not.
+    pub(super) const DIFF1: u8 = 5;
+    /// Bits of the first string that another has too.
+    pub(super) const ANDOR: u8 = 6;
+    /// Bits that exactly one string has.
+    pub(super) const ONE: u8 = 7;
 }
 
 fn resolve_bitop(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
@@ -431,15 +439,25 @@ fn resolve_bitop(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
         (b"or", operation::OR),
         (b"xor", operation::XOR),
         (b"not", operation::NOT),
+        (b"diff", operation::DIFF),
+        (b"diff1", operation::DIFF1),
+        (b"andor", operation::ANDOR),
+        (b"one", operation::ONE),
     ];
-    let mut known = known.into_iter();
-    let (_, operation) = known
+    let is_known = |operation| operation <= operation::NOT || out.follows(Rule::NewerCommands);
+    let mut known = known.into_iter().filter(|(_, one)| is_known(*one));
+    let (name, operation) = known
         .find(|(name, _)| args.get(1).eq_ignore_ascii_case(name))
         .ok_or(SYNTAX)?;
     if operation == operation::NOT && args.len() != 4 {
         return Err(Refusal::new(
             "ERR BITOP NOT must be called with a single source key.",
         ));
+    }
+    if (operation::DIFF..=operation::ANDOR).contains(&operation) && args.len() < 5 {
+        let text = b" must be called with at least two source keys.";
+        let name = name.to_ascii_uppercase();
+        return Err(Refusal::new([b"ERR BITOP ", &name[..], text].concat()));
     }
     out.begin(BITOP, args.len() - 1).argument(&[operation]);
     out.arguments(args, 2);
@@ -460,6 +478,26 @@ fn apply_bitop(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_
     replies.integer(len as i64);
 }
 
+/// Combines a string with what others, none of them longer, have together.
+fn against_others(operation: u8, mut first: Vec<u8>, others: &[&[u8]]) -> Vec<u8> {
+    let (mut any, mut several) = (vec![0; first.len()], vec![0; first.len()]);
+    for other in others {
+        for ((any, several), byte) in any.iter_mut().zip(&mut several).zip(*other) {
+            *several |= *any & byte;
+            *any |= byte;
+        }
+    }
+    for ((byte, any), several) in first.iter_mut().zip(any).zip(several) {
+        *byte = match operation {
+            operation::DIFF => *byte & !any,
+            operation::DIFF1 => !*byte & any,
+            operation::ANDOR => *byte & any,
+            _ => (*byte ^ any) & !several,
+        };
+    }
+    first
+}
+
 fn combined(keyspace: &Keyspace, operation: u8, keys: Args<'_>) -> Result<Vec<u8>, Refusal> {
     let texts = keys.iter().map(|key| {
         let text = text(keyspace.get(key)).map_err(|_| WRONG_TYPE)?;
@@ -477,6 +515,10 @@ fn combined(keyspace: &Keyspace, operation: u8, keys: Args<'_>) -> Result<Vec<u8
     keyspace.meter().on_bytes(bytes + len);
     let mut result = texts[0].to_vec();
     result.resize(len, 0);
+    if operation > operation::NOT {
+        keyspace.meter().on_bytes(2 * len);
+        return Ok(against_others(operation, result, &texts[1..]));
+    }
     if operation == operation::NOT {
         result.iter_mut().for_each(|byte| *byte = !*byte);
     }

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 
-use kvorum_base::Prng;
+use kvorum_base::{Prng, UnixMillis};
 use kvorum_keyspace::collection::order::hash_in;
 use kvorum_keyspace::collection::{
     CollectionRef, Element, Finder, HASH_BYTES, Kind, SMALL_ELEMENTS_MAX, score,
@@ -77,7 +77,7 @@ pub(super) fn settle<'a>(
     Some((at, len))
 }
 
-/// The element of a hash or set that has this member.
+/// The element of a hash or set that has this member, unless it has ended.
 pub(super) fn find_member<'a>(
     keyspace: &Keyspace,
     finder: &Finder,
@@ -87,7 +87,8 @@ pub(super) fn find_member<'a>(
     if keyspace.follows(Rule::MembersInOrder) && within.is_listed() {
         keyspace.meter().add(within.len() * PASSED_UNITS);
     }
-    finder.find(within, &keyspace.locator().member(member))
+    let found = finder.find(within, &keyspace.locator().member(member));
+    found.filter(|element| !element.has_ended(keyspace.expiry_clock()))
 }
 
 /// Encodes a write as it was requested: its arguments are facts already, or Redis looks at the key before
@@ -269,7 +270,10 @@ pub(super) fn scan(keyspace: &Keyspace, args: Args<'_>, kind: Kind, replies: &mu
     let options = if collection.is_empty() {
         Ok(Options::default())
     } else {
-        Options::parse(args.skip(3))
+        Options::parse(
+            args.skip(3),
+            kind == Kind::Hash && keyspace.follows(Rule::NewerCommands),
+        )
     };
     match options {
         Ok(options) => {
@@ -281,7 +285,8 @@ pub(super) fn scan(keyspace: &Keyspace, args: Args<'_>, kind: Kind, replies: &mu
             keyspace
                 .meter()
                 .on_elements(looked_at.min(collection.len()));
-            walk(collection, is_listed, cursor, &options, replies);
+            let clock = keyspace.expiry_clock();
+            walk((collection, clock), is_listed, cursor, &options, replies);
         }
         Err(refusal) => refusal.reply(replies),
     }
@@ -290,6 +295,8 @@ pub(super) fn scan(keyspace: &Keyspace, args: Args<'_>, kind: Kind, replies: &mu
 struct Options<'a> {
     pattern: Option<&'a [u8]>,
     count: u64,
+    /// Whether a field comes with its value.
+    has_values: bool,
 }
 
 impl Default for Options<'_> {
@@ -297,15 +304,20 @@ impl Default for Options<'_> {
         Self {
             pattern: None,
             count: 10,
+            has_values: true,
         }
     }
 }
 
 impl<'a> Options<'a> {
-    fn parse(args: Args<'a>) -> Result<Self, Refusal> {
+    fn parse(args: Args<'a>, knows_novalues: bool) -> Result<Self, Refusal> {
         let mut options = Self::default();
         let mut rest = args.iter();
         while let Some(word) = rest.next() {
+            if knows_novalues && word.eq_ignore_ascii_case(b"novalues") {
+                options.has_values = false;
+                continue;
+            }
             let value = rest.next().ok_or(SYNTAX)?;
             if word.eq_ignore_ascii_case(b"count") {
                 let count = integer(value)?;
@@ -324,7 +336,7 @@ impl<'a> Options<'a> {
 }
 
 fn walk(
-    collection: CollectionRef<'_>,
+    (collection, clock): (CollectionRef<'_>, UnixMillis),
     is_listed: bool,
     cursor: u64,
     options: &Options<'_>,
@@ -369,6 +381,7 @@ fn walk(
             member_of(element)
         };
         let is_match = match options.pattern {
+            _ if element.has_ended(clock) => Some(false),
             Some(pattern) => glob::matches_within(pattern, member, &mut steps),
             None => Some(true),
         };
@@ -380,7 +393,12 @@ fn walk(
     }
     replies.array(2);
     replies.bulk(next.to_string().as_bytes());
-    tell_found(&found, collection.kind(), by_score, replies);
+    let told_as = if options.has_values {
+        collection.kind()
+    } else {
+        Kind::Set
+    };
+    tell_found(&found, told_as, by_score, replies);
 }
 
 /// The members of a walk with what belongs to each. In a small sorted set elements lie by their scores.

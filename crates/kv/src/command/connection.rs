@@ -381,6 +381,15 @@ const CLUSTER: &[Spec] = &[
         .flags(Flags::LOADING)
         .tips(NONDETERMINISTIC)
         .docs(Group::Cluster, "7.0.0", "Lists the shards and their nodes."),
+    cluster("cluster|slot-stats", -4, NodeCommand::ClusterSlotStats)
+        .flags(Flags::LOADING)
+        .tips(&["nondeterministic_output", "request_policy:all_shards"])
+        .docs(
+            Group::Cluster,
+            "8.2.0",
+            "Counts the keys of each of some slots.",
+        )
+        .newer(),
     cluster("cluster|slots", 2, NodeCommand::ClusterSlots)
         .flags(Flags::LOADING)
         .tips(NONDETERMINISTIC)

@@ -5,8 +5,8 @@
 //! ```
 //!
 //! The type is [`ValueRef::type_number`]; a string's value is its bytes, and [`payload`] has those of
-//! collections. The version is 2 for a listed payload and else 1. A payload of Redis is told from damage,
-//! since a client that sends one wants to move from there.
+//! collections. The version is 2 for a listed payload, 3 for a timed one and else 1. A payload of Redis is told
+//! from damage, since a client that sends one wants to move from there.
 
 use kvorum_base::crc::crc32c;
 use kvorum_base::cursor::Reader;
@@ -29,6 +29,7 @@ const RESTORE: u16 = 75;
 const MARK: &[u8] = b"kvorum";
 const VERSION: u8 = 1;
 const VERSION_LISTED: u8 = 2;
+const VERSION_TIMED: u8 = 3;
 const CRC_BYTES: usize = 4;
 
 /// The most bytes of a value that is dumped: its payload is an argument of RESTORE, and may be as long as the
@@ -86,7 +87,18 @@ fn dump(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
                 && collection.is_listed()
                 && !collection.row().iter().map(member_of).is_sorted();
             let version = if is_listed { VERSION_LISTED } else { VERSION };
-            match payload::dumped(collection, is_listed, DUMPED_BYTES_MAX) {
+            let fields = collection.fields(keyspace.expiry_clock());
+            let (version, value) = match collection.has_deadlines() {
+                true => (
+                    VERSION_TIMED,
+                    payload::dumped_timed(fields, DUMPED_BYTES_MAX),
+                ),
+                false => (
+                    version,
+                    payload::dumped(collection, is_listed, DUMPED_BYTES_MAX),
+                ),
+            };
+            match value {
                 Some(value) => {
                     keyspace.meter().on_bytes(2 * value.len());
                     replies.bulk(&payload_of(version, kind, &value));
@@ -108,14 +120,19 @@ fn collection_of(kind: u8) -> Option<Kind> {
     Kind::of_number(kind.checked_sub(1)?)
 }
 
-/// What a payload holds: its type and the bytes of the value.
-fn checked(payload: &[u8], takes_listed: bool) -> Result<(u8, &[u8]), Refusal> {
+/// Whether a payload says that it is a timed one.
+pub(super) fn has_deadlines(payload: &[u8]) -> bool {
+    payload.strip_prefix(MARK).and_then(<[u8]>::first) == Some(&VERSION_TIMED)
+}
+
+/// What a payload up to a version holds: its type and the bytes of the value.
+fn checked(payload: &[u8], version_max: u8) -> Result<(u8, &[u8]), Refusal> {
     let content = payload.strip_prefix(MARK).and_then(|rest| {
         let (content, crc) = rest.split_last_chunk::<CRC_BYTES>()?;
         let len = payload.len() - CRC_BYTES;
         let is_whole = crc32c(&payload[..len]) == u32::from_le_bytes(*crc);
         let (head, value) = content.split_first_chunk::<2>()?;
-        let is_known = head[0] == VERSION || takes_listed && head[0] == VERSION_LISTED;
+        let is_known = (VERSION..=version_max).contains(&head[0]);
         (is_whole && is_known).then_some((*head, value))
     });
     let Some(([version, kind], value)) = content else {
@@ -129,6 +146,9 @@ fn checked(payload: &[u8], takes_listed: bool) -> Result<(u8, &[u8]), Refusal> {
     };
     let is_valid = match collection_of(kind) {
         None => (version, kind) == (VERSION, 1),
+        Some(kind) if version == VERSION_TIMED => {
+            kind == Kind::Hash && payload::timed_fields(value).is_some()
+        }
         Some(kind) if version == VERSION_LISTED => payload::is_valid_listed(kind, value),
         Some(kind) => payload::is_valid(kind, value),
     };
@@ -154,6 +174,8 @@ mod restore {
     /// The request is wrong in a way that Redis only tells if the key is absent; the text is in the
     /// place of the value.
     pub(super) const REFUSED: u8 = 2;
+    /// The value is that of a timed payload.
+    pub(super) const TIMED: u8 = 4;
 }
 
 /// Key; flags, type and end; value.
@@ -161,12 +183,24 @@ fn resolve_restore(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal>
     let (replaces, is_absolute) = parse_options(args)?;
     let flags = if replaces { restore::REPLACE } else { 0 };
     let mut head = vec![flags, 0];
-    let takes_listed = out.follows(Rule::MembersInOrder);
+    let version_max = match (
+        out.follows(Rule::NewerCommands),
+        out.follows(Rule::MembersInOrder),
+    ) {
+        (true, _) => VERSION_TIMED,
+        (_, true) => VERSION_LISTED,
+        _ => VERSION,
+    };
     let checked = ends_of(args.get(2), is_absolute)
-        .and_then(|ends| Ok((ends, checked(args.get(3), takes_listed)?)));
+        .and_then(|ends| Ok((ends, checked(args.get(3), version_max)?)));
     out.begin(RESTORE, 3).argument(args.get(1));
     match &checked {
         Ok((ends, (kind, value))) => {
+            head[0] |= if has_deadlines(args.get(3)) {
+                restore::TIMED
+            } else {
+                0
+            };
             head[1] = *kind;
             ends.put(&mut head);
             out.argument(&head).argument(value);
@@ -244,7 +278,10 @@ fn apply_restore(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<
         return replies.ok();
     };
     let keeps_order = keyspace.follows(Rule::MembersInOrder);
-    let elements = payload::elements(kind, args.get(2), keyspace.locator(), keeps_order);
+    let elements = match flags & restore::TIMED {
+        0 => payload::elements(kind, args.get(2), keyspace.locator(), keeps_order),
+        _ => payload::timed_elements(args.get(2), keyspace.locator()),
+    };
     keyspace.put_elements(at, kind, &elements);
     // They were sorted for it.
     let len = keyspace.collection_len(at);
@@ -257,14 +294,16 @@ fn apply_restore(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<
 
 /// Any bytes either are refused or are what DUMP tells of what they hold. For fuzzing; panics on a find.
 pub fn fuzz(data: &[u8]) {
-    if let Ok((kind, value)) = checked(data, true) {
+    if let Ok((kind, value)) = checked(data, VERSION_TIMED) {
         let version = data[MARK.len()];
         assert_eq!(
             payload_of(version, kind, value),
             data,
             "a payload has one form"
         );
-        if let Some(kind) = collection_of(kind) {
+        if version == VERSION_TIMED {
+            payload::fuzz_timed(value);
+        } else if let Some(kind) = collection_of(kind) {
             payload::fuzz(kind, version == VERSION_LISTED, value);
         }
     }
@@ -275,7 +314,7 @@ mod tests {
     use super::*;
 
     fn checked(payload: &[u8]) -> Result<(u8, &[u8]), Refusal> {
-        super::checked(payload, true)
+        super::checked(payload, VERSION_TIMED)
     }
 
     #[test]
@@ -285,6 +324,20 @@ mod tests {
         assert!(!listed(3, b"\x01b\x01a\x01b"));
         assert!(!listed(3, b""));
         assert!(!listed(2, b"\x01b\x01a"));
+    }
+
+    #[test]
+    fn a_timed_payload_has_each_field_of_a_hash_once() {
+        let timed = |kind, value: &[u8]| checked(&payload_of(VERSION_TIMED, kind, value)).is_ok();
+        assert!(timed(5, b"\x01b\x01v\x09\x01a\0\0"));
+        assert!(!timed(5, b"\x01b\x01v\x09\x01b\0\0"));
+        assert!(!timed(5, b"\x01b\x01v"));
+        assert!(!timed(
+            5,
+            b"\x01b\0\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01"
+        ));
+        assert!(!timed(5, b""));
+        assert!(!timed(3, b"\x01b\x01v\x09"));
     }
 
     #[test]
@@ -351,7 +404,7 @@ mod tests {
             // Small numbers are lengths that fit.
             let most = [4, 256][prng.index(2)];
             let rest: Vec<u8> = (0..len).map(|_| prng.below(most) as u8).collect();
-            let mut data = [MARK, &[prng.range(1, 2) as u8, prng.below(8) as u8], &rest].concat();
+            let mut data = [MARK, &[prng.range(1, 3) as u8, prng.below(8) as u8], &rest].concat();
             if prng.chance(1, 2) {
                 data.extend_from_slice(&crc32c(&data).to_le_bytes());
             }

@@ -123,7 +123,7 @@ impl Unit {
     }
 
     /// Any time that 64 bits can hold in milliseconds, with the clock added.
-    fn ends(self, value: i64, command: &str) -> Result<Ends, Refusal> {
+    pub(super) fn ends(self, value: i64, command: &str) -> Result<Ends, Refusal> {
         let ms = match self {
             Unit::Milliseconds | Unit::UnixMilliseconds => Some(value),
             Unit::Seconds | Unit::UnixSeconds => value.checked_mul(1000),
@@ -136,18 +136,35 @@ impl Unit {
     }
 }
 
-/// Conditions on the deadline that a key has.
-mod conditions {
+/// Conditions on the deadline that a key or a field has.
+pub(super) mod conditions {
+    use kvorum_base::UnixMillis;
+
     /// It has none.
-    pub(super) const NX: u8 = 1;
+    pub(in crate::command) const NX: u8 = 1;
     /// It has one.
-    pub(super) const XX: u8 = 2;
+    pub(in crate::command) const XX: u8 = 2;
     /// The new one is later; none is later than any.
-    pub(super) const GT: u8 = 4;
+    pub(in crate::command) const GT: u8 = 4;
     /// The new one is earlier.
-    pub(super) const LT: u8 = 8;
+    pub(in crate::command) const LT: u8 = 8;
+
+    /// The one that a word names.
+    pub(in crate::command) fn of(word: &[u8]) -> Option<u8> {
+        let known = [(b"nx", NX), (b"xx", XX), (b"gt", GT), (b"lt", LT)];
+        let mut known = known.into_iter();
+        Some(known.find(|(name, _)| word.eq_ignore_ascii_case(*name))?.1)
+    }
+
+    /// Whether all of these let a new deadline replace the old one.
+    pub(in crate::command) fn are_met(all: u8, old: Option<UnixMillis>, new: UnixMillis) -> bool {
+        (all & NX == 0 || old.is_none())
+            && (all & XX == 0 || old.is_some())
+            && (all & GT == 0 || old.is_some_and(|old| new > old))
+            && (all & LT == 0 || old.is_none_or(|old| new < old))
+    }
 }
-use conditions::{GT, LT, NX, XX};
+use conditions::{GT, LT, NX};
 
 fn resolve_expire(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     encode_expire(Unit::Seconds, "expire", args, out)
@@ -183,11 +200,7 @@ fn encode_expire(
 fn parse_conditions(args: Args<'_>) -> Result<u8, Refusal> {
     let mut conditions = 0;
     for word in args.iter().skip(3) {
-        let known = [(&b"nx"[..], NX), (b"xx", XX), (b"gt", GT), (b"lt", LT)];
-        let Some((_, condition)) = known
-            .into_iter()
-            .find(|(name, _)| word.eq_ignore_ascii_case(name))
-        else {
+        let Some(condition) = conditions::of(word) else {
             return Err(Refusal::new(
                 [&b"ERR Unsupported option "[..], printed(word)].concat(),
             ));
@@ -218,11 +231,7 @@ fn apply_expire(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'
     let Some(found) = keyspace.settled(at) else {
         return replies.integer(0);
     };
-    let old = found.deadline;
-    let is_met = (conditions & NX == 0 || old.is_none())
-        && (conditions & XX == 0 || old.is_some())
-        && (conditions & GT == 0 || old.is_some_and(|old| deadline > old))
-        && (conditions & LT == 0 || old.is_none_or(|old| deadline < old));
+    let is_met = conditions::are_met(conditions, found.deadline, deadline);
     if is_met && deadline <= clock {
         keyspace.remove(at);
     } else if is_met {
@@ -247,8 +256,8 @@ fn apply_persist(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<
     replies.integer(i64::from(ends));
 }
 
-const ABSENT: i64 = -2;
-const ENDLESS: i64 = -1;
+pub(super) const ABSENT: i64 = -2;
+pub(super) const ENDLESS: i64 = -1;
 
 /// Tells something of a key's deadline, or which of the two it lacks.
 fn tell(

@@ -1,7 +1,10 @@
 //! Hashes: fields with values under one key.
 
-use kvorum_keyspace::Keyspace;
+mod deadlines;
+mod request;
+
 use kvorum_keyspace::collection::{CollectionRef, Element, Finder, Kind};
+use kvorum_keyspace::{Keyspace, Lifetime};
 use kvorum_resp::number::{parse_integer, put_integer};
 use kvorum_resp::{Args, Replies};
 
@@ -15,6 +18,8 @@ use crate::command::refusal::{
 use crate::command::spec::{Categories, Family, Flags, Group, ONE_KEY, Spec};
 use crate::command::strings::READ_WRITE;
 use crate::decimal::Decimal;
+
+pub(super) use deadlines::SPECS as DEADLINES;
 
 const HSET: u16 = 102;
 const HMSET: u16 = 103;
@@ -256,7 +261,9 @@ fn change_field(
     let old = look(keyspace, key, Kind::Hash, replies)?;
     match change(value_of(keyspace, old, field)) {
         Ok(new) => {
-            keyspace.edit_collection(at, Kind::Hash, |hash| hash.put(field, &new));
+            keyspace.edit_collection(at, Kind::Hash, |hash| {
+                hash.put_field(field, &new, Lifetime::AsBefore)
+            });
             Some(new)
         }
         Err(refusal) => {
@@ -347,15 +354,16 @@ fn hstrlen(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
 
 fn hlen(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     if let Some(hash) = look(keyspace, args.get(1), Kind::Hash, replies) {
-        replies.integer(hash.len() as i64);
+        replies.integer(hash.fields(keyspace.expiry_clock()).len() as i64);
     }
 }
 
 fn hgetall(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     if let Some(hash) = look(keyspace, args.get(1), Kind::Hash, replies) {
         keyspace.meter().on_elements(hash.len());
-        replies.map(hash.len() as usize);
-        for element in hash.row().iter() {
+        let fields = hash.fields(keyspace.expiry_clock());
+        replies.map(fields.len() as usize);
+        for element in fields.iter() {
             replies.bulk(member_of(element));
             replies.bulk(element.value);
         }
@@ -370,8 +378,9 @@ fn tell_all(
 ) {
     if let Some(hash) = look(keyspace, args.get(1), Kind::Hash, replies) {
         keyspace.meter().on_elements(hash.len());
-        replies.array(hash.len() as usize);
-        for element in hash.row().iter() {
+        let fields = hash.fields(keyspace.expiry_clock());
+        replies.array(fields.len() as usize);
+        for element in fields.iter() {
             replies.bulk(part(element));
         }
     }
@@ -394,11 +403,13 @@ fn hrandfield(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
         return;
     };
     let mut chance = keyspace.chance(keyspace.locate(args.get(1)).slot());
-    let Some(places) = draws.places(hash.len(), &mut chance, replies) else {
+    let fields = hash.fields(keyspace.expiry_clock());
+    let Some(places) = draws.places(fields.len(), &mut chance, replies) else {
         return;
     };
     keyspace.meter().on_places(places.len() as u64);
-    let drawn = places.iter().filter_map(|place| hash.row().get(*place));
+    keyspace.meter().add(fields.numbering_units());
+    let drawn = fields.numbered(&places);
     if let Draws::One = draws {
         return tell(drawn.map(member_of).next(), replies);
     }

@@ -138,8 +138,8 @@ enum Found {
         last: i32,
         step: i32,
     },
-    /// The first of them is their number.
-    Counted,
+    /// The first of them is their number; they have this distance.
+    Counted(i32),
     /// Half of what is behind a word that is looked for.
     Halved,
     /// Behind this word.
@@ -165,7 +165,7 @@ fn describe_keys(spec: &Spec, replies: &mut Replies<'_>) {
             let last = if last < 0 { last } else { last - first };
             (first, Found::Range { last, step })
         }
-        Keys::Counted { at, .. } => (at as i32, Found::Counted),
+        Keys::Counted { at, step, .. } => (at as i32, Found::Counted(step as i32)),
         Keys::Streams { from } => (from, Found::Halved),
         // Its second key is among the hints.
         Keys::Storing { .. } => (1, one),
@@ -223,7 +223,7 @@ fn describe_part(
             replies.bulk(word.as_bytes());
             field(replies, "startfrom", first);
         }
-        Found::Range { .. } | Found::Counted => {
+        Found::Range { .. } | Found::Counted(_) => {
             typed(replies, "index", 1);
             field(replies, "index", first);
         }
@@ -247,11 +247,11 @@ fn describe_part(
             field(replies, "keystep", 1);
             field(replies, "limit", 2);
         }
-        Found::Counted => {
+        Found::Counted(step) => {
             typed(replies, "keynum", 3);
             field(replies, "keynumidx", 0);
             field(replies, "firstkey", 1);
-            field(replies, "keystep", 1);
+            field(replies, "keystep", step);
         }
     }
 }

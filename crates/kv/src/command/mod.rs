@@ -12,6 +12,7 @@
 mod bitfield;
 mod bits;
 mod collections;
+mod conditional;
 mod connection;
 mod counting;
 mod dump;
@@ -435,24 +436,29 @@ fn told<'a>(
     name: i32,
     word: impl Fn(usize) -> &'a [u8],
 ) -> impl DoubleEndedIterator<Item = usize> {
-    let (mut target, mut rest) = (0..0, 0..0);
+    let (mut target, mut rest, mut distance) = (0..0, 0..0, 1);
     if let Keys::Streams { .. } = keys {
         rest = streams::keys_at(1 - name as usize, len, &word);
     }
-    if let Keys::Counted { at, has_target } = keys {
+    if let Keys::Counted {
+        at,
+        has_target,
+        step,
+    } = keys
+    {
         let at = at - name as usize;
         let count = (at < len).then(|| parse_integer(word(at))).flatten();
         let count = count.and_then(|count| usize::try_from(count).ok());
-        if let Some(count) = count.filter(|count| *count < len - at) {
+        if let Some(count) = count.filter(|count| count.saturating_mul(step) < len - at) {
             let first = 1 - name as usize;
             target = first..first + usize::from(has_target);
-            rest = at + 1..at + 1 + count;
+            (rest, distance) = (at + 1..at + 1 + count * step, step);
         }
     }
     if let Some(at) = stored_at(keys, len, name, word) {
         rest = at..at + 1;
     }
-    target.chain(rest)
+    target.chain(rest.step_by(distance))
 }
 
 /// The position of the key that an option names for the result. The last one counts.

@@ -49,6 +49,7 @@ pub enum NodeCommand {
     ClusterGetkeysinslot,
     ClusterReplicas,
     ClusterLinks,
+    ClusterSlotStats,
     ClusterFailover,
     Link,
     ViewRead,
@@ -153,6 +154,7 @@ impl NodeCommand {
             | Self::ClusterGetkeysinslot
             | Self::ClusterReplicas
             | Self::ClusterLinks
+            | Self::ClusterSlotStats
             | Self::Script(_)
             | Self::Unwatch => true,
             Self::Listen(command) => command.may_be_queued(),

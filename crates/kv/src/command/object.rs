@@ -155,6 +155,7 @@ fn form_of(collection: CollectionRef<'_>) -> &'static [u8] {
         Kind::SortedSet if is_packed(score::member_of) => b"listpack",
         Kind::SortedSet => b"skiplist",
         Kind::Set if are_integers() => b"intset",
+        Kind::Hash if collection.has_deadlines() && is_packed(member_of) => b"listpackex",
         Kind::Hash | Kind::Set if is_packed(member_of) => b"listpack",
         Kind::Hash | Kind::Set => b"hashtable",
     }

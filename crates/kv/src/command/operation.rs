@@ -3,6 +3,7 @@
 //! Clients and links spell a session, expected versions and a fence as commands around commands: KVORUM.ONCE,
 //! KVORUM.EXEC, KVORUM.FENCEDSET. They are taken apart once, on the way to a group.
 
+use kvorum_keyspace::{LEVEL_MAX, Rule};
 use kvorum_resp::Args;
 
 use crate::command::encode::Encoder;
@@ -11,7 +12,7 @@ use crate::command::refusal::Refusal;
 use crate::command::session::Session;
 use crate::command::spec::{Flags, Keys, Spec};
 use crate::command::transaction::Transaction;
-use crate::command::{KeysOf, resolve_into, table};
+use crate::command::{KeysOf, dump, resolve_at, resolve_into, table};
 
 /// One step of a shard.
 #[derive(Clone, Debug)]
@@ -87,6 +88,20 @@ impl<'a> Operation<'a> {
             }
     }
 
+    /// Whether all programs that may apply the log of a shard at this level know its commands and their options.
+    #[must_use]
+    #[inline]
+    pub fn is_known_at(&self, level: u32) -> bool {
+        level == LEVEL_MAX
+            || match &self.transaction {
+                Some(transaction) => transaction.commands().all(|words| {
+                    let spec = Transaction::spec_of(words).ok();
+                    spec.is_none_or(|spec| is_known_at(level, spec, words))
+                }),
+                None => is_known_at(level, self.spec, self.args),
+            }
+    }
+
     /// Appends it as it stands in the log.
     ///
     /// # Errors
@@ -107,5 +122,17 @@ impl<'a> Operation<'a> {
             Some(session) => session.encode(self.args, out, command),
             None => command(out),
         }
+    }
+}
+
+/// The options of reads are not looked at: a read asks for the level when it runs.
+fn is_known_at(level: u32, spec: &Spec, args: Args<'_>) -> bool {
+    match spec.name {
+        "set" if args.len() == 3 => true,
+        "set" | "bitop" | "xadd" | "xtrim" => {
+            resolve_at(level, spec, args).is_ok() || resolve_at(LEVEL_MAX, spec, args).is_err()
+        }
+        "restore" => Rule::NewerCommands.holds_at(level) || !dump::has_deadlines(args.get(3)),
+        _ => spec.is_known_at(level),
     }
 }

@@ -11,14 +11,16 @@
 //! No keyed hash is in it, so a payload is good in any cluster. That members rise also proves that none comes
 //! twice, before anything is made of them: a payload may come from anybody.
 //!
-//! A *listed* payload has the members of a small hash or set in their own order instead.
+//! A *listed* payload has the members of a small hash or set in their own order instead. A hash whose fields have
+//! deadlines is a *timed* payload: each field and its value | its deadline plus 1 or 0, varint |, in the hash's own
+//! order up to 512 fields, and else by rising fields.
 
 use std::collections::BTreeSet;
 
-use kvorum_base::Malformed;
-use kvorum_base::cursor::{Reader, put_block};
+use kvorum_base::cursor::{Reader, put_block, put_varint};
+use kvorum_base::{Malformed, UnixMillis};
 use kvorum_keyspace::Locator;
-use kvorum_keyspace::collection::{self, CollectionRef, Element, Kind, order, put, score};
+use kvorum_keyspace::collection::{self, CollectionRef, Element, Fields, Kind, order, put, score};
 
 use crate::command::collections::member_of;
 use crate::command::encode::number;
@@ -62,6 +64,62 @@ pub(super) fn dumped(
         }
     }
     Some(bytes)
+}
+
+/// The same as a timed payload.
+pub(super) fn dumped_timed(fields: Fields<'_>, bytes_max: usize) -> Option<Vec<u8>> {
+    if fields.len() > COMBINED_ELEMENTS_MAX {
+        return None;
+    }
+    let mut fields: Vec<Element<'_>> = fields.iter().collect();
+    if fields.len() as u64 > LISTED_MEMBERS_MAX {
+        fields.sort_unstable_by_key(|field| member_of(*field));
+    }
+    let mut bytes = Vec::new();
+    for field in fields {
+        put_block(&mut bytes, member_of(field));
+        put_block(&mut bytes, field.value);
+        put_varint(&mut bytes, field.deadline.map_or(0, |end| end.get() + 1));
+        if bytes.len() > bytes_max {
+            return None;
+        }
+    }
+    Some(bytes)
+}
+
+/// The fields of a timed payload, with their bare names for keys; `None` if it is not valid.
+pub(super) fn timed_fields(bytes: &[u8]) -> Option<Vec<Element<'_>>> {
+    let (mut reader, mut fields) = (Reader::new(bytes), Vec::new());
+    while !reader.is_empty() && (fields.len() as u64) < COMBINED_ELEMENTS_MAX {
+        let (key, value) = read(Kind::Hash, &mut reader).ok()?;
+        let deadline = reader.varint("deadline").ok()?.checked_sub(1);
+        // Replies tell it as a signed number.
+        i64::try_from(deadline.unwrap_or(0)).ok()?;
+        let deadline = deadline.map(UnixMillis);
+        fields.push(Element {
+            key,
+            value,
+            deadline,
+        });
+    }
+    let mut names: Vec<&[u8]> = fields.iter().map(|field| field.key).collect();
+    if names.len() as u64 <= LISTED_MEMBERS_MAX {
+        names.sort_unstable();
+    }
+    let is_valid =
+        reader.is_empty() && !names.is_empty() && names.is_sorted_by(|one, next| one < next);
+    is_valid.then_some(fields)
+}
+
+/// The elements of a timed payload that is valid, as they lie in a leaf.
+pub(super) fn timed_elements(bytes: &[u8], locator: &Locator) -> Vec<u8> {
+    let fields = timed_fields(bytes).expect("checked before it was logged");
+    let keys: Vec<Vec<u8>> = fields
+        .iter()
+        .map(|field| locator.member(field.key))
+        .collect();
+    let elements = (fields.into_iter().zip(&keys)).map(|(field, key)| Element { key, ..field });
+    order::arranged(Kind::Hash, elements.collect(), true)
 }
 
 /// Reads one element: its member or itself, and what belongs to it.
@@ -132,7 +190,11 @@ pub(super) fn elements(kind: Kind, bytes: &[u8], locator: &Locator, keeps_order:
         });
     }
     if matches!(kind, Kind::Hash | Kind::Set) {
-        let elements = elements.iter().map(|(key, value)| Element { key, value });
+        let elements = elements.iter().map(|(key, value)| Element {
+            key,
+            value,
+            deadline: None,
+        });
         return order::arranged(kind, elements.collect(), keeps_order);
     }
     if kind != Kind::List {
@@ -155,4 +217,11 @@ pub(super) fn fuzz(kind: Kind, is_listed: bool, bytes: &[u8]) {
         let again = dumped(CollectionRef::of_leaf(kind, &leaf), false, usize::MAX);
         assert_eq!(again.as_deref(), Some(bytes), "a {kind:?} has one form");
     }
+}
+
+/// A valid timed payload makes a sound hash. For fuzzing; panics on a find.
+pub(super) fn fuzz_timed(bytes: &[u8]) {
+    let locator = Locator::new([7; 16]);
+    let leaf = timed_elements(bytes, &locator);
+    assert!(CollectionRef::empty(Kind::Hash).fits(&locator, 0, 0, &leaf));
 }

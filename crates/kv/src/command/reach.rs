@@ -36,8 +36,9 @@ fn finds_keys_in_transaction(spec: &Spec) -> bool {
 /// Whether a logged command looks at the values of its keys.
 fn reads_values(spec: &Spec, args: Args<'_>) -> bool {
     match spec.name {
-        "del" | "exists" | "touch" | "mset" | "msetnx" | "kvorum.versions" => false,
-        "set" => strings::tells_old(args),
+        "del" | "exists" | "touch" | "mset" | "msetnx" | "msetex" | "kvorum.versions" => false,
+        "delex" => args.len() > 1,
+        "set" => strings::reads_old(args),
         _ => true,
     }
 }

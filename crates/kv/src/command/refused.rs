@@ -1,4 +1,4 @@
-//! What Redis 7.2 has and kvorum has not, or has otherwise: for whoever sends it, and for docs/COMMANDS.md.
+//! What Redis 8 or Valkey 9 has and kvorum has not, or has otherwise: for whoever sends it, and for docs/COMMANDS.md.
 //!
 //! A command that is in the table needs no reason any more; the table is looked at first.
 
@@ -118,6 +118,112 @@ pub const REFUSED: &[Refused] = &[
         &["module|load", "module|loadex", "module|unload"],
         "there are no modules",
     ),
+    refused(
+        "array",
+        &[
+            "arcount",
+            "ardel",
+            "ardelrange",
+            "arget",
+            "argetrange",
+            "argrep",
+            "arinfo",
+            "arinsert",
+            "arlastitems",
+            "arlen",
+            "armget",
+            "armset",
+            "arnext",
+            "arop",
+            "arring",
+            "arscan",
+            "arseek",
+            "arset",
+        ],
+        "there is no type of arrays; a hash takes numbers as fields",
+    ),
+    refused(
+        "vector-set",
+        &[
+            "vadd",
+            "vcard",
+            "vdim",
+            "vemb",
+            "vgetattr",
+            "vinfo",
+            "vismember",
+            "vlinks",
+            "vrandmember",
+            "vrange",
+            "vrem",
+            "vsetattr",
+            "vsim",
+        ],
+        "there is no type of vector sets",
+    ),
+    refused(
+        Group::String.name(),
+        &["increx"],
+        "INCRBY and EXPIRE in a transaction or a script do that in one step",
+    ),
+    refused(
+        Group::Stream.name(),
+        &["xcfgset", "xidmprecord"],
+        "a stream remembers no producers; KVORUM.ONCE adds an entry once",
+    ),
+    refused(
+        Group::Stream.name(),
+        &["xnack"],
+        "XCLAIM with IDLE hands a pending entry on",
+    ),
+    refused(
+        Group::Cluster.name(),
+        &[
+            "cluster|cancelslotmigrations",
+            "cluster|flushslot",
+            "cluster|getslotmigrations",
+            "cluster|migrateslots",
+            "cluster|migration",
+            "cluster|syncslots",
+            "trimslots",
+        ],
+        "slots move with 'kvorum ctl moves', while they are used",
+    ),
+    refused(
+        Group::Cluster.name(),
+        &["cluster|count-failure-reports", "cluster|saveconfig"],
+        BY_CTL,
+    ),
+    refused(
+        Group::Cluster.name(),
+        &["cluster|slaves"],
+        "its name is CLUSTER REPLICAS",
+    ),
+    refused(
+        Group::Cluster.name(),
+        &["clusterscan"],
+        "SCAN at a router walks over all shards",
+    ),
+    refused(
+        Group::Connection.name(),
+        &["client|capa", "client|import-source"],
+        "a client has no such modes here",
+    ),
+    refused(
+        Group::Server.name(),
+        &["commandlog"],
+        "SLOWLOG tells the slow commands",
+    ),
+    refused(
+        Group::Server.name(),
+        &["hotkeys"],
+        "nobody counts how often a key is used",
+    ),
+    refused(
+        "scripting",
+        &["script|show"],
+        "a script's text may be forgotten at any time, so its client keeps it",
+    ),
 ];
 
 const SPLIT: &str = "One step over any keys, up to 32 MiB of arguments and 16 MiB of keys. A larger one is \
@@ -126,7 +232,7 @@ const SPLIT: &str = "One step over any keys, up to 32 MiB of arguments and 16 Mi
 const IN_STEPS: &str = "A long one goes on in steps while other commands run; its answer is that of its \
      moment. In `MULTI` or a session one that needs more than a step is refused.";
 
-/// Commands that are here and differ from Redis 7.2, and how.
+/// Commands that are here and differ from Redis, and how.
 pub const DIFFERENT: &[(&[&str], &str)] = &[
     (&["del", "unlink", "exists", "touch", "mget", "mset"], SPLIT),
     (
@@ -154,7 +260,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
          to 128 members the one that Redis finds.",
     ),
     (
-        &["ttl", "pttl"],
+        &["ttl", "pttl", "httl", "hpttl"],
         "Never grows between two reads at one node, unless the clocks are set back by over a second. \
          Two nodes can differ by as much as their clocks do.",
     ),
@@ -162,6 +268,26 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
         &["cluster|slots", "cluster|nodes", "cluster|shards"],
         "A node that is silent for two election timeouts is marked `fail` in `NODES` and `SHARDS`, and `SLOTS` \
          leaves its replicas out.",
+    ),
+    (
+        &["cluster|slot-stats"],
+        "Tells `key-count` alone, which includes keys that have ended and are not removed yet. Refused by a router.",
+    ),
+    (
+        &[
+            "hexpire",
+            "hpexpire",
+            "hexpireat",
+            "hpexpireat",
+            "hgetex",
+            "hsetex",
+        ],
+        "Takes the options and times that Redis or Valkey takes. A field that has ended is gone in every answer, \
+         `HLEN` too.",
+    ),
+    (
+        &["xdelex", "xackdel"],
+        "With `DELREF` or `ACKED`, the ids times the stream's groups are at most 200000.",
     ),
     (
         &["lcs"],
@@ -236,12 +362,14 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["xadd", "xtrim"],
-        "Entries that go are one cut, however many they are. `~` takes out whole hundreds of entries, or all.",
+        "Entries that go are one cut, however many they are. `~` takes out whole hundreds of entries, or all. \
+         With `DELREF` or `ACKED`, trimming stops behind 200000 pending entries, divided by the number of groups. \
+         `IDMP` is not taken.",
     ),
     (
         &["xread", "xreadgroup"],
         "One request is told at most 10000 entries or 32 MiB; \
-         the next one is told more. Where memory is full a new consumer is refused.",
+         the next one is told more. Where memory is full a new consumer is refused. `CLAIM` is not taken.",
     ),
     (
         &["xclaim", "xautoclaim"],

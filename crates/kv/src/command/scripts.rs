@@ -42,6 +42,7 @@ const RUNS_A_SCRIPT: Flags = Flags::NOSCRIPT
 const KEYS: Keys = Keys::Counted {
     at: 2,
     has_target: false,
+    step: 1,
 };
 
 const UNKNOWN_USE: &str =

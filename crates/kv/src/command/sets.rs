@@ -416,7 +416,11 @@ fn apply_store<const OPERATION: u8>(
     };
     let found = combined(keyspace, &sets, OPERATION, usize::MAX);
     let count = found.len();
-    let elements = found.into_iter().map(|key| Element { key, value: b"" });
+    let elements = found.into_iter().map(|key| Element {
+        key,
+        value: b"",
+        deadline: None,
+    });
     let keeps_order = keyspace.follows(Rule::MembersInOrder);
     let elements = arranged(Kind::Set, elements.collect(), keeps_order);
     let at = keyspace.locate(args.get(0));

@@ -3,7 +3,7 @@
 //! COMMAND and its subcommands, routing, the split into reads and writes, and the checks of arity
 //! are all derived from it. Whoever adds a command writes its spec and nothing else.
 
-use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::{Keyspace, Rule};
 use kvorum_resp::{Args, Replies};
 
 pub use crate::command::flags::{Categories, Flags};
@@ -40,6 +40,8 @@ pub struct Spec {
     pub group: Group,
     /// The first version of Redis that had it; of our own, "kvorum".
     pub since: &'static str,
+    /// The rule without which a shard does not know it.
+    pub rule: Option<Rule>,
     /// If there is something better: since which version of Redis, and what.
     pub deprecated: Option<(&'static str, &'static str)>,
     /// What it does, in a sentence.
@@ -138,6 +140,8 @@ pub enum Keys {
         at: usize,
         /// Whether argument 1 is a key too: where the result goes.
         has_target: bool,
+        /// The distance between two of them.
+        step: usize,
     },
     /// Argument 1, and the one behind the last option that names where the result goes.
     Storing {
@@ -242,11 +246,13 @@ impl Group {
 pub(super) const COUNTED_KEYS: Keys = Keys::Counted {
     at: 1,
     has_target: false,
+    step: 1,
 };
 /// The same behind a key that takes the result.
 pub(super) const TARGET_AND_COUNTED_KEYS: Keys = Keys::Counted {
     at: 2,
     has_target: true,
+    step: 1,
 };
 /// The first two arguments are keys.
 pub(super) const TWO_KEYS: Keys = Keys::Range {
@@ -347,6 +353,7 @@ impl Spec {
             tips: &[],
             group: Group::Generic,
             since: "",
+            rule: None,
             deprecated: None,
             summary: "",
             complexity: "O(1)",
@@ -471,6 +478,18 @@ impl Spec {
         self.since = since;
         self.summary = summary;
         self
+    }
+
+    /// It came after Redis 7.2.
+    pub(super) const fn newer(mut self) -> Self {
+        self.rule = Some(Rule::NewerCommands);
+        self
+    }
+
+    /// Whether a shard of this level knows it.
+    #[must_use]
+    pub fn is_known_at(&self, level: u32) -> bool {
+        self.rule.is_none_or(|rule| rule.holds_at(level))
     }
 
     pub(super) const fn complexity(mut self, complexity: &'static str) -> Self {

@@ -9,7 +9,7 @@
 use kvorum_base::name::key_of;
 use kvorum_keyspace::collection::Kind;
 use kvorum_keyspace::collection::stream::{Id, StreamEdit, StreamRef};
-use kvorum_keyspace::{Keyspace, Located, ValueRef};
+use kvorum_keyspace::{Keyspace, Located, Rule, ValueRef};
 use kvorum_resp::{Args, Replies};
 
 use crate::command::collections::{as_it_is, integer, settle};
@@ -21,6 +21,7 @@ use crate::limits::{STREAM_BYTES_AT_ONCE, STREAM_ENTRIES_AT_ONCE};
 
 mod adding;
 mod claiming;
+mod deleting;
 mod groups;
 mod ids;
 mod info;
@@ -30,6 +31,7 @@ mod reading;
 mod waiting;
 
 pub(super) use claiming::SPECS as CLAIMING;
+pub(super) use deleting::SPECS as DELETING;
 pub(super) use groups::{SPECS as GROUPS, makes_consumer};
 pub(super) use info::SPECS as INFO;
 pub(super) use ranges::tell_entries;
@@ -194,7 +196,7 @@ fn edit<R>(
 }
 
 fn resolve_xadd(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    let options = Options::parse(args.skip(2), true)?;
+    let options = Options::parse(args.skip(2), true, out.follows(Rule::NewerCommands))?;
     let fields = args.len().saturating_sub(2 + options.len);
     if fields == 0 || fields % 2 == 1 {
         return Err(wrong_arity("xadd"));
@@ -206,7 +208,7 @@ fn resolve_xadd(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
 }
 
 fn apply_xadd(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
-    let options = Options::parse(args.skip(1), true).ok();
+    let options = Options::parse(args.skip(1), true, true).ok();
     let Some((options, wanted)) = options.and_then(|options| Some((options, options.id?))) else {
         panic!("checked before it was logged");
     };
@@ -226,13 +228,11 @@ fn apply_xadd(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
         }
         let id = wanted.behind(last, now).ok_or(ID_TOO_SMALL)?;
         stream.add(id, pairs);
-        let surplus = options.surplus(stream.view());
-        stream.trim(surplus);
-        Ok((id, surplus))
+        Ok((id, options.trim(stream)))
     });
     match added {
-        Ok((id, surplus)) => {
-            if surplus > 0 {
+        Ok((id, trimmed)) => {
+            if trimmed > 0 {
                 keyspace.note_besides("xtrim", at.key());
             }
             tell_id(id, replies);
@@ -270,22 +270,23 @@ fn apply_xdel(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
 }
 
 fn resolve_xtrim(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    Options::parse(args.skip(2), false)?;
+    Options::parse(args.skip(2), false, out.follows(Rule::NewerCommands))?;
     as_it_is::<XTRIM>(args, out)
 }
 
 fn apply_xtrim(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
-    let Ok(options) = Options::parse(args.skip(1), false) else {
+    let Ok(options) = Options::parse(args.skip(1), false, true) else {
         panic!("checked before it was logged");
     };
     let Some((at, len)) = settle(keyspace, args.get(0), Kind::Stream, replies) else {
         return;
     };
     let surplus = options.surplus(stream_of(keyspace, args.get(0)));
-    if len > 0 && surplus > 0 {
-        edit(keyspace, at, |stream| stream.trim(surplus));
-    }
-    replies.integer(surplus as i64);
+    let trimmed = match len > 0 && surplus > 0 {
+        true => edit(keyspace, at, |stream| options.trim(stream)),
+        false => 0,
+    };
+    replies.integer(trimmed as i64);
 }
 
 /// What XSETID sets.

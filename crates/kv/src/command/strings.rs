@@ -1,10 +1,11 @@
 //! Strings.
 
 use kvorum_base::cursor::Reader;
-use kvorum_keyspace::{Found, Fresh, Keyspace, Lifetime, Located, Text, Value, ValueRef};
+use kvorum_keyspace::{Found, Fresh, Keyspace, Lifetime, Located, Rule, Text, Value, ValueRef};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
+use crate::command::conditional::Comparison;
 use crate::command::encode::{Encoder, Ends, number};
 use crate::command::expiry::Unit;
 use crate::command::refusal::{
@@ -237,7 +238,7 @@ pub(super) fn put_made(keyspace: &mut Keyspace, at: Located<'_>, text: Vec<u8>) 
     keyspace.put(at, Fresh::Value(&value), Lifetime::Endless);
 }
 
-fn check_len(len: usize) -> Result<(), Refusal> {
+pub(super) fn check_len(len: usize) -> Result<(), Refusal> {
     if len > VALUE_BYTES_MAX {
         Err(STRING_TOO_LONG)
     } else {
@@ -308,13 +309,12 @@ mod set_flags {
 }
 use set_flags::{IF_ABSENT, IF_PRESENT, TELL_NUMBER, TELL_OLD};
 
-/// Key, value, and (empty for a plain SET) flags and end.
+/// Key, value, (empty for a plain SET) flags and end; then, if there is one, a comparison and its operand.
 fn encode_set(
     out: &mut Encoder<'_>,
-    key: &[u8],
-    value: &[u8],
-    flags: u8,
-    ends: Ends,
+    (key, value): (&[u8], &[u8]),
+    (flags, ends): (u8, Ends),
+    comparison: Option<(Comparison, &[u8])>,
 ) -> Result<(), Refusal> {
     check_len(value.len())?;
     let mut options = Vec::new();
@@ -322,26 +322,39 @@ fn encode_set(
         options.push(flags);
         ends.put(&mut options);
     }
-    out.begin(SET, 3)
+    out.begin(SET, comparison.map_or(3, |_| 5))
         .argument(key)
         .argument(value)
         .argument(&options);
+    if let Some((comparison, operand)) = comparison {
+        out.argument(comparison.word()).argument(operand);
+    }
     Ok(())
 }
 
-/// What may follow a key and a value, or GETEX's key.
+/// The commands that take [`Options`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Taker {
+    Getex,
+    Msetex,
+    /// SET, and whether it knows comparisons.
+    Set(bool),
+}
+
+/// What may follow keys and values, or GETEX's key.
 #[derive(Default)]
-struct Options<'a> {
+pub(super) struct Options<'a> {
     flags: u8,
     time: Option<(Unit, &'a [u8])>,
     keep: bool,
     persist: bool,
+    comparison: Option<(Comparison, &'a [u8])>,
 }
 
 impl<'a> Options<'a> {
     /// Reads them all before any number in them, so that errors come in Redis's order.
-    fn parse(args: Args<'a>, from: usize, is_set: bool) -> Result<Self, Refusal> {
-        let mut options = Self::default();
+    pub(super) fn parse(args: Args<'a>, from: usize, taker: Taker) -> Result<Self, Refusal> {
+        let (mut options, is_set) = (Self::default(), taker != Taker::Getex);
         let mut rest = args.iter().skip(from);
         while let Some(word) = rest.next() {
             let is = |name: &[u8]| word.eq_ignore_ascii_case(name);
@@ -350,7 +363,7 @@ impl<'a> Options<'a> {
                 options.flags |= IF_ABSENT;
             } else if is_set && is(b"xx") && options.flags & IF_ABSENT == 0 {
                 options.flags |= IF_PRESENT;
-            } else if is_set && is(b"get") {
+            } else if matches!(taker, Taker::Set(_)) && is(b"get") {
                 options.flags |= TELL_OLD;
             } else if is_set && is(b"keepttl") && no_time {
                 options.keep = true;
@@ -363,48 +376,68 @@ impl<'a> Options<'a> {
                 && let Some(value) = rest.next()
             {
                 options.time = Some((unit, value));
+            } else if let Some(comparison) = Comparison::of(word)
+                && taker == Taker::Set(true)
+                && options.flags & (IF_ABSENT | IF_PRESENT) == 0
+                && (options.comparison).is_none_or(|(other, _)| other == comparison)
+                && let Some(operand) = rest.next()
+            {
+                options.comparison = Some((comparison, operand));
             } else {
                 return Err(SYNTAX);
             }
         }
         Ok(options)
     }
+
+    /// When a key ends that this command writes.
+    pub(super) fn ends(&self, command: &str) -> Result<Ends, Refusal> {
+        match self.time {
+            Some((unit, value)) => unit.ends_of(value, command),
+            None if self.keep => Ok(Ends::AsBefore),
+            None => Ok(Ends::Never),
+        }
+    }
+
+    /// Whether keys must be there, or must not.
+    pub(super) fn needs_keys(&self) -> Option<bool> {
+        (self.flags & (IF_ABSENT | IF_PRESENT) != 0).then_some(self.flags & IF_PRESENT != 0)
+    }
 }
 
 fn resolve_set(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    let options = Options::parse(args, 3, true)?;
-    let ends = match options.time {
-        Some((unit, value)) => unit.ends_of(value, "set")?,
-        None if options.keep => Ends::AsBefore,
-        None => Ends::Never,
-    };
-    encode_set(out, args.get(1), args.get(2), options.flags, ends)
+    let options = Options::parse(args, 3, Taker::Set(out.follows(Rule::NewerCommands)))?;
+    let how = (options.flags, options.ends("set")?);
+    encode_set(out, (args.get(1), args.get(2)), how, options.comparison)
 }
 
 fn resolve_setnx(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     let flags = IF_ABSENT | TELL_NUMBER;
-    encode_set(out, args.get(1), args.get(2), flags, Ends::Never)
+    encode_set(out, (args.get(1), args.get(2)), (flags, Ends::Never), None)
 }
 
 fn resolve_setex(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     let ends = Unit::Seconds.ends_of(args.get(2), "setex")?;
-    encode_set(out, args.get(1), args.get(3), 0, ends)
+    encode_set(out, (args.get(1), args.get(3)), (0, ends), None)
 }
 
 fn resolve_psetex(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     let ends = Unit::Milliseconds.ends_of(args.get(2), "psetex")?;
-    encode_set(out, args.get(1), args.get(3), 0, ends)
+    encode_set(out, (args.get(1), args.get(3)), (0, ends), None)
 }
 
 fn resolve_getset(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    encode_set(out, args.get(1), args.get(2), TELL_OLD, Ends::Never)
+    encode_set(
+        out,
+        (args.get(1), args.get(2)),
+        (TELL_OLD, Ends::Never),
+        None,
+    )
 }
 
-/// Whether a logged SET replies the old value.
-pub(super) fn tells_old(args: Args<'_>) -> bool {
-    args.get(2)
-        .first()
-        .is_some_and(|flags| flags & TELL_OLD != 0)
+/// Whether a logged SET replies or compares the old value.
+pub(super) fn reads_old(args: Args<'_>) -> bool {
+    args.len() > 3 || (args.get(2).first()).is_some_and(|flags| flags & TELL_OLD != 0)
 }
 
 fn apply_set(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
@@ -412,17 +445,26 @@ fn apply_set(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>)
     let (value, mut options) = (Fresh::Text(args.get(1)), Reader::new(args.get(2)));
     let flags = options.u8("flags").unwrap_or(0);
     let ends = Ends::logged(&mut options);
-    if flags == 0 && ends != Ends::AsBefore {
+    if flags == 0 && ends != Ends::AsBefore && args.len() == 3 {
         put_until(keyspace, at, value, ends);
         return replies.ok();
     }
-    let old = keyspace.settled(at);
-    let is_met = match old {
+    let mut is_met = match keyspace.settled(at) {
         Some(_) => flags & IF_ABSENT == 0,
         None => flags & IF_PRESENT == 0,
     };
+    if args.len() > 3 {
+        let comparison = Comparison::of(args.get(3)).expect("checked before it was logged");
+        let Some(old) = text_or_reply(keyspace.found(at), replies) else {
+            return;
+        };
+        match is_met.then(|| comparison.holds(keyspace, old, args.get(4))) {
+            Some(Err(refusal)) => return refusal.reply(replies),
+            holds => is_met = holds == Some(Ok(true)),
+        }
+    }
     if flags & TELL_OLD != 0 {
-        let Some(text) = text_or_reply(old, replies) else {
+        let Some(text) = text_or_reply(keyspace.found(at), replies) else {
             return;
         };
         reply_text(text, replies);
@@ -438,7 +480,7 @@ fn apply_set(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>)
     }
 }
 
-fn put_until(keyspace: &mut Keyspace, at: Located<'_>, value: Fresh<'_>, ends: Ends) {
+pub(super) fn put_until(keyspace: &mut Keyspace, at: Located<'_>, value: Fresh<'_>, ends: Ends) {
     let lifetime = lifetime(keyspace, ends);
     keyspace.put(at, value, lifetime);
     if let Lifetime::Until(_) = lifetime {
@@ -464,7 +506,7 @@ mod getex {
 
 /// Key, and (empty to change nothing) when it is to end from now on; `Never` for PERSIST.
 fn resolve_getex(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    let options = Options::parse(args, 2, false)?;
+    let options = Options::parse(args, 2, Taker::Getex)?;
     let mut change = Vec::new();
     if let Some((unit, value)) = options.time {
         // Redis looks at the time only if the key is there.

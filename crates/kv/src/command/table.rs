@@ -6,19 +6,21 @@ use kvorum_resp::Args;
 
 use crate::command::spec::Spec;
 use crate::command::{
-    bitfield, bits, connection, counting, dump, expiry, fence, geo, hashes, hyperloglog,
-    introspect, keys, listing, lists, object, pubsub, renaming, scan, scripts, server, session,
-    sets, sort, sorted, streams, strings, subsequence, sweep, transaction, view,
+    bitfield, bits, conditional, connection, counting, dump, expiry, fence, geo, hashes,
+    hyperloglog, introspect, keys, listing, lists, object, pubsub, renaming, scan, scripts, server,
+    session, sets, sort, sorted, streams, strings, subsequence, sweep, transaction, view,
 };
 
 /// The families.
 const FAMILIES: &[&[Spec]] = &[
     strings::SPECS,
+    conditional::SPECS,
     counting::SPECS,
     bits::SPECS,
     bitfield::SPECS,
     subsequence::SPECS,
     hashes::SPECS,
+    hashes::DEADLINES,
     lists::SPECS,
     lists::MOVING,
     lists::BLOCKING,
@@ -31,6 +33,7 @@ const FAMILIES: &[&[Spec]] = &[
     streams::READING,
     streams::GROUPS,
     streams::CLAIMING,
+    streams::DELETING,
     streams::INFO,
     geo::SPECS,
     geo::SEARCHES,

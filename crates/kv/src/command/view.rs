@@ -22,6 +22,7 @@
 //! has no value.
 
 use kvorum_base::Slot;
+use kvorum_base::UnixMillis;
 use kvorum_keyspace::collection::{CollectionRef, Kind, score};
 use kvorum_keyspace::{Keyspace, NotPinned, Position, Text, ValueRef};
 use kvorum_resp::number::parse_integer;
@@ -243,17 +244,21 @@ pub fn read_view(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>)
     for (key, value) in shown {
         replies.bulk(key);
         replies.bulk(value.type_name().as_bytes());
-        put_value(keyspace, value, replies);
+        put_value(keyspace, (value, pinned.taken), replies);
     }
 }
 
-/// A value as its type has it.
-fn put_value(keyspace: &Keyspace, value: ValueRef<'_>, replies: &mut Replies<'_>) {
+/// A value as its type has it, at the clock of its view.
+fn put_value(
+    keyspace: &Keyspace,
+    (value, clock): (ValueRef<'_>, UnixMillis),
+    replies: &mut Replies<'_>,
+) {
     match value {
         ValueRef::String(Text::Inline(bytes)) => replies.bulk(bytes),
         ValueRef::String(Text::Counted(bytes)) => replies.bulk_shared(bytes),
         ValueRef::Collection(collection) if is_short(collection) => {
-            put_elements(keyspace, collection, replies);
+            put_elements(keyspace, (collection, clock), replies);
         }
         ValueRef::Collection(_) => replies.null(),
     }
@@ -267,7 +272,11 @@ fn is_short(collection: CollectionRef<'_>) -> bool {
 
 /// The elements of a list or a set; each field of a hash with its value, each member with its score; the
 /// entries of a stream as XRANGE tells them.
-fn put_elements(keyspace: &Keyspace, collection: CollectionRef<'_>, replies: &mut Replies<'_>) {
+fn put_elements(
+    keyspace: &Keyspace,
+    (collection, clock): (CollectionRef<'_>, UnixMillis),
+    replies: &mut Replies<'_>,
+) {
     let (len, elements) = (collection.len() as usize, collection.row().iter());
     match collection.kind() {
         Kind::List => {
@@ -279,8 +288,9 @@ fn put_elements(keyspace: &Keyspace, collection: CollectionRef<'_>, replies: &mu
             elements.for_each(|element| replies.bulk(member_of(element)));
         }
         Kind::Hash => {
-            replies.array(2 * len);
-            for element in elements {
+            let fields = collection.fields(clock);
+            replies.array(2 * fields.len() as usize);
+            for element in fields.iter() {
                 replies.bulk(member_of(element));
                 replies.bulk(element.value);
             }

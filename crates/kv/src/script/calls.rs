@@ -208,7 +208,7 @@ impl<'a> Calls<'a> {
         self.keyspace()
             .meter()
             .on_bytes(words.as_args().payload_bytes());
-        let spec = admitted(words.as_args(), is_of_72)?;
+        let spec = admitted(words.as_args(), self.keyspace().level())?;
         if self.only_reads && (spec.is_write() || spec.is_message()) {
             let text = b"ERR Write commands are not allowed from read-only scripts.";
             return Err(text.to_vec());
@@ -388,9 +388,10 @@ fn words_of(arguments: &[Value], is_of_72: bool) -> Result<ArgsBuf, Vec<u8>> {
 }
 
 /// The command of a request, if scripts may run it.
-fn admitted(words: Args<'_>, is_of_72: bool) -> Result<&'static Spec, Vec<u8>> {
+fn admitted(words: Args<'_>, level: u32) -> Result<&'static Spec, Vec<u8>> {
     let refuse = |text: &str| Err(text.as_bytes().to_vec());
-    let Some(spec) = table::of_request(words) else {
+    let is_of_72 = Rule::ScriptsOf72.holds_at(level);
+    let Some(spec) = table::of_request(words).filter(|spec| spec.is_known_at(level)) else {
         return refuse("ERR Unknown Redis command called from script");
     };
     let wanted_more_in_70 = words.len() == 3 && spec.name.starts_with("command|getkeys");

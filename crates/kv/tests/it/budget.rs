@@ -28,6 +28,8 @@ fn sample(name: &str, arity: i32) -> String {
         "linsert" => "LINSERT {t}list BEFORE 1 2".to_owned(),
         "lmove" => "LMOVE {t}list {t}list LEFT RIGHT".to_owned(),
         "blmove" => "BLMOVE {t}list {t}list LEFT RIGHT 0".to_owned(),
+        "hsetex" => "HSETEX {t}hash FIELDS 1 f v".to_owned(),
+        "msetex" => "MSETEX 1 {t}a 1".to_owned(),
         "kvorum.exec" => "KVORUM.EXEC 0 2 2 GET {t}string 3 SET {t}a 1".to_owned(),
         _ => {
             let more = " 1".repeat(arity.unsigned_abs().saturating_sub(2) as usize);

@@ -5,10 +5,10 @@
 
 use kvorum_base::crc::crc32c_from;
 use kvorum_base::{Prng, UnixMillis};
-use kvorum_kv::LEVEL_FIRST;
+use kvorum_kv::{LEVEL_FIRST, LEVEL_MAX, Operation, find};
 use kvorum_resp::ArgsBuf;
 
-use crate::support::{keyspace_of_level, request};
+use crate::support::{keyspace_of_level, request, run};
 
 /// `#` is a digit, `M` a member, `N` a number; `*` repeats the words behind it.
 const HASHES: &str = "HSET h# * M N; HSET h# M N; HDEL h# * M; HGETALL h#; HKEYS h#; HMGET h# * M; \
@@ -101,6 +101,68 @@ fn scripts_do_what_the_first_release_does() {
     assert_eq!(checksum(requests), 1606067487);
 }
 
+/// Requests that came after the first release, and what its scripts are told of them.
+const NEWER: &[(&str, &str)] = &[
+    ("HEXPIRE h 9 FIELDS 1 f", "Unknown Redis command"),
+    ("HTTL h FIELDS 1 f", "Unknown Redis command"),
+    ("MSETEX 1 k v", "Unknown Redis command"),
+    ("DIGEST k", "Unknown Redis command"),
+    ("XDELEX x IDS 1 1", "Unknown Redis command"),
+    (
+        "CLUSTER SLOT-STATS ORDERBY key-count",
+        "Unknown Redis command",
+    ),
+    ("SET k v IFEQ v", "syntax error"),
+    ("BITOP ONE k k k", "syntax error"),
+    ("XTRIM x MAXLEN 0 ACKED", "syntax error"),
+    ("XADD x DELREF 2 f v", "Invalid stream ID"),
+    ("XREAD STREAMS x +", "Invalid stream ID"),
+    ("HSCAN h 0 NOVALUES", "syntax error"),
+];
+
+#[test]
+fn newer_commands_and_options_are_unknown() {
+    let mut keyspace = keyspace_of_level(LEVEL_FIRST, 0);
+    run(&mut keyspace, "HSET h f v");
+    run(&mut keyspace, "XADD x 1 f v");
+    for (line, error) in NEWER {
+        let reply = run(
+            &mut keyspace,
+            &format!("EVAL return(redis.pcall(unpack(ARGV))) 0 {line}"),
+        );
+        assert!(reply.contains(error), "{line}: {reply}");
+        let words: ArgsBuf = line.split(' ').collect();
+        let queued = format!("KVORUM.EXEC 0 1 {} {line}", words.as_args().len());
+        // A read asks for the level when it runs, so it may enter the log.
+        let may_enter = line.starts_with("XREAD") || line.starts_with("HSCAN");
+        for words in [words, queued.split(' ').collect()] {
+            assert_eq!(is_known_at(LEVEL_FIRST, &words), may_enter, "{words:?}");
+            assert!(is_known_at(LEVEL_MAX, &words), "{words:?}");
+        }
+    }
+    for line in [
+        "SET k v EX 9 GET",
+        "SET k v FOO",
+        "BITOP OR k k",
+        "XADD x MAXLEN 1 * acked v",
+    ] {
+        assert!(
+            is_known_at(LEVEL_FIRST, &line.split(' ').collect()),
+            "{line}"
+        );
+    }
+    let mut payload = b"kvorum\x03\x05\x01f\x01v\x09".to_vec();
+    payload.extend(crc32c_from(0, &payload).to_le_bytes());
+    let restore: [&[u8]; 4] = [b"RESTORE", b"g", b"0", &payload];
+    assert!(!is_known_at(LEVEL_FIRST, &restore.iter().collect()));
+}
+
+fn is_known_at(level: u32, words: &ArgsBuf) -> bool {
+    let spec = find(words.as_args()).expect("a command");
+    let operation = Operation::parse(spec, words.as_args()).expect("an operation");
+    operation.is_known_at(level)
+}
+
 #[test]
 fn scripts_tell_the_version_of_hello_once_the_level_is_raised() {
     let mut keyspace = keyspace_of_level(LEVEL_FIRST, 0);
@@ -109,7 +171,7 @@ fn scripts_tell_the_version_of_hello_once_the_level_is_raised() {
         request(&mut keyspace, &words),
         b"*2\r\n$6\r\n7.0.15\r\n:458767\r\n"
     );
-    keyspace.raise_level(kvorum_kv::LEVEL_MAX);
+    keyspace.raise_level(LEVEL_MAX);
     assert_eq!(
         request(&mut keyspace, &words),
         b"*2\r\n$5\r\n7.2.4\r\n:459268\r\n"

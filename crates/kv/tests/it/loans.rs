@@ -205,6 +205,12 @@ const COMMANDS: &[&str] = &[
     "ZRANGE K 0 -1 WITHSCORES",
     "HSET K N N",
     "HGETALL K",
+    "HSETEX K PX N FIELDS 2 N N N N",
+    "HPEXPIRE K N FIELDS 2 N N",
+    "HPTTL K FIELDS 3 N N N",
+    "MSETEX 2 K N K N KEEPTTL",
+    "SET K N IFNE N",
+    "DELEX K IFEQ N",
     "XADD K * N N",
     "XRANGE K - +",
     "SORT K BY k* GET k* ALPHA",
@@ -275,6 +281,25 @@ fn only_what_is_read_goes_out_and_only_what_changed_comes_back() {
     );
     assert_eq!(cluster.run(0, &transaction("DEL a")), "*1\r\n:1\r\n");
     assert!(cluster.sent_bytes < 500, "{} bytes", cluster.sent_bytes);
+}
+
+#[test]
+fn a_hash_that_stays_at_its_lender_changes_and_ends_with_its_fields() {
+    let long = "x".repeat(5000);
+    for (clock, exists, is_untouched) in [(1010, 1, true), (1011, 1, false), (1021, 0, false)] {
+        let mut cluster = Cluster::new(1, 0);
+        let lender = &mut cluster.shards[2];
+        run(lender, &format!("HSETEX a PXAT 1010 FIELDS 1 first {long}"));
+        run(lender, &format!("HSETEX a PXAT 1020 FIELDS 1 last {long}"));
+        let watched = format!("KVORUM.EXEC 1 a {} 1 2 GET b", lender.version_of(b"a"));
+        cluster.shards[0].advance_clock(UnixMillis(clock));
+        let reply = cluster.run(0, &encoded(&watched.split(' ').collect()));
+        assert_eq!(reply.starts_with("*1"), is_untouched, "{clock}: {reply}");
+        let reply = cluster.run(0, &transaction("GET b; EXISTS a; SET a v KEEPTTL"));
+        assert!(reply.contains(&format!(":{exists}\r")), "{clock}: {reply}");
+        assert_eq!(run(&mut cluster.shards[2], "PTTL a"), ":-1\r\n");
+        assert!(cluster.sent_bytes < 2000, "{}", cluster.sent_bytes);
+    }
 }
 
 #[test]

@@ -292,6 +292,15 @@ pub(crate) fn collection_words(prng: &mut Prng) -> Vec<String> {
     }
     let words = |text: String| text.split(' ').map(str::to_owned).collect::<Vec<_>>();
     match (kind, prng.below(10)) {
+        (0, 0..7) if prng.chance(1, 2) => {
+            let (ms, fields) = (prng.below(3000), format!("FIELDS {many}"));
+            let (command, rest) = match prng.below(4) {
+                0 => (format!("HPEXPIRE {key} {ms}"), members(prng)),
+                1 => (format!("HGETEX {key} PERSIST"), members(prng)),
+                _ => (format!("HSETEX {key} PX {ms}"), reversed(pairs(prng))),
+            };
+            [words(format!("{command} {fields}")), rest].concat()
+        }
         (0, 0..5) => [words(format!("HSET {key}")), reversed(pairs(prng))].concat(),
         (0, 5..7) => [words(format!("HDEL {key}")), members(prng)].concat(),
         (0, 7) => words(format!("HINCRBY {key} n{} 3", prng.below(5))),
@@ -340,6 +349,7 @@ fn stream_words(prng: &mut Prng, key: &str, other: &str) -> String {
         .map(|_| format!(" 5-{}", prng.below(120)))
         .collect();
     let count = prng.below(30) + 1;
+    let way = ["KEEPREF", "DELREF", "ACKED"][prng.index(3)];
     match prng.below(16) {
         0..3 => format!("XGROUP CREATE {key} {group} 0 MKSTREAM"),
         3..6 => format!("XREADGROUP GROUP {reader} COUNT {count} STREAMS {key} {other} > 0"),
@@ -347,8 +357,12 @@ fn stream_words(prng: &mut Prng, key: &str, other: &str) -> String {
         7 | 8 => format!("XACK {key} {group}{ids}"),
         9 => format!("XCLAIM {key} {reader} 0{ids} FORCE"),
         10 => format!("XAUTOCLAIM {key} {reader} 50 0 COUNT {count}"),
+        11 if prng.chance(1, 2) => format!(
+            "XACKDEL {key} {group} {way} IDS {}{ids}",
+            ids.matches(' ').count()
+        ),
         11 => format!("XDEL {key}{ids}"),
-        12 => format!("XTRIM {key} MAXLEN {}", prng.below(200)),
+        12 => format!("XTRIM {key} MAXLEN {} {way}", prng.below(200)),
         13 => format!("XGROUP SETID {key} {group} 0"),
         14 => format!("XGROUP DELCONSUMER {key} {reader}"),
         _ => format!("XGROUP DESTROY {key} {group}"),

@@ -9,7 +9,8 @@
 //! reasons, in [`permitted`] and beside the few requests that are compared as a whole (SCAN, counts of
 //! keys, the table of commands).
 //!
-//! The Redis is of version 7.2, as which kvorum speaks.
+//! The Redis is of version 7.2, whose words of errors kvorum has. What came later is compared with Redis 8 and
+//! Valkey 9 ([`newer`]), which are `redis-server-8` and `valkey-server` on the PATH.
 //!
 //! `KVORUM_SEED` repeats one seed, `KVORUM_DIFFERENTIAL_REQUESTS` says how many requests each gets.
 //! Without that `redis-server` there is nothing to compare with: the tests say so and pass, except where
@@ -19,6 +20,7 @@ mod bits;
 mod collections;
 mod derived;
 mod events;
+mod newer;
 mod others;
 mod permitted;
 mod requests;
@@ -36,20 +38,32 @@ use std::process::Command;
 use crate::clients::{self, ignored};
 use crate::process::{PATIENCE, TempDir, my_turn};
 use run::Run;
-pub(crate) use servers::start_redis;
-use servers::{Came, Entrance, Link, Servers};
+use servers::{Came, Entrance, Link, REDIS_72, Servers};
+pub(crate) use servers::{REDIS_8, VALKEY_9, start_redis, start_server};
 
 const SEEDS: [u64; 3] = [1, 2, 3];
 const REQUESTS_EACH: u64 = 15_000;
 
-/// Both servers, or nothing where there is only one.
-fn both(dir: &TempDir, entrance: Entrance) -> Option<Servers> {
-    let version = clients::run(Command::new("redis-server").arg("--version"));
-    if !version.is_ok_and(|version| version.contains(" v=7.2.")) {
-        ignored("there is no redis-server 7.2 on the PATH to compare with");
-        return None;
+/// Whether the PATH has one of the programs in its version. If not, that is said.
+pub(crate) fn has(program: &str) -> bool {
+    let wanted = match program {
+        REDIS_72 => " v=7.2.",
+        REDIS_8 => " v=8.",
+        _ => " v=9.",
+    };
+    let version = clients::run(Command::new(program).arg("--version"));
+    let is_there = version.is_ok_and(|version| version.contains(wanted));
+    if !is_there {
+        ignored(&format!(
+            "there is no {program} with{wanted} on the PATH to compare with"
+        ));
     }
-    Servers::start(dir, entrance)
+    is_there
+}
+
+/// Both servers, or nothing where there is only one.
+fn both(dir: &TempDir, (program, entrance): (&str, Entrance)) -> Option<Servers> {
+    has(program).then(|| Servers::start(dir, program, entrance))?
 }
 
 fn number_of(name: &str) -> Option<u64> {
@@ -59,24 +73,57 @@ fn number_of(name: &str) -> Option<u64> {
 
 #[test]
 fn random_requests_are_answered_as_redis_answers_them() {
-    compare(Entrance::Cluster, &SEEDS, requests);
+    compare((REDIS_72, Entrance::Cluster), &SEEDS, requests);
 }
 
 #[test]
 fn a_router_answers_as_a_redis_that_stands_alone() {
-    compare(Entrance::Router, &SEEDS, requests);
+    compare((REDIS_72, Entrance::Router), &SEEDS, requests);
 }
 
 #[test]
 fn a_one_redis_port_answers_as_a_redis_that_stands_alone() {
-    compare(Entrance::Node, &SEEDS[..1], requests);
+    compare((REDIS_72, Entrance::Node), &SEEDS[..1], requests);
 }
 
 #[test]
 fn programs_over_three_shards_are_answered_as_redis_answers_them() {
     for entrance in [Entrance::Router, Entrance::Node] {
         // Each takes several commits, one after the other.
-        compare(entrance, &SEEDS[..1], |run, count| run.programs(count / 4));
+        compare((REDIS_72, entrance), &SEEDS[..1], |run, count| {
+            run.programs(count / 4)
+        });
+    }
+}
+
+#[test]
+fn newer_commands_are_answered_as_redis_8_answers_them() {
+    compare((REDIS_8, Entrance::Default), &SEEDS[..1], |run, count| {
+        run.newer(REDIS_8, count / 3)
+    });
+}
+
+#[test]
+fn newer_commands_are_answered_as_valkey_9_answers_them() {
+    compare((VALKEY_9, Entrance::Default), &SEEDS[..1], |run, count| {
+        run.newer(VALKEY_9, count / 5)
+    });
+}
+
+#[test]
+fn newer_commands_are_listed_described_and_told_as_by_their_servers() {
+    let _turn = my_turn();
+    for program in [REDIS_8, VALKEY_9] {
+        let dir = TempDir::new();
+        let Some(servers) = both(&dir, (program, Entrance::Cluster)) else {
+            return;
+        };
+        report(&table::unlisted(&servers));
+        report(&newer::slot_differences(&servers, program));
+        if program == REDIS_8 {
+            report(&table::newer_differences(&servers));
+            report(&events::differences(&servers, newer::EVENTS));
+        }
     }
 }
 
@@ -84,10 +131,10 @@ fn requests(run: &mut Run<'_>, count: u64) {
     run.requests(count);
 }
 
-fn compare(entrance: Entrance, seeds: &[u64], send: fn(&mut Run<'_>, u64)) {
+fn compare(sides: (&str, Entrance), seeds: &[u64], send: fn(&mut Run<'_>, u64)) {
     let _turn = my_turn();
     let dir = TempDir::new();
-    let Some(servers) = both(&dir, entrance) else {
+    let Some(servers) = both(&dir, sides) else {
         return;
     };
     let seeds = match number_of("KVORUM_SEED") {
@@ -117,7 +164,7 @@ fn written_cases_are_answered_as_redis_answers_them() {
 fn compare_written_cases(entrance: Entrance) {
     let _turn = my_turn();
     let dir = TempDir::new();
-    let Some(servers) = both(&dir, entrance) else {
+    let Some(servers) = both(&dir, (REDIS_72, entrance)) else {
         return;
     };
     let mut links = servers.ports.map(Link::connect);
@@ -142,7 +189,7 @@ fn compare_written_cases(entrance: Entrance) {
 fn the_table_of_commands_is_that_of_redis() {
     let _turn = my_turn();
     let dir = TempDir::new();
-    let Some(servers) = both(&dir, Entrance::Cluster) else {
+    let Some(servers) = both(&dir, (REDIS_72, Entrance::Cluster)) else {
         return;
     };
     report(&table::differences(&servers));
@@ -152,10 +199,10 @@ fn the_table_of_commands_is_that_of_redis() {
 fn what_becomes_of_keys_is_told_in_the_words_of_redis() {
     let _turn = my_turn();
     let dir = TempDir::new();
-    let Some(servers) = both(&dir, Entrance::Cluster) else {
+    let Some(servers) = both(&dir, (REDIS_72, Entrance::Cluster)) else {
         return;
     };
-    report(&events::differences(&servers));
+    report(&events::differences(&servers, events::REQUESTS));
 }
 
 fn report(found: &[String]) {

@@ -101,6 +101,7 @@ impl Store {
             Is::ClusterReplicas => facts.replicas(args.get(2), replies),
             Is::ClusterKeyslot => replies.integer(slot_of_key(args.get(2)).get().into()),
             Is::ClusterGetkeysinslot | Is::ClusterCountkeysinslot => self.in_slot(args, replies),
+            Is::ClusterSlotStats => self.slot_stats(door, args, replies),
             Is::ClusterFailover => match self.fail_over(door, args) {
                 Ok(()) => replies.ok(),
                 Err(text) => replies.error(text),

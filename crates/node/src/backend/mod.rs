@@ -12,6 +12,7 @@ mod keyless;
 pub(crate) mod long;
 mod reach;
 mod room;
+mod slot_stats;
 pub(crate) mod wait_command;
 
 use kvorum_base::Slot;

@@ -9,11 +9,16 @@
 use kvorum_base::slot::slot_of;
 use kvorum_base::{Bug, SlotSet};
 use kvorum_front::{Admission, Origin, ReplyTo, Request};
-use kvorum_kv::{CrossSlot, Operation, REFUSAL, Rule, is_about_all, names_all_keys};
+use kvorum_kv::{CrossSlot, Keyspace, Operation, REFUSAL, Rule, is_about_all, names_all_keys};
 use kvorum_resp::ArgsBuf;
 
 use crate::group::Group;
 use crate::store::Store;
+
+const JUST_STARTING: Admission =
+    Admission::Later("TRYAGAIN the shard is just starting; nothing was done", 0);
+const NOT_UPGRADED: &str = "ERR this command or option works once all nodes run this version (see 'kvorum ctl \
+    status'); nothing was done";
 
 /// How a request gets to its keys.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -36,6 +41,13 @@ impl Store {
         has_many_slots: bool,
     ) -> Result<Way, Admission> {
         let operation = request.operation;
+        let level = group.keyspace().map(Keyspace::level);
+        if level.is_some_and(|level| !operation.is_known_at(level)) {
+            return Err(match self.is_about_to_lend(group) {
+                true => JUST_STARTING,
+                false => Admission::Refused(NOT_UPGRADED.into()),
+            });
+        }
         if request.is_routed && group.lends() {
             let is_here = |name| group.served().contains(slot_of(name));
             let is_guarded =
@@ -57,10 +69,7 @@ impl Store {
             && (has_many_slots || operation.finds_keys())
             && self.is_about_to_lend(group)
         {
-            return Err(Admission::Later(
-                "TRYAGAIN the shard is just starting; nothing was done",
-                0,
-            ));
+            return Err(JUST_STARTING);
         }
         // Success must not depend on where two keys happen to lie.
         if has_many_slots && **group.served() != SlotSet::all() {

@@ -11,6 +11,7 @@ use super::client::Request;
 use super::reply::Reply;
 use super::workload::{Call, Worker, call, request};
 use crate::checkers::strings::{Input, KeyInput, Ttl};
+use crate::world::ms;
 
 /// How long every element of a list is.
 const ELEMENT_BYTES: usize = 14;
@@ -49,10 +50,14 @@ pub(super) fn read_of(name: &[u8]) -> Request {
 /// What a string would have answered.
 pub(super) fn translated(request: &Request, reply: &Reply) -> Reply {
     match (&request[0][..], reply) {
-        (b"HSET" | b"ZADD", Reply::Int(_)) | (b"HSETNX" | b"SADD", Reply::Int(1)) => {
+        (b"HSET" | b"ZADD", Reply::Int(_)) | (b"HSETNX" | b"HSETEX" | b"SADD", Reply::Int(1)) => {
             Reply::Simple("OK".to_owned())
         }
-        (b"HSETNX" | b"SADD", Reply::Int(_)) => Reply::Bulk(None),
+        (b"HSETNX" | b"HSETEX" | b"SADD", Reply::Int(_)) => Reply::Bulk(None),
+        (b"HPEXPIRE" | b"HPERSIST", Reply::Array(told)) => match told[..] {
+            [Reply::Int(number)] => Reply::Int(number.max(0)),
+            _ => reply.clone(),
+        },
         (b"SISMEMBER", Reply::Int(is_there)) => {
             Reply::Bulk((*is_there == 1).then(|| MEMBER.as_bytes().into()))
         }
@@ -126,6 +131,50 @@ impl Worker {
             8 => one(&["HDEL", &hash, &field], Input::Del),
             9 => one(&["HSTRLEN", &hash, &field], Input::StrLen),
             _ => self.fields(&hash),
+        }
+    }
+
+    /// A call that gives a field a deadline, takes it away, or looks whether it has passed. One hash has a single
+    /// field, so its key and its length tell of that field too.
+    pub(super) fn short_lived_field(&mut self) -> Call {
+        let is_alone = self.client.chance(500);
+        let hash = self.key(if is_alone { "e" } else { "ee" }, 1);
+        let field = format!("f{}", self.client.below(if is_alone { 1 } else { 2 }));
+        let (value, life) = (self.unique(), 10 + self.client.below(2_500));
+        let set = |exists, ttl| Input::Set {
+            value: value.as_bytes().into(),
+            exists,
+            get: false,
+            ttl,
+        };
+        let (anew, named) = (Ttl::Set(ms(life)), format!("FIELDS 1 {field}"));
+        let (line, input) = match self.client.below(16) {
+            0..3 if is_alone => (format!("EXISTS {hash}"), Input::Exists),
+            3 | 4 if is_alone => (format!("HLEN {hash}"), Input::Exists),
+            0..7 => (format!("HGET {hash} {field}"), Input::Get),
+            7..10 => (
+                format!("HSETEX {hash} PX {life} {named} {value}"),
+                set(None, anew),
+            ),
+            10 | 11 => (
+                format!("HSETEX {hash} FNX PX {life} {named} {value}"),
+                set(Some(false), anew),
+            ),
+            12 => (
+                format!("HSETEX {hash} KEEPTTL {named} {value}"),
+                set(None, Ttl::Keep),
+            ),
+            13 => (
+                format!("HPEXPIRE {hash} {life} {named}"),
+                Input::Expire(ms(life)),
+            ),
+            14 => (format!("HPERSIST {hash} {named}"), Input::Persist),
+            _ => (format!("HDEL {hash} {field}"), Input::Del),
+        };
+        let key = field_name(&hash, &field).as_bytes().into();
+        Call {
+            request: request(&line.split(' ').collect::<Vec<_>>()),
+            parts: vec![KeyInput { key, input }],
         }
     }
 

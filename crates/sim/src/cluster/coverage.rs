@@ -46,6 +46,8 @@ marks! {
     TornTails = "torn tails",
     /// A read came to a leader while another led in a newer term.
     DeposedReads = "reads at a deposed primary",
+    /// A field of a hash was written with its deadline.
+    FieldDeadlines = "fields with deadlines",
     /// Links were cut.
     Partitions = "partitions",
     /// Frames arrived twice.

@@ -13,6 +13,7 @@ use kvorum_node::{LEVEL_FIRST, LEVEL_MAX};
 use super::Cluster;
 use super::coverage::Mark;
 use super::host::Host;
+use super::reply::Reply;
 use crate::world::ms;
 
 /// The highest level that a program knows which starts now, on a directory with data of this level.
@@ -59,4 +60,9 @@ pub(super) fn upgrade(cluster: &Cluster, host: &Rc<Host>) {
         cluster.hit(Mark::Upgrades);
         host.replace_program();
     }
+}
+
+/// Whether a shard refuses a command that it knows only once all nodes are upgraded.
+pub(super) fn is_too_new(reply: &Reply) -> bool {
+    matches!(reply, Reply::Error(text) if text.starts_with("ERR this command or option"))
 }

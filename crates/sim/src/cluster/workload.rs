@@ -20,6 +20,7 @@ use super::client::{Answer, Client, Request};
 use super::collections::{field_name, read_of, translated};
 use super::coverage::Mark;
 use super::reply::Reply;
+use super::upgrades::is_too_new;
 use crate::checkers::durability::Fate;
 use crate::checkers::pipelines::OwnKey;
 use crate::checkers::sessions;
@@ -206,6 +207,9 @@ impl Worker {
     }
 
     fn short_lived(&mut self) -> Call {
+        if self.client.chance(350) {
+            return self.short_lived_field();
+        }
         let key = self.key("t", 2);
         self.with_deadline(&key, 2_500)
     }
@@ -348,7 +352,11 @@ impl Worker {
             });
             for (part, id) in ids.by_ref().take(call.parts.len()).enumerate() {
                 let outcome = match &answer {
+                    Answer::Done(reply) if is_too_new(reply) => Outcome::Refused,
                     Answer::Done(reply) => {
+                        if call.request[0] == b"HSETEX" {
+                            cluster.hit(Mark::FieldDeadlines);
+                        }
                         let told = translated(&call.request, reply);
                         match output_of(&told, part, call.parts.len()) {
                             Some(output) => Outcome::Done(output),

@@ -99,9 +99,9 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
         self.edit.splice(place, removed, &fresh);
     }
 
-    /// Takes out so many of the first entries.
-    pub fn trim(&mut self, count: u64) {
-        self.edit.splice(0, count, &[]);
+    /// Takes out so many entries from a place on.
+    pub fn cut(&mut self, place: u64, count: u64) {
+        self.edit.splice(place, count, &[]);
     }
 
     /// Takes out an entry; says whether it was there.

@@ -29,6 +29,7 @@ pub(in crate::command) const KEYS_AND_TIME: Keys = Keys::Range {
 pub(in crate::command) const TIME_AND_COUNTED_KEYS: Keys = Keys::Counted {
     at: 2,
     has_target: false,
+    step: 1,
 };
 
 /// The commands.

@@ -403,7 +403,7 @@ fn apply_zrangestore(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Repl
     }
     keyspace.meter().on_elements(end - start);
     let mut kept = Vec::new();
-    for Element { key, value } in set.row().range(start, end) {
+    for Element { key, value, .. } in set.row().range(start, end) {
         put(&mut kept, key, value);
     }
     let at = keyspace.locate(args.get(0));

@@ -1,8 +1,9 @@
 //! What XADD and XTRIM are asked for: which id, and which entries may go.
 
-use kvorum_keyspace::collection::stream::{Id, StreamRef};
+use kvorum_keyspace::collection::stream::{Id, StreamEdit, StreamRef};
 use kvorum_resp::Args;
 
+use super::deleting::References;
 use super::ids::{number, parse_id};
 use crate::command::collections::integer;
 use crate::command::refusal::{Refusal, SYNTAX, fixed};
@@ -49,6 +50,7 @@ pub(super) struct Options {
     /// Whether the stream must be there.
     pub(super) is_for_old: bool,
     kept: Option<Kept>,
+    references: Option<References>,
     is_rough: bool,
     /// How many entries go at most where it is rough; zero: all.
     limit: u64,
@@ -80,11 +82,16 @@ impl Wanted {
 }
 
 impl Options {
-    pub(super) fn parse(args: Args<'_>, is_adding: bool) -> Result<Self, Refusal> {
+    pub(super) fn parse(
+        args: Args<'_>,
+        is_adding: bool,
+        knows_references: bool,
+    ) -> Result<Self, Refusal> {
         let mut options = Self {
             id: None,
             is_for_old: false,
             kept: None,
+            references: None,
             is_rough: false,
             limit: LIMIT,
             len: 0,
@@ -110,6 +117,11 @@ impl Options {
                 at += 1;
                 options.limit = not_negative(args.get(at), LIMIT_NEGATIVE)?;
                 has_limit = true;
+            } else if let Some(references) = References::of(args.get(at))
+                && knows_references
+                && options.references.is_none()
+            {
+                options.references = Some(references);
             } else if is_adding && is(b"nomkstream") {
                 options.is_for_old = true;
             } else if is_adding {
@@ -128,7 +140,26 @@ impl Options {
         }
     }
 
-    /// How many of the first entries go.
+    /// Takes out the entries that need not stay; says how many.
+    pub(super) fn trim(&self, stream: &mut StreamEdit<'_, '_>) -> u64 {
+        let surplus = self.surplus(stream.view());
+        let Some(references) = self.minded_references().filter(|_| surplus > 0) else {
+            stream.cut(0, surplus);
+            return surplus;
+        };
+        let last = match self.kept {
+            Some(Kept::From(id)) => id.previous().unwrap_or(Id::MIN),
+            _ => Id::MAX,
+        };
+        references.trim(stream, surplus, last)
+    }
+
+    fn minded_references(&self) -> Option<References> {
+        self.references
+            .filter(|references| *references != References::Kept)
+    }
+
+    /// How many of the first entries go, if no group holds them.
     pub(super) fn surplus(&self, stream: StreamRef<'_>) -> u64 {
         let Some(kept) = self.kept else { return 0 };
         let len = stream.len();
@@ -143,8 +174,8 @@ impl Options {
             0 => surplus,
             limit => surplus.min(limit),
         };
-        if most == len {
-            len
+        if most == len || self.minded_references().is_some() {
+            most
         } else {
             most - most % TOGETHER
         }

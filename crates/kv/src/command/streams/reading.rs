@@ -7,9 +7,9 @@
 use std::ops::Range;
 
 use kvorum_base::name::key_of;
-use kvorum_keyspace::Keyspace;
 use kvorum_keyspace::collection::Kind;
 use kvorum_keyspace::collection::stream::{Consumer, Group, Id, Pending, StreamEdit, StreamRef};
+use kvorum_keyspace::{Keyspace, Rule};
 use kvorum_resp::{Args, Replies};
 
 use super::ids::parse_id;
@@ -215,6 +215,9 @@ fn xread(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
         };
         let known = match id {
             b"$" => Ok(stream.head().last),
+            b"+" if keyspace.follows(Rule::NewerCommands) => {
+                Ok(stream.last_id().previous().unwrap_or(stream.head().last))
+            }
             b">" => Err(NEW_OF_NONE),
             _ => parse_id(id),
         };

@@ -3,7 +3,7 @@
 //! `$` stands for the last entry as it was when the client began to wait, not when it is tried again, perhaps
 //! by another primary. So what is tried for one who waits behind `$` says `KVORUM.BLOCK` instead of `BLOCK`
 //! ([`begin_waiting`]). Where that finds nothing its reply is the ids that it stands behind, in one simple
-//! string, and they take the places of those in the request ([`go_on_waiting`]).
+//! string, and they take the places of those in the request ([`go_on_waiting`]). `+` is as `$` if the stream is empty.
 
 use kvorum_keyspace::collection::Kind;
 use kvorum_keyspace::collection::stream::StreamRef;
@@ -78,7 +78,7 @@ fn behind_group(keyspace: &Keyspace, args: Args<'_>, key: &[u8]) -> Option<u64> 
 #[must_use]
 pub fn begin_waiting(args: Args<'_>) -> Option<ArgsBuf> {
     let ids = ids_at(args)?;
-    let is_open = args.iter().skip(ids).any(|id| id == b"$");
+    let is_open = args.iter().skip(ids).any(|id| matches!(id, b"$" | b"+"));
     is_open.then(|| renamed(args, BLOCK, PINNING).collect())
 }
 

@@ -5,9 +5,10 @@ use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use kvorum_rdb::{Dialect, Writer};
+use kvorum_rdb::{Dialect, Part, ValueWriter, Version, Writer};
 use kvorum_resp::answer::Elements;
 
+use super::fields;
 use super::kind::{Kind, words_of};
 use super::parts;
 use super::report::{Named, Progress, name_in};
@@ -23,6 +24,17 @@ const WHOLE_BYTES: u64 = 4 << 20;
 const TIMES_AGAIN: u32 = 100;
 /// How often a list is read again that clients change meanwhile: each pop moves all its indexes.
 const LIST_TIMES_AGAIN: u32 = 2;
+
+/// Ends the reading of a hash that was begun as one without deadlines.
+const HAS_DEADLINES: &str = "a field has a deadline";
+
+/// The server that will load a file.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub(super) struct Server {
+    pub(super) dialect: Dialect,
+    /// `None` if nobody has named the server: then fields must not have deadlines.
+    pub(super) version: Option<Version>,
+}
 
 /// Makes a file that only this user can read, under a new name that begins with `path`.
 pub(super) fn temporary(path: &Path) -> Result<(File, PathBuf), String> {
@@ -43,27 +55,27 @@ pub(super) struct Dump<'a> {
     file: &'a File,
     path: &'a Path,
     writer: Writer<&'a File>,
+    version: Option<Version>,
     database: u64,
     pub(super) progress: Progress,
     /// Keys that were read in parts while clients changed them.
     pub(super) changed: Named,
     /// Streams that only servers of the chosen dialect can read.
     pub(super) unportable: Named,
+    /// Hashes whose deadlines the version cannot hold.
+    pub(super) endless: Named,
     /// Keys that have to be read again.
     again: Words,
 }
 
 impl<'a> Dump<'a> {
-    pub(super) fn new(
-        file: &'a File,
-        path: &'a Path,
-        dialect: Dialect,
-        progress: Progress,
-    ) -> Self {
+    pub(super) fn new(file: &'a File, path: &'a Path, server: Server, progress: Progress) -> Self {
         Self {
             file,
             path,
-            writer: Writer::new(file, dialect),
+            writer: Writer::new(file, server.version.unwrap_or_default(), server.dialect),
+            version: server.version,
+            endless: Named::default(),
             database: 0,
             progress,
             changed: Named::default(),
@@ -153,16 +165,34 @@ impl<'a> Dump<'a> {
             ]
         });
         let replies = store.exchange(&reads.collect::<Vec<_>>())?;
+        let mut values = Vec::new();
         for (&(key, kind), replies) in group.iter().zip(replies.chunks_exact(2)) {
             if replies[1].starts_with(b"-") {
                 self.maybe_again(key, said(&replies[1]))?;
             }
-            let Some((end, words)) = end_in(store, &replies[0])?.zip(words_of(&replies[1])) else {
+            let value = end_in(store, &replies[0])?.zip(words_of(&replies[1]));
+            values.extend(value.map(|(end, words)| (key, kind, end, words)));
+        }
+        let hashes = values.iter().filter(|(_, kind, ..)| *kind == Kind::Hash);
+        let asks = hashes
+            .map(|(key, .., words)| Request::with(key, |out| fields::put_ask(key, words, out)));
+        let mut told = store.exchange(&asks.collect::<Vec<_>>())?.into_iter();
+        for (key, kind, end, words) in values {
+            let told = (kind == Kind::Hash).then(|| told.next()).flatten();
+            let ends = told.map_or(Ok(Vec::new()), |reply| store.field_ends_in(&reply))?;
+            if !ends.is_empty() && ends.iter().all(|end| *end == NO_KEY) {
+                self.again.push(key.to_vec());
                 continue;
-            };
-            let mut value = self.writer.key(self.database, key, end, kind.in_file());
-            parts::visit_words(kind, &words, &mut |part| {
-                value.put(part).map_err(unwritten(self.path))
+            }
+            let is_timed = ends.iter().any(|end| *end >= 0) && self.holds_deadlines(key)?;
+            let mut value = begin(
+                &mut self.writer,
+                (self.database, key, end),
+                kind.in_file(),
+                is_timed,
+            );
+            parts::visit_words(kind, &words, &ends, &mut |part| {
+                put(&mut value, part, is_timed).map_err(unwritten(self.path))
             })?;
             value.finish().map_err(unwritten(self.path))?;
             self.count();
@@ -170,26 +200,71 @@ impl<'a> Dump<'a> {
         Ok(())
     }
 
+    /// Whether the file holds the deadlines that the fields of this key have.
+    fn holds_deadlines(&mut self, key: &[u8]) -> Result<bool, String> {
+        let name = name_in(self.database, key);
+        let version = self.version.ok_or_else(|| {
+            format!(
+                "fields of {name} have deadlines, which Redis and Valkey keep differently: name the server that will \
+                 load the file, such as --for redis-7.4 or --for valkey-9"
+            )
+        })?;
+        if version == Version::Common {
+            self.endless.add(name);
+        }
+        Ok(version != Version::Common)
+    }
+
     fn large(
         &mut self,
         store: &mut impl Store,
-        (key, kind): (&[u8], kvorum_rdb::Kind),
+        what: (&[u8], kvorum_rdb::Kind),
         bytes: u64,
         time: u32,
+    ) -> Result<(), String> {
+        // A file says at the beginning of a hash whether its fields have deadlines.
+        match self.in_parts(store, what, (bytes, time), None) {
+            Err(error) if error == HAS_DEADLINES => {
+                self.writer.take_back();
+                let is_timed = self.holds_deadlines(what.0)?;
+                self.in_parts(store, what, (bytes, time), Some(is_timed))
+            }
+            done => done,
+        }
+    }
+
+    /// `is_timed` says whether deadlines of fields are written; `None` if none is expected.
+    fn in_parts(
+        &mut self,
+        store: &mut impl Store,
+        (key, kind): (&[u8], kvorum_rdb::Kind),
+        (bytes, time): (u64, u32),
+        is_timed: Option<bool>,
     ) -> Result<(), String> {
         let reply = store.ask(ask_end(key))?;
         let Some(end) = end_in(store, &reply)? else {
             return Ok(());
         };
-        let mut value = self.writer.key(self.database, key, end, kind);
+        let mut value = begin(
+            &mut self.writer,
+            (self.database, key, end),
+            kind,
+            is_timed == Some(true),
+        );
+        let mut has_parts = false;
         let has_changed = parts::read(store, (key, kind), bytes, &mut |part| {
+            if is_timed.is_none() && matches!(part, Part::Field(.., Some(_))) {
+                return Err(HAS_DEADLINES.into());
+            }
+            has_parts = true;
             self.progress.add(0, 0);
-            value.put(part).map_err(unwritten(self.path))
+            put(&mut value, part, is_timed == Some(true)).map_err(unwritten(self.path))
         });
         match has_changed {
-            Ok(true) if kind == kvorum_rdb::Kind::List && time < LIST_TIMES_AGAIN => {
+            Ok(true) if !has_parts || kind == kvorum_rdb::Kind::List && time < LIST_TIMES_AGAIN => {
                 self.again.push(key.to_vec());
             }
+            Err(error) if error == HAS_DEADLINES => return Err(error),
             Err(error) => self.maybe_again(key, error)?,
             Ok(has_changed) => {
                 if value.needs_dialect() {
@@ -220,6 +295,25 @@ impl<'a> Dump<'a> {
         self.progress
             .add(1, self.writer.offset() - self.progress.bytes);
     }
+}
+
+fn begin<'w, 'f>(
+    writer: &'w mut Writer<&'f File>,
+    (database, key, end): (u64, &[u8], Option<i64>),
+    kind: kvorum_rdb::Kind,
+    is_timed: bool,
+) -> ValueWriter<'w, &'f File> {
+    match is_timed {
+        true => writer.timed_hash(database, key, end),
+        false => writer.key(database, key, end, kind),
+    }
+}
+
+fn put(value: &mut ValueWriter<'_, &File>, part: Part<'_>, is_timed: bool) -> io::Result<()> {
+    value.put(match part {
+        Part::Field(field, text, end) => Part::Field(field, text, end.filter(|_| is_timed)),
+        part => part,
+    })
 }
 
 fn ask_end(key: &[u8]) -> Request {

@@ -8,11 +8,11 @@ use std::time::Instant;
 
 use clap::Args;
 use kvorum_base::name::DATABASES;
-use kvorum_rdb::Dialect;
+use kvorum_rdb::{Dialect, Version};
 use serde::Serialize;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::dump::{Dump, temporary, unwritten};
+use super::dump::{Dump, Server, temporary, unwritten};
 use super::report::{Named, Progress};
 use super::store::Cluster;
 use super::target::Target;
@@ -32,9 +32,9 @@ pub(in crate::ctl) struct Options {
     /// Write only keys that match this pattern, as in SCAN
     #[arg(long = "match", value_name = "PATTERN")]
     pattern: Option<String>,
-    /// The server that will load the file, such as redis-8.8 or valkey-9.1; matters only for some streams
-    #[arg(long = "for", value_name = "SERVER", default_value = "redis-7.0", value_parser = dialect_of)]
-    dialect: Dialect,
+    /// The server that will load the file, such as redis-8.8 or valkey-9.1; matters for hash fields with deadlines and for some streams
+    #[arg(long = "for", value_name = "SERVER", value_parser = server_of)]
+    server: Option<Server>,
     /// Answer in JSON
     #[arg(long)]
     json: bool,
@@ -50,6 +50,8 @@ struct Report {
     changed: Named,
     /// Streams for which `--for` matters.
     unportable: Named,
+    /// Hashes that are written without the deadlines of their fields.
+    endless: Named,
 }
 
 pub(in crate::ctl) fn run(cluster: &[String], options: &Options) -> Result<(), String> {
@@ -91,32 +93,41 @@ pub(in crate::ctl) fn run(cluster: &[String], options: &Options) -> Result<(), S
     report
         .changed
         .print("keys were changed while they were read in parts");
-    report.unportable.print(match options.dialect {
-        Dialect::Padded => {
-            "streams need --for if Redis 8.8, Valkey 9.1 or a later server loads the file"
-        }
-        Dialect::Tight => "streams cannot be read by servers before Redis 8.8 and Valkey 9.1",
-    });
+    (report.endless)
+        .print("hashes lose the deadlines of their fields, which came with Redis 7.4 and Valkey 9");
+    report
+        .unportable
+        .print(match options.server.unwrap_or_default().dialect {
+            Dialect::Padded => {
+                "streams need --for if Redis 8.8, Valkey 9.1 or a later server loads the file"
+            }
+            Dialect::Tight => "streams cannot be read by servers before Redis 8.8 and Valkey 9.1",
+        });
     Ok(())
 }
 
-fn dialect_of(server: &str) -> Result<Dialect, &'static str> {
+fn server_of(server: &str) -> Result<Server, &'static str> {
     const FORM: &str =
         "name Redis or Valkey with a version from 7 on, such as redis-7.4 or valkey-9.1";
-    let (tight_since, version) = match server.split_once('-') {
-        Some(("redis", version)) => (vec![8, 8], version),
-        Some(("valkey", version)) => (vec![9, 1], version),
+    let (tight_since, (timed_since, timed), number) = match server.split_once('-') {
+        Some(("redis", number)) => (vec![8, 8], (vec![7, 4], Version::Redis74), number),
+        Some(("valkey", number)) => (vec![9, 1], (vec![9], Version::Valkey9), number),
         _ => return Err(FORM),
     };
-    match version
-        .split('.')
-        .map(str::parse)
-        .collect::<Result<Vec<u32>, _>>()
-    {
-        Ok(version) if version >= tight_since => Ok(Dialect::Tight),
-        Ok(version) if version[0] >= 7 => Ok(Dialect::Padded),
-        _ => Err(FORM),
-    }
+    let number: Result<Vec<u32>, _> = number.split('.').map(str::parse).collect();
+    let number = number.ok().filter(|number| number[0] >= 7).ok_or(FORM)?;
+    Ok(Server {
+        dialect: if number >= tight_since {
+            Dialect::Tight
+        } else {
+            Dialect::Padded
+        },
+        version: Some(if number >= timed_since {
+            timed
+        } else {
+            Version::Common
+        }),
+    })
 }
 
 /// Ends the program at a signal, without leaving the unfinished file behind.
@@ -141,7 +152,7 @@ fn write(cluster: &mut Cluster<'_>, file: &File, options: &Options) -> Result<Re
     let mut dump = Dump::new(
         file,
         &options.to,
-        options.dialect,
+        options.server.unwrap_or_default(),
         Progress::new("wrote", total),
     );
     for database in (0..DATABASES).filter(|database| counts[usize::from(*database)] > 0) {
@@ -153,6 +164,7 @@ fn write(cluster: &mut Cluster<'_>, file: &File, options: &Options) -> Result<Re
         keys: dump.progress.keys,
         changed: std::mem::take(&mut dump.changed),
         unportable: std::mem::take(&mut dump.unportable),
+        endless: std::mem::take(&mut dump.endless),
         bytes: dump.finish()?,
         seconds: began.elapsed().as_secs_f64(),
     })
@@ -176,6 +188,12 @@ mod tests {
 
     #[test]
     fn versions_are_compared_as_numbers() {
+        let version_of = |server| server_of(server).map(|server| server.version);
+        assert_eq!(version_of("redis-7.2"), Ok(Some(Version::Common)));
+        assert_eq!(version_of("redis-7.4"), Ok(Some(Version::Redis74)));
+        assert_eq!(version_of("valkey-8.1"), Ok(Some(Version::Common)));
+        assert_eq!(version_of("valkey-9"), Ok(Some(Version::Valkey9)));
+        let dialect_of = |server| server_of(server).map(|server| server.dialect);
         assert_eq!(dialect_of("redis-8.6.2"), Ok(Dialect::Padded));
         assert_eq!(dialect_of("redis-8.10"), Ok(Dialect::Tight));
         assert_eq!(dialect_of("valkey-9"), Ok(Dialect::Padded));

@@ -11,6 +11,7 @@
 
 mod dump;
 pub(super) mod export;
+mod fields;
 mod file;
 mod kind;
 mod parts;
@@ -511,7 +512,8 @@ impl Import {
                 return self.target.abandon(&name).await.map(|()| true);
             }
             for words in requests_of(&words, head.kind.width()) {
-                if let Put::Refused(why) = self.target.add(&name, head.kind, words).await? {
+                let ends = source.field_ends(head, words).await?;
+                if let Put::Refused(why) = self.target.add(&name, head.kind, words, &ends).await? {
                     self.refused(&head.key, why);
                     return self.target.abandon(&name).await.map(|()| true);
                 }
@@ -548,7 +550,8 @@ impl Import {
         let mut index = 0;
         while let Some(part) = source.part(head, &mut walk).await? {
             let words = words_of(&part).unwrap_or_default();
-            if !self.target.has(there, &words, index).await? {
+            let ends = source.field_ends(head, &words).await?;
+            if !self.target.has(there, (&words, &ends), index).await? {
                 return Ok(false);
             }
             index += words.len();

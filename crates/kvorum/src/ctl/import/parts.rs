@@ -5,8 +5,9 @@
 
 use kvorum_rdb::{Counters, Id, Part};
 
+use super::fields;
 use super::kind::{Kind, words_of};
-use super::source::{PART_BYTES, PART_ELEMENTS_MAX, now_ms, walked};
+use super::source::{NO_END, NO_KEY, PART_BYTES, PART_ELEMENTS_MAX, now_ms, walked};
 use super::store::{Store, number, parsed};
 use super::streams::{lists, text_in, texts};
 use super::target::Request;
@@ -46,15 +47,24 @@ pub(super) fn read(
     reading.has_changed()
 }
 
-/// Hands the words of a reply over as parts.
-pub(super) fn visit_words(kind: Kind, words: &[&[u8]], visit: Visit<'_>) -> Result<(), String> {
-    words.chunks_exact(kind.width()).try_for_each(|words| {
-        visit(match kind {
-            Kind::Hash => Part::Field(words[0], words[1], None),
-            Kind::SortedSet => Part::Scored(words[0], parsed(words[1]).ok_or(NO_REPLY)?),
-            Kind::String | Kind::List | Kind::Set => Part::Text(words[0]),
+/// Hands the words of a reply over as parts, those of a hash with their ends. Fields that are gone are left out.
+pub(super) fn visit_words(
+    kind: Kind,
+    words: &[&[u8]],
+    ends: &[i64],
+    visit: Visit<'_>,
+) -> Result<(), String> {
+    let ends = ends.iter().copied().chain(std::iter::repeat(NO_END));
+    let elements = words.chunks_exact(kind.width()).zip(ends);
+    elements
+        .filter(|(_, end)| *end != NO_KEY)
+        .try_for_each(|(words, end)| {
+            visit(match kind {
+                Kind::Hash => Part::Field(words[0], words[1], (end != NO_END).then_some(end)),
+                Kind::SortedSet => Part::Scored(words[0], parsed(words[1]).ok_or(NO_REPLY)?),
+                Kind::String | Kind::List | Kind::Set => Part::Text(words[0]),
+            })
         })
-    })
 }
 
 struct Reading<'a, S> {
@@ -97,7 +107,8 @@ impl<S: Store> Reading<'_, S> {
                 _ => walked(&reply).ok_or(NO_REPLY)?,
             };
             let words = words_of(part).unwrap_or_default();
-            visit_words(kind, &words, visit)?;
+            let ends = self.field_ends(kind, &words)?;
+            visit_words(kind, &words, &ends, visit)?;
             index += words.len();
             cursor = next.filter(|_| kind != Kind::List || !words.is_empty());
         }
@@ -106,6 +117,15 @@ impl<S: Store> Reading<'_, S> {
         } else {
             Ok(())
         }
+    }
+
+    fn field_ends(&mut self, kind: Kind, words: &[&[u8]]) -> Result<Vec<i64>, String> {
+        if kind != Kind::Hash || words.is_empty() {
+            return Ok(Vec::new());
+        }
+        let request = Request::with(self.key, |out| fields::put_ask(self.key, words, out));
+        let reply = self.store.exchange(&[request])?.pop().ok_or(NO_REPLY)?;
+        self.store.field_ends_in(&reply)
     }
 
     /// A collection that has become small is told whole, whatever the cursor is. Only its length in the same

@@ -142,7 +142,7 @@ pub(super) struct Report {
     pub(super) unsupported: BTreeMap<String, BTreeSet<String>>,
     /// Other databases of the source that have keys.
     pub(super) other_databases: BTreeSet<u32>,
-    /// Hashes that are copied without the deadlines that their fields have.
+    /// Hashes of the source whose fields have deadlines.
     pub(super) hashes_with_ends: u64,
     /// Keys that the target refused, and why.
     pub(super) refused: BTreeMap<String, String>,
@@ -190,15 +190,6 @@ impl Report {
             .count();
     }
 
-    /// Of a running server only the number of such hashes is known. Those of a file are in `left_out`.
-    fn unnamed_hashes(&self) -> usize {
-        if self.left_out.is_empty() {
-            self.hashes_with_ends as usize
-        } else {
-            0
-        }
-    }
-
     /// Prints it for people.
     pub(super) fn print(&self) {
         let (copied, seconds) = (self.copied, self.seconds);
@@ -236,12 +227,6 @@ impl Report {
         for (what, named) in &self.left_out {
             named.print(what);
         }
-        if self.unnamed_hashes() > 0 {
-            let count = self.hashes_with_ends;
-            println!(
-                "{count} hashes have fields with deadlines of their own, which kvorum does not have"
-            );
-        }
         for database in &self.other_databases {
             println!(
                 "database {database} has keys too, which are not copied: end --from with /{database}"
@@ -262,8 +247,7 @@ impl Report {
     /// What is missing, if anything is.
     pub(super) fn complaint(&self, may_keep: bool, may_lack: bool) -> Option<String> {
         let unsupported: usize = self.unsupported.values().map(BTreeSet::len).sum();
-        let unsupported =
-            unsupported + self.unnamed.unsupported.values().sum::<usize>() + self.unnamed_hashes();
+        let unsupported = unsupported + self.unnamed.unsupported.values().sum::<usize>();
         let counts = [
             (
                 unsupported,

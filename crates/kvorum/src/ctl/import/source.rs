@@ -8,6 +8,7 @@ use kvorum_resp::answer::{Element, Elements};
 use kvorum_resp::request::put_words;
 use kvorum_tls::Tls;
 
+use super::fields;
 use super::kind::{Kind, words_of};
 use super::target::longest_word;
 use crate::link::Link;
@@ -106,6 +107,8 @@ pub(super) struct Record {
     pub(super) kind: Kind,
     /// When it ends, in ms since 1970, or [`NO_END`].
     pub(super) end: i64,
+    /// When the fields of a hash end: see [`fields`].
+    pub(super) field_ends: Vec<i64>,
     /// The reply that has the value.
     reply: Vec<u8>,
 }
@@ -121,6 +124,7 @@ impl Record {
             key: key.to_vec(),
             kind,
             end,
+            field_ends: Vec::new(),
             reply,
         }
     }
@@ -154,6 +158,8 @@ pub(super) struct Source {
     database: u32,
     /// It tells when a key ends (Redis 7); others tell what is left.
     tells_ends: bool,
+    /// Its fields can have deadlines.
+    has_field_ends: bool,
 }
 
 impl Source {
@@ -183,6 +189,7 @@ impl Source {
             link: Link::connect_with(tls, server, &login).await?,
             database: address.database,
             tells_ends: false,
+            has_field_ends: false,
         };
         if address.database != 0 {
             let database = address.database.to_string();
@@ -190,10 +197,12 @@ impl Source {
         }
         let mut request = Vec::new();
         put_words(&mut request, &[b"PEXPIRETIME", b"kvorum"]);
-        let replies = source.exchange(&request, 1).await?;
+        fields::put_ask(b"kvorum", &[b"field", b""], &mut request);
+        let replies = source.exchange(&request, 2).await?;
         // Of a cluster perhaps another node has this key: that one says so, and knows the command.
         let knows = |reply: &Vec<u8>| reply.starts_with(b":") || reply.starts_with(b"-MOVED");
-        source.tells_ends = replies.iter().all(knows);
+        source.tells_ends = knows(&replies[0]);
+        source.has_field_ends = !replies[1].starts_with(b"-ERR");
         Ok(source)
     }
 
@@ -242,7 +251,7 @@ impl Source {
             .map_or(0, |keys| keys.max(0) as u64))
     }
 
-    /// What is not copied, and no read tells.
+    /// What no read tells.
     pub(super) async fn facts(&mut self) -> Result<Facts, String> {
         let info = self.ask(&[b"INFO", b"keyspace"]).await?;
         Ok(Facts::of(&String::from_utf8_lossy(&info), self.database))
@@ -307,10 +316,45 @@ impl Source {
                 key,
                 kind,
                 end,
+                field_ends: Vec::new(),
                 reply,
             });
         }
+        self.add_field_ends(&mut records).await?;
         Ok((records, changed))
+    }
+
+    async fn add_field_ends(&mut self, records: &mut [Record]) -> Result<(), String> {
+        let is_asked = |record: &&mut Record| self.has_field_ends && record.kind == Kind::Hash;
+        let (hashes, mut requests): (Vec<_>, _) =
+            (records.iter_mut().filter(is_asked).collect(), Vec::new());
+        for hash in &hashes {
+            fields::put_ask(&hash.key, &hash.words(), &mut requests);
+        }
+        let replies = self.exchange(&requests, hashes.len()).await?;
+        for (hash, reply) in hashes.into_iter().zip(replies) {
+            hash.field_ends = self.ends_in(&reply)?;
+        }
+        Ok(())
+    }
+
+    /// When the fields among these words of a large collection end.
+    pub(super) async fn field_ends(
+        &mut self,
+        head: &Head,
+        words: &[&[u8]],
+    ) -> Result<Vec<i64>, String> {
+        if !self.has_field_ends || head.kind != Kind::Hash {
+            return Ok(Vec::new());
+        }
+        let mut request = Vec::new();
+        fields::put_ask(&head.key, words, &mut request);
+        let reply = self.exchange(&request, 1).await?.pop();
+        self.ends_in(&reply.unwrap_or_default())
+    }
+
+    fn ends_in(&self, reply: &[u8]) -> Result<Vec<i64>, String> {
+        fields::ends_in(reply).map_err(|error| self.refusal(b"HPEXPIRETIME", error.as_bytes()))
     }
 
     /// When a key ends, or [`NO_END`] or [`NO_KEY`].

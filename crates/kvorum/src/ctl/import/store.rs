@@ -7,6 +7,7 @@ use kvorum_kv::cursor_of;
 use kvorum_resp::answer::Elements;
 use tokio::runtime::Runtime;
 
+use super::fields;
 use super::kind::words_of;
 use super::source::walked;
 use super::streams::{Words, lists};
@@ -23,6 +24,14 @@ pub(super) trait Store {
     /// The deadline that PEXPIRETIME means by this number.
     fn end_of(&self, told: i64) -> i64 {
         told
+    }
+
+    /// The ends of fields in a reply to [`fields::put_ask`].
+    fn field_ends_in(&self, reply: &[u8]) -> Result<Vec<i64>, String> {
+        let ends = fields::ends_in(reply)?.into_iter();
+        Ok(ends
+            .map(|end| if end < 0 { end } else { self.end_of(end) })
+            .collect())
     }
 
     /// Some keys from a cursor on, and the next cursor, which is 0 at the end. No key comes twice.

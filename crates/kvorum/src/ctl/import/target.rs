@@ -16,6 +16,7 @@ use kvorum_resp::answer::{Element, Elements};
 use kvorum_resp::request::put_words;
 use tokio::time::sleep;
 
+use super::fields;
 use super::kind::{Kind, words_of};
 use super::source::{NO_END, Record};
 use crate::link::{Link, Login};
@@ -180,6 +181,11 @@ impl Target {
             if kind != Kind::String {
                 requests.push(Request::with(key, |out| kind.put_len(key, out)));
             }
+            if kind == Kind::Hash {
+                requests.push(Request::with(key, |out| {
+                    fields::put_ask(key, &record.words(), out)
+                }));
+            }
         }
         let replies = self.ask(&requests).await?;
         let mut replies = replies.iter();
@@ -187,7 +193,9 @@ impl Target {
         let same = records.iter().map(|record| {
             let (kind, words) = (record.kind, record.words());
             let is_same = is_same_end(next(), record.end) & kind.is_same(&words, next());
-            is_same & (kind == Kind::String || is_len(next(), words.len() / kind.width()))
+            is_same
+                & (kind == Kind::String || is_len(next(), words.len() / kind.width()))
+                & (kind != Kind::Hash || are_same_ends(next(), &record.field_ends))
         });
         Ok(same.collect())
     }
@@ -207,16 +215,24 @@ impl Target {
         Ok(is_same_end(&replies[0], end) && is_len(&replies[1], len))
     }
 
-    /// Whether a collection has these words; a list has them from `index` on.
+    /// Whether a collection has these words, a hash with these ends; a list has them from `index` on.
     pub(super) async fn has(
         &mut self,
         (key, kind): (&[u8], Kind),
-        words: &[&[u8]],
+        (words, ends): (&[&[u8]], &[i64]),
         index: usize,
     ) -> Result<bool, String> {
-        let request = Request::with(key, |out| kind.put_look(key, words, index, out));
-        let replies = self.ask(&[request]).await?;
-        Ok(kind.is_same(words, &replies[0]))
+        let mut requests = vec![Request::with(key, |out| {
+            kind.put_look(key, words, index, out)
+        })];
+        if kind == Kind::Hash {
+            requests.push(Request::with(key, |out| fields::put_ask(key, words, out)));
+        }
+        let replies = self.ask(&requests).await?;
+        Ok(kind.is_same(words, &replies[0])
+            && replies
+                .get(1)
+                .is_none_or(|reply| are_same_ends(reply, ends)))
     }
 
     /// Writes values, each in one step; over what is there if it `replaces`.
@@ -240,7 +256,8 @@ impl Target {
                 return Request::new(key, &request);
             }
             let name = self.name_beside(key, b"");
-            let mut commands = vec![record.kind.add(&name, &words)];
+            let adding = fields::adding(&name, record.kind, &words, &record.field_ends);
+            let mut commands = borrowed(&adding);
             commands.extend(take_place(&name, key, end.as_deref(), replaces));
             Request::step(key, &[], &commands)
         });
@@ -284,19 +301,18 @@ impl Target {
         name: &[u8],
         kind: Kind,
         words: &[&[u8]],
+        ends: &[i64],
     ) -> Result<Put, String> {
-        let keep = command(&[b"PEXPIRE", name, UNFINISHED_MS]);
-        let put = self.once(name, &[kind.add(name, words), keep]).await?;
-        // SCAN may tell an element twice: then nothing is added, which is as good.
-        Ok(if put == Put::There { Put::Done } else { put })
+        self.run(name, &fields::adding(name, kind, words, ends))
+            .await
     }
 
-    /// The same for a stream, by these commands.
+    /// The same by these commands.
     pub(super) async fn run(&mut self, name: &[u8], steps: &[Vec<Vec<u8>>]) -> Result<Put, String> {
-        let steps = steps.iter().map(|words| words.iter().map(Vec::as_slice));
-        let mut commands: Vec<Vec<&[u8]>> = steps.map(Iterator::collect).collect();
+        let mut commands = borrowed(steps);
         commands.push(command(&[b"PEXPIRE", name, UNFINISHED_MS]));
         let put = self.once(name, &commands).await?;
+        // SCAN may tell an element twice: then nothing is added, which is as good.
         Ok(if put == Put::There { Put::Done } else { put })
     }
 
@@ -435,6 +451,15 @@ impl Target {
 /// Words as one command.
 fn command<'a>(words: &[&'a [u8]]) -> Vec<&'a [u8]> {
     words.to_vec()
+}
+
+fn borrowed(commands: &[Vec<Vec<u8>>]) -> Vec<Vec<&[u8]>> {
+    let commands = commands.iter().map(|words| words.iter().map(Vec::as_slice));
+    commands.map(Iterator::collect).collect()
+}
+
+fn are_same_ends(reply: &[u8], wanted: &[i64]) -> bool {
+    fields::ends_in(reply).is_ok_and(|found| fields::are_same(&found, wanted))
 }
 
 /// When a key ends, as an argument; `None` if it does not.

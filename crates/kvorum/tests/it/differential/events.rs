@@ -7,7 +7,7 @@ use crate::process::PATIENCE;
 const END: &str = "end";
 
 /// One after the other; all keys have one tag.
-const REQUESTS: &str = "
+pub(super) const REQUESTS: &str = "
 SET {t}a 1
 SETEX {t}a 100 1
 SETNX {t}b 1
@@ -186,10 +186,10 @@ impl Side {
 }
 
 /// Each request of which they tell something else.
-pub(super) fn differences(servers: &Servers) -> Vec<String> {
+pub(super) fn differences(servers: &Servers, requests: &str) -> Vec<String> {
     let [mut redis, mut kvorum] = servers.ports.map(Side::new);
     let mut found = Vec::new();
-    for line in REQUESTS.lines().filter(|line| !line.is_empty()) {
+    for line in requests.lines().filter(|line| !line.is_empty()) {
         let request: Vec<&str> = line.split(' ').collect();
         let [expected, got] = [&mut redis, &mut kvorum].map(|side| side.events(&request));
         if expected != got {

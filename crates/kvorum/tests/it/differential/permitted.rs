@@ -27,6 +27,7 @@
 //! - WAIT until behind the end of 64-bit time: refused since 7.2.
 //! - HELLO with an option that is wrong behind one that is right: since 7.2 the right one has no effect then.
 //! - Answers to what came before the first line of an HTTP request on a connection: Redis drops them.
+//! - `+` as an id of XREAD, which came with 7.4.
 //! - CONFIG SET of a setting that there is: kvorum's are in its file.
 //!
 //! - Other databases than 0, beside a Redis Cluster: it has one.
@@ -74,15 +75,7 @@ impl Agree {
         }
         match self {
             Self::Exact => false,
-            Self::Within(distance) => {
-                let number = |bytes: &[u8]| Value::of(bytes).text().parse::<i64>().ok();
-                match (number(redis), number(kvorum)) {
-                    (Some(left), Some(right)) => {
-                        left > 0 && right > 0 && left.abs_diff(right) <= distance.unsigned_abs()
-                    }
-                    _ => false,
-                }
-            }
+            Self::Within(distance) => are_near(&Value::of(redis), &Value::of(kvorum), distance),
             Self::Shape => same_shape(&Value::of(redis), &Value::of(kvorum)),
             Self::Texts => same_texts(&Value::of(redis), &Value::of(kvorum)),
             Self::Kind => redis.first() == kvorum.first(),
@@ -116,6 +109,18 @@ impl Agree {
                 }
             }
         }
+    }
+}
+
+fn are_near(left: &Value, right: &Value, distance: i64) -> bool {
+    if let (Value::List(_, lefts), Value::List(_, rights)) = (left, right) {
+        let mut pairs = lefts.iter().zip(rights);
+        return lefts.len() == rights.len()
+            && pairs.all(|(left, right)| left == right || are_near(left, right, distance));
+    }
+    match [left, right].map(|value| value.text().parse::<i64>()) {
+        [Ok(left @ 1..), Ok(right @ 1..)] => left.abs_diff(right) <= distance.unsigned_abs(),
+        _ => false,
     }
 }
 

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::collections::TYPED;
+use super::newer;
 use super::permitted::Agree;
 use super::requests::{KEYS, Maker, Request, SUM_KEYS};
 use super::servers::{Came, Link, Servers, Value, encoded};
@@ -71,6 +72,28 @@ impl<'a> Run<'a> {
             let program = self.maker.program();
             self.pipeline(&program);
         }
+    }
+
+    /// The commands that came after Redis 7.2, as far as this server has them.
+    pub(super) fn newer(&mut self, server: &str, count: u64) {
+        self.fields_that_end();
+        while self.sent < count && self.differences.len() < KINDS_MAX {
+            let program = self.maker.newer(server);
+            self.pipeline(&program);
+        }
+    }
+
+    /// Fields that end in a moment have ended in both servers a little later.
+    fn fields_that_end(&mut self) {
+        self.pipeline(&newer::exact_lines(newer::BEFORE_THE_END));
+        for link in &mut self.links {
+            // Redis and Valkey count a field until they have removed it.
+            wait_for("the end of three fields", || {
+                let lens = ["part", "whole"].map(|key| link.ask(&["HLEN", key]));
+                (lens == [b":1\r\n", b":0\r\n"]).then_some(())
+            });
+        }
+        self.pipeline(&newer::exact_lines(newer::AFTER_THE_END));
     }
 
     /// New connections, behind all that was sent on the old ones: a router may still be at work on what came

@@ -16,7 +16,14 @@ pub(super) enum Entrance {
     Router,
     /// The one-Redis port of one of two nodes, which has some of the shards.
     Node,
+    /// The router of the cluster that `kvorum up` starts by default.
+    Default,
 }
+
+/// The programs to compare with, as the PATH has them.
+pub(crate) const REDIS_72: &str = "redis-server";
+pub(crate) const REDIS_8: &str = "redis-server-8";
+pub(crate) const VALKEY_9: &str = "valkey-server";
 
 /// Redis and kvorum, and where each serves.
 pub(super) struct Servers {
@@ -27,24 +34,32 @@ pub(super) struct Servers {
 }
 
 impl Servers {
-    /// Starts both; `None` where there is no `redis-server`.
-    pub(super) fn start(dir: &TempDir, entrance: Entrance) -> Option<Self> {
+    /// Starts both; `None` where there is no such program.
+    pub(super) fn start(dir: &TempDir, program: &str, entrance: Entrance) -> Option<Self> {
         let is_one_redis = entrance != Entrance::Cluster;
-        let port = free_port(5);
-        let (redis_port, router_port) = (port + 5, port + 3);
+        let port = free_port(6);
+        // The router has its HTTP on the port after its own.
+        let (redis_port, router_port) = (port + 6, port + 4);
         let bus_port = (redis_port + 50).to_string();
         let role = match is_one_redis {
             true => ["--databases", "16", "--cluster-enabled", "no"],
             false => ["--cluster-enabled", "yes", "--cluster-port", &bus_port],
         };
-        let redis = start_redis(dir, redis_port, &role)?;
+        let redis = start_server(dir, program, redis_port, &role)?;
         let (asked, shape) = match entrance {
-            Entrance::Cluster => (port + 1, "--nodes=1 --shards=1 --router-port=0".to_owned()),
+            Entrance::Cluster => (
+                port + 1,
+                "--replicas=1 --nodes=1 --shards=1 --router-port=0".to_owned(),
+            ),
             Entrance::Router => (
                 router_port,
-                format!("--nodes=1 --router-port={router_port}"),
+                format!("--replicas=1 --nodes=1 --router-port={router_port}"),
             ),
-            Entrance::Node => (port + 151, "--nodes=2 --router-port=0".to_owned()),
+            Entrance::Node => (
+                port + 151,
+                "--replicas=1 --nodes=2 --router-port=0".to_owned(),
+            ),
+            Entrance::Default => (router_port, format!("--router-port={router_port}")),
         };
         let kvorum = start_kvorum(dir, port, &shape);
         let servers = Self {
@@ -82,9 +97,19 @@ impl Servers {
 
 /// A Redis that keeps nothing; `None` where there is no `redis-server`.
 pub(crate) fn start_redis(dir: &TempDir, port: u16, more: &[&str]) -> Option<Running> {
+    start_server(dir, REDIS_72, port, more)
+}
+
+/// The same with one of the programs.
+pub(crate) fn start_server(
+    dir: &TempDir,
+    program: &str,
+    port: u16,
+    more: &[&str],
+) -> Option<Running> {
     let data = dir.path().join("redis");
     std::fs::create_dir_all(&data).expect("a directory");
-    let child = Command::new("redis-server")
+    let child = Command::new(program)
         .args([
             "--port",
             &port.to_string(),
@@ -105,7 +130,7 @@ pub(crate) fn start_redis(dir: &TempDir, port: u16, more: &[&str]) -> Option<Run
     match child {
         Ok(child) => Some(Running { child }),
         Err(error) if error.kind() == ErrorKind::NotFound => None,
-        Err(error) => panic!("redis-server does not start: {error}"),
+        Err(error) => panic!("{program} does not start: {error}"),
     }
 }
 
@@ -113,7 +138,7 @@ fn start_kvorum(dir: &TempDir, port: u16, shape: &str) -> Running {
     let output = dir.path().join("up.out");
     let file = std::fs::File::create(&output).expect("a file");
     let data = dir.path().join("kvorum");
-    let child = kvorum(&["up", "--replicas=1", "--port", &port.to_string()])
+    let child = kvorum(&["up", "--port", &port.to_string()])
         .args(shape.split(' '))
         .arg("--dir")
         .arg(data)

@@ -203,7 +203,10 @@ impl Maker {
                 0 => self.plain(&["$"]),
                 1 => self.plain(&[">"]),
                 2 => self.plain(&["0"]),
-                3..6 => self.id(),
+                3..6 => match self.id() {
+                    id if id == b"+" && !is_group => b"-".to_vec(),
+                    id => id,
+                },
                 _ if is_group => b">".to_vec(),
                 _ => b"0".to_vec(),
             });

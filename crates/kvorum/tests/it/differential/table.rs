@@ -5,6 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kvorum_kv::Rule;
+use kvorum_resp::ArgsBuf;
+
 use super::servers::{Link, Servers, Value};
 
 /// The parts of a command's description, with the names that are told.
@@ -30,7 +33,11 @@ pub(super) fn differences(servers: &Servers) -> Vec<String> {
         let [redis, kvorum] = links
             .each_mut()
             .map(|link| described(&link.ask(&["COMMAND"])));
-        compare(&redis, &kvorum, &mut found);
+        compare(
+            &redis,
+            kvorum.iter().filter(|(name, _)| !is_own(name)),
+            &mut found,
+        );
         let others = redis
             .keys()
             .filter(|name| !name.contains('|') && !kvorum.contains_key(*name));
@@ -67,8 +74,40 @@ pub(super) fn differences(servers: &Servers) -> Vec<String> {
     found
 }
 
+/// Whether Redis 7.2 has no such command.
 fn is_own(name: &str) -> bool {
-    name.starts_with("kvorum.")
+    name.starts_with("kvorum.") || is_newer(name)
+}
+
+fn is_newer(name: &str) -> bool {
+    let words: ArgsBuf = name.split('|').collect();
+    let spec = kvorum_kv::command::table::of_request(words.as_args());
+    spec.is_some_and(|spec| spec.rule == Some(Rule::NewerCommands))
+}
+
+/// The same beside Redis 8, of the commands that came after 7.2.
+pub(super) fn newer_differences(servers: &Servers) -> Vec<String> {
+    let mut links = servers.ports.map(Link::connect);
+    let [redis, mut kvorum] = links
+        .each_mut()
+        .map(|link| described(&link.ask(&["COMMAND"])));
+    // Only Valkey has DELIFEQ.
+    kvorum.retain(|name, _| is_newer(name) && name != "delifeq");
+    let mut found = Vec::new();
+    compare(&redis, kvorum.iter(), &mut found);
+    found
+}
+
+/// The commands of the other server that docs/COMMANDS.md does not have, alone or with their container.
+pub(super) fn unlisted(servers: &Servers) -> Vec<String> {
+    let page = include_str!("../../../../../docs/COMMANDS.md");
+    let has = |name: &str| page.contains(&format!("| `{}", name.replace('|', " ").to_uppercase()));
+    let is_listed = |name: &String| {
+        let container = name.split('|').next().unwrap_or_default();
+        has(&format!("{name}`")) || has(&format!("{name} ")) || has(&format!("{container}`"))
+    };
+    let all = described(&Link::connect(servers.ports[0]).ask(&["COMMAND"]));
+    all.into_keys().filter(|name| !is_listed(name)).collect()
 }
 
 /// All commands and subcommands of an answer to COMMAND, by name.
@@ -82,12 +121,12 @@ fn described(reply: &[u8]) -> BTreeMap<String, Value> {
     all
 }
 
-fn compare(
+fn compare<'a>(
     redis: &BTreeMap<String, Value>,
-    kvorum: &BTreeMap<String, Value>,
+    kvorum: impl Iterator<Item = (&'a String, &'a Value)>,
     found: &mut Vec<String>,
 ) {
-    for (name, ours) in kvorum.iter().filter(|(name, _)| !is_own(name)) {
+    for (name, ours) in kvorum {
         let Some(theirs) = redis.get(name) else {
             found.push(format!("{name} is no command of Redis"));
             continue;

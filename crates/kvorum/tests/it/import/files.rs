@@ -9,7 +9,7 @@ use redis::{Connection, FromRedisValue, Value, cmd};
 use serde_json::json;
 
 use super::{Contents, Stage, assert_same, connect, contents};
-use crate::differential::start_redis;
+use crate::differential::{REDIS_8, VALKEY_9, has, start_redis, start_server};
 use crate::process::{TempDir, free_port, kvorum, my_turn, refused, succeeds};
 use crate::resp::request;
 
@@ -127,7 +127,16 @@ fn exported(from: &str) -> Contents {
     let dir = TempDir::new();
     let path = dir.path().join("out.rdb");
     fs::write(&path, "an earlier export").expect("written");
-    succeeds(&["ctl", "export", "--from", from, "--to", text(&path)]);
+    succeeds(&[
+        "ctl",
+        "export",
+        "--for",
+        "redis-7.2",
+        "--from",
+        from,
+        "--to",
+        text(&path),
+    ]);
     assert_eq!(fs::read_dir(dir.path()).expect("a folder").count(), 1);
     loaded_by_redis(&path)
 }
@@ -162,7 +171,15 @@ fn the_files_of_every_server_come_over_and_go_back() {
             let left_out = report["left_out"].to_string();
             assert!(left_out.contains("beyond (database 17)"), "{left_out}");
             assert_eq!(left_out.contains("greetings"), server >= "redis-7.0");
-            assert_eq!(left_out.contains("newer:table"), server >= "redis-7.4");
+            if server >= "redis-7.4" {
+                for key in ["newer:packed", "newer:table"] {
+                    let ends: Vec<i64> = ask(
+                        router,
+                        &format!("HPEXPIRETIME {key} FIELDS 3 stays later ended"),
+                    );
+                    assert_eq!(ends, [-1, 4_102_444_800_000, -2], "{key}");
+                }
+            }
             if server == "redis-8.8" {
                 assert_eq!(report["unsupported"]["array"], json!(["newer:array"]));
             }
@@ -250,6 +267,81 @@ fn large_values_come_over_and_keys_that_are_there_are_respected() {
         found
     });
     assert!(found.len() >= 2204, "{}", found.len());
+}
+
+/// The fields of some hashes, each with its value and its deadline.
+fn timed_hashes(port: u16) -> Vec<BTreeMap<String, (String, i64)>> {
+    let connection = &mut connect(port);
+    let fields_of = |key| {
+        let pairs: Vec<(String, String)> = ask(connection, &format!("HGETALL {key}"));
+        let names: Vec<&str> = pairs.iter().map(|(name, _)| name.as_str()).collect();
+        let line = format!(
+            "HPEXPIRETIME {key} FIELDS {} {}",
+            names.len(),
+            names.join(" ")
+        );
+        let ends = ask::<Vec<i64>>(connection, &line);
+        pairs
+            .into_iter()
+            .zip(ends)
+            .map(|((name, value), end)| (name, (value, end)))
+            .collect()
+    };
+    ["plain", "small", "large"]
+        .into_iter()
+        .map(fields_of)
+        .collect()
+}
+
+#[test]
+fn deadlines_of_fields_go_to_redis_and_valkey_and_come_back() {
+    let _turn = my_turn();
+    let Some(stage) = Stage::new(&[]).filter(|_| has(REDIS_8) && has(VALKEY_9)) else {
+        return;
+    };
+    let (router, address) = (&mut connect(stage.router.port), stage.target());
+    ask::<()>(router, "HSET plain a 1");
+    ask::<()>(router, "HSET small a 1 b 2 c 3");
+    ask::<()>(router, "HPEXPIREAT small 4102444800000 FIELDS 2 a c");
+    for number in 0..600 {
+        let end = [
+            format!("PXAT {}", 4_102_444_800_000_u64 + number),
+            "KEEPTTL".into(),
+        ];
+        let (end, value) = (&end[number as usize % 2], "x".repeat(8000));
+        router
+            .send_packed_command(&commands(&[&format!(
+                "HSETEX large {end} FIELDS 1 {number} {value}"
+            )]))
+            .expect("sent");
+    }
+    (0..600).for_each(|_| drop(router.recv_response().expect("a reply")));
+    let wanted = timed_hashes(stage.router.port);
+    for (program, server) in [(REDIS_8, "redis-7.4"), (VALKEY_9, "valkey-9")] {
+        let (dir, port) = (TempDir::new(), free_port(1));
+        let path = dir.path().join("dump.rdb");
+        let export = ["ctl", "export", "--from", &address, "--to", text(&path)];
+        assert!(refused(&export).contains("such as --for redis-7.4"));
+        let said = succeeds(&[&export[..], &["--for", "valkey-8"]].concat());
+        assert!(said.contains("2 hashes lose the deadlines"), "{said}");
+        succeeds(&[&export[..], &["--for", server]].concat());
+        let _server = start_server(&dir, program, port, &["--dir", text(dir.path())]);
+        assert!(timed_hashes(port) == wanted, "{server}");
+        for from in [text(&path), &format!("redis://127.0.0.1:{port}")] {
+            ask::<()>(router, "DEL plain large");
+            ask::<()>(router, "HPERSIST small FIELDS 1 a");
+            succeeds(&[
+                "ctl",
+                "import",
+                "--replace",
+                "--from",
+                from,
+                "--to",
+                &address,
+            ]);
+            assert!(timed_hashes(stage.router.port) == wanted, "{from}");
+        }
+    }
 }
 
 #[test]

@@ -8,8 +8,9 @@ use std::collections::BTreeSet;
 use kvorum_rdb::{Counters, Id, Part};
 
 use super::outline::score_text;
+use crate::ctl::import::fields;
 use crate::ctl::import::kind::Kind;
-use crate::ctl::import::source::{PART_BYTES, PART_ELEMENTS_MAX};
+use crate::ctl::import::source::{NO_END, PART_BYTES, PART_ELEMENTS_MAX};
 use crate::ctl::import::streams::{Words, claim, empty_stream, words};
 
 type Run<'a> = &'a mut dyn FnMut(Words) -> Result<(), String>;
@@ -21,6 +22,7 @@ pub(super) struct Builder<'a> {
     run: Run<'a>,
     /// Words for the next command.
     held: Words,
+    held_ends: Vec<i64>,
     held_bytes: usize,
     /// Pending entries behind the last one that was added.
     pending: BTreeSet<Id>,
@@ -50,6 +52,7 @@ impl<'a> Builder<'a> {
             kind,
             run,
             held: Vec::new(),
+            held_ends: Vec::new(),
             held_bytes: 0,
             pending,
             trimmed: 0,
@@ -64,7 +67,10 @@ impl<'a> Builder<'a> {
         let name = self.name;
         let command = match part {
             Part::Text(text) => return self.hold(&[text]),
-            Part::Field(field, value, _) => return self.hold(&[field, value]),
+            Part::Field(field, value, end) => {
+                self.held_ends.push(end.map_or(NO_END, |end| end.max(0)));
+                return self.hold(&[field, value]);
+            }
             Part::Scored(member, score) => return self.hold(&[member, &score_text(score)]),
             Part::Entry(id, fields) => {
                 self.pending.remove(&id);
@@ -133,10 +139,13 @@ impl<'a> Builder<'a> {
 
     fn flush(&mut self) -> Result<(), String> {
         let held = std::mem::take(&mut self.held);
+        let ends = std::mem::take(&mut self.held_ends);
         self.held_bytes = 0;
         let held: Vec<&[u8]> = held.iter().map(Vec::as_slice).collect();
         match self.kind {
-            Some(kind) if !held.is_empty() => (self.run)(words(&kind.add(self.name, &held))),
+            Some(kind) if !held.is_empty() => fields::adding(self.name, kind, &held, &ends)
+                .into_iter()
+                .try_for_each(&mut *self.run),
             _ => Ok(()),
         }
     }

@@ -10,7 +10,7 @@ use tokio::runtime::Runtime;
 use super::builder::Builder;
 use super::open::{Opened, Reader};
 use super::outline::{Outline, has_ended};
-use super::{Contents, FIELD_ENDS, Loss, NOTES, PRODUCERS, known_database};
+use super::{Contents, Loss, NOTES, PRODUCERS, known_database};
 use crate::ctl::import::kind::Kind;
 use crate::ctl::import::report::name_in;
 use crate::ctl::import::source::{GROUP_BYTES, KEYS_AT_ONCE, NO_END, Record, now_ms};
@@ -127,7 +127,10 @@ impl<'a> Loader<'a> {
                 offset,
             });
         };
-        let record = Record::new(name, kind, end, &words);
+        let mut record = Record::new(name, kind, end, &words);
+        if outline.first_end.is_some() {
+            record.field_ends = outline.field_ends;
+        }
         self.held_bytes += record.bytes();
         self.held.push(record);
         Ok(())
@@ -157,12 +160,8 @@ impl<'a> Loader<'a> {
             loss.tell(report, key.database, name);
             return None;
         }
-        report.hashes_with_ends += u64::from(outline.has_field_ends);
-        for (has, what) in [
-            (outline.has_field_ends, FIELD_ENDS),
-            (outline.has_producers, PRODUCERS),
-            (key.has_notes, NOTES),
-        ] {
+        report.hashes_with_ends += u64::from(outline.first_end.is_some());
+        for (has, what) in [(outline.has_producers, PRODUCERS), (key.has_notes, NOTES)] {
             if has {
                 report.leave_out(what, name_in(key.database, name));
             }
@@ -181,7 +180,11 @@ impl<'a> Loader<'a> {
             records.retain(|record| !self.import.excused.contains(&record.key));
             let same = self.runtime.block_on(self.import.target.same(&records))?;
             for (record, is_same) in records.iter().zip(same) {
-                self.compared(&record.key, record.end, is_same);
+                self.compared(
+                    &record.key,
+                    &[&[record.end], &record.field_ends[..]].concat(),
+                    is_same,
+                );
             }
         }
         self.forget();
@@ -189,6 +192,7 @@ impl<'a> Loader<'a> {
     }
 
     fn copy_large(&mut self, mut large: Large<'_>) -> Result<(), String> {
+        let ends = [large.end, large.outline.first_end.unwrap_or(NO_END)];
         let was_same = self.import.compares_first && self.is_same(&large)?;
         match if was_same {
             Put::There
@@ -199,11 +203,11 @@ impl<'a> Loader<'a> {
                 self.import.report.copied += 1;
                 self.import.report.bytes += large.outline.bytes;
                 let is_same = self.import.report.compared.is_none() || self.is_same(&large)?;
-                self.compared(large.name, large.end, is_same);
+                self.compared(large.name, &ends, is_same);
             }
             Put::There if was_same => {
                 self.import.report.same += 1;
-                self.compared(large.name, large.end, true);
+                self.compared(large.name, &ends, true);
             }
             Put::There => self.import.kept(large.name),
             Put::Refused(why) => self.import.refused(large.name, why),
@@ -268,9 +272,11 @@ impl<'a> Loader<'a> {
         }
     }
 
-    fn compared(&mut self, key: &[u8], end: i64, is_same: bool) {
-        let may_have_ended = || end != NO_END && end <= now_ms() + END_TOLERANCE_MS as i64;
-        if !is_same && !may_have_ended() {
+    /// `ends` are those of the key and its fields.
+    fn compared(&mut self, key: &[u8], ends: &[i64], is_same: bool) {
+        let may_have_passed =
+            |end: &i64| *end != NO_END && *end <= now_ms() + END_TOLERANCE_MS as i64;
+        if !is_same && !ends.iter().any(may_have_passed) {
             let name = self.import.name_of(key);
             self.import.report.different.insert(name);
         }

@@ -29,7 +29,6 @@ use super::{Import, Options};
 const FUNCTIONS: &str = "libraries of functions are not copied";
 const MODULE_DATA: &str = "modules have data outside of keys, which is not copied";
 const HIGH_DATABASES: &str = "keys are in databases above 15, which kvorum does not have";
-const FIELD_ENDS: &str = "hashes are copied without the deadlines of their fields";
 const PRODUCERS: &str = "streams are copied without the ids that XADD IDMP remembers";
 const NOTES: &str = "keys are copied without the metadata of modules";
 

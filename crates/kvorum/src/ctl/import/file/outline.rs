@@ -8,7 +8,7 @@ use kvorum_rdb::{Id, Kind, Part};
 
 use super::Loss;
 use crate::ctl::import::TOO_LONG;
-use crate::ctl::import::source::{PART_BYTES, WORDS_MAX};
+use crate::ctl::import::source::{NO_END, PART_BYTES, WORDS_MAX};
 use crate::ctl::import::streams::Words;
 use crate::ctl::import::target::is_too_long;
 
@@ -28,7 +28,9 @@ pub(super) struct Outline {
     group: u64,
     /// Entries that are pending in any group.
     pub(super) pending: BTreeSet<Id>,
-    pub(super) has_field_ends: bool,
+    /// The ends of the fields among the words, and the earliest of all.
+    pub(super) field_ends: Vec<i64>,
+    pub(super) first_end: Option<i64>,
     pub(super) has_producers: bool,
 }
 
@@ -44,7 +46,8 @@ impl Outline {
             digest: 0,
             group: 0,
             pending: BTreeSet::new(),
-            has_field_ends: false,
+            field_ends: Vec::new(),
+            first_end: None,
             has_producers: false,
         }
     }
@@ -66,8 +69,11 @@ impl Outline {
                 (self.kind == Some(Kind::List)).then_some(self.parts),
             ),
             Part::Field(field, value, end) => {
-                self.has_field_ends |= end.is_some();
-                self.count(&[field, value], ());
+                self.first_end = self.first_end.into_iter().chain(end).min();
+                self.count(&[field, value], end);
+                if self.words.is_some() {
+                    self.field_ends.push(end.unwrap_or(NO_END));
+                }
             }
             Part::Scored(member, score) => self.count(&[member, &score_text(score)], ()),
             Part::Entry(id, words) => self.count(words, id),

@@ -8,19 +8,18 @@
 //! that occur in one command with another key are all in the first round.
 
 mod changes;
-mod fields;
 mod replay;
 
 use std::collections::BTreeSet;
 
-use kvorum_rdb::Dialect;
+use kvorum_rdb::Version;
 
 use self::changes::{Change, Swaps};
 use self::replay::Replay;
 use super::open::Opened;
 use super::outline::{Outline, digest_of};
 use super::{each_key, known_database};
-use crate::ctl::import::dump::{Dump, temporary, unwritten};
+use crate::ctl::import::dump::{Dump, Server, temporary, unwritten};
 use crate::ctl::import::report::{Progress, Report};
 
 /// The data of one round, about.
@@ -159,7 +158,10 @@ impl<'a> Log<'a> {
         let mut dump = Dump::new(
             &file,
             &path,
-            Dialect::default(),
+            Server {
+                version: Some(Version::Valkey9),
+                ..Server::default()
+            },
             Progress::new("prepared", None),
         );
         for round in 0..rounds {
@@ -189,7 +191,6 @@ impl<'a> Log<'a> {
             for original in (0..).map_while(known_database) {
                 let database = self.swaps.present(original.into());
                 if replay.select_if_used(original)? {
-                    replay.settle_fields(database, pattern, report)?;
                     dump.add(&mut replay, database, pattern)?;
                 }
             }

@@ -3,7 +3,7 @@
 //! A server logs only what took effect. So conditions need no test, and an error means that kvorum cannot do
 //! what the server did: the key is then *lost*, until a command replaces it.
 //!
-//! No key may end during the replay, since a later command may have prolonged it in time. So every deadline
+//! No key or field may end during the replay, since a later command may have prolonged it in time. So every deadline
 //! is put off by [`DELAY_MS`], and put back when the key is read out.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +15,6 @@ use kvorum_rdb::{Encoding, Key, Part, open_payload, read_value};
 use kvorum_resp::{Args, ArgsBuf, OutBuf, Replies, Version};
 
 use super::changes::{ADVICE, Swaps, Write, is};
-use super::fields::shadow_of;
 use crate::ctl::import::TOO_LONG;
 use crate::ctl::import::file::builder::{Builder, text};
 use crate::ctl::import::file::outline::Outline;
@@ -28,7 +27,7 @@ use crate::ctl::import::target::{Request, is_too_long, said};
 
 /// About 550 years.
 const DELAY_MS: i64 = 1 << 44;
-pub(super) const MALFORMED: &str = "its arguments are malformed";
+const MALFORMED: &str = "its arguments are malformed";
 
 pub(super) struct Replay {
     keyspace: Keyspace,
@@ -37,8 +36,6 @@ pub(super) struct Replay {
     lost: BTreeMap<(u64, Vec<u8>), Loss>,
     /// Keys that are copied without something, and what that is.
     lacking: BTreeSet<(u8, Vec<u8>, &'static str)>,
-    /// Some field of some hash was given a deadline.
-    pub(super) has_field_ends: bool,
 }
 
 impl From<String> for Loss {
@@ -57,7 +54,6 @@ impl Replay {
             database: 0,
             lost: BTreeMap::new(),
             lacking: BTreeSet::new(),
-            has_field_ends: false,
         }
     }
 
@@ -202,16 +198,15 @@ impl Replay {
                 self.lack(key, PRODUCERS);
                 Ok(())
             }
-            [b"XDELEX", key, ref rest @ ..] => ids_of(rest)?
-                .iter()
-                .try_for_each(|id| self.run(&[b"XDEL", key, id])),
-            [b"XACKDEL", key, group, ref rest @ ..] => ids_of(rest)?.iter().try_for_each(|id| {
-                match number(&self.reply(&[b"XACK", key, group, id]))? {
-                    0 => Ok(()),
-                    _ => self.run(&[b"XDEL", key, id]),
-                }
-            }),
-            [[b'H', ..], ..] => self.change_hash(words),
+            // Servers log all ways to give a field a deadline as one of these two.
+            [b"HPEXPIREAT", key, time, ref rest @ ..] => self.run(
+                &[
+                    &[b"HPEXPIREAT", key, &delayed(deadline(b"PXAT", time)?)[..]],
+                    rest,
+                ]
+                .concat(),
+            ),
+            [b"HSETEX", key, ref rest @ ..] => self.set_fields(key, rest),
             _ => self.run(words),
         }
     }
@@ -221,6 +216,27 @@ impl Replay {
             Life::Kept => self.run(&[b"SET", key, value, b"KEEPTTL"]),
             Life::Endless => self.run(&[b"SET", key, value]),
             Life::Until(end) => self.run(&[b"SET", key, value, b"PXAT", &delayed(end)]),
+        }
+    }
+
+    /// Options may stand before `FIELDS count ...` and behind it.
+    fn set_fields(&mut self, key: &[u8], words: &[&[u8]]) -> Result<(), String> {
+        let at = words
+            .iter()
+            .position(|word| is(word, &["FIELDS"]))
+            .ok_or(MALFORMED)?;
+        let count: u32 = words
+            .get(at + 1)
+            .and_then(|count| parsed(count))
+            .ok_or(MALFORMED)?;
+        let (fields, behind) = words[at..]
+            .split_at_checked(2 + 2 * count as usize)
+            .ok_or(MALFORMED)?;
+        let mut run = |options: &[&[u8]]| self.run(&[&[b"HSETEX", key], options, fields].concat());
+        match Life::of(&[&words[..at], behind].concat())? {
+            Life::Kept => run(&[b"KEEPTTL"]),
+            Life::Endless => run(&[]),
+            Life::Until(end) => run(&[b"PXAT", &delayed(end)]),
         }
     }
 
@@ -236,7 +252,7 @@ impl Replay {
                 b"KEEPREF" => (1, false),
                 b"IDMPAUTO" => (2, false),
                 b"IDMP" => (3, false),
-                b"NOMKSTREAM" => (1, true),
+                b"NOMKSTREAM" | b"DELREF" | b"ACKED" => (1, true),
                 b"MAXLEN" | b"MINID" => {
                     (2 + usize::from(matches!(rest, [_, b"=" | b"~", ..])), true)
                 }
@@ -265,25 +281,24 @@ impl Replay {
         let (None, Some(kind)) = (&outline.loss, encoding.kind()) else {
             return outline.loss.map_or(Ok(()), Err);
         };
-        self.has_field_ends |= outline.has_field_ends;
         if outline.has_producers {
             self.lack(key, PRODUCERS);
         }
         self.run(&[b"DEL", key])?;
         let mut run = |words: Words| self.run(&words.iter().map(Vec::as_slice).collect::<Vec<_>>());
         let mut builder = Builder::new(key, kind, outline.pending, &mut run)?;
-        read_value(value(), encoding, |part| {
-            if let Part::Field(field, _, Some(end)) = part {
-                builder.put(Part::Field(&shadow_of(field), &text(&end), None))?;
+        read_value(value(), encoding, |part| match part {
+            Part::Field(field, text, end) => {
+                builder.put(Part::Field(field, text, end.map(put_off)))
             }
-            builder.put(part)
+            part => builder.put(part),
         })?;
         builder.finish()?;
         Ok(end.map_or(Ok(()), |end| self.end(key, end))?)
     }
 
     /// Runs a command of kvorum that must succeed.
-    pub(super) fn run(&mut self, words: &[&[u8]]) -> Result<(), String> {
+    fn run(&mut self, words: &[&[u8]]) -> Result<(), String> {
         let reply = self.reply(words);
         if reply.starts_with(b"-") {
             Err(said(&reply))
@@ -292,7 +307,7 @@ impl Replay {
         }
     }
 
-    pub(super) fn reply(&mut self, words: &[&[u8]]) -> Vec<u8> {
+    fn reply(&mut self, words: &[&[u8]]) -> Vec<u8> {
         let (request, mut out): (ArgsBuf, _) = (words.iter().collect(), OutBuf::new());
         let mut replies = Replies::client(&mut out, Version::Resp2);
         if let Err(refusal) = self.answer(request.as_args(), &mut replies) {
@@ -337,14 +352,14 @@ impl Store for Replay {
 
 /// What the options of SET or HSETEX say about the deadline.
 #[derive(Clone, Copy)]
-pub(super) enum Life {
+enum Life {
     Kept,
     Endless,
     Until(i64),
 }
 
 impl Life {
-    pub(super) fn of(mut options: &[&[u8]]) -> Result<Self, String> {
+    fn of(mut options: &[&[u8]]) -> Result<Self, String> {
         loop {
             options = match options {
                 [] => return Ok(Self::Endless),
@@ -366,23 +381,10 @@ fn deadline(unit: &[u8], time: &[u8]) -> Result<i64, String> {
     Ok(ms.saturating_add(if is(unit, &["EX", "PX"]) { now_ms() } else { 0 }))
 }
 
+fn put_off(end: i64) -> i64 {
+    end.max(0).saturating_add(DELAY_MS)
+}
+
 fn delayed(end: i64) -> Vec<u8> {
-    text(&end.max(0).saturating_add(DELAY_MS))
-}
-
-/// The ids of XDELEX or XACKDEL, if it leaves other groups alone.
-fn ids_of<'a, 'b>(words: &'a [&'b [u8]]) -> Result<&'a [&'b [u8]], &'static str> {
-    match words {
-        [word, rest @ ..] | [rest @ .., word] if is(word, &["KEEPREF"]) => ids_behind_count(rest),
-        _ => ids_behind_count(words),
-    }
-}
-
-fn ids_behind_count<'a, 'b>(words: &'a [&'b [u8]]) -> Result<&'a [&'b [u8]], &'static str> {
-    match words {
-        [word, count, ids @ ..] if is(word, &["IDS"]) && parsed(count) == Some(ids.len()) => {
-            Ok(ids)
-        }
-        _ => Err("DELREF and ACKED are not known"),
-    }
+    text(&put_off(end))
 }

@@ -1,0 +1,165 @@
+//! Fields of a hash that have deadlines.
+//!
+//! A deadline is a part of its element, so sums, snapshots, moves and loans carry it without knowing of it. A
+//! hash with such fields has a second tree, whose keys are `| deadline, 8 BE | key of the field |`. One search in
+//! it says how many fields have ended, so they are gone in every answer long before they are removed.
+
+use kvorum_base::UnixMillis;
+
+use super::{CollectionRef, Finder, Kind};
+use crate::limits::{ELEMENT_UNITS, PLACE_UNITS};
+use crate::tree::{Element, Elements, Node, Range, Row, Tree, put};
+
+const DEADLINE_BYTES: usize = 8;
+
+/// The fields that a hash has at a clock.
+#[derive(Clone, Copy, Debug)]
+pub struct Fields<'a> {
+    hash: CollectionRef<'a>,
+    clock: UnixMillis,
+}
+
+impl<'a> CollectionRef<'a> {
+    /// The fields of a hash that have not ended at this clock.
+    #[inline]
+    pub fn fields(self, clock: UnixMillis) -> Fields<'a> {
+        Fields { hash: self, clock }
+    }
+
+    /// Whether it is a hash in which a field has a deadline.
+    #[inline]
+    pub fn has_deadlines(self) -> bool {
+        self.kind == Kind::Hash && self.index.is_some()
+    }
+
+    pub(super) fn deadlines(self) -> Row<'a> {
+        let index = self.index.filter(|_| self.kind == Kind::Hash);
+        index.unwrap_or(Row::EMPTY)
+    }
+
+    /// When the first field ends.
+    pub(crate) fn first_deadline(self) -> Option<UnixMillis> {
+        self.deadlines().get(0).map(deadline_of)
+    }
+
+    /// When the last field ends, if all do.
+    pub(crate) fn last_deadline(self) -> Option<UnixMillis> {
+        self.deadlines()
+            .get(self.len().checked_sub(1)?)
+            .map(deadline_of)
+    }
+
+    /// Verifies the second tree; O(n log n), for tests.
+    pub(super) fn check_deadlines(self) {
+        let mut wanted: Vec<Vec<u8>> = self.elements.iter().filter_map(indexed).collect();
+        wanted.sort_unstable();
+        assert_eq!(self.has_deadlines(), !wanted.is_empty());
+        assert!(self.deadlines().iter().map(|one| one.key).eq(&wanted));
+    }
+}
+
+impl<'a> Fields<'a> {
+    /// How many there are.
+    #[inline]
+    pub fn len(self) -> u64 {
+        self.hash.len() - self.ended_len()
+    }
+
+    /// Whether there is none.
+    pub fn is_empty(self) -> bool {
+        self.len() == 0
+    }
+
+    /// How many have ended and are not removed yet.
+    #[inline]
+    pub fn ended_len(self) -> u64 {
+        if !self.hash.has_deadlines() {
+            return 0;
+        }
+        let (Ok(place) | Err(place)) =
+            (self.hash.deadlines()).search(&self.clock.get().to_be_bytes());
+        place
+    }
+
+    /// All of them in order.
+    #[inline]
+    pub fn iter(self) -> impl Iterator<Item = Element<'a>> + Clone {
+        let all = self.hash.row().iter();
+        all.filter(move |field| !field.has_ended(self.clock))
+    }
+
+    /// Those with these numbers, where the first one has 0.
+    pub fn numbered(self, numbers: &[u64]) -> impl Iterator<Item = Element<'a>> {
+        let (row, ended) = (self.hash.row(), self.ended_places());
+        // How many fields stand before each one that has ended.
+        let before: Vec<u64> = ended.iter().zip(0..).map(|(at, gone)| at - gone).collect();
+        numbers.iter().filter_map(move |number| {
+            row.get(number + before.partition_point(|fields| fields <= number) as u64)
+        })
+    }
+
+    /// What [`Fields::numbered`] takes to find those that have ended, in units.
+    pub fn numbering_units(self) -> u64 {
+        (self.ended_len() * PLACE_UNITS).min(self.hash.len() * ELEMENT_UNITS)
+    }
+
+    /// The keys of those that have ended, the earliest first.
+    pub(super) fn ended_keys(self) -> impl Iterator<Item = &'a [u8]> {
+        let ended = self.hash.deadlines().range(0, self.ended_len());
+        ended.map(|indexed| &indexed.key[DEADLINE_BYTES..])
+    }
+
+    fn ended_places(self) -> Vec<u64> {
+        if self.ended_len() * PLACE_UNITS > self.hash.len() * ELEMENT_UNITS {
+            let all = self.hash.row().iter().zip(0..);
+            let ended = all.filter(|(field, _)| field.has_ended(self.clock));
+            return ended.map(|(_, place)| place).collect();
+        }
+        let finder = Finder::default();
+        let places = (self.ended_keys()).filter_map(|key| finder.place(self.hash, key));
+        let mut places: Vec<u64> = places.collect();
+        places.sort_unstable();
+        places
+    }
+}
+
+/// The key of a field in the second tree, if it has a deadline.
+#[inline]
+fn indexed(field: Element<'_>) -> Option<Vec<u8>> {
+    Some([&field.deadline?.get().to_be_bytes(), field.key].concat())
+}
+
+fn deadline_of(indexed: Element<'_>) -> UnixMillis {
+    let deadline = indexed.key.first_chunk().expect("a deadline in front");
+    UnixMillis(u64::from_be_bytes(*deadline))
+}
+
+/// Has the second tree follow a splice of its hash; says how many deadlines came or went.
+pub(super) fn follow(
+    index: &mut Option<Tree>,
+    gone: Range<'_>,
+    fresh: &[u8],
+    garbage: &mut Vec<Node>,
+) -> u64 {
+    let mut new: Vec<Vec<u8>> = Elements::new(fresh).filter_map(indexed).collect();
+    if index.is_none() && new.is_empty() {
+        return 0;
+    }
+    let (mut tree, mut changes) = (index.take().unwrap_or_else(Tree::new), new.len() as u64);
+    for key in gone.filter_map(indexed) {
+        let place = tree.row().search(&key).expect("a deadline of the index");
+        tree.splice(place, 1, &[], garbage);
+        changes += 1;
+    }
+    new.sort_unstable();
+    // RESTORE brings a million at once.
+    let at_once = if tree.row().is_empty() { new.len() } else { 1 };
+    for keys in new.chunks(at_once.max(1)) {
+        let mut leaf = Vec::new();
+        keys.iter().for_each(|key| put(&mut leaf, key, b""));
+        let (Ok(place) | Err(place)) = tree.row().search(&keys[0]);
+        tree.splice(place, 0, &leaf, garbage);
+    }
+    *index = (!tree.row().is_empty()).then_some(tree);
+    changes
+}
