@@ -195,6 +195,7 @@ impl Front {
             Run::Node(command) if command.is_of_transactions() => {
                 return self.transact(call, command, groups);
             }
+            Run::Node(NodeCommand::Function) => return self.change_catalog(call),
             Run::Node(NodeCommand::Listen(_)) => return self.listen(call, groups),
             Run::Node(NodeCommand::Link) if call.door != Door::Redis => {
                 return self.serve_link(call, groups);

@@ -5,7 +5,7 @@
 //! what the two views do not share. A change is the state of one thing (key, session row, counters of
 //! a slot) and never a command, so that it means the same wherever and however late it is taken.
 //!
-//! Fences come first, since no write may pass a slot without them. The changes of a run of slots follow
+//! The catalog and fences come first: no write may pass a slot without them. The changes of a run of slots follow
 //! in this order: the counters of its slots, then its session rows, then its keys; rows and keys in the
 //! order of positions. Counters first, since no key may be newer than its slot.
 //!
@@ -95,6 +95,8 @@ pub enum Change<'a> {
         /// Where it stands.
         number: u64,
     },
+    /// A newer catalog, encoded. It belongs to each slot, too.
+    Catalog(&'a [u8]),
 }
 
 /// What a slot remembers of a session, with the slot.
@@ -122,6 +124,7 @@ pub struct Delta {
     fences: Vec<(UnixMillis, Bytes, u64)>,
     /// The one that was told last.
     fence: Bytes,
+    catalog_is_due: bool,
     /// The runs of slots that are still to be passed, the present one first.
     passages: VecDeque<Passage>,
     /// What is still to be said of the last key's collection.
@@ -156,6 +159,8 @@ impl Delta {
     pub fn new(old: Option<Frozen>, new: Frozen) -> Self {
         let known = old.as_ref().map(|old| Arc::clone(&old.fences));
         let known = known.unwrap_or_default();
+        let catalog_is_due =
+            old.as_ref().map_or(0, |old| old.catalog.version()) < new.catalog.version();
         let fences = raised(&known, &new.fences);
         let (old_slots, olds) = match old {
             None => (Slots::new(), new.stretches.iter().map(|_| None).collect()),
@@ -163,6 +168,7 @@ impl Delta {
                 slots,
                 stretches,
                 fences: _,
+                catalog: _,
             }) => {
                 let runs = |stretches: &[Stretch]| {
                     let runs = stretches.iter().map(|one| (one.first, one.last));
@@ -188,6 +194,7 @@ impl Delta {
             new,
             fences,
             fence: Bytes::new(),
+            catalog_is_due,
             looked_at: 0,
         }
     }
@@ -198,6 +205,9 @@ impl Delta {
     pub fn next_change(&mut self) -> Option<Change<'_>> {
         if !self.splices.is_empty() {
             return self.next_splice();
+        }
+        if std::mem::take(&mut self.catalog_is_due) {
+            return Some(Change::Catalog(self.new.catalog.encoded()));
         }
         if let Some((end, name, number)) = self.fences.pop() {
             self.fence = name;

@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use kvorum_base::{Slot, SlotSet};
 
+use crate::catalog::Catalog;
 use crate::deadlines::Deadlines;
 use crate::directory::Span;
 use crate::entry::Entry;
@@ -29,6 +30,8 @@ pub struct Frozen {
     pub(crate) stretches: Vec<Stretch>,
     /// They count for all slots of the group, and go along with each.
     pub(crate) fences: Arc<Fences>,
+    /// So does this.
+    pub(crate) catalog: Arc<Catalog>,
 }
 
 /// Slots in a row, and what is in them.
@@ -59,6 +62,7 @@ impl Keyspace {
             slots: self.slots.clone(),
             stretches: slots.runs().map(stretch).collect(),
             fences: Arc::clone(&self.fences),
+            catalog: Arc::clone(&self.catalog),
         }
     }
 

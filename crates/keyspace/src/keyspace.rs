@@ -20,6 +20,7 @@ use kvorum_base::{SessionId, Slot, SlotSet, UnixMillis};
 
 use crate::aftermath::Aftermath;
 use crate::budget::Meter;
+use crate::catalog::Catalog;
 use crate::chance::Chance;
 use crate::databases::Databases;
 use crate::deadlines::{Deadlines, Due};
@@ -79,6 +80,7 @@ pub struct Keyspace {
     /// By name. What they show is no part of the state.
     pub(crate) pinned: BTreeMap<Bytes, Pinned>,
     pub(crate) fences: Arc<Fences>,
+    pub(crate) catalog: Arc<Catalog>,
     pub(crate) loans: Loans,
     /// The running step: no part of the state.
     pub(crate) step: Step,
@@ -165,6 +167,7 @@ impl Keyspace {
             open_sessions: Arc::default(),
             pinned: BTreeMap::new(),
             fences: Arc::default(),
+            catalog: Arc::default(),
             loans: Loans::default(),
             step: Step::default(),
             key_bytes: 0,
@@ -325,6 +328,7 @@ impl Keyspace {
         let pinned = self.pinned().map(PinnedItem::hash);
         let head = head
             .wrapping_add(fences::hash_of(&self.fences))
+            .wrapping_add(self.catalog.hash())
             .wrapping_add(self.loans.hash());
         sessions
             .chain(served)

@@ -39,6 +39,8 @@ pub enum Rule {
     Loans,
     /// The commands and options that came after Redis 7.2, and with them deadlines of fields.
     NewerCommands,
+    /// Groups have a catalog, and functions in it.
+    Functions,
 }
 
 impl Rule {
@@ -53,7 +55,8 @@ impl Rule {
             | Self::HexTimeouts
             | Self::LagAfterRemovals
             | Self::Loans
-            | Self::NewerCommands => 2,
+            | Self::NewerCommands
+            | Self::Functions => 2,
         };
         level >= since
     }

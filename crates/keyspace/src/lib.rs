@@ -12,6 +12,7 @@
 //!   Only an applied command may write, or replicas would differ;
 //! - work on a [`collection`]: a hash, list, set, sorted set or stream;
 //! - run a request once ([`Once`]), pin a view ([`Keyspace::pin`]), keep replaced writers out ([`fences`]);
+//! - find what belongs to the whole cluster ([`catalog`]);
 //! - count their work ([`Meter`]), draw chance, and ask which [`Rule`] holds at the keyspace's level;
 //! - leave a [`KeyEvent`], a [`ScriptCall`] or an [`Aftermath`] for the node.
 //!
@@ -28,6 +29,7 @@
 mod aftermath;
 mod age;
 mod budget;
+pub mod catalog;
 mod chance;
 mod clock;
 pub mod collection;

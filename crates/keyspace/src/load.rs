@@ -72,6 +72,8 @@ impl Loader {
         self.close_collection()?;
         match item {
             Item::Meta(meta) => self.load_meta(meta),
+            Item::Catalog(bytes) if self.keyspace.take_catalog(bytes) => Ok(()),
+            Item::Catalog(_) => refuse("the catalog"),
             Item::Slot(slot) => self.load_slot(slot),
             Item::Session(session) => self.load_session(session),
             Item::Key(key) => self.load_key(key),

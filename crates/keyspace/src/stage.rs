@@ -10,7 +10,7 @@
 //! repeated out of turn or wrong leaves a keyspace that is sound (a snapshot of it can be loaded), and
 //! a hash that is not the source's.
 //!
-//! Fences are the exception: they are the group's at once, and count for all of its slots. That is no harm,
+//! Fences and the catalog are the exception: they are the group's at once, and count for all of its slots. That is no harm,
 //! since they were raised for all slots of all groups.
 
 use std::sync::Arc;
@@ -67,6 +67,7 @@ impl Keyspace {
                 hidden
             }
             Change::Fence { end, name, number } => self.stage_fence(end, name, number),
+            Change::Catalog(bytes) => self.take_catalog(bytes),
         }
     }
 

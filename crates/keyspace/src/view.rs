@@ -17,6 +17,7 @@ use kvorum_base::planted::{Bug, Planted};
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{SessionId, Slot, SlotSet, UnixMillis};
 
+use crate::catalog::Catalog;
 use crate::directory::{Bucket, Compared, Walk};
 use crate::entry::{Entry, VERSION_MAX};
 use crate::fences::Fences;
@@ -27,12 +28,14 @@ use crate::session::{Recorded, SessionRow};
 use crate::slots::{SlotState, Slots};
 use crate::value::ValueRef;
 
-/// One piece of the state. The order is: the meta item; then for each slot that ever changed, in
+/// One piece of the state. The order is: the meta item; the catalog, if there is one; then for each slot that ever changed, in
 /// order, its slot item, its sessions, its keys; behind a key that holds a collection, its elements.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Item<'a> {
     /// What belongs to the whole.
     Meta(&'a MetaItem),
+    /// The catalog, encoded.
+    Catalog(&'a [u8]),
     /// A slot.
     Slot(SlotItem),
     /// A session's row in the last slot.
@@ -133,6 +136,8 @@ impl KeyItem<'_> {
 pub struct View {
     meta: MetaItem,
     meta_is_due: bool,
+    catalog: Arc<Catalog>,
+    catalog_is_due: bool,
     slots: Slots,
     /// The next slot to look for.
     next_slot: u32,
@@ -219,6 +224,7 @@ impl Keyspace {
             open_sessions,
             pinned: _,
             fences,
+            catalog,
             loans,
             step: _,
             key_bytes: _,
@@ -248,6 +254,8 @@ impl Keyspace {
                 loans: loans.encode(),
             },
             meta_is_due: true,
+            catalog: Arc::clone(catalog),
+            catalog_is_due: catalog.version() > 0,
             slots: slots.clone(),
             next_slot: 0,
             sessions_due: 0,
@@ -274,6 +282,9 @@ impl View {
         if self.meta_is_due {
             self.meta_is_due = false;
             return Some(Item::Meta(&self.meta));
+        }
+        if std::mem::take(&mut self.catalog_is_due) {
+            return Some(Item::Catalog(self.catalog.encoded()));
         }
         if self.sessions_due > 0 {
             self.sessions_due -= 1;

@@ -37,6 +37,7 @@ mod script;
 mod trigonometry;
 pub mod work;
 
+pub use command::catalog::{change_of_catalog, installing, is_of_manager, is_repeatable};
 pub use command::scan::{cursor_in, scan_within};
 pub use command::spec::{
     Keys, ListenCommand, NodeCommand, Run, ScriptCommand, SlowCommand, Spec, Spread, Waits,

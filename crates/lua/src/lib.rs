@@ -115,6 +115,9 @@ pub struct HostCall<'a> {
 /// The functions of the host. The error is thrown as it is, as by `error`.
 pub type Host<'a> = dyn FnMut(HostCall<'_>) -> Result<Value, Value> + 'a;
 
+/// Names a function and makes its arguments, once a script has come to its end.
+pub type Call<'a> = &'a dyn Fn(&mut Heap) -> (Value, Vec<Value>);
+
 /// Why a script did not come to its end.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Failure {
@@ -185,6 +188,34 @@ impl Machine {
             let list = self.heap.new_list(values.iter().cloned());
             self.heap.set(self.globals, &(*name).into(), list);
         }
+        let finished = self.execute((script, None), limits, host, finish);
+        for (name, _) in lists {
+            self.heap.set(self.globals, &(*name).into(), Value::Nil);
+        }
+        self.heap.free_to(self.mark);
+        finished
+    }
+
+    /// Runs a script, and then a function that it has given to the host. Both share the limits.
+    pub fn run_and_call<T>(
+        &mut self,
+        (script, call): (&Script, Call<'_>),
+        limits: Limits,
+        host: &mut Host<'_>,
+        finish: impl FnOnce(Ended<'_>) -> T,
+    ) -> T {
+        let finished = self.execute((script, Some(call)), limits, host, finish);
+        self.heap.free_to(self.mark);
+        finished
+    }
+
+    fn execute<T>(
+        &mut self,
+        (script, call): (&Script, Option<Call<'_>>),
+        limits: Limits,
+        host: &mut Host<'_>,
+        finish: impl FnOnce(Ended<'_>) -> T,
+    ) -> T {
         let function = Closure::Function(Arc::clone(&script.code), Arc::default());
         let function = self.heap.new_closure(function);
         let mut run = Run::new(
@@ -195,22 +226,22 @@ impl Machine {
             limits,
             host,
         );
-        let done = run.call_for_one(&function, &[]);
+        let mut done = run.call_for_one(&function, &[]);
+        if let Some(call) = call.filter(|_| done.is_ok()) {
+            let (function, arguments) = call(run.heap);
+            run.line = 0;
+            done = run.call_for_one(&function, &arguments);
+        }
         let done = done.map_err(|thrown| Failure {
             value: thrown.value,
             line: (thrown.line > 0).then_some(thrown.line),
             is_limit: thrown.is_final,
         });
         let spent = run.spent();
-        let finished = finish(Ended {
+        finish(Ended {
             result: done,
             heap: &mut self.heap,
             spent,
-        });
-        for (name, _) in lists {
-            self.heap.set(self.globals, &(*name).into(), Value::Nil);
-        }
-        self.heap.free_to(self.mark);
-        finished
+        })
     }
 }

@@ -215,12 +215,18 @@ impl Nodes {
     pub(crate) fn redirected(&mut self, redirect: &[u8], now_tick: u64) -> Option<()> {
         // Where one slot has gone, its neighbours have often gone too.
         self.want_map();
+        let (slot, node) = self.named(redirect)?;
+        self.map.redirected(slot, node, now_tick);
+        Some(())
+    }
+
+    /// The slot and the node that stand behind MOVED.
+    pub(crate) fn named(&mut self, redirect: &[u8]) -> Option<(Slot, NodeAt)> {
         let (slot, endpoint) = std::str::from_utf8(redirect).ok()?.split_once(' ')?;
         let slot = slot.parse().ok().filter(|slot| *slot < SLOT_COUNT)?;
         let (host, port) = endpoint.rsplit_once(':')?;
         let node = self.node_at(&address(host, port.parse().ok()?), false);
-        self.map.redirected(Slot(slot), node, now_tick);
-        Some(())
+        Some((Slot(slot), node))
     }
 
     pub(crate) fn want_map(&mut self) {

@@ -104,6 +104,13 @@ impl Front {
         let text = Answer::Reply(reply).value().err().unwrap_or_default();
         let mut words = text.splitn(2, |byte| *byte == b' ');
         match words.next().unwrap_or_default() {
+            b"MOVED" if kvorum_kv::is_of_manager(piece.spec) => {
+                let named = self.nodes.named(words.next().unwrap_or_default());
+                if let Owner::Manager(node) = &mut piece.owner {
+                    *node = named.map(|(_, node)| node);
+                }
+                self.try_at_once(id, REDIRECTED);
+            }
             b"MOVED" if piece.door == Door::Redis => {
                 self.counters.redirects += 1;
                 let redirect = words.next().unwrap_or_default();
@@ -143,6 +150,10 @@ impl Front {
         self.pieces.recall(id);
         let piece = &mut self.pieces[id];
         piece.refusal = Some(refusal.to_vec());
+        if let Owner::Manager(node) = &mut piece.owner {
+            // That node may be gone, and any other knows who leads now.
+            *node = None;
+        }
         if piece.deadline_tick <= self.now_tick {
             self.give_up(id);
         } else if piece.before.is_none() {
@@ -231,6 +242,7 @@ impl Front {
             Owner::Watch => self.watch_answered(asked, piece.args.as_args(), answer),
             Owner::Part(part) => self.part_answered(&piece, part, answer),
             Owner::Sweep => self.sweep_answered(&piece, answer),
+            Owner::Manager(_) => self.manager_answered(&piece, answer),
             Owner::Survey(_) => self.survey_answered(&piece, answer),
             Owner::Wait(number) => self.wait_answered(&piece, number, answer),
             Owner::Post(number) => self.post_answered(&piece, number, answer),

@@ -4,6 +4,7 @@
 //! simply passed on: WATCH, waits and sweeps. Its pieces stay in this process, and it gets their redirects.
 
 pub(crate) mod answers;
+mod catalog;
 pub(crate) mod gather;
 pub(crate) mod pieces;
 pub(crate) mod posts;
@@ -34,6 +35,7 @@ impl Front {
         let (asked, spec, args) = (call.asked, call.spec, call.args);
         let names_slots = || {
             kvorum_kv::swept_slots(spec, args).is_some()
+                || kvorum_kv::is_of_manager(spec)
                 || kvorum_kv::named_view(spec, args).is_some()
         };
         match slot_of_keys(keys_of(spec, args)) {

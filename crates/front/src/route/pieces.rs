@@ -63,6 +63,8 @@ pub(crate) enum Owner {
     /// A request that was split, as its part of this number.
     Part(u32),
     Sweep,
+    /// A change of the catalog, and the node that was named as the shard manager's primary.
+    Manager(Option<NodeAt>),
     /// A question to all nodes, as its part for this one.
     Survey(NodeAt),
     /// The client that waits for keys under this number.
@@ -128,7 +130,9 @@ impl Piece {
     pub(crate) fn new(call: &Call<'_>, slot: Slot, owner: Owner) -> Self {
         let class = match call.spec.keys {
             Keys::Wrapped { .. } => Class::Once,
-            _ if matches!(owner, Owner::Post(_)) => Class::Read,
+            _ if matches!(owner, Owner::Post(_)) || kvorum_kv::is_repeatable(call.spec) => {
+                Class::Read
+            }
             _ if call.spec.is_write() || call.spec.is_message() => Class::Write,
             _ => Class::Read,
         };

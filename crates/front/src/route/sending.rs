@@ -66,6 +66,12 @@ impl Front {
         if let Owner::Survey(node) = piece.owner {
             return self.nodes.link_to(node, kind, now_tick).map(Via::Link);
         }
+        if let Owner::Manager(Some(node)) = piece.owner {
+            return match Some(node) == self.nodes.own {
+                true => Ok(Via::Groups),
+                false => self.nodes.link_to(node, kind, now_tick).map(Via::Link),
+            };
+        }
         if piece.door != Door::Redis {
             return Ok(Via::Groups);
         }

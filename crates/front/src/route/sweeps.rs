@@ -49,6 +49,11 @@ enum Kind {
     Scan {
         cursor: u64,
     },
+    /// The shards get a catalog, and then the client its reply.
+    Install {
+        catalog: Vec<u8>,
+        reply: Vec<u8>,
+    },
 }
 
 #[derive(Debug)]
@@ -101,7 +106,8 @@ impl Sweep {
         let (args, first) = (self.args.as_args(), self.left.next_from(0)?);
         let database = sign_of(by_sign(args.get(args.len() - 1)).unwrap_or(0));
         let chance = chance.next_u64().to_string();
-        let head: &[&[u8]] = match self.kind {
+        let head: &[&[u8]] = match &self.kind {
+            Kind::Install { catalog, .. } => &kvorum_kv::installing(catalog),
             Kind::Count => &[b"COUNT", &database],
             Kind::Databases(_) => &[b"DATABASES"],
             Kind::Flush { .. } if self.spec.name == "flushdb" => &[b"FLUSH", &database],
@@ -110,7 +116,8 @@ impl Sweep {
             Kind::Random { .. } => &[b"RANDOM", chance.as_bytes(), &database],
             Kind::Scan { .. } => &[b"SCAN"],
         };
-        let mut words: ArgsBuf = [&b"KVORUM.SLOTS"[..]].iter().chain(head).collect();
+        let name = (!matches!(self.kind, Kind::Install { .. })).then_some(&b"KVORUM.SLOTS"[..]);
+        let mut words: ArgsBuf = name.iter().chain(head).collect();
         if let Kind::Scan { cursor } = self.kind {
             let slot = slot_of_cursor(cursor);
             for number in [slot.get().into(), u64::from(SLOT_COUNT - 1), cursor] {
@@ -145,6 +152,7 @@ impl Sweep {
                     *keys.entry(database).or_default() += result.integer()?;
                 }
             }
+            Kind::Install { .. } => {}
             Kind::Flush { is_begun } => *is_begun = true,
             Kind::Keys => {
                 self.count += result.array()? as u64;
@@ -184,6 +192,7 @@ impl Sweep {
         match &self.kind {
             Kind::Count | Kind::Databases(_) => replies.integer(self.count as i64),
             Kind::Flush { .. } => replies.ok(),
+            Kind::Install { reply, .. } => Answer::Reply(reply).tell(replies),
             Kind::Keys => replies.encoded(&keys()),
             Kind::Random { drawn } => replies.bulk_or_null(drawn.as_deref()),
             Kind::Scan { cursor } => {
@@ -220,6 +229,17 @@ impl Front {
     /// Counts the keys of all databases, for a survey.
     pub(super) fn count_databases(&mut self, call: &Call<'_>) {
         self.begin_sweep(call, Kind::Databases(BTreeMap::new()), SlotSet::all());
+    }
+
+    /// Brings a catalog to all shards; then the client gets this reply.
+    pub(super) fn install(&mut self, call: &Call<'_>, catalog: &[u8], reply: &[u8]) {
+        let (catalog, reply) = (catalog.to_vec(), reply.to_vec());
+        let deadline_tick = self.now_tick + self.config.deadline_ticks;
+        let call = Call {
+            deadline_tick,
+            ..*call
+        };
+        self.begin_sweep(&call, Kind::Install { catalog, reply }, SlotSet::all());
     }
 
     fn begin_sweep(&mut self, call: &Call<'_>, kind: Kind, left: SlotSet) {
@@ -269,7 +289,9 @@ impl Front {
             }
         }
         // One database among others is removed in as many steps as it takes.
-        if matches!(sweep.kind, Kind::Flush { .. }) || call.door != Door::Redis {
+        if matches!(sweep.kind, Kind::Flush { .. } | Kind::Install { .. })
+            || call.door != Door::Redis
+        {
             call.deadline_tick = self.now_tick + self.config.deadline_ticks;
         }
         self.ask_next(&call, sweep);
@@ -278,6 +300,11 @@ impl Front {
     fn sweep_failed(&mut self, call: &Call<'_>, sweep: &Sweep, text: &[u8]) {
         match sweep.kind {
             Kind::Databases(_) => self.found(call.asked, |_| {}),
+            Kind::Install { .. } => {
+                let unknown =
+                    b"UNKNOWN some shards may still have the old functions; repeat the request: ";
+                self.reply_error(call.asked, [unknown, text].concat());
+            }
             Kind::Flush { is_begun: true } if !text.starts_with(b"UNKNOWN") => {
                 let runs = sweep.left.runs().take(64);
                 let runs: Vec<_> = runs.map(|(from, to)| format!("{from}-{to}")).collect();

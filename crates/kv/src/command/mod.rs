@@ -11,6 +11,7 @@
 
 mod bitfield;
 mod bits;
+pub(crate) mod catalog;
 mod collections;
 mod conditional;
 mod connection;
@@ -21,6 +22,7 @@ mod everywhere;
 mod expiry;
 mod fence;
 mod flags;
+mod functions;
 mod geo;
 mod hashes;
 mod hyperloglog;

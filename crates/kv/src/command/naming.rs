@@ -23,7 +23,7 @@ pub fn named(spec: &Spec, args: Args<'_>, database: u8) -> Result<Option<ArgsBuf
     if spec.group == Group::Scripting
         && spec.takes(args.len())
         && spec.keys != Keys::None
-        && scripts::check_count(args)? == 0
+        && scripts::check_count(spec.name, args)? == 0
     {
         // Nothing else tells the database.
         let said = |at| at == 2 && database != 0;

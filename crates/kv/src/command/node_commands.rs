@@ -51,6 +51,8 @@ pub enum NodeCommand {
     ClusterLinks,
     ClusterSlotStats,
     ClusterFailover,
+    /// What changes the libraries of functions.
+    Function,
     Link,
     ViewRead,
     Await,
@@ -179,6 +181,7 @@ impl NodeCommand {
             | Self::ClusterSlots
             | Self::ClusterNodes
             | Self::ClusterFailover
+            | Self::Function
             | Self::Link
             | Self::ViewRead
             | Self::Await

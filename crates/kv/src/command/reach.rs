@@ -26,7 +26,8 @@ pub fn is_about_all(spec: &Spec) -> bool {
 #[must_use]
 #[inline]
 pub fn finds_keys(spec: &Spec) -> bool {
-    spec.group == Group::Scripting || spec.group == Group::Generic && spec.name.starts_with("sort")
+    spec.group == Group::Scripting && spec.keys != Keys::None
+        || spec.group == Group::Generic && spec.name.starts_with("sort")
 }
 
 fn finds_keys_in_transaction(spec: &Spec) -> bool {
@@ -128,7 +129,7 @@ impl Operation<'_> {
 pub fn names_all_keys(spec: &'static Spec, args: Args<'_>) -> bool {
     match spec.keys {
         Keys::Wrapped { .. } | Keys::Transaction => parts_name_all_keys(spec, args),
-        _ if spec.group == Group::Scripting => calls_only_named_keys(args.get(1)),
+        _ if spec.name.starts_with("eval") => calls_only_named_keys(args.get(1)),
         _ => !finds_keys(spec),
     }
 }

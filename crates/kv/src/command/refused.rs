@@ -29,7 +29,6 @@ const fn refused(
 
 const BY_CTL: &str = "the cluster looks after its replicas itself; see 'kvorum ctl'";
 const DURABLE: &str = "every acknowledged write is on the disks of a majority already";
-const NO_FUNCTIONS: &str = "functions are not kept by a shard; EVAL and SCRIPT LOAD run scripts";
 const NO_USERS: &str = "there is one user, 'default', whose password is a setting of the node";
 
 /// All of them.
@@ -48,19 +47,6 @@ pub const REFUSED: &[Refused] = &[
         Group::Hyperloglog.name(),
         &["pfdebug", "pfselftest"],
         "it is for those who build Redis",
-    ),
-    refused("scripting", &["fcall", "fcall_ro"], NO_FUNCTIONS),
-    refused(
-        "scripting",
-        &[
-            "function|delete",
-            "function|dump",
-            "function|flush",
-            "function|kill",
-            "function|load",
-            "function|restore",
-        ],
-        NO_FUNCTIONS,
     ),
     refused(
         "scripting",
@@ -503,6 +489,20 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
          what is about the node or the connection (`INFO`) is not there. \
          An error that begins as those of nodes do (`MOVED`, `TRYAGAIN`, `NOAUTH` and the \
          like) gets `ERR` in front.",
+    ),
+    (
+        &["fcall", "fcall_ro"],
+        "Runs as `EVAL` does. Each call runs the library anew, so no variable outlives a call. Of a function's flags \
+         only `no-writes` has an effect.",
+    ),
+    (
+        &["function|load", "function|delete", "function|flush"],
+        "Changes the whole cluster, and answers when every shard has the change; see \
+         [CLIENTS.md](CLIENTS.md#functions). Not in a transaction.",
+    ),
+    (
+        &["function|dump", "function|restore"],
+        "The format is kvorum's own; a payload of Redis is refused. `RESTORE` works as `FUNCTION LOAD` does.",
     ),
     (
         &["script|exists", "script|flush", "script|load"],

@@ -30,24 +30,27 @@ const EVALSHA_RO: u16 = 488;
 pub(crate) const NO_SCRIPT: Refusal = fixed("NOSCRIPT No matching script. Please use EVAL.");
 pub(crate) const TOO_LONG: Refusal = fixed("ERR a script has at most 262144 bytes");
 const _: () = assert!(SCRIPT_TEXT_BYTES_MAX == 262_144, "the text says so");
+const NO_COUNT: Refusal = fixed("ERR Bad number of keys provided");
 const NEGATIVE: Refusal = fixed("ERR Number of keys can't be negative");
 const TOO_FEW: Refusal = fixed("ERR Number of keys can't be greater than number of args");
 
-const RUNS_A_SCRIPT: Flags = Flags::NOSCRIPT
+pub(super) const RUNS_A_SCRIPT: Flags = Flags::NOSCRIPT
     .with(Flags::STALE)
     .with(Flags::SKIP_MONITOR)
     .with(Flags::NO_MANDATORY_KEYS)
     .with(Flags::MOVABLEKEYS);
 
-const KEYS: Keys = Keys::Counted {
+pub(super) const KEYS: Keys = Keys::Counted {
     at: 2,
     has_target: false,
     step: 1,
 };
 
-const UNKNOWN_USE: &str =
+pub(super) const UNKNOWN_USE: &str =
     "We cannot tell how the keys will be used so we assume the worst, RW and UPDATE";
-const PERHAPS: &str = "Depends on the script that is executed.";
+pub(super) const READING_USE: &str =
+    "We cannot tell how the keys will be used so we assume the worst, RO and ACCESS";
+pub(super) const PERHAPS: &str = "Depends on the script that is executed.";
 
 /// The commands.
 pub(super) const SPECS: &[Spec] = &[
@@ -81,9 +84,7 @@ pub(super) const SPECS: &[Spec] = &[
     scripting(Spec::read(EVAL_RO, "eval_ro", -3, eval_to_read))
         .flags(RUNS_A_SCRIPT)
         .keys(KEYS, &["RO", "access"])
-        .access_notes(
-            "We cannot tell how the keys will be used so we assume the worst, RO and ACCESS",
-        )
+        .access_notes(READING_USE)
         .docs(
             Group::Scripting,
             "7.0.0",
@@ -146,13 +147,18 @@ const fn about(name: &'static str, arity: i32, command: ScriptCommand) -> Spec {
     scripting(Spec::node(name, arity, NodeCommand::Script(command))).flags(Flags::NOSCRIPT)
 }
 
-const fn scripting(spec: Spec) -> Spec {
+pub(super) const fn scripting(spec: Spec) -> Spec {
     spec.categories(Categories::SCRIPTING)
 }
 
 /// How many keys a request has, as a client may say it.
-pub(super) fn check_count(args: Args<'_>) -> Result<usize, Refusal> {
-    let count = parse_integer(args.get(2)).ok_or(NOT_AN_INTEGER)?;
+pub(super) fn check_count(name: &str, args: Args<'_>) -> Result<usize, Refusal> {
+    let no_number = if name.starts_with("fcall") {
+        NO_COUNT
+    } else {
+        NOT_AN_INTEGER
+    };
+    let count = parse_integer(args.get(2)).ok_or(no_number)?;
     let count = usize::try_from(count).map_err(|_| NEGATIVE)?;
     match count > args.len() - 3 {
         true => Err(TOO_FEW),
@@ -160,20 +166,25 @@ pub(super) fn check_count(args: Args<'_>) -> Result<usize, Refusal> {
     }
 }
 
+/// The same for a request whose keys have their names.
+pub(super) fn check_named(name: &str, args: Args<'_>) -> Result<(), Refusal> {
+    match parse_integer(args.get(2)) {
+        Some(count @ ..0) if count > -i64::from(DATABASES) => Ok(()),
+        _ => check_count(name, args).map(drop),
+    }
+}
+
 fn resolve_eval(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     if args.get(1).len() > SCRIPT_TEXT_BYTES_MAX {
         return Err(TOO_LONG);
     }
-    let count = parse_integer(args.get(2));
-    if count.is_none_or(|count| count >= 0 || count <= -i64::from(DATABASES)) {
-        check_count(args)?;
-    }
+    check_named("eval", args)?;
     out.begin(EVAL, args.len() - 1).arguments(args, 1);
     Ok(())
 }
 
 /// Takes a request apart, from its script on.
-fn asked<'a>(args: impl Iterator<Item = &'a [u8]>) -> Asked<'a> {
+pub(super) fn asked<'a>(args: impl Iterator<Item = &'a [u8]>) -> Asked<'a> {
     let mut args = args;
     let text = args.next().unwrap_or_default();
     let count = args.next().and_then(parse_integer).unwrap_or(0);
@@ -187,6 +198,7 @@ fn asked<'a>(args: impl Iterator<Item = &'a [u8]>) -> Asked<'a> {
     };
     Asked {
         text,
+        function: None,
         names,
         arguments: args.collect(),
         database,
@@ -204,7 +216,7 @@ fn eval_to_read(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) 
     match parse_integer(args.get(2)) {
         Some(..0) => {}
         _ => {
-            if let Err(refusal) = check_count(args) {
+            if let Err(refusal) = check_count("eval_ro", args) {
                 return refusal.reply(replies);
             }
         }

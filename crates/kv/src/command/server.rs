@@ -1,5 +1,5 @@
 //! What tools ask a server about itself, where the answer does not depend on the server: there is one user,
-//! no module and no function.
+//! and no module.
 
 use kvorum_resp::{Args, Replies};
 
@@ -15,11 +15,6 @@ const ANYTIME: Flags = Flags::NOSCRIPT.with(LOADING_STALE);
 pub(super) const SPECS: &[Spec] = &[
     Spec::container("acl", ACL).docs(Group::Server, "6.0.0", "Commands about users."),
     Spec::container("module", MODULE).docs(Group::Server, "4.0.0", "Commands about modules."),
-    Spec::container("function", FUNCTION).docs(
-        Group::Scripting,
-        "7.0.0",
-        "Commands about functions.",
-    ),
     Spec::node("lastsave", 1, NodeCommand::Lastsave)
         .flags(LOADING_STALE.with(Flags::FAST))
         .categories(Categories::ADMIN.with(Categories::DANGEROUS))
@@ -81,64 +76,12 @@ const MODULE: &[Spec] = &[
         .docs(Group::Server, "4.0.0", "Lists the modules: there is none."),
 ];
 
-const FUNCTION: &[Spec] = &[
-    Spec::pure("function|help", 2, help)
-        .flags(LOADING_STALE)
-        .categories(Categories::SCRIPTING)
-        .docs(Group::Scripting, "7.0.0", "Lists the subcommands."),
-    Spec::pure("function|list", -2, list_functions)
-        .flags(Flags::NOSCRIPT)
-        .categories(Categories::SCRIPTING)
-        .tips(&["nondeterministic_output_order"])
-        .docs(
-            Group::Scripting,
-            "7.0.0",
-            "Lists the functions: there is none.",
-        ),
-    Spec::pure("function|stats", 2, function_stats)
-        .flags(Flags::NOSCRIPT.with(Flags::ALLOW_BUSY))
-        .categories(Categories::SCRIPTING)
-        .tips(&[
-            "nondeterministic_output",
-            "request_policy:all_shards",
-            "response_policy:special",
-        ])
-        .docs(
-            Group::Scripting,
-            "7.0.0",
-            "Tells which function runs: none.",
-        ),
-];
-
 fn asking(_: Args<'_>, replies: &mut Replies<'_>) {
     replies.ok();
 }
 
 fn nothing(_: Args<'_>, replies: &mut Replies<'_>) {
     replies.array(0);
-}
-
-/// FUNCTION LIST [LIBRARYNAME pattern] [WITHCODE].
-fn list_functions(args: Args<'_>, replies: &mut Replies<'_>) {
-    let mut options = args.iter().skip(2);
-    while let Some(option) = options.next() {
-        if option.eq_ignore_ascii_case(b"libraryname") {
-            if options.next().is_none() {
-                return replies.error("ERR library name argument was not given");
-            }
-        } else if !option.eq_ignore_ascii_case(b"withcode") {
-            return replies.error_bytes(&[b"ERR Unknown argument ", printed(option)].concat());
-        }
-    }
-    replies.array(0);
-}
-
-fn function_stats(_: Args<'_>, replies: &mut Replies<'_>) {
-    replies.map(2);
-    replies.bulk(b"running_script");
-    replies.null();
-    replies.bulk(b"engines");
-    replies.map(0);
 }
 
 fn who_am_i(_: Args<'_>, replies: &mut Replies<'_>) {

@@ -323,7 +323,9 @@ impl Spec {
     #[must_use]
     pub fn spread(&self) -> Spread {
         let says = |tip: &str| self.tips.contains(&tip);
-        if says("request_policy:special") {
+        if self.group == Group::Scripting {
+            Spread::One
+        } else if says("request_policy:special") {
             Spread::Walk
         } else if !says("request_policy:all_shards") {
             Spread::One
@@ -412,8 +414,12 @@ impl Spec {
     }
 
     /// It goes through the log, and that is all that is known of what it changes.
-    pub(super) const fn perhaps_writes(mut self) -> Self {
-        self.flags = self.flags.without(Flags::WRITE);
+    pub(super) const fn perhaps_writes(self) -> Self {
+        self.without(Flags::WRITE)
+    }
+
+    pub(super) const fn without(mut self, flags: Flags) -> Self {
+        self.flags = self.flags.without(flags);
         self
     }
 
@@ -481,8 +487,12 @@ impl Spec {
     }
 
     /// It came after Redis 7.2.
-    pub(super) const fn newer(mut self) -> Self {
-        self.rule = Some(Rule::NewerCommands);
+    pub(super) const fn newer(self) -> Self {
+        self.needs(Rule::NewerCommands)
+    }
+
+    pub(super) const fn needs(mut self, rule: Rule) -> Self {
+        self.rule = Some(rule);
         self
     }
 

@@ -34,7 +34,7 @@ use crate::command::encode::Encoder;
 use crate::command::listing::{Matching, chance_of};
 use crate::command::refusal::Refusal;
 use crate::command::spec::{Categories, Flags, Group, Spec};
-use crate::command::{fence, scan, view};
+use crate::command::{catalog, fence, scan, view};
 use crate::work::Work;
 
 const COUNT: u16 = 168;
@@ -74,6 +74,7 @@ const SWEEPING: &[Sweeping] = &[
     of_slots(RANDOM, RUNS_AT + 1, usize::MAX),
     view::PINNING,
     fence::RAISING,
+    catalog::INSTALLING,
 ];
 
 /// Where the runs begin in a request of KVORUM.SLOTS; KEYS and RANDOM have an argument before them.

@@ -6,9 +6,10 @@ use kvorum_resp::Args;
 
 use crate::command::spec::Spec;
 use crate::command::{
-    bitfield, bits, conditional, connection, counting, dump, expiry, fence, geo, hashes,
-    hyperloglog, introspect, keys, listing, lists, object, pubsub, renaming, scan, scripts, server,
-    session, sets, sort, sorted, streams, strings, subsequence, sweep, transaction, view,
+    bitfield, bits, catalog, conditional, connection, counting, dump, expiry, fence, functions,
+    geo, hashes, hyperloglog, introspect, keys, listing, lists, object, pubsub, renaming, scan,
+    scripts, server, session, sets, sort, sorted, streams, strings, subsequence, sweep,
+    transaction, view,
 };
 
 /// The families.
@@ -49,6 +50,8 @@ const FAMILIES: &[&[Spec]] = &[
     session::SPECS,
     transaction::SPECS,
     scripts::SPECS,
+    functions::SPECS,
+    catalog::SPECS,
     pubsub::SPECS,
     sweep::SPECS,
     view::SPECS,

@@ -22,7 +22,7 @@ use crate::script::guesses::Guesses;
 use crate::script::{Access, Asked, REDIS_VERSION, digest, values};
 
 /// The functions, by their numbers.
-const FUNCTIONS: &[&str] = &[
+pub(super) const FUNCTIONS: &[&str] = &[
     "call",
     "pcall",
     "error_reply",
@@ -144,7 +144,11 @@ impl<'a> Calls<'a> {
             spent,
         } = call;
         let text = |place: usize| arguments.get(place).and_then(Value::to_text);
-        match (FUNCTIONS[usize::from(function)], arguments) {
+        let Some(name) = FUNCTIONS.get(usize::from(function)) else {
+            let text = "redis.register_function can only be called on FUNCTION LOAD command";
+            return Err(error(text, heap));
+        };
+        match (*name, arguments) {
             (name @ ("call" | "pcall"), _) => {
                 let before = self.keyspace().meter().certain();
                 let reply = self.run(arguments, heap);
@@ -391,7 +395,11 @@ fn words_of(arguments: &[Value], is_of_72: bool) -> Result<ArgsBuf, Vec<u8>> {
 fn admitted(words: Args<'_>, level: u32) -> Result<&'static Spec, Vec<u8>> {
     let refuse = |text: &str| Err(text.as_bytes().to_vec());
     let is_of_72 = Rule::ScriptsOf72.holds_at(level);
-    let Some(spec) = table::of_request(words).filter(|spec| spec.is_known_at(level)) else {
+    // The first release answers these two by itself.
+    let is_known = |spec: &&Spec| {
+        spec.is_known_at(level) || matches!(spec.name, "function|list" | "function|stats")
+    };
+    let Some(spec) = table::of_request(words).filter(is_known) else {
         return refuse("ERR Unknown Redis command called from script");
     };
     let wanted_more_in_70 = words.len() == 3 && spec.name.starts_with("command|getkeys");
@@ -439,7 +447,7 @@ fn wants_to_wait(spec: &Spec, words: Args<'_>) -> bool {
     false
 }
 
-fn error(text: &str, heap: &mut Heap) -> Value {
+pub(super) fn error(text: &str, heap: &mut Heap) -> Value {
     heap.new_record("err", format!("ERR {text}").into())
 }
 

@@ -7,6 +7,7 @@
 //!
 //! - here: how a script is read, kept, run and ended;
 //! - [`calls`]: what it finds under the name `redis`, and which commands it may run on which keys;
+//! - [`library`]: a text that registers functions, of which FCALL runs one;
 //! - [`guesses`]: what it is told of keys that are not here yet;
 //! - [`values`]: from replies to values of Lua, and from these to a reply.
 //!
@@ -15,15 +16,16 @@
 
 mod calls;
 mod guesses;
+pub(crate) mod library;
 mod values;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
 use kvorum_base::Slot;
 use kvorum_base::slot::slot_of;
 use kvorum_keyspace::{Keyspace, Rule};
-use kvorum_lua::{Dialect, Failure, Limits, Machine, Script, Value};
+use kvorum_lua::{Dialect, Ended, Failure, Heap, HostCall, Limits, Machine, Script, Value};
 use kvorum_resp::{Replies, replay_stored};
 use sha1::{Digest, Sha1};
 
@@ -33,24 +35,39 @@ use crate::limits::{
     SCRIPT_TEXT_BYTES_MAX, SCRIPT_UNITS_MAX,
 };
 use crate::script::calls::Calls;
+use crate::script::library::{Function, Registry};
 
-/// The version of Redis that HELLO, INFO and scripts tell. Scripts can store it, so another one needs a
-/// level.
-pub const REDIS_VERSION: &str = "7.2.4";
+/// The version of Redis that HELLO, INFO and scripts tell: the latest whose commands on data are all here, since
+/// clients decide by it what they send. Scripts can store it, so another one needs a level.
+pub const REDIS_VERSION: &str = "7.4.0";
 
 /// What it takes to find an element of a reply, to write it and to read it again.
 const REPLIED_ELEMENT_UNITS: u64 = 200;
 
-/// How a script is called in errors.
-const CHUNK: &str = "user_script";
+/// What a text is.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Form {
+    Script,
+    Library,
+}
+
+impl Form {
+    /// How it is called in errors.
+    fn chunk(self) -> &'static str {
+        match self {
+            Self::Script => "user_script",
+            Self::Library => "user_function",
+        }
+    }
+}
 
 /// What runs scripts.
 #[derive(Default, Debug)]
 struct Interpreter {
-    /// With the level that it was made for: its library depends on that.
-    machine: Option<(u32, Machine)>,
-    /// The scripts that were read, by a hash of their text.
-    read: BTreeMap<u64, Kept>,
+    /// One for each form, with the level that it was made for: what it has under `redis` depends on both.
+    machines: [Option<(u32, Machine)>; 2],
+    /// The texts that were read, by a hash of each.
+    read: BTreeMap<(Form, u64), Kept>,
 }
 
 #[derive(Clone, Debug)]
@@ -64,6 +81,8 @@ struct Kept {
 /// What a client wants to have run.
 pub(crate) struct Asked<'a> {
     pub(crate) text: &'a [u8],
+    /// The function to call, if the text is a library.
+    pub(crate) function: Option<&'a Function>,
     /// The names of its keys.
     pub(crate) names: Vec<&'a [u8]>,
     pub(crate) arguments: Vec<&'a [u8]>,
@@ -77,7 +96,7 @@ pub(crate) enum Access<'a> {
 }
 
 impl Access<'_> {
-    fn keyspace(&self) -> &Keyspace {
+    pub(crate) fn keyspace(&self) -> &Keyspace {
         match self {
             Self::Everything(keyspace) => keyspace,
             Self::Reads(keyspace) => keyspace,
@@ -87,15 +106,18 @@ impl Access<'_> {
 
 impl Interpreter {
     /// The script of a text: read now, or before.
-    fn script_of(&mut self, keyspace: &Keyspace, text: &[u8]) -> Result<Kept, String> {
-        let hash = keyspace.locator().draw(text);
+    fn script_of(&mut self, keyspace: &Keyspace, form: Form, text: &[u8]) -> Result<Kept, String> {
+        let hash = (form, keyspace.locator().draw(text));
         let read = &mut self.read;
         if let Some(kept) = read.get(&hash).filter(|kept| *kept.text == *text) {
             return Ok(kept.clone());
         }
         // Another replica may have read it before.
         keyspace.meter().on_own_copy(text.len() * 100);
-        let (script, only_reads) = parse(text)?;
+        let (script, only_reads) = match form {
+            Form::Script => parse(text)?,
+            Form::Library => (library::parse(text)?, false),
+        };
         let kept = Kept {
             text: text.into(),
             script,
@@ -109,10 +131,12 @@ impl Interpreter {
         Ok(kept)
     }
 
-    fn machine(&mut self, keyspace: &Keyspace) -> &mut Machine {
-        self.machine
-            .take_if(|(level, _)| *level != keyspace.level());
-        let (_, machine) = self.machine.get_or_insert_with(|| {
+    fn machine(&mut self, keyspace: &Keyspace, form: Form) -> &mut Machine {
+        let machine = &mut self.machines[form as usize];
+        machine.take_if(|(level, _)| *level != keyspace.level());
+        let (_, machine) = machine.get_or_insert_with(|| {
+            let mut host = calls::library(keyspace);
+            host.extend((form == Form::Library).then_some(library::REGISTER));
             let mut secret = [0; 16];
             let drawn = keyspace.locator().draw(b"tables of scripts");
             secret[..8].copy_from_slice(&drawn.to_le_bytes());
@@ -122,7 +146,7 @@ impl Interpreter {
             };
             (
                 keyspace.level(),
-                Machine::of_dialect(dialect, secret, &calls::library(keyspace)),
+                Machine::of_dialect(dialect, secret, &host),
             )
         });
         machine
@@ -132,7 +156,7 @@ impl Interpreter {
 /// A script, and whether it says that it only reads.
 fn parse(text: &[u8]) -> Result<(Script, bool), String> {
     let only_reads = says_it_only_reads(text)?;
-    let script = Script::parse(text, CHUNK)
+    let script = Script::parse(text, Form::Script.chunk())
         .map_err(|error| format!("ERR Error compiling script (new function): {}", error.0))?;
     Ok((script, only_reads))
 }
@@ -183,18 +207,28 @@ fn says_it_only_reads(text: &[u8]) -> Result<bool, String> {
     Ok(only_reads)
 }
 
-/// Runs a script and replies what it gives back.
+fn limits(keyspace: &Keyspace, seed: u64) -> Limits {
+    Limits {
+        units: SCRIPT_UNITS_MAX,
+        bytes: SCRIPT_BYTES_MAX,
+        levels: SCRIPT_LEVELS_MAX,
+        call_values: (keyspace.follows(Rule::ScriptsOf72)).then_some(SCRIPT_CALL_VALUES_MAX),
+        seed,
+    }
+}
+
+/// Runs a script or a function, and replies what it gives back.
 pub(crate) fn run(mut access: Access<'_>, asked: &Asked<'_>, replies: &mut Replies<'_>) {
     let mut interpreter: Box<Interpreter> = access.keyspace().begin_script();
-    let kept = match interpreter.script_of(access.keyspace(), asked.text) {
+    let form = asked.function.map_or(Form::Script, |_| Form::Library);
+    let kept = match interpreter.script_of(access.keyspace(), form, asked.text) {
         Ok(kept) => kept,
         Err(text) => {
             access.keyspace().end_script(interpreter);
             return replies.error(&text);
         }
     };
-    let machine = interpreter.machine(access.keyspace());
-    let lists = calls::lists(asked);
+    let machine = interpreter.machine(access.keyspace(), form);
     let slot = asked
         .names
         .first()
@@ -203,41 +237,10 @@ pub(crate) fn run(mut access: Access<'_>, asked: &Asked<'_>, replies: &mut Repli
         Access::Everything(keyspace) => keyspace.chance_of_script(slot),
         Access::Reads(keyspace) => keyspace.chance(slot),
     };
-    let limits = Limits {
-        units: SCRIPT_UNITS_MAX,
-        bytes: SCRIPT_BYTES_MAX,
-        levels: SCRIPT_LEVELS_MAX,
-        call_values: access
-            .keyspace()
-            .follows(Rule::ScriptsOf72)
-            .then_some(SCRIPT_CALL_VALUES_MAX),
-        seed: seed.next_u64(),
-    };
-    let mut calls = Calls::new(access, asked, kept.only_reads, slot);
-    let version = Cell::new(calls.version());
-    let ended = machine.run(
-        &kept.script,
-        &lists,
-        limits,
-        &mut |call| {
-            let done = calls.call(call);
-            version.set(calls.version());
-            done
-        },
-        |ended| {
-            let mut reply = Vec::new();
-            let done = match &ended.result {
-                Ok(value) => values::reply(value, ended.heap, version.get(), &mut reply),
-                Err(failure) => Err(text_of(failure, ended.heap, asked.text)),
-            };
-            let elements = *done.as_ref().unwrap_or(&0) as u64;
-            (
-                done.map(|_| reply),
-                ended.spent + elements * REPLIED_ELEMENT_UNITS,
-            )
-        },
-    );
-    let (reply, spent) = ended;
+    let limits = limits(access.keyspace(), seed.next_u64());
+    let only_reads = asked.function.map_or(kept.only_reads, Function::only_reads);
+    let mut calls = Calls::new(access, asked, only_reads, slot);
+    let (reply, spent) = execute(machine, (&kept.script, asked), limits, &mut calls);
     let (keyspace, by_commands) = (calls.keyspace(), calls.spent());
     // What commands did is counted already.
     keyspace.meter().add(spent.saturating_sub(by_commands));
@@ -252,9 +255,52 @@ pub(crate) fn run(mut access: Access<'_>, asked: &Asked<'_>, replies: &mut Repli
     }
 }
 
-/// What a client is told of a script that failed: what it threw, which script, and where.
-fn text_of(failure: &Failure, heap: &kvorum_lua::Heap, text: &[u8]) -> Vec<u8> {
-    let mut told = match &failure.value {
+/// Gives the stored reply or the text of the error, and the work. A library runs anew for each call of a function,
+/// so no variable outlives a call: replicas that began with a snapshot would not have it.
+fn execute(
+    machine: &mut Machine,
+    (script, asked): (&Script, &Asked<'_>),
+    limits: Limits,
+    calls: &mut Calls<'_>,
+) -> (Result<Vec<u8>, Vec<u8>>, u64) {
+    let (lists, version) = (calls::lists(asked), Cell::new(calls.version()));
+    let registry = RefCell::new(asked.function.map(|_| Registry::default()));
+    let mut host = |call: HostCall<'_>| {
+        if let Some(registry) = &mut *registry.borrow_mut() {
+            return registry.call(call);
+        }
+        let done = calls.call(call);
+        version.set(calls.version());
+        done
+    };
+    let finish = |ended: Ended<'_>| {
+        let mut reply = Vec::new();
+        let done = match &ended.result {
+            Ok(value) => values::reply(value, ended.heap, version.get(), &mut reply),
+            Err(failure) => Err(text_of(failure, ended.heap, asked)),
+        };
+        let elements = *done.as_ref().unwrap_or(&0) as u64;
+        (
+            done.map(|_| reply),
+            ended.spent + elements * REPLIED_ELEMENT_UNITS,
+        )
+    };
+    let Some(function) = asked.function else {
+        return machine.run(script, &lists, limits, &mut host, finish);
+    };
+    let call = |heap: &mut Heap| {
+        let callback = registry.take().unwrap_or_default().callback(function);
+        let lists = lists
+            .iter()
+            .map(|(_, list)| heap.new_list(list.iter().cloned()));
+        (callback, lists.collect())
+    };
+    machine.run_and_call((script, &call), limits, &mut host, finish)
+}
+
+/// What a script has thrown, as an error.
+fn thrown(failure: &Failure, heap: &Heap) -> Vec<u8> {
+    match &failure.value {
         Value::Table(id) => match heap.table(*id).get_text(b"err").to_text() {
             Some(text) => text.to_vec(),
             None => b"ERR unknown error".to_vec(),
@@ -263,12 +309,21 @@ fn text_of(failure: &Failure, heap: &kvorum_lua::Heap, text: &[u8]) -> Vec<u8> {
             Some(text) => [b"ERR ", &text[..]].concat(),
             None => format!("ERR {}", value.type_name()).into_bytes(),
         },
-    };
+    }
+}
+
+/// What a client is told of a script that failed: what it threw, which script, and where.
+fn text_of(failure: &Failure, heap: &Heap, asked: &Asked<'_>) -> Vec<u8> {
+    let mut told = thrown(failure, heap);
     if failure.is_limit {
         told.extend_from_slice(b"; what it had written before stays");
     }
     if let Some(line) = failure.line {
-        let place = format!(" script: {}, on @{CHUNK}:{line}.", digest(text));
+        let (name, form) = match asked.function {
+            Some(function) => (function.name.clone(), Form::Library),
+            None => (digest(asked.text), Form::Script),
+        };
+        let place = format!(" script: {name}, on @{}:{line}.", form.chunk());
         told.extend_from_slice(place.as_bytes());
     }
     told

@@ -33,8 +33,8 @@ What holds for all of them:
 - **Memory.** Where a node has as much data as it may have (`maxmemory`), commands that need more are
   refused with `OOM`, in the middle of a pipeline or a transaction too. Nothing is evicted.
 - **Time.** A key or a field of a hash ends when the clock in the log has passed its time, on all replicas alike.
-- **Upgrades.** Commands and options that came after Redis 7.2 are refused as long as a node of the first release
-  is in the cluster.
+- **Upgrades.** Functions, and writes with commands or options that came after Redis 7.2, are refused as long as a
+  node of the first release is in the cluster.
 ";
 
 /// One line of the page.

@@ -106,6 +106,8 @@ const NEWER: &[(&str, &str)] = &[
     ("HEXPIRE h 9 FIELDS 1 f", "Unknown Redis command"),
     ("HTTL h FIELDS 1 f", "Unknown Redis command"),
     ("MSETEX 1 k v", "Unknown Redis command"),
+    ("FCALL f 0", "Unknown Redis command"),
+    ("FUNCTION LIST", "not allowed from script"),
     ("DIGEST k", "Unknown Redis command"),
     ("XDELEX x IDS 1 1", "Unknown Redis command"),
     (
@@ -174,6 +176,6 @@ fn scripts_tell_the_version_of_hello_once_the_level_is_raised() {
     keyspace.raise_level(LEVEL_MAX);
     assert_eq!(
         request(&mut keyspace, &words),
-        b"*2\r\n$5\r\n7.2.4\r\n:459268\r\n"
+        b"*2\r\n$5\r\n7.4.0\r\n:459776\r\n"
     );
 }

@@ -10,6 +10,7 @@ mod databases;
 mod determinism;
 mod fields;
 mod first_level;
+mod functions;
 mod loading;
 mod loan_walk;
 mod loans;

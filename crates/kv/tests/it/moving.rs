@@ -62,7 +62,7 @@ fn items(keyspace: &Keyspace, slots: &SlotSet) -> Vec<String> {
                 format!("{:?}", (item.key, value, item.deadline, item.version))
             }
             // With their key; how they are cut is each keyspace's own matter.
-            Item::Elements(_) => continue,
+            Item::Catalog(_) | Item::Elements(_) => continue,
             other => format!("{other:?}"),
         });
     }
@@ -320,7 +320,7 @@ fn one_change_that_is_lost_shows_in_the_hash() {
                 Change::KeyGone { .. } => 4,
                 Change::Kept { .. } => 5,
                 Change::Splice { .. } => 6,
-                Change::Fence { .. } => panic!("nobody has raised one"),
+                Change::Fence { .. } | Change::Catalog(_) => panic!("nobody has made one"),
             }] += 1;
         }
         target.check();

@@ -1,4 +1,4 @@
-//! Admission of requests that name no key: a pinned view, some slots, or all keys.
+//! Admission of requests that name no key: a pinned view, some slots, all keys, or the shard manager's catalog.
 //!
 //! For a cluster client "all keys" are those of the shards that its port stands for: the port for primaries
 //! for what is led here, that for replicas for what is followed.
@@ -8,7 +8,9 @@ use kvorum_front::{Admission, Door, Order, Request};
 use kvorum_kv::{NO_VIEW, Operation, Spread, cursor_of};
 use kvorum_resp::{Args, ArgsBuf};
 
+use super::admission::NO_PRIMARY_YET;
 use crate::group::Group;
+use crate::manager::MANAGER;
 use crate::store::Store;
 
 const READONLY: &str = "READONLY You can't write against a read only replica.";
@@ -25,6 +27,9 @@ impl Store {
         order: Option<&mut Order>,
     ) -> Admission {
         let Operation { spec, args, .. } = *request.operation;
+        if kvorum_kv::is_of_manager(spec) {
+            return self.admit_to_manager(request, order);
+        }
         if let Some(view) = kvorum_kv::named_view(spec, args) {
             let Some((at, keyspace)) = self.holder_of(view) else {
                 return Admission::Refused(NO_VIEW.into());
@@ -78,6 +83,20 @@ impl Store {
             order,
             (slot, false),
         )
+    }
+
+    /// The redirect names the manager's primary under the first slot; a front end keeps it out of its map.
+    fn admit_to_manager(&mut self, request: &Request<'_>, order: Option<&mut Order>) -> Admission {
+        let (slot, shared) = (Slot::default(), &self.shared);
+        if let Some(at) = self.groups.iter().position(|group| group.id == MANAGER) {
+            return self.admit_to_group(request, order, at, (slot, false));
+        }
+        match shared.topology.primary_of(MANAGER, &shared.peers) {
+            Some(node) if node != shared.config.node => {
+                Admission::Refused(self.redirect(slot, node).into())
+            }
+            _ => NO_PRIMARY_YET,
+        }
     }
 
     /// A request that names slots, for those of them that the group of the first one serves.

@@ -43,10 +43,7 @@ impl Store {
         let operation = request.operation;
         let level = group.keyspace().map(Keyspace::level);
         if level.is_some_and(|level| !operation.is_known_at(level)) {
-            return Err(match self.is_about_to_lend(group) {
-                true => JUST_STARTING,
-                false => Admission::Refused(NOT_UPGRADED.into()),
-            });
+            self.keep_out_of_log(group, request)?;
         }
         if request.is_routed && group.lends() {
             let is_here = |name| group.served().contains(slot_of(name));
@@ -82,6 +79,20 @@ impl Store {
         {
             Some(Err(refusal)) => Err(Admission::Refused(refusal.into())),
             _ => Ok(Way::Plain),
+        }
+    }
+
+    /// For a request that an older program could not apply. A read enters the log only among the writes of a
+    /// cluster client, so it goes alone.
+    #[cold]
+    fn keep_out_of_log(&self, group: &Group, request: &Request<'_>) -> Result<(), Admission> {
+        match request.operation.is_write() || request.operation.finds_keys() {
+            false if request.to.origin == Origin::Client && !request.is_alone => {
+                Err(Admission::Alone)
+            }
+            false => Ok(()),
+            true if self.is_about_to_lend(group) => Err(JUST_STARTING),
+            true => Err(Admission::Refused(NOT_UPGRADED.into())),
         }
     }
 

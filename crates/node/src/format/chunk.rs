@@ -19,10 +19,12 @@
 //! | 10 | collection | version varint, type 1 (list 1, set 2, sorted set 3, hash 4, stream 5), key block |
 //! | 11 | collection with a deadline | the same with the deadline (varint) behind the version |
 //! | 12 | elements | block: some of the last collection's, as below |
+//! | 17 | catalog | block, as in the `keyspace` crate; behind the meta item, if there is one |
 //!
-//! Kinds 8, 9 and from 13 on are those of changes ([`delta`](super::delta)) and of a [`patch`](super::patch).
-//! An element is the lengths of its key and its value (varints), its key, its value; what these are is the
-//! keyspace's matter. Items of elements are short, or one long element: no item is as large as a collection
+//! Kinds 8, 9 and 13 to 16 are those of changes ([`delta`](super::delta)) and of a [`patch`](super::patch).
+//! An element is the deadline of a field, if it has one, the lengths of its key and its value (varints), its
+//! key, its value; what these are is the keyspace's matter.
+//! Items of elements are short, or one long element: no item is as large as a collection
 //! can be.
 //!
 //! What breaks is noticed in three ways. A flipped bit: the checksum of its piece. A piece left out,
@@ -133,7 +135,7 @@ impl ItemWriter {
                     }
                 }
                 Item::Elements(_) => self.subject = Subject::Elements,
-                Item::Meta(_) | Item::Session(_) => {}
+                Item::Meta(_) | Item::Catalog(_) | Item::Session(_) => {}
             }
             put_item(&mut self.item, item);
         } else {
@@ -268,6 +270,10 @@ pub(super) fn put_item(out: &mut Vec<u8>, item: Item<'_>) {
                     put_block(out, key);
                 }
             }
+        }
+        Item::Catalog(catalog) => {
+            out.push(17);
+            put_block(out, catalog);
         }
         Item::Elements(elements) => {
             out.push(12);
@@ -451,6 +457,7 @@ impl Building {
             }
             5 | 6 => self.take(Item::Key(read_string(&mut reader, kind == 6)?))?,
             10 | 11 => self.take(Item::Key(read_collection(&mut reader, kind == 11)?))?,
+            17 => self.take(Item::Catalog(reader.block("catalog")?))?,
             12 => self.take(Item::Elements(reader.block("elements")?))?,
             7 => {
                 let items = reader.varint("item count")?;

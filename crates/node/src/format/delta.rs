@@ -20,6 +20,7 @@
 //! | 14 | the same with a deadline | the same with the deadline (varint) behind the version |
 //! | 15 | splice of a collection | key block, place, removed (varints), block: elements |
 //! | 16 | fence | end varint, name block, number varint |
+//! | 17 | catalog | block |
 //!
 //! Kinds 1, 2, 7 and 12 stand for what belongs to a snapshot as a whole, and are refused here. Slots are
 //! within the slots that there are; whether a keyspace can hold the rest, and where the slot is
@@ -84,6 +85,10 @@ pub fn put_change(out: &mut Vec<u8>, change: &Change<'_>) {
         Change::KeyGone { key } => {
             out.push(8);
             put_block(out, key);
+        }
+        Change::Catalog(catalog) => {
+            out.push(17);
+            put_block(out, catalog);
         }
         Change::Fence { end, name, number } => {
             out.push(16);
@@ -150,6 +155,7 @@ pub fn read_change<'a>(reader: &mut Reader<'a>) -> Result<Change<'a>, Malformed>
             name: reader.block("name of a fence")?,
             number: reader.varint("number of a fence")?,
         }),
+        17 => Ok(Change::Catalog(reader.block("catalog")?)),
         _ => Err(kind.malformed("kind of change")),
     }
 }

@@ -1,7 +1,7 @@
 //! The shard manager's group, as every node of a cluster sees it.
 //!
 //! Group 0 is a group like all others: its log, its elections, its snapshots are theirs. What it replicates
-//! beside an empty keyspace is one value, the `cluster` crate's `State`. This room brings it together with
+//! beside a keyspace, which has only the catalog, is one value, the `cluster` crate's `State`. This room brings it together with
 //! the nodes:
 //!
 //! ```text

@@ -419,7 +419,7 @@ fn whole_block<'a>(reader: &mut Reader<'a>) -> Option<&'a [u8]> {
     Some(block)
 }
 
-/// The slot that a change is about; a fence is about all.
+/// The slot that a change is about; a fence and the catalog are about all.
 fn slot_of_change(change: &Change<'_>) -> Option<Slot> {
     Some(match change {
         Change::Key(item) => slot_of(item.key),
@@ -428,7 +428,7 @@ fn slot_of_change(change: &Change<'_>) -> Option<Slot> {
         }
         Change::Session(SessionChange { slot, .. }) | Change::SessionGone { slot, .. } => *slot,
         Change::Slot(item) => item.slot,
-        Change::Fence { .. } => return None,
+        Change::Fence { .. } | Change::Catalog(_) => return None,
     })
 }
 

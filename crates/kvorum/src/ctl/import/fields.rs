@@ -22,11 +22,7 @@ pub(super) fn put_ask(key: &[u8], pairs: &[&[u8]], out: &mut Vec<u8>) {
 /// The ends in the reply to that. A server that does not know the command has none, nor has a key that holds
 /// something else by now.
 pub(super) fn ends_in(reply: &[u8]) -> Result<Vec<i64>, String> {
-    let no_ends = [
-        &b"-ERR unknown command"[..],
-        b"-ERR this command or option",
-        b"-WRONGTYPE",
-    ];
+    let no_ends = [&b"-ERR unknown command"[..], b"-WRONGTYPE"];
     if no_ends.iter().any(|text| reply.starts_with(text)) {
         return Ok(Vec::new());
     }

@@ -76,7 +76,10 @@ impl Servers {
             for key in ["a", "b", "c"] {
                 wait_for("the newest level", || {
                     let version = link.ask(&["EVAL", "return redis.REDIS_VERSION", "1", key]);
-                    Value::of(&version).text().starts_with("7.2.").then_some(())
+                    Value::of(&version)
+                        .text()
+                        .starts_with(kvorum_kv::REDIS_VERSION)
+                        .then_some(())
                 });
             }
             link.ask(&["SCRIPT", "FLUSH"]);

@@ -100,7 +100,8 @@ pub(super) fn newer_differences(servers: &Servers) -> Vec<String> {
 
 /// The commands of the other server that docs/COMMANDS.md does not have, alone or with their container.
 pub(super) fn unlisted(servers: &Servers) -> Vec<String> {
-    let page = include_str!("../../../../../docs/COMMANDS.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/COMMANDS.md");
+    let page = std::fs::read_to_string(path).expect("the page of commands");
     let has = |name: &str| page.contains(&format!("| `{}", name.replace('|', " ").to_uppercase()));
     let is_listed = |name: &String| {
         let container = name.split('|').next().unwrap_or_default();

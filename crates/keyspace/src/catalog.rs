@@ -1,0 +1,136 @@
+//! The catalog: rows that belong to the whole cluster, such as the libraries of functions.
+//!
+//! The shard manager's group has the original in its keyspace, where changes get their order. Every shard has a
+//! copy, since apply may see nothing but its own state. A copy is only ever replaced whole, by one of a higher
+//! version; so copies may come late, twice and in any order. The catalog goes along with every slot that moves, as
+//! fences do: a new shard has it with its first slot.
+//!
+//! ```text
+//! | version, varint | for each row, by rising names: name, block | value, block |
+//! ```
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kvorum_base::Reader;
+use kvorum_base::cursor::{put_block, put_varint};
+
+use crate::hash;
+use crate::keyspace::Keyspace;
+use crate::limits::CATALOG_BYTES_MAX;
+
+/// Values by name. The first byte of a name says whose row it is.
+pub type Rows = BTreeMap<Bytes, Bytes>;
+
+/// One version of the rows. Version 0 has none, and is in no snapshot, move or hash.
+#[derive(Default, PartialEq, Eq, Debug)]
+pub struct Catalog {
+    version: u64,
+    /// They share the memory of `encoded`.
+    rows: Rows,
+    encoded: Bytes,
+}
+
+impl Catalog {
+    /// The one that bytes from outside are, if they are one.
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let encoded = (bytes.len() <= CATALOG_BYTES_MAX).then(|| Bytes::copy_from_slice(bytes))?;
+        let (mut reader, mut rows) = (Reader::new(&encoded), Rows::new());
+        let version = reader
+            .varint("version")
+            .ok()
+            .filter(|version| *version > 0)?;
+        while !reader.is_empty() {
+            let (name, value) = (reader.block("name").ok()?, reader.block("value").ok()?);
+            if rows
+                .last_key_value()
+                .is_some_and(|(last, _)| **last >= *name)
+            {
+                return None;
+            }
+            rows.insert(encoded.slice_ref(name), encoded.slice_ref(value));
+        }
+        Some(Self {
+            version,
+            rows,
+            encoded,
+        })
+    }
+
+    /// Its bytes; none for version 0.
+    pub fn encoded(&self) -> &[u8] {
+        &self.encoded
+    }
+
+    /// A later one has a higher version. It is not below the logged clock of its change.
+    pub fn version(&self) -> u64 {
+        self.version
+    }
+
+    /// The rows.
+    pub fn rows(&self) -> &Rows {
+        &self.rows
+    }
+
+    pub(crate) fn hash(&self) -> u64 {
+        hash::value(&self.encoded)
+    }
+}
+
+impl Keyspace {
+    /// The catalog, or this shard's copy.
+    pub fn catalog(&self) -> &Arc<Catalog> {
+        &self.catalog
+    }
+
+    /// Makes the next version of the original. False, and nothing done, if the rows are too large. Only in apply.
+    ///
+    /// Versions follow the clock: a shard manager that was recovered may have forgotten some that shards have.
+    pub fn revise_catalog(&mut self, rows: &Rows) -> bool {
+        let mut encoded = Vec::new();
+        put_varint(&mut encoded, self.clock.get().max(self.catalog.version + 1));
+        for (name, value) in rows {
+            put_block(&mut encoded, name);
+            put_block(&mut encoded, value);
+        }
+        self.take_catalog(&encoded)
+    }
+
+    /// Takes a catalog unless it has one that is as new. False if the bytes are none. Only in apply.
+    pub fn take_catalog(&mut self, encoded: &[u8]) -> bool {
+        self.meter.on_bytes(encoded.len());
+        let Some(catalog) = Catalog::decode(encoded) else {
+            return false;
+        };
+        if catalog.version > self.catalog.version {
+            self.catalog = Arc::new(catalog);
+        }
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_catalog_has_these_bytes_and_the_higher_version_stands() {
+        let mut keyspace = Keyspace::new([0; 16]);
+        assert!(keyspace.revise_catalog(&Rows::from([("a".into(), "v".into())])));
+        assert_eq!(keyspace.catalog().encoded(), b"\x01\x01a\x01v");
+        let before = keyspace.state_hash();
+        assert!(keyspace.take_catalog(b"\x03") && keyspace.take_catalog(b"\x02\x01b\0"));
+        assert_eq!(keyspace.catalog().encoded(), b"\x03");
+        assert_ne!(keyspace.state_hash(), before);
+        for wrong in [
+            &b""[..],
+            b"\0",
+            b"\x09\x01a",
+            b"\x09\x01b\0\x01a\0",
+            b"\x09\x01a\0\x01a\0",
+        ] {
+            assert!(!keyspace.take_catalog(wrong), "{wrong:?}");
+        }
+    }
+}

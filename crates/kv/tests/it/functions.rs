@@ -1,0 +1,134 @@
+//! Libraries of functions: changed at the shard manager, copied to shards, and called there.
+
+use kvorum_base::SlotSet;
+use kvorum_kv::{Delta, Keyspace, change_of_catalog, installing};
+use kvorum_resp::ArgsBuf;
+use kvorum_resp::answer::Elements;
+
+use crate::support::{keyspace_at, request, run, send, target, view_and_load};
+
+const COUNTING: &[u8] = b"#!lua name=counting\nlocal calls = 0
+    redis.register_function('Count', function(keys, args)
+        calls = calls + 1 return {calls, redis.call('INCRBY', keys[1], args[1])} end)";
+
+/// Has the manager make a change; gives the client's reply.
+fn change(manager: &mut Keyspace, words: &[&[u8]], may_come_again: bool) -> String {
+    let words: ArgsBuf = [&[&b"FUNCTION"[..]], words].concat().iter().collect();
+    let told = request(manager, &change_of_catalog(words.as_args(), may_come_again));
+    let mut elements = Elements::new(&told);
+    assert_eq!(elements.array(), Some(2));
+    let reply = elements.raw().expect("a reply");
+    assert_eq!(elements.text(), Some(manager.catalog().encoded()));
+    String::from_utf8_lossy(reply).trim_end().to_owned()
+}
+
+fn install(shard: &mut Keyspace, catalog: &[u8]) -> Vec<u8> {
+    request(
+        shard,
+        &installing(catalog)
+            .iter()
+            .chain(&[&b"0"[..], b"16383"])
+            .collect(),
+    )
+}
+
+#[test]
+fn a_library_reaches_snapshots_and_new_shards_and_each_call_begins_anew() {
+    let (mut manager, mut shard) = (keyspace_at(9), keyspace_at(9));
+    assert_eq!(
+        change(&mut manager, &[b"LOAD", COUNTING], false),
+        "$8\r\ncounting"
+    );
+    let first = shard.freeze(&SlotSet::all());
+    install(&mut shard, manager.catalog().encoded());
+    let mut new = target(&SlotSet::all());
+    send(
+        &mut Delta::new(Some(first), shard.freeze(&SlotSet::all())),
+        &mut new,
+    );
+    assert_eq!(new.catalog(), manager.catalog());
+    let mut loaded = view_and_load(&shard);
+    for sum in [5, 10] {
+        for keyspace in [&mut shard, &mut loaded] {
+            assert_eq!(
+                run(keyspace, "FCALL count 1 k 5"),
+                format!("*2\r\n:1\r\n:{sum}\r\n")
+            );
+        }
+        assert_eq!(shard.state_hash(), loaded.state_hash());
+    }
+    // Having read a text as a library does not make it a script.
+    let eval = request(&mut shard, &[b"EVAL", COUNTING, b"0"].iter().collect());
+    assert!(eval.starts_with(b"-ERR Unknown lua shebang option"));
+}
+
+#[test]
+fn a_copy_that_comes_late_or_from_the_far_future_changes_nothing() {
+    let (mut manager, mut shard) = (keyspace_at(9), keyspace_at(9));
+    change(&mut manager, &[b"LOAD", COUNTING], false);
+    let old = manager.catalog().encoded().to_vec();
+    assert_eq!(
+        change(&mut manager, &[b"DELETE", b"counting"], false),
+        "+OK"
+    );
+    install(&mut shard, manager.catalog().encoded());
+    assert!(install(&mut shard, &old).ends_with(b"+OK\r\n"));
+    assert!(install(&mut shard, b"\xff\xff\xff\xff\x7f").starts_with(b"-ERR"));
+    assert_eq!(shard.catalog(), manager.catalog());
+    assert_eq!(
+        run(&mut shard, "FCALL count 1 k 5"),
+        "-ERR Function not found\r\n"
+    );
+}
+
+#[test]
+fn a_change_is_made_whole_or_not_at_all() {
+    let mut manager = keyspace_at(9);
+    change(&mut manager, &[b"LOAD", COUNTING], false);
+    let dumped = request(&mut manager, &["FUNCTION", "DUMP"].iter().collect());
+    let payload = Elements::new(&dumped).text().expect("a payload");
+    let before = manager.state_hash();
+    let wordy = b"#!lua name=w\nredis.register_function{function_name='w', callback=function() end,
+        description=string.rep('w', 3000000)}";
+    let refused: [(&[&[u8]], &str); 6] = [
+        (&[b"LOAD", COUNTING], "already exists"),
+        (&[b"RESTORE", payload], "already exists"),
+        (&[b"RESTORE", &payload[1..], b"FLUSH"], "checksum"),
+        (
+            &[
+                b"LOAD",
+                b"REPLACE",
+                b"#!lua name=counting\nwhile true do end",
+            ],
+            "more time",
+        ),
+        (
+            &[b"LOAD", b"#!lua name=c\nredis.call('SET', 'k', 'v')"],
+            "inside a function",
+        ),
+        (&[b"LOAD", wordy], "at most 2 MiB"),
+    ];
+    for (words, error) in refused {
+        let reply = change(&mut manager, words, false);
+        assert!(reply.contains(error), "{reply}");
+        assert_eq!(manager.state_hash(), before);
+    }
+    // A cluster client sends the same to every primary.
+    assert_eq!(
+        change(&mut manager, &[b"LOAD", COUNTING], true),
+        "$8\r\ncounting"
+    );
+    assert_eq!(change(&mut manager, &[b"DELETE", b"other"], true), "+OK");
+    assert!(
+        change(&mut manager, &[b"LOAD", &[COUNTING, b" "].concat()], true)
+            .contains("already exists")
+    );
+    for words in [
+        &[&b"RESTORE"[..], payload, b"REPLACE"][..],
+        &[b"FLUSH"],
+        &[b"RESTORE", payload],
+    ] {
+        assert_eq!(change(&mut manager, words, false), "+OK");
+    }
+    assert_eq!(run(&mut manager, "FCALL count 1 k 5"), "*2\r\n:1\r\n:5\r\n");
+}
