@@ -33,7 +33,7 @@ impl Front {
             .and_then(|_| elements.raw().zip(elements.text()));
         match told {
             Some((reply, [])) => {
-                self.reply(piece.asked, |replies| Answer::Reply(reply).tell(replies))
+                self.reply(piece.asked, |replies| Answer::Reply(reply).tell(replies));
             }
             Some((reply, catalog)) => self.install(&piece.call(&piece.args), catalog, reply),
             None => self.reply(piece.asked, |replies| answer.tell(replies)),

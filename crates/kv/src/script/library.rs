@@ -50,7 +50,7 @@ pub(super) struct Registry(BTreeMap<String, (Function, Value)>);
 
 impl Registry {
     /// Runs a function of `redis` for a library that is being run.
-    pub(super) fn call(&mut self, call: HostCall<'_>) -> Result<Value, Value> {
+    pub(super) fn call(&mut self, call: &mut HostCall<'_>) -> Result<Value, Value> {
         let done = match FUNCTIONS.get(usize::from(call.function)) {
             Some(&"log") => Ok(()),
             Some(name) => Err(format!("redis.{name} can only be called inside a function")),
@@ -220,7 +220,7 @@ pub(crate) fn functions_of(keyspace: &Keyspace, text: &[u8]) -> Result<Vec<Funct
     let done = kept.map_err(String::into_bytes).and_then(|kept| {
         let (machine, host) = (
             interpreter.machine(keyspace, Form::Library),
-            &mut |call: HostCall<'_>| registry.call(call),
+            &mut |mut call: HostCall<'_>| registry.call(&mut call),
         );
         machine.run(&kept.script, &[], limits(keyspace, 0), host, |ended| {
             keyspace.meter().add(ended.spent);

@@ -265,9 +265,9 @@ fn execute(
 ) -> (Result<Vec<u8>, Vec<u8>>, u64) {
     let (lists, version) = (calls::lists(asked), Cell::new(calls.version()));
     let registry = RefCell::new(asked.function.map(|_| Registry::default()));
-    let mut host = |call: HostCall<'_>| {
+    let mut host = |mut call: HostCall<'_>| {
         if let Some(registry) = &mut *registry.borrow_mut() {
-            return registry.call(call);
+            return registry.call(&mut call);
         }
         let done = calls.call(call);
         version.set(calls.version());

@@ -13,7 +13,6 @@ use kvorum_resp::{Args, Replies};
 use crate::store::Store;
 
 const METRIC: &[u8] = b"key-count";
-const LIMIT_DEFAULT: usize = 16;
 
 /// Which slots are asked for.
 #[derive(PartialEq, Eq, Debug)]
@@ -104,7 +103,7 @@ impl Asked {
             }
         }
         Ok(Self::Ordered {
-            limit: limit.unwrap_or(LIMIT_DEFAULT),
+            limit: limit.unwrap_or(SLOT_COUNT.into()),
             is_rising: is_rising.unwrap_or(false),
         })
     }
