@@ -1,9 +1,9 @@
 //! The catalog: rows that belong to the whole cluster, such as the libraries of functions.
 //!
-//! The shard manager's group has the original in its keyspace, where changes get their order. Every shard has a
-//! copy, since apply may see nothing but its own state. A copy is only ever replaced whole, by one of a higher
-//! version; so copies may come late, twice and in any order. The catalog goes along with every slot that moves, as
-//! fences do: a new shard has it with its first slot.
+//! The shard manager's group has the original in its keyspace, where changes get their order. Every shard has
+//! a copy, since apply may see nothing but its own state. A copy is only ever replaced whole, by one of a
+//! higher version; so copies may come late, twice and in any order. The catalog goes along with every slot
+//! that moves, as fences do: a new shard has it with its first slot.
 //!
 //! ```text
 //! | version, varint | for each row, by rising names: name, block | value, block |
@@ -84,9 +84,11 @@ impl Keyspace {
         &self.catalog
     }
 
-    /// Makes the next version of the original. False, and nothing done, if the rows are too large. Only in apply.
+    /// Makes the next version of the original. False, and nothing done, if the rows are too large. Only in
+    /// apply.
     ///
-    /// Versions follow the clock: a shard manager that was recovered may have forgotten some that shards have.
+    /// Versions follow the clock: a shard manager that was recovered may have forgotten some that shards
+    /// have.
     pub fn revise_catalog(&mut self, rows: &Rows) -> bool {
         let mut encoded = Vec::new();
         put_varint(&mut encoded, self.clock.get().max(self.catalog.version + 1));

@@ -74,8 +74,8 @@ impl Keyspace {
         self.local_clock = clock;
     }
 
-    /// The first moment at which a key, a field, a session row, a pinned view or a fence ends: with a clock past
-    /// it there is something to remove.
+    /// The first moment at which a key, a field, a session row, a pinned view or a fence ends: with a clock
+    /// past it there is something to remove.
     #[must_use]
     pub fn next_deadline(&self) -> Option<UnixMillis> {
         let firsts = [self.deadlines.first(), self.deadlines.first_field()];

@@ -5,9 +5,9 @@
 //! what the two views do not share. A change is the state of one thing (key, session row, counters of
 //! a slot) and never a command, so that it means the same wherever and however late it is taken.
 //!
-//! The catalog and fences come first: no write may pass a slot without them. The changes of a run of slots follow
-//! in this order: the counters of its slots, then its session rows, then its keys; rows and keys in the
-//! order of positions. Counters first, since no key may be newer than its slot.
+//! The catalog and fences come first: no write may pass a slot without them. The changes of a run of slots
+//! follow in this order: the counters of its slots, then its session rows, then its keys; rows and keys in
+//! the order of positions. Counters first, since no key may be newer than its slot.
 //!
 //! A large collection is never one change. A key says what kind it holds, and its elements follow in splices:
 //! at this place so many go, and these come. Where the round before had the collection already, only what is

@@ -47,8 +47,8 @@ use crate::value::{Fresh, ValueRef};
 /// it had while it was there, nor that of the last removal, which it had before it was set.
 const EXPIRED_VERSION: u64 = 1 << 62;
 
-/// Set in the version of a hash with fields that have ended and are not removed yet. More may end with any entry,
-/// so the rest of that version depends on the clock.
+/// Set in the version of a hash with fields that have ended and are not removed yet. More may end with any
+/// entry, so the rest of that version depends on the clock.
 const FIELDS_ENDED_VERSION: u64 = 1 << 61;
 
 /// The keys of one group and everything that is replicated with them.

@@ -84,8 +84,8 @@ pub const FENCE_LIFE_MS_MAX: u64 = 7 * 24 * 3_600_000;
 /// The longest name of a fence, in bytes. Refused with an error reply.
 pub const FENCE_NAME_BYTES_MAX: usize = 128;
 
-/// How many bytes the catalog has at most. It is one item of a snapshot, and goes whole to every shard with each
-/// change and each move. A change beyond it is refused with an error reply.
+/// How many bytes the catalog has at most. It is one item of a snapshot, and goes whole to every shard with
+/// each change and each move. A change beyond it is refused with an error reply.
 pub const CATALOG_BYTES_MAX: usize = 2 << 20;
 
 /// So many new keys free one bucket of garbage, which mostly has more.

@@ -10,8 +10,8 @@
 //! repeated out of turn or wrong leaves a keyspace that is sound (a snapshot of it can be loaded), and
 //! a hash that is not the source's.
 //!
-//! Fences and the catalog are the exception: they are the group's at once, and count for all of its slots. That is no harm,
-//! since they were raised for all slots of all groups.
+//! Fences and the catalog are the exception: they are the group's at once, and count for all of its slots.
+//! That is no harm, since they were raised for all slots of all groups.
 
 use std::sync::Arc;
 

@@ -28,8 +28,9 @@ use crate::session::{Recorded, SessionRow};
 use crate::slots::{SlotState, Slots};
 use crate::value::ValueRef;
 
-/// One piece of the state. The order is: the meta item; the catalog, if there is one; then for each slot that ever changed, in
-/// order, its slot item, its sessions, its keys; behind a key that holds a collection, its elements.
+/// One piece of the state. The order is: the meta item; the catalog, if there is one; then for each slot that
+/// ever changed, in order, its slot item, its sessions, its keys; behind a key that holds a collection, its
+/// elements.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Item<'a> {
     /// What belongs to the whole.

@@ -151,10 +151,10 @@ pub(crate) const LISTING_UNITS_MAX: u64 = 150_000_000;
 /// How many keys a SCAN over shards gives a script at least, if there are as many: `unpack` takes them.
 pub(crate) const LISTED_PAGE_KEYS: u64 = 1000;
 
-/// How often one command looks into a group of a stream for an entry that is to go: each look is a search, and may
-/// be two changes. XDELEX and XACKDEL with more are refused; trimming stops there.
+/// How often one command looks into a group of a stream for an entry that is to go: each look is a search,
+/// and may be two changes. XDELEX and XACKDEL with more are refused; trimming stops there.
 pub const REFERENCES_AT_ONCE: u64 = 200_000;
 
-/// How far the version of a catalog may be ahead of a shard's clock, in milliseconds: a day. One of the far future
-/// would keep all later ones out. Refused with an error reply.
+/// How far the version of a catalog may be ahead of a shard's clock, in milliseconds: a day. One of the far
+/// future would keep all later ones out. Refused with an error reply.
 pub(crate) const CATALOG_AHEAD_MS_MAX: u64 = 24 * 3_600_000;

@@ -67,7 +67,8 @@ impl<'a, W: Write + Seek> ValueWriter<'a, W> {
             out.string(key);
         }
         if version == Version::Redis74 {
-            // Deadlines count from the earliest one, which has 1. It is not known yet, and any earlier time does.
+            // Deadlines count from the earliest one, which has 1. It is not known yet, and any earlier time
+            // does.
             out.bytes(&1_i64.to_le_bytes());
         }
         Self {

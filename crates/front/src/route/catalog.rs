@@ -1,7 +1,8 @@
 //! Changes of what belongs to the whole cluster: FUNCTION LOAD and its relatives.
 //!
-//! The shard manager's group makes the change and answers with the new catalog. A sweep then brings that to the
-//! owners of all slots, and only then does the client get its reply. A cluster client's change goes the same way.
+//! The shard manager's group makes the change and answers with the new catalog. A sweep then brings that to
+//! the owners of all slots, and only then does the client get its reply. A cluster client's change goes the
+//! same way.
 
 use kvorum_base::Slot;
 use kvorum_resp::answer::Elements;

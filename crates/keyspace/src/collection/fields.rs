@@ -1,8 +1,9 @@
 //! Fields of a hash that have deadlines.
 //!
 //! A deadline is a part of its element, so sums, snapshots, moves and loans carry it without knowing of it. A
-//! hash with such fields has a second tree, whose keys are `| deadline, 8 BE | key of the field |`. One search in
-//! it says how many fields have ended, so they are gone in every answer long before they are removed.
+//! hash with such fields has a second tree, whose keys are `| deadline, 8 BE | key of the field |`. One
+//! search in it says how many fields have ended, so they are gone in every answer long before they are
+//! removed.
 
 use kvorum_base::UnixMillis;
 

@@ -128,8 +128,9 @@ impl LentKey {
     }
 }
 
-/// What stands for a value that stays at its lender: its logical bytes, as a string of 8 bytes. A hash whose fields
-/// end has them in two fields that end with its first and its last one, so that its key changes and ends alike.
+/// What stands for a value that stays at its lender: its logical bytes, as a string of 8 bytes. A hash whose
+/// fields end has them in two fields that end with its first and its last one, so that its key changes and
+/// ends alike.
 pub(super) fn hollow(entry: &Entry, locator: &Locator) -> Entry {
     let (size, due) = (entry.weight().bytes.to_le_bytes(), entry.due());
     if due.first_field.is_none() {

@@ -8,8 +8,8 @@
 //! short, and walking over it takes less than a cache miss. These are also the bytes that travel and lie
 //! in snapshots.
 //!
-//! A field of a hash that has a deadline has ten bytes in front: `| 0x80 0x00 | deadline, 8 LE |`. No length is
-//! written like that, so elements without a deadline pay nothing for it.
+//! A field of a hash that has a deadline has ten bytes in front: `| 0x80 0x00 | deadline, 8 LE |`. No length
+//! is written like that, so elements without a deadline pay nothing for it.
 
 use kvorum_base::cursor::put_varint;
 use kvorum_base::{Reader, UnixMillis};

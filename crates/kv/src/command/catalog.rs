@@ -5,10 +5,10 @@
 //! KVORUM.CATALOG INSTALL catalog first last [...]       -> [[[first, last], ...], OK]
 //! ```
 //!
-//! A front end sends CHANGE to the shard manager's group, and then INSTALL for the slots that are left until all
-//! are covered. It does so after a refused change too: so a request that is repeated ends what a front end that
-//! died has left half done. AGAIN says that the client sends the same change to every primary, as cluster clients
-//! do; one that is made already succeeds then.
+//! A front end sends CHANGE to the shard manager's group, and then INSTALL for the slots that are left until
+//! all are covered. It does so after a refused change too: so a request that is repeated ends what a front
+//! end that died has left half done. AGAIN says that the client sends the same change to every primary, as
+//! cluster clients do; one that is made already succeeds then.
 
 use kvorum_keyspace::catalog::Catalog;
 use kvorum_keyspace::{Keyspace, Rule};

@@ -189,7 +189,8 @@ fn apply_delifeq(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<
     });
 }
 
-/// Reads what stands behind the name of MSETEX: the pairs, whether their keys must be there, and when they end.
+/// Reads what stands behind the name of MSETEX: the pairs, whether their keys must be there, and when they
+/// end.
 fn parse_msetex(args: Args<'_>) -> Result<(Args<'_>, Option<bool>, Ends), Refusal> {
     let count = i32::try_from(at_least(args.get(0), 1, NO_COUNT)?).map_err(|_| NO_COUNT)?;
     let pairs = args.part(1, 2 * count as usize).ok_or(TOO_FEW_PAIRS)?;

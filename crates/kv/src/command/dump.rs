@@ -5,8 +5,8 @@
 //! ```
 //!
 //! The type is [`ValueRef::type_number`]; a string's value is its bytes, and [`payload`] has those of
-//! collections. The version is 2 for a listed payload, 3 for a timed one and else 1. A payload of Redis is told
-//! from damage, since a client that sends one wants to move from there.
+//! collections. The version is 2 for a listed payload, 3 for a timed one and else 1. A payload of Redis is
+//! told from damage, since a client that sends one wants to move from there.
 
 use kvorum_base::crc::crc32c;
 use kvorum_base::cursor::Reader;

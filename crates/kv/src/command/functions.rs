@@ -1,8 +1,8 @@
 //! Functions: FUNCTION, FCALL and FCALL_RO.
 //!
 //! Libraries are rows of the catalog. The shard manager's group applies what changes them
-//! ([`catalog`](super::catalog)); a shard answers all else from its copy. FCALL is logged as EVAL is, with the name
-//! of a function in place of a text.
+//! ([`catalog`](super::catalog)); a shard answers all else from its copy. FCALL is logged as EVAL is, with
+//! the name of a function in place of a text.
 
 mod libraries;
 

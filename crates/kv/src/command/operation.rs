@@ -88,7 +88,8 @@ impl<'a> Operation<'a> {
             }
     }
 
-    /// Whether all programs that may apply the log of a shard at this level know its commands and their options.
+    /// Whether all programs that may apply the log of a shard at this level know its commands and their
+    /// options.
     #[must_use]
     #[inline]
     pub fn is_known_at(&self, level: u32) -> bool {

@@ -11,9 +11,9 @@
 //! No keyed hash is in it, so a payload is good in any cluster. That members rise also proves that none comes
 //! twice, before anything is made of them: a payload may come from anybody.
 //!
-//! A *listed* payload has the members of a small hash or set in their own order instead. A hash whose fields have
-//! deadlines is a *timed* payload: each field and its value | its deadline plus 1 or 0, varint |, in the hash's own
-//! order up to 512 fields, and else by rising fields.
+//! A *listed* payload has the members of a small hash or set in their own order instead. A hash whose fields
+//! have deadlines is a *timed* payload: each field and its value | its deadline plus 1 or 0, varint |, in the
+//! hash's own order up to 512 fields, and else by rising fields.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! What Redis 8 or Valkey 9 has and kvorum has not, or has otherwise: for whoever sends it, and for docs/COMMANDS.md.
+//! What Redis 8 or Valkey 9 has and kvorum has not, or has otherwise: for whoever sends it, and for
+//! docs/COMMANDS.md.
 //!
 //! A command that is in the table needs no reason any more; the table is looked at first.
 
@@ -349,7 +350,8 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     (
         &["xadd", "xtrim"],
         "Entries that go are one cut, however many they are. `~` takes out whole hundreds of entries, or all. \
-         With `DELREF` or `ACKED`, trimming stops behind 200000 pending entries, divided by the number of groups. \
+         With `DELREF` or `ACKED`, trimming stops behind 200000 pending entries, divided by the \
+         number of groups. \
          `IDMP` is not taken.",
     ),
     (

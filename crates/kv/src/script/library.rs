@@ -28,7 +28,8 @@ pub(crate) const FLAGS: [&str; 5] = [
     "allow-cross-slot-keys",
 ];
 
-const WRONG_NAME: &str = "Library names can only contain letters, numbers, or underscores(_) and must be at least one character long";
+const WRONG_NAME: &str = "Library names can only contain letters, numbers, or underscores(_) and \
+    must be at least one character long";
 
 /// What a library says of a function.
 #[derive(Clone, Debug)]

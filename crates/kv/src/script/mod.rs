@@ -37,8 +37,8 @@ use crate::limits::{
 use crate::script::calls::Calls;
 use crate::script::library::{Function, Registry};
 
-/// The version of Redis that HELLO, INFO and scripts tell: the latest whose commands on data are all here, since
-/// clients decide by it what they send. Scripts can store it, so another one needs a level.
+/// The version of Redis that HELLO, INFO and scripts tell: the latest whose commands on data are all here,
+/// since clients decide by it what they send. Scripts can store it, so another one needs a level.
 pub const REDIS_VERSION: &str = "7.4.0";
 
 /// What it takes to find an element of a reply, to write it and to read it again.
@@ -255,8 +255,8 @@ pub(crate) fn run(mut access: Access<'_>, asked: &Asked<'_>, replies: &mut Repli
     }
 }
 
-/// Gives the stored reply or the text of the error, and the work. A library runs anew for each call of a function,
-/// so no variable outlives a call: replicas that began with a snapshot would not have it.
+/// Gives the stored reply or the text of the error, and the work. A library runs anew for each call of a
+/// function, so no variable outlives a call: replicas that began with a snapshot would not have it.
 fn execute(
     machine: &mut Machine,
     (script, asked): (&Script, &Asked<'_>),

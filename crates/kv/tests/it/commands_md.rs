@@ -10,7 +10,8 @@ use kvorum_kv::command::table;
 const INTRODUCTION: &str = "\
 # Commands
 
-Every command of Redis 8.8 and Valkey 9.1, and what kvorum does with it. This page is made of the table of commands
+Every command of Redis 8.8 and Valkey 9.1, and what kvorum does with it. This page is made of the \
+table of commands
 (`crates/kv/tests/it/commands_md.rs`); the differential test sends random requests to kvorum and to Redis 7.2,
 and compares every byte that comes back. It compares the later commands with Redis 8 and Valkey 9.
 
@@ -32,8 +33,10 @@ What holds for all of them:
   keeps its order. If the shard makes no progress until the deadline, the reply is `CLUSTERDOWN`.
 - **Memory.** Where a node has as much data as it may have (`maxmemory`), commands that need more are
   refused with `OOM`, in the middle of a pipeline or a transaction too. Nothing is evicted.
-- **Time.** A key or a field of a hash ends when the clock in the log has passed its time, on all replicas alike.
-- **Upgrades.** Functions, and writes with commands or options that came after Redis 7.2, are refused as long as a
+- **Time.** A key or a field of a hash ends when the clock in the log has passed its time, on all \
+replicas alike.
+- **Upgrades.** Functions, and writes with commands or options that came after Redis 7.2, are \
+refused as long as a
   node of the first release is in the cluster.
 ";
 

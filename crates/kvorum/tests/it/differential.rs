@@ -9,8 +9,8 @@
 //! reasons, in [`permitted`] and beside the few requests that are compared as a whole (SCAN, counts of
 //! keys, the table of commands).
 //!
-//! The Redis is of version 7.2, whose words of errors kvorum has. What came later is compared with Redis 8 and
-//! Valkey 9 ([`newer`]), which are `redis-server-8` and `valkey-server` on the PATH.
+//! The Redis is of version 7.2, whose words of errors kvorum has. What came later is compared with Redis 8
+//! and Valkey 9 ([`newer`]), which are `redis-server-8` and `valkey-server` on the PATH.
 //!
 //! `KVORUM_SEED` repeats one seed, `KVORUM_DIFFERENTIAL_REQUESTS` says how many requests each gets.
 //! Without that `redis-server` there is nothing to compare with: the tests say so and pass, except where

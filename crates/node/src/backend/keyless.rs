@@ -1,4 +1,5 @@
-//! Admission of requests that name no key: a pinned view, some slots, all keys, or the shard manager's catalog.
+//! Admission of requests that name no key: a pinned view, some slots, all keys, or the shard manager's
+//! catalog.
 //!
 //! For a cluster client "all keys" are those of the shards that its port stands for: the port for primaries
 //! for what is led here, that for replicas for what is followed.

@@ -17,7 +17,8 @@ use crate::store::Store;
 
 const JUST_STARTING: Admission =
     Admission::Later("TRYAGAIN the shard is just starting; nothing was done", 0);
-const NOT_UPGRADED: &str = "ERR this command or option works once all nodes run this version (see 'kvorum ctl \
+const NOT_UPGRADED: &str = "ERR this command or option works once all nodes run this version (see \
+    'kvorum ctl \
     status'); nothing was done";
 
 /// How a request gets to its keys.

@@ -26,8 +26,8 @@ enum Asked {
 }
 
 impl Store {
-    /// The port for replicas tells the slots of the shards that this node follows, the other port those that it
-    /// leads: so all primaries together tell each slot once.
+    /// The port for replicas tells the slots of the shards that this node follows, the other port those that
+    /// it leads: so all primaries together tell each slot once.
     pub(super) fn slot_stats(&self, door: Door, args: Args<'_>, replies: &mut Replies<'_>) {
         let asked = match Asked::parse(args) {
             Ok(asked) => asked,

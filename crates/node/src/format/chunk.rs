@@ -249,28 +249,7 @@ pub(super) fn put_item(out: &mut Vec<u8>, item: Item<'_>) {
             out.extend_from_slice(&hash.to_le_bytes());
         }
         Item::Session(item) => put_session(out, item),
-        Item::Key(KeyItem {
-            key,
-            value,
-            deadline,
-            version,
-        }) => {
-            let kind = match value {
-                ValueRef::String(_) => 5,
-                ValueRef::Collection(_) => 10,
-            };
-            put_version(out, kind, version, deadline);
-            match value {
-                ValueRef::String(text) => {
-                    put_block(out, key);
-                    put_block(out, text.as_bytes());
-                }
-                ValueRef::Collection(collection) => {
-                    out.push(collection.kind().number());
-                    put_block(out, key);
-                }
-            }
-        }
+        Item::Key(item) => put_key(out, item),
         Item::Catalog(catalog) => {
             out.push(17);
             put_block(out, catalog);
@@ -278,6 +257,30 @@ pub(super) fn put_item(out: &mut Vec<u8>, item: Item<'_>) {
         Item::Elements(elements) => {
             out.push(12);
             put_block(out, elements);
+        }
+    }
+}
+
+fn put_key(out: &mut Vec<u8>, item: KeyItem<'_>) {
+    let KeyItem {
+        key,
+        value,
+        deadline,
+        version,
+    } = item;
+    let kind = match value {
+        ValueRef::String(_) => 5,
+        ValueRef::Collection(_) => 10,
+    };
+    put_version(out, kind, version, deadline);
+    match value {
+        ValueRef::String(text) => {
+            put_block(out, key);
+            put_block(out, text.as_bytes());
+        }
+        ValueRef::Collection(collection) => {
+            out.push(collection.kind().number());
+            put_block(out, key);
         }
     }
 }

@@ -1,8 +1,8 @@
 //! The shard manager's group, as every node of a cluster sees it.
 //!
 //! Group 0 is a group like all others: its log, its elections, its snapshots are theirs. What it replicates
-//! beside a keyspace, which has only the catalog, is one value, the `cluster` crate's `State`. This room brings it together with
-//! the nodes:
+//! beside a keyspace, which has only the catalog, is one value, the `cluster` crate's `State`. This room
+//! brings it together with the nodes:
 //!
 //! ```text
 //! operator ─► any node ─ ask ─►  primary of group 0  ─► its log ─► State at each replica

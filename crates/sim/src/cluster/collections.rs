@@ -134,8 +134,8 @@ impl Worker {
         }
     }
 
-    /// A call that gives a field a deadline, takes it away, or looks whether it has passed. One hash has a single
-    /// field, so its key and its length tell of that field too.
+    /// A call that gives a field a deadline, takes it away, or looks whether it has passed. One hash has a
+    /// single field, so its key and its length tell of that field too.
     pub(super) fn short_lived_field(&mut self) -> Call {
         let is_alone = self.client.chance(500);
         let hash = self.key(if is_alone { "e" } else { "ee" }, 1);

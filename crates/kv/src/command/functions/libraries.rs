@@ -2,8 +2,9 @@
 //!
 //! ```text
 //! row `l` name of a library                  its text
-//! row `f` name of a function, lower case     library, block | name, block | flags 1 | description, block, if any
-//! payload                                    "kvorum functions" | each text, block | CRC32C of all before it, 4 LE
+//! row `f` name of a function, lower case     library, block | name, block | flags 1 | description, block, if
+//! any payload                                    "kvorum functions" | each text, block | CRC32C of all
+//! before it, 4 LE
 //! ```
 
 use bytes::Bytes;

@@ -1,6 +1,7 @@
 //! When the fields of a hash end, and the commands that read or write fields together with that.
 //!
-//! Writes are logged as they were requested: Redis looks at the type of the key before it looks at the arguments.
+//! Writes are logged as they were requested: Redis looks at the type of the key before it looks at the
+//! arguments.
 
 use kvorum_base::UnixMillis;
 use kvorum_keyspace::collection::{Edit, Finder, Kind};
@@ -118,7 +119,8 @@ const fn named(operation: u16) -> (&'static str, Unit) {
     }
 }
 
-/// Settles the hash of a logged command, and reads what stands behind its key. What is wrong is answered here.
+/// Settles the hash of a logged command, and reads what stands behind its key. What is wrong is answered
+/// here.
 fn begin<'a, R>(
     keyspace: &mut Keyspace,
     args: Args<'a>,

@@ -102,8 +102,8 @@ impl References {
         true
     }
 
-    /// Takes out at most so many of the first entries, none behind `last`; says how many. What lies between two
-    /// pending entries is one cut.
+    /// Takes out at most so many of the first entries, none behind `last`; says how many. What lies between
+    /// two pending entries is one cut.
     pub(super) fn trim(self, stream: &mut StreamEdit<'_, '_>, most: u64, mut last: Id) -> u64 {
         let groups = self.groups(stream.view());
         if self == Self::Awaited {

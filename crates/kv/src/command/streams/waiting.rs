@@ -3,7 +3,8 @@
 //! `$` stands for the last entry as it was when the client began to wait, not when it is tried again, perhaps
 //! by another primary. So what is tried for one who waits behind `$` says `KVORUM.BLOCK` instead of `BLOCK`
 //! ([`begin_waiting`]). Where that finds nothing its reply is the ids that it stands behind, in one simple
-//! string, and they take the places of those in the request ([`go_on_waiting`]). `+` is as `$` if the stream is empty.
+//! string, and they take the places of those in the request ([`go_on_waiting`]). `+` is as `$` if the stream
+//! is empty.
 
 use kvorum_keyspace::collection::Kind;
 use kvorum_keyspace::collection::stream::StreamRef;

@@ -32,7 +32,8 @@ pub(in crate::ctl) struct Options {
     /// Write only keys that match this pattern, as in SCAN
     #[arg(long = "match", value_name = "PATTERN")]
     pattern: Option<String>,
-    /// The server that will load the file, such as redis-8.8 or valkey-9.1; matters for hash fields with deadlines and for some streams
+    /// The server that will load the file, such as redis-8.8 or valkey-9.1; matters for hash fields with
+    /// deadlines and for some streams
     #[arg(long = "for", value_name = "SERVER", value_parser = server_of)]
     server: Option<Server>,
     /// Answer in JSON

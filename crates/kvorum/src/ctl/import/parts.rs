@@ -47,7 +47,8 @@ pub(super) fn read(
     reading.has_changed()
 }
 
-/// Hands the words of a reply over as parts, those of a hash with their ends. Fields that are gone are left out.
+/// Hands the words of a reply over as parts, those of a hash with their ends. Fields that are gone are left
+/// out.
 pub(super) fn visit_words(
     kind: Kind,
     words: &[&[u8]],

@@ -1,7 +1,7 @@
 //! Random programs of the commands and options that came after Redis 7.2, for Redis 8 and Valkey 9.
 //!
-//! Each server gets the forms that it has; kvorum has those of both. Only Redis gets wrong requests, since kvorum
-//! refuses in its words. Not sent:
+//! Each server gets the forms that it has; kvorum has those of both. Only Redis gets wrong requests, since
+//! kvorum refuses in its words. Not sent:
 //!
 //! - A digest of another length together with GET: Redis 8.8 replies twice.
 //! - XREAD with `+` to Valkey, which tells nothing if the last entry was deleted.
@@ -10,8 +10,9 @@ use super::permitted::Agree;
 use super::requests::{Args, Maker, Request, words};
 use super::servers::{Link, REDIS_8, Servers};
 
-/// `a/b` is one of the words, and `_` none. `@` and a kind is a key. `?` is a digit below 4. `FIELDS`, `PAIRS` and
-/// `IDS` come with their counts. `$s`, `$ms`, `$at` and `$pat` are times that are long past or far away.
+/// `a/b` is one of the words, and `_` none. `@` and a kind is a key. `?` is a digit below 4. `FIELDS`,
+/// `PAIRS` and `IDS` come with their counts. `$s`, `$ms`, `$at` and `$pat` are times that are long past or
+/// far away.
 const OF_BOTH: &[&str] = &[
     "HSET @hash f? ? f? ? f? ?",
     "HSET @hash f? ? f? ?",
@@ -154,8 +155,10 @@ pub(super) fn slot_differences(servers: &Servers, server: &str) -> Vec<String> {
         link.ask(&["MSET", "{a}1", "v", "{a}2", "v"]);
         link.ask(&["SET", "b", "v"]);
     }
-    let right = "SLOTSRANGE 15490 15499; ORDERBY key-count; ORDERBY KEY-COUNT ASC LIMIT 3; ORDERBY key-count LIMIT 2 DESC";
-    let wrong = "SLOTSRANGE 5 1; SLOTSRANGE 1 16384; SLOTSRANGE 1; ORDERBY cpu-usec; ORDERBY key-count LIMIT 0; \
+    let right = "SLOTSRANGE 15490 15499; ORDERBY key-count; ORDERBY KEY-COUNT ASC LIMIT 3; ORDERBY \
+        key-count LIMIT 2 DESC";
+    let wrong = "SLOTSRANGE 5 1; SLOTSRANGE 1 16384; SLOTSRANGE 1; ORDERBY cpu-usec; ORDERBY \
+        key-count LIMIT 0; \
         ORDERBY key-count LIMIT; ORDERBY key-count ASC DESC; FOO 1";
     let lines = right
         .split("; ")
@@ -224,7 +227,8 @@ impl Maker {
     fn newer_words(&mut self, form: &str) -> Args {
         let word = self.one(&form.split('/').collect::<Vec<_>>());
         let (count, is_past) = (self.prng.range(1, 3) as usize, self.prng.chance(1, 8));
-        // Two relative times are hardly ever so near that the moments of their requests decide which is later.
+        // Two relative times are hardly ever so near that the moments of their requests decide which is
+        // later.
         let seconds = self.prng.range(1_000_000, 900_000_000);
         let text = match word {
             "_" => return Vec::new(),

@@ -3,8 +3,8 @@
 //! A server logs only what took effect. So conditions need no test, and an error means that kvorum cannot do
 //! what the server did: the key is then *lost*, until a command replaces it.
 //!
-//! No key or field may end during the replay, since a later command may have prolonged it in time. So every deadline
-//! is put off by [`DELAY_MS`], and put back when the key is read out.
+//! No key or field may end during the replay, since a later command may have prolonged it in time. So every
+//! deadline is put off by [`DELAY_MS`], and put back when the key is read out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::BufRead;
