@@ -15,6 +15,7 @@ export interface Overview {
   nodes: Node[];
   slots: Slots[];
   moves: Move[];
+  together: Together;
   orders: string[];
 }
 
@@ -85,6 +86,19 @@ export interface Move {
   sent_bytes: number;
   bytes: number;
   left_s: number | null;
+}
+
+export interface Together {
+  on: boolean | null;
+  bundles: Bundle[];
+}
+
+export interface Bundle {
+  slots: number[];
+  shard: number | null;
+  arrived: boolean;
+  reason: string;
+  per_second: number | null;
 }
 
 export interface Traffic {

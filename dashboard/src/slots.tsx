@@ -1,7 +1,7 @@
 // All 16384 slots: who has them, which are on the move, and where a key is.
 import { useId, useState } from "react";
-import type { Move, Overview, Shard, Slots } from "./api";
-import { bytes, count, duration, some } from "./format";
+import type { Bundle, Move, Overview, Shard, Slots } from "./api";
+import { bytes, count, duration, list, some } from "./format";
 import { movesOf, nameOf } from "./moves";
 import { SLOTS, slotOf } from "./slot";
 
@@ -30,6 +30,7 @@ export function SlotsPage({ overview }: { overview: Overview }) {
       </section>
       <Shards overview={overview} />
       <Moves overview={overview} />
+      <Bundles overview={overview} />
     </>
   );
 }
@@ -185,6 +186,35 @@ function Moves({ overview }: { overview: Overview }) {
       </ul>
     </section>
   );
+}
+
+function Bundles({ overview }: { overview: Overview }) {
+  const { on, bundles } = overview.together;
+  return (
+    <section aria-labelledby="bundles-title">
+      <h2 id="bundles-title">Brought together</h2>
+      <p className="quiet">
+        {on === null && "Once all nodes are upgraded, slots that are used together move to one shard."}
+        {on === true && `Slots that are used together move to one shard.${bundles.length === 0 ? " None have yet." : ""}`}
+        {on === false && "An operator has switched this off: no more slots are brought together."}
+      </p>
+      <ul className="rows">
+        {bundles.map((bundle) => (
+          <li key={bundle.slots[0]}>
+            <p>Slots {list(bundle.slots)}</p>
+            <p className="quiet">{reasonOf(bundle)}</p>
+            <p className="quiet">{`${bundle.arrived ? "on" : "on their way to"} ${nameOf(overview, bundle.shard)}`}</p>
+          </li>
+        ))}
+      </ul>
+    </section>
+  );
+}
+
+function reasonOf({ per_second }: Bundle): string {
+  return per_second === null
+    ? "requests used them together with values too large to lend"
+    : `${some(per_second, "request")} a second used them together`;
 }
 
 function progressOf(move: Move): string {

@@ -27,6 +27,13 @@ test("the slots' page covers all slots, and shows what moves", () => {
   expect(page).toContain("64 slots from shard-1 to shard-2");
 });
 
+test("the slots' page says what was brought together and why, or that it is off", () => {
+  const page = renderToStaticMarkup(<SlotsPage overview={sampleOverview} />);
+  expect(page).toMatch(/Slots 3300 and 15495.*240 requests a second used them together.*on their way to shard-3/);
+  const off = { ...sampleOverview, together: { on: false, bundles: [] } };
+  expect(renderToStaticMarkup(<SlotsPage overview={off} />)).toContain("switched this off");
+});
+
 test("both shards of a move are marked, and none without a move", () => {
   for (const Page of [ClusterPage, SlotsPage]) {
     const twice = { ...sampleOverview, moves: sampleOverview.moves.flatMap((move) => [move, { ...move, id: 9 }]) };

@@ -20,6 +20,7 @@ impl State {
         self.check_ids()?;
         self.check_slots()?;
         self.check_shards()?;
+        self.check_together()?;
         self.check_orders()
     }
 

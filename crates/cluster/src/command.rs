@@ -13,6 +13,7 @@ use crate::numbers::{IssuerId, MoveId, OrderNumber};
 use crate::orders::Outcome;
 use crate::runs::SlotRuns;
 use crate::shards::Members;
+use crate::together::Reason;
 
 /// A shard, as an operator or a program names it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -135,6 +136,24 @@ pub enum Command {
     },
     /// Evens the slots out; makes the next config if they are not even.
     Rebalance,
+    /// No node is left that cannot read the next three commands, or the state with what they leave in it.
+    BeginTogether,
+    /// Says whether more slots are to be brought together.
+    SetTogether {
+        /// Whether they are.
+        is_on: bool,
+    },
+    /// Makes one bundle of slots that are apart, and the next config.
+    BringTogether {
+        /// The slots: of each bundle that there is, all or none.
+        slots: SlotRuns,
+        /// Their shard.
+        to: GroupId,
+        /// Why.
+        reason: Reason,
+    },
+    /// Takes all bundles apart; makes the next config if slots go back.
+    ForgetTogether,
     /// Deletes a shard that had to leave and has no slots left.
     Retire {
         /// Its group.

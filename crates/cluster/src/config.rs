@@ -5,6 +5,7 @@
 //!
 //! - Shards that join or leave rebalance: as even as can be, with the fewest slots moved
 //!   (`rebalance.rs`).
+//! - A rebalancing keeps bundles whole (`together.rs`).
 //! - An explicit assignment does not rebalance, and holds until shards join or leave or somebody
 //!   asks for balance.
 //!
@@ -21,7 +22,7 @@ use kvorum_base::{GroupId, NodeId};
 
 use crate::limits::{CONFIG_ITEMS_KEPT_MAX, CONFIGS_KEPT_MAX};
 use crate::numbers::ConfigNumber;
-use crate::rebalance::rebalance;
+use crate::rebalance::{Kept, rebalance, rebalance_around};
 use crate::runs::{SlotRuns, SlotTable};
 
 /// What a config says of a shard: how it came to be. It never changes, so it is right for all
@@ -170,32 +171,32 @@ impl Configs {
     }
 
     /// Adds shards and rebalances.
-    pub fn join(&mut self, joined: BTreeMap<GroupId, Founding>) {
+    pub(crate) fn join(&mut self, joined: BTreeMap<GroupId, Founding>, kept: &Kept) {
         let mut shards = self.shard_ids();
         shards.extend(joined.keys());
         let change = ConfigChange {
             joined,
             left: BTreeSet::new(),
-            slots: self.balanced(&shards),
+            slots: self.balanced(&shards, kept),
         };
         self.push(change);
     }
 
     /// Takes shards away and rebalances.
-    pub fn leave(&mut self, left: BTreeSet<GroupId>) {
+    pub(crate) fn leave(&mut self, left: BTreeSet<GroupId>, kept: &Kept) {
         let mut shards = self.shard_ids();
         shards.retain(|shard| !left.contains(shard));
         let change = ConfigChange {
             joined: BTreeMap::new(),
             left,
-            slots: self.balanced(&shards),
+            slots: self.balanced(&shards, kept),
         };
         self.push(change);
     }
 
     /// Rebalances; says whether anything had to change.
-    pub fn even_out(&mut self) -> bool {
-        let slots = self.balanced(&self.shard_ids());
+    pub(crate) fn even_out(&mut self, kept: &Kept) -> bool {
+        let slots = self.balanced(&self.shard_ids(), kept);
         self.push_slots(slots)
     }
 
@@ -211,6 +212,35 @@ impl Configs {
         self.push_slots(changed)
     }
 
+    /// Gives each of these slots to its shard.
+    pub(crate) fn assign_each(&mut self, slots: &Kept) {
+        let before = self.newest.slots.cells();
+        let mut after = before.to_vec();
+        for (slot, shard) in slots {
+            after[usize::from(slot.get())] = Some(*shard);
+        }
+        self.push_slots(differences(before, &after));
+    }
+
+    /// The slots that were assigned since the last rebalancing, as far as the kept configs show it.
+    pub(crate) fn assigned(&self) -> SlotRuns {
+        let reshapes = |change: &ConfigChange| !change.joined.is_empty() || !change.left.is_empty();
+        let reshaped = self.changes.iter().rposition(reshapes);
+        let (mut config, shards, mut runs) = (self.oldest.clone(), self.shard_ids(), Vec::new());
+        for (at, change) in self.changes.iter().enumerate() {
+            let before = config.slots.cells();
+            if Some(at) <= reshaped
+                || change.slots == differences(before, &rebalance(before, &shards))
+            {
+                runs.clear();
+            } else {
+                runs.extend(change.slots.iter().map(|(first, last, _)| (*first, *last)));
+            }
+            config.change(change);
+        }
+        SlotRuns::of_runs(runs)
+    }
+
     fn push_slots(&mut self, slots: Vec<(u16, u16, Option<GroupId>)>) -> bool {
         let changes = !slots.is_empty();
         if changes {
@@ -222,13 +252,17 @@ impl Configs {
         changes
     }
 
-    fn shard_ids(&self) -> BTreeSet<GroupId> {
+    pub(crate) fn shard_ids(&self) -> BTreeSet<GroupId> {
         self.newest.shards.keys().copied().collect()
     }
 
-    fn balanced(&self, shards: &BTreeSet<GroupId>) -> Vec<(u16, u16, Option<GroupId>)> {
+    fn balanced(
+        &self,
+        shards: &BTreeSet<GroupId>,
+        kept: &Kept,
+    ) -> Vec<(u16, u16, Option<GroupId>)> {
         let before = self.newest.slots.cells();
-        differences(before, &rebalance(before, shards))
+        differences(before, &rebalance_around(before, shards, kept))
     }
 
     /// Makes the next config, and forgets what is beyond the limits.
@@ -305,11 +339,11 @@ mod tests {
         let mut seen = vec![configs.newest().clone()];
         for step in 1..30 {
             if step % 3 == 0 {
-                configs.leave(BTreeSet::from([GroupId(step - 1)]));
+                configs.leave(BTreeSet::from([GroupId(step - 1)]), &Kept::new());
             } else if step % 7 == 0 {
                 assert!(configs.assign(&SlotRuns::run(0, 9), GroupId(1)));
             } else {
-                configs.join(joined(&[step]));
+                configs.join(joined(&[step]), &Kept::new());
             }
             seen.push(configs.newest().clone());
         }
@@ -327,7 +361,7 @@ mod tests {
     #[test]
     fn old_configs_are_forgotten_and_say_so() {
         let mut configs = Configs::new(4);
-        configs.join(joined(&[1, 2]));
+        configs.join(joined(&[1, 2]), &Kept::new());
         for step in 0..CONFIGS_KEPT_MAX as u64 {
             assert!(configs.assign(&SlotRuns::run(0, 3), GroupId(1 + step % 2)));
         }
@@ -345,7 +379,7 @@ mod tests {
     fn configs_that_change_everything_push_out_older_ones() {
         let slot_count = 8192;
         let mut configs = Configs::new(slot_count);
-        configs.join(joined(&[1, 2]));
+        configs.join(joined(&[1, 2]), &Kept::new());
         let every =
             |first: u16| SlotRuns::of_runs((first..slot_count).step_by(2).map(|at| (at, at)));
         assert!(configs.assign(&every(0), GroupId(1)));
@@ -367,7 +401,7 @@ mod tests {
     #[test]
     fn an_assignment_holds_until_shards_come_or_go() {
         let mut configs = Configs::new(10);
-        configs.join(joined(&[1, 2]));
+        configs.join(joined(&[1, 2]), &Kept::new());
         assert!(configs.assign(&SlotRuns::run(0, 9), GroupId(2)));
         assert!(
             !configs.assign(&SlotRuns::run(3, 5), GroupId(2)),
@@ -375,8 +409,8 @@ mod tests {
         );
         assert_eq!(configs.newest().slots_of(GroupId(2)).len(), 10);
         assert_eq!(configs.newest().number, ConfigNumber(2));
-        assert!(configs.even_out());
-        assert!(!configs.even_out());
+        assert!(configs.even_out(&Kept::new()));
+        assert!(!configs.even_out(&Kept::new()));
         assert_eq!(configs.newest().slots_of(GroupId(2)).len(), 5);
     }
 }

@@ -12,6 +12,7 @@ use kvorum_base::{GroupId, Malformed, NodeId, Slot, Term};
 use crate::codec::{open, seal};
 use crate::numbers::MoveId;
 use crate::state::State;
+use crate::together::Reason;
 
 /// Who leads a group, as far as is heard.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -66,6 +67,8 @@ pub struct Hearsay {
     pub full: BTreeSet<NodeId>,
     /// Nodes that were not heard lately: nobody should lead there.
     pub silent: BTreeSet<NodeId>,
+    /// Pairs of slots that belong together, the lower first.
+    pub meetings: BTreeMap<(Slot, Slot), Reason>,
 }
 
 impl Hearsay {
@@ -97,6 +100,19 @@ impl Hearsay {
         self.slot_bytes.extend(slots);
     }
 
+    /// Hears from one node that two slots belong together. Each node tells of other requests, so they add up.
+    pub fn hear_meeting(&mut self, (one, other): (Slot, Slot), said: Reason) {
+        let known = self.meetings.entry((one.min(other), one.max(other)));
+        known
+            .and_modify(|known| match (known, said) {
+                (Reason::Often { per_second }, Reason::Often { per_second: more }) => {
+                    *per_second = per_second.saturating_add(more);
+                }
+                (known, _) => *known = Reason::Large,
+            })
+            .or_insert(said);
+    }
+
     /// Takes over what somebody else has heard.
     pub fn merge(&mut self, other: &Self) {
         for (group, primary) in &other.primaries {
@@ -112,6 +128,7 @@ impl Hearsay {
             .extend(other.slot_bytes.iter().map(|(slot, bytes)| (*slot, *bytes)));
         self.full.extend(&other.full);
         self.silent.extend(&other.silent);
+        self.meetings.extend(&other.meetings);
     }
 
     /// Forgets what is about moves and groups that are over.

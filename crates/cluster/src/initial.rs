@@ -16,12 +16,14 @@ use crate::limits::{NODES_MAX, REPLICAS_MAX, SHARDS_MAX};
 use crate::maps::Owned;
 use crate::nodes::{Addresses, Capacity, Health, Node};
 use crate::numbers::OrderNumber;
+use crate::rebalance::Kept;
 use crate::registry::addresses_are_sound;
 use crate::reply::Refusal;
 use crate::runs::SlotTable;
 use crate::sharding::name_is_sound;
 use crate::shards::{MANAGER, Replica, Role, Shard, Stage};
 use crate::state::{Counters, State};
+use crate::together::Together;
 
 /// A node of a plan.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -111,6 +113,7 @@ impl State {
             issuers: Issuers::default(),
             recoveries: Vec::new(),
             generation: 0,
+            together: Together::default(),
         };
         state.configure(plan.settings)?;
         for (first, last, owner) in state.configs.newest().slots.runs() {
@@ -192,7 +195,7 @@ fn configs(slot_count: u16, shards: &BTreeMap<GroupId, Shard>) -> Configs {
         .map(|(group, shard)| (*group, shard.founding.clone()))
         .collect();
     if !founding.is_empty() {
-        configs.join(founding);
+        configs.join(founding, &Kept::new());
     }
     configs
 }

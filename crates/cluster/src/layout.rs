@@ -21,6 +21,7 @@ use crate::recovery::Recovery;
 use crate::reply::{Refusal, Reply};
 use crate::shards::{Change, Members, Replica, Role, Shard, Stage};
 use crate::state::{Counters, State};
+use crate::together::{Bundle, Mode, Reason, Together};
 
 macro_rules! ids {
     ($($name:ident),* $(,)?) => {$(
@@ -87,6 +88,7 @@ ids! {
 fields! {
     Address { host, port }
     Addresses { client, replica, peer, http, other_names }
+    Bundle { slots, reason }
     Capacity { memory_bytes, disk_bytes }
     Change { add, remove, order }
     Config { number, shards, slots }
@@ -107,11 +109,11 @@ fields! {
     Shard { founding, replicas, wanted, membership, stage, preferred, change, floor }
     State {
         cluster, applied, epoch, last_shard_may_leave, settings, next, nodes, shards, configs, slots,
-        moves, orders, issuers, recoveries, generation,
+        moves, orders, issuers, recoveries, generation, together,
     }
     Witness { group, node }
 
-    Hearsay { primaries, moves, group_bytes, slot_bytes, full, silent }
+    Hearsay { primaries, moves, group_bytes, slot_bytes, full, silent, meetings }
     Primary { term, node }
     Progress { attempt, phase, slots_done, bytes_done, bytes_total }
 }
@@ -123,6 +125,7 @@ choices! {
     Stage { 1 = Founding, 2 = Serving, 3 = Retired, }
     ShardRef { 1 = Group(group), 2 = Name(name), }
     Phase { 1 = Opened, 2 = Sending, 3 = Sealed, 4 = Decided, }
+    Reason { 1 = Often { per_second }, 2 = Large, }
     Evidence {
         1 = Received { by, at },
         2 = Refused { by, at },
@@ -172,6 +175,10 @@ choices! {
         24 = IssueSessions { count },
         25 = OpenIssuer,
         26 = Recover { group, replica, term },
+        27 = BeginTogether,
+        28 = SetTogether { is_on },
+        29 = BringTogether { slots, to, reason },
+        30 = ForgetTogether,
     }
     Reply {
         1 = Done,
@@ -221,6 +228,37 @@ choices! {
         34 = Outdated,
         35 = HasMajority(group),
         36 = CannotRecover(group),
+        37 = NotBringing,
+        38 = Placed(slot),
+    }
+}
+
+/// The end of a state: nothing at all before it has begun, as in the first release. Then whether it is on,
+/// the placed slots, the bundles.
+impl Wire for Together {
+    fn put(&self, out: &mut Vec<u8>) {
+        let Self {
+            mode,
+            placed,
+            bundles,
+        } = self;
+        if *mode != Mode::NotBegun {
+            (*mode == Mode::On).put(out);
+            placed.put(out);
+            bundles.put(out);
+        }
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+        if reader.is_empty() {
+            return Ok(Self::default());
+        }
+        let is_on = bool::read(reader)?;
+        Ok(Self {
+            mode: if is_on { Mode::On } else { Mode::Off },
+            placed: Wire::read(reader)?,
+            bundles: Wire::read(reader)?,
+        })
     }
 }
 

@@ -93,6 +93,7 @@
 //!
 //! - [`config`], `rebalance.rs`: who should have which slot; [`maps`], `moving.rs`: who has it;
 //! - [`nodes`], `registry.rs`; [`shards`], `replicas.rs`; [`orders`];
+//! - `together.rs`, `meetings.rs`: slots that are used together, and so kept on one shard;
 //! - `recovery.rs`: what is done when a majority is lost for good;
 //! - [`command`], [`reply`], `state.rs`: the way in, the way out, and all that is kept;
 //! - `plan.rs`, `placement.rs`, `primaries.rs`: what should be done next, from state and [`hearsay`];
@@ -113,6 +114,7 @@ mod issuers;
 mod layout;
 pub mod limits;
 pub mod maps;
+mod meetings;
 mod moving;
 pub mod nodes;
 mod numbers;
@@ -129,6 +131,7 @@ mod runs;
 mod sharding;
 pub mod shards;
 mod state;
+mod together;
 
 pub use codec::{VERSION, fuzz};
 pub use command::{Command, NewShard, Request, Settings, ShardRef, Witness};
@@ -148,3 +151,4 @@ pub use reply::{Refusal, Reply};
 pub use runs::{SlotRuns, SlotTable};
 pub use shards::{Change, MANAGER, Members, Replica, Role, Shard, Stage};
 pub use state::State;
+pub use together::{Bundle, Mode, Reason, Together};

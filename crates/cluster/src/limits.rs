@@ -53,6 +53,23 @@ pub const RECOVERIES_KEPT_MAX: usize = 64;
 /// How many session ids are issued at once.
 pub const SESSION_BLOCK_MAX: u64 = 1 << 20;
 
+/// How many slots one bundle has at most. All of its requests are the work of one primary.
+pub const BUNDLE_SLOTS_MAX: u32 = 64;
+
+/// How many slots all bundles have at most. Each may cut a run of the map in three, and every client holds
+/// the map. Beyond it slots stay apart.
+pub const BUNDLED_SLOTS_MAX: u32 = 1024;
+
+/// The bundles of a shard have at most its share of the slots divided by this, or as many as one bundle may.
+pub const BUNDLED_SHARE_DIVISOR: u32 = 16;
+
+/// Slots are not brought to a shard that would have more bytes than the mean of all, the mean divided by this,
+/// and [`BYTES_OVER_MEAN_FREE`].
+pub const BYTES_OVER_MEAN_DIVISOR: u64 = 4;
+
+/// In a small cluster any large value is far from the mean. This has room for a few that cannot be lent.
+pub const BYTES_OVER_MEAN_FREE: u64 = 512 << 20;
+
 const _: () = assert!(MOVES_OPEN_DEFAULT <= MOVES_OPEN_MAX);
 const _: () = assert!(SHARDS_AT_ONCE_MAX <= SHARDS_MAX);
 const _: () = assert!(CONFIG_ITEMS_KEPT_MAX > SLOT_COUNT as usize);

@@ -122,7 +122,7 @@ impl State {
         let still = |slot: &Slot| wanted.get(*slot) == Some(&Some(ended.to));
         let slots = SlotRuns::of_slots(ended.slots.slots().filter(still));
         if !slots.is_empty() {
-            self.configs.assign(&slots, from);
+            self.place(&slots, from);
         }
     }
 }

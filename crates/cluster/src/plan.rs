@@ -5,9 +5,9 @@
 //! applied. A stale or doubled plan is refused and nothing worse. So nothing here has to be
 //! replicated, and a new primary simply plans from what the state says.
 //!
-//! A plan moves the state towards three aims: the actual map equals the desired one, every group has its
-//! replicas on living nodes and all is even. Where nothing can be done, it proposes nothing, and
-//! [`State::under_replicated`] says so. The same state and hearsay give the same plan.
+//! A plan moves the state towards four aims: the actual map equals the desired one, every group has its
+//! replicas on living nodes, all is even, and slots that meet are on one shard. Where nothing can be done, it
+//! proposes nothing, and [`State::under_replicated`] says so. The same state and hearsay give the same plan.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,6 +16,7 @@ use kvorum_base::{GroupId, Slot};
 use crate::command::Command;
 use crate::hearsay::Hearsay;
 use crate::limits::{MOVE_BYTES_MAX, MOVE_SLOTS_MAX};
+use crate::meetings::bringing_together;
 use crate::numbers::MoveId;
 use crate::placement::replica_changes;
 use crate::primaries::transfers;
@@ -32,6 +33,7 @@ pub fn next_commands(state: &State, hearsay: &Hearsay) -> Vec<Command> {
     commands.extend(retirements(state));
     commands.extend(moves(state, hearsay));
     commands.extend(transfers(state, hearsay));
+    commands.extend(bringing_together(state, hearsay));
     commands
 }
 

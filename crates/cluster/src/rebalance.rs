@@ -20,27 +20,50 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kvorum_base::GroupId;
+use kvorum_base::{GroupId, Slot};
 
 /// Nobody: a slot on the move.
 const FREE: usize = usize::MAX;
+
+/// A slot that counts for its shard, and is not given away.
+const KEPT: usize = usize::MAX - 1;
+
+/// Slots whose shards are decided already.
+pub(crate) type Kept = BTreeMap<Slot, GroupId>;
 
 /// The plan for these slots, given who has them now and which shards there are. A slot whose shard is
 /// not among them counts as nobody's; without shards all slots are nobody's.
 #[must_use]
 pub fn rebalance(slots: &[Option<GroupId>], shards: &BTreeSet<GroupId>) -> Vec<Option<GroupId>> {
+    rebalance_around(slots, shards, &Kept::new())
+}
+
+/// The same where some slots have to be on certain shards, on none more than the smallest share.
+pub(crate) fn rebalance_around(
+    slots: &[Option<GroupId>],
+    shards: &BTreeSet<GroupId>,
+    kept: &Kept,
+) -> Vec<Option<GroupId>> {
     if shards.is_empty() {
         return vec![None; slots.len()];
     }
     let ids: Vec<GroupId> = shards.iter().copied().collect();
-    let mut balance = Balance::new(slots, &ids);
+    let mut slots = slots.to_vec();
+    for (slot, shard) in kept {
+        slots[usize::from(slot.get())] = Some(*shard);
+    }
+    let mut balance = Balance::new(&slots, &ids);
+    for slot in kept.keys() {
+        balance.owners[usize::from(slot.get())] = KEPT;
+    }
     balance.give();
     balance.take();
-    balance
-        .owners
-        .iter()
-        .map(|owner| ids.get(*owner).copied())
-        .collect()
+    for (slot, owner) in slots.iter_mut().zip(balance.owners) {
+        if owner != KEPT {
+            *slot = ids.get(owner).copied();
+        }
+    }
+    slots
 }
 
 /// How many slots each shard should have, given how many each has of so many: no two differ by more
@@ -64,7 +87,7 @@ pub fn shares(counts: &[u32], slot_count: u32) -> Vec<u32> {
 
 /// A plan in the making.
 struct Balance {
-    /// The place of each slot's shard among the ids, or [`FREE`].
+    /// The place of each slot's shard among the ids, or [`FREE`] or [`KEPT`].
     owners: Vec<usize>,
     /// How many slots each shard has.
     counts: Vec<u32>,
@@ -107,7 +130,7 @@ impl Balance {
     fn runs(&self) -> Vec<Vec<(usize, usize)>> {
         let mut runs = vec![Vec::new(); self.counts.len()];
         for (first, last, owner) in runs_of(&self.owners) {
-            if owner != FREE {
+            if owner < KEPT {
                 runs[owner].push((first, last));
             }
         }
@@ -166,7 +189,7 @@ impl Balance {
     /// shard that needs some, 1 if such may be there later, else 0.
     fn pull(&self, neighbour: Option<&usize>) -> u32 {
         match neighbour {
-            None => 0,
+            None | Some(&KEPT) => 0,
             Some(&FREE) => 2,
             Some(shard) if self.need(*shard) > 0 => 2,
             Some(shard) if self.surplus(*shard) > 0 => 1,
@@ -207,13 +230,13 @@ impl Balance {
     /// Lets the shards on both sides of a free run take of it what they need.
     fn take_beside(&mut self, mut first: usize, last: usize) {
         let left = first.checked_sub(1).map_or(FREE, |left| self.owners[left]);
-        if left != FREE {
+        if left < KEPT {
             let len = (self.need(left) as usize).min(last - first + 1);
             self.grant(left, first, len);
             first += len;
         }
         let right = self.owners.get(last + 1).copied().unwrap_or(FREE);
-        if right != FREE && first <= last {
+        if right < KEPT && first <= last {
             let len = (self.need(right) as usize).min(last - first + 1);
             self.grant(right, last + 1 - len, len);
         }

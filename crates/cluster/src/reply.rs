@@ -120,6 +120,10 @@ pub enum Refusal {
     HasMajority(GroupId),
     /// The replica cannot go on alone: it is not there, has no whole state, or is in a newer term.
     CannotRecover(GroupId),
+    /// Slots are not brought together: not yet, or an operator has said no.
+    NotBringing,
+    /// An operator has placed the slot.
+    Placed(Slot),
 }
 
 impl fmt::Display for Refusal {
@@ -164,6 +168,8 @@ impl fmt::Display for Refusal {
             Self::HasMajority(group) => {
                 write!(f, "group {group} has a majority: nothing to recover")
             }
+            Self::NotBringing => write!(f, "slots are not being brought together"),
+            Self::Placed(slot) => write!(f, "an operator has placed slot {slot}"),
             Self::CannotRecover(group) => write!(
                 f,
                 "the replica of group {group} there cannot go on alone: it is gone, has no whole state, or \

@@ -42,7 +42,10 @@ impl State {
             .iter()
             .map(|group| (*group, self.shards[group].founding.clone()))
             .collect();
-        self.configs.join(joined);
+        let mut members = self.configs.shard_ids();
+        members.extend(&groups);
+        let kept = self.seat_bundles(&members);
+        self.configs.join(joined, &kept);
         let config = self.configs.newest().number;
         Ok(Reply::Joined { config, groups })
     }
@@ -123,19 +126,21 @@ impl State {
         if all && !self.last_shard_may_leave {
             return Err(Refusal::LastShard);
         }
-        self.configs.leave(leaving);
+        let kept = self.seat_bundles(&(&self.configs.shard_ids() - &leaving));
+        self.configs.leave(leaving, &kept);
         Ok(Reply::Config(self.configs.newest().number))
     }
 
     pub(crate) fn assign(&mut self, slots: &SlotRuns, shard: &ShardRef) -> Result<Reply, Refusal> {
         self.slots_exist(slots)?;
         let group = self.find(shard)?;
-        self.configs.assign(slots, group);
+        self.place(slots, group);
         Ok(Reply::Config(self.configs.newest().number))
     }
 
     pub(crate) fn even_out(&mut self) -> Reply {
-        self.configs.even_out();
+        let kept = self.seat_bundles(&self.configs.shard_ids());
+        self.configs.even_out(&kept);
         Reply::Config(self.configs.newest().number)
     }
 

@@ -3,7 +3,7 @@
 //! [`State::apply`] is the only way to change it. It sees the entry and the state and nothing else, cannot
 //! fail, and changes nothing when it refuses; so two replicas that applied the same entries hold the
 //! same bytes. The verbs stand with what they are about: nodes (`registry.rs`), configs (`sharding.rs`),
-//! moves (`moving.rs`), replicas and their orders (`replicas.rs`).
+//! moves (`moving.rs`), replicas and their orders (`replicas.rs`), bundles (`together.rs`).
 //!
 //! Ids come from counters that only grow. The counters are part of the state, so that no id is given
 //! out twice, whoever is primary and however often it changes.
@@ -24,6 +24,7 @@ use crate::recovery::Recovery;
 use crate::reply::{Refusal, Reply};
 use crate::runs::{SlotRuns, SlotTable};
 use crate::shards::{MANAGER, Shard, Stage};
+use crate::together::Together;
 
 /// The ids to be given out next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -63,6 +64,7 @@ pub struct State {
     pub(crate) recoveries: Vec<Recovery>,
     /// How often group 0 was recovered, and may have forgotten entries.
     pub(crate) generation: u64,
+    pub(crate) together: Together,
 }
 
 impl Default for Settings {
@@ -125,6 +127,12 @@ impl State {
             Command::Leave { shards } => self.leave(shards),
             Command::Assign { slots, shard } => self.assign(slots, shard),
             Command::Rebalance => Ok(self.even_out()),
+            Command::BeginTogether => Ok(self.begin_together()),
+            Command::SetTogether { is_on } => self.set_together(*is_on),
+            Command::BringTogether { slots, to, reason } => {
+                self.bring_together(slots, *to, *reason)
+            }
+            Command::ForgetTogether => Ok(self.forget_together()),
             Command::Retire { group } => self.retire(*group),
             Command::OpenMove { from, to, slots } => self.open_move(index, *from, *to, slots),
             Command::CancelMove { id } => self.cancel_move(*id),

@@ -41,6 +41,8 @@ pub enum Rule {
     NewerCommands,
     /// Groups have a catalog, and functions in it.
     Functions,
+    /// The shard manager brings slots together that are used together.
+    Bundles,
 }
 
 impl Rule {
@@ -56,7 +58,8 @@ impl Rule {
             | Self::LagAfterRemovals
             | Self::Loans
             | Self::NewerCommands
-            | Self::Functions => 2,
+            | Self::Functions
+            | Self::Bundles => 2,
         };
         level >= since
     }

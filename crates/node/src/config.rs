@@ -74,6 +74,10 @@ pub struct Config {
     pub log_cache_bytes: u64,
     /// How many bytes of moves are sent in a tick by all groups here; `None` for as many as clients leave.
     pub move_bytes_per_tick: Option<u64>,
+    /// Replaces [`crate::limits::MEETING_TICKS`].
+    pub meeting_ticks: u64,
+    /// Replaces [`crate::limits::MEETINGS_MIN`].
+    pub meetings_min: u32,
     /// The highest level that this node says it can apply: that of the program, or lower to stand for an
     /// older one.
     pub level_max: u16,

@@ -176,6 +176,36 @@ pub const EVIDENCE_TICKS: u64 = 100;
 /// The most slots whose sizes are reported.
 pub const LARGE_SLOTS_MAX: usize = 1024;
 
+/// The most of them that need not move, and are much larger than the other slots of their shard.
+pub const HEAVY_SLOTS_MAX: usize = 256;
+
+/// Ticks of a window in which a node counts which slots meet.
+pub const MEETING_TICKS: u64 = 100;
+
+/// Requests in a window from which on two slots meet often. Fewer loans cost less than a cut in the map.
+pub const MEETINGS_MIN: u32 = 10;
+
+/// And they must be at least all borrowing requests of either slot, divided by this.
+pub const MEETING_SHARE_DIVISOR: u32 = 8;
+
+/// A request with more slots is not counted: it is bulk work, whose keys meet by chance.
+pub const MEETING_SLOTS_MAX: usize = 32;
+
+/// Slots whose pairs are counted in a window: those that were used most in the one before.
+pub const BUSY_SLOTS_MAX: usize = 1024;
+
+/// Pairs of slots that are counted at a time. Others wait for a later window.
+pub const MEETING_PAIRS_MAX: usize = 4096;
+
+/// Pairs that a node tells the shard manager after a window: those first that are apart.
+pub const MEETINGS_TOLD_MAX: usize = 1024;
+
+/// Journeys of a value of [`TRIAL_BYTES`] or more after which its slots belong together. One RENAME is no habit.
+pub const HAULS_MIN: u32 = 3;
+
+/// Windows without such a journey after which the earlier ones are forgotten.
+pub const HAUL_WINDOWS: u32 = 60;
+
 /// The most commands of one plan.
 pub const PLAN_COMMANDS_MAX: usize = 64;
 

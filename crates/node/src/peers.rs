@@ -395,7 +395,9 @@ fn level_of(message: &PeerMessage) -> u32 {
         PeerMessage::Raft { message, .. } => {
             message_entries(message).filter_map(entry::level).max()
         }
-        PeerMessage::Storing(_) | PeerMessage::Loan(_) => Some(LEVEL_FIRST + 1),
+        PeerMessage::Storing(_)
+        | PeerMessage::Loan(_)
+        | PeerMessage::Manager(ManagerMessage::Meetings(_)) => Some(LEVEL_FIRST + 1),
         PeerMessage::Move(message) => match message.note {
             MoveNote::Piece { level, .. } => Some(level),
             _ => None,

@@ -4,7 +4,7 @@ use kvorum_base::crc::crc32c;
 use kvorum_base::{GroupId, Index, NodeId, Prng, Term};
 use kvorum_cluster::{
     Capacity, Command, Evidence, Hearsay, IssuerId, MoveId, NewShard, Outcome, Phase, Progress,
-    Refusal, Reply, Request, ShardRef, SlotRuns, State, VERSION, fuzz, next_commands,
+    Reason, Refusal, Reply, Request, ShardRef, SlotRuns, State, VERSION, fuzz, next_commands,
 };
 
 use crate::support::{World, plan, register};
@@ -56,6 +56,13 @@ fn busy() -> World {
             break;
         }
     }
+    world.apply(Command::BeginTogether);
+    let brought = world.apply(Command::BringTogether {
+        slots: SlotRuns::of_runs([(100, 100), (200, 200)]),
+        to: GroupId(2),
+        reason: Reason::Large,
+    });
+    assert!(matches!(brought, Reply::Config(_)), "{brought:?}");
     world
 }
 
@@ -149,6 +156,8 @@ fn nothing_is_left_out_of_the_bytes() {
             to: able.expect("a voter on a node that is in").0,
         },
         Command::Rebalance,
+        Command::SetTogether { is_on: false },
+        Command::ForgetTogether,
         Command::IssueSessions { count: 1 },
         Command::OpenIssuer,
         Command::AbandonChange {

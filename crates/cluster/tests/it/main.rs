@@ -8,4 +8,5 @@ mod ordering;
 mod placing;
 mod rebalancing;
 mod support;
+mod together;
 mod walk;

@@ -305,7 +305,7 @@ fn progress_text(moving: &MoveStatus) -> String {
 }
 
 /// Runs of slots in few words.
-fn runs_text(runs: &[(u16, u16)]) -> String {
+pub(super) fn runs_text(runs: &[(u16, u16)]) -> String {
     const SHOWN: usize = 6;
     let run = |(first, last): &(u16, u16)| match first == last {
         true => first.to_string(),

@@ -9,6 +9,7 @@ pub(crate) mod picture;
 mod recover;
 mod status;
 pub(crate) mod survey;
+mod together;
 mod wal;
 
 use std::path::PathBuf;
@@ -69,6 +70,13 @@ enum Command {
     Moves {
         #[command(subcommand)]
         command: cluster::Moves,
+        #[command(flatten)]
+        access: cluster::Access,
+    },
+    /// List the slots that were brought together because they are used together; switch that off or on
+    Together {
+        #[command(subcommand)]
+        command: together::Together,
         #[command(flatten)]
         access: cluster::Access,
     },
@@ -198,6 +206,9 @@ pub(crate) fn run(options: Options) -> Result<(), String> {
         Command::Nodes { command, access } => nodes::run(&named, &command, &access),
         Command::Moves { command, access } => {
             cluster::moves(&entrances(&named)?, &command, &access)
+        }
+        Command::Together { command, access } => {
+            together::run(&entrances(&named)?, &command, &access)
         }
         Command::Primary { command, access } => {
             cluster::primary(&entrances(&named)?, command, &access)

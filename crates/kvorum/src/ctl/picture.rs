@@ -6,11 +6,15 @@ use kvorum_server::control::status::{FollowerStatus, GroupStatus, ProcessStatus}
 use super::MANAGER;
 use super::headline::SILENT_MS;
 use super::survey::{Answer, Group, Survey};
+use super::together;
 
 /// Prints a line for each group and each node.
 pub(super) fn print(survey: &Survey) {
     for (id, group) in &survey.groups() {
         println!("  {}", line_of(*id, group, survey.picture.as_ref()));
+    }
+    if let Some(line) = survey.picture.as_ref().and_then(together::summary) {
+        println!("  {line}");
     }
     for (node, member) in &survey.members {
         println!("  {}", member_line(survey, *node, member));

@@ -51,6 +51,7 @@ mod standing;
 mod stock;
 mod strangers;
 mod tls;
+mod together;
 mod tools;
 mod tour;
 mod transactions;

@@ -9,7 +9,7 @@ use crate::resp::{Client, Reply, ask, ok};
 use crate::routers::Router;
 
 /// The page under `/metrics`.
-fn page(http: &str) -> Option<String> {
+pub(crate) fn page(http: &str) -> Option<String> {
     let mut stream = TcpStream::connect(http).ok()?;
     stream
         .write_all(b"GET /metrics HTTP/1.0\r\nhost: 127.0.0.1\r\n\r\n")

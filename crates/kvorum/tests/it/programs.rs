@@ -89,7 +89,9 @@ impl Stage {
                 nodes[victim].wait_until_ready();
                 Self::Restarted
             }
-            Self::Restarted if shards.iter().all(|shard| shard.slots == 16384 / 4) => Self::Settled,
+            Self::Restarted if shards.iter().all(|shard| shard.slots == shard.slots_wanted) => {
+                Self::Settled
+            }
             _ => self,
         }
     }

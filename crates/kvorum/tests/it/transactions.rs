@@ -4,13 +4,15 @@
 mod appends;
 mod work;
 
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::cluster::{Up, eventually};
-use crate::moves::{orders, wait_until_settled};
+use crate::metrics::page;
+use crate::moves::{orders, picture, wait_until_settled};
 use crate::nodes::{Node, cluster_of};
-use crate::process::{PATIENCE, TempDir, free_port, my_turn, wait_for};
+use crate::process::{PATIENCE, TempDir, free_port, my_turn, succeeds, wait_for};
 use crate::relay::{Relayed, id, others, relayed_of};
 use crate::resp::{Client, Reply, ask, bulk, ok};
 use crate::routers::Router;
@@ -27,6 +29,8 @@ fn transactions_stay_whole_and_in_order_through_kills_stops_and_cuts() {
     let Relayed {
         mut nodes, network, ..
     } = relayed_of(&dir, 3);
+    // The few keys would soon be in one shard.
+    orders(&nodes, &["together", "off"]);
     let mut routers = [
         Router::start(&dir, &nodes, &[]),
         Router::start_without_secret(&dir, &nodes),
@@ -86,7 +90,7 @@ fn primary_of(nodes: &[Node], shard: usize) -> usize {
     })
 }
 
-fn connect(port: u16) -> Client {
+pub(crate) fn connect(port: u16) -> Client {
     Client::connect_patient(port, PATIENCE).expect("connected")
 }
 
@@ -104,7 +108,7 @@ fn flat(reply: &Reply) -> String {
     }
 }
 
-fn say(client: &mut Client, line: &str) -> String {
+pub(crate) fn say(client: &mut Client, line: &str) -> String {
     flat(&client.ask(&words(line)).expect("a reply"))
 }
 
@@ -168,6 +172,96 @@ fn a_push_to_any_of_its_keys_wakes_who_waits_in_several_shards() {
         }
     }
     assert_eq!(say(&mut clients[0], "BLPOP a b c 0.05"), "nil");
+}
+
+#[test]
+fn what_becomes_of_borrowed_keys_is_told_once() {
+    let _turn = my_turn();
+    let dir = TempDir::new();
+    let nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
+    let [mut listener, mut client] = [0, 1].map(|at| connect(nodes[at].redis_port()));
+    say(&mut listener, "PSUBSCRIBE __keyspace@0__:*");
+    let mut hear = || {
+        let message = flat(&listener.reply().expect("a message"));
+        message.rsplit(':').next().expect("a channel").to_owned()
+    };
+    // The other nodes learn of the listener a moment later.
+    thread::sleep(2 * OUTAGE);
+    for (line, told) in [
+        ("MSET a 1 b 1 c 1", "a set,b set,c set"),
+        ("RENAME a b", "a rename_from,b rename_to"),
+        // Its first run is taken back.
+        (
+            "EVAL redis.call('INCR','c')redis.call('DEL','b') 1 c",
+            "b del,c incrby",
+        ),
+        ("MSET a 1 b 1 c 1", "a set,b set,c set"),
+    ] {
+        say(&mut client, line);
+        let mut heard: Vec<String> = told.split(',').map(|_| hear()).collect();
+        heard.sort();
+        assert_eq!(heard.join(","), told, "{line}");
+    }
+}
+
+#[test]
+fn a_scan_inside_a_transaction_sees_all_shards_and_the_writes_before_it() {
+    let _turn = my_turn();
+    let dir = TempDir::new();
+    let nodes = cluster_of(&dir, 1, 3, |_| Vec::new(), &[]);
+    let mut client = connect(nodes[0].redis_port());
+    for line in ["MSET a 1 b 1", "MULTI", "RENAME b c", "SCAN 0 COUNT 1000"] {
+        say(&mut client, line);
+    }
+    let reply = say(&mut client, "EXEC");
+    assert!(reply == "OK 0 c a" || reply == "OK 0 a c", "{reply}");
+}
+
+#[test]
+fn keys_that_are_lent_to_a_shard_without_a_primary_are_named_and_come_back() {
+    let _turn = my_turn();
+    let dir = TempDir::new();
+    let nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
+    orders(&nodes, &["together", "off"]);
+    orders(&nodes, &["shards", "replicas", "shard-3", "1"]);
+    let home = wait_for("one replica of the shard of a", || {
+        let shard = picture(&nodes[0])?.shards.pop()?;
+        let [node] = shard.nodes[..] else { return None };
+        Some(node as usize - 1)
+    });
+    let others = others(home).map(|at| &nodes[at]);
+    let (port, is_over) = (others[0].redis_port(), AtomicBool::new(false));
+    let is_counted = |node: &&Node| {
+        let metrics = page(&node.http()).unwrap_or_default();
+        let mut lines = metrics.lines();
+        lines.any(|line| line.starts_with("kvorum_shard_loans_stuck{") && !line.ends_with(" 0"))
+    };
+    thread::scope(|scope| {
+        for _ in 0..4 {
+            scope.spawn(|| {
+                let (mut client, begin) = (connect(port), Instant::now());
+                while !is_over.load(Relaxed) && begin.elapsed() < PATIENCE {
+                    say(&mut client, "MSET a 1 b 1");
+                }
+            });
+        }
+        // The key is lent nearly all the time.
+        wait_for("a loan at a home that stands still", || {
+            nodes[home].signal("-CONT");
+            thread::sleep(OUTAGE);
+            nodes[home].signal("-STOP");
+            thread::sleep(2 * OUTAGE);
+            others.iter().any(is_counted).then_some(())
+        });
+        is_over.store(true, Relaxed);
+        let status = succeeds(&["ctl", "--cluster", &others[0].http(), "status"]);
+        let named = "Shard 1 has lent keys to shard 3, which has no primary";
+        assert!(status.contains(named), "{status}");
+        let refusal = say(&mut connect(port), "GET b");
+        assert!(refusal.contains("lent to shard 3"), "{refusal}");
+        nodes[home].signal("-CONT");
+    });
+    assert_eq!(eventually(port, &["GET", "b"]), bulk("1"));
 }
 
 #[test]

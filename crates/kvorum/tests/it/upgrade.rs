@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 use crate::clients::{ignored, run};
 use crate::cluster::eventually;
 use crate::load::{Load, Manner};
-use crate::moves::{orders, wait_until_settled};
+use crate::moves::{ctl, orders, picture, wait_until_settled};
 use crate::nodes::Node;
-use crate::process::{BUILT, PATIENCE, TempDir, free_port, my_turn, program, wait_for};
+use crate::process::{BUILT, PATIENCE, TempDir, free_port, my_turn, program, refused, wait_for};
 use crate::resp::{Client, Reply, ask, bulk, ok};
 use crate::routers::Router;
 
@@ -209,11 +209,18 @@ fn released_nodes_are_upgraded_one_by_one_under_load() {
         orders(nodes, &["shards", "move", "15490-15510", "shard-1"]);
         wait_until_settled(nodes);
         assert!(prober.all_say(OLD));
+        let off = ctl(nodes, &["together", "off"]);
+        let said = refused(&off.iter().map(String::as_str).collect::<Vec<_>>());
+        assert!(said.contains("once all nodes"), "{said}");
     });
     // The replicas were compared in between: a restart applies the log anew and would hide a divergence.
     under_load(&mut nodes, &ports, &mut prober, |nodes, load, prober| {
         replace(&mut nodes[2], built, load);
         wait_for("the new behaviour", || prober.all_say(NEW).then_some(()));
+        let together = wait_for("a shard manager that brings slots together", || {
+            Some(picture(&nodes[0])?.together).filter(|together| together.on.is_some())
+        });
+        assert_eq!(together.placed, [(3290, 3310), (15490, 15510)]);
         orders(nodes, &["shards", "move", "3290-3310", "shard-2"]);
         wait_until_settled(nodes);
     });

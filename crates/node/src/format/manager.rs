@@ -6,15 +6,16 @@
 //! | 2 | answer | number varint, how 1: 1 replied, then a block: the reply; 2 not done; 3 unknown |
 //! | 3 | report | newness of the state that is held, count, per group led: group, term, logical bytes; |
 //! | | | count, per node not heard: node, milliseconds; |
-//! | | | count, per large slot that has to move: slot, bytes; |
+//! | | | count, per large slot: slot, bytes; |
 //! | | | count, nodes that lost promises; 1 if the disk is full, or 0; all varints, each list rising |
 //! | 4 | state | block: a state as in the `cluster` crate |
+//! | 5 | meetings, from level 2 on | count, per pair, rising: lower slot, higher slot, requests a second or 0 for large values; all varints |
 
 use bytes::Bytes;
 use kvorum_base::cursor::{put_block, put_varint};
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{GroupId, Index, Malformed, NodeId, Reader, Slot, Term};
-use kvorum_cluster::{Reply, Request};
+use kvorum_cluster::{Reason, Reply, Request};
 
 /// What became of a request.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -47,14 +48,17 @@ pub struct Report {
     pub led: Vec<Led>,
     /// Nodes of these groups that it has not heard, by id, and for how many milliseconds.
     pub silent: Vec<(NodeId, u64)>,
-    /// The logical bytes of slots of these groups that have to move and are so large that few of them make a
-    /// move.
+    /// The logical bytes of slots of these groups that are so large that few of them make a move: those that
+    /// have to move, and those that are much larger than others.
     pub slots: Vec<(Slot, u64)>,
     /// Nodes that have told it that they lost promises, by id.
     pub lost: Vec<NodeId>,
     /// Whether its disk has no room.
     pub is_full: bool,
 }
+
+/// Two slots that belong together, the lower first, and why.
+pub type Meeting = ((Slot, Slot), Reason);
 
 /// A message to or from the shard manager's primary.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -77,6 +81,8 @@ pub enum ManagerMessage {
     Report(Report),
     /// The shard manager's state, encoded.
     State(Bytes),
+    /// Which slots meet at a node, rising.
+    Meetings(Vec<Meeting>),
 }
 
 /// How many bytes a message takes, about.
@@ -89,6 +95,7 @@ pub fn message_bytes(message: &ManagerMessage) -> usize {
             let pairs = report.silent.len() + report.slots.len();
             NUMBERS_BYTES + 30 * report.led.len() + 20 * pairs + 10 * report.lost.len()
         }
+        ManagerMessage::Meetings(meetings) => NUMBERS_BYTES + 11 * meetings.len(),
         // Rare enough to be encoded once more.
         ManagerMessage::Ask { request, .. } => NUMBERS_BYTES + request.encode().len(),
         ManagerMessage::Answer {
@@ -155,6 +162,21 @@ pub fn put_message(out: &mut Vec<u8>, message: &ManagerMessage) {
             out.push(4);
             put_block(out, bytes);
         }
+        ManagerMessage::Meetings(meetings) => put_meetings(out, meetings),
+    }
+}
+
+fn put_meetings(out: &mut Vec<u8>, meetings: &[Meeting]) {
+    out.push(5);
+    put_varint(out, meetings.len() as u64);
+    for ((lower, higher), reason) in meetings {
+        let per_second = match reason {
+            Reason::Often { per_second } => *per_second,
+            Reason::Large => 0,
+        };
+        for number in [lower.get().into(), higher.get().into(), per_second] {
+            put_varint(out, number.into());
+        }
     }
 }
 
@@ -179,8 +201,32 @@ pub fn read_message(reader: &mut Reader<'_>) -> Result<ManagerMessage, Malformed
         },
         3 => ManagerMessage::Report(read_report(reader)?),
         4 => ManagerMessage::State(Bytes::copy_from_slice(reader.block("state")?)),
+        5 => ManagerMessage::Meetings(read_meetings(reader)?),
         _ => return Err(reader.malformed("kind of a manager's message")),
     })
+}
+
+fn read_slot(reader: &mut Reader<'_>, what: &'static str) -> Result<Slot, Malformed> {
+    let slot = u16::try_from(reader.varint(what)?);
+    let slot = slot.ok().filter(|slot| *slot < SLOT_COUNT);
+    slot.map(Slot).ok_or_else(|| reader.malformed(what))
+}
+
+fn read_meetings(reader: &mut Reader<'_>) -> Result<Vec<Meeting>, Malformed> {
+    let mut meetings: Vec<Meeting> = Vec::new();
+    for _ in 0..reader.varint("meetings")? {
+        let pair = (read_slot(reader, "slot")?, read_slot(reader, "slot")?);
+        if pair.0 >= pair.1 || meetings.last().is_some_and(|(last, _)| *last >= pair) {
+            return Err(reader.malformed("order of meetings"));
+        }
+        let reason = match u32::try_from(reader.varint("requests a second")?) {
+            Ok(0) => Reason::Large,
+            Ok(per_second) => Reason::Often { per_second },
+            Err(_) => return Err(reader.malformed("requests a second")),
+        };
+        meetings.push((pair, reason));
+    }
+    Ok(meetings)
 }
 
 fn read_report(reader: &mut Reader<'_>) -> Result<Report, Malformed> {
@@ -212,9 +258,7 @@ fn read_report(reader: &mut Reader<'_>) -> Result<Report, Malformed> {
         report.silent.push((node, reader.varint("silence")?));
     }
     for _ in 0..reader.varint("large slots")? {
-        let slot = u16::try_from(reader.varint("large slot")?);
-        let slot = slot.ok().filter(|slot| *slot < SLOT_COUNT);
-        let slot = Slot(slot.ok_or_else(|| reader.malformed("large slot"))?);
+        let slot = read_slot(reader, "large slot")?;
         if report.slots.last().is_some_and(|(last, _)| *last >= slot) {
             return Err(reader.malformed("order of slots"));
         }

@@ -123,6 +123,7 @@ fn run_command(
                     (reach, fixed, &trials),
                     to.copied(),
                     clients,
+                    &mut shared.manager.meetings,
                 ),
                 to,
             ) {

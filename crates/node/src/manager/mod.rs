@@ -15,12 +15,14 @@
 //! - [`ask`]: requests on their way to the primary, and the answers on their way back;
 //! - [`watch`]: every node holds the newest state it has heard of, and the primary sees to that;
 //! - [`evidence`]: what this node's groups have decided, told until the state says it too;
+//! - [`meetings`]: which slots are used together here;
 //! - [`plan`]: what the primary proposes by itself.
 //!
 //! Nothing that a client is promised depends on any of it. A node that hears no manager serves on.
 
 pub(crate) mod ask;
 mod evidence;
+pub(crate) mod meetings;
 mod plan;
 mod watch;
 
@@ -30,6 +32,7 @@ use kvorum_base::{Index, NodeId};
 
 use ask::Asks;
 use evidence::Evidences;
+use meetings::Meetings;
 use plan::Planner;
 use watch::Watchers;
 
@@ -44,6 +47,7 @@ pub use kvorum_cluster::MANAGER;
 pub(crate) struct Manager {
     pub(crate) asks: Asks,
     evidences: Evidences,
+    pub(crate) meetings: Meetings,
     planner: Planner,
     watchers: Watchers,
     /// What other nodes told this one, which is the primary or was, and when.
@@ -77,6 +81,7 @@ impl Store {
         if now.is_multiple_of(2 * REPORT_TICKS) {
             self.maybe_seek_state();
         }
+        self.tell_meetings();
         self.give_up_asks();
     }
 
@@ -101,6 +106,9 @@ impl Store {
                 self.maybe_pass_state_on(from, report.held);
                 let reports = &mut self.shared.manager.reports;
                 reports.insert(from, (report, now));
+            }
+            ManagerMessage::Meetings(meetings) => {
+                self.shared.manager.meetings.hear(from, meetings, now);
             }
             ManagerMessage::State(bytes) => {
                 // Of a newer version than this program can read: the old state has to do.

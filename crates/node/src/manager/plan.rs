@@ -4,7 +4,8 @@
 //! was refused, the next waits longer and longer: what it was made of has not changed.
 
 use kvorum_base::NodeId;
-use kvorum_cluster::{Command, Health, Hearsay, Reply, State, Witness, next_commands};
+use kvorum_cluster::{Command, Health, Hearsay, Mode, Reply, State, Witness, next_commands};
+use kvorum_kv::Rule;
 
 use super::MANAGER;
 use super::ask::Who;
@@ -50,10 +51,10 @@ impl Store {
     /// As primary: proposes what is to be done next.
     pub(super) fn plan(&mut self) {
         let now = self.shared.now_tick;
-        if self.manager_seat().is_none() {
+        let Some(seat) = self.manager_seat() else {
             self.shared.manager.planner = Planner::default();
             return;
-        }
+        };
         let planner = &mut self.shared.manager.planner;
         let since = *planner.since_tick.get_or_insert(now);
         if self.shared.manager.asks.plans() || !self.shared.manager.planner.is_due(now) {
@@ -62,6 +63,12 @@ impl Store {
         let Some(cluster) = self.shared.topology.cluster.clone() else {
             return;
         };
+        let keyspace = self.groups[seat].keyspace();
+        if cluster.together().mode == Mode::NotBegun
+            && keyspace.is_some_and(|keyspace| keyspace.follows(Rule::Bundles))
+        {
+            return self.manage(Command::BeginTogether.into(), Who::Planner);
+        }
         if !self.knows_enough(&cluster, since) {
             return;
         }
@@ -108,6 +115,9 @@ impl Store {
             .filter(|node| **node != self.shared.config.node);
         let silent = others.filter(|node| peers.silent_ticks(**node, now) >= 2 * REPORT_TICKS);
         hearsay.silent.extend(silent);
+        let since_tick = now.saturating_sub(2 * self.shared.config.meeting_ticks);
+        let meetings = &self.shared.manager.meetings;
+        meetings.add_to(&mut hearsay, since_tick);
         hearsay.forget_what_is_over(cluster);
         hearsay
     }

@@ -5,16 +5,21 @@
 //! they hold it. A state is a few kilobytes; of two the one with more entries in it is newer, unless entries
 //! were lost meanwhile ([`kvorum_cluster::State::newness`]).
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use kvorum_base::{Index, NodeId, Slot, SlotSet};
+use kvorum_cluster::Mode;
 use kvorum_cluster::limits::{MOVE_BYTES_MAX, MOVE_SLOTS_MAX};
 
 use super::MANAGER;
 use crate::format::manager::{Led, ManagerMessage, Report};
-use crate::limits::{LARGE_SLOTS_MAX, REPORT_TICKS, STATE_RETRY_TICKS};
+use crate::limits::{HEAVY_SLOTS_MAX, LARGE_SLOTS_MAX, REPORT_TICKS, STATE_RETRY_TICKS};
 use crate::store::Store;
+
+/// The bytes above which few slots make a move.
+const LARGE: u64 = MOVE_BYTES_MAX / MOVE_SLOTS_MAX as u64;
 
 /// What was sent to those who watch: how new it was, and when.
 #[derive(Debug, Default)]
@@ -157,9 +162,8 @@ impl Store {
         report
     }
 
-    /// Slots of groups led here that have to move, and of which few make a move.
+    /// Slots of groups led here that have to move, and of which few make a move; and the heavy ones.
     fn large_slots(&self) -> Vec<(Slot, u64)> {
-        const LARGE: u64 = MOVE_BYTES_MAX / MOVE_SLOTS_MAX as u64;
         let Some(cluster) = &self.shared.topology.cluster else {
             return Vec::new();
         };
@@ -183,6 +187,29 @@ impl Store {
         }
         large.sort_unstable();
         large.truncate(LARGE_SLOTS_MAX);
-        large
+        if cluster.together().mode == Mode::On {
+            let heavy = self.heavy_slots().into_iter();
+            large.extend(heavy.take(LARGE_SLOTS_MAX - large.len()));
+        }
+        // Each slot once, rising.
+        BTreeMap::from_iter(large).into_iter().collect()
+    }
+
+    /// Large slots with more than twice the usual bytes of their shard, the largest first. When slots are
+    /// brought together, the others should go to them.
+    fn heavy_slots(&self) -> Vec<(Slot, u64)> {
+        let mut heavy = Vec::new();
+        for group in self.groups.iter().filter(|group| group.leading()) {
+            let keyspace = group.keyspace().expect("a primary has a state");
+            let (bytes, served) = (keyspace.logical_bytes(), group.served());
+            if bytes > LARGE {
+                let least = LARGE.max(2 * bytes / served.len().max(1) as u64);
+                let sizes = keyspace.bytes_by_slot(served);
+                heavy.extend(sizes.filter(|(_, bytes)| *bytes > least));
+            }
+        }
+        heavy.sort_unstable_by_key(|(slot, bytes)| (Reverse(*bytes), *slot));
+        heavy.truncate(HEAVY_SLOTS_MAX);
+        heavy
     }
 }

@@ -10,6 +10,7 @@ use kvorum_resp::Replies;
 
 use crate::backend::{Clients, Draft};
 use crate::format::loans::LoanStep;
+use crate::manager::meetings::Meetings;
 
 /// Applies a step of the entry at this term and index.
 pub(crate) fn apply_step(keyspace: &mut Keyspace, step: LoanStep<'_>, entry: LockedAt) {
@@ -58,6 +59,7 @@ pub(crate) fn run_as_step(
     (reach, fixed, trials): (Reach, Option<Fixed>, &[LoanId]),
     to: Option<ReplyTo>,
     clients: &mut Clients,
+    meetings: &mut Meetings,
 ) -> Result<(), Wants> {
     if is_about_all(command.spec()) {
         // Locks are all that makes it a step, and a pinned view could not be taken back.
@@ -83,7 +85,10 @@ pub(crate) fn run_as_step(
         (Err(TakenBack::Wants(wants)), ..) => return Err(wants),
         (_, None, _) => {}
         (Err(TakenBack::NoRoom), Some(to), _) => clients.front.refuse(to, OUT_OF_MEMORY.as_bytes()),
-        (Err(TakenBack::TooLarge), Some(to), _) => clients.front.refuse(to, TOO_LARGE.as_bytes()),
+        (Err(TakenBack::TooLarge), Some(to), _) => {
+            meetings.count_too_large(command.keys());
+            clients.front.refuse(to, TOO_LARGE.as_bytes());
+        }
         (Ok(()), Some(to), Some(work)) => clients.long_reads.begin(to, work, &mut clients.front),
         (Ok(()), Some(to), None) => draft.send(to, &mut clients.front),
     }

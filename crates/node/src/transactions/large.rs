@@ -45,14 +45,13 @@ impl Primary<'_> {
                 .max(self.shared.now_tick + self.shared.config.deadline_ticks / 2);
         }
         for (name, bytes) in large {
-            let trial = (*bytes >= self.scaled(TRIAL_BYTES))
-                .then(|| command.trial_for(name))
-                .flatten();
+            let is_for_trial = *bytes >= self.scaled(TRIAL_BYTES);
+            let trial = is_for_trial.then(|| command.trial_for(name)).flatten();
             let fits = |trial: &Vec<u8>| trial.len() + name.len() <= self.step_bytes_max() / 2;
-            request
-                .large
-                .entry(name.clone())
-                .or_insert(trial.filter(fits));
+            let known = request.large.entry(name.clone());
+            if known.or_insert(trial.filter(fits)).is_none() && is_for_trial {
+                request.hauled = Some(slot_of(name));
+            }
         }
         None
     }

@@ -13,8 +13,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use kvorum_base::GroupId;
 use kvorum_base::slot::slot_of;
+use kvorum_base::{GroupId, Slot};
 use kvorum_front::{Origin, ReplyTo, TOO_LARGE};
 use kvorum_kv::loans::{LoanId, Wants};
 use kvorum_kv::{Command, Fixed, Operation, Reach};
@@ -76,6 +76,8 @@ pub(super) struct Request {
     pub(super) deadline_tick: u64,
     pub(super) wants: Wants,
     pub(super) large: LargeKeys,
+    /// The slot of a value that travels although it is large enough for a trial.
+    pub(super) hauled: Option<Slot>,
     /// A large value has drawn it here.
     pub(super) has_moved: bool,
     finds_keys: bool,
@@ -100,6 +102,12 @@ pub(crate) struct Requests {
     guarded: Reserved,
     /// Of their commands.
     bytes: usize,
+}
+
+impl Request {
+    fn names(&self) -> impl Iterator<Item = &[u8]> {
+        self.wants.keys.keys().map(|name| &name[..])
+    }
 }
 
 impl Requests {
@@ -148,6 +156,7 @@ impl Requests {
             wants,
             finds_keys,
             large: LargeKeys::new(),
+            hauled: None,
             has_moved,
             findings: 0,
             fixed: None,
@@ -218,11 +227,13 @@ impl Primary<'_> {
             .pop_front_if(|(batch, _)| *batch <= resolved)
         {
             self.work.is_stirred = true;
-            if requests
-                .all
-                .get(&age)
-                .is_some_and(|request| request.batch == Some(batch))
+            if let Some(request) = requests.all.get(&age)
+                && request.batch == Some(batch)
             {
+                if !request.loans.is_empty() && !request.wants.is_all() {
+                    let meetings = &mut self.shared.manager.meetings;
+                    meetings.count(request.names(), request.hauled);
+                }
                 requests.remove(age);
             }
         }
@@ -296,6 +307,10 @@ impl Primary<'_> {
                 .refusal_of(request, age)
                 .or_else(|| self.plan_for_large(request))
             {
+                if text == TOO_LARGE {
+                    let meetings = &mut self.shared.manager.meetings;
+                    meetings.count_too_large(request.names());
+                }
                 self.shared.notices.refuse(request.to, text);
                 requests.remove(age);
                 return None;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_base::{GroupId, Index, NodeId, Prng, Reader, ReplicaId, Slot, Term, UnixMillis};
-use kvorum_cluster::{Command, ConfigNumber, OrderNumber, Reply, Request};
+use kvorum_cluster::{Command, ConfigNumber, OrderNumber, Reason, Reply, Request};
 use kvorum_node::format::entry::{self, Content, EntryBuilder};
 use kvorum_node::format::manager::{Answer, Led, ManagerMessage, Report};
 use kvorum_node::format::membership::{membership_len, put_membership, read_membership};
@@ -542,6 +542,13 @@ fn manager_messages() -> Vec<(ManagerMessage, String)> {
         (
             ManagerMessage::State(Bytes::from_static(b"ab")),
             "0b 04 02 6162".to_owned(),
+        ),
+        (
+            ManagerMessage::Meetings(vec![
+                ((Slot(1), Slot(300)), Reason::Often { per_second: 20 }),
+                ((Slot(2), Slot(3)), Reason::Large),
+            ]),
+            "0b 05 02 01 ac02 14 02 03 00".to_owned(),
         ),
     ]
 }

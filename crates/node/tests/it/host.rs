@@ -104,6 +104,8 @@ pub(crate) fn config(node: NodeId, nodes: u64, snapshot_after: u64, cache: u64) 
         founding: None,
         known: None,
         node_dead_ticks: 1000,
+        meeting_ticks: kvorum_node::limits::MEETING_TICKS,
+        meetings_min: kvorum_node::limits::MEETINGS_MIN,
         move_bytes_per_tick: None,
         // So the log has what a script puts there, and nothing else.
         level_max: 1,

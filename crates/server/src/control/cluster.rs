@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
 use super::shares::{Shares, length, shards_of};
+use super::together::TogetherPicture;
 use super::{Shared, lock};
 
 /// How long an order may take. The core gives it up sooner.
@@ -52,6 +53,13 @@ pub enum Order {
     },
     /// Even the slots out.
     Rebalance,
+    /// Say whether slots are brought together that are used together.
+    SetTogether {
+        /// Whether they are.
+        on: bool,
+    },
+    /// Let all slots go back that were brought together.
+    ForgetTogether,
     /// Cancel a move, if it is not too late.
     CancelMove {
         /// Its number.
@@ -156,6 +164,8 @@ impl Order {
                 shard: shard_ref(shard),
             },
             Self::Rebalance => Command::Rebalance,
+            Self::SetTogether { on } => Command::SetTogether { is_on: *on },
+            Self::ForgetTogether => Command::ForgetTogether,
             Self::CancelMove { id } => Command::CancelMove { id: MoveId(*id) },
             Self::DrainNode { node, draining } => Command::DrainNode {
                 node: NodeId(*node),
@@ -291,8 +301,12 @@ impl Shared {
             once: given.issuer.map(|issuer| (IssuerId(issuer), 1)),
             command: given.order.command(&state)?,
         };
-        if let Command::RemoveNode { node } = request.command {
-            self.maybe_declare_dead(&state, node).await?;
+        match request.command {
+            Command::RemoveNode { node } => self.maybe_declare_dead(&state, node).await?,
+            Command::SetTogether { .. } | Command::ForgetTogether => {
+                self.wait_for_together().await?;
+            }
+            _ => {}
         }
         match self.manage(request).await? {
             Reply::Refused(refusal) => Err(Failure::Refused(format!("refused: {refusal}"))),
@@ -422,6 +436,8 @@ pub struct Picture {
     pub orders: Vec<String>,
     /// Groups whose majority was lost for good and that went on with one replica, the newest last.
     pub recoveries: Vec<RecoveryPicture>,
+    /// The slots that are kept together.
+    pub together: TogetherPicture,
 }
 
 /// A group that went on with one replica.
@@ -560,6 +576,7 @@ impl From<&State> for Picture {
                 .map(|(group, shard)| shard_picture(state, group, shard, &mut shares))
                 .collect(),
             moves: state.moves().iter().map(move_picture).collect(),
+            together: TogetherPicture::from(state),
             orders: state
                 .orders()
                 .iter()

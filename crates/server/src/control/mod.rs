@@ -30,6 +30,7 @@ mod shares;
 mod standing;
 pub mod statistics;
 pub mod status;
+pub mod together;
 pub mod traffic;
 
 use std::collections::BTreeMap;

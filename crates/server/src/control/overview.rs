@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::cluster::{Picture, ShardPicture};
 use super::status::{GroupStatus, MoveStatus, ProcessStatus, last_heard};
+use super::together::TogetherPicture;
 use crate::router::http::RouterReport;
 
 /// Most characters of a reason that a router gives. It may be anybody's.
@@ -49,6 +50,8 @@ pub struct Overview {
     pub slots: Vec<SlotsView>,
     /// Moves of slots that are open.
     pub moves: Vec<MoveView>,
+    /// The slots that are kept together.
+    pub together: TogetherPicture,
     /// Orders that are outstanding, in words.
     pub orders: Vec<String>,
 }
@@ -250,6 +253,7 @@ impl Sources<'_> {
             nodes: self.nodes(&picture, &said),
             slots: slots(state),
             moves: moves.map(|(id, open)| said.moving(*id, open)).collect(),
+            together: picture.together,
             orders: picture.orders,
             ..blank
         }

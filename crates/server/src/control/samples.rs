@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use kvorum_cluster::{Command, Hearsay, ShardRef, SlotRuns, State, next_commands};
+use kvorum_cluster::{Command, Hearsay, Reason, ShardRef, SlotRuns, State, next_commands};
 use serde::Serialize;
 
 use super::overview::{Heard, Sources};
@@ -44,7 +44,8 @@ fn address(node: u64) -> Advertised {
     }
 }
 
-/// Three nodes with three shards; 64 slots are on their way from the first shard to the second.
+/// Three nodes with three shards; 64 slots are on their way from the first shard to the second, and two that
+/// are used together are about to be on the third.
 fn state() -> State {
     let shape = Shape {
         shards: 3,
@@ -67,6 +68,13 @@ fn state() -> State {
         apply(&mut state, command);
     }
     assert_eq!(state.moves().len(), 1);
+    apply(&mut state, Command::BeginTogether);
+    let bring = Command::BringTogether {
+        slots: SlotRuns::of_runs([(3300, 3300), (15495, 15495)]),
+        to: kvorum_base::GroupId(3),
+        reason: Reason::Often { per_second: 240 },
+    };
+    apply(&mut state, bring);
     state
 }
 

@@ -286,6 +286,8 @@ fn node_config(
         founding: Some(Arc::new(founding)),
         known: recall(&settings.dir, manifest.cluster()),
         level_max: kvorum_node::LEVEL_MAX,
+        meeting_ticks: kvorum_node::limits::MEETING_TICKS,
+        meetings_min: kvorum_node::limits::MEETINGS_MIN,
         move_bytes_per_tick: settings
             .move_bandwidth
             .map(|bytes| (bytes * tick_ms / 1000).max(1)),

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kvorum_base::{Index, ReplicaId, Term};
-use kvorum_cluster::{IssuerId, Plan, Refusal, Reply, Request, State};
+use kvorum_cluster::{IssuerId, Mode, Plan, Refusal, Reply, Request, State};
 
 /// An order of an issuer: who gave it, and its number.
 pub type OrderName = (IssuerId, u64);
@@ -77,7 +77,8 @@ impl Managers {
     /// The next request is committed.
     ///
     /// # Errors
-    /// If it is an order that its issuer believes not to be given, or one that happens twice.
+    /// If it is an order that its issuer believes not to be given, one that happens twice, or one that
+    /// tears a bundle.
     pub fn committed(
         &mut self,
         index: Index,
@@ -87,6 +88,11 @@ impl Managers {
         let before = Arc::clone(&self.state);
         let reply = Arc::make_mut(&mut self.state).apply(index, &request);
         self.hashes.insert(index, self.state.hash());
+        if self.state.together().mode != Mode::NotBegun
+            && self.state.newest().number != before.newest().number
+        {
+            self.state.check()?;
+        }
         let mut decided = Decided {
             term,
             request,
@@ -227,6 +233,7 @@ fn differ(before: &State, after: &State) -> bool {
         || before.moves() != after.moves()
         || before.orders() != after.orders()
         || before.slots() != after.slots()
+        || before.together() != after.together()
 }
 
 #[cfg(test)]

@@ -146,6 +146,10 @@ marks! {
     WaitedInVain = "deadlines passed waiting for keys",
     /// A step met a lock or lacked a key.
     TakenBack = "steps taken back",
+    /// The shard manager brought slots together that requests had used together.
+    BroughtTogether = "slots brought together",
+    /// The slots were evened out while there were bundles.
+    BundlesRebalanced = "rebalancings around bundles",
     /// The target of a move has its slots.
     MovesReceived = "moves received",
     /// The target of a move refused it.

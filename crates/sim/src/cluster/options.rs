@@ -11,11 +11,12 @@ use kvorum_base::{GroupId, NodeId, Planted, Prng};
 use kvorum_cluster::{Address, Addresses};
 use kvorum_front::{Door, LinkKeys};
 use kvorum_node::config::Patches;
+use kvorum_node::limits::{MEETING_TICKS, MEETINGS_MIN};
 use kvorum_node::log::LogOptions;
 use kvorum_node::{Config, Member};
 
 use super::founding::CLUSTER;
-use super::spans::Theme;
+use super::spans::{ROUND_MS, Theme};
 use crate::world::ms;
 
 /// The first group of the simulated cluster; often the only one.
@@ -136,6 +137,8 @@ pub struct Options {
     pub is_seated: bool,
     /// Whether the cluster is made by an older program and upgraded meanwhile.
     pub upgrades: bool,
+    /// Whether a few requests are enough for slots to be brought together.
+    pub is_eager: bool,
     /// How many routers there are.
     pub routers: usize,
     /// The dangers that it meets.
@@ -205,6 +208,7 @@ impl Options {
             shards: draw_shards(seed),
             is_seated: draw_seated(seed),
             upgrades: draw_upgrades(seed),
+            is_eager: draw_eager(seed),
             routers: draw_routers(seed),
             dangers,
             storm: Duration::from_secs(60),
@@ -298,6 +302,10 @@ impl Options {
         // Of nodes that come later one learns later.
         let ids = (1..=self.nodes as u64).filter(|id| NodeId(*id) != node_id(node));
         let ids = ids.chain([node_id(node).get()]);
+        let (meeting_ticks, meetings_min) = match self.is_eager {
+            true => (ROUND_MS / self.tick_ms, 1),
+            false => (MEETING_TICKS, MEETINGS_MIN),
+        };
         Config {
             node: node_id(node),
             cluster: CLUSTER,
@@ -312,6 +320,8 @@ impl Options {
             known: None,
             node_dead_ticks: NODE_DEAD_MS / self.tick_ms,
             move_bytes_per_tick: None,
+            meeting_ticks,
+            meetings_min,
             level_max: kvorum_node::LEVEL_MAX,
             password: None,
             links: LINK_KEYS,
@@ -364,6 +374,11 @@ fn draw_seated(seed: u64) -> bool {
 /// In half of the seeds two programs share the cluster for a while.
 fn draw_upgrades(seed: u64) -> bool {
     Prng::new(seed ^ 0x5570_6772_6164_0001).chance(1, 2)
+}
+
+/// In a third of the seeds slots come together; in the others their loans go on.
+fn draw_eager(seed: u64) -> bool {
+    Prng::new(seed ^ 0x4561_6765_7200_0001).chance(1, 3)
 }
 
 /// What nodes prove to each other.

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::process::{PATIENCE, Running, TempDir, free_port, kvorum, wait_for};
+use crate::process::{PATIENCE, Running, TempDir, free_port, kvorum, succeeds, wait_for};
 
 /// Where kvorum is asked.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -82,6 +82,9 @@ impl Servers {
                         .then_some(())
                 });
             }
+            // The few keys are to stay in several shards.
+            let node = format!("127.0.0.1:{}", port + 201);
+            succeeds(&["ctl", "--cluster", &node, "together", "off"]);
             link.ask(&["SCRIPT", "FLUSH"]);
             return Some(servers);
         }

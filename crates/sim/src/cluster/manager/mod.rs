@@ -128,6 +128,7 @@ impl Manager {
                 self.cluster.trace(|| self.what_is_open());
             } else {
                 self.move_slots();
+                self.meddle_with_bundles();
                 if self.cluster.options.changes {
                     self.change_something();
                 }

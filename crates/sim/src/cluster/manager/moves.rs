@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use kvorum_base::slot::{SLOT_COUNT, slot_of};
 use kvorum_base::{GroupId, MoveId, Prng, Slot};
-use kvorum_cluster::{Command, Evidence, MANAGER, Reply, ShardRef, SlotRuns};
+use kvorum_cluster::{Command, Evidence, MANAGER, Mode, Reply, ShardRef, SlotRuns};
 use kvorum_node::moves::state::Ended;
 
 use super::Manager;
@@ -97,6 +97,23 @@ impl Manager {
             let from = Some(from);
             self.apply(&Command::OpenMove { from, to, slots });
         }
+    }
+
+    /// Where slots come together: frees those that were placed, and now and then takes the bundles apart or
+    /// switches it off for a moment.
+    pub(super) fn meddle_with_bundles(self: &Rc<Self>) {
+        let mode = self.state.borrow().together().mode;
+        if mode == Mode::NotBegun || !self.cluster.options.is_eager {
+            return;
+        }
+        let draw = self.prng.borrow_mut().below(100);
+        self.order(match draw {
+            0..20 if mode == Mode::Off => Command::SetTogether { is_on: true },
+            0..20 => Command::Rebalance,
+            20 => Command::ForgetTogether,
+            21 => Command::SetTogether { is_on: false },
+            _ => return,
+        });
     }
 
     /// Some slots of a group that are in no move: those that hold something, and others.

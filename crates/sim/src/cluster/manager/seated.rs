@@ -188,6 +188,12 @@ impl Manager {
                 Command::CloseMove { evidence, .. } if entry.reply == Reply::Done => {
                     self.move_closed(*evidence);
                 }
+                Command::BringTogether { .. } if matches!(entry.reply, Reply::Config(_)) => {
+                    self.cluster.hit(Mark::BroughtTogether);
+                }
+                Command::Rebalance if !entry.after.together().bundles.is_empty() => {
+                    self.cluster.hit(Mark::BundlesRebalanced);
+                }
                 Command::CloseOrder { order, outcome } if entry.reply == Reply::Done => {
                     let order = &entry.before.orders()[order];
                     let is_promotion = matches!(order.task, Task::Promote { .. });

@@ -32,7 +32,7 @@ use crate::world::{Joining, Time, ms};
 const TAGS: u64 = 11;
 
 /// From the beginning of one round to that of the next.
-const ROUND_MS: u64 = 1_500;
+pub(super) const ROUND_MS: u64 = 1_500;
 
 /// The number of the first of these clients; the others have lower ones.
 const NUMBER_FIRST: usize = 100;

@@ -1,0 +1,159 @@
+//! Which slots to bring together next, and where.
+//!
+//! Homes tell which two slots meet. The plan joins these pairs and the bundles that there are to *circles*, the
+//! most urgent pair first, and brings a whole circle to one shard with one command. It sees what all homes have
+//! told, so two that pull in opposite directions make one circle.
+//!
+//! A circle goes to that one of its shards to which the least has to move, unless a slot of it was placed by an
+//! operator. It stays apart if no such shard may have more bundles (`together.rs`) or more bytes.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use kvorum_base::{GroupId, NodeId, Slot};
+
+use crate::command::Command;
+use crate::hearsay::Hearsay;
+use crate::limits::{BUNDLE_SLOTS_MAX, BYTES_OVER_MEAN_DIVISOR, BYTES_OVER_MEAN_FREE};
+use crate::runs::SlotRuns;
+use crate::shards::Stage;
+use crate::state::State;
+use crate::together::{Mode, Reason};
+
+/// Slots that meet, with each other or by way of others.
+#[derive(Default)]
+struct Circle {
+    slots: Vec<Slot>,
+    /// The shard on which an operator has placed some of them.
+    placed_on: Option<GroupId>,
+    /// The greatest reason of two that are on different shards.
+    reason: Option<Reason>,
+}
+
+struct Circles<'a> {
+    state: &'a State,
+    all: Vec<Circle>,
+    by_slot: BTreeMap<Slot, usize>,
+}
+
+/// The command that brings the most urgent circle together, of those that can be.
+pub(crate) fn bringing_together(state: &State, hearsay: &Hearsay) -> Option<Command> {
+    if state.together().mode != Mode::On || hearsay.meetings.is_empty() {
+        return None;
+    }
+    let mut circles = Circles {
+        state,
+        all: Vec::new(),
+        by_slot: BTreeMap::new(),
+    };
+    for bundle in &state.together().bundles {
+        circles.add(bundle.slots.slots().collect());
+    }
+    let mut meetings: Vec<_> = hearsay.meetings.iter().collect();
+    meetings.sort_by_key(|(_, reason)| Reverse(**reason));
+    for (pair, reason) in meetings {
+        circles.join(*pair, *reason);
+    }
+    circles.all.sort_by_key(|circle| Reverse(circle.reason));
+    circles.all.into_iter().find_map(|circle| {
+        let (reason, slots) = (circle.reason?, SlotRuns::of_slots(circle.slots));
+        let to = shard_for(state, hearsay, &slots)?;
+        Some(Command::BringTogether { slots, to, reason })
+    })
+}
+
+impl Circles<'_> {
+    fn add(&mut self, slots: Vec<Slot>) -> usize {
+        let (state, at) = (self.state, self.all.len());
+        let mut placed = slots.iter().copied();
+        let placed = placed.find(|slot| state.together().placed.contains(*slot));
+        self.by_slot.extend(slots.iter().map(|slot| (*slot, at)));
+        self.all.push(Circle {
+            placed_on: placed.and_then(|slot| state.wanted(slot)),
+            slots,
+            reason: None,
+        });
+        at
+    }
+
+    /// Makes one circle of those of two slots, unless it could be no bundle.
+    fn join(&mut self, pair: (Slot, Slot), reason: Reason) {
+        let [at, other_at] = [pair.0, pair.1].map(|slot| match self.by_slot.get(&slot) {
+            Some(at) => *at,
+            None => self.add(vec![slot]),
+        });
+        let (one, other) = (&self.all[at], &self.all[other_at]);
+        let placed = one.placed_on.zip(other.placed_on);
+        if at == other_at
+            || one.slots.len() + other.slots.len() > BUNDLE_SLOTS_MAX as usize
+            || placed.is_some_and(|(one, other)| one != other)
+        {
+            return;
+        }
+        let is_apart = self.state.wanted(pair.0) != self.state.wanted(pair.1);
+        let other = std::mem::take(&mut self.all[other_at]);
+        self.by_slot
+            .extend(other.slots.iter().map(|slot| (*slot, at)));
+        let one = &mut self.all[at];
+        one.slots.extend(other.slots);
+        one.placed_on = one.placed_on.or(other.placed_on);
+        one.reason = one.reason.max(other.reason).max(is_apart.then_some(reason));
+    }
+}
+
+/// Where these slots can come together now. While some of them move, what is heard of them is old.
+fn shard_for(state: &State, hearsay: &Hearsay, slots: &SlotRuns) -> Option<GroupId> {
+    let shards: Option<BTreeSet<GroupId>> = slots.slots().map(|slot| state.wanted(slot)).collect();
+    let shards = shards?;
+    let works = |group: &GroupId| {
+        let shard = &state.shards()[group];
+        shard.stage == Stage::Serving && state.can_decide(shard)
+    };
+    if !state.have_arrived(slots) || !shards.iter().all(works) {
+        return None;
+    }
+    let moving = |to: GroupId| {
+        let slots = slots.slots();
+        slots.filter(move |slot| state.wanted(*slot) != Some(to))
+    };
+    let cost = |to: &GroupId| {
+        let large = moving(*to).filter_map(|slot| hearsay.slot_bytes.get(&slot));
+        let bytes = large.fold(0, |sum: u64, bytes| sum.saturating_add(*bytes));
+        (bytes, moving(*to).count(), state.bundled_on(*to))
+    };
+    let able = shards.into_iter().filter(|to| {
+        state.may_bring(slots, *to).is_ok() && has_room(state, hearsay, *to, moving(*to))
+    });
+    let to = able.min_by_key(cost)?;
+    // The sizes of shards do not show yet what is on its way to them.
+    let mut bundles = state.together().bundles.iter();
+    (cost(&to).0 == 0 || bundles.all(|bundle| state.have_arrived(&bundle.slots))).then_some(to)
+}
+
+/// Whether a shard stays near the mean with the bytes of these slots, and its nodes can hold them.
+fn has_room(
+    state: &State,
+    hearsay: &Hearsay,
+    to: GroupId,
+    slots: impl Iterator<Item = Slot>,
+) -> bool {
+    let size = |group: &GroupId| u128::from(hearsay.group_bytes.get(group).copied().unwrap_or(0));
+    let members = &state.newest().shards;
+    let all: u128 = members.keys().map(size).sum();
+    let usual = all / u128::from(state.slots().slot_count());
+    let told = |slot| hearsay.slot_bytes.get(&slot).copied();
+    let more: u128 = slots.map(|slot| told(slot).map_or(usual, u128::from)).sum();
+    let mean = all / members.len() as u128;
+    let most = mean + mean / u128::from(BYTES_OVER_MEAN_DIVISOR) + u128::from(BYTES_OVER_MEAN_FREE);
+    let holds = |node: NodeId| {
+        let shards = state.shards().iter();
+        let here = shards.filter(|(_, shard)| shard.replica_on(node).is_some());
+        let after = more + here.map(|(group, _)| size(group)).sum::<u128>();
+        let capacity = state.nodes()[&node].capacity;
+        let limits = [capacity.memory_bytes, capacity.disk_bytes];
+        let is_below = |limit: &u64| *limit == 0 || after < u128::from(*limit);
+        !hearsay.full.contains(&node) && limits.iter().all(is_below)
+    };
+    let mut replicas = state.shards()[&to].replicas.values();
+    size(&to) + more <= most && replicas.all(|replica| holds(replica.node))
+}

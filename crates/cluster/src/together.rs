@@ -1,0 +1,311 @@
+//! Slots that are used together are kept on one shard, as a *bundle*.
+//!
+//! `meetings.rs` plans which. Here is what the state remembers, and it is why slots do not swing: bundles
+//! only grow and merge, and each is wanted on one shard. So every [`Command::BringTogether`] leaves fewer
+//! pieces than it found, however the homes pull. Only an operator takes a bundle apart.
+//!
+//! A slot that an operator placed stays until the next rebalancing; others may come to it. A rebalancing keeps
+//! bundles whole, and evens the shards out with the other slots.
+//!
+//! The first release knows none of this. Until [`Command::BeginTogether`], which is proposed once no such
+//! program is left, nothing is remembered, and the state has the bytes and the hash that it had there.
+//!
+//! [`Command::BringTogether`]: crate::Command::BringTogether
+//! [`Command::BeginTogether`]: crate::Command::BeginTogether
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kvorum_base::{GroupId, Slot};
+
+use crate::limits::{BUNDLE_SLOTS_MAX, BUNDLED_SHARE_DIVISOR, BUNDLED_SLOTS_MAX};
+use crate::rebalance::Kept;
+use crate::reply::{Refusal, Reply};
+use crate::runs::SlotRuns;
+use crate::state::State;
+
+/// Why slots belong together. The greater reason is the more urgent.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Reason {
+    /// Many requests used them together.
+    Often {
+        /// How many in a second.
+        per_second: u32,
+    },
+    /// Requests had to send large values between them, or were refused for that.
+    Large,
+}
+
+/// Slots that are kept on one shard.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Bundle {
+    /// Two at least.
+    pub slots: SlotRuns,
+    /// The greatest reason for which it grew.
+    pub reason: Reason,
+}
+
+/// Whether slots are brought together.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub enum Mode {
+    /// Not yet: a node may run a program that knows nothing of it.
+    #[default]
+    NotBegun,
+    /// They are.
+    On,
+    /// An operator has said no. The bundles that there are stay.
+    Off,
+}
+
+/// What is remembered about slots that belong together.
+///
+/// Invariants: no slot is in two bundles; the slots of a bundle are wanted on one shard; the limits hold.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Together {
+    /// Whether more are brought together.
+    pub mode: Mode,
+    /// The slots that operators have placed since the last rebalancing.
+    pub placed: SlotRuns,
+    /// The bundles; the one that grew last is the last.
+    pub bundles: Vec<Bundle>,
+}
+
+impl Together {
+    /// How many slots all bundles have.
+    #[must_use]
+    pub fn bundled(&self) -> u32 {
+        self.bundles.iter().map(|bundle| bundle.slots.len()).sum()
+    }
+
+    /// Whether two slots are in one bundle.
+    #[must_use]
+    pub fn unites(&self, (one, other): (Slot, Slot)) -> bool {
+        let mut bundles = self.bundles.iter();
+        bundles.any(|bundle| bundle.slots.contains(one) && bundle.slots.contains(other))
+    }
+}
+
+impl State {
+    /// The bundles, and whether more are made.
+    #[must_use]
+    pub fn together(&self) -> &Together {
+        &self.together
+    }
+
+    /// The shard that should have a slot.
+    #[must_use]
+    pub fn wanted(&self, slot: Slot) -> Option<GroupId> {
+        self.newest().slots.get(slot).copied().flatten()
+    }
+
+    /// The shard that should have a bundle.
+    #[must_use]
+    pub fn shard_of(&self, bundle: &Bundle) -> Option<GroupId> {
+        self.wanted(bundle.slots.last()?)
+    }
+
+    /// Whether all of these slots are where they should be.
+    #[must_use]
+    pub fn have_arrived(&self, slots: &SlotRuns) -> bool {
+        let mut slots = slots.slots();
+        slots.all(|slot| self.owner(slot) == self.wanted(slot))
+    }
+
+    /// How many slots the bundles of a shard have.
+    pub(crate) fn bundled_on(&self, shard: GroupId) -> u32 {
+        let bundles = self.together.bundles.iter();
+        let here = bundles.filter(|bundle| self.shard_of(bundle) == Some(shard));
+        here.map(|bundle| bundle.slots.len()).sum()
+    }
+
+    /// How many they may have among so many shards. Never more than a share, or no rebalancing could be even.
+    fn bundled_on_one_max(&self, shards: usize) -> u32 {
+        let share = u32::from(self.slots.slot_count()) / shards.max(1) as u32;
+        (share / BUNDLED_SHARE_DIVISOR)
+            .max(BUNDLE_SLOTS_MAX)
+            .min(share)
+    }
+
+    pub(crate) fn begin_together(&mut self) -> Reply {
+        if self.together.mode == Mode::NotBegun {
+            self.together.mode = Mode::On;
+            self.together.placed = self.configs.assigned();
+        }
+        Reply::Done
+    }
+
+    pub(crate) fn set_together(&mut self, is_on: bool) -> Result<Reply, Refusal> {
+        if self.together.mode == Mode::NotBegun {
+            return Err(Refusal::NotBringing);
+        }
+        self.together.mode = if is_on { Mode::On } else { Mode::Off };
+        Ok(Reply::Done)
+    }
+
+    /// Whether these slots may become one bundle on a shard.
+    pub(crate) fn may_bring(&self, slots: &SlotRuns, to: GroupId) -> Result<(), Refusal> {
+        if self.together.mode != Mode::On {
+            return Err(Refusal::NotBringing);
+        }
+        self.slots_exist(slots)?;
+        if !self.is_member(to) {
+            return Err(Refusal::NoSuchShard);
+        }
+        let moves = |slot: &Slot| self.wanted(*slot) != Some(to);
+        if !(2..=BUNDLE_SLOTS_MAX).contains(&slots.len()) || !slots.slots().any(|slot| moves(&slot))
+        {
+            return Err(Refusal::BadSlots);
+        }
+        let mut moving = slots.slots().filter(moves);
+        if let Some(slot) = moving.find(|slot| self.together.placed.contains(*slot)) {
+            return Err(Refusal::Placed(slot));
+        }
+        let (mut all, mut there) = (slots.len(), slots.len());
+        for bundle in &self.together.bundles {
+            let inside = bundle.slots.slots().filter(|slot| slots.contains(*slot));
+            match inside.count() as u32 {
+                0 => {
+                    all += bundle.slots.len();
+                    there += bundle.slots.len() * u32::from(self.shard_of(bundle) == Some(to));
+                }
+                count if count == bundle.slots.len() => {}
+                _ => return Err(Refusal::BadSlots),
+            }
+        }
+        if all > BUNDLED_SLOTS_MAX || there > self.bundled_on_one_max(self.newest().shards.len()) {
+            return Err(Refusal::TooMany);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn bring_together(
+        &mut self,
+        slots: &SlotRuns,
+        to: GroupId,
+        reason: Reason,
+    ) -> Result<Reply, Refusal> {
+        self.may_bring(slots, to)?;
+        let is_part = |bundle: &mut Bundle| bundle.slots.slots().any(|slot| slots.contains(slot));
+        let parts = self.together.bundles.extract_if(.., is_part);
+        let reason = parts.fold(reason, |greatest, part| greatest.max(part.reason));
+        let slots = slots.clone();
+        self.configs.assign(&slots, to);
+        self.together.bundles.push(Bundle { slots, reason });
+        Ok(Reply::Config(self.newest().number))
+    }
+
+    /// Takes all bundles apart. A slot that lies between slots of other shards goes to one of them, so the map
+    /// gets its long runs back.
+    pub(crate) fn forget_together(&mut self) -> Reply {
+        let bundles = std::mem::take(&mut self.together.bundles);
+        let slots = bundles.iter().flat_map(|bundle| bundle.slots.slots());
+        let free = SlotRuns::of_slots(slots.filter(|slot| !self.together.placed.contains(*slot)));
+        let mut back = Kept::new();
+        for (first, last) in free.runs() {
+            let beside = [first.checked_sub(1), Some(last + 1)];
+            let beside = beside.map(|slot| self.wanted(Slot(slot?)));
+            let strays = (*first..=*last).map(Slot);
+            let strays = strays.filter(|slot| !beside.contains(&self.wanted(*slot)));
+            back.extend(strays.filter_map(|slot| Some((slot, beside[0].or(beside[1])?))));
+        }
+        self.configs.assign_each(&back);
+        Reply::Config(self.newest().number)
+    }
+
+    /// Wants slots on a shard at an operator's word. They leave the bundles that stay behind.
+    pub(crate) fn place(&mut self, slots: &SlotRuns, shard: GroupId) {
+        self.configs.assign(slots, shard);
+        if self.together.mode == Mode::NotBegun {
+            return;
+        }
+        let placed = self.together.placed.runs().iter().chain(slots.runs());
+        self.together.placed = SlotRuns::of_runs(placed.copied());
+        let mut bundles = std::mem::take(&mut self.together.bundles);
+        bundles.retain_mut(|bundle| {
+            let staying = bundle.slots.slots().find(|slot| !slots.contains(*slot));
+            let there = staying.map_or(Some(shard), |slot| self.wanted(slot));
+            let rest = bundle.slots.slots();
+            bundle.slots = SlotRuns::of_slots(rest.filter(|slot| self.wanted(*slot) == there));
+            bundle.slots.len() > 1
+        });
+        self.together.bundles = bundles;
+    }
+
+    /// Begins a rebalancing over these shards: says where the bundles are to be, and forgets what operators
+    /// have placed.
+    ///
+    /// A bundle moves if its shard leaves, or if that makes the bundles more even: they are the busy slots, and
+    /// a new shard is to take its part of them. One that fits nowhere is taken apart.
+    pub(crate) fn seat_bundles(&mut self, shards: &BTreeSet<GroupId>) -> Kept {
+        self.together.placed = SlotRuns::none();
+        let most = self.bundled_on_one_max(shards.len());
+        let mut loads: BTreeMap<GroupId, u32> = shards.iter().map(|shard| (*shard, 0)).collect();
+        let mut seated = Vec::new();
+        for bundle in std::mem::take(&mut self.together.bundles) {
+            let len = bundle.slots.len();
+            let fits = |shard: &GroupId| loads.get(shard).is_some_and(|load| load + len <= most);
+            let seat = self.shard_of(&bundle).filter(fits);
+            if let Some(shard) = seat {
+                *loads.entry(shard).or_default() += len;
+            }
+            seated.push((bundle, seat));
+        }
+        while reseat(&mut seated, &mut loads, most) {}
+        let mut kept = Kept::new();
+        for (bundle, seat) in seated {
+            if let Some(shard) = seat {
+                kept.extend(bundle.slots.slots().map(|slot| (slot, shard)));
+                self.together.bundles.push(bundle);
+            }
+        }
+        kept
+    }
+
+    pub(crate) fn check_together(&self) -> Result<(), String> {
+        let Together {
+            placed, bundles, ..
+        } = &self.together;
+        if !placed.is_empty() && self.slots_exist(placed).is_err() {
+            return Err(format!("slots {placed} are placed, and some are not there"));
+        }
+        let mut seen = BTreeSet::new();
+        for bundle in bundles {
+            let (shard, slots) = (self.shard_of(bundle), &bundle.slots);
+            if shard.is_none() || !(2..=BUNDLE_SLOTS_MAX).contains(&slots.len()) {
+                return Err(format!("a bundle of slots {slots} on {shard:?}"));
+            }
+            let mut each = slots.slots();
+            if !each.all(|slot| self.wanted(slot) == shard && seen.insert(slot)) {
+                return Err(format!("bundle {slots} is apart, or part of another"));
+            }
+        }
+        if self.together.bundled() > BUNDLED_SLOTS_MAX {
+            return Err("more slots in bundles than may be".to_owned());
+        }
+        Ok(())
+    }
+}
+
+/// Gives the emptiest shard each bundle that has no seat, or that makes the loads more even by going there.
+/// Says whether any went: each makes the sum of the loads' squares smaller or gets its first seat, so it ends.
+fn reseat(
+    seated: &mut [(Bundle, Option<GroupId>)],
+    loads: &mut BTreeMap<GroupId, u32>,
+    most: u32,
+) -> bool {
+    let mut has_changed = false;
+    for (bundle, seat) in seated {
+        let len = bundle.slots.len();
+        let emptiest = loads.iter().map(|(shard, load)| (load + len, *shard)).min();
+        let Some((after, to)) = emptiest.filter(|(after, _)| *after <= most) else {
+            continue;
+        };
+        if seat.is_none_or(|from| after < loads[&from]) {
+            if let Some(from) = seat.replace(to) {
+                *loads.entry(from).or_default() -= len;
+            }
+            loads.insert(to, after);
+            has_changed = true;
+        }
+    }
+    has_changed
+}

@@ -1,0 +1,85 @@
+//! `kvorum ctl together`: the slots that the shard manager keeps on one shard, since they are used together.
+
+use clap::Subcommand;
+use kvorum_server::control::cluster::{Order, Picture};
+use kvorum_server::control::together::BundlePicture;
+
+use super::cluster::{Access, give, picture, print_json, runs_text};
+
+#[derive(Subcommand)]
+pub(super) enum Together {
+    /// List the slots that were brought together, and why
+    List,
+    /// Bring slots together that are used together (the default)
+    On,
+    /// Bring no more slots together; those that are together stay
+    Off,
+    /// Let all slots go back that were brought together; those still used together come together again
+    Forget,
+}
+
+pub(super) fn run(nodes: &[String], command: &Together, access: &Access) -> Result<(), String> {
+    let order = match command {
+        Together::List => return list(&picture(nodes)?, access),
+        Together::On => Order::SetTogether { on: true },
+        Together::Off => Order::SetTogether { on: false },
+        Together::Forget => Order::ForgetTogether,
+    };
+    give(nodes, &order, access)
+}
+
+fn list(picture: &Picture, access: &Access) -> Result<(), String> {
+    let together = &picture.together;
+    if access.json {
+        return print_json(together);
+    }
+    match together.on {
+        None => println!("slots are brought together once all nodes are upgraded"),
+        Some(false) => println!("off: no more slots are brought together"),
+        Some(true) => println!(
+            "on: {} of at most {} slots are kept together",
+            bundled(picture),
+            together.slots_max
+        ),
+    }
+    for bundle in &together.bundles {
+        println!("  {}", line_of(bundle, picture));
+    }
+    if !together.placed.is_empty() {
+        let placed = runs_text(&together.placed);
+        println!("  slots {placed} stay where an operator has placed them");
+    }
+    Ok(())
+}
+
+/// The line of `kvorum ctl status`, if there is anything to say.
+pub(super) fn summary(picture: &Picture) -> Option<String> {
+    let text = match (bundled(picture), picture.together.on == Some(false)) {
+        (0, false) => return None,
+        (0, true) => "slots are not brought together".to_owned(),
+        (slots, false) => format!("{slots} slots were brought together"),
+        (slots, true) => format!("{slots} slots were brought together, and no more are"),
+    };
+    Some(format!("{text} (see 'kvorum ctl together list')"))
+}
+
+fn bundled(picture: &Picture) -> usize {
+    let bundles = picture.together.bundles.iter();
+    bundles.map(|bundle| bundle.slots.len()).sum()
+}
+
+fn line_of(bundle: &BundlePicture, picture: &Picture) -> String {
+    let slots: Vec<String> = bundle.slots.iter().map(ToString::to_string).collect();
+    let mut shards = picture.shards.iter();
+    let shard = shards.find(|shard| Some(shard.shard) == bundle.shard);
+    let why = match bundle.per_second {
+        Some(rate) => format!("{rate} requests a second used them together"),
+        None => "requests used them together with values too large to lend".to_owned(),
+    };
+    format!(
+        "slots {}  {} {}  {why}",
+        slots.join(","),
+        if bundle.arrived { "on" } else { "moving to" },
+        shard.map_or("-", |shard| &shard.name)
+    )
+}
