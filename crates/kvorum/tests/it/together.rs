@@ -80,7 +80,7 @@ fn slot(key: &str) -> u16 {
 }
 
 #[test]
-fn a_job_queue_comes_to_one_shard_and_stays_there_until_the_operator_says_no() {
+fn a_job_queue_comes_to_one_shard_and_stays_there() {
     let _turn = my_turn();
     let dir = TempDir::new();
     let mut nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
@@ -104,20 +104,17 @@ fn a_job_queue_comes_to_one_shard_and_stays_there_until_the_operator_says_no() {
     assert_eq!(bundles.len(), 1, "{bundles:?}");
     assert_eq!(seen(&nodes).config, config);
 
-    // The bundle outlives the processes, and its shard.
+    // The bundle outlives the processes, and other slots even the shards out.
     nodes.iter_mut().for_each(Node::kill);
     nodes.iter_mut().for_each(Node::restart);
     nodes.iter().for_each(Node::wait_until_ready);
-    orders(&nodes, &["together", "off"]);
-    let home = shards_of(&nodes, &keys).pop_first().expect("one");
-    orders(&nodes, &["moves", "limit", "--moves", "32"]);
-    orders(&nodes, &["shards", "remove", &home.to_string()]);
-    wait_for("two shards", || {
-        (seen(&nodes).shards.len() == 2).then_some(())
+    let rebalanced = orders(&nodes, &["shards", "rebalance"]);
+    assert_eq!(rebalanced.trim(), format!("config {}", config + 1));
+    wait_for("even shards", || {
+        let shards = seen(&nodes).shards;
+        shards.iter().all(|shard| shard.slots >= 5461).then_some(())
     });
-    wait_until_settled(&nodes);
     assert_eq!(shards_of(&nodes, &keys).len(), 1);
-    assert!(seen(&nodes).shards.iter().all(|shard| shard.slots == 8192));
 }
 
 #[test]

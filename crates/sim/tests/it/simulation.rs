@@ -50,6 +50,19 @@ fn misfortunes_meet_loans() {
     on_seeds(6, |seed| passes(Options::draw(1 + seed).about_loans()));
 }
 
+#[test]
+fn slots_come_together_while_things_go_wrong() {
+    on_seeds(2, |seed| {
+        let mut options = Options::draw(1 + seed).about_loans();
+        (options.is_seated, options.is_eager) = (true, true);
+        (options.changes, options.spares) = (false, 0);
+        options.dangers = vec![Danger::Weather, Danger::Kill];
+        let report = run(options, false);
+        assert_eq!(report.failure, None);
+        assert!(report.coverage.count(Mark::BroughtTogether) > 0);
+    });
+}
+
 /// Deadlines would end a deadlock, and no checker minds a refusal.
 #[test]
 fn nobody_waits_for_keys_in_vain_while_all_is_well() {
