@@ -24,8 +24,8 @@
 //! # Versions
 //!
 //! A change of the layout raises the version; a reader of version n reads n only. What must survive an
-//! upgrade is read by the old layout, kept beside the new one. What only a later level writes needs no version:
-//! new choices, and the end of the state (`together.rs`).
+//! upgrade is read by the old layout, kept beside the new one. What only a later level writes needs no
+//! version: new choices, and the end of the state (`together.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -63,8 +63,8 @@ pub const BUNDLED_SLOTS_MAX: u32 = 1024;
 /// The bundles of a shard have at most its share of the slots divided by this, or as many as one bundle may.
 pub const BUNDLED_SHARE_DIVISOR: u32 = 16;
 
-/// Slots are not brought to a shard that would have more bytes than the mean of all, the mean divided by this,
-/// and [`BYTES_OVER_MEAN_FREE`].
+/// Slots are not brought to a shard that would have more bytes than the mean of all, the mean divided by
+/// this, and [`BYTES_OVER_MEAN_FREE`].
 pub const BYTES_OVER_MEAN_DIVISOR: u64 = 4;
 
 /// In a small cluster any large value is far from the mean. This has room for a few that cannot be lent.

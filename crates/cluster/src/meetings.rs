@@ -1,11 +1,11 @@
 //! Which slots to bring together next, and where.
 //!
-//! Homes tell which two slots meet. The plan joins these pairs and the bundles that there are to *circles*, the
-//! most urgent pair first, and brings a whole circle to one shard with one command. It sees what all homes have
-//! told, so two that pull in opposite directions make one circle.
+//! Homes tell which two slots meet. The plan joins these pairs and the bundles that there are to *circles*,
+//! the most urgent pair first, and brings a whole circle to one shard with one command. It sees what all
+//! homes have told, so two that pull in opposite directions make one circle.
 //!
-//! A circle goes to that one of its shards to which the least has to move, unless a slot of it was placed by an
-//! operator. It stays apart if no such shard may have more bundles (`together.rs`) or more bytes.
+//! A circle goes to that one of its shards to which the least has to move, unless a slot of it was placed by
+//! an operator. It stays apart if no such shard may have more bundles (`together.rs`) or more bytes.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -4,8 +4,8 @@
 //! only grow and merge, and each is wanted on one shard. So every [`Command::BringTogether`] leaves fewer
 //! pieces than it found, however the homes pull. Only an operator takes a bundle apart.
 //!
-//! A slot that an operator placed stays until the next rebalancing; others may come to it. A rebalancing keeps
-//! bundles whole, and evens the shards out with the other slots.
+//! A slot that an operator placed stays until the next rebalancing; others may come to it. A rebalancing
+//! keeps bundles whole, and evens the shards out with the other slots.
 //!
 //! The first release knows none of this. Until [`Command::BeginTogether`], which is proposed once no such
 //! program is left, nothing is remembered, and the state has the bytes and the hash that it had there.
@@ -193,8 +193,8 @@ impl State {
         Ok(Reply::Config(self.newest().number))
     }
 
-    /// Takes all bundles apart. A slot that lies between slots of other shards goes to one of them, so the map
-    /// gets its long runs back.
+    /// Takes all bundles apart. A slot that lies between slots of other shards goes to one of them, so the
+    /// map gets its long runs back.
     pub(crate) fn forget_together(&mut self) -> Reply {
         let bundles = std::mem::take(&mut self.together.bundles);
         let slots = bundles.iter().flat_map(|bundle| bundle.slots.slots());
@@ -233,8 +233,8 @@ impl State {
     /// Begins a rebalancing over these shards: says where the bundles are to be, and forgets what operators
     /// have placed.
     ///
-    /// A bundle moves if its shard leaves, or if that makes the bundles more even: they are the busy slots, and
-    /// a new shard is to take its part of them. One that fits nowhere is taken apart.
+    /// A bundle moves if its shard leaves, or if that makes the bundles more even: they are the busy slots,
+    /// and a new shard is to take its part of them. One that fits nowhere is taken apart.
     pub(crate) fn seat_bundles(&mut self, shards: &BTreeSet<GroupId>) -> Kept {
         self.together.placed = SlotRuns::none();
         let most = self.bundled_on_one_max(shards.len());
@@ -286,7 +286,8 @@ impl State {
 }
 
 /// Gives the emptiest shard each bundle that has no seat, or that makes the loads more even by going there.
-/// Says whether any went: each makes the sum of the loads' squares smaller or gets its first seat, so it ends.
+/// Says whether any went: each makes the sum of the loads' squares smaller or gets its first seat, so it
+/// ends.
 fn reseat(
     seated: &mut [(Bundle, Option<GroupId>)],
     loads: &mut BTreeMap<GroupId, u32>,

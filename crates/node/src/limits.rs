@@ -200,7 +200,8 @@ pub const MEETING_PAIRS_MAX: usize = 4096;
 /// Pairs that a node tells the shard manager after a window: those first that are apart.
 pub const MEETINGS_TOLD_MAX: usize = 1024;
 
-/// Journeys of a value of [`TRIAL_BYTES`] or more after which its slots belong together. One RENAME is no habit.
+/// Journeys of a value of [`TRIAL_BYTES`] or more after which its slots belong together. One RENAME is no
+/// habit.
 pub const HAULS_MIN: u32 = 3;
 
 /// Windows without such a journey after which the earlier ones are forgotten.

@@ -9,7 +9,8 @@
 //! | | | count, per large slot: slot, bytes; |
 //! | | | count, nodes that lost promises; 1 if the disk is full, or 0; all varints, each list rising |
 //! | 4 | state | block: a state as in the `cluster` crate |
-//! | 5 | meetings, from level 2 on | count, per pair, rising: lower slot, higher slot, requests a second or 0 for large values; all varints |
+//! | 5 | meetings | from level 2 on: count, per pair, rising: lower slot, higher slot, |
+//! | | | requests a second or 0 for large values; all varints |
 
 use bytes::Bytes;
 use kvorum_base::cursor::{put_block, put_varint};

@@ -1,11 +1,12 @@
 //! Which slots meet in the requests that borrow keys here, counted for the shard manager.
 //!
 //! A request that stays in its shard is never seen. One that borrowed costs a counter for each of its slots.
-//! Time is cut into windows, and the slots that one window used most are *busy* in the next. Only pairs of busy
-//! slots are counted, each with the request's busiest, so random keys seldom reach the table of pairs.
+//! Time is cut into windows, and the slots that one window used most are *busy* in the next. Only pairs of
+//! busy slots are counted, each with the request's busiest, so random keys seldom reach the table of pairs.
 //!
-//! Two slots meet *often* if, in two windows in a row, enough requests used both, and these were a good part of
-//! all that used either. Without the second condition one busy key would draw in every key that it is used with.
+//! Two slots meet *often* if, in two windows in a row, enough requests used both, and these were a good part
+//! of all that used either. Without the second condition one busy key would draw in every key that it is used
+//! with.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
