@@ -153,7 +153,10 @@ impl Keyspace {
                 .saturating_add_signed(growths.remove(&id).unwrap_or(0));
             let key = parcel.keys.get_mut(&name).expect("a key of its loan");
             match std::mem::replace(&mut key.entry, entry) {
-                Some(before) if key.is_changed => before.into_garbage(&mut garbage),
+                // The lender does not have a hollow value, so no difference may rest on one.
+                Some(before) if key.is_changed || key.is_hollow => {
+                    before.into_garbage(&mut garbage)
+                }
                 Some(before) => key.as_lent = Some(before),
                 None => {}
             }

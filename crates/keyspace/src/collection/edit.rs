@@ -251,10 +251,16 @@ impl<'a> Edit<'a> {
 
     /// Sets or takes away the deadline of a field that is there.
     pub fn set_deadline(&mut self, field: &[u8], deadline: Option<UnixMillis>) {
-        if let Some(value) = self.field(field).map(|found| found.value.to_vec()) {
-            let lifetime = deadline.map_or(Lifetime::Endless, Lifetime::Until);
-            self.put_field(field, &value, lifetime);
+        let Some(found) = self.field(field) else {
+            return;
+        };
+        // One request can name a long field a million times.
+        if found.deadline == deadline {
+            return self.touch();
         }
+        let value = found.value.to_vec();
+        let lifetime = deadline.map_or(Lifetime::Endless, Lifetime::Until);
+        self.put_field(field, &value, lifetime);
     }
 
     /// Takes out the fields that ended first, at most so many; says how many.
