@@ -33,7 +33,7 @@ pub const HANDSHAKE_PATIENCE: Duration = Duration::from_secs(10);
 const FAREWELL: Duration = Duration::from_millis(500);
 /// Threads that compute the handshakes of clients. A signature takes up to milliseconds, and thousands of
 /// clients may come at once: on the thread that accepts them, they would hold up its heartbeats.
-static CLIENT_HANDSHAKES: Semaphore = Semaphore::const_new(2);
+static CLIENT_HANDSHAKES: Semaphore = Semaphore::const_new(16);
 
 /// A connection.
 #[derive(Debug)]
@@ -440,6 +440,23 @@ impl AsyncWrite for Stream {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.writer).poll_write(context, bytes)
+    }
+
+    /// Without it, HTTP copies every body.
+    fn is_write_vectored(&self) -> bool {
+        self.writer.session.is_none()
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        if self.is_write_vectored() {
+            return Pin::new(&mut self.writer.socket).poll_write_vectored(context, parts);
+        }
+        let first = parts.iter().find(|part| !part.is_empty());
+        self.poll_write(context, first.map_or(&[], |part| part))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -89,6 +89,14 @@ impl Store {
                 None => self.address.seeds[self.next_seed % self.address.seeds.len()].clone(),
             };
             let reason = match self.try_at(&at, words) {
+                // Another node's may be good.
+                Try::Reply(Reply::Error(text))
+                    if text.starts_with("its certificate") && tries <= self.address.seeds.len() =>
+                {
+                    self.homes.remove(&tag);
+                    self.next_seed += 1;
+                    format!("{at}: {text}")
+                }
                 Try::Reply(Reply::Error(text)) => return Err(Error::new(format!("{at}: {text}"))),
                 Try::Reply(reply) => {
                     self.homes.insert(tag, at);

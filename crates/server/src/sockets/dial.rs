@@ -13,8 +13,10 @@ use super::table::{Socket, SocketId};
 use super::{Host, Keeper};
 use crate::control::ports::client_address_of_http;
 
-/// How long a node may take to accept a connection, and then for the handshake of TLS.
+/// How long a node may take to accept a connection.
 const DIAL_PATIENCE: Duration = Duration::from_secs(1);
+/// The same for the handshake of TLS, which may wait behind those of a crowd of clients.
+const TLS_PATIENCE: Duration = Duration::from_secs(5);
 /// A node that is silent for so long is asked by TCP whether it is still there, every as many seconds.
 const KEEPALIVE: Duration = Duration::from_secs(5);
 
@@ -38,7 +40,7 @@ async fn connect(target: &str) -> Result<Stream, String> {
         .map_err(|_| "it does not answer".to_owned())?
         .map_err(|error| error.to_string())?;
     tune(&socket, KEEPALIVE, KEEPALIVE);
-    let dialling = kvorum_tls::of_process().dial(socket, target, DIAL_PATIENCE);
+    let dialling = kvorum_tls::of_process().dial(socket, target, TLS_PATIENCE);
     dialling.await.map_err(|error| error.to_string())
 }
 
