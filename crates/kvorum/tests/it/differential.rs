@@ -91,7 +91,7 @@ fn programs_over_three_shards_are_answered_as_redis_answers_them() {
     for entrance in [Entrance::Router, Entrance::Node] {
         // Each takes several commits, one after the other.
         compare((REDIS_72, entrance), &SEEDS[..1], |run, count| {
-            run.programs(count / 4)
+            run.programs(count / 4);
         });
     }
 }
@@ -99,14 +99,14 @@ fn programs_over_three_shards_are_answered_as_redis_answers_them() {
 #[test]
 fn newer_commands_are_answered_as_redis_8_answers_them() {
     compare((REDIS_8, Entrance::Default), &SEEDS[..1], |run, count| {
-        run.newer(REDIS_8, count / 10)
+        run.newer(REDIS_8, count / 10);
     });
 }
 
 #[test]
 fn newer_commands_are_answered_as_valkey_9_answers_them() {
     compare((VALKEY_9, Entrance::Default), &SEEDS[..1], |run, count| {
-        run.newer(VALKEY_9, count / 15)
+        run.newer(VALKEY_9, count / 15);
     });
 }
 

@@ -148,6 +148,7 @@ fn a_push_to_any_of_its_keys_wakes_who_waits_in_several_shards() {
     let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
+    orders(&nodes, &["together", "off"]);
     let router = Router::start(&dir, &nodes, &[]);
     let is_waited = || {
         let mut statuses = nodes.iter().filter_map(|node| node.status()?.status);

@@ -69,6 +69,7 @@ fn nobody_waits_for_keys_in_vain_while_all_is_well() {
     on_seeds(3, |seed| {
         let mut options = Options::draw(seed).about_loans();
         (options.changes, options.spares, options.deadline_ms) = (false, 0, 1_500);
+        options.is_eager = false;
         options.dangers.clear();
         let report = run(options, false);
         assert_eq!(report.failure, None);

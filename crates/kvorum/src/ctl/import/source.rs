@@ -200,8 +200,7 @@ impl Source {
         fields::put_ask(b"kvorum", &[b"field", b""], &mut request);
         let replies = source.exchange(&request, 2).await?;
         // Of a cluster perhaps another node has this key: that one says so, and knows the command.
-        let knows = |reply: &Vec<u8>| reply.starts_with(b":") || reply.starts_with(b"-MOVED");
-        source.tells_ends = knows(&replies[0]);
+        source.tells_ends = replies[0].starts_with(b":") || replies[0].starts_with(b"-MOVED");
         source.has_field_ends = !replies[1].starts_with(b"-ERR");
         Ok(source)
     }

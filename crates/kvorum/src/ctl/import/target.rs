@@ -183,7 +183,7 @@ impl Target {
             }
             if kind == Kind::Hash {
                 requests.push(Request::with(key, |out| {
-                    fields::put_ask(key, &record.words(), out)
+                    fields::put_ask(key, &record.words(), out);
                 }));
             }
         }
@@ -223,7 +223,7 @@ impl Target {
         index: usize,
     ) -> Result<bool, String> {
         let mut requests = vec![Request::with(key, |out| {
-            kind.put_look(key, words, index, out)
+            kind.put_look(key, words, index, out);
         })];
         if kind == Kind::Hash {
             requests.push(Request::with(key, |out| fields::put_ask(key, words, out)));
