@@ -214,3 +214,17 @@ fn listeners_hear_of_fields_that_end_and_views_keep_their_moment() {
     let shown = run(&mut keyspace, "KVORUM.VIEW READ view 0 16383 0");
     assert_eq!(texts(&shown), ["0", "h", "hash", "last", "v"], "{shown}");
 }
+
+/// Apply stops only between commands, so one command must not multiply its work.
+#[test]
+fn a_field_that_is_named_again_is_not_copied_again() {
+    let keyspace = &mut keyspace_at(1000);
+    run(keyspace, &format!("HSET h f {}", "v".repeat(100_000)));
+    let before = keyspace.spent();
+    let reply = run(
+        keyspace,
+        &format!("HEXPIRE h 100 FIELDS 500{}", " f".repeat(500)),
+    );
+    assert_eq!(reply, format!("*500\r\n{}", ":1\r\n".repeat(500)));
+    assert!(keyspace.spent() - before < 50 * 100_000);
+}
