@@ -8,7 +8,7 @@ use std::sync::mpsc;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use kvorum_base::Bug;
-use kvorum_sim::cluster::coverage::Coverage;
+use kvorum_sim::cluster::coverage::{Coverage, Mark};
 use kvorum_sim::cluster::options::Options;
 use kvorum_sim::cluster::scenario::{self, Report};
 use kvorum_sim::planted;
@@ -19,6 +19,10 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// From this many seeds on everything that is counted must have come to pass.
 const COVERED_FROM: u64 = 200;
+/// What only one seed in a hundred or so meets, and from how many seeds on it is demanded too. A test
+/// draws seeds that are made for it.
+const RARE: [Mark; 2] = [Mark::BroughtTogether, Mark::BundlesRebalanced];
+const RARE_COVERED_FROM: u64 = 1000;
 
 const USAGE: &str = "\
 Runs clusters of kvorum in a simulated world, through faults of all kinds, and judges every history.
@@ -39,6 +43,18 @@ struct Args {
     is_about_loans: bool,
     planted: Option<String>,
     dangers_of: Option<Bug>,
+}
+
+impl Args {
+    /// Whether such a run fails if this never came to pass.
+    fn demands(&self, mark: Mark) -> bool {
+        let from = if RARE.contains(&mark) {
+            RARE_COVERED_FROM
+        } else {
+            COVERED_FROM
+        };
+        self.seeds >= from && !self.is_about_loans
+    }
 }
 
 fn parse() -> Result<Args, String> {
@@ -146,10 +162,8 @@ fn judge(args: &Args) -> ExitCode {
             }
         }
     });
-    let missing = match args.seeds >= COVERED_FROM && !args.is_about_loans {
-        true => coverage.missing(),
-        false => Vec::new(),
-    };
+    let mut missing = coverage.missing();
+    missing.retain(|mark| args.demands(*mark));
     print!("{}", coverage.report());
     for mark in &missing {
         println!("FAILED coverage: no {}", mark.name());
