@@ -64,8 +64,10 @@ pub struct Config {
     pub log: crate::log::LogOptions,
     /// Replaces [`crate::limits::SNAPSHOT_AFTER_LOG_BYTES`].
     pub snapshot_after_log_bytes: u64,
-    /// Which snapshot files hold only what changed.
-    pub patches: Patches,
+    /// Replaces [`crate::limits::LARGE_STATE_BYTES`].
+    pub large_state_bytes: u64,
+    /// For tests: a snapshot file is a patch wherever it can be, whether that pays or not.
+    pub always_patches: bool,
     /// Bytes of entries in one message to a follower; one entry larger than this travels alone.
     pub append_bytes_max: usize,
     /// Bytes of a snapshot in one message to a follower.
@@ -103,17 +105,6 @@ impl Config {
             ..kvorum_front::Config::default()
         }
     }
-}
-
-/// Which snapshot files are patches.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Patches {
-    /// Those of a large state of which most is old.
-    WherePaying,
-    /// For tests of patches: all that can be.
-    Always,
-    /// For tests that take the size of a file for that of the state.
-    Never,
 }
 
 /// A node as the others know it.

@@ -90,6 +90,10 @@ pub const BACKGROUND_BYTES_MAX: u64 = 32 << 20;
 /// The same at a node that answers too few requests to see how long clients wait.
 pub const BACKGROUND_BYTES_UNMEASURED: u64 = 8 << 20;
 
+/// From this size of a state on its replicas take turns with snapshots, and write patches. A smaller one is
+/// written in a moment.
+pub const LARGE_STATE_BYTES: u64 = 32 << 20;
+
 /// A snapshot file is a patch if the state and the last whole file have so many percent in common.
 pub const PATCH_OLD_PERCENT_MIN: u64 = 60;
 

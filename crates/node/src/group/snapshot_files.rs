@@ -6,7 +6,7 @@
 use kvorum_base::Index;
 use kvorum_kv::{Keyspace, LEVEL_FIRST, Versions};
 
-use crate::config::{Config, Patches};
+use crate::config::Config;
 use crate::format::chunk::{ChunkWriter, SnapshotHeader};
 use crate::format::patch::{PatchWriter, Progress};
 use crate::format::pieces::ChunkError;
@@ -113,10 +113,8 @@ impl Files {
         is_small: bool,
         config: &Config,
     ) -> (Form, SnapshotWriter) {
-        let pays = |base: &&Base| match config.patches {
-            Patches::WherePaying => !is_small && base.content.is_most_of(keyspace),
-            other => other == Patches::Always,
-        };
+        let pays =
+            |base: &&Base| config.always_patches || !is_small && base.content.is_most_of(keyspace);
         match self
             .base
             .as_ref()

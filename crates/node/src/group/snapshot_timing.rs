@@ -20,7 +20,7 @@ const OVERDUE_PER_RANK: u64 = 15;
 const WORD_TICKS: u64 = 20;
 /// After so many ticks without writes a part of the usual log is enough: the next restart is quicker.
 const UNWRITTEN_TICKS: u64 = 3000;
-/// That part. A state below this part of the usual log is small.
+/// That part.
 const PART: u64 = 8;
 
 /// What a replica has heard since it began its last file.
@@ -107,7 +107,6 @@ impl Group {
     }
 
     pub(super) fn is_small(&self, shared: &Shared) -> bool {
-        self.keyspace().map_or(0, Keyspace::logical_bytes)
-            < shared.config.snapshot_after_log_bytes / PART
+        self.keyspace().map_or(0, Keyspace::logical_bytes) < shared.config.large_state_bytes
     }
 }

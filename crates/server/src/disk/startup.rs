@@ -19,7 +19,6 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use kvorum_base::{GroupId, NodeId};
-use kvorum_node::config::Patches;
 use kvorum_node::format::chunk::{ChunkReader, Loaded};
 use kvorum_node::log::{LogOptions, Recovered, Recovery, SegmentId};
 use kvorum_node::replay::{Replay, kept_bytes};
@@ -305,7 +304,8 @@ fn node_config(
         clock_skew_ms_max: CLOCK_SKEW_MS_MAX,
         log,
         snapshot_after_log_bytes: kvorum_node::limits::SNAPSHOT_AFTER_LOG_BYTES,
-        patches: Patches::WherePaying,
+        large_state_bytes: kvorum_node::limits::LARGE_STATE_BYTES,
+        always_patches: false,
         append_bytes_max: kvorum_node::limits::ENTRY_BYTES_TARGET,
         chunk_bytes: kvorum_node::limits::CHUNK_BYTES,
         log_cache_bytes: kvorum_node::limits::LOG_CACHE_BYTES,

@@ -10,8 +10,7 @@ use std::time::Duration;
 use kvorum_base::{GroupId, NodeId, Planted, Prng};
 use kvorum_cluster::{Address, Addresses};
 use kvorum_front::{Door, LinkKeys};
-use kvorum_node::config::Patches;
-use kvorum_node::limits::{MEETING_TICKS, MEETINGS_MIN};
+use kvorum_node::limits::{LARGE_STATE_BYTES, MEETING_TICKS, MEETINGS_MIN};
 use kvorum_node::log::LogOptions;
 use kvorum_node::{Config, Member};
 
@@ -169,8 +168,8 @@ pub struct Options {
     pub log_bytes_target: u64,
     /// After how many bytes of log a snapshot is taken.
     pub snapshot_after: u64,
-    /// Which snapshot files are patches.
-    pub patches: Patches,
+    /// Whether small states are stored as large ones are: in turns, and as patches.
+    pub plays_large: bool,
     /// Bytes of entries in one message.
     pub append_bytes: usize,
     /// Bytes of a snapshot in one message.
@@ -226,11 +225,7 @@ impl Options {
             snapshot_after: *prng
                 .pick(&[u64::from(segment_bytes), 128 << 10, 1 << 20])
                 .expect("one"),
-            patches: if seed.is_multiple_of(3) {
-                Patches::WherePaying
-            } else {
-                Patches::Always
-            },
+            plays_large: true,
             append_bytes: *prng.pick(&[1, 2 << 10, 64 << 10]).expect("one"),
             chunk_bytes: *prng.pick(&[600, 4 << 10, 256 << 10]).expect("one"),
             log_cache_bytes: *prng.pick(&[512, 8 << 10, 64 << 10, 1 << 20]).expect("one"),
@@ -345,7 +340,12 @@ impl Options {
                 ..LogOptions::small(self.segment_bytes)
             },
             snapshot_after_log_bytes: self.snapshot_after,
-            patches: self.patches,
+            large_state_bytes: if self.plays_large {
+                self.snapshot_after / 8
+            } else {
+                LARGE_STATE_BYTES
+            },
+            always_patches: self.plays_large && !self.seed.is_multiple_of(3),
             append_bytes_max: self.append_bytes,
             chunk_bytes: self.chunk_bytes,
             log_cache_bytes: self.log_cache_bytes,

@@ -30,7 +30,6 @@ use std::time::Duration;
 
 use kvorum_base::{GroupId, Prng};
 use kvorum_front::Door;
-use kvorum_node::config::Patches;
 use kvorum_node::log::{RecoveredGroup, Recovery, SegmentId};
 
 use super::clerk::Clerk;
@@ -120,7 +119,7 @@ impl Setup {
             shards: 1,
             is_seated: false,
             routers: 0,
-            patches: Patches::Never,
+            plays_large: false,
             dangers: Vec::new(),
             latency: Duration::ZERO,
             tick_ms: if seed.is_multiple_of(2) { 10 } else { 20 },
