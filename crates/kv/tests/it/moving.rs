@@ -181,7 +181,8 @@ fn rounds_of_differences_end_in_the_same_slots() {
         let before = source.len();
         for keyspace in [&mut source, &mut target] {
             keyspace.advance_clock(clock + 150);
-            while keyspace.remove_expired(100) > 0 {}
+            // At once: in how many steps a hash loses its fields depends on the other slots.
+            keyspace.remove_expired(usize::MAX);
             keyspace.check();
         }
         gone += before - source.len();
@@ -279,7 +280,10 @@ fn what_a_round_looks_at_is_what_was_written() {
 #[test]
 fn one_change_that_is_lost_shows_in_the_hash() {
     let mut lost = [0; 7];
-    for seed in 0..150 {
+    for seed in 0..2000 {
+        if seed >= 150 && !lost.contains(&0) {
+            break;
+        }
         let mut prng = Prng::new(seed);
         let mut requests = Requests::new(60);
         let (mut source, mut clock) = (keyspace_at(0), 0);
