@@ -50,17 +50,19 @@ fn misfortunes_meet_loans() {
     on_seeds(6, |seed| passes(Options::draw(1 + seed).about_loans()));
 }
 
+/// Clients change their slots with each round, so not every seed has a pair that meets in two windows.
 #[test]
 fn slots_come_together_while_things_go_wrong() {
-    on_seeds(2, |seed| {
-        let mut options = Options::draw(1 + seed).about_loans();
+    let brings_together = |seed: &u64| {
+        let mut options = Options::draw(*seed).about_loans();
         (options.is_seated, options.is_eager) = (true, true);
         (options.changes, options.spares) = (false, 0);
         options.dangers = vec![Danger::Weather, Danger::Kill];
         let report = run(options, false);
-        assert_eq!(report.failure, None);
-        assert!(report.coverage.count(Mark::BroughtTogether) > 0);
-    });
+        assert_eq!(report.failure, None, "seed {seed}");
+        report.coverage.count(Mark::BroughtTogether) > 0
+    };
+    assert_eq!((1..20).filter(brings_together).take(2).count(), 2);
 }
 
 /// Deadlines would end a deadlock, and no checker minds a refusal.
