@@ -155,7 +155,7 @@ impl Keyspace {
             match std::mem::replace(&mut key.entry, entry) {
                 // The lender does not have a hollow value, so no difference may rest on one.
                 Some(before) if key.is_changed || key.is_hollow => {
-                    before.into_garbage(&mut garbage)
+                    before.into_garbage(&mut garbage);
                 }
                 Some(before) => key.as_lent = Some(before),
                 None => {}
