@@ -115,7 +115,8 @@ impl Store {
         let has_just_begun = shared.now_tick < 2 * u64::from(shared.config.election_ticks_max);
         let level = shared.common_level(&group.raft.membership().nodes);
         let level = level.or(has_just_begun.then_some(shared.config.level_max));
-        level.is_some_and(|level| Rule::Loans.holds_at(level.into()))
+        let level = level.map(u32::from).max(group.level_ahead());
+        level.is_some_and(|level| Rule::Loans.holds_at(level))
     }
 }
 

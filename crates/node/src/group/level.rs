@@ -20,10 +20,7 @@ impl Group {
         if level >= u32::from(shared.config.level_max) {
             return;
         }
-        let is_proposed = self
-            .level_proposed
-            .is_some_and(|(term, index)| term == self.raft.term() && index > state.applied);
-        if !self.leading() || is_proposed || !shared.log.writable() {
+        if !self.leading() || self.has_proposed_level() || !shared.log.writable() {
             return;
         }
         // Once any group has a level there is no way back, and a new shard gets no slots until it has that
@@ -43,6 +40,19 @@ impl Group {
                 .ok();
             self.level_proposed = index.map(|index| (self.raft.term(), index));
         }
+    }
+
+    /// Whether this primary has proposed a level in its term, and has not applied it yet.
+    fn has_proposed_level(&self) -> bool {
+        let proposed = self.level_proposed.zip(self.state.as_ref());
+        proposed
+            .is_some_and(|((term, index), state)| term == self.raft.term() && index > state.applied)
+    }
+
+    /// The level in this primary's log, while entries that may raise it wait to be applied. What it proposes
+    /// now is applied at that level, whatever its state and the other nodes say.
+    pub(crate) fn level_ahead(&self) -> Option<u32> {
+        (self.leading() && (!self.may_drive() || self.has_proposed_level())).then_some(self.level)
     }
 
     /// What this replica holds from here on has this level.

@@ -121,3 +121,10 @@ fn the_same_seed_gives_the_same_course() {
 fn a_deposed_primary_refuses_nothing_for_its_old_level() {
     passes(Options::draw(9_200_160));
 }
+
+/// It had not applied the level yet and could not hear all nodes, so it logged a script as one that may not
+/// borrow. The script failed after its first write.
+#[test]
+fn a_new_primary_admits_scripts_by_the_level_in_its_log() {
+    passes(Options::draw(201_781));
+}
