@@ -180,6 +180,12 @@ fn a_request_that_was_refused_for_its_large_values_runs_once_its_slots_are_toget
             "27000000"
         );
     }
+    // Nodes count only once the shard manager has begun to bring slots together.
+    wait_for("together to be on", || {
+        orders(&nodes, &["together", "list"])
+            .starts_with("on")
+            .then_some(())
+    });
     // A session keeps the request in the shard of its first key.
     let (token, keys) = (say(&mut client, "KVORUM.SESSION"), keys.join(" "));
     let mut run = |number: u32| {

@@ -43,6 +43,8 @@ pub(crate) struct Meetings {
     slots: Vec<Slot>,
     /// What nodes told this one, which is the shard manager's primary or was, and when.
     told: BTreeMap<NodeId, (Vec<Meeting>, u64)>,
+    /// Since when each pair of large values has been among that.
+    large_since: BTreeMap<Pair, u64>,
 }
 
 impl Meetings {
@@ -135,13 +137,24 @@ impl Meetings {
     /// Another node says which slots meet there.
     pub(super) fn hear(&mut self, from: NodeId, meetings: Vec<Meeting>, now_tick: u64) {
         self.told.insert(from, (meetings, now_tick));
+        let all = self.told.values().flat_map(|(meetings, _)| meetings);
+        let large = all.filter(|(_, reason)| *reason == Reason::Large);
+        let since = |pair| self.large_since.get(pair).copied().unwrap_or(now_tick);
+        self.large_since = large.map(|(pair, _)| (*pair, since(pair))).collect();
     }
 
-    /// Adds what nodes have told since this tick.
-    pub(super) fn add_to(&self, hearsay: &mut Hearsay, since_tick: u64) {
+    /// Adds what nodes have told since this tick. A pair of large values waits until all sizes are newer than
+    /// it is: the values may just have been written, and their slot would be moved as if it were empty.
+    pub(super) fn add_to(&self, hearsay: &mut Hearsay, since_tick: u64, sizes_tick: u64) {
         let fresh = self.told.values().filter(|(_, tick)| *tick >= since_tick);
         for (pair, reason) in fresh.flat_map(|(meetings, _)| meetings) {
-            hearsay.hear_meeting(*pair, *reason);
+            if self
+                .large_since
+                .get(pair)
+                .is_none_or(|tick| *tick < sizes_tick)
+            {
+                hearsay.hear_meeting(*pair, *reason);
+            }
         }
     }
 }
@@ -280,6 +293,19 @@ mod tests {
             (100, &bulk.join(" "), 1),
         ] {
             assert!(seconds(&[load]).iter().all(BTreeMap::is_empty), "{load:?}");
+        }
+    }
+
+    #[test]
+    fn large_values_wait_for_sizes_that_are_newer() {
+        let mut meetings = counting();
+        for now_tick in [100, 200] {
+            meetings.hear(NodeId(1), vec![(pair("a", "b"), Reason::Large)], now_tick);
+        }
+        for (sizes_tick, count) in [(100, 0), (101, 1)] {
+            let mut hearsay = Hearsay::default();
+            meetings.add_to(&mut hearsay, 0, sizes_tick);
+            assert_eq!(hearsay.meetings.len(), count);
         }
     }
 

@@ -117,7 +117,12 @@ impl Store {
         hearsay.silent.extend(silent);
         let since_tick = now.saturating_sub(2 * self.shared.config.meeting_ticks);
         let meetings = &self.shared.manager.meetings;
-        meetings.add_to(&mut hearsay, since_tick);
+        let reports = self.shared.manager.reports.iter();
+        let heard = reports.filter(|(node, _)| {
+            cluster.nodes().contains_key(node) && !hearsay.silent.contains(node)
+        });
+        let sizes_tick = heard.map(|(_, (_, tick))| *tick).min().unwrap_or(0);
+        meetings.add_to(&mut hearsay, since_tick, sizes_tick);
         hearsay.forget_what_is_over(cluster);
         hearsay
     }
