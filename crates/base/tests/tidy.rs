@@ -264,7 +264,8 @@ fn functions(text: &str) -> Vec<(usize, usize, String)> {
         .any(|opening| code.starts_with(opening))
             || code.starts_with("pub async fn ")
             || code.starts_with("pub(crate) async fn ");
-        if !is_function {
+        // A trait's declaration has no body.
+        if !is_function || code.ends_with(';') {
             continue;
         }
         let close = format!("{}}}", &line[..line.len() - code.len()]);
