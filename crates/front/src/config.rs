@@ -11,7 +11,7 @@ pub struct Config {
     pub seeds: Vec<String>,
     /// In a node, the address under which the cluster knows it; `None` in a router.
     pub own_address: Option<String>,
-    /// The password of the default user, for clients and for the nodes alike; `None` for none.
+    /// The password of `default` until an ACL command changes that user; `None` for none.
     pub password: Option<String>,
     /// Who may open a link.
     pub links: LinkKeys,
@@ -34,6 +34,8 @@ pub struct Config {
 pub struct LinkKeys {
     /// Derived from the cluster's secret; `None` in a router that has only the password.
     pub key: Option<[u8; 32]>,
+    /// While the secret is changed: derived from the other one, which is accepted too.
+    pub other: Option<[u8; 32]>,
     /// Drawn at each start of a node, so that no challenge can be foreseen or comes twice.
     pub salt: [u8; 32],
     /// Whether a node refuses links that have only the password.

@@ -91,6 +91,13 @@ pub enum Event<'a> {
         /// The link.
         link: LinkId,
     },
+    /// What has come of [`Effect::ReadUsers`] or [`Effect::WriteUsers`].
+    UsersFile {
+        /// The client that asked.
+        conn: ConnId,
+        /// The text that was read, if any; or a sentence that says why it failed.
+        done: Result<Option<&'a [u8]>, &'a str>,
+    },
     /// One tick of time has passed.
     Tick,
     /// What a clock of the shell says now, in microseconds since any moment; it may wrap. For how long
@@ -129,6 +136,10 @@ pub enum Effect {
     LinkOutput(LinkId),
     /// Close the link at once. No [`Event::LinkDown`] is expected for it.
     HangUp(LinkId),
+    /// Read the file of users for this client; then [`Event::UsersFile`].
+    ReadUsers(ConnId),
+    /// Replace that file by this text; then the same.
+    WriteUsers(ConnId, Vec<u8>),
     /// Tell the operator.
     Note(String),
     /// Everything is answered: end the process.

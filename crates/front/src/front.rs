@@ -1,9 +1,11 @@
 //! The front end: dispatch, ticks, and the end of a turn.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use kvorum_base::crc::crc32c;
 use kvorum_base::{ConnId, Prng, UnixMillis};
+use kvorum_kv::Catalog;
 use kvorum_resp::{OutBuf, Scratch};
 
 use crate::client::Clients;
@@ -22,8 +24,9 @@ use crate::route::waits::{End, Waits};
 use crate::scripts::Scripts;
 use crate::statistics::Statistics;
 use crate::status::{Counters, Rates};
+use crate::users::denials::Denials;
 use crate::wait_queue::WaitQueues;
-use crate::{Config, Door, Effect, Event, Groups, LinkId, Process};
+use crate::{Config, Door, Effect, Event, Groups, LinkId, Process, Tuning, Users};
 
 /// All clients of a process, and their requests on the way.
 #[derive(Default, Debug)]
@@ -38,6 +41,12 @@ pub struct Front {
     pub(crate) retries_held: bool,
     /// Clients that got a reply, and have more that waited for it.
     pub(crate) resumed: BTreeSet<ConnId>,
+    /// The newest that was heard of, and what follows from it.
+    pub(crate) catalog: Arc<Catalog>,
+    pub(crate) users: Arc<Users>,
+    pub(crate) tuning: Tuning,
+    pub(crate) denials: Denials,
+    pub(crate) passwords_drawn: u64,
     pub(crate) pause: Pause,
     pub(crate) messages: Messages,
     pub(crate) monitors: Monitors,
@@ -68,6 +77,7 @@ impl Front {
     pub fn new(config: Config) -> Self {
         Self {
             nodes: Nodes::new(&config),
+            users: Arc::new(Users::new(config.password.as_deref())),
             chance: Prng::new(crc32c(config.run_id.as_bytes()).into()),
             config,
             ..Self::default()
@@ -84,17 +94,16 @@ impl Front {
                 door,
             } => {
                 let profile = Profile::new(conn, door, (address, local_address), self.now_tick);
-                self.clients.open(profile, self.config.password.is_none());
+                self.clients
+                    .open(profile)
+                    .log_out(self.users.default_user());
                 self.nodes.are_needed |= door == Door::Redis;
                 if door == Door::Redis && self.stopping.is_some() {
                     self.kill(conn);
                 }
             }
-            Event::Certified { conn, name } => {
-                if let Some(client) = self.clients.get_mut(conn) {
-                    crate::client::handshake::certify(client, name);
-                }
-            }
+            Event::Certified { conn, name } => self.certify(conn, name),
+            Event::UsersFile { conn, done } => self.file_is_done(conn, done),
             Event::Closed { conn } => self.closed(conn),
             Event::Ended { conn } => {
                 if let Some(client) = self.clients.touch(conn) {
@@ -198,6 +207,8 @@ impl Front {
         if self.now_tick * self.config.tick_ms % 1000 < self.config.tick_ms {
             self.rates.second(&self.counters, &self.process);
             self.ask_for_key_events();
+            self.close_idle();
+            self.renew_links();
         }
         self.wait_queues.drop_absent(self.now_tick);
         self.tick_waits();

@@ -23,6 +23,8 @@ pub(crate) enum Cause {
     Group(u64),
     /// For a node to confirm a router's subscription.
     Ear,
+    /// For a node to tell a router of the users. At its deadline it is judged without them.
+    Users,
     /// For the end of CLIENT PAUSE.
     Pause,
     /// For the replies to the earlier requests of its connection.
@@ -155,7 +157,7 @@ impl Front {
                 NO_PRIMARY
             }
             Cause::Ear => NO_EAR,
-            Cause::Pause | Cause::Earlier | Cause::Survey => return Some(held),
+            Cause::Pause | Cause::Earlier | Cause::Survey | Cause::Users => return Some(held),
         };
         if held.deadline_tick > self.now_tick {
             return Some(held);

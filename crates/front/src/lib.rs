@@ -10,6 +10,7 @@
 //!   cannot go on yet;
 //! - `local`, `info`, `settings`, `transaction`, `messages`, `scripts`, `monitor`, `slow`: the commands that
 //!   need no shard;
+//! - `users`: who may log in and do what; `catalog`: how users, settings and functions reach all processes;
 //! - `route`: pieces, their order and their retries; gathering, sweeps, surveys, clients that wait for keys;
 //! - the two back ends: `groups` with its `wait_queue`, and `link`.
 //!
@@ -26,6 +27,7 @@
 //! Split commands (MGET, MSET, DEL, UNLINK, EXISTS, TOUCH) are not one step over several slots. A front end
 //! keeps no state that another one would need.
 
+mod catalog;
 mod client;
 mod config;
 mod event;
@@ -49,6 +51,7 @@ mod slow;
 mod statistics;
 pub mod status;
 mod transaction;
+mod users;
 mod wait_queue;
 
 pub use config::{Config, LinkKeys};
@@ -61,8 +64,10 @@ pub use groups::{
 pub use info::{human, put_lines};
 pub use link::map::{address, parse_slots};
 pub use router::Router;
+pub use settings::{Setting, Tuning};
 pub use statistics::Stamp;
 pub use status::Status;
+pub use users::Users;
 pub use wait_queue::is_nothing;
 
 const SYNTAX: &str = "ERR syntax error";

@@ -162,3 +162,9 @@ const _: () = assert!(LINK_DOUBT_TICKS < LINK_SILENCE_TICKS);
 /// How often a read over several slots looks for a moment at which none of its keys changes. Then it borrows
 /// them.
 pub const READ_TRIES_MAX: u8 = 3;
+
+/// Bytes of one user's rules. Each script of the user carries them. Beyond it ACL SETUSER is refused.
+pub const USER_BYTES_MAX: usize = 64 << 10;
+
+/// Entries of ACL LOG, unless `acllog-max-len` is set. The oldest gives way.
+pub const DENIALS_MAX: usize = 128;

@@ -211,10 +211,15 @@ impl Listeners {
         names
     }
 
+    /// All that a client listens to.
+    pub(crate) fn names_of(&self, conn: ConnId) -> Vec<(Kind, Vec<u8>)> {
+        let names = self.clients.get(&conn).map(|one| one.names.each_ref());
+        names.map_or(Vec::new(), |names| with_kinds(names.map(BTreeSet::iter)))
+    }
+
     /// A client listens to nothing any more. Gives what it listened to.
     pub(crate) fn leave(&mut self, conn: ConnId) -> Vec<(Kind, Vec<u8>)> {
-        let names = self.clients.get(&conn).map(|one| one.names.each_ref());
-        let left = names.map_or(Vec::new(), |names| with_kinds(names.map(BTreeSet::iter)));
+        let left = self.names_of(conn);
         for (kind, name) in &left {
             self.set(conn, (*kind, false), name);
         }

@@ -19,21 +19,21 @@ impl Front {
     pub(crate) fn run_local(&mut self, call: &Call<'_>, command: Is, groups: &mut dyn Groups) {
         let (asked, door, args) = (call.asked, call.door, call.args);
         let Asked { conn, seq, .. } = asked;
-        let (client, password) = (&mut self.clients[conn], self.config.password.as_deref());
+        let client = &mut self.clients[conn];
         match command {
             Is::Ping if args.len() == 1 && !client.profile.only_listens() => {
                 self.reply(asked, |replies| replies.simple("PONG"));
             }
-            Is::Hello => match handshake::hello(client, seq, password, args) {
+            Is::Hello => match self.hello(asked, args) {
                 Ok(()) => {
-                    let told = (client.profile.serial, client.profile.protocol);
+                    let profile = &self.clients[conn].profile;
+                    let told = (profile.serial, profile.protocol);
                     self.reply(asked, |replies| handshake::welcome(door, told, replies));
                 }
                 Err(text) => self.reply_error(asked, text),
             },
             Is::Auth => {
-                let result = handshake::auth(password, args);
-                let result = result.map(|()| client.connection.set_authenticated(true));
+                let result = self.auth(conn, args);
                 self.reply_ok(asked, result);
             }
             Is::Quit => {
@@ -41,7 +41,7 @@ impl Front {
                 self.reply_ok(asked, Ok(()));
             }
             Is::Reset => {
-                handshake::reset(client, seq, password);
+                handshake::reset(client, seq, &self.users);
                 self.monitors.end(conn);
                 self.stop_listening(conn);
                 self.reply(asked, |replies| replies.simple("RESET"));
@@ -93,6 +93,7 @@ impl Front {
                 replies.ok();
             }
             Is::Monitor => {
+                client.is_monitor = true;
                 self.monitors.begin(conn);
                 replies.ok();
             }
@@ -121,15 +122,11 @@ impl Front {
             }
             Is::Info => replies.verbatim("txt", &self.info(call, groups)),
             Is::ConfigGet => settings::get(self.settings(call, groups), args, replies),
-            Is::ConfigSet => self.config_set(&self.settings(call, groups), args, replies),
+            Is::ConfigSet => self.config_set_queued(args, replies),
+            Is::Acl(command) => self.answer_acl(call, command, replies),
             // Counters only grow, so that rates can be computed from them.
             Is::ConfigResetstat | Is::Unwatch => replies.ok(),
-            Is::Time => {
-                let now = self.wall.get();
-                replies.array(2);
-                replies.bulk((now / 1000).to_string().as_bytes());
-                replies.bulk((now % 1000 * 1000).to_string().as_bytes());
-            }
+            Is::Time => tell_time(self.wall.get(), replies),
             Is::MemoryStats => self.memory_stats(door, groups, replies),
             _ if door == Door::Redis => self.answer_as_one_redis(command, replies),
             _ => groups.answer(door, command, args, replies),
@@ -147,7 +144,7 @@ impl Front {
                 replies.verbatim("txt", &lines.collect::<String>());
             }
             Run::Node(Is::ClientKill) => {
-                let is_meant = command::killed(own, args, self.now_tick)?;
+                let is_meant = command::killed(own, args, &self.users, self.now_tick)?;
                 all.retain(|other| is_meant(other));
                 match (args.len(), all.len()) {
                     (3, 0) => replies.error("ERR No such client"),
@@ -191,4 +188,10 @@ impl Front {
             _ => replies.error(NO_CLUSTER),
         }
     }
+}
+
+fn tell_time(now_ms: u64, replies: &mut Replies<'_>) {
+    replies.array(2);
+    replies.bulk((now_ms / 1000).to_string().as_bytes());
+    replies.bulk((now_ms % 1000 * 1000).to_string().as_bytes());
 }

@@ -8,6 +8,7 @@ use kvorum_resp::{Args, ArgsBuf, Request};
 use crate::client::Asked;
 use crate::held::{Cause, Ran};
 use crate::limits::INPUT_LIMITS;
+use crate::link::serve::proves_secret;
 use crate::{Door, Front, Groups, Stamp, listeners};
 
 /// A request that its client may send, with names in the places of its keys.
@@ -83,7 +84,8 @@ impl Front {
         let stamp = self.statistics.stamp(spec);
         let asked = Asked { conn, seq, stamp };
         let client = &mut self.clients[conn];
-        if !client.connection.is_authenticated() && !spec.flags.has(Flags::NO_AUTH) {
+        let is_for_all = || spec.flags.has(Flags::NO_AUTH) || proves_secret(spec, args);
+        if !client.connection.is_authenticated() && !is_for_all() {
             return self.reject(asked, args, b"NOAUTH Authentication required.");
         }
         if client.profile.only_listens() && !listeners::may_send(spec) {
@@ -96,6 +98,12 @@ impl Front {
             true => Ok(None),
             false => kvorum_kv::named(spec, args, client.profile.database),
         };
+        if client.restricted.is_some() && !is_for_all() {
+            let named = named.as_ref().ok().and_then(Option::as_ref);
+            if let Err(text) = self.check_rights(conn, spec, named.map_or(args, ArgsBuf::as_args)) {
+                return self.reject(asked, args, &text);
+            }
+        }
         self.show_request(conn, spec, args);
         let named = match named {
             Ok(named) => named,
@@ -170,7 +178,10 @@ impl Front {
             // As in Redis, a client gets the reply before the message that it sent to itself.
             (client.awaits, client.late) = (Some(call.asked.seq), Some(Box::default()));
         }
-        self.run_or_hold(call, groups);
+        match self.with_rights(call.asked.conn, spec, call.args) {
+            Some(args) => self.run_or_hold(&call.with(spec, &args), groups),
+            None => self.run_or_hold(call, groups),
+        }
         Ok(())
     }
 
@@ -195,7 +206,14 @@ impl Front {
             Run::Node(command) if command.is_of_transactions() => {
                 return self.transact(call, command, groups);
             }
-            Run::Node(NodeCommand::Function) => return self.change_catalog(call),
+            Run::Node(NodeCommand::Function) => return self.change_libraries(call),
+            Run::Node(NodeCommand::ConfigSet) => return self.change_rows(call),
+            Run::Node(NodeCommand::Acl(command)) if command.waits() => {
+                return self.run_acl(call, command);
+            }
+            Run::Node(NodeCommand::Auth | NodeCommand::Hello) if self.is_too_early(call) => {
+                return Err(Cause::Users);
+            }
             Run::Node(NodeCommand::Listen(_)) => return self.listen(call, groups),
             Run::Node(NodeCommand::Link) if call.door != Door::Redis => {
                 return self.serve_link(call, groups);

@@ -10,7 +10,9 @@ use std::sync::Arc;
 use kvorum_kv::command::spec::Group;
 use kvorum_kv::command::table;
 use kvorum_kv::limits::SCRIPT_TEXT_BYTES_MAX;
-use kvorum_kv::{Keys, ScriptCommand, Spec, check_script, digest, wrong_subcommand};
+use kvorum_kv::{
+    Keys, ScriptCommand, Spec, check_script, digest, without_rights, wrong_subcommand,
+};
 use kvorum_resp::{Args, ArgsBuf, Replies};
 
 /// How many bytes of scripts are kept. The one that was not used for longest is forgotten first.
@@ -90,8 +92,9 @@ impl Scripts {
         let name: &[u8] = match spec.name {
             "eval" | "eval_ro" => {
                 // A longer one is refused.
-                if args.get(1).len() <= SCRIPT_TEXT_BYTES_MAX {
-                    self.learn(args.get(1));
+                let text = without_rights(args.get(1));
+                if text.len() <= SCRIPT_TEXT_BYTES_MAX {
+                    self.learn(text);
                 }
                 return None;
             }

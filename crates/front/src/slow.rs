@@ -42,6 +42,9 @@ struct Entry {
 #[derive(Default, Debug)]
 pub(crate) struct SlowLog {
     pub(crate) now: UnixMillis,
+    /// What CONFIG SET has given in place of the two constants.
+    pub(crate) slow_us: Option<u64>,
+    pub(crate) entries_max: Option<usize>,
     entries: VecDeque<Entry>,
     next: u64,
 }
@@ -50,10 +53,11 @@ impl SlowLog {
     /// So many requests of a command took so long.
     pub(crate) fn note(&mut self, command: u16, took_us: u32, count: u64) {
         let skips = |spec: &kvorum_kv::Spec| spec.flags.has(Flags::SKIP_SLOWLOG);
-        if took_us < SLOW_US || table::numbered(command).is_some_and(skips) {
+        if u64::from(took_us) < self.slow_us.unwrap_or(SLOW_US.into())
+            || table::numbered(command).is_some_and(skips)
+        {
             return;
         }
-        self.entries.truncate(ENTRIES_MAX - 1);
         self.entries.push_front(Entry {
             id: self.next,
             when: self.now,
@@ -61,6 +65,8 @@ impl SlowLog {
             command,
             count,
         });
+        self.entries
+            .truncate(self.entries_max.unwrap_or(ENTRIES_MAX));
         self.next += 1;
     }
 }

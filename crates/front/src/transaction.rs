@@ -7,13 +7,15 @@
 //!
 //! What a client sends behind WATCH waits for the answer, so the versions are older than all that it reads.
 
+use kvorum_base::ConnId;
 use kvorum_kv::command::table;
+use kvorum_kv::rights::Denial;
 use kvorum_kv::{
     CrossSlot, NodeCommand, Part, Run, ScriptCommand, Transaction, is_about_all, keys_of,
     slot_of_keys,
 };
 use kvorum_resp::answer::Elements;
-use kvorum_resp::{Args, Replies, TransactionLimits, replay};
+use kvorum_resp::{Args, ArgsBuf, Replies, TransactionLimits, replay};
 
 use crate::client::Asked;
 use crate::held::Ran;
@@ -27,6 +29,8 @@ use crate::{Door, Front, Groups};
 const TOO_LARGE: &[u8] = b"ERR the transaction has too many commands or bytes";
 const TOO_MANY_WATCHED: &str = "ERR too many keys or bytes of keys are watched";
 const ABORTED: &str = "EXECABORT Transaction discarded because of previous errors.";
+const RIGHTS_CHANGED: &str = "NOPERM ACLs rules changed between the moment the transaction was accumulated \
+    and the EXEC call. This command is no longer allowed for the following reason: ";
 const NOT_ALLOWED: &str = "ERR Command not allowed inside a transaction";
 const TOO_MUCH_SAID: &str = "EXECABORT Transaction discarded because of: the replies to its commands \
     that are about no key are longer than 16 MiB";
@@ -39,19 +43,30 @@ impl Front {
         command: NodeCommand,
         groups: &mut dyn Groups,
     ) -> Ran {
-        let client = &mut self.clients[call.asked.conn];
-        let is_begun = client.connection.transaction().is_some();
+        let connection = &mut self.clients[call.asked.conn].connection;
+        let is_begun = connection.transaction().is_some();
         let result = match command {
-            NodeCommand::Multi if client.connection.begin_transaction() => Ok(()),
+            NodeCommand::Multi if connection.begin_transaction() => Ok(()),
             NodeCommand::Multi => Err("ERR MULTI calls can not be nested"),
             NodeCommand::Watch if is_begun => Err("ERR WATCH inside MULTI is not allowed"),
             NodeCommand::Watch => return self.watch(call),
+            NodeCommand::Exec if let Err(why) = self.check_queue(call.asked.conn) => {
+                let client = &mut self.clients[call.asked.conn];
+                client.connection.take_transaction();
+                client.watched = Vec::new();
+                self.reply_error(
+                    call.asked,
+                    [RIGHTS_CHANGED.as_bytes(), why.as_bytes()].concat(),
+                );
+                return Ok(());
+            }
             NodeCommand::Exec => match self.exec(call, groups) {
                 Ok(()) => return Ok(()),
                 refused => refused,
             },
             NodeCommand::Discard if !is_begun => Err("ERR DISCARD without MULTI"),
             _ => {
+                let client = &mut self.clients[call.asked.conn];
                 client.connection.take_transaction();
                 client.watched = Vec::new();
                 Ok(())
@@ -86,6 +101,33 @@ impl Front {
         }
         // It is not done yet: EXEC is counted for all.
         connection.reply(asked.seq, |replies| replies.simple("QUEUED"));
+    }
+
+    /// Whether the client's user may still run what it has queued. `Err` says why not.
+    fn check_queue(&mut self, conn: ConnId) -> Result<(), &'static str> {
+        let client = &mut self.clients[conn];
+        let (Some(user), Some(queue)) = (&client.restricted, client.connection.transaction())
+        else {
+            return Ok(());
+        };
+        for words in queue.queued().iter().map(ArgsBuf::as_args) {
+            let Ok(spec) = Transaction::spec_of(words) else {
+                continue;
+            };
+            let denial = user.rights.check(spec, words).err();
+            let of_patterns = user.rights.check_patterns(spec, words).err();
+            match denial.or(of_patterns.map(|_| Denial::Key(0, b""))) {
+                Some(Denial::Command(_)) => {
+                    return Err("no permission to execute the command or subcommand");
+                }
+                Some(Denial::Key(..)) => return Err("no permission to touch the specified keys"),
+                Some(Denial::Channel(..)) => {
+                    return Err("no permission to access one of the channels used as arguments");
+                }
+                None => {}
+            }
+        }
+        Ok(())
     }
 
     /// Asks for the versions of the keys.
@@ -164,9 +206,15 @@ impl Front {
             room -= stored.len();
             answers.push(stored);
         }
-        let parts = queue.queued().iter().zip(&answers);
-        let parts = parts.map(|(args, stored)| match stored.is_empty() {
-            true => Part::Command(args.as_args()),
+        let carry = |args: &ArgsBuf| {
+            let user = self.clients[call.asked.conn].restricted.as_ref()?;
+            user.rights
+                .carried_by(Transaction::spec_of(args.as_args()).ok()?, args.as_args())
+        };
+        let carried: Vec<_> = queue.queued().iter().map(carry).collect();
+        let parts = queue.queued().iter().zip(&carried).zip(&answers);
+        let parts = parts.map(|((args, carried), stored)| match stored.is_empty() {
+            true => Part::Command(carried.as_ref().unwrap_or(args).as_args()),
             false => Part::Answered(stored),
         });
         let versions = watched.iter().map(|(key, version)| (&key[..], *version));

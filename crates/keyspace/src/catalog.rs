@@ -1,4 +1,4 @@
-//! The catalog: rows that belong to the whole cluster, such as the libraries of functions.
+//! The catalog: rows that belong to the whole cluster, such as libraries of functions, users and settings.
 //!
 //! The shard manager's group has the original in its keyspace, where changes get their order. Every shard has
 //! a copy, since apply may see nothing but its own state. A copy is only ever replaced whole, by one of a

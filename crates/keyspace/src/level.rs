@@ -41,6 +41,8 @@ pub enum Rule {
     NewerCommands,
     /// Groups have a catalog, and functions in it.
     Functions,
+    /// The catalog has users and settings, and scripts carry the rights of their callers.
+    Users,
     /// The shard manager brings slots together that are used together.
     Bundles,
 }
@@ -59,6 +61,7 @@ impl Rule {
             | Self::Loans
             | Self::NewerCommands
             | Self::Functions
+            | Self::Users
             | Self::Bundles => 2,
         };
         level >= since

@@ -16,6 +16,7 @@
 //! - [`command`] has the table of commands and the way from a request to its reply;
 //! - [`work`] are reads that take long, in steps;
 //! - `script` runs scripts in Lua;
+//! - [`rights`] says what a user may do;
 //! - `events` says which keyspace notifications a command causes;
 //! - [`limits`] has every limit with its reason.
 //!
@@ -33,14 +34,16 @@ mod decimal;
 mod events;
 pub mod glob;
 pub mod limits;
+pub mod rights;
 mod script;
 mod trigonometry;
 pub mod work;
 
-pub use command::catalog::{change_of_catalog, installing, is_of_manager, is_repeatable};
+pub use command::catalog::{change_of_catalog, installing, is_of_manager, is_repeatable, putting};
 pub use command::scan::{cursor_in, scan_within};
 pub use command::spec::{
-    Keys, ListenCommand, NodeCommand, Run, ScriptCommand, SlowCommand, Spec, Spread, Waits,
+    AclCommand, Keys, ListenCommand, NodeCommand, Run, ScriptCommand, SlowCommand, Spec, Spread,
+    Waits,
 };
 pub use command::{
     Command, CrossSlot, Fence, NO_VIEW, NOT_DONE, Operation, Part, Refusal, Session,
@@ -53,6 +56,7 @@ pub use command::{
     REFUSAL, answer_question, finds_keys, is_about_all, names_all_keys, run_trial, wait_numbers,
     waits_by_key,
 };
+pub use kvorum_keyspace::catalog::Catalog;
 pub use kvorum_keyspace::collection::{Collection, CollectionRef, Kind};
 pub use kvorum_keyspace::fences::Fences;
 pub use kvorum_keyspace::{
@@ -62,5 +66,6 @@ pub use kvorum_keyspace::{
     Versions, View, WARM_KEYS_MAX, loans, value,
 };
 pub use limits::{KEYS_REPLY_BYTES_MAX, OUT_OF_MEMORY, TOO_MANY_KEYS, WORK_UNITS_PER_TURN};
+pub use rights::carried::without_rights;
 pub use script::{REDIS_VERSION, check_script, digest};
 pub use work::Work;

@@ -20,6 +20,7 @@ use kvorum_server::config::{
 use kvorum_server::control::client::get;
 use kvorum_server::control::status::ProcessStatus;
 use kvorum_server::identity::{Manifest, Plan, Shape, split_address};
+use kvorum_server::secrets::SECRET_FILE;
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::certificates::Certificates;
@@ -487,6 +488,11 @@ impl Cluster {
         let Some(router) = &mut self.router else {
             return Ok(());
         };
+        // The secret may be changed. A node that is down, or whose directory is gone, has an old one or none.
+        let running = self.nodes.iter().find(|node| node.child.is_some());
+        if let Some(node) = running.filter(|node| node.dir.join(SECRET_FILE).exists()) {
+            let _ = router.copy_secret(&node.dir);
+        }
         if let Some(status) = router.ended() {
             println!("router ended ({status})");
             if self.options.supervise {

@@ -279,3 +279,11 @@ const _: () = assert!(
     VALUE_BYTES_MAX < kvorum_resp::limits::OUTPUT_BYTES_MAX,
     "one largest value must be answerable"
 );
+
+/// Ticks after which a node says the version of its catalog again, or asks again for a newer one. A user is
+/// valid everywhere within a second even if two messages are lost.
+pub const CATALOG_TICKS: u64 = 25;
+
+/// Ticks without the shard manager's primary after which the log says that users may be outdated. An election
+/// takes fewer.
+pub const CUT_OFF_TICKS: u64 = 500;

@@ -74,6 +74,7 @@ impl Node {
                     });
                 }
                 store.tick(effects);
+                store.share_catalog(front);
                 self.go_on_stopping(effects);
             }
             Event::Wall(wall) => {
@@ -260,6 +261,12 @@ impl Node {
     #[must_use]
     pub fn cluster(&self) -> Option<&Arc<kvorum_cluster::State>> {
         self.store.shared.topology.cluster.as_ref()
+    }
+
+    /// The newest catalog that it has heard of.
+    #[must_use]
+    pub fn catalog(&self) -> &Arc<kvorum_kv::Catalog> {
+        self.clients.front.catalog()
     }
 
     /// Bytes a second that clients leave for snapshot files; `None` for any number.

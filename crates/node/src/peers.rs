@@ -321,6 +321,11 @@ impl Peers {
         self.push(node, Link::Bulk, PeerMessage::Manager(message));
     }
 
+    /// Frames tell the other nodes this limit from now on.
+    pub(crate) fn set_memory_limit(&mut self, bytes: Option<u64>) {
+        self.header.memory_limit = bytes.unwrap_or(0);
+    }
+
     /// For how long another node was not heard; if never, since it is known.
     pub(crate) fn silent_ticks(&self, node: NodeId, now_tick: u64) -> u64 {
         let peer = self.peers.get(&node);
@@ -397,7 +402,12 @@ fn level_of(message: &PeerMessage) -> u32 {
         }
         PeerMessage::Storing(_)
         | PeerMessage::Loan(_)
-        | PeerMessage::Manager(ManagerMessage::Meetings(_)) => Some(LEVEL_FIRST + 1),
+        | PeerMessage::Manager(
+            ManagerMessage::Meetings(_)
+            | ManagerMessage::HasCatalog(_)
+            | ManagerMessage::WantsCatalog
+            | ManagerMessage::Catalog(_),
+        ) => Some(LEVEL_FIRST + 1),
         PeerMessage::Move(message) => match message.note {
             MoveNote::Piece { level, .. } => Some(level),
             _ => None,

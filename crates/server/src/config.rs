@@ -106,6 +106,15 @@ pub struct NodeOptions {
     #[arg(long, env = "KVORUM_LINKS_NEED_SECRET")]
     pub links_need_secret: bool,
 
+    /// File of users as Redis writes it, for ACL LOAD and ACL SAVE. It is not read at the start: the cluster
+    /// keeps its users
+    #[arg(long, env = "KVORUM_ACLFILE", value_name = "FILE")]
+    pub aclfile: Option<PathBuf>,
+
+    /// Show the dashboard, the API and the metrics only to users who may call INFO; health checks stay open
+    #[arg(long, env = "KVORUM_HTTP_LOGIN")]
+    pub http_login: bool,
+
     /// File with the certificate for TLS on all ports (PEM), followed by those between it and its authority.
     /// The TLS files are read again when they change
     #[arg(long, env = "KVORUM_TLS_CERT", value_name = "FILE")]
@@ -203,36 +212,22 @@ impl NodeOptions {
         };
         let listen = options
             .listen
+            .clone()
             .unwrap_or_else(|| SocketAddr::from(([127, 0, 0, 1], 7001)).into());
-        let beside = |given: Option<Listen>, offset: u16, flag: &str| {
-            given.map_or_else(|| listen.beside(offset, flag), Ok)
+        let beside = |given: &Option<Listen>, offset: u16, flag: &str| {
+            given
+                .clone()
+                .map_or_else(|| listen.beside(offset, flag), Ok)
         };
         let replica_listen = beside(
-            options.replica_listen,
+            &options.replica_listen,
             REPLICA_PORT_OFFSET,
             "replica-listen",
         )?;
-        let peer_listen = beside(options.peer_listen, PEER_PORT_OFFSET, "peer-listen")?;
-        let http = beside(options.http, HTTP_PORT_OFFSET, "http")?;
+        let peer_listen = beside(&options.peer_listen, PEER_PORT_OFFSET, "peer-listen")?;
+        let http = beside(&options.http, HTTP_PORT_OFFSET, "http")?;
         let secret = options.secret_file.as_deref().map(Secret::read);
-        let advertised = Advertised {
-            client: advertise(&[&options.advertise], &listen, "advertise")?,
-            replica: advertise(
-                &[&options.advertise_replica, &host_of(&options.advertise)],
-                &replica_listen,
-                "advertise-replica",
-            )?,
-            peer: advertise(
-                &[&options.advertise_peer, &host_of(&options.advertise)],
-                &peer_listen,
-                "advertise-peer",
-            )?,
-            http: advertise(
-                &[&options.advertise_http, &host_of(&options.advertise)],
-                &http,
-                "advertise-http",
-            )?,
-        };
+        let advertised = options.advertised([&listen, &replica_listen, &peer_listen, &http])?;
         let files = [options.tls_ca, options.tls_cert, options.tls_key];
         let tls = kvorum_tls::settings::for_server(files, options.tls_mode)?;
         let all = &advertised;
@@ -252,6 +247,9 @@ impl NodeOptions {
             hide_replicas: options.hide_replicas,
             password: options.password.filter(|password| !password.is_empty()),
             secret: secret.transpose()?,
+            secret_file: options.secret_file,
+            aclfile: options.aclfile,
+            http_login: options.http_login,
             links_need_secret: options.links_need_secret,
             tls,
             max_clients: options.max_clients.unwrap_or(10_000).max(1),
@@ -274,6 +272,30 @@ impl NodeOptions {
         Ok(settings)
     }
 
+    fn advertised(
+        &self,
+        [listen, replica_listen, peer_listen, http]: [&Listen; 4],
+    ) -> Result<Advertised, String> {
+        Ok(Advertised {
+            client: advertise(&[&self.advertise], listen, "advertise")?,
+            replica: advertise(
+                &[&self.advertise_replica, &host_of(&self.advertise)],
+                replica_listen,
+                "advertise-replica",
+            )?,
+            peer: advertise(
+                &[&self.advertise_peer, &host_of(&self.advertise)],
+                peer_listen,
+                "advertise-peer",
+            )?,
+            http: advertise(
+                &[&self.advertise_http, &host_of(&self.advertise)],
+                http,
+                "advertise-http",
+            )?,
+        })
+    }
+
     /// These options, with what they leave open taken from `file`.
     fn over(self, file: Self) -> Self {
         Self {
@@ -292,6 +314,8 @@ impl NodeOptions {
             password: self.password.or(file.password),
             secret_file: self.secret_file.or(file.secret_file),
             links_need_secret: self.links_need_secret || file.links_need_secret,
+            aclfile: self.aclfile.or(file.aclfile),
+            http_login: self.http_login || file.http_login,
             tls_cert: self.tls_cert.or(file.tls_cert),
             tls_key: self.tls_key.or(file.tls_key),
             tls_ca: self.tls_ca.or(file.tls_ca),
@@ -347,6 +371,12 @@ pub struct Settings {
     pub secret: Option<Secret>,
     /// Whether a router must prove the secret.
     pub links_need_secret: bool,
+    /// Where the secret was read.
+    pub secret_file: Option<PathBuf>,
+    /// The file of ACL LOAD and ACL SAVE.
+    pub aclfile: Option<PathBuf>,
+    /// Whether reading over HTTP needs a user.
+    pub http_login: bool,
     /// How connections are encrypted.
     pub tls: Tls,
     /// Most client connections at a time; at least 1.

@@ -70,6 +70,8 @@ pub struct Parts {
     pub peers: Bound,
     /// Most client connections at a time.
     pub max_clients: u32,
+    /// The file of ACL LOAD and ACL SAVE.
+    pub aclfile: Option<std::path::PathBuf>,
     /// What this node proves to its peers.
     pub identity: Identity,
     /// All other nodes.
@@ -133,19 +135,19 @@ impl Lane {
     /// Starts listening, dialling and ticking.
     fn start(parts: Parts) -> io::Result<Rc<Self>> {
         let (node, effects) = (parts.started.node, parts.started.effects);
-        let sockets = Sockets::new(
+        let mut sockets = Sockets::new(
             node,
             effects,
             parts.max_clients,
             parts.metrics.sockets.clone(),
         );
         let bell = sockets.bell.clone();
-        let identity = Rc::new(parts.identity);
+        sockets.aclfile = parts.aclfile;
         let core = Core {
             sockets,
             redis_listener: None,
             peers: Peers::new(),
-            mesh: Mesh::new(identity.clone()),
+            mesh: Mesh::new(Rc::new(parts.identity)),
             metrics: parts.metrics.clone(),
             broken_links: Vec::new(),
             disk: parts.disk,
@@ -173,7 +175,7 @@ impl Lane {
         if let Some(bound) = parts.redis {
             lane.core().redis_listener = Some(accept_clients(&lane, bound, Door::Redis)?);
         }
-        tokio::task::spawn_local(accept_peers(lane.clone(), identity, listener));
+        tokio::task::spawn_local(accept_peers(lane.clone(), listener));
         tokio::task::spawn_local(tick(lane.clone()));
         tokio::task::spawn_local(relay(lane.clone(), parts.mail_wake));
         Ok(lane)
@@ -281,7 +283,15 @@ impl Core {
             }
         }
         if self.sockets.maybe_tick() {
-            self.disk.grant(self.sockets.host.snapshot_rate());
+            let bandwidth = self
+                .sockets
+                .host
+                .front()
+                .tuning()
+                .get(front::Setting::SnapshotBandwidth);
+            self.disk
+                .grant(self.sockets.host.snapshot_rate(), bandwidth);
+            self.follow_secrets();
             if self.published.elapsed() >= PUBLISH_INTERVAL {
                 self.publish();
             }
@@ -444,6 +454,9 @@ impl Core {
         self.metrics.peer_links.set(links);
         self.metrics.peer_queue_bytes.set(waiting);
         self.sockets.tell_process();
+        let secrets = self.mesh.identity.secrets.clone();
+        let outdated = secrets.other.as_ref().map(|_| self.links_of_other_secret());
+        crate::control::secret::publish(secrets, outdated.unwrap_or_default());
         (self.publish_to)(&self.sockets.host);
     }
 }

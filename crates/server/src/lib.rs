@@ -9,6 +9,7 @@
 //! - [`router`]: a router in that loop;
 //! - [`process`]: a node from its settings to its end, and when it is refused;
 //! - [`config`], [`lock`], [`identity`], `memory`: what a process is given, and who it is;
+//! - [`secrets`], [`credentials`]: what it proves to others, and what it accepts of them;
 //! - [`control`]: the making of a cluster, orders to it, and what is shown of it, on a thread of its own;
 //! - `web`, `signals`: what is under that thread, and under the router's;
 //! - [`metrics`], [`logs`], `usage`: what it says about itself.
@@ -19,6 +20,7 @@
 
 pub mod config;
 pub mod control;
+pub mod credentials;
 pub mod disk;
 pub mod identity;
 pub mod lane;
@@ -30,6 +32,7 @@ pub mod metrics;
 pub mod peers;
 pub mod process;
 pub mod router;
+pub mod secrets;
 mod signals;
 pub mod sockets;
 #[cfg(test)]

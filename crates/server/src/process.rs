@@ -11,6 +11,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_front::Users;
 use kvorum_node::Node;
 use kvorum_tls::Tls;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -18,8 +19,10 @@ use tokio::sync::Notify;
 
 use crate::config::{NodeOptions, RedisListen, Settings, warn_of_placeholder};
 use crate::control::jobs::ReadJobs;
+use crate::control::remembered::recall_catalog;
 use crate::control::status::NodeStatus;
 use crate::control::{Shared, http, join};
+use crate::credentials;
 use crate::disk::bulk::SNAPSHOT_DIR;
 use crate::disk::faults::Faults;
 use crate::disk::segments::SegmentFiles;
@@ -30,6 +33,7 @@ use crate::lock::{DirectoryLock, LOCK_FILE};
 use crate::logs::Logs;
 use crate::mail::Mailbox;
 use crate::peers::handshake::Identity;
+use crate::secrets::Secrets;
 use crate::sockets::accept::{Bound, bind};
 
 /// Descriptors that are not clients: files of the log, links, listeners, HTTP.
@@ -113,6 +117,11 @@ fn start(settings: Settings, logs: &Logs, jobs: Arc<ReadJobs>) -> Result<End, St
     let http_port = bind(settings.http, "http")?;
     let manifest = Manifest::load(&settings.dir).map_err(|refusal| refusal.0)?;
     check_secret(&settings, manifest.as_ref())?;
+    let users = Users::new(settings.password.as_deref());
+    let catalog = recall_catalog(&settings.dir);
+    credentials::set_users(Arc::new(
+        catalog.map_or(users.clone(), |catalog| users.of(&catalog)),
+    ));
     match &manifest {
         Some(manifest) => join::check_cluster(&settings, manifest)?,
         None => warn_of_foreign_files(&settings.dir),
@@ -161,15 +170,35 @@ impl Ports {
     }
 }
 
-/// Whoever reaches the peer port of a node whose secret he knows is a peer.
+/// Decides what the process proves. Whoever reaches the peer port of a node whose secret he knows is a peer.
 fn check_secret(settings: &Settings, manifest: Option<&Manifest>) -> Result<(), String> {
-    match (&settings.secret, manifest) {
-        (Some(given), Some(manifest)) if *given != manifest.secret() => Err(format!(
-            "--secret-file is not the secret of this directory's cluster {}: the directory belongs to \
+    let own = manifest
+        .map(|manifest| Secrets::load(&settings.dir, manifest))
+        .transpose()?;
+    let given = settings
+        .secret
+        .clone()
+        .map(|secret| Secrets::new(secret, None));
+    own.clone()
+        .or(given)
+        .into_iter()
+        .for_each(credentials::set_secrets);
+    match (&settings.secret, manifest.zip(own)) {
+        (Some(given), Some((_, own))) if own.has_ended(given) => {
+            tracing::warn!(
+                "--secret-file has a secret that has ended: put the cluster's present one there"
+            );
+            Ok(())
+        }
+        (Some(given), Some((manifest, own))) if own.accepted().all(|secret| secret != given) => {
+            Err(format!(
+                "--secret-file is not the secret of this directory's cluster {}: the directory belongs to \
              another cluster, or the file does. Give the right one, or leave it out to use the \
-             directory's own",
-            manifest.plan.cluster_name()
-        )),
+             directory's own. A node that has missed a change of the secret starts so too; then run \
+             `kvorum ctl secret change` again",
+                manifest.plan.cluster_name()
+            ))
+        }
         (None, None) if settings.beyond_loopback() => Err(format!(
             "refusing to listen on {} and {} (--peer-listen, --http) without a secret: anyone who \
              reaches them could make this node part of his cluster. Give all nodes the same \
@@ -230,37 +259,13 @@ fn run_lane(
     ports: Ports,
     max_clients: u32,
 ) -> Result<End, String> {
-    shared.check_no_duplicate(manifest)?;
     let settings = &shared.settings;
+    let secrets = Secrets::load(&settings.dir, manifest)?;
+    credentials::set_secrets(secrets.clone());
+    shared.check_no_duplicate(manifest)?;
     let mail_wake = Arc::new(Notify::new());
     let (mailbox, mail) = Mailbox::new(mail_wake.clone());
-    let faults = Faults::from_env();
-    let log = startup::log_options(manifest);
-    let files = SegmentFiles::open(
-        &settings.dir,
-        0,
-        u64::from(log.segment_bytes),
-        faults.clone(),
-    )
-    .map_err(|error| format!("cannot open the log: {error}"))?;
-    let snapshots = settings.dir.join(SNAPSHOT_DIR);
-    let started = startup::start(settings, manifest, log, &files, &snapshots)?;
-    give_memory_back();
-    let options = DiskOptions {
-        sync: settings.sync,
-        snapshot_bandwidth: settings.snapshot_bandwidth,
-        faults,
-    };
-    let kept = KeptManifest::new(&settings.dir, manifest.clone());
-    let disk = Disk::start(
-        files,
-        kept,
-        &snapshots,
-        options,
-        shared.metrics.clone(),
-        &mailbox,
-    )
-    .map_err(|error| format!("cannot start the disk threads: {error}"))?;
+    let (started, disk) = recover(shared, manifest, &mailbox)?;
     shared.begin_to_remember()?;
     shared.lane_runs(&mailbox);
     shared.announce_itself(manifest)?;
@@ -277,18 +282,60 @@ fn run_lane(
         redis,
         peers: ports.peers,
         max_clients,
+        aclfile: settings.aclfile.clone(),
         identity: Identity {
             cluster: manifest.cluster(),
             node: kvorum_base::NodeId(manifest.node),
-            secret: manifest.secret(),
+            secrets,
         },
         members: manifest.peers(),
         publish: Box::new(move |node: &Node| {
             publish_to.publish(NodeStatus::from(&node.status()), node.cluster());
+            publish_to.remember(node.catalog());
         }),
         managed: Box::new(move |token, answer| answer_to.managed(token, answer)),
     };
     run(parts).map_err(|error| format!("the lane cannot start: {error}"))
+}
+
+/// Reads the directory, and starts the threads that write it.
+fn recover(
+    shared: &Shared,
+    manifest: &Manifest,
+    mailbox: &Mailbox,
+) -> Result<(startup::Started, Disk), String> {
+    let settings = &shared.settings;
+    let faults = Faults::from_env();
+    let log = startup::log_options(manifest);
+    let files = SegmentFiles::open(
+        &settings.dir,
+        0,
+        u64::from(log.segment_bytes),
+        faults.clone(),
+    )
+    .map_err(|error| format!("cannot open the log: {error}"))?;
+    let snapshots = settings.dir.join(SNAPSHOT_DIR);
+    let mut started = startup::start(settings, manifest, log, &files, &snapshots)?;
+    if let Some(catalog) = recall_catalog(&settings.dir) {
+        started.node.front().take_catalog(&catalog);
+    }
+    give_memory_back();
+    let options = DiskOptions {
+        sync: settings.sync,
+        snapshot_bandwidth: settings.snapshot_bandwidth,
+        faults,
+    };
+    let kept = KeptManifest::new(&settings.dir, manifest.clone());
+    let disk = Disk::start(
+        files,
+        kept,
+        &snapshots,
+        options,
+        shared.metrics.clone(),
+        mailbox,
+    )
+    .map_err(|error| format!("cannot start the disk threads: {error}"))?;
+    Ok((started, disk))
 }
 
 /// The one-Redis port, if the node has one. Its status names it from now on.

@@ -64,7 +64,15 @@ const _: () = assert!(2 * LIMITS.connections as u64 <= DESCRIPTORS_BESIDE_CLIENT
 /// Longest body of a request.
 const BODY_BYTES_MAX: usize = 1 << 20;
 /// Pages that answer however much else is asked.
-const HEALTH_CHECKS: [&str; 2] = ["/healthz", "/readyz"];
+pub(crate) const HEALTH_CHECKS: [&str; 2] = ["/healthz", "/readyz"];
+
+/// The pages, behind a login if the operator wants that.
+pub(crate) fn guarded(pages: Router, needs_login: bool) -> Router {
+    match needs_login {
+        true => pages.layer(axum::middleware::from_fn(crate::credentials::require_login)),
+        false => pages,
+    }
+}
 
 /// Starts the control thread: it serves these pages, and runs `beside`.
 ///

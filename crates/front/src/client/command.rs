@@ -9,8 +9,8 @@ use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies, ReplyMode};
 
 use super::profile::Profile;
-use crate::SYNTAX;
 use crate::route::waits::End;
+use crate::{SYNTAX, Users};
 
 /// What CLIENT REPLY asks for; `None` if that is wrong.
 pub(crate) fn reply_mode(args: Args<'_>) -> Option<ReplyMode> {
@@ -106,8 +106,8 @@ fn filter<'a>(option: &[u8], value: &'a [u8], own: ConnId) -> Result<Filter<'a>,
         // Primaries and replicas have connections of their own.
         (b"type", b"slave" | b"replica" | b"master") => Box::new(|_| false),
         (b"type", _) => return unknown(b"Unknown client type"),
-        (b"user", _) if value != b"default" => return unknown(b"No such user"),
-        (b"user", _) | (b"skipme", b"no") => Box::new(|_| true),
+        (b"user", _) => Box::new(move |other| other.user == value),
+        (b"skipme", b"no") => Box::new(|_| true),
         (b"skipme", b"yes") => Box::new(move |other| other.conn != own),
         _ => return Err(SYNTAX.into()),
     })
@@ -128,7 +128,12 @@ pub(crate) fn listed(own: ConnId, args: Args<'_>) -> Result<Filter<'_>, Vec<u8>>
 }
 
 /// The clients that CLIENT KILL means. As in Redis, errors come pair by pair, and the last option counts.
-pub(crate) fn killed(own: ConnId, args: Args<'_>, now_tick: u64) -> Result<Filter<'_>, Vec<u8>> {
+pub(crate) fn killed<'a>(
+    own: ConnId,
+    args: Args<'a>,
+    users: &Users,
+    now_tick: u64,
+) -> Result<Filter<'a>, Vec<u8>> {
     if args.len() == 3 {
         return filter(b"addr", args.get(2), own);
     }
@@ -142,6 +147,9 @@ pub(crate) fn killed(own: ConnId, args: Args<'_>, now_tick: u64) -> Result<Filte
             }
             (b"maxage", Some(_)) => return Err("ERR maxage should be greater than 0".into()),
             (b"maxage", None) => return Err("ERR maxage is not an integer or out of range".into()),
+            (b"user", _) if users.get(value).is_none() => {
+                return Err([b"ERR No such user '", printed(value), b"'"].concat());
+            }
             _ => filter(&option, value, own)?,
         };
         filters.insert(option, filter);

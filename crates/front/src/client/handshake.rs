@@ -1,73 +1,118 @@
 //! HELLO, AUTH and RESET: how a connection begins, and begins anew.
 
-use kvorum_kv::REDIS_VERSION;
-use kvorum_kv::printed;
+use kvorum_base::ConnId;
+use kvorum_kv::{REDIS_VERSION, printed};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies, Version};
 
-use super::Client;
 use super::command::check_name;
-use crate::{Door, SYNTAX};
+use super::{Asked, Client};
+use crate::requests::Call;
+use crate::users::DEFAULT;
+use crate::{Door, Front, SYNTAX, Users};
 
-/// The only user.
-const USER: &[u8] = b"default";
+const NO_PASSWORD: &str = "ERR AUTH <password> called without any password configured for the default user. \
+    Are you sure your configuration is correct?";
+const NOT_LOGGED_IN: &str = "NOAUTH HELLO must be called with the client already authenticated, otherwise \
+    the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP \
+    protocol version at the same time";
 
-/// A certificate logs in as the user whose name it has. With another name the client logs in like any other.
-pub(crate) fn certify(client: &mut Client, name: &str) {
-    if name.as_bytes() == USER {
-        client.connection.set_authenticated(true);
+/// What HELLO asks for.
+#[derive(Default)]
+struct Hello<'a> {
+    version: Option<Version>,
+    credentials: Option<(&'a [u8], &'a [u8])>,
+    name: Option<&'a [u8]>,
+}
+
+impl<'a> Hello<'a> {
+    fn parse(args: Args<'a>) -> Result<Self, Vec<u8>> {
+        let version = args.iter().nth(1).map(protocol_version).transpose()?;
+        let (mut hello, mut at) = (
+            Self {
+                version,
+                ..Self::default()
+            },
+            2,
+        );
+        while at < args.len() {
+            let left = args.len() - at - 1;
+            match args.get(at).to_ascii_lowercase().as_slice() {
+                b"auth" if left >= 2 => {
+                    hello.credentials = Some((args.get(at + 1), args.get(at + 2)));
+                    at += 3;
+                }
+                b"setname" if left >= 1 => {
+                    check_name(args.get(at + 1))?;
+                    hello.name = Some(args.get(at + 1));
+                    at += 2;
+                }
+                _ => {
+                    let option = printed(args.get(at));
+                    return Err([b"ERR Syntax error in HELLO option '", option, b"'"].concat());
+                }
+            }
+        }
+        Ok(hello)
     }
 }
 
-/// HELLO: checks the password and does what the options say. `Err` is the reply if anything is wrong; then
-/// nothing is changed.
-pub(crate) fn hello(
-    client: &mut Client,
-    seq: u32,
-    password: Option<&str>,
-    args: Args<'_>,
-) -> Result<(), Vec<u8>> {
-    let (connection, profile) = (&mut client.connection, &mut client.profile);
-    let version = args.iter().nth(1).map(protocol_version).transpose()?;
-    let mut credentials = None;
-    let mut name = None;
-    let mut at = 2;
-    while at < args.len() {
-        let left = args.len() - at - 1;
-        match args.get(at).to_ascii_lowercase().as_slice() {
-            b"auth" if left >= 2 => {
-                credentials = Some((args.get(at + 1), args.get(at + 2)));
-                at += 3;
-            }
-            b"setname" if left >= 1 => {
-                check_name(args.get(at + 1))?;
-                name = Some(args.get(at + 1));
-                at += 2;
-            }
-            _ => {
-                let option = printed(args.get(at));
-                return Err([b"ERR Syntax error in HELLO option '", option, b"'"].concat());
-            }
+impl Front {
+    /// HELLO: logs in and does what the options say. `Err` is the reply if anything is wrong; then nothing is
+    /// changed.
+    pub(crate) fn hello(
+        &mut self,
+        Asked { conn, seq, .. }: Asked,
+        args: Args<'_>,
+    ) -> Result<(), Vec<u8>> {
+        let hello = Hello::parse(args)?;
+        if let Some(credentials) = hello.credentials {
+            self.log_in(conn, b"HELLO", credentials)?;
+        }
+        let Client {
+            connection,
+            profile,
+            ..
+        } = &mut self.clients[conn];
+        if !connection.is_authenticated() {
+            return Err(NOT_LOGGED_IN.into());
+        }
+        if let Some(name) = hello.name {
+            profile.name = name.to_vec();
+        }
+        if let Some(version) = hello.version {
+            connection.set_version(seq, version);
+        }
+        profile.protocol = connection.version(seq).number();
+        Ok(())
+    }
+
+    /// AUTH with a password, or a user and a password. `Err` is the reply to give instead of OK.
+    pub(crate) fn auth(&mut self, conn: ConnId, args: Args<'_>) -> Result<(), &'static str> {
+        match args.len() {
+            2 if self.users.default_user().needs_no_password => Err(NO_PASSWORD),
+            2 => self.log_in(conn, b"AUTH", (DEFAULT, args.get(1))),
+            3 => self.log_in(conn, b"AUTH", (args.get(1), args.get(2))),
+            _ => Err(SYNTAX),
         }
     }
-    if let Some((user, given)) = credentials {
-        authenticate(password, user, given)?;
-        connection.set_authenticated(true);
+
+    /// Whether a login would fail at a router that no node has told of the users yet.
+    pub(crate) fn is_too_early(&self, call: &Call<'_>) -> bool {
+        let args = call.args;
+        let credentials = match (call.spec.name, args.len()) {
+            _ if self.nodes.was_reached || !self.is_router() => None,
+            ("auth", 2) => Some((DEFAULT, args.get(1))),
+            ("auth", 3) => Some((args.get(1), args.get(2))),
+            ("hello", _) => Hello::parse(args).ok().and_then(|hello| hello.credentials),
+            _ => None,
+        };
+        let is_known = |(name, password): (&[u8], &[u8])| {
+            let user = self.users.get(name);
+            user.is_some_and(|user| !user.needs_no_password && user.admits(password))
+        };
+        self.now_tick < call.deadline_tick && credentials.is_some_and(|given| !is_known(given))
     }
-    if !connection.is_authenticated() {
-        const TEXT: &str = "NOAUTH HELLO must be called with the client already authenticated, \
-             otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the \
-             client and select the RESP protocol version at the same time";
-        return Err(TEXT.into());
-    }
-    if let Some(name) = name {
-        profile.name = name.to_vec();
-    }
-    if let Some(version) = version {
-        connection.set_version(seq, version);
-    }
-    profile.protocol = connection.version(seq).number();
-    Ok(())
 }
 
 fn protocol_version(text: &[u8]) -> Result<Version, &'static str> {
@@ -95,28 +140,6 @@ pub(crate) fn welcome(door: Door, (serial, version): (u64, u8), replies: &mut Re
     replies.array(0);
 }
 
-/// AUTH with a password, or a user and a password.
-/// `Err` is the reply to give instead of OK.
-pub(crate) fn auth(password: Option<&str>, args: Args<'_>) -> Result<(), &'static str> {
-    match args.len() {
-        2 if password.is_none() => Err(
-            "ERR AUTH <password> called without any password configured for the default user. Are you \
-             sure your configuration is correct?",
-        ),
-        2 => authenticate(password, USER, args.get(1)),
-        3 => authenticate(password, args.get(1), args.get(2)),
-        _ => Err(SYNTAX),
-    }
-}
-
-fn authenticate(password: Option<&str>, user: &[u8], given: &[u8]) -> Result<(), &'static str> {
-    let right = password.is_none_or(|expected| same_bytes(expected.as_bytes(), given));
-    if user == USER && right {
-        return Ok(());
-    }
-    Err("WRONGPASS invalid username-password pair or user is disabled.")
-}
-
 /// Compares in a time that tells nothing about where the first difference is.
 pub(crate) fn same_bytes(expected: &[u8], given: &[u8]) -> bool {
     let pairs = expected.iter().zip(given);
@@ -125,15 +148,15 @@ pub(crate) fn same_bytes(expected: &[u8], given: &[u8]) -> bool {
 }
 
 /// RESET: as it was when it was made.
-pub(crate) fn reset(client: &mut Client, seq: u32, password: Option<&str>) {
-    (client.is_readonly, client.watched) = (false, Vec::new());
+pub(crate) fn reset(client: &mut Client, seq: u32, users: &Users) {
+    client.log_out(users.default_user());
+    (client.is_readonly, client.is_monitor, client.watched) = (false, false, Vec::new());
     let (connection, profile) = (&mut client.connection, &mut client.profile);
     profile.listens = [0; 3];
     connection.take_transaction();
     profile.name.clear();
     profile.database = 0;
     profile.protocol = Version::Resp2.number();
-    connection.set_authenticated(password.is_none());
     connection.set_version(seq, Version::Resp2);
     connection.reset_reply_mode(seq);
 }

@@ -6,16 +6,19 @@ pub(crate) mod profile;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Index, IndexMut};
+use std::sync::Arc;
 
 use kvorum_base::{ConnId, Slot};
-use kvorum_resp::{Connection, OutBuf, Outcome, Replies, Version};
+use kvorum_resp::{ArgsBuf, Connection, OutBuf, Outcome, Replies, Version};
 
+use crate::catalog::Change;
 use crate::held::Held;
 use crate::limits::{
     CLIENT_HELD_BYTES_MAX, CLIENT_REQUEST_BYTES_MAX, CLIENT_REQUESTS_MAX, CONNECTION_REQUESTS_MAX,
     LISTENER_BYTES_MAX, OUTPUT_BYTES_MAX, OUTPUT_BYTES_PAUSE,
 };
 use crate::route::survey::Findings;
+use crate::users::user::User;
 use crate::{Door, Effect, Front, Order, Origin, Stamp};
 use profile::Profile;
 
@@ -39,10 +42,25 @@ pub(crate) struct Client {
     pub(crate) profile: Profile,
     pub(crate) connection: Connection,
     pub(crate) origin: Origin,
+    /// Its user, unless that may do everything.
+    pub(crate) restricted: Option<Arc<User>>,
+    /// What it has logged in with: the hash of a password, the name in a certificate.
+    pub(crate) password_hash: Vec<u8>,
+    pub(crate) certified: Option<String>,
+    /// Its change of users or settings that the shard manager has, with the request.
+    pub(crate) change: Option<Box<(ArgsBuf, Change)>>,
+    /// Its request that waits for the file of users.
+    pub(crate) at_file: Option<Asked>,
+    /// It has asked for a challenge, which no router of the first release does.
+    pub(crate) is_challenged: bool,
+    /// Of a link that has proved the secret: by which key. It has no user.
+    pub(crate) link_key: Option<[u8; 32]>,
     /// Of a router's link: the port of its HTTP interface.
     pub(crate) router_http: Option<u16>,
     /// It has sent READONLY: replicas may answer its reads.
     pub(crate) is_readonly: bool,
+    /// It has sent MONITOR.
+    pub(crate) is_monitor: bool,
     /// The names of the keys that it watches, with the version that each had.
     pub(crate) watched: Vec<(Vec<u8>, i64)>,
     pub(crate) order: Order,
@@ -71,6 +89,16 @@ pub(crate) struct Client {
 impl Client {
     pub(crate) fn is_link(&self) -> bool {
         self.origin != Origin::Client
+    }
+
+    /// Whether it is a router's link, and the router can read a catalog.
+    pub(crate) fn takes_catalogs(&self) -> bool {
+        self.router_http.is_some() && self.is_challenged
+    }
+
+    /// Whether it gets something without asking again.
+    pub(crate) fn is_passive(&self) -> bool {
+        self.is_link() || self.profile.is_listening() || self.profile.is_blocked || self.is_monitor
     }
 
     /// Whether its next request must wait: for an earlier one, or for room.
@@ -113,7 +141,7 @@ pub(crate) struct Clients {
 }
 
 impl Clients {
-    pub(crate) fn open(&mut self, profile: Profile, is_authenticated: bool) {
+    pub(crate) fn open(&mut self, profile: Profile) -> &mut Client {
         let at = profile.conn.index as usize;
         if self.table.len() <= at {
             self.table.resize_with(at + 1, || None);
@@ -124,7 +152,7 @@ impl Clients {
         let client = self.table[at].insert(Box::default());
         client.profile = profile;
         client.profile.serial = self.opened;
-        client.connection.set_authenticated(is_authenticated);
+        client
     }
 
     pub(crate) fn close(&mut self, conn: ConnId) -> Option<Box<Client>> {

@@ -19,6 +19,8 @@ pub(crate) struct Profile {
     /// Where it comes from, and where it came to.
     pub(crate) address: String,
     pub(crate) local_address: String,
+    /// The name of its user.
+    pub(crate) user: Vec<u8>,
     /// Its name, if it has given itself one.
     pub(crate) name: Vec<u8>,
     /// The library that it says it is.
@@ -84,7 +86,7 @@ impl Profile {
             "id={} addr={} laddr={} fd=0 name={} age={} idle={} flags={flags} db={} sub={channels} \
              psub={patterns} ssub={of_shards} \
              multi=-1 watch=0 qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 \
-             omem=0 tot-mem=0 events=r cmd={} user=default redir=-1 resp={} lib-name={} lib-ver={}",
+             omem=0 tot-mem=0 events=r cmd={} user={} redir=-1 resp={} lib-name={} lib-ver={}",
             self.serial,
             self.address,
             self.local_address,
@@ -93,6 +95,7 @@ impl Profile {
             now_tick.saturating_sub(self.active_tick) / TICKS_PER_SECOND,
             self.database,
             self.last_command,
+            String::from_utf8_lossy(&self.user),
             self.protocol,
             String::from_utf8_lossy(&self.lib_name),
             String::from_utf8_lossy(&self.lib_ver),

@@ -5,6 +5,7 @@ use kvorum_resp::answer::{Elements, Scanner};
 use super::nodes::EAR;
 use super::serve::{CALLED, READY, proof};
 use super::{Awaited, State};
+use crate::catalog::CATALOG;
 use crate::limits::{LINK_DOUBT_TICKS, LINK_SILENCE_TICKS, REPLY_BYTES_MAX};
 use crate::route::pieces::{Class, Owner, Via};
 use crate::{Effect, Front, LinkId};
@@ -14,27 +15,44 @@ impl Front {
         if self.nodes.link(id).map(|link| link.state) != Some(State::Dialling) {
             return;
         }
+        let is_outdated = self.users.has_changed_default() && self.config.links.key.is_some();
+        self.introduce(id.index, !is_outdated);
+        let link = self.nodes.touch(id.index);
+        link.state = State::Greeting;
+        link.put_text(
+            &["KVORUM.LINK", "CHALLENGE"],
+            Awaited::Challenge,
+            self.now_tick,
+        );
+    }
+
+    /// Chooses the protocol and names the link. A node of the first release wants the password for that.
+    fn introduce(&mut self, index: u32, gives_password: bool) {
         let name = if self.is_router() {
             "kvorum-router"
         } else {
             "kvorum-node"
         };
-        let (link, now_tick) = (self.nodes.touch(id.index), self.now_tick);
+        let link = self.nodes.touch(index);
         let version = link.version.number().to_string();
         let mut hello = vec!["HELLO", &version];
-        if let Some(password) = &self.config.password {
+        if let Some(password) = self.config.password.as_ref().filter(|_| gives_password) {
             hello.extend(["AUTH", "default", password]);
         }
-        link.state = State::Greeting;
-        link.put_text(&hello, Awaited::Hello, now_tick);
-        link.put_text(&["CLIENT", "SETNAME", name], Awaited::Hello, now_tick);
-        link.put_text(&["KVORUM.LINK", "CHALLENGE"], Awaited::Challenge, now_tick);
+        link.put_text(&hello, Awaited::Hello, self.now_tick);
+        link.put_text(&["CLIENT", "SETNAME", name], Awaited::Hello, self.now_tick);
     }
 
     /// Proves the secret. A node of the first release has no challenge, and takes the password alone.
     fn open(&mut self, index: u32, challenge: Option<&[u8]>) {
         let port = self.is_router().then(|| self.config.http_port.to_string());
-        let provable = self.config.links.key.zip(challenge);
+        // A router's file may have the new secret before the nodes do.
+        let keys = self.config.links;
+        let key = keys
+            .other
+            .filter(|_| self.nodes[index].failures % 2 == 1)
+            .or(keys.key);
+        let provable = key.zip(challenge);
         let proof = provable.map(|(key, challenge)| proof(&key, challenge));
         // Subscriptions are answered by pushes, which have no numbers.
         let is_numbered = proof.is_some() && index != EAR;
@@ -46,6 +64,8 @@ impl Front {
         words.extend(port.as_ref().map(String::as_bytes));
         let link = self.nodes.touch(index);
         link.tells_calls = challenge.map(|_| false);
+        link.key = provable.map(|(key, _)| key);
+        link.challenge = challenge.unwrap_or_default().to_vec();
         let awaited = Awaited::Opening { is_numbered };
         link.put(words.into_iter(), awaited, self.now_tick);
     }
@@ -126,22 +146,19 @@ impl Front {
         let number = link.number.take().unwrap_or(link.sent.first);
         match link.sent.take(number).ok_or_else(unasked)?.0 {
             Awaited::Piece(ticket) => self.answered(ticket, reply),
-            Awaited::Hello | Awaited::Opening { .. } if reply.starts_with(b"-") => {
-                // It is dialled twice a second, and the operator needs the reason once.
-                if link.reason != text() {
-                    let address = self.nodes.address(id.index);
-                    let note = format!("{address} refuses a router's link: {}", text());
-                    self.effects.push(Effect::Note(note));
-                }
-                return Err(text());
+            Awaited::Hello if reply.starts_with(b"-") && self.config.links.key.is_some() => {
+                link.login_error.get_or_insert_with(text);
             }
-            Awaited::Challenge => self.open(id.index, Elements::new(reply).text()),
-            Awaited::Opening { is_numbered } => {
-                (link.state, link.is_numbered, link.failures) = (State::Up, is_numbered, 0);
-                self.pieces.wake(u64::MAX);
-                if id.index == EAR {
-                    self.hear_anew();
-                }
+            Awaited::Hello | Awaited::Opening { .. } if reply.starts_with(b"-") => {
+                return Err(self.refused(id.index, text()));
+            }
+            Awaited::Challenge => match (Elements::new(reply).text(), link.login_error.clone()) {
+                (None, Some(why)) => return Err(self.refused(id.index, why)),
+                (challenge, _) => self.open(id.index, challenge),
+            },
+            Awaited::Opening { is_numbered } => self.opened(id.index, is_numbered),
+            Awaited::Renewal(offer) if offer == link.offers && reply.starts_with(b"+") => {
+                link.key = link.offered;
             }
             Awaited::Map => {
                 self.counters.maps += 1;
@@ -153,9 +170,35 @@ impl Front {
                 (0..self.nodes.links.len() as u32).for_each(|index| self.recall_astray(index));
             }
             Awaited::Still(number) if reply != b":1\r\n" => self.woken(Via::Link(id), number),
-            Awaited::Hello | Awaited::Still(_) | Awaited::Nobody => {}
+            Awaited::Hello | Awaited::Renewal(_) | Awaited::Still(_) | Awaited::Nobody => {}
         }
         Ok(())
+    }
+
+    /// A node has refused a link for this reason, which is given back.
+    fn refused(&mut self, index: u32, why: String) -> String {
+        // It is dialled twice a second, and the operator needs the reason once.
+        if self.nodes[index].reason != why {
+            let note = format!(
+                "{} refuses a router's link: {why}",
+                self.nodes.address(index)
+            );
+            self.effects.push(Effect::Note(note));
+        }
+        why
+    }
+
+    fn opened(&mut self, index: u32, is_numbered: bool) {
+        let link = &mut self.nodes[index];
+        (link.state, link.is_numbered, link.failures) = (State::Up, is_numbered, 0);
+        if link.login_error.take().is_some() {
+            self.introduce(index, false);
+        }
+        self.nodes.was_reached = true;
+        self.pieces.wake(u64::MAX);
+        if index == EAR {
+            self.hear_anew();
+        }
     }
 
     /// A node says something unasked.
@@ -164,6 +207,7 @@ impl Front {
         elements.array()?;
         match elements.text()? {
             READY => self.woken(Via::Link(id), elements.integer()? as u64),
+            CATALOG => self.hear_catalog(elements.text()?),
             CALLED => self.show(None, &String::from_utf8_lossy(elements.text()?)),
             word => self.heard(word, elements)?,
         }

@@ -11,6 +11,7 @@
 //! not take was not run.
 
 pub(crate) mod ear;
+mod keys;
 mod life;
 pub(crate) mod map;
 pub(crate) mod nodes;
@@ -110,6 +111,8 @@ pub(crate) enum Awaited {
     Opening {
         is_numbered: bool,
     },
+    /// The proof of a new secret, by the link's count of them.
+    Renewal(u32),
     Map,
     Piece(Ticket),
     /// The client that waits for keys under this number: whether it is still queued.
@@ -133,6 +136,13 @@ pub(crate) struct Link {
     /// What waits for the link to be up or to have room.
     pub(crate) backlog: VecDeque<Ticket>,
     is_numbered: bool,
+    /// Why the node did not take the password. The secret may open the link all the same.
+    login_error: Option<String>,
+    /// What the node wants proofs of, the key that it has had one by, and the last key that was offered.
+    challenge: Vec<u8>,
+    key: Option<[u8; 32]>,
+    offered: Option<[u8; 32]>,
+    offers: u32,
     /// The number of the answer that comes next, once the node has said it.
     number: Option<u32>,
     /// Whether the node tells what scripts call; `None` if it cannot.

@@ -33,6 +33,8 @@ pub(crate) struct Nodes {
     pub(crate) own: Option<NodeAt>,
     /// A node dials no other before its first one-Redis client.
     pub(crate) are_needed: bool,
+    /// A link has been up, so a router has been told of the users.
+    pub(crate) was_reached: bool,
     pub(super) links: Vec<Link>,
     /// Links that are to be dialled, and those that may have output.
     dials: Vec<Effect>,

@@ -3,8 +3,9 @@
 //! ```text
 //! KVORUM.LINK CHALLENGE                        -> bytes that no other connection gets
 //! KVORUM.LINK NUMBERED|ORDERED proof [port]    -> OK; the proof is the MAC of the challenge
-//! KVORUM.LINK ROUTER [port]                    -> OK; with the password alone, answered in order
+//! KVORUM.LINK ROUTER [port]                    -> OK; as a user with all rights, answered in order
 //! on a link:
+//! KVORUM.LINK PROOF proof                      -> OK; of the secret that replaces the one of its opening
 //! KVORUM.LINK SCRIPTS hash ... | FORGET        -> the texts of scripts | OK
 //! KVORUM.LINK AT slot command ...              -> the command, with this slot as its home
 //! KVORUM.LINK CALLS ON|OFF                     -> OK; pushes of what the link's scripts call
@@ -12,7 +13,8 @@
 //! KVORUM.AWAIT number POST command ...         -> a place in the queue of its key, without a try
 //! ```
 //!
-//! The port is that of a router's HTTP interface. A link differs from a cluster client in three ways:
+//! The secret needs no user. The port is that of a router's HTTP interface, and a router is told the catalog.
+//! A link differs from a cluster client in three ways:
 //!
 //! - *It carries names,* and may name keys of several slots.
 //! - *Nothing is held.* A request that would wait for a primary is refused at once, and waits at its own
@@ -25,12 +27,11 @@ use std::collections::BTreeMap;
 use hmac::{Hmac, KeyInit, Mac};
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{ConnId, Slot};
-use kvorum_kv::Keys;
+use kvorum_kv::{Keys, Spec};
 use kvorum_resp::number::parse_integer;
-use kvorum_resp::{Replies, Version};
+use kvorum_resp::{Args, Replies, Version};
 use sha2::Sha256;
 
-use crate::client::Asked;
 use crate::client::handshake::same_bytes;
 use crate::held::Ran;
 use crate::requests::Call;
@@ -47,9 +48,18 @@ const NEEDS_SECRET: &str = "ERR this node takes links only with the cluster's se
     start the router with --secret-file";
 const WRONG_SECRET: &str = "ERR that is not the secret of this cluster: check --secret-file";
 
-pub(super) fn proof(key: &[u8; 32], challenge: &[u8]) -> [u8; 32] {
+pub(crate) fn proof(key: &[u8; 32], challenge: &[u8]) -> [u8; 32] {
     let mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
     mac.chain_update(challenge).finalize().into_bytes().into()
+}
+
+/// Whether a request is a step of proving the secret, which any connection may try.
+pub(crate) fn proves_secret(spec: &Spec, args: Args<'_>) -> bool {
+    spec.name == "kvorum.link"
+        && matches!(
+            args.keyword(1).as_deref(),
+            Some(b"challenge" | b"ordered" | b"numbered")
+        )
 }
 
 pub(crate) fn parse_slot(text: &[u8]) -> Option<Slot> {
@@ -64,17 +74,26 @@ impl Front {
         let (client, keys) = (&self.clients[asked.conn], self.config.links);
         let challenge = proof(&keys.salt, &client.profile.serial.to_le_bytes());
         let word = args.iter().nth(2).unwrap_or_default();
-        let is_proved = || {
-            keys.key
-                .is_some_and(|key| same_bytes(&proof(&key, &challenge), word))
+        let proved = || {
+            let mut accepted = [keys.key, keys.other].into_iter().flatten();
+            accepted.find(|key| same_bytes(&proof(key, &challenge), word))
         };
         match (&args.get(1).to_ascii_lowercase()[..], client.is_link()) {
-            (b"challenge", _) => self.reply(asked, |replies| replies.bulk(&challenge)),
+            (b"challenge", _) => {
+                self.clients[asked.conn].is_challenged = true;
+                self.reply(asked, |replies| replies.bulk(&challenge));
+            }
             (b"router", _) if keys.need_secret => self.reply_error(asked, NEEDS_SECRET),
-            (b"router", _) => return self.open_link(call, Origin::OrderedLink, 2),
-            (b"ordered" | b"numbered", _) if !is_proved() => self.reply_error(asked, WRONG_SECRET),
-            (b"ordered", _) => return self.open_link(call, Origin::OrderedLink, 3),
-            (b"numbered", _) => return self.open_link(call, Origin::NumberedLink, 3),
+            (b"router", _) => return self.open_link(call, Origin::OrderedLink, None),
+            (b"ordered" | b"numbered" | b"proof", _) if proved().is_none() => {
+                self.reply_error(asked, WRONG_SECRET);
+            }
+            (b"ordered", _) => return self.open_link(call, Origin::OrderedLink, proved()),
+            (b"numbered", _) => return self.open_link(call, Origin::NumberedLink, proved()),
+            (b"proof", true) => {
+                self.clients[asked.conn].link_key = proved();
+                self.reply_ok(asked, Ok(()));
+            }
             (b"scripts", true) => {
                 let hashes = args.iter().skip(2);
                 let texts: Vec<_> = hashes.map(|hash| self.scripts.find(hash)).collect();
@@ -85,30 +104,7 @@ impl Front {
                     }
                 });
             }
-            (b"at", true) if args.len() > 3 => {
-                let (home, args) = (parse_slot(word), args.skip(3));
-                match kvorum_kv::find(args).ok().filter(|spec| {
-                    spec.is_of_shards() && !matches!(spec.keys, Keys::None | Keys::Wrapped { .. })
-                }) {
-                    Some(spec) => {
-                        let asked = Asked {
-                            stamp: self.statistics.stamp(spec),
-                            ..asked
-                        };
-                        self.run_or_hold(
-                            &Call {
-                                asked,
-                                spec,
-                                args,
-                                home,
-                                ..*call
-                            },
-                            groups,
-                        );
-                    }
-                    None => self.reply_error(asked, "ERR this command cannot have another home"),
-                }
-            }
+            (b"at", true) if args.len() > 3 => self.run_at_home(call, groups),
             (b"forget", true) => {
                 self.scripts.forget();
                 self.reply_ok(asked, Ok(()));
@@ -123,16 +119,46 @@ impl Front {
         Ok(())
     }
 
-    fn open_link(&mut self, call: &Call<'_>, origin: Origin, port_at: usize) -> Ran {
+    fn run_at_home(&mut self, call: &Call<'_>, groups: &mut dyn Groups) {
+        let (home, args) = (parse_slot(call.args.get(2)), call.args.skip(3));
+        let spec = kvorum_kv::find(args).ok();
+        let has_home = |spec: &&Spec| {
+            spec.is_of_shards() && !matches!(spec.keys, Keys::None | Keys::Wrapped { .. })
+        };
+        let Some(spec) = spec.filter(has_home) else {
+            return self.reply_error(call.asked, "ERR this command cannot have another home");
+        };
+        let mut call = Call {
+            spec,
+            args,
+            home,
+            ..*call
+        };
+        call.asked.stamp = self.statistics.stamp(spec);
+        self.run_or_hold(&call, groups);
+    }
+
+    fn open_link(&mut self, call: &Call<'_>, origin: Origin, key: Option<[u8; 32]>) -> Ran {
         self.after_earlier(call.asked)?;
-        let port = call.args.iter().nth(port_at).map(parse_integer);
+        let port = call
+            .args
+            .iter()
+            .nth(2 + usize::from(key.is_some()))
+            .map(parse_integer);
         let port = port.map(|port| u16::try_from(port?).ok());
         if port == Some(None) {
             self.reply_error(call.asked, NO_PORT);
             return Ok(());
         }
+        if port.is_some() && self.clients[call.asked.conn].is_challenged {
+            self.brief(call.asked.conn);
+        }
         self.reply_ok(call.asked, Ok(()));
         let client = &mut self.clients[call.asked.conn];
+        if key.is_some() {
+            (client.link_key, client.restricted) = (key, None);
+            client.connection.set_authenticated(true);
+        }
         (client.origin, client.router_http) = (origin, port.flatten());
         if origin == Origin::NumberedLink {
             client.connection.number_replies();

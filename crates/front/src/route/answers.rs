@@ -199,6 +199,19 @@ impl Front {
         self.finish(id, &Answer::Refused(refusal.as_deref().unwrap_or(LATE)));
     }
 
+    /// Refuses what a client has sent before its user's rights were known here, unless a back end has it.
+    pub(crate) fn refuse_pieces_of(&mut self, conn: kvorum_base::ConnId) {
+        const TEXT: &[u8] =
+            b"TRYAGAIN this process has only now learned of the cluster's users; nothing was done";
+        for id in self.pieces.overdue(u64::MAX) {
+            let is_due =
+                |piece: &Piece| piece.asked.conn == conn && !is_handed(piece) && !piece.is_in_doubt;
+            if self.pieces.get(id).is_some_and(is_due) {
+                self.finish(id, &Answer::Refused(TEXT));
+            }
+        }
+    }
+
     fn finish_unknown(&mut self, id: PieceId, why: &str) {
         let text = format!("UNKNOWN it may or may not have happened, now or later: {why}");
         self.finish(id, &Answer::Unknown(text.as_bytes()));

@@ -4,7 +4,6 @@
 //! simply passed on: WATCH, waits and sweeps. Its pieces stay in this process, and it gets their redirects.
 
 pub(crate) mod answers;
-mod catalog;
 pub(crate) mod gather;
 pub(crate) mod pieces;
 pub(crate) mod posts;

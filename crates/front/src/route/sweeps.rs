@@ -232,7 +232,7 @@ impl Front {
     }
 
     /// Brings a catalog to all shards; then the client gets this reply.
-    pub(super) fn install(&mut self, call: &Call<'_>, catalog: &[u8], reply: &[u8]) {
+    pub(crate) fn install(&mut self, call: &Call<'_>, catalog: &[u8], reply: &[u8]) {
         let (catalog, reply) = (catalog.to_vec(), reply.to_vec());
         let deadline_tick = self.now_tick + self.config.deadline_ticks;
         let call = Call {

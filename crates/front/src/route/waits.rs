@@ -100,6 +100,15 @@ impl Waits {
         wait.is_none_or(|wait| wait.end.is_some() && wait.nothing_tick.is_some())
     }
 
+    /// The request with which a client waits.
+    pub(crate) fn request_of(
+        &self,
+        conn: ConnId,
+    ) -> Option<(&'static Spec, kvorum_resp::Args<'_>)> {
+        let wait = self.clients.get(&conn)?;
+        Some((wait.spec, wait.args.as_args()))
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.clients.len()
     }

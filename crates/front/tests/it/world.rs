@@ -239,6 +239,9 @@ impl World {
                     self.orphans.push(net);
                 }
             }
+            Effect::ReadUsers(_) | Effect::WriteUsers(..) => {
+                unreachable!("no client uses the file")
+            }
             Effect::Note(text) => self.notes.push(text),
             Effect::Stop => self.stopped = true,
         }

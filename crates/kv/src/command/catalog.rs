@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! KVORUM.CATALOG CHANGE ONCE|AGAIN command ...          -> [reply of the command, catalog]
+//! KVORUM.CATALOG PUT [row before after ...]             -> [1 or 0, catalog]
 //! KVORUM.CATALOG INSTALL catalog first last [...]       -> [[[first, last], ...], OK]
 //! ```
 //!
@@ -9,7 +10,11 @@
 //! all are covered. It does so after a refused change too: so a request that is repeated ends what a front
 //! end that died has left half done. AGAIN says that the client sends the same change to every primary, as
 //! cluster clients do; one that is made already succeeds then.
+//!
+//! PUT changes rows that only front ends understand, such as users. It does so if each is as the front end
+//! knew it; an empty value stands for no row. Shards need no copy of these.
 
+use bytes::Bytes;
 use kvorum_keyspace::catalog::Catalog;
 use kvorum_keyspace::{Keyspace, Rule};
 use kvorum_resp::{Args, ArgsBuf, Replies};
@@ -24,8 +29,11 @@ use crate::limits::CATALOG_AHEAD_MS_MAX;
 
 const CHANGE: u16 = 325;
 const INSTALL: u16 = 326;
+const PUT: u16 = 327;
 
 const AGAIN: &[u8] = b"AGAIN";
+const TOO_LARGE: &str =
+    "ERR users, settings and libraries together have at most 2 MiB; nothing was changed";
 const NO_CATALOG: Refusal = fixed("ERR this is no catalog, or one of a time that is far ahead");
 
 /// INSTALL, as a command on some slots.
@@ -71,13 +79,21 @@ const CATALOG: &[Spec] = &[
         "kvorum",
         "For front ends: gives the shards of some slots a copy of them.",
     ),
+    Spec::write(PUT, "kvorum.catalog|put", -2, resolve_put, apply_put)
+        .flags(Flags::ADMIN)
+        .needs(Rule::Users)
+        .docs(
+            Group::Kvorum,
+            "kvorum",
+            "For front ends: changes the shard manager's users and settings.",
+        ),
 ];
 
 /// Whether the shard manager's group runs a command.
 #[must_use]
 #[inline]
 pub fn is_of_manager(spec: &Spec) -> bool {
-    spec.operation == CHANGE
+    matches!(spec.operation, CHANGE | PUT)
 }
 
 /// Whether a write changes nothing when it comes a second time, however late.
@@ -97,6 +113,14 @@ pub fn change_of_catalog(args: Args<'_>, may_come_again: bool) -> ArgsBuf {
     ])
 }
 
+/// What the shard manager is sent to change rows: each one's name, its present value and its next.
+#[must_use]
+pub fn putting(rows: &[[Vec<u8>; 3]]) -> ArgsBuf {
+    let head = [&b"KVORUM.CATALOG"[..], b"PUT"].into_iter();
+    head.chain(rows.iter().flatten().map(Vec::as_slice))
+        .collect()
+}
+
 /// The words of INSTALL before its slots.
 #[must_use]
 pub fn installing(catalog: &[u8]) -> [&[u8]; 3] {
@@ -113,6 +137,35 @@ fn resolve_change(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> 
 fn apply_change(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     replies.array(2);
     functions::change(keyspace, args.skip(1), args.get(0) == AGAIN, replies);
+    replies.bulk(keyspace.catalog().encoded());
+}
+
+fn resolve_put(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    let rows = args.skip(2);
+    let mut names = rows.iter().step_by(3);
+    if !rows.len().is_multiple_of(3) || !names.all(|name| matches!(name, [b's' | b'u', ..])) {
+        return Err(SYNTAX);
+    }
+    as_it_is::<PUT>(args.skip(1), out)
+}
+
+fn apply_put(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let mut rows = keyspace.catalog().rows().clone();
+    keyspace.meter().on_places((rows.len() + args.len()) as u64);
+    let mut was_known = true;
+    for at in (0..args.len()).step_by(3) {
+        let (name, after) = (Bytes::copy_from_slice(args.get(at)), args.get(at + 2));
+        let before = match after.is_empty() {
+            true => rows.remove(&name),
+            false => rows.insert(name, Bytes::copy_from_slice(after)),
+        };
+        was_known &= before.unwrap_or_default() == args.get(at + 1);
+    }
+    if was_known && rows != *keyspace.catalog().rows() && !keyspace.revise_catalog(&rows) {
+        return replies.error(TOO_LARGE);
+    }
+    replies.array(2);
+    replies.integer(was_known.into());
     replies.bulk(keyspace.catalog().encoded());
 }
 

@@ -246,11 +246,15 @@ const CONFIG: &[Spec] = &[
         .docs(
             Group::Server,
             "2.8.0",
-            "Refused: what a node's file says is what holds.",
+            "Refused: the cluster keeps what CONFIG SET has set.",
         ),
     config("config|set", -4, NodeCommand::ConfigSet)
         .tips(ON_ALL_NODES)
-        .docs(Group::Server, "2.0.0", "Changes settings."),
+        .docs(
+            Group::Server,
+            "2.0.0",
+            "Changes settings of the whole cluster.",
+        ),
 ];
 
 const SLOWLOG: &[Spec] = &[
@@ -452,7 +456,7 @@ fn see_ctl(args: Args<'_>, replies: &mut Replies<'_>) {
 
 fn no_rewrite(_: Args<'_>, replies: &mut Replies<'_>) {
     replies.error(
-        "ERR there is nothing to write: settings are not changed while a node runs, and its file is as it was",
+        "ERR there is nothing to write: the cluster keeps what CONFIG SET has set, also over restarts",
     );
 }
 

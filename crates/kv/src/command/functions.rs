@@ -249,7 +249,8 @@ fn fcall_ro(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
 
 /// Runs a request, from the name of its function on.
 fn call(access: Access<'_>, rows: &Rows, args: Args<'_>, replies: &mut Replies<'_>) {
-    let Some((function, text)) = libraries::function(rows, args.get(0)) else {
+    let asked = scripts::asked(access.keyspace(), args.iter());
+    let Some((function, text)) = libraries::function(rows, asked.text) else {
         return replies.error("ERR Function not found");
     };
     if matches!(access, Access::Reads(_)) && !function.only_reads() {
@@ -261,7 +262,7 @@ fn call(access: Access<'_>, rows: &Rows, args: Args<'_>, replies: &mut Replies<'
     let asked = Asked {
         text,
         function,
-        ..scripts::asked(args.iter())
+        ..asked
     };
     script::run(access, &asked, replies);
 }

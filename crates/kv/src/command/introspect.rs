@@ -70,18 +70,10 @@ fn info(args: Args<'_>, replies: &mut Replies<'_>) {
     }
     replies.array(args.len() - 2);
     for name in args.iter().skip(2) {
-        match by_full_name(name) {
+        match table::by_full_name(name) {
             Some(spec) => describe(spec, replies),
             None => replies.null(),
         }
-    }
-}
-
-/// `container|name`, or a name alone.
-fn by_full_name(name: &[u8]) -> Option<&'static Spec> {
-    match name.iter().position(|&byte| byte == b'|') {
-        None => table::lookup(name),
-        Some(bar) => table::lookup_subcommand(table::lookup(&name[..bar])?, &name[bar + 1..]),
     }
 }
 
@@ -264,7 +256,11 @@ fn docs(args: Args<'_>, replies: &mut Replies<'_>) {
         }
         return;
     }
-    let known: Vec<&Spec> = args.iter().skip(2).filter_map(by_full_name).collect();
+    let known: Vec<&Spec> = args
+        .iter()
+        .skip(2)
+        .filter_map(table::by_full_name)
+        .collect();
     replies.map(known.len());
     for spec in known {
         document(spec, replies);
@@ -305,7 +301,7 @@ fn document(spec: &Spec, replies: &mut Replies<'_>) {
 /// COMMAND LIST [FILTERBY (MODULE name | ACLCAT category | PATTERN pattern)].
 fn list(args: Args<'_>, replies: &mut Replies<'_>) {
     let wanted: Vec<&'static str> = match args.len() {
-        2 => with_subcommands().map(|spec| spec.name).collect(),
+        2 => table::with_subcommands().map(|spec| spec.name).collect(),
         5 if args.get(2).eq_ignore_ascii_case(b"filterby") => {
             match filtered(args.get(3), args.get(4)) {
                 Some(names) => names,
@@ -320,14 +316,10 @@ fn list(args: Args<'_>, replies: &mut Replies<'_>) {
     }
 }
 
-fn with_subcommands() -> impl Iterator<Item = &'static Spec> {
-    table::all().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands))
-}
-
 /// The names, subcommands' among them, that a filter leaves; `None` if there is no such filter.
 fn filtered(filter: &[u8], value: &[u8]) -> Option<Vec<&'static str>> {
     let is = |name: &[u8]| filter.eq_ignore_ascii_case(name);
-    let every = with_subcommands();
+    let every = table::with_subcommands();
     if is(b"module") {
         Some(Vec::new())
     } else if is(b"pattern") {
@@ -378,7 +370,7 @@ fn getkeysandflags(args: Args<'_>, replies: &mut Replies<'_>) {
 
 /// What this very request does with its key at this place. SET reads the old value only if it is asked to
 /// tell it, and BITFIELD may only read.
-fn access_of(spec: &Spec, at: usize, request: Args<'_>) -> &'static [&'static str] {
+pub(crate) fn access_of(spec: &Spec, at: usize, request: Args<'_>) -> &'static [&'static str] {
     if at == 0 && !spec.first_access.is_empty() {
         return spec.first_access;
     }

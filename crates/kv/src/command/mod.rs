@@ -77,6 +77,7 @@ pub use crate::command::dump::fuzz as fuzz_payload;
 pub use crate::command::encode::{Encoder, fuzz};
 pub use crate::command::everywhere::answer_question;
 pub use crate::command::fence::Fence;
+pub(crate) use crate::command::introspect::access_of;
 pub use crate::command::naming::named;
 pub use crate::command::operation::Operation;
 pub use crate::command::reach::{REFUSAL, finds_keys, is_about_all, names_all_keys};

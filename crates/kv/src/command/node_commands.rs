@@ -27,6 +27,7 @@ pub enum NodeCommand {
     ConfigGet,
     ConfigSet,
     ConfigResetstat,
+    Acl(AclCommand),
     Slow(SlowCommand),
     Script(ScriptCommand),
     Listen(ListenCommand),
@@ -103,6 +104,34 @@ impl ListenCommand {
     }
 }
 
+/// ACL: users and their rights.
+#[allow(missing_docs, reason = "the names are those of the commands")]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum AclCommand {
+    Deluser,
+    Dryrun,
+    Genpass,
+    Getuser,
+    List,
+    Load,
+    Log,
+    Save,
+    Setuser,
+    Users,
+    Whoami,
+}
+
+impl AclCommand {
+    /// Whether its answer waits for the shard manager or for a file.
+    #[must_use]
+    pub const fn waits(self) -> bool {
+        matches!(
+            self,
+            Self::Deluser | Self::Load | Self::Save | Self::Setuser
+        )
+    }
+}
+
 /// SLOWLOG and LATENCY: about what took long.
 #[allow(missing_docs, reason = "the names are those of the commands")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -160,6 +189,7 @@ impl NodeCommand {
             | Self::Script(_)
             | Self::Unwatch => true,
             Self::Listen(command) => command.may_be_queued(),
+            Self::Acl(command) => !command.waits(),
             Self::Hello
             | Self::Auth
             | Self::Quit

@@ -8,6 +8,7 @@ use crate::command::spec::{Group, Keys, ONE_KEY, Spec, Spread};
 use crate::command::{
     Command, Operation, Transaction, keys_of_applied, session, strings, sweep, table, transaction,
 };
+use crate::without_rights;
 
 /// Stands among reads for a request that a shard without loans refuses. Its one word is the error.
 pub static REFUSAL: Spec = Spec::read(0, "refusal", 1, |_, words, replies| {
@@ -129,7 +130,7 @@ impl Operation<'_> {
 pub fn names_all_keys(spec: &'static Spec, args: Args<'_>) -> bool {
     match spec.keys {
         Keys::Wrapped { .. } | Keys::Transaction => parts_name_all_keys(spec, args),
-        _ if spec.name.starts_with("eval") => calls_only_named_keys(args.get(1)),
+        _ if spec.name.starts_with("eval") => calls_only_named_keys(without_rights(args.get(1))),
         _ => !finds_keys(spec),
     }
 }

@@ -30,7 +30,6 @@ const fn refused(
 
 const BY_CTL: &str = "the cluster looks after its replicas itself; see 'kvorum ctl'";
 const DURABLE: &str = "every acknowledged write is on the disks of a majority already";
-const NO_USERS: &str = "there is one user, 'default', whose password is a setting of the node";
 
 /// All of them.
 pub const REFUSED: &[Refused] = &[
@@ -86,19 +85,6 @@ pub const REFUSED: &[Refused] = &[
         Group::Server.name(),
         &["lolwut"],
         "there is no picture to show",
-    ),
-    refused(
-        Group::Server.name(),
-        &[
-            "acl|deluser",
-            "acl|dryrun",
-            "acl|genpass",
-            "acl|load",
-            "acl|log",
-            "acl|save",
-            "acl|setuser",
-        ],
-        NO_USERS,
     ),
     refused(
         Group::Server.name(),
@@ -243,8 +229,8 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
             "zlexcount",
             "zremrangebylex",
         ],
-        "Scores may differ if the members rise with them. If they do not, the range is one run of members: up \
-         to 128 members the one that Redis finds.",
+        "Scores may differ if the members rise with them. If they do not, the range is one run of members: \
+         up to 128 members the one that Redis finds.",
     ),
     (
         &["ttl", "pttl", "httl", "hpttl"],
@@ -253,8 +239,8 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["cluster|slots", "cluster|nodes", "cluster|shards"],
-        "A node that is silent for two election timeouts is marked `fail` in `NODES` and `SHARDS`, and `SLOTS` \
-         leaves its replicas out.",
+        "A node that is silent for two election timeouts is marked `fail` in `NODES` and `SHARDS`, and \
+         `SLOTS` leaves its replicas out.",
     ),
     (
         &["cluster|slot-stats"],
@@ -269,8 +255,8 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
             "hgetex",
             "hsetex",
         ],
-        "Takes the options and times that Redis or Valkey takes. A field that has ended is gone in every answer, \
-         `HLEN` too.",
+        "Takes the options and times that Redis or Valkey takes. A field that has ended is gone in every \
+         answer, `HLEN` too.",
     ),
     (
         &["xdelex", "xackdel"],
@@ -291,13 +277,13 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["keys"],
-        "Tells the keys of one moment for each shard, in steps while other commands run. More than 128 MiB of keys \
-         are refused: `SCAN` tells them part by part.",
+        "Tells the keys of one moment for each shard, in steps while other commands run. More than 128 MiB \
+         of keys are refused: `SCAN` tells them part by part.",
     ),
     (
         &["scan"],
-        "The cursor has 53 bits and outlives failovers and moves of slots; no key comes twice. `COUNT` is at most \
-         10000. A pattern that starts with fixed text, such as `user:17:*`, passes over other keys quickly.",
+        "The cursor has 53 bits and outlives failovers and moves of slots; no key comes twice. `COUNT` is \
+         at most 10000. A pattern that starts with fixed text, such as `user:17:*`, passes over other keys quickly.",
     ),
     (
         &["dbsize"],
@@ -309,13 +295,13 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["flushdb"],
-        "As `FLUSHALL`. One database among others is emptied key by key, by a router in steps; a node refuses \
-         it for a shard with more than 20000 keys in its slots.",
+        "As `FLUSHALL`. One database among others is emptied key by key, by a router in steps; a node \
+         refuses it for a shard with more than 20000 keys in its slots.",
     ),
     (
         &["dump", "restore"],
-        "The format is kvorum's own; a payload of Redis is refused. A collection has at most 32 MiB and 2000000 \
-         elements.",
+        "The format is kvorum's own; a payload of Redis is refused. A collection has at most 32 MiB and \
+         2000000 elements.",
     ),
     (
         &["sort", "sort_ro"],
@@ -349,8 +335,8 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["xadd", "xtrim"],
-        "Entries that go are one cut, however many they are. `~` takes out whole hundreds of entries, or all. \
-         With `DELREF` or `ACKED`, trimming stops behind 200000 pending entries, divided by the \
+        "Entries that go are one cut, however many they are. `~` takes out whole hundreds of entries, or \
+         all. With `DELREF` or `ACKED`, trimming stops behind 200000 pending entries, divided by the \
          number of groups. \
          `IDMP` is not taken.",
     ),
@@ -388,19 +374,33 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["select"],
-        "At the nodes of a cluster, too. Not in a transaction. `SCAN` and `KEYS` of one database go over the keys \
-         of all.",
+        "At the nodes of a cluster, too. Not in a transaction. `SCAN` and `KEYS` of one database go over \
+         the keys of all.",
     ),
     (&["swapdb"], "Refused, as in a cluster."),
     (
         &["wait"],
-        "What was acknowledged is on the disks of a majority already; this counts how many more have it. Refused by \
-         a router.",
+        "What was acknowledged is on the disks of a majority already; this counts how many more have it. \
+         Refused by a router.",
     ),
     (
-        &["config|set", "config|rewrite"],
-        "Refused: a node's settings are in its file, a router's are its arguments. `notify-keyspace-events` is \
-         taken and changes nothing: see `SUBSCRIBE`.",
+        &["config|get", "config|set"],
+        "CONFIG SET changes a setting for the whole cluster. It outlives restarts and is stronger than \
+         files and flags; the value `default` takes it back. Not inside MULTI. See \
+         [the settings](OPERATIONS.md#settings-that-change-while-the-cluster-runs). \
+         `notify-keyspace-events` is taken and changes nothing: see `SUBSCRIBE`.",
+    ),
+    (
+        &[
+            "acl|setuser",
+            "acl|deluser",
+            "acl|load",
+            "acl|save",
+            "acl|log",
+        ],
+        "Users belong to the whole cluster and outlive restarts; see [Who may connect](ACCESS.md#users). \
+         Changes are refused inside MULTI. ACL LOG is of the process that answers, and lacks \
+         what scripts were refused.",
     ),
     (
         &["config|resetstat"],
@@ -494,8 +494,8 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["fcall", "fcall_ro"],
-        "Runs as `EVAL` does. Each call runs the library anew, so no variable outlives a call. Of a function's flags \
-         only `no-writes` has an effect.",
+        "Runs as `EVAL` does. Each call runs the library anew, so no variable outlives a call. Of a \
+         function's flags only `no-writes` has an effect.",
     ),
     (
         &["function|load", "function|delete", "function|flush"],

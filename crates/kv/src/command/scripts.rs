@@ -8,7 +8,7 @@
 //! ```
 
 use kvorum_base::name::{DATABASES, database_of};
-use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::{Keyspace, Rule};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
@@ -19,6 +19,7 @@ use crate::command::spec::{
     Categories, Flags, Group, Keys, NodeCommand, ON_ALL_NODES, ScriptCommand, Spec,
 };
 use crate::limits::SCRIPT_TEXT_BYTES_MAX;
+use crate::rights::carried::{self, without_rights};
 use crate::script::{self, Access, Asked};
 
 const EVAL: u16 = 485;
@@ -175,7 +176,7 @@ pub(super) fn check_named(name: &str, args: Args<'_>) -> Result<(), Refusal> {
 }
 
 fn resolve_eval(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    if args.get(1).len() > SCRIPT_TEXT_BYTES_MAX {
+    if without_rights(args.get(1)).len() > SCRIPT_TEXT_BYTES_MAX {
         return Err(TOO_LONG);
     }
     check_named("eval", args)?;
@@ -184,9 +185,15 @@ fn resolve_eval(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
 }
 
 /// Takes a request apart, from its script on.
-pub(super) fn asked<'a>(args: impl Iterator<Item = &'a [u8]>) -> Asked<'a> {
-    let mut args = args;
-    let text = args.next().unwrap_or_default();
+pub(super) fn asked<'a>(
+    keyspace: &Keyspace,
+    mut args: impl Iterator<Item = &'a [u8]>,
+) -> Asked<'a> {
+    let word = args.next().unwrap_or_default();
+    let (rights, text) = match keyspace.follows(Rule::Users) {
+        true => carried::split(word),
+        false => (None, word),
+    };
     let count = args.next().and_then(parse_integer).unwrap_or(0);
     let names: Vec<&[u8]> = args
         .by_ref()
@@ -198,6 +205,7 @@ pub(super) fn asked<'a>(args: impl Iterator<Item = &'a [u8]>) -> Asked<'a> {
     };
     Asked {
         text,
+        rights,
         function: None,
         names,
         arguments: args.collect(),
@@ -206,11 +214,13 @@ pub(super) fn asked<'a>(args: impl Iterator<Item = &'a [u8]>) -> Asked<'a> {
 }
 
 fn apply_eval(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
-    script::run(Access::Everything(keyspace), &asked(args.iter()), replies);
+    let asked = asked(keyspace, args.iter());
+    script::run(Access::Everything(keyspace), &asked, replies);
 }
 
 fn eval_to_read(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
-    if args.get(1).len() > SCRIPT_TEXT_BYTES_MAX {
+    let asked = asked(keyspace, args.iter().skip(1));
+    if asked.text.len() > SCRIPT_TEXT_BYTES_MAX {
         return TOO_LONG.reply(replies);
     }
     match parse_integer(args.get(2)) {
@@ -221,9 +231,5 @@ fn eval_to_read(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) 
             }
         }
     }
-    script::run(
-        Access::Reads(keyspace),
-        &asked(args.iter().skip(1)),
-        replies,
-    );
+    script::run(Access::Reads(keyspace), &asked, replies);
 }

@@ -1,11 +1,10 @@
-//! What tools ask a server about itself, where the answer does not depend on the server: there is one user,
-//! and no module.
+//! What tools ask a server about itself: its users, its modules, its requests.
 
 use kvorum_resp::{Args, Replies};
 
 use crate::command::introspect::help;
 use crate::command::refusal::{printed, wrong_subcommand};
-use crate::command::spec::{Categories, Flags, Group, NodeCommand, Spec};
+use crate::command::spec::{AclCommand, Categories, Flags, Group, NodeCommand, ON_ALL_NODES, Spec};
 use crate::command::table;
 
 const LOADING_STALE: Flags = Flags::LOADING.with(Flags::STALE);
@@ -47,23 +46,68 @@ const ACL: &[Spec] = &[
         "6.0.0",
         "Lists the categories of commands, or the commands of one.",
     ),
-    acl("acl|getuser", 3, get_user).docs(Group::Server, "6.0.0", "Tells what a user may do."),
+    acl("acl|deluser", -3, AclCommand::Deluser)
+        .tips(ON_ALL_NODES)
+        .docs(
+            Group::Server,
+            "6.0.0",
+            "Removes users from the cluster, and closes their connections.",
+        ),
+    acl("acl|dryrun", -4, AclCommand::Dryrun).docs(
+        Group::Server,
+        "7.0.0",
+        "Tells whether a user may send a request.",
+    ),
+    Spec::node("acl|genpass", -2, NodeCommand::Acl(AclCommand::Genpass))
+        .flags(ANYTIME)
+        .docs(Group::Server, "6.0.0", "Draws a password."),
+    acl("acl|getuser", 3, AclCommand::Getuser).docs(
+        Group::Server,
+        "6.0.0",
+        "Tells what a user may do.",
+    ),
     Spec::pure("acl|help", 2, help).flags(LOADING_STALE).docs(
         Group::Server,
         "6.0.0",
         "Lists the subcommands.",
     ),
-    acl("acl|list", 2, list_users).docs(Group::Server, "6.0.0", "Tells what all users may do."),
-    acl("acl|users", 2, users).docs(Group::Server, "6.0.0", "Lists the users: there is one."),
-    Spec::pure("acl|whoami", 2, who_am_i).flags(ANYTIME).docs(
+    acl("acl|list", 2, AclCommand::List).docs(
         Group::Server,
         "6.0.0",
-        "Tells the connection's user.",
+        "Tells what all users may do.",
     ),
+    acl("acl|load", 2, AclCommand::Load).docs(
+        Group::Server,
+        "6.0.0",
+        "Replaces the cluster's users by those in this process's `--aclfile`.",
+    ),
+    acl("acl|log", -2, AclCommand::Log).docs(
+        Group::Server,
+        "6.0.0",
+        "Lists what this process has refused to users.",
+    ),
+    acl("acl|save", 2, AclCommand::Save)
+        .tips(ON_ALL_NODES)
+        .docs(
+            Group::Server,
+            "6.0.0",
+            "Writes the cluster's users into this process's `--aclfile`.",
+        ),
+    acl("acl|setuser", -3, AclCommand::Setuser)
+        .tips(ON_ALL_NODES)
+        .docs(
+            Group::Server,
+            "6.0.0",
+            "Makes or changes a user of the cluster.",
+        ),
+    acl("acl|users", 2, AclCommand::Users).docs(Group::Server, "6.0.0", "Lists the users."),
+    Spec::node("acl|whoami", 2, NodeCommand::Acl(AclCommand::Whoami))
+        .flags(ANYTIME)
+        .docs(Group::Server, "6.0.0", "Tells the connection's user."),
 ];
 
-const fn acl(name: &'static str, arity: i32, run: crate::command::spec::Pure) -> Spec {
-    Spec::pure(name, arity, run).flags(ANYTIME.with(Flags::ADMIN))
+const fn acl(name: &'static str, arity: i32, command: AclCommand) -> Spec {
+    Spec::node(name, arity, NodeCommand::Acl(command)).flags(ANYTIME.with(Flags::ADMIN))
 }
 
 const MODULE: &[Spec] = &[
@@ -84,40 +128,6 @@ fn nothing(_: Args<'_>, replies: &mut Replies<'_>) {
     replies.array(0);
 }
 
-fn who_am_i(_: Args<'_>, replies: &mut Replies<'_>) {
-    replies.bulk(b"default");
-}
-
-fn users(_: Args<'_>, replies: &mut Replies<'_>) {
-    replies.array(1);
-    replies.bulk(b"default");
-}
-
-/// Whether it has a password is the node's secret.
-fn list_users(_: Args<'_>, replies: &mut Replies<'_>) {
-    replies.array(1);
-    replies.bulk(b"user default on sanitize-payload ~* &* +@all");
-}
-
-fn get_user(args: Args<'_>, replies: &mut Replies<'_>) {
-    if args.get(2) != b"default" {
-        return replies.null();
-    }
-    replies.map(6);
-    replies.bulk(b"flags");
-    replies.set(2);
-    replies.simple("on");
-    replies.simple("sanitize-payload");
-    replies.bulk(b"passwords");
-    replies.array(0);
-    for (title, value) in [("commands", "+@all"), ("keys", "~*"), ("channels", "&*")] {
-        replies.bulk(title.as_bytes());
-        replies.bulk(value.as_bytes());
-    }
-    replies.bulk(b"selectors");
-    replies.array(0);
-}
-
 /// ACL CAT: the categories, or the commands of one, subcommands as `container|name`.
 fn categories(args: Args<'_>, replies: &mut Replies<'_>) {
     let names = || Categories::NAMES.iter().map(|(_, name)| &name[1..]);
@@ -135,8 +145,7 @@ fn categories(args: Args<'_>, replies: &mut Replies<'_>) {
                 let text = [b"ERR Unknown category '", printed(asked), b"'"].concat();
                 return replies.error_bytes(&text);
             }
-            let every = table::all().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands));
-            let wanted = every.filter(|spec| {
+            let wanted = table::with_subcommands().filter(|spec| {
                 let mut own = spec.all_categories().names();
                 spec.subcommands.is_empty() && own.any(|name| is_asked(&name[1..]))
             });

@@ -25,6 +25,7 @@ use crate::command::{KeysOf, Operation, find, keys_of, run, table};
 use crate::limits::{
     KEPT_REPLY_BYTES_MAX, SESSION_LIFE_MS_DEFAULT, SESSION_LIFE_MS_MAX, SESSIONS_MAX,
 };
+use crate::without_rights;
 
 const SESSION: u16 = 160;
 const ONCE: u16 = 161;
@@ -160,11 +161,11 @@ impl Session {
 }
 
 /// The hash that tells one command from another under the same number. Of the request, not of its
-/// encoded form, which another version may write differently.
+/// encoded form, which another version may write differently, and without rights, which may change.
 fn hash_of(command: Args<'_>) -> u64 {
     let name = hash::bytes(&command.get(0).to_ascii_lowercase());
     command.iter().skip(1).fold(name, |state, argument| {
-        hash::numbers([state, hash::bytes(argument)])
+        hash::numbers([state, hash::bytes(without_rights(argument))])
     })
 }
 

@@ -7,7 +7,9 @@ use kvorum_keyspace::{Keyspace, Rule};
 use kvorum_resp::{Args, Replies};
 
 pub use crate::command::flags::{Categories, Flags};
-pub use crate::command::node_commands::{ListenCommand, NodeCommand, ScriptCommand, SlowCommand};
+pub use crate::command::node_commands::{
+    AclCommand, ListenCommand, NodeCommand, ScriptCommand, SlowCommand,
+};
 use crate::command::refusal::Refusal;
 use crate::work::Work;
 

@@ -65,7 +65,7 @@ const FAMILIES: &[&[Spec]] = &[
 const NAME_PLACES: usize = 2048;
 
 /// The largest operation number, plus one.
-const OPERATIONS: usize = 512;
+pub(crate) const OPERATIONS: usize = 512;
 
 /// Longer names are not in the table.
 const NAME_BYTES_MAX: usize = 24;
@@ -88,6 +88,19 @@ const _: () = assert!(COUNT * 4 <= NAME_PLACES, "the name index is too small");
 /// All commands, in the order of the families; subcommands are within their containers.
 pub fn all() -> impl Iterator<Item = &'static Spec> + Clone {
     FAMILIES.iter().flat_map(|family| family.iter())
+}
+
+/// All commands, each with its subcommands behind it.
+pub fn with_subcommands() -> impl Iterator<Item = &'static Spec> {
+    all().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands))
+}
+
+/// The command of `container|name`, or of a name alone.
+pub(crate) fn by_full_name(name: &[u8]) -> Option<&'static Spec> {
+    match name.iter().position(|&byte| byte == b'|') {
+        None => lookup(name),
+        Some(bar) => lookup_subcommand(lookup(&name[..bar])?, &name[bar + 1..]),
+    }
 }
 
 /// How many commands there are.

@@ -18,6 +18,7 @@ use crate::command::spec::{Flags, Group, Keys, NodeCommand, Run, Spec};
 use crate::command::{self, keys_of, table};
 use crate::command::{listing, naming};
 use crate::limits::{COMMAND_UNITS, KEY_BYTES_MAX, SCRIPT_REPLY_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::rights::Rights;
 use crate::script::guesses::Guesses;
 use crate::script::{Access, Asked, REDIS_VERSION, digest, values};
 
@@ -95,6 +96,8 @@ pub(super) struct Calls<'a> {
     access: Access<'a>,
     database: u8,
     only_reads: bool,
+    /// Of a caller who may not do everything.
+    rights: Option<Rights>,
     version: Version,
     /// The keys that its request names.
     named: BTreeSet<&'a [u8]>,
@@ -111,7 +114,12 @@ impl<'a> Calls<'a> {
     /// For a script on keys of this slot.
     pub(super) fn new(access: Access<'a>, asked: &Asked<'a>, only_reads: bool, slot: Slot) -> Self {
         let fixed = access.keyspace().fixed();
+        let rights = asked.rights.map(|rights| {
+            access.keyspace().meter().on_bytes(8 * rights.len());
+            Rights::decode(rights)
+        });
         Self {
+            rights,
             us: fixed.map_or(access.keyspace().slot_version(slot), |fixed| fixed.seed) % 1000,
             only_reads: only_reads || matches!(access, Access::Reads(_)),
             access,
@@ -197,6 +205,10 @@ impl<'a> Calls<'a> {
                 Ok(Value::Nil)
             }
             ("setresp", _) => Err(error("redis.setresp() requires one argument.", heap)),
+            ("acl_check_cmd", _) if self.keyspace().follows(Rule::Users) => {
+                let allowed = self.would_allow(arguments, spent);
+                allowed.map_err(|text| heap.new_record("err", Value::text(&text)))
+            }
             ("replicate_commands" | "acl_check_cmd", _) => Ok(true.into()),
             ("breakpoint", _) => Ok(false.into()),
             _ => Ok(Value::Nil),
@@ -213,6 +225,7 @@ impl<'a> Calls<'a> {
             .meter()
             .on_bytes(words.as_args().payload_bytes());
         let spec = admitted(words.as_args(), self.keyspace().level())?;
+        self.check_rights(spec, words.as_args())?;
         if self.only_reads && (spec.is_write() || spec.is_message()) {
             let text = b"ERR Write commands are not allowed from read-only scripts.";
             return Err(text.to_vec());
@@ -221,6 +234,41 @@ impl<'a> Calls<'a> {
         // Afterwards, since Redis shows SELECT with the database that it chose.
         self.keyspace().note_call(self.database, words.as_args());
         reply
+    }
+
+    /// Whether the caller may run a command.
+    fn check_rights(&self, spec: &'static Spec, words: Args<'_>) -> Result<(), Vec<u8>> {
+        let Some(rights) = &self.rights else {
+            return Ok(());
+        };
+        let named = naming::named(spec, words, self.database)?;
+        let words = named.as_ref().map_or(words, ArgsBuf::as_args);
+        let (checked, steps) = rights.check_counted(spec, words);
+        self.keyspace()
+            .meter()
+            .add(4 * steps + 50 * rights.selectors.len() as u64);
+        if let Err(denial) = checked {
+            let text = denial.text(&rights.user, false);
+            return Err([b"ERR ACL failure in script: ", &text[..]].concat());
+        }
+        Ok(rights.check_patterns(spec, words)?)
+    }
+
+    /// `redis.acl_check_cmd`.
+    fn would_allow(&self, arguments: &[Value], spent: &mut u64) -> Result<Value, Vec<u8>> {
+        let words = words_of(arguments, true)?;
+        let (words, level) = (words.as_args(), self.keyspace().level());
+        let spec = table::of_request(words).filter(|spec| spec.is_known_at(level));
+        let spec = spec.ok_or("ERR Invalid command passed to redis.acl_check_cmd()")?;
+        if !spec.takes(words.len()) {
+            return Err("ERR Wrong number of args for redis.acl_check_cmd()".into());
+        }
+        // Rights are carried only for what scripts can call.
+        let before = self.keyspace().meter().certain();
+        let is_allowed =
+            self.rights.is_none() || may_call(spec) && self.check_rights(spec, words).is_ok();
+        *spent += self.keyspace().meter().certain() - before + words.payload_bytes() as u64;
+        Ok(is_allowed.into())
     }
 
     /// Runs a command that this script may call, and gives its stored reply.
@@ -406,6 +454,15 @@ fn admitted(words: Args<'_>, level: u32) -> Result<&'static Spec, Vec<u8>> {
     if !spec.takes(words.len()) || !is_of_72 && wanted_more_in_70 {
         return refuse("ERR Wrong number of args calling Redis command from script");
     }
+    let is_too_new = !is_of_72 && BLOCKING.contains(&spec.name);
+    if is_too_new || !may_call(spec) {
+        return refuse("ERR This Redis command is not allowed from script");
+    }
+    command::find(words).map_err(|refusal| refusal.text().to_vec())
+}
+
+/// Whether scripts may run a command.
+pub(crate) fn may_call(spec: &Spec) -> bool {
     let is_known_here = match spec.run {
         Run::Node(command) => {
             spec.is_message()
@@ -419,11 +476,7 @@ fn admitted(words: Args<'_>, level: u32) -> Result<&'static Spec, Vec<u8>> {
         Run::Pure(_) => spec.name == "echo",
         _ => spec.group != Group::Kvorum,
     };
-    let is_too_new = !is_of_72 && BLOCKING.contains(&spec.name);
-    if spec.flags.has(Flags::NOSCRIPT) || is_too_new || !is_known_here {
-        return refuse("ERR This Redis command is not allowed from script");
-    }
-    command::find(words).map_err(|refusal| refusal.text().to_vec())
+    is_known_here && !spec.flags.has(Flags::NOSCRIPT)
 }
 
 /// Whether it reads streams and says how long to wait for them. Where an option before that one is wrong it

@@ -35,6 +35,8 @@ use crate::limits::{
     SCRIPT_TEXT_BYTES_MAX, SCRIPT_UNITS_MAX,
 };
 use crate::script::calls::Calls;
+#[cfg(test)]
+pub(crate) use crate::script::calls::may_call;
 use crate::script::library::{Function, Registry};
 
 /// The version of Redis that HELLO, INFO and scripts tell: the latest whose commands on data are all here,
@@ -81,6 +83,8 @@ struct Kept {
 /// What a client wants to have run.
 pub(crate) struct Asked<'a> {
     pub(crate) text: &'a [u8],
+    /// The encoded rights of a caller who may not do everything.
+    pub(crate) rights: Option<&'a [u8]>,
     /// The function to call, if the text is a library.
     pub(crate) function: Option<&'a Function>,
     /// The names of its keys.

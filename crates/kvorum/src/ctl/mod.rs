@@ -7,6 +7,7 @@ pub(crate) mod init;
 mod nodes;
 pub(crate) mod picture;
 mod recover;
+mod secret;
 mod status;
 pub(crate) mod survey;
 mod together;
@@ -17,7 +18,9 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use kvorum_secret::Secret;
 use kvorum_server::control::ports::http_address;
+use kvorum_server::credentials;
 use kvorum_server::identity::Shape;
+use kvorum_server::secrets::Secrets;
 
 use self::survey::entrances;
 use crate::up::{REPLICAS_DEFAULT, SHARDS_DEFAULT};
@@ -77,6 +80,13 @@ enum Command {
     Together {
         #[command(subcommand)]
         command: together::Together,
+        #[command(flatten)]
+        access: cluster::Access,
+    },
+    /// Change the cluster's secret
+    Secret {
+        #[command(subcommand)]
+        command: secret::Command,
         #[command(flatten)]
         access: cluster::Access,
     },
@@ -164,43 +174,9 @@ pub(crate) fn run(options: Options) -> Result<(), String> {
         command,
     } = options;
     tls.install(kvorum_tls::Role::Tool, None)?;
+    take_credentials(&command)?;
     match command {
-        Command::Init(options) => {
-            let secret = options
-                .secret_file
-                .as_deref()
-                .map(Secret::read)
-                .transpose()?;
-            let nodes = u16::try_from(options.nodes.len()).unwrap_or(u16::MAX);
-            let shape = Shape {
-                shards: options.shards,
-                replicas: options.replicas.unwrap_or(nodes.min(REPLICAS_DEFAULT)),
-            };
-            let http: Vec<String> = options
-                .nodes
-                .iter()
-                .map(|node| http_address(node))
-                .collect();
-            let made = init::make_cluster(&http, shape, secret.as_ref())?;
-            if options.json {
-                println!(
-                    "{}",
-                    serde_json::json!({ "cluster": made.cluster, "made": made.made })
-                );
-            } else if made.made {
-                println!(
-                    "cluster {} is made of {} nodes",
-                    made.cluster,
-                    options.nodes.len()
-                );
-            } else {
-                println!(
-                    "these nodes already are cluster {}: nothing was done",
-                    made.cluster
-                );
-            }
-            Ok(())
-        }
+        Command::Init(options) => init(&options),
         Command::Status(options) => status::run(&named, options.replicas, options.json),
         Command::Shards { command, access } => cluster::shards(&named, command, &access),
         Command::Nodes { command, access } => nodes::run(&named, &command, &access),
@@ -210,6 +186,7 @@ pub(crate) fn run(options: Options) -> Result<(), String> {
         Command::Together { command, access } => {
             together::run(&entrances(&named)?, &command, &access)
         }
+        Command::Secret { command, access } => secret::run(&entrances(&named)?, &command, &access),
         Command::Primary { command, access } => {
             cluster::primary(&entrances(&named)?, command, &access)
         }
@@ -221,4 +198,70 @@ pub(crate) fn run(options: Options) -> Result<(), String> {
         Command::Export(options) => import::export::run(&named, &options),
         Command::Wal(WalCommand::Dump { dir }) => wal::dump(&dir),
     }
+}
+
+fn init(options: &InitOptions) -> Result<(), String> {
+    let secret = options
+        .secret_file
+        .as_deref()
+        .map(Secret::read)
+        .transpose()?;
+    let nodes = u16::try_from(options.nodes.len()).unwrap_or(u16::MAX);
+    let shape = Shape {
+        shards: options.shards,
+        replicas: options.replicas.unwrap_or(nodes.min(REPLICAS_DEFAULT)),
+    };
+    let http: Vec<String> = options
+        .nodes
+        .iter()
+        .map(|node| http_address(node))
+        .collect();
+    let made = init::make_cluster(&http, shape, secret.as_ref())?;
+    if options.json {
+        println!(
+            "{}",
+            serde_json::json!({ "cluster": made.cluster, "made": made.made })
+        );
+    } else if made.made {
+        println!(
+            "cluster {} is made of {} nodes",
+            made.cluster,
+            options.nodes.len()
+        );
+    } else {
+        println!(
+            "these nodes already are cluster {}: nothing was done",
+            made.cluster
+        );
+    }
+    Ok(())
+}
+
+/// What this tool shows where an HTTP port asks for a login.
+fn take_credentials(command: &Command) -> Result<(), String> {
+    let secret = match command {
+        Command::Shards { access, .. }
+        | Command::Nodes { access, .. }
+        | Command::Moves { access, .. }
+        | Command::Together { access, .. }
+        | Command::Secret { access, .. }
+        | Command::Primary { access, .. }
+        | Command::Config { access, .. }
+        | Command::Recover(recover::Options { access, .. }) => access.secret().ok().flatten(),
+        Command::Init(options) => options
+            .secret_file
+            .as_deref()
+            .map(Secret::read)
+            .transpose()?,
+        _ => {
+            std::env::var_os("KVORUM_SECRET_FILE").and_then(|file| Secret::read(file.as_ref()).ok())
+        }
+    };
+    if let Some(secret) = secret {
+        credentials::set_secrets(Secrets::new(secret, None));
+    }
+    if let Ok(password) = std::env::var("KVORUM_PASSWORD") {
+        credentials::set_login(&std::env::var("KVORUM_USER").unwrap_or_default(), &password);
+    }
+    Ok(())
 }

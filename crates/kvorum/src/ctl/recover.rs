@@ -43,7 +43,7 @@ pub(super) struct Options {
     #[arg(long)]
     even_if_behind: bool,
     #[command(flatten)]
-    access: Access,
+    pub(super) access: Access,
 }
 
 /// A replica that is left.
@@ -324,8 +324,8 @@ fn choose<'a>(lost: &'a [Group], options: &Options) -> Result<Choice<'a>, String
     }
     if !options.i_accept_loss {
         return Err(format!(
-            "nothing was done. Node {node} would go on alone; what only the others had would be lost, and they \
-             would never count again. If they will not come back: add --i-accept-loss"
+            "nothing was done. Node {node} would go on alone; what only the others had would be lost, and \
+             they would never count again. If they will not come back: add --i-accept-loss"
         ));
     }
     Ok(Choice { chosen, others })
@@ -431,8 +431,8 @@ fn misplaced(nodes: &[String], recovered: &[Recovered]) -> Vec<String> {
         let count = serves.difference(&should).count();
         if count > 0 {
             warnings.push(format!(
-                "{name} serves {count} slots that the shard manager has elsewhere: they had just moved away, and \
-                 have two owners now. See docs/RECOVERY.md"
+                "{name} serves {count} slots that the shard manager has elsewhere: they had just moved \
+                 away, and have two owners now. See docs/RECOVERY.md"
             ));
         }
         let count = should.difference(&serves).count();

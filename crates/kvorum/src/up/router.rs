@@ -5,10 +5,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ExitStatus, Stdio};
 use std::time::Instant;
 
+use kvorum_secret::Secret;
 use kvorum_server::control::client::get;
 use kvorum_server::disk::replace_file;
 use kvorum_server::identity::Manifest;
 use kvorum_server::router::http::RouterReport;
+use kvorum_server::secrets::Secrets;
 
 /// A router's process.
 pub(super) struct RouterProcess {
@@ -42,11 +44,15 @@ impl RouterProcess {
         }
     }
 
-    /// Gives it the secret of the node in this directory.
+    /// Gives it the secret of the node in this directory, unless it has that.
     pub(super) fn copy_secret(&self, node_dir: &Path) -> Result<(), String> {
         let manifest = Manifest::load(node_dir).map_err(|refusal| refusal.to_string())?;
         let manifest = manifest.ok_or_else(|| format!("{} holds no node", node_dir.display()))?;
-        replace_file(&self.secret_file, manifest.secret.as_bytes())
+        let secret = Secrets::load(node_dir, &manifest)?.current;
+        if Secret::read(&self.secret_file).as_ref() == Ok(&secret) {
+            return Ok(());
+        }
+        replace_file(&self.secret_file, secret.to_hex().as_bytes())
             .map_err(|error| format!("cannot write {}: {error}", self.secret_file.display()))
     }
 

@@ -19,7 +19,12 @@ async function main() {
 
   const cluster = new Redis.Cluster([{ host, port: Number(node) }], { redisOptions: { tls } });
   assert.deepEqual(await Promise.all(numbers.map((number) => cluster.get(`js:${number}`))), numbers.map(String));
-  for (const client of [redis, listener, cluster]) client.disconnect();
+
+  await redis.acl('SETUSER', 'js', 'on', '>word', '~js:*', '+get', '+info');
+  const few = new Redis({ host, port: Number(router), tls, username: 'js', password: 'word' });
+  assert.equal(await few.get('js:7'), '7');
+  await assert.rejects(few.del('js:7'), /^ReplyError: NOPERM User js has no permissions to run the 'del' command/);
+  for (const client of [redis, listener, cluster, few]) client.disconnect();
   console.log('done');
 }
 

@@ -33,6 +33,18 @@ with RedisCluster(port=node, load_balancing_strategy=LoadBalancingStrategy.ROUND
         while cluster.get(f"key:{number}") != b"%d" % number:
             time.sleep(0.01)
 
+# A user with few rights.
+with redis.Redis(port=router, **tls) as admin:
+    assert admin.acl_setuser("few", enabled=True, passwords=["+word"], keys=["few:*"], commands=["+get", "+set", "+ping"])
+    assert admin.acl_getuser("few")["keys"] == ["~few:*"]
+with redis.Redis(port=router, username="few", password="word", **tls) as few:
+    assert few.set("few:py", 1) and few.get("few:py") == b"1"
+    try:
+        few.get("large")
+        raise AssertionError("it was not refused")
+    except redis.exceptions.NoPermissionError as refusal:
+        assert str(refusal) == "No permissions to access a key"
+
 # TLS 1.2, as older clients speak it.
 context = ssl.create_default_context(cafile=f"{folder}/ca.crt")
 context.maximum_version = ssl.TLSVersion.TLSv1_2

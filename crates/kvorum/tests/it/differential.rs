@@ -31,6 +31,7 @@ mod shards;
 mod streams;
 mod table;
 mod transactions;
+mod users;
 
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -93,6 +94,18 @@ fn programs_over_three_shards_are_answered_as_redis_answers_them() {
         compare((REDIS_72, entrance), &SEEDS[..1], |run, count| {
             run.programs(count / 4);
         });
+    }
+}
+
+#[test]
+fn users_have_the_rights_that_they_have_in_redis() {
+    let _turn = my_turn();
+    let dir = TempDir::new();
+    if let Some(servers) = both(&dir, (REDIS_72, Entrance::Router)) {
+        report(&users::differences(
+            &servers,
+            number_of("KVORUM_SEED").unwrap_or(1),
+        ));
     }
 }
 

@@ -150,7 +150,13 @@ fn real_clients_use_every_port_and_plain_ones_are_told_what_to_do() {
     let (cli, ctl) = (advice.and_then(|line| line.split_once("   talks to it; "))).expect("advice");
     let shell = |line: &str| run(Command::new("sh").args(["-c", line]));
     match shell("redis-cli --version") {
-        Ok(_) => assert_eq!(shell(&format!("{cli} set a 1")).as_deref(), Ok("OK\n")),
+        Ok(_) => {
+            let added = shell(&format!("{cli} acl setuser cli on '>word' '~a' +set"));
+            assert_eq!(added.as_deref(), Ok("OK\n"));
+            let set =
+                |key| shell(&format!("{cli} --user cli --pass word set {key} 1")).expect("a reply");
+            assert_says(&(set("a") + &set("b")), &["OK\nNOPERM"]);
+        }
         Err(reason) => ignored(&reason),
     }
     let ctl = ctl.replacen("kvorum", BUILT, 1);
@@ -193,7 +199,7 @@ fn real_clients_use_every_port_and_plain_ones_are_told_what_to_do() {
 }
 
 #[test]
-fn only_a_trusted_certificate_for_default_logs_in() {
+fn only_a_trusted_certificate_for_a_user_logs_in() {
     let _turn = my_turn();
     let dir = TempDir::new();
     let (files, authority) = Files::make(dir.path().join("tls"));
@@ -229,6 +235,16 @@ fn only_a_trusted_certificate_for_default_logs_in() {
             .expect_err("refused");
         assert_says(&refusal.to_string(), &["refuses", "forged.crt"]);
     }
+    let add = ["ACL", "SETUSER", "other", "on", "+acl|whoami"];
+    assert_eq!(ask(&files.client(Some("default")), router.port, &add), ok());
+    assert_eq!(
+        ask(
+            &files.client(Some("other")),
+            router.port,
+            &["ACL", "WHOAMI"]
+        ),
+        bulk("other")
+    );
     wait_for("a line in the log", || {
         let said = nodes[0].said();
         said.contains("its certificate is not signed").then_some(())

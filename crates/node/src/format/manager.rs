@@ -11,6 +11,9 @@
 //! | 4 | state | block: a state as in the `cluster` crate |
 //! | 5 | meetings | from level 2 on: count, per pair, rising: lower slot, higher slot, |
 //! | | | requests a second or 0 for large values; all varints |
+//! | 6 | has catalog | from level 2 on, between any nodes: its version, varint |
+//! | 7 | wants catalog | the same: nothing |
+//! | 8 | catalog | the same: block, as in the `keyspace` crate |
 
 use bytes::Bytes;
 use kvorum_base::cursor::{put_block, put_varint};
@@ -84,6 +87,12 @@ pub enum ManagerMessage {
     State(Bytes),
     /// Which slots meet at a node, rising.
     Meetings(Vec<Meeting>),
+    /// The sender has the catalog of this version.
+    HasCatalog(u64),
+    /// The sender has an older one.
+    WantsCatalog,
+    /// A catalog, encoded.
+    Catalog(Bytes),
 }
 
 /// How many bytes a message takes, about.
@@ -91,7 +100,9 @@ pub enum ManagerMessage {
 pub fn message_bytes(message: &ManagerMessage) -> usize {
     const NUMBERS_BYTES: usize = 32;
     match message {
-        ManagerMessage::State(bytes) => NUMBERS_BYTES + bytes.len(),
+        ManagerMessage::State(bytes) | ManagerMessage::Catalog(bytes) => {
+            NUMBERS_BYTES + bytes.len()
+        }
         ManagerMessage::Report(report) => {
             let pairs = report.silent.len() + report.slots.len();
             NUMBERS_BYTES + 30 * report.led.len() + 20 * pairs + 10 * report.lost.len()
@@ -103,7 +114,9 @@ pub fn message_bytes(message: &ManagerMessage) -> usize {
             answer: Answer::Replied(reply),
             ..
         } => NUMBERS_BYTES + reply.encode().len(),
-        ManagerMessage::Answer { .. } => NUMBERS_BYTES,
+        ManagerMessage::Answer { .. }
+        | ManagerMessage::HasCatalog(_)
+        | ManagerMessage::WantsCatalog => NUMBERS_BYTES,
     }
 }
 
@@ -127,44 +140,56 @@ pub fn put_message(out: &mut Vec<u8>, message: &ManagerMessage) {
                 Answer::Unknown => out.push(3),
             }
         }
-        ManagerMessage::Report(Report {
-            held,
-            led,
-            silent,
-            slots,
-            lost,
-            is_full,
-        }) => {
-            out.push(3);
-            put_varint(out, held.get());
-            put_varint(out, led.len() as u64);
-            for Led { group, term, bytes } in led {
-                for number in [group.get(), term.get(), *bytes] {
-                    put_varint(out, number);
-                }
-            }
-            put_varint(out, silent.len() as u64);
-            for (node, silent_ms) in silent {
-                put_varint(out, node.get());
-                put_varint(out, *silent_ms);
-            }
-            put_varint(out, slots.len() as u64);
-            for (slot, bytes) in slots {
-                put_varint(out, u64::from(slot.get()));
-                put_varint(out, *bytes);
-            }
-            put_varint(out, lost.len() as u64);
-            for node in lost {
-                put_varint(out, node.get());
-            }
-            out.push(u8::from(*is_full));
-        }
+        ManagerMessage::Report(report) => put_report(out, report),
         ManagerMessage::State(bytes) => {
             out.push(4);
             put_block(out, bytes);
         }
         ManagerMessage::Meetings(meetings) => put_meetings(out, meetings),
+        ManagerMessage::HasCatalog(version) => {
+            out.push(6);
+            put_varint(out, *version);
+        }
+        ManagerMessage::WantsCatalog => out.push(7),
+        ManagerMessage::Catalog(bytes) => {
+            out.push(8);
+            put_block(out, bytes);
+        }
     }
+}
+
+fn put_report(out: &mut Vec<u8>, report: &Report) {
+    let Report {
+        held,
+        led,
+        silent,
+        slots,
+        lost,
+        is_full,
+    } = report;
+    out.push(3);
+    put_varint(out, held.get());
+    put_varint(out, led.len() as u64);
+    for Led { group, term, bytes } in led {
+        for number in [group.get(), term.get(), *bytes] {
+            put_varint(out, number);
+        }
+    }
+    put_varint(out, silent.len() as u64);
+    for (node, silent_ms) in silent {
+        put_varint(out, node.get());
+        put_varint(out, *silent_ms);
+    }
+    put_varint(out, slots.len() as u64);
+    for (slot, bytes) in slots {
+        put_varint(out, u64::from(slot.get()));
+        put_varint(out, *bytes);
+    }
+    put_varint(out, lost.len() as u64);
+    for node in lost {
+        put_varint(out, node.get());
+    }
+    out.push(u8::from(*is_full));
 }
 
 fn put_meetings(out: &mut Vec<u8>, meetings: &[Meeting]) {
@@ -203,6 +228,9 @@ pub fn read_message(reader: &mut Reader<'_>) -> Result<ManagerMessage, Malformed
         3 => ManagerMessage::Report(read_report(reader)?),
         4 => ManagerMessage::State(Bytes::copy_from_slice(reader.block("state")?)),
         5 => ManagerMessage::Meetings(read_meetings(reader)?),
+        6 => ManagerMessage::HasCatalog(reader.varint("version of a catalog")?),
+        7 => ManagerMessage::WantsCatalog,
+        8 => ManagerMessage::Catalog(Bytes::copy_from_slice(reader.block("catalog")?)),
         _ => return Err(reader.malformed("kind of a manager's message")),
     })
 }

@@ -14,6 +14,7 @@
 //!
 //! - [`ask`]: requests on their way to the primary, and the answers on their way back;
 //! - [`watch`]: every node holds the newest state it has heard of, and the primary sees to that;
+//! - [`catalog`]: the same for users and settings;
 //! - [`evidence`]: what this node's groups have decided, told until the state says it too;
 //! - [`meetings`]: which slots are used together here;
 //! - [`plan`]: what the primary proposes by itself.
@@ -21,6 +22,7 @@
 //! Nothing that a client is promised depends on any of it. A node that hears no manager serves on.
 
 pub(crate) mod ask;
+mod catalog;
 mod evidence;
 pub(crate) mod meetings;
 mod plan;
@@ -31,6 +33,7 @@ use std::collections::BTreeMap;
 use kvorum_base::{Index, NodeId};
 
 use ask::Asks;
+use catalog::Catalogs;
 use evidence::Evidences;
 use meetings::Meetings;
 use plan::Planner;
@@ -46,6 +49,7 @@ pub use kvorum_cluster::MANAGER;
 #[derive(Debug, Default)]
 pub(crate) struct Manager {
     pub(crate) asks: Asks,
+    catalogs: Catalogs,
     evidences: Evidences,
     pub(crate) meetings: Meetings,
     planner: Planner,
@@ -110,6 +114,9 @@ impl Store {
             ManagerMessage::Meetings(meetings) => {
                 self.shared.manager.meetings.hear(from, meetings, now);
             }
+            ManagerMessage::HasCatalog(version) => self.peer_has_catalog(from, version),
+            ManagerMessage::WantsCatalog => self.peer_wants_catalog(from),
+            ManagerMessage::Catalog(encoded) => self.peer_sent_catalog(&encoded),
             ManagerMessage::State(bytes) => {
                 // Of a newer version than this program can read: the old state has to do.
                 if let Ok(state) = kvorum_cluster::State::decode(&bytes) {

@@ -140,8 +140,8 @@ impl Group {
             shard => shard.to_string(),
         };
         let text = format!(
-            "no majority of its voters answers: nodes {} are silent. If they are lost for good, see what can be \
-             saved with: kvorum ctl recover --shard {name} --from-node {}",
+            "no majority of its voters answers: nodes {} are silent. If they are lost for good, see what \
+             can be saved with: kvorum ctl recover --shard {name} --from-node {}",
             silent.join(", "),
             shared.config.node
         );

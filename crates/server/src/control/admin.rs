@@ -19,6 +19,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use kvorum_secret::{MAC_LEN, Secret, from_hex, to_hex};
 
+use crate::secrets::Secrets;
+
 /// Name of the header with the proof.
 pub const PROOF_HEADER: &str = "x-kvorum-proof";
 /// How far the clocks of the two sides may be apart.
@@ -43,13 +45,13 @@ fn prove_at(secret: &Secret, path: &str, body: &[u8], ms: u64) -> String {
 pub fn authorise(
     from: IpAddr,
     is_direct: bool,
-    secret: Option<&Secret>,
+    secrets: Option<&Secrets>,
     proof: Option<&str>,
     path: &str,
     body: &[u8],
 ) -> Result<(), String> {
     let is_near = from.to_canonical().is_loopback();
-    match check_at(secret, proof, path, body, unix_ms()) {
+    match check(secrets, proof, path, body) {
         Err(_) if is_near && is_direct => Ok(()),
         Err(_) if is_near && proof.is_none() => Err(
             "without a proof by the secret, orders are taken by address only (127.0.0.1), from no web page \
@@ -60,9 +62,18 @@ pub fn authorise(
     }
 }
 
-/// Whether a request proves that who sends it knows the secret.
+/// Whether a request proves that its sender knows the secret.
+pub(crate) fn check(
+    secrets: Option<&Secrets>,
+    proof: Option<&str>,
+    path: &str,
+    body: &[u8],
+) -> Result<(), String> {
+    check_at(secrets, proof, path, body, unix_ms())
+}
+
 fn check_at(
-    secret: Option<&Secret>,
+    secrets: Option<&Secrets>,
     proof: Option<&str>,
     path: &str,
     body: &[u8],
@@ -70,18 +81,18 @@ fn check_at(
 ) -> Result<(), String> {
     let needed =
         "orders are taken from this machine only, or with the cluster's secret: give --secret-file";
-    let (Some(secret), Some(proof)) = (secret, proof) else {
+    let (Some(secrets), Some(proof)) = (secrets, proof) else {
         return Err(needed.to_owned());
     };
     let (ms, mac) = proof.split_once(':').ok_or(needed)?;
     let ms: u64 = ms.parse().map_err(|_| needed)?;
     let mac = from_hex::<MAC_LEN>(mac).ok_or(needed)?;
-    if !secret.verify(
-        "kvorum admin",
-        &[path.as_bytes(), &ms.to_le_bytes(), body],
-        &mac,
-    ) {
-        return Err("the secret is not this cluster's".to_owned());
+    let proved = [path.as_bytes(), &ms.to_le_bytes(), body];
+    if !secrets
+        .accepted()
+        .any(|secret| secret.verify("kvorum admin", &proved, &mac))
+    {
+        return Err(super::client::OTHER_SECRET.to_owned());
     }
     if now_ms.abs_diff(ms) > PROOF_AGE_MS {
         return Err("the clocks of the two machines are more than five minutes apart".to_owned());
@@ -100,6 +111,10 @@ pub(crate) fn unix_ms() -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn only(secret: &Secret) -> Secrets {
+        Secrets::new(secret.clone(), None)
+    }
     use std::net::{Ipv4Addr, Ipv6Addr};
 
     const FAR: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 9));
@@ -120,7 +135,14 @@ mod tests {
         let (secret, other) = (Secret::new([7; 32]), Secret::new([8; 32]));
         let (right, wrong) = (prove(&secret, "/p", b""), prove(&other, "/p", b""));
         let ask = |from, is_direct, proof: &str| {
-            authorise(from, is_direct, Some(&secret), Some(proof), "/p", b"")
+            authorise(
+                from,
+                is_direct,
+                Some(&only(&secret)),
+                Some(proof),
+                "/p",
+                b"",
+            )
         };
         ask(NEAR, false, &right).expect("it is proved");
         ask(FAR, false, &right).expect("it is proved");
@@ -136,15 +158,15 @@ mod tests {
         let secret = Secret::new([7; 32]);
         let proof = prove_at(&secret, "/p", b"body", 1_000_000);
         let ask = |secret: &Secret, path: &str, body: &[u8], now| {
-            check_at(Some(secret), Some(&proof), path, body, now)
+            check_at(Some(&only(secret)), Some(&proof), path, body, now)
         };
         ask(&secret, "/p", b"body", 1_000_001).expect("allowed");
         ask(&secret, "/q", b"body", 1_000_001).expect_err("another path");
         ask(&secret, "/p", b"bodY", 1_000_001).expect_err("another body");
         ask(&secret, "/p", b"body", 1_000_000 + PROOF_AGE_MS + 1).expect_err("too old");
         ask(&Secret::new([8; 32]), "/p", b"body", 1_000_001).expect_err("another secret");
-        check_at(Some(&secret), None, "/p", b"body", 0).expect_err("no proof");
+        check_at(Some(&only(&secret)), None, "/p", b"body", 0).expect_err("no proof");
         check_at(None, Some(&proof), "/p", b"body", 0).expect_err("no secret here");
-        check_at(Some(&secret), Some("x:y"), "/p", b"body", 0).expect_err("nonsense");
+        check_at(Some(&only(&secret)), Some("x:y"), "/p", b"body", 0).expect_err("nonsense");
     }
 }

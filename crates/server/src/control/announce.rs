@@ -121,8 +121,9 @@ impl Shared {
                 .into_iter()
                 .chain(others)
                 .collect();
-            let secret = manifest.secret();
-            let ask = |node: &str| client::post(node, PATH, said, Some(&secret));
+            let secrets = self.secrets();
+            let secret = secrets.as_ref().map(|secrets| &secrets.current);
+            let ask = |node: &str| client::post(node, PATH, said, secret);
             match client::ask_any(&asked, ask) {
                 Ok(Announced { refused: None }) => {
                     complaint.clear();

@@ -1,9 +1,9 @@
 //! What anybody may read of the cluster over HTTP, through any of its nodes. `docs/API.md` describes it.
 //!
-//! Nothing here changes anything, and nothing that is shown is a key, a value or a secret: so no proof is
-//! asked for. Browsers keep it from pages of other origins, since no answer allows that; but not from a page
-//! whose own name leads here. Nobody can tell such a name from those that operators and proxies have for a
-//! node. `docs/ACCESS.md` says what to do where that matters.
+//! Nothing here changes anything, and nothing that is shown is a key, a value or a secret: so a login is
+//! asked for only with `--http-login`. Browsers keep it from pages of other origins, since no answer allows
+//! that; but not from a page whose own name leads here. Nobody can tell such a name from those that operators
+//! and proxies have for a node.
 
 use std::convert::Infallible;
 use std::sync::Arc;

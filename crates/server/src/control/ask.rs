@@ -93,7 +93,9 @@ async fn exchange(address: &str, question: Question<'_>) -> io::Result<Vec<u8>> 
         true => tls.dial_any_name(socket, address, PATIENCE).await?,
         false => tls.dial(socket, address, PATIENCE).await?,
     };
-    let head = format!("GET {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n");
+    let proof = crate::credentials::proof_line(path).unwrap_or_default();
+    let head =
+        format!("GET {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n{proof}\r\n");
     stream.write_all(head.as_bytes()).await?;
     stream.flush().await?;
     let mut answer = Vec::new();

@@ -8,6 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::admin::{PROOF_HEADER, prove};
+use crate::credentials;
 use kvorum_secret::Secret;
 use kvorum_tls::PLAIN_REFUSAL;
 
@@ -18,6 +19,9 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(5);
 const ANSWER_PATIENCE: Duration = Duration::from_secs(40);
 /// Longest answer.
 const ANSWER_BYTES_MAX: u64 = 64 << 20;
+
+/// How a node refuses the proof of a secret that it does not accept.
+pub const OTHER_SECRET: &str = "the secret is not this cluster's";
 
 /// Why there is no answer, or none that helps.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -125,18 +129,27 @@ fn request(
         Some(secret) => format!("{PROOF_HEADER}: {}\r\n", prove(secret, path, body)),
         None => String::new(),
     };
-    let head = format!(
-        "{method} {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\
-         content-type: application/json\r\ncontent-length: {}\r\n{proof}\r\n",
-        body.len()
-    );
-    let request = [head.as_bytes(), body].concat();
-    let answer = exchange(address, &request, patience).map_err(|error| match error.kind() {
-        std::io::ErrorKind::WouldBlock => {
-            format!("{address} does not answer within {} s", patience.as_secs())
+    let ask = |lines: &str| {
+        let head = format!(
+            "{method} {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\
+             content-type: application/json\r\ncontent-length: {}\r\n{lines}\r\n",
+            body.len()
+        );
+        let request = [head.as_bytes(), body].concat();
+        exchange(address, &request, patience).map_err(|error| match error.kind() {
+            std::io::ErrorKind::WouldBlock => {
+                format!("{address} does not answer within {} s", patience.as_secs())
+            }
+            _ => format!("cannot ask {address}: {error}"),
+        })
+    };
+    let mut answer = ask(&proof)?;
+    // A password is sent only to a port that asks for it, and has not taken the secret.
+    for line in [credentials::proof_line(path), credentials::login_line()] {
+        if let (Some(line), Some((401, _))) = (line, parse(&answer)) {
+            answer = ask(&line)?;
         }
-        _ => format!("cannot ask {address}: {error}"),
-    })?;
+    }
     body_of(address, &answer).map(<[u8]>::to_vec)
 }
 

@@ -51,7 +51,8 @@ pub fn start(
     jobs: Arc<ReadJobs>,
 ) -> std::io::Result<()> {
     let signals = watch_signals(shared.clone(), logs.clone());
-    let pages = router(shared).merge(jobs::pages(jobs));
+    let needs_login = shared.settings.http_login;
+    let pages = web::guarded(router(shared).merge(jobs::pages(jobs)), needs_login);
     web::start(bound, pages, logs, signals)
 }
 
@@ -68,6 +69,7 @@ fn router(shared: Arc<Shared>) -> Router {
         .route("/api/v1/admin/join", post(join))
         .route(recover::PATH, post(recover_manager))
         .route(announce::PATH, post(announce))
+        .route(super::secret::PATH, post(change_secret))
         .route("/api/v1/init", get(init_state))
         .route("/api/v1/admin/init/prepare", post(prepare))
         .route("/api/v1/admin/init/secret", post(secret))
@@ -260,6 +262,13 @@ async fn announce(State(shared): App, Admitted { what, .. }: Admitted<Announceme
     answer(shared.note_announced(&what).await)
 }
 
+async fn change_secret(
+    State(shared): App,
+    Admitted { what, .. }: Admitted<super::secret::Order>,
+) -> Response {
+    answer(shared.change_secret(&what).await)
+}
+
 async fn init_state(State(shared): App) -> Response {
     axum::Json(shared.init_state()).into_response()
 }
@@ -361,15 +370,12 @@ fn admit<T: DeserializeOwned>(
         let reason = "send application/json\n".to_owned();
         return Err((StatusCode::UNSUPPORTED_MEDIA_TYPE, reason));
     }
-    let secret = match shared.phase() {
-        Phase::Uninitialised => shared.settings.secret.clone(),
-        Phase::Prepared(manifest) | Phase::Started(manifest) => Some(manifest.secret()),
-    };
+    let secrets = shared.secrets();
     let proof = headers
         .get(PROOF_HEADER)
         .and_then(|value| value.to_str().ok());
     let is_direct = is_direct(uri, headers);
-    if let Err(reason) = authorise(from, is_direct, secret.as_ref(), proof, uri.path(), body) {
+    if let Err(reason) = authorise(from, is_direct, secrets.as_deref(), proof, uri.path(), body) {
         return Err((StatusCode::FORBIDDEN, format!("{reason}\n")));
     }
     serde_json::from_slice(body).map_err(|error| {

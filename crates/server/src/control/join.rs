@@ -113,7 +113,10 @@ impl Shared {
         Ok(Joined {
             node: node.get(),
             plan,
-            secret: join.needs_secret.then_some(manifest.secret),
+            secret: self
+                .secrets()
+                .filter(|_| join.needs_secret)
+                .map(|secrets| secrets.current.to_hex()),
         })
     }
 
@@ -224,8 +227,8 @@ pub(crate) fn check_cluster(settings: &Settings, manifest: &Manifest) -> Result<
             return Ok(());
         }
         verdict = Err(format!(
-            "{} is node {} of cluster {own}, but --join {node} is of another cluster, {cluster}. To join that \
-             one, give an empty --dir; to go on in the directory's own, leave --join out",
+            "{} is node {} of cluster {own}, but --join {node} is of another cluster, {cluster}. To join \
+             that one, give an empty --dir; to go on in the directory's own, leave --join out",
             settings.dir.display(),
             manifest.node
         ));

@@ -26,6 +26,7 @@ mod routers;
 pub mod routing;
 #[cfg(test)]
 mod samples;
+pub mod secret;
 mod shares;
 mod standing;
 pub mod statistics;
@@ -47,6 +48,7 @@ use crate::config::Settings;
 use crate::identity::{Manifest, State};
 use crate::mail::{Mail, Mailbox};
 use crate::metrics::Metrics;
+use crate::secrets::Secrets;
 use blocking::Places;
 use lookout::Lookout;
 use remembered::Memory;
@@ -166,6 +168,22 @@ impl Shared {
         *lock(&self.cluster) = cluster.cloned();
         lock(&self.history).keep(Instant::now(), &status);
         *lock(&self.published) = Some((Instant::now(), Arc::new(status)));
+    }
+
+    /// Remembers the users and settings in this catalog for the next life.
+    pub fn remember(&self, catalog: &Arc<kvorum_kv::Catalog>) {
+        if let Some(memory) = self.memory.get() {
+            memory.keep_catalog(catalog);
+        }
+    }
+
+    /// What this node proves and accepts; a new node may have nothing.
+    pub(crate) fn secrets(&self) -> Option<Arc<Secrets>> {
+        let first = match self.phase() {
+            Phase::Uninitialised => self.settings.secret.clone(),
+            Phase::Prepared(manifest) | Phase::Started(manifest) => Some(manifest.secret()),
+        };
+        crate::credentials::secrets().or_else(|| Some(Arc::new(Secrets::new(first?, None))))
     }
 
     /// From now on this node remembers what is published of the cluster.

@@ -1,5 +1,5 @@
 //! What a node remembers of its cluster from one life to the next: the newest state of the shard manager, in
-//! the file `CLUSTER`.
+//! the file `CLUSTER`, and the newest catalog, with users and settings, in the file `CATALOG`.
 //!
 //! A manifest knows the nodes that there were when the node came. Were that all, then:
 //!
@@ -17,12 +17,37 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use kvorum_base::ClusterId;
+use kvorum_base::crc::crc32c;
 use kvorum_cluster::State;
+use kvorum_kv::Catalog;
 
 use crate::disk::replace_file;
 
 /// Name of the file.
 pub const CLUSTER_FILE: &str = "CLUSTER";
+
+const CATALOG_FILE: &str = "CATALOG";
+
+/// The catalog that was remembered. The file ends with its CRC32C.
+#[must_use]
+pub fn recall_catalog(dir: &Path) -> Option<Arc<Catalog>> {
+    let path = dir.join(CATALOG_FILE);
+    let bytes = match std::fs::read(&path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
+        read => read.unwrap_or_default(),
+    };
+    let whole = bytes
+        .split_last_chunk()
+        .filter(|(encoded, crc)| crc32c(encoded).to_le_bytes() == **crc);
+    let catalog = whole.and_then(|(encoded, _)| Catalog::decode(encoded));
+    if catalog.is_none() {
+        tracing::warn!(
+            "{} cannot be read: the users come from the cluster",
+            path.display()
+        );
+    }
+    catalog.map(Arc::new)
+}
 
 /// The state that was remembered, if it is one of this cluster.
 #[must_use]
@@ -54,7 +79,15 @@ pub fn recall(dir: &Path, cluster: ClusterId) -> Option<Arc<State>> {
 pub(super) struct Memory {
     /// The epoch of the last state that was handed over.
     epoch: AtomicU64,
-    states: Sender<Arc<State>>,
+    /// The version of the last catalog.
+    version: AtomicU64,
+    news: Sender<News>,
+}
+
+#[derive(Debug)]
+enum News {
+    State(Arc<State>),
+    Catalog(Arc<Catalog>),
 }
 
 impl Memory {
@@ -63,13 +96,17 @@ impl Memory {
     /// # Errors
     /// If there can be no thread.
     pub(super) fn start(dir: &Path) -> io::Result<Self> {
-        let (states, next) = channel();
-        let path = dir.join(CLUSTER_FILE);
+        let (news, next) = channel();
+        let dir = dir.to_owned();
         std::thread::Builder::new()
             .name("kvorum-memory".to_owned())
-            .spawn(move || write_down(&path, &next))?;
-        let epoch = AtomicU64::new(0);
-        Ok(Self { epoch, states })
+            .spawn(move || write_down(&dir, &next))?;
+        let (epoch, version) = (AtomicU64::new(0), AtomicU64::new(0));
+        Ok(Self {
+            epoch,
+            version,
+            news,
+        })
     }
 
     /// Remembers this state, if it shows something new.
@@ -77,18 +114,36 @@ impl Memory {
         let epoch = state.epoch().get();
         if self.epoch.fetch_max(epoch, Ordering::Relaxed) < epoch {
             // The thread ends with the process.
-            let _ = self.states.send(Arc::clone(state));
+            let _ = self.news.send(News::State(Arc::clone(state)));
+        }
+    }
+
+    pub(super) fn keep_catalog(&self, catalog: &Arc<Catalog>) {
+        if self.version.fetch_max(catalog.version(), Ordering::Relaxed) < catalog.version() {
+            let _ = self.news.send(News::Catalog(Arc::clone(catalog)));
         }
     }
 }
 
-fn write_down(path: &Path, states: &Receiver<Arc<State>>) {
-    while let Ok(mut state) = states.recv() {
-        while let Ok(newer) = states.try_recv() {
-            state = newer;
+fn write_down(dir: &Path, news: &Receiver<News>) {
+    while let Ok(first) = news.recv() {
+        let (mut state, mut catalog) = (None, None);
+        for news in std::iter::once(first).chain(news.try_iter()) {
+            match news {
+                News::State(newer) => state = Some(newer),
+                News::Catalog(newer) => catalog = Some(newer),
+            }
         }
-        if let Err(error) = replace_file(path, &state.encode()) {
-            tracing::warn!("cannot write {}: {error}", path.display());
+        let checked = |encoded: &[u8]| [encoded, &crc32c(encoded).to_le_bytes()].concat();
+        let catalog = catalog.map(|catalog| (CATALOG_FILE, checked(catalog.encoded())));
+        for (name, bytes) in catalog
+            .into_iter()
+            .chain(state.map(|state| (CLUSTER_FILE, state.encode())))
+        {
+            let path = dir.join(name);
+            if let Err(error) = replace_file(&path, &bytes) {
+                tracing::warn!("cannot write {}: {error}", path.display());
+            }
         }
     }
 }
@@ -119,9 +174,10 @@ mod tests {
         let state = Arc::new(state());
         assert_eq!(recall(dir.path(), state.cluster()), None);
         let (send, next) = channel();
-        send.send(Arc::clone(&state)).expect("received");
+        send.send(News::State(Arc::clone(&state)))
+            .expect("received");
         drop(send);
-        write_down(&dir.path().join(CLUSTER_FILE), &next);
+        write_down(dir.path(), &next);
         assert_eq!(recall(dir.path(), state.cluster()), Some(state));
         assert_eq!(recall(dir.path(), ClusterId(1)), None, "another cluster");
         std::fs::write(dir.path().join(CLUSTER_FILE), b"torn").expect("written");

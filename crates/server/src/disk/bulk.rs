@@ -61,6 +61,9 @@ pub struct Bulk {
     writing: Arc<AtomicBool>,
     granted: Arc<AtomicU64>,
     awaited: Arc<AtomicUsize>,
+    /// The limit in force, and that of the settings.
+    bandwidth: Arc<AtomicU64>,
+    bandwidth_given: u64,
 }
 
 impl Bulk {
@@ -89,10 +92,11 @@ impl Bulk {
         let writing = Arc::new(AtomicBool::new(false));
         let awaited = Arc::new(AtomicUsize::new(0));
         let granted = Arc::new(AtomicU64::new(u64::MAX));
+        let (bandwidth_given, bandwidth) = (bandwidth, Arc::new(AtomicU64::new(bandwidth)));
         let worker = Worker {
             granted: granted.clone(),
             dir: dir.to_owned(),
-            bandwidth,
+            bandwidth: bandwidth.clone(),
             faults,
             metrics,
             mailbox,
@@ -105,6 +109,8 @@ impl Bulk {
             writing,
             granted,
             awaited,
+            bandwidth,
+            bandwidth_given,
         })
     }
 
@@ -114,7 +120,9 @@ impl Bulk {
         self.writing.load(Ordering::Relaxed)
     }
 
-    pub(super) fn grant(&self, rate: Option<u64>) {
+    pub(super) fn grant(&self, rate: Option<u64>, bandwidth: Option<u64>) {
+        self.bandwidth
+            .store(bandwidth.unwrap_or(self.bandwidth_given), Ordering::Relaxed);
         self.granted
             .store(rate.unwrap_or(u64::MAX), Ordering::Relaxed);
     }
@@ -209,7 +217,7 @@ impl SnapshotFile {
 
 struct Worker {
     dir: PathBuf,
-    bandwidth: u64,
+    bandwidth: Arc<AtomicU64>,
     faults: Faults,
     metrics: Arc<Metrics>,
     mailbox: Mailbox,
@@ -331,7 +339,7 @@ impl Worker {
 
     fn pace(&self) -> Pace<'_> {
         Pace {
-            bandwidth: self.bandwidth.max(1),
+            bandwidth: self.bandwidth.load(Ordering::Relaxed).max(1),
             log_bytes: &self.metrics.log_bytes,
             log_bytes_before: self.metrics.log_bytes.get(),
             granted: &self.granted,
@@ -418,7 +426,7 @@ mod tests {
         let worker = Worker {
             granted: Arc::new(u64::MAX.into()),
             dir: dir.path().to_owned(),
-            bandwidth: u64::MAX,
+            bandwidth: Arc::new(u64::MAX.into()),
             faults,
             metrics: Arc::new(Metrics::default()),
             mailbox,

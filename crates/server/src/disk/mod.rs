@@ -204,9 +204,10 @@ impl Disk {
         self.bulk.store(group, number, writer, is_awaited);
     }
 
-    /// So many bytes a second are left for snapshot files; `None` for any number.
-    pub fn grant(&self, rate: Option<u64>) {
-        self.bulk.grant(rate);
+    /// So many bytes a second are left for snapshot files; `None` for any number. `bandwidth` replaces
+    /// that of the settings.
+    pub fn grant(&self, rate: Option<u64>, bandwidth: Option<u64>) {
+        self.bulk.grant(rate, bandwidth);
     }
 
     /// Drops something large.

@@ -292,7 +292,10 @@ fn node_config(
             .map(|bytes| (bytes * tick_ms / 1000).max(1)),
         node_dead_ticks: u64::from(ticks(settings.node_dead_ms)),
         password: settings.password.clone(),
-        links: link_keys(Some(&manifest.secret()), settings.links_need_secret),
+        links: link_keys(
+            Some(&crate::secrets::Secrets::load(&settings.dir, manifest)?),
+            settings.links_need_secret,
+        ),
         tick_ms,
         heartbeat_ticks: ticks(heartbeat_ms).max(1),
         election_ticks_min: ticks(settings.election_ms),

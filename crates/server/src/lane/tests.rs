@@ -91,10 +91,11 @@ fn rig_in(dir: TempDir, max_clients: u32, segment_bytes: u32) -> Rig {
         redis: None,
         peers: any(),
         max_clients,
+        aclfile: None,
         identity: Identity {
             cluster: manifest.cluster(),
             node: NodeId(1),
-            secret: manifest.secret(),
+            secrets: crate::secrets::Secrets::new(manifest.secret(), None),
         },
         members: manifest.peers(),
         publish: Box::new(|_| {}),

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use kvorum_base::NodeId;
 use kvorum_cluster::NodeState;
 use kvorum_node::Link;
+use kvorum_secret::Secret;
 use kvorum_tls::Arrival;
 use kvorum_tls::stream::Stream;
 use tokio::net::{TcpListener, TcpStream};
@@ -44,21 +45,15 @@ pub struct PeerAddress {
 }
 
 /// Keeps a link to this peer, for ever.
-pub(crate) async fn dial_for_ever(
-    lane: Rc<Lane>,
-    identity: Rc<Identity>,
-    peer: PeerAddress,
-    link: Link,
-) {
+pub(crate) async fn dial_for_ever(lane: Rc<Lane>, peer: PeerAddress, link: Link) {
     let mut pause = PAUSE_MIN;
     let mut last_error = String::new();
     loop {
-        match dial(&identity, &peer, link).await {
-            Ok(stream) => {
-                let ended = lane.core().link_up(&lane, peer.node, link, stream);
+        match dial(&lane, &peer, (link, false)).await {
+            Ok(made) => {
                 last_error.clear();
                 let began = Instant::now();
-                let _ = ended.await;
+                keep(&lane, &peer, link, made).await;
                 if began.elapsed() >= LIFE_MIN {
                     pause = PAUSE_MIN;
                     continue;
@@ -79,12 +74,44 @@ pub(crate) async fn dial_for_ever(
     }
 }
 
+/// Keeps a link to its end. If the secret changes, a link by the new one takes its place.
+async fn keep(
+    lane: &Rc<Lane>,
+    peer: &PeerAddress,
+    link: Link,
+    (stream, mut secret): (Stream, Secret),
+) {
+    let mut ended = lane
+        .core()
+        .link_up(lane, (peer.node, link), stream, &secret);
+    while timeout(PAUSE_MAX, &mut ended).await.is_err() {
+        if lane.core().mesh.identity.secrets.current == secret {
+            continue;
+        }
+        lane.core().set_renewed(peer.node, link, true);
+        match dial(lane, peer, (link, true)).await {
+            Ok((stream, new)) => {
+                secret = new;
+                ended = lane
+                    .core()
+                    .link_up(lane, (peer.node, link), stream, &secret);
+            }
+            Err(_) => lane.core().set_renewed(peer.node, link, false),
+        }
+    }
+}
+
 fn is_news(lane: &Lane, dialled: Option<NodeId>, text: &str) -> bool {
     let journal = &mut lane.core().peers.journal;
     journal.is_news(dialled, text, Instant::now())
 }
 
-async fn dial(identity: &Identity, peer: &PeerAddress, link: Link) -> Result<Stream, String> {
+async fn dial(
+    lane: &Lane,
+    peer: &PeerAddress,
+    link: (Link, bool),
+) -> Result<(Stream, Secret), String> {
+    let identity = Rc::clone(&lane.core().mesh.identity);
     let stream = timeout(PATIENCE, TcpStream::connect(&peer.address))
         .await
         .map_err(|_| "connecting took too long".to_owned())?
@@ -94,18 +121,18 @@ async fn dial(identity: &Identity, peer: &PeerAddress, link: Link) -> Result<Str
     let _ = socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(UNDELIVERED_MAX));
     let dialling = kvorum_tls::of_process().dial(stream, &peer.address, PATIENCE);
     let mut stream = dialling.await.map_err(|error| error.to_string())?;
-    timeout(
+    let secret = timeout(
         PATIENCE,
-        handshake::dial(&mut stream, identity, peer.node, link),
+        handshake::dial(&mut stream, &identity, peer.node, link),
     )
     .await
     .map_err(|_| "the handshake took too long".to_owned())?
     .map_err(|error| error.to_string())?;
-    Ok(stream)
+    Ok((stream, secret))
 }
 
 /// Answers peers for ever.
-pub(crate) async fn accept_peers(lane: Rc<Lane>, identity: Rc<Identity>, listener: TcpListener) {
+pub(crate) async fn accept_peers(lane: Rc<Lane>, listener: TcpListener) {
     let handshakes = Rc::new(Cell::new(0));
     loop {
         let stream = match listener.accept().await {
@@ -124,7 +151,7 @@ pub(crate) async fn accept_peers(lane: Rc<Lane>, identity: Rc<Identity>, listene
             continue;
         }
         handshakes.set(handshakes.get() + 1);
-        let (lane, identity) = (lane.clone(), identity.clone());
+        let (lane, identity) = (lane.clone(), Rc::clone(&lane.core().mesh.identity));
         let handshakes = handshakes.clone();
         tokio::task::spawn_local(async move {
             answer(&lane, &identity, stream).await;
@@ -156,7 +183,8 @@ async fn answer(lane: &Rc<Lane>, identity: &Identity, stream: TcpStream) {
     };
     match timeout(PATIENCE, meeting).await {
         Ok(Ok((node, link, stream))) => {
-            lane.core().link_up(lane, node, link, stream);
+            lane.core()
+                .link_up(lane, (node, link), stream, &identity.secrets.current);
         }
         Ok(Err(error)) => {
             lane.metrics().peer_handshakes_failed.one();

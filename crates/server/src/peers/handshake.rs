@@ -23,6 +23,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use kvorum_secret::{MAC_LEN, Secret, random};
 
+use crate::secrets::Secrets;
+
 const MAGIC: &[u8; 8] = b"kvorum-p";
 const VERSION: u8 = 1;
 const NONCE_LEN: usize = 32;
@@ -47,7 +49,7 @@ pub struct Identity {
     /// This node.
     pub node: NodeId,
     /// What only the cluster's nodes know.
-    pub secret: Secret,
+    pub secrets: Secrets,
 }
 
 /// What the acceptor knows of the node that dials.
@@ -61,7 +63,8 @@ pub enum Dialer {
     Unknown,
 }
 
-/// Convinces the node at the other end, and is convinced.
+/// Convinces the node at the other end, and is convinced. Gives the secret that both have proved: the one
+/// that the other end chose. A link that `renews` another is made by this node's current secret only.
 ///
 /// # Errors
 /// If the connection ends, or the other side refuses or cannot prove itself.
@@ -69,8 +72,8 @@ pub async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     identity: &Identity,
     to: NodeId,
-    link: Link,
-) -> io::Result<()> {
+    (link, renews): (Link, bool),
+) -> io::Result<Secret> {
     let nonce: [u8; NONCE_LEN] = random();
     let mut hello = Vec::with_capacity(HELLO_LEN);
     hello.extend_from_slice(MAGIC);
@@ -92,16 +95,14 @@ pub async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
     let mut answer = [0; NONCE_LEN + MAC_LEN];
     stream.read_exact(&mut answer).await?;
     let (their_nonce, mac) = answer.split_at(NONCE_LEN);
-    if !identity
-        .secret
-        .verify("kvorum acceptor", &[&hello, their_nonce], mac)
-    {
-        return Err(refused("it does not know the cluster's secret"));
-    }
-    let proof = identity.secret.mac("kvorum dialer", &[&hello, their_nonce]);
+    let mut accepted = identity.secrets.accepted().take(if renews { 1 } else { 2 });
+    let secret =
+        accepted.find(|secret| secret.verify("kvorum acceptor", &[&hello, their_nonce], mac));
+    let secret = secret.ok_or_else(|| refused("it does not know the cluster's secret"))?;
+    let proof = secret.mac("kvorum dialer", &[&hello, their_nonce]);
     say(stream, &proof).await?;
     match stream.read_u8().await? {
-        OK => Ok(()),
+        OK => Ok(secret.clone()),
         _ => Err(refused(
             "it did not accept our proof of the cluster's secret",
         )),
@@ -127,13 +128,19 @@ pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     let nonce: [u8; NONCE_LEN] = random();
     let mut answer = vec![OK];
     answer.extend_from_slice(&nonce);
-    answer.extend_from_slice(&identity.secret.mac("kvorum acceptor", &[&hello, &nonce]));
+    answer.extend_from_slice(
+        &identity
+            .secrets
+            .current
+            .mac("kvorum acceptor", &[&hello, &nonce]),
+    );
     say(stream, &answer).await?;
 
     let mut proof = [0; MAC_LEN];
     stream.read_exact(&mut proof).await?;
     if !identity
-        .secret
+        .secrets
+        .current
         .verify("kvorum dialer", &[&hello, &nonce], &proof)
     {
         say(stream, &[REFUSED_PROOF]).await?;
@@ -229,7 +236,7 @@ mod tests {
         Identity {
             cluster: ClusterId(cluster),
             node: NodeId(node),
-            secret: Secret::new([secret; 32]),
+            secrets: Secrets::new(Secret::new([secret; 32]), None),
         }
     }
 
@@ -245,14 +252,14 @@ mod tests {
         dialer: Identity,
         to: u64,
         acceptor: Identity,
-    ) -> (io::Result<()>, io::Result<(NodeId, Link)>) {
+    ) -> (io::Result<Secret>, io::Result<(NodeId, Link)>) {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .build()
             .expect("a runtime");
         runtime.block_on(async {
             let (mut near, mut far) = tokio::io::duplex(1024);
             tokio::join!(
-                async move { dial(&mut near, &dialer, NodeId(to), Link::Bulk).await },
+                async move { dial(&mut near, &dialer, NodeId(to), (Link::Bulk, false)).await },
                 async move { accept(&mut far, &acceptor, judge).await },
             )
         })

@@ -10,6 +10,7 @@ use std::time::Instant;
 use bytes::{Buf, Bytes};
 use kvorum_base::NodeId;
 use kvorum_node::{Event, Link};
+use kvorum_secret::Secret;
 use kvorum_tls::stream::{Reader, Stream, Writer};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::sync::oneshot;
@@ -17,7 +18,7 @@ use tokio::task::AbortHandle;
 
 use super::dial::PeerAddress;
 use super::frames::Frames;
-use super::handshake::link_number;
+use super::handshake::{Identity, link_number};
 use super::journal::REPLACED;
 use crate::lane::{Core, Lane};
 
@@ -41,6 +42,10 @@ const TOLD_QUEUE_BYTES_MAX: usize = 4 << 20;
 pub(crate) struct LinkOut {
     socket: Writer,
     serial: u64,
+    /// What both ends have proved.
+    secret: Secret,
+    /// A link by a new secret takes its place, so its end is no sign that the other node has ended.
+    is_renewed: bool,
     reader: Option<AbortHandle>,
     /// Dropped with the link: whoever dialled it waits for that.
     _ended: oneshot::Sender<()>,
@@ -105,20 +110,34 @@ impl Core {
     pub(crate) fn link_up(
         &mut self,
         lane: &Rc<Lane>,
-        node: NodeId,
-        link: Link,
+        (node, link): (NodeId, Link),
         stream: Stream,
+        secret: &Secret,
     ) -> oneshot::Receiver<()> {
         let key = (node, link_number(link));
-        if let Some(serial) = self.peers.links.get(&key).map(|old| old.serial) {
+        let (end, ended) = oneshot::channel();
+        // The secret may have ended during the handshake.
+        if !self
+            .mesh
+            .identity
+            .secrets
+            .accepted()
+            .any(|known| known == secret)
+        {
+            return ended;
+        }
+        if let Some(old) = self.peers.links.get_mut(&key) {
+            old.is_renewed = old.secret != *secret;
+            let serial = old.serial;
             self.link_down(node, link, serial, REPLACED);
         }
         let (read, socket) = (stream.reader, stream.writer);
         let serial = self.peers.next_serial();
-        let (end, ended) = oneshot::channel();
         let out = LinkOut {
             socket,
             serial,
+            secret: secret.clone(),
+            is_renewed: false,
             reader: None,
             _ended: end,
             queue: VecDeque::new(),
@@ -147,8 +166,10 @@ impl Core {
         {
             return;
         }
-        if let Some(reader) = self.peers.links.remove(&key).and_then(|out| out.reader) {
-            reader.abort();
+        let out = self.peers.links.remove(&key).expect("it was just there");
+        out.reader.iter().for_each(AbortHandle::abort);
+        if out.is_renewed {
+            return;
         }
         self.metrics.peer_resets.one();
         let (journal, now) = (&mut self.peers.journal, Instant::now());
@@ -158,6 +179,50 @@ impl Core {
             tracing::info!(peer = %node, ?link, "link down: {reason}");
         }
         self.step(Event::PeerReset { node });
+    }
+
+    pub(super) fn set_renewed(&mut self, node: NodeId, link: Link, is_renewed: bool) {
+        if let Some(out) = self.peers.get(node, link) {
+            out.is_renewed = is_renewed;
+        }
+    }
+
+    /// Proves and accepts what the front end does. Links by a secret that has ended are closed.
+    pub(crate) fn follow_secrets(&mut self) {
+        let known = &self.mesh.identity;
+        let Some(secrets) = self
+            .sockets
+            .secrets
+            .clone()
+            .filter(|now| **now != known.secrets)
+        else {
+            return;
+        };
+        self.mesh.identity = Rc::new(Identity {
+            secrets: (*secrets).clone(),
+            ..**known
+        });
+        let is_ended = |out: &LinkOut| secrets.accepted().all(|secret| *secret != out.secret);
+        let ended = self.peers.links.iter().filter(|(_, out)| is_ended(out));
+        let ended: Vec<_> = ended.map(|((node, _), out)| (*node, out.serial)).collect();
+        for (node, serial) in ended {
+            for link in [Link::Urgent, Link::Bulk] {
+                self.link_down(node, link, serial, "its secret has ended");
+            }
+        }
+    }
+
+    /// Who has a link here by another secret than the one that this node proves.
+    pub(crate) fn links_of_other_secret(&mut self) -> Vec<String> {
+        let current = &self.mesh.identity.secrets.current;
+        let peers = self
+            .peers
+            .links
+            .iter()
+            .filter(|(_, out)| out.secret != *current);
+        let mut names: Vec<String> = peers.map(|((node, _), _)| format!("node {node}")).collect();
+        names.extend(self.sockets.host.front().links_of_other_secret());
+        names
     }
 
     /// These are the other nodes from now on.

@@ -21,7 +21,8 @@ struct Dialled {
 /// The other nodes, as the core last named them.
 #[derive(Debug)]
 pub(crate) struct Mesh {
-    identity: Rc<Identity>,
+    /// What this node proves now.
+    pub(crate) identity: Rc<Identity>,
     known: BTreeSet<NodeId>,
     dialled: BTreeMap<NodeId, Dialled>,
 }
@@ -61,8 +62,7 @@ impl Mesh {
             }
             self.stop_dialling(peer.node);
             let dial = |link| {
-                let (lane, identity) = (Rc::clone(lane), Rc::clone(&self.identity));
-                let dialling = dial_for_ever(lane, identity, peer.clone(), link);
+                let dialling = dial_for_ever(Rc::clone(lane), peer.clone(), link);
                 tokio::task::spawn_local(dialling).abort_handle()
             };
             let tasks = [dial(Link::Urgent), dial(Link::Bulk)];

@@ -119,7 +119,12 @@ pub struct RouterReport {
 ///
 /// # Errors
 /// If the thread or its runtime cannot be started.
-pub(crate) fn start(shared: Arc<Shared>, bound: Bound, logs: Logs) -> std::io::Result<()> {
+pub(crate) fn start(
+    shared: Arc<Shared>,
+    bound: Bound,
+    logs: Logs,
+    needs_login: bool,
+) -> std::io::Result<()> {
     let signals = watch_signals(shared.clone(), logs.clone());
     let pages = Router::new()
         .route("/healthz", get(healthz))
@@ -127,7 +132,7 @@ pub(crate) fn start(shared: Arc<Shared>, bound: Bound, logs: Logs) -> std::io::R
         .route("/metrics", get(metrics))
         .route("/api/v1/status", get(status))
         .with_state(shared);
-    web::start(bound, pages, logs, signals)
+    web::start(bound, web::guarded(pages, needs_login), logs, signals)
 }
 
 /// Whether the process does its work, also where the cluster does not.

@@ -49,12 +49,13 @@ impl Keeper for Hub {
 pub(crate) fn run(
     router: Router,
     clients: Bound,
-    max_clients: u32,
+    (max_clients, aclfile): (u32, Option<std::path::PathBuf>),
     shared: Arc<Shared>,
 ) -> io::Result<()> {
     let runtime = runtime()?;
     let end = runtime.block_on(async {
-        let sockets = Sockets::new(router, Vec::new(), max_clients, shared.metrics.clone());
+        let mut sockets = Sockets::new(router, Vec::new(), max_clients, shared.metrics.clone());
+        sockets.aclfile = aclfile;
         let hub = Rc::new(Hub {
             sockets: RefCell::new(sockets),
             shared,

@@ -8,15 +8,19 @@ pub mod http;
 pub(crate) mod hub;
 pub mod options;
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use kvorum_front::planted::Planted;
 use kvorum_front::{Config, Router};
+use kvorum_secret::Secret;
 
+use crate::credentials;
 use crate::logs::Logs;
 use crate::process::{die_of_panics, install_tls, raise_descriptors, refuse, warn_of_settings};
+use crate::secrets::{Secrets, fingerprint};
 use crate::sockets::accept::bind;
 use crate::sockets::{TICK, link_keys};
 
@@ -50,11 +54,15 @@ fn start(settings: &RouterSettings, logs: &Logs) -> Result<(), String> {
     let clients = bind(settings.listen, "listen")?;
     let http = bind(settings.http, "http")?;
     let max_clients = raise_descriptors(settings.max_clients);
+    if let (Some(secret), Some(file)) = (&settings.secret, &settings.secret_file) {
+        follow_secret(secret.clone(), file.clone())
+            .map_err(|error| format!("cannot start a thread: {error}"))?;
+    }
     let router = Router::new(Config {
         seeds: settings.cluster.clone(),
         password: settings.password.clone(),
         own_address: None,
-        links: link_keys(settings.secret.as_ref(), false),
+        links: link_keys(credentials::secrets().as_deref(), false),
         tick_ms: TICK.as_millis() as u64,
         deadline_ticks: (settings.deadline_ms / TICK.as_millis() as u64).max(1),
         port: clients.address.port(),
@@ -63,7 +71,7 @@ fn start(settings: &RouterSettings, logs: &Logs) -> Result<(), String> {
         planted: Planted::default(),
     });
     let shared = Arc::new(http::Shared::new(settings.stop_with_stdin));
-    http::start(shared.clone(), http, logs.clone())
+    http::start(shared.clone(), http, logs.clone(), settings.http_login)
         .map_err(|error| format!("cannot start the HTTP interface: {error}"))?;
     if settings.splits_transactions {
         tracing::warn!(
@@ -75,8 +83,39 @@ fn start(settings: &RouterSettings, logs: &Logs) -> Result<(), String> {
         clients.address,
         settings.cluster.join(", ")
     );
-    hub::run(router, clients, max_clients, shared)
-        .map_err(|error| format!("the router cannot start: {error}"))
+    hub::run(
+        router,
+        clients,
+        (max_clients, settings.aclfile.clone()),
+        shared,
+    )
+    .map_err(|error| format!("the router cannot start: {error}"))
+}
+
+/// Proves this secret, and whichever the file has later.
+fn follow_secret(mut current: Secret, file: PathBuf) -> std::io::Result<()> {
+    /// For so many looks the former one is tried too: the nodes may not have the new one yet.
+    const LOOKS_WITH_FORMER: u32 = 600;
+    credentials::set_secrets(Secrets::new(current.clone(), None));
+    let mut looks_left = 0;
+    let look = move || loop {
+        std::thread::sleep(Duration::from_secs(1));
+        if let Some(new) = Secret::read(&file).ok().filter(|read| *read != current) {
+            tracing::info!("{} has a new secret: {}", file.display(), fingerprint(&new));
+            let former = std::mem::replace(&mut current, new.clone());
+            credentials::set_secrets(Secrets::new(new, Some(former)));
+            looks_left = LOOKS_WITH_FORMER;
+        } else if looks_left > 0 {
+            looks_left -= 1;
+            if looks_left == 0 {
+                credentials::set_secrets(Secrets::new(current.clone(), None));
+            }
+        }
+    };
+    std::thread::Builder::new()
+        .name("kvorum-secret".to_owned())
+        .spawn::<_, ()>(look)
+        .map(drop)
 }
 
 /// A name for INFO that no other process has had: the time of the start, and the process's number.

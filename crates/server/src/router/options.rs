@@ -48,9 +48,18 @@ pub struct RouterOptions {
     pub password: Option<String>,
 
     /// File with the secret of the cluster. With it nodes answer in any order, so a slow request delays no
-    /// other; nodes with --links-need-secret refuse a router without it
+    /// other; nodes with --links-need-secret refuse a router without it. It is read again when it changes
     #[arg(long, env = "KVORUM_ROUTER_SECRET_FILE", value_name = "FILE")]
     pub secret_file: Option<PathBuf>,
+
+    /// File of users as Redis writes it, for ACL LOAD and ACL SAVE. It is not read at the start: the cluster
+    /// keeps its users
+    #[arg(long, env = "KVORUM_ACLFILE", value_name = "FILE")]
+    pub aclfile: Option<PathBuf>,
+
+    /// Show the dashboard, the API and the metrics only to users who may call INFO; health checks stay open
+    #[arg(long, env = "KVORUM_HTTP_LOGIN")]
+    pub http_login: bool,
 
     /// File with the certificate for TLS on all ports (PEM), followed by those between it and its authority.
     /// The TLS files are read again when they change
@@ -122,6 +131,12 @@ pub struct RouterSettings {
     pub password: Option<String>,
     /// The secret of the cluster, if the operator gave it.
     pub secret: Option<Secret>,
+    /// Where the secret was read.
+    pub secret_file: Option<PathBuf>,
+    /// The file of ACL LOAD and ACL SAVE.
+    pub aclfile: Option<PathBuf>,
+    /// Whether reading over HTTP needs a user.
+    pub http_login: bool,
     /// How connections are encrypted.
     pub tls: Tls,
     /// How long a request may take, in milliseconds.
@@ -186,6 +201,9 @@ impl RouterOptions {
             cluster: self.cluster,
             password,
             secret: self.secret_file.as_deref().map(Secret::read).transpose()?,
+            secret_file: self.secret_file,
+            aclfile: self.aclfile,
+            http_login: self.http_login,
             tls: kvorum_tls::settings::for_server(files, self.tls_mode)?,
             deadline_ms: self.deadline_ms,
             splits_transactions: self.split_transactions,
@@ -214,6 +232,8 @@ mod tests {
             http: None,
             password: None,
             secret_file: None,
+            aclfile: None,
+            http_login: false,
             tls_cert: None,
             tls_key: None,
             tls_ca: None,

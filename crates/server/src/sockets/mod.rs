@@ -15,6 +15,7 @@
 //! turns, so that a tokio that behaves otherwise is noticed.
 
 pub mod accept;
+mod access;
 mod bell;
 mod dial;
 mod greet;
@@ -26,16 +27,18 @@ mod write;
 use std::cell::RefMut;
 use std::collections::BTreeMap;
 use std::io;
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use kvorum_base::ConnId;
-use kvorum_front::{Effect, Event, Front, LinkKeys, Process};
-use kvorum_secret::{Secret, random};
+use kvorum_front::{Effect, Event, Front, Process};
 use tokio::runtime::{Builder, LocalOptions, LocalRuntime};
 
 use crate::metrics::front::SocketMetrics;
+use crate::secrets::Secrets;
 use crate::usage;
+pub(crate) use access::link_keys;
 pub(crate) use bell::Bell;
 use table::{SocketId, Table};
 use time::Clocks;
@@ -77,7 +80,13 @@ pub(crate) struct Sockets<H: Host> {
     pub(crate) bell: Rc<Bell>,
     clocks: Clocks,
     metrics: Arc<SocketMetrics>,
+    /// The limit in force: what CONFIG SET has given, or else the settings.
     max_clients: u32,
+    max_clients_set: Option<u64>,
+    max_clients_given: u32,
+    /// What the front end proves and accepts.
+    pub(crate) secrets: Option<Arc<Secrets>>,
+    pub(crate) aclfile: Option<PathBuf>,
     greeted: greet::Greeted,
     /// The address for clients behind each address that turned out to be an HTTP interface.
     client_addresses: BTreeMap<String, String>,
@@ -105,15 +114,6 @@ pub(crate) async fn run_driver<T: 'static>(
     Ok(tokio::task::spawn_local(driver).await?)
 }
 
-/// The keys for the links of a front end that starts now.
-pub(crate) fn link_keys(secret: Option<&Secret>, need_secret: bool) -> LinkKeys {
-    LinkKeys {
-        key: secret.map(|secret| secret.mac("kvorum link", &[])),
-        salt: random(),
-        need_secret,
-    }
-}
-
 impl<H: Host> Sockets<H> {
     /// Takes a host, and the effects of its start.
     pub(crate) fn new(
@@ -131,6 +131,10 @@ impl<H: Host> Sockets<H> {
             clocks: Clocks::new(),
             metrics,
             max_clients,
+            max_clients_set: None,
+            max_clients_given: max_clients,
+            secrets: None,
+            aclfile: None,
             greeted: greet::Greeted::default(),
             client_addresses: BTreeMap::new(),
             drained: Vec::new(),
@@ -164,6 +168,8 @@ impl<H: Host> Sockets<H> {
                 tokio::task::spawn_local(dial::dial(keeper.clone(), link, address));
             }
             Effect::HangUp(link) => drop(self.table.remove(SocketId::Link(link))),
+            Effect::ReadUsers(conn) => self.use_aclfile(keeper, conn, None),
+            Effect::WriteUsers(conn, text) => self.use_aclfile(keeper, conn, Some(text)),
             Effect::Note(text) => tracing::warn!("{text}"),
             // The driver decides when the loop ends.
             Effect::Stop => {}

@@ -69,6 +69,7 @@ impl<H: Host> Sockets<H> {
         let is_due = std::mem::take(&mut self.clocks.tick_due);
         if is_due {
             self.tell(Event::Tick);
+            self.exchange_credentials();
         }
         is_due
     }

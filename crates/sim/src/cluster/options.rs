@@ -384,6 +384,7 @@ fn draw_eager(seed: u64) -> bool {
 /// What nodes prove to each other.
 pub(super) const LINK_KEYS: LinkKeys = LinkKeys {
     key: Some([1; 32]),
+    other: None,
     salt: [2; 32],
     need_secret: false,
 };

@@ -144,6 +144,9 @@ impl Sockets {
             }
             Effect::HangUp(link) => self.links.remove(&link).iter().for_each(Connection::close),
             Effect::Note(text) => cluster.trace(|| format!("a front end: {text}")),
+            Effect::ReadUsers(_) | Effect::WriteUsers(..) => {
+                unreachable!("no client uses the file")
+            }
             Effect::Stop => unreachable!("the machine ends the process"),
         }
         Vec::new()

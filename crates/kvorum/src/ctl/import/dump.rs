@@ -205,8 +205,8 @@ impl<'a> Dump<'a> {
         let name = name_in(self.database, key);
         let version = self.version.ok_or_else(|| {
             format!(
-                "fields of {name} have deadlines, which Redis and Valkey keep differently: name the server that will \
-                 load the file, such as --for redis-7.4 or --for valkey-9"
+                "fields of {name} have deadlines, which Redis and Valkey keep differently: name the server \
+                 that will load the file, such as --for redis-7.4 or --for valkey-9"
             )
         })?;
         if version == Version::Common {

@@ -1,4 +1,4 @@
-//! A running cluster changes over to TLS, and changes its certificates and their authority.
+//! A running cluster changes over to TLS, and changes its certificates, their authority and its secret.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -116,8 +116,26 @@ impl Load {
     }
 }
 
+fn change_secret(stage: &Stage, file: &Path) {
+    let cluster = format!("--cluster=127.0.0.1:{}", stage.port + 201);
+    let (ca, to) = (
+        format!("--tls-ca={}", stage.files.path("ca.crt")),
+        format!("--to={}", file.display()),
+    );
+    let said = succeeds(&["ctl", &cluster, &ca, "secret", "change", &to]);
+    assert!(
+        said.starts_with("the cluster has the secret") && !said.contains("left out"),
+        "{said}"
+    );
+    let kept = fs::read_to_string(stage.files.0.join("../node-2/SECRET")).expect("read");
+    assert!(
+        kept.contains(fs::read_to_string(file).expect("read").trim())
+            && kept.contains("\"other\": null")
+    );
+}
+
 #[test]
-fn certificates_and_their_authority_change_under_load_and_no_request_fails() {
+fn certificates_authority_and_secret_change_under_load_and_no_request_fails() {
     let _turn = my_turn();
     let dir = TempDir::new();
     let stage = Stage::new(&dir);
@@ -157,6 +175,8 @@ fn certificates_and_their_authority_change_under_load_and_no_request_fails() {
     load.goes_on();
     files.write("ca.crt", &authority.cert());
     all_say("the TLS files have changed", 3);
+    load.goes_on();
+    change_secret(&stage, &dir.path().join("secret"));
     load.goes_on();
     load.end();
 

@@ -1,0 +1,113 @@
+//! ACL LOG: what this process has refused to users.
+
+use std::collections::VecDeque;
+
+use kvorum_base::UnixMillis;
+use kvorum_resp::Replies;
+
+/// A denial joins one that is alike and at most so old, among so many of the newest.
+const ALIKE_MS: u64 = 60_000;
+const ALIKE_ENTRIES: usize = 10;
+/// Bytes that are kept of what a client has sent: a stranger must not fill the memory.
+const TEXT_BYTES_MAX: usize = 1024;
+
+/// What was refused, to whom, and where.
+#[derive(PartialEq, Eq, Debug)]
+pub(crate) struct Case {
+    /// `command`, `key`, `channel` or `auth`.
+    reason: &'static str,
+    is_queued: bool,
+    object: Vec<u8>,
+    user: Vec<u8>,
+}
+
+impl Case {
+    pub(crate) fn new(reason: &'static str, is_queued: bool, object: &[u8], user: &[u8]) -> Self {
+        let cut = |text: &[u8]| text[..text.len().min(TEXT_BYTES_MAX)].to_vec();
+        Self {
+            reason,
+            is_queued,
+            object: cut(object),
+            user: cut(user),
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Entry {
+    case: Case,
+    id: u64,
+    count: u64,
+    /// The line of the last client in CLIENT LIST.
+    client: String,
+    first: UnixMillis,
+    last: UnixMillis,
+}
+
+/// The newest first.
+#[derive(Default, Debug)]
+pub(crate) struct Denials {
+    entries: VecDeque<Entry>,
+    next_id: u64,
+}
+
+impl Denials {
+    pub(crate) fn note(
+        &mut self,
+        case: Case,
+        mut client: String,
+        now: UnixMillis,
+        entries_max: usize,
+    ) {
+        client.truncate(client.floor_char_boundary(TEXT_BYTES_MAX));
+        let is_alike =
+            |entry: &Entry| entry.case == case && now.get().abs_diff(entry.last.get()) <= ALIKE_MS;
+        let alike = self.entries.iter().take(ALIKE_ENTRIES).position(is_alike);
+        let alike = alike.and_then(|at| self.entries.remove(at));
+        let (id, count, first) =
+            alike.map_or((self.next_id, 0, now), |old| (old.id, old.count, old.first));
+        self.next_id += u64::from(count == 0);
+        self.entries.push_front(Entry {
+            case,
+            id,
+            count: count + 1,
+            client,
+            first,
+            last: now,
+        });
+        self.entries.truncate(entries_max);
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.entries.clear();
+    }
+
+    pub(super) fn reply(&self, count: usize, now: UnixMillis, replies: &mut Replies<'_>) {
+        replies.array(count.min(self.entries.len()));
+        for entry in self.entries.iter().take(count) {
+            let context = if entry.case.is_queued {
+                "multi"
+            } else {
+                "toplevel"
+            };
+            replies.map(10);
+            replies.bulk(b"count");
+            replies.integer(entry.count as i64);
+            replies.texts(&["reason", entry.case.reason, "context", context, "object"]);
+            replies.bulk(&entry.case.object);
+            replies.bulk(b"username");
+            replies.bulk(&entry.case.user);
+            replies.bulk(b"age-seconds");
+            replies.double(now.get().saturating_sub(entry.last.get()) as f64 / 1000.0);
+            replies.texts(&["client-info", &entry.client]);
+            for (title, number) in [
+                ("entry-id", entry.id),
+                ("timestamp-created", entry.first.get()),
+                ("timestamp-last-updated", entry.last.get()),
+            ] {
+                replies.bulk(title.as_bytes());
+                replies.integer(number as i64);
+            }
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! Which user a connection is, and whether it may send a request.
+//!
+//! A connection of a user who may do everything has no rights to look at, so it pays one comparison.
+
+use std::sync::Arc;
+
+use kvorum_base::ConnId;
+use kvorum_kv::Spec;
+use kvorum_kv::rights::Denial;
+use kvorum_resp::{Args, ArgsBuf};
+
+use super::DEFAULT;
+use super::denials::Case;
+use super::user::{User, hash_of};
+use crate::Front;
+use crate::client::Client;
+use crate::listeners::Kind;
+
+pub(crate) const WRONG_PASSWORD: &str =
+    "WRONGPASS invalid username-password pair or user is disabled.";
+
+impl Client {
+    /// Gives the connection the name and the rights of a user.
+    pub(crate) fn act_as(&mut self, user: &Arc<User>) {
+        self.profile.user = user.name().to_vec();
+        self.restricted = (!user.rights.are_all()).then(|| Arc::clone(user));
+    }
+
+    /// Makes it `default`, as a new connection is.
+    pub(crate) fn log_out(&mut self, default: &Arc<User>) {
+        self.act_as(default);
+        self.connection.set_authenticated(default.is_open());
+        self.password_hash = Vec::new();
+    }
+}
+
+impl Front {
+    /// Logs a connection in, or notes in ACL LOG why not. `command` is AUTH or HELLO.
+    pub(crate) fn log_in(
+        &mut self,
+        conn: ConnId,
+        command: &[u8],
+        (name, password): (&[u8], &[u8]),
+    ) -> Result<(), &'static str> {
+        let hash = hash_of(password);
+        let Some(user) = self.users.get(name).filter(|user| user.admits_hash(&hash)) else {
+            self.note_denial(conn, "auth", command, name);
+            return Err(WRONG_PASSWORD);
+        };
+        let client = &mut self.clients[conn];
+        client.act_as(user);
+        client.connection.set_authenticated(true);
+        client.password_hash = hash;
+        Ok(())
+    }
+
+    /// A certificate logs in as the user whose name it has. With another name the client logs in like any
+    /// other.
+    pub(crate) fn certify(&mut self, conn: ConnId, name: &str) {
+        let user = self.users.get(name.as_bytes()).filter(|user| user.is_on);
+        if let Some(client) = self.clients.get_mut(conn) {
+            client.certified = Some(name.to_owned());
+            if let Some(user) = user {
+                client.act_as(user);
+                client.connection.set_authenticated(true);
+            }
+        }
+    }
+
+    /// Checks a request of a client that may not do everything. `Err` is the reply.
+    #[cold]
+    pub(crate) fn check_rights(
+        &mut self,
+        conn: ConnId,
+        spec: &'static Spec,
+        args: Args<'_>,
+    ) -> Result<(), Vec<u8>> {
+        let Some(user) = self.clients[conn].restricted.clone() else {
+            return Ok(());
+        };
+        if let Err(denial) = user.rights.check(spec, args) {
+            let (reason, object) = match denial {
+                Denial::Command(name) => ("command", name.as_bytes()),
+                Denial::Key(_, key) => ("key", key),
+                Denial::Channel(_, channel) => ("channel", channel),
+            };
+            self.note_denial(conn, reason, object, user.name());
+            return Err([b"NOPERM ", &denial.text(user.name(), false)[..]].concat());
+        }
+        Ok(user.rights.check_patterns(spec, args)?)
+    }
+
+    /// The request with its client's rights in front of each script, if it needs them.
+    #[inline]
+    pub(crate) fn with_rights(
+        &self,
+        conn: ConnId,
+        spec: &'static Spec,
+        args: Args<'_>,
+    ) -> Option<ArgsBuf> {
+        self.clients[conn]
+            .restricted
+            .as_ref()?
+            .rights
+            .carried_by(spec, args)
+    }
+
+    fn note_denial(&mut self, conn: ConnId, reason: &'static str, object: &[u8], user: &[u8]) {
+        let client = &mut self.clients[conn];
+        let case = Case::new(
+            reason,
+            client.connection.transaction().is_some(),
+            object,
+            user,
+        );
+        let line = client.profile.line(self.now_tick);
+        self.denials
+            .note(case, line, self.wall, self.tuning.denials_max());
+    }
+
+    /// The users have changed: each connection gets the new rights of its user, or is closed. `is_first`:
+    /// they changed before this process began, so it has let clients in by what was outdated.
+    pub(crate) fn follow_users(&mut self, is_first: bool) {
+        let all = self
+            .clients
+            .iter()
+            .filter(|client| client.link_key.is_none());
+        for conn in all.map(|client| client.profile.conn).collect::<Vec<_>>() {
+            let client = &mut self.clients[conn];
+            let was_in = client.connection.is_authenticated();
+            let certified = client.certified.as_deref().filter(|_| is_first);
+            let certified = certified.and_then(|name| self.users.get(name.as_bytes()));
+            let certified = certified.filter(|user| user.is_on);
+            let user = certified.or_else(|| self.users.get(&client.profile.user));
+            let Some(user) = user.cloned() else {
+                self.expel(conn);
+                continue;
+            };
+            client.act_as(&user);
+            let is_in = match is_first {
+                true => certified.is_some() || user.admits_hash(&client.password_hash),
+                false => was_in || user.name() == DEFAULT && user.is_open(),
+            };
+            client.connection.set_authenticated(is_in);
+            if is_first && (!is_in || !user.rights.are_all()) {
+                self.refuse_pieces_of(conn);
+            }
+            if was_in && !is_in && self.clients[conn].is_passive() || !self.may_go_on(conn, &user) {
+                self.expel(conn);
+            }
+        }
+    }
+
+    /// Whether a user may still do what its connection does without asking again.
+    fn may_go_on(&self, conn: ConnId, user: &User) -> bool {
+        let rights = &user.rights;
+        let mut listened = self.messages.listeners.names_of(conn).into_iter();
+        rights.are_all()
+            || !self.clients.is_link(conn)
+                && listened.all(|(kind, name)| rights.may_listen(&name, kind == Kind::Pattern))
+                && (self.waits.request_of(conn))
+                    .is_none_or(|(spec, args)| rights.check(spec, args).is_ok())
+    }
+
+    /// Closes a connection that has lost its rights. It hears nothing more, however slowly it reads.
+    pub(crate) fn expel(&mut self, conn: ConnId) {
+        self.stop_listening(conn);
+        self.monitors.end(conn);
+        self.kill(conn);
+    }
+}

@@ -1,0 +1,167 @@
+//! `kvorum ctl secret change`: gives a running cluster a new secret ([`kvorum_server::secrets`]).
+//!
+//! Every step may be repeated, so the same command goes on after an interruption, and brings in a node that
+//! was left out.
+
+use std::collections::BTreeSet;
+use std::io::Write;
+use std::net::SocketAddr;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Subcommand;
+use kvorum_secret::Secret;
+use kvorum_server::control::client;
+use kvorum_server::control::secret::{Order, PATH, Taken};
+use kvorum_server::secrets::{Step, fingerprint};
+
+use super::cluster::{Access, picture, print_json};
+
+/// Between two questions to a node that the change waits for.
+const PAUSE: Duration = Duration::from_millis(250);
+
+#[derive(Subcommand)]
+pub(super) enum Command {
+    /// Give the running cluster a new secret; no request fails
+    ///
+    /// Nodes accept the old and the new one until every node and every router has the new one. The secret is
+    /// sent only over TLS or within this machine; otherwise copy it to each node first, beside its
+    /// --secret-file and with .new behind the name. Routers read their --secret-file again by themselves.
+    Change {
+        /// File with the new secret. If there is none, a secret is drawn and written there
+        #[arg(long, value_name = "FILE")]
+        to: PathBuf,
+        /// End the old secret without waiting for nodes and routers that lack the new one; they are named
+        #[arg(long)]
+        now: bool,
+    },
+}
+
+struct Change {
+    old: Option<Secret>,
+    new: Secret,
+    /// The id and the HTTP address of each node that takes part.
+    nodes: Vec<(u64, String)>,
+    waits: bool,
+    left_out: BTreeSet<String>,
+}
+
+pub(super) fn run(entrances: &[String], command: &Command, access: &Access) -> Result<(), String> {
+    let Command::Change { to, now } = command;
+    let mut change = Change {
+        old: access.secret()?,
+        nodes: Vec::new(),
+        new: read_or_draw(to)?,
+        waits: !now,
+        left_out: BTreeSet::new(),
+    };
+    for (step, what) in [
+        (Step::Accept, "1/3: nodes accept the new secret too"),
+        (Step::Prove, "2/3: nodes and routers prove the new secret"),
+        (Step::End, "3/3: the old secret ends"),
+    ] {
+        // A node may have joined since the last step.
+        let nodes = picture(entrances)?
+            .nodes
+            .into_iter()
+            .map(|node| (node.node, node.http));
+        change.nodes = nodes
+            .filter(|(node, _)| !change.left_out.contains(&format!("node {node}")))
+            .collect();
+        eprintln!("{what}");
+        change.take(step)?;
+    }
+    let (fingerprint, left_out) = (fingerprint(&change.new), Vec::from_iter(change.left_out));
+    if access.json {
+        return print_json(
+            &serde_json::json!({ "fingerprint": fingerprint, "left_out": left_out }),
+        );
+    }
+    println!(
+        "the cluster has the secret in {} ({fingerprint})",
+        to.display()
+    );
+    if !left_out.is_empty() {
+        println!(
+            "left out: {}. Give such a router the new file. \
+             For such a node run this command again when it runs",
+            left_out.join(", ")
+        );
+    }
+    Ok(())
+}
+
+fn read_or_draw(path: &Path) -> Result<Secret, String> {
+    if path.exists() {
+        return Secret::read(path);
+    }
+    let secret = Secret::draw();
+    let file = std::fs::File::options()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(path);
+    file.and_then(|mut file| writeln!(file, "{}", secret.to_hex()).and_then(|()| file.sync_all()))
+        .map_err(|error| format!("cannot write {}: {error}", path.display()))?;
+    Ok(secret)
+}
+
+impl Change {
+    /// Has all nodes take a step, and waits for those that lag.
+    fn take(&mut self, step: Step) -> Result<(), String> {
+        /// With `--now`, so many rounds are left to links that are just being renewed.
+        const ROUNDS_OF_GRACE: u32 = 8;
+        let mut said = BTreeSet::new();
+        for round in 0.. {
+            let (mut silent, mut outdated) = (BTreeSet::new(), BTreeSet::new());
+            for (node, http) in &self.nodes {
+                match self.order(http, step) {
+                    Ok(taken) if step == Step::Prove => outdated.extend(taken.outdated),
+                    Ok(_) => {}
+                    Err(error) if error.is_refusal => return Err(format!("node {node}: {error}")),
+                    Err(_) => drop(silent.insert(format!("node {node}"))),
+                }
+            }
+            if silent.len() == self.nodes.len() {
+                return Err("no node answers: run the same command again when they do".to_owned());
+            }
+            let lagging: BTreeSet<String> = silent.into_iter().chain(outdated).collect();
+            if lagging.is_empty()
+                || !self.waits && (step != Step::Prove || round >= ROUNDS_OF_GRACE)
+            {
+                self.left_out.extend(lagging);
+                break;
+            }
+            if round >= ROUNDS_OF_GRACE && lagging != said {
+                let names = Vec::from_iter(lagging.iter().map(String::as_str)).join(", ");
+                eprintln!(
+                    "waiting for {names}. A node must run; a router needs the new secret in its \
+                     --secret-file. --now goes on without them"
+                );
+                said = lagging;
+            }
+            std::thread::sleep(PAUSE);
+        }
+        Ok(())
+    }
+
+    fn order(&self, http: &str, step: Step) -> Result<Taken, client::Error> {
+        let is_here = http
+            .parse()
+            .is_ok_and(|address: SocketAddr| address.ip().is_loopback());
+        let is_safe = is_here || kvorum_tls::of_process().is_on();
+        let order = Order {
+            step,
+            fingerprint: fingerprint(&self.new),
+            secret: is_safe.then(|| self.new.to_hex()),
+        };
+        // The node knows the one or the other.
+        client::post(http, PATH, &order, Some(&self.new)).or_else(|error| match &self.old {
+            Some(old) if error.to_string().ends_with(client::OTHER_SECRET) => {
+                client::post(http, PATH, &order, Some(old))
+            }
+            _ => Err(error),
+        })
+    }
+}

@@ -1,0 +1,48 @@
+//! A change of the cluster's secret that does not wait for all. `tls/changes.rs` has one under load.
+
+use std::fs;
+
+use crate::cluster::eventually;
+use crate::moves::orders;
+use crate::nodes::cluster;
+use crate::process::{TempDir, my_turn, wait_for};
+use crate::resp::{bulk, ok};
+use crate::routers::Router;
+
+#[test]
+fn those_who_are_left_out_are_named_locked_out_and_can_be_brought_in() {
+    let _turn = my_turn();
+    let dir = TempDir::new();
+    let mut nodes = cluster(&dir, 3);
+    let (router, old) = (Router::start(&dir, &nodes, &[]), nodes[0].secret_file());
+    assert_eq!(eventually(router.port, &["SET", "a", "1"]), ok());
+    nodes[2].kill();
+
+    let new = dir.path().join("new").display().to_string();
+    let change = ["secret", "change", "--to", &new];
+    let said = orders(&nodes, &[&change[..], &["--now"]].concat());
+    let left_out = format!(
+        "left out: node 3, the router at 127.0.0.1:{}.",
+        router.port + 1
+    );
+    assert!(said.contains(&left_out), "{said}");
+    wait_for("the router's reason", || {
+        router.report()?.reason?.find("secret")
+    });
+    assert_eq!(eventually(nodes[0].redis_port(), &["SET", "a", "2"]), ok());
+
+    // A node starts with a file that nobody has replaced.
+    nodes[0].kill();
+    nodes[0].arguments = vec![format!("--secret-file={old}")];
+    nodes[0].restart();
+    assert!(nodes[0].said().contains("a secret that has ended"));
+    nodes[2].restart();
+    wait_for("the reason in a log", || {
+        nodes[1].said().find("does not know the cluster's secret")
+    });
+
+    assert!(!orders(&nodes, &change).contains("left out"));
+    fs::copy(&new, &old).expect("copied");
+    nodes[1].kill();
+    assert_eq!(eventually(router.port, &["GET", "a"]), bulk("2"));
+}

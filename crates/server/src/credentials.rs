@@ -1,0 +1,90 @@
+//! What this process proves to others and accepts of them, for all of its threads.
+//!
+//! The control thread changes the secrets, and the loop takes them at its next tick. The loop knows the
+//! users, and the control thread checks logins by them.
+
+use std::sync::{Arc, Mutex, OnceLock};
+
+use axum::extract::Request;
+use axum::http::{StatusCode, header};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use kvorum_front::Users;
+
+use crate::control::admin::{self, PROOF_HEADER};
+use crate::control::lock;
+use crate::secrets::Secrets;
+use crate::web::HEALTH_CHECKS;
+
+static SECRETS: Mutex<Option<Arc<Secrets>>> = Mutex::new(None);
+static USERS: Mutex<Option<Arc<Users>>> = Mutex::new(None);
+/// A tool's name and password, as HTTP writes them.
+static LOGIN: OnceLock<String> = OnceLock::new();
+
+const NEEDS_LOGIN: &str = "this port needs a user who may call INFO (--http-login). For kvorum's tools set \
+    KVORUM_USER and KVORUM_PASSWORD, or KVORUM_SECRET_FILE\n";
+
+/// From now on this process proves and accepts these.
+pub fn set_secrets(secrets: Secrets) {
+    *lock(&SECRETS) = Some(Arc::new(secrets));
+}
+
+pub(crate) fn secrets() -> Option<Arc<Secrets>> {
+    lock(&SECRETS).clone()
+}
+
+pub(crate) fn set_users(users: Arc<Users>) {
+    *lock(&USERS) = Some(users);
+}
+
+/// This process logs in so wherever an HTTP port asks for it.
+pub fn set_login(user: &str, password: &str) {
+    let _ = LOGIN.set(STANDARD.encode(format!("{user}:{password}")));
+}
+
+/// The line of a request's head that proves the secret for reading this page, if the process has one.
+pub(crate) fn proof_line(page: &str) -> Option<String> {
+    let path = page.split('?').next().unwrap_or(page);
+    let proof = admin::prove(&secrets()?.current, path, b"");
+    Some(format!("{PROOF_HEADER}: {proof}\r\n"))
+}
+
+/// The same with the process's login.
+pub(crate) fn login_line() -> Option<String> {
+    Some(format!("authorization: Basic {}\r\n", LOGIN.get()?))
+}
+
+/// Lets only those read who may. Health checks stay open, and orders are checked where they are taken.
+pub(crate) async fn require_login(request: Request, next: Next) -> Response {
+    let path = request.uri().path();
+    if HEALTH_CHECKS.contains(&path) || path.starts_with("/api/v1/admin/") || may_read(&request) {
+        return next.run(request).await;
+    }
+    let ask = [(
+        header::WWW_AUTHENTICATE,
+        "Basic realm=\"kvorum\", charset=\"UTF-8\"",
+    )];
+    (StatusCode::UNAUTHORIZED, ask, NEEDS_LOGIN).into_response()
+}
+
+fn may_read(request: &Request) -> bool {
+    let text = |name| request.headers().get(name)?.to_str().ok();
+    let (proof, path) = (text(PROOF_HEADER), request.uri().path());
+    if secrets().is_some_and(|secrets| admin::check(Some(&secrets), proof, path, b"").is_ok()) {
+        return true;
+    }
+    let basic = text("authorization").and_then(|value| value.split_once(' '));
+    let basic = basic.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("basic"));
+    let login = basic.and_then(|(_, encoded)| STANDARD.decode(encoded.trim()).ok());
+    let login = login.unwrap_or_default();
+    let mut parts = login.splitn(2, |byte| *byte == b':');
+    // As with AUTH, a client that names nobody is `default`.
+    let user = parts
+        .next()
+        .filter(|user| !user.is_empty())
+        .unwrap_or(b"default");
+    let users = lock(&USERS).clone();
+    users.is_some_and(|users| users.may_watch(user, parts.next().unwrap_or_default()))
+}

@@ -1,0 +1,176 @@
+//! The cluster's secret while it is changed, and the file `SECRET` in which a node keeps it from then on.
+//!
+//! A change has three steps, and each is finished on all nodes before the next begins. So whatever one node
+//! proves, all others accept:
+//!
+//! | step | a node proves | it accepts |
+//! |---|---|---|
+//! | accept | the old one | both |
+//! | prove | the new one | both |
+//! | end | the new one | the new one |
+//!
+//! The manifest keeps the cluster's first secret. The key of the keyspace's hash is no part of this.
+
+use std::io;
+use std::path::Path;
+
+use kvorum_secret::{Secret, to_hex};
+use serde::{Deserialize, Serialize};
+
+use crate::disk::replace_file;
+use crate::identity::Manifest;
+
+/// Name of the file.
+pub const SECRET_FILE: &str = "SECRET";
+
+/// What a process proves, and what it accepts.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Secrets {
+    /// It proves this one.
+    pub current: Secret,
+    /// During a change it accepts this one too.
+    pub other: Option<Secret>,
+    /// The fingerprints of those that have ended.
+    ended: Vec<String>,
+}
+
+/// A step of a change.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Step {
+    /// The new secret is accepted too.
+    Accept,
+    /// The new secret is proved.
+    Prove,
+    /// The old secret ends.
+    End,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    secret: String,
+    other: Option<String>,
+    ended: Vec<String>,
+}
+
+/// A name for a secret that tells nothing about it.
+#[must_use]
+pub fn fingerprint(secret: &Secret) -> String {
+    to_hex(&secret.mac("kvorum fingerprint", &[])[..8])
+}
+
+impl Secrets {
+    /// This secret, and perhaps another one.
+    #[must_use]
+    pub fn new(current: Secret, other: Option<Secret>) -> Self {
+        let ended = Vec::new();
+        Self {
+            current,
+            other,
+            ended,
+        }
+    }
+
+    /// Those of the node in this directory.
+    ///
+    /// # Errors
+    /// With a sentence for the operator.
+    pub fn load(dir: &Path, manifest: &Manifest) -> Result<Self, String> {
+        let path = dir.join(SECRET_FILE);
+        let text = match std::fs::read(&path) {
+            Ok(text) => text,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                return Ok(Self::new(manifest.secret(), None));
+            }
+            Err(error) => return Err(format!("cannot read {}: {error}", path.display())),
+        };
+        let secrets = serde_json::from_slice(&text)
+            .ok()
+            .and_then(|stored: Stored| {
+                let other = stored.other.as_deref().map(Secret::from_hex);
+                Some(Self {
+                    current: Secret::from_hex(&stored.secret)?,
+                    other: other.map_or(Some(None), |other| other.map(Some))?,
+                    ended: stored.ended,
+                })
+            });
+        secrets.ok_or_else(|| format!("{} is damaged: copy it from another node", path.display()))
+    }
+
+    pub(crate) fn store(&self, dir: &Path) -> Result<(), String> {
+        let stored = Stored {
+            secret: self.current.to_hex(),
+            other: self.other.as_ref().map(Secret::to_hex),
+            ended: self.ended.clone(),
+        };
+        let (path, text) = (dir.join(SECRET_FILE), serde_json::to_vec_pretty(&stored));
+        replace_file(&path, &text.expect("texts can be written as JSON"))
+            .map_err(|error| format!("cannot write {}: {error}", path.display()))
+    }
+
+    pub(crate) fn accepted(&self) -> impl Iterator<Item = &Secret> {
+        std::iter::once(&self.current).chain(&self.other)
+    }
+
+    pub(crate) fn has_ended(&self, secret: &Secret) -> bool {
+        self.ended.contains(&fingerprint(secret))
+    }
+
+    /// What they are after a step towards `new`. A step that was taken before changes nothing.
+    pub(crate) fn after(&self, step: Step, new: &Secret) -> Result<Self, String> {
+        let mut next = self.clone();
+        if self.has_ended(new) {
+            return Err("the cluster has had this secret before: make a new one".to_owned());
+        }
+        if self.current != *new {
+            if self.other.as_ref().is_some_and(|other| other != new) {
+                return Err(
+                    "a change to another secret is under way: finish that one first".to_owned(),
+                );
+            }
+            next.other = Some(match step {
+                Step::Accept => new.clone(),
+                Step::Prove | Step::End => std::mem::replace(&mut next.current, new.clone()),
+            });
+        }
+        if step == Step::End {
+            next.ended
+                .extend(next.other.take().as_ref().map(fingerprint));
+        }
+        Ok(next)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{TempDir, manifest};
+
+    #[test]
+    fn steps_can_be_repeated_outlive_the_process_and_never_go_back() {
+        let (dir, manifest) = (TempDir::new("secrets"), manifest());
+        let (old, new, third) = (
+            manifest.secret(),
+            Secret::new([8; 32]),
+            Secret::new([9; 32]),
+        );
+        let mut secrets = Secrets::load(dir.path(), &manifest).expect("loaded");
+        for (step, accepted) in [
+            (Step::Accept, vec![&old, &new]),
+            (Step::Prove, vec![&new, &old]),
+            (Step::Accept, vec![&new, &old]),
+            (Step::End, vec![&new]),
+            (Step::Prove, vec![&new]),
+        ] {
+            secrets = secrets.after(step, &new).expect("a step");
+            secrets.store(dir.path()).expect("stored");
+            assert_eq!(Secrets::load(dir.path(), &manifest).as_ref(), Ok(&secrets));
+            assert_eq!(secrets.accepted().collect::<Vec<_>>(), accepted);
+            assert_eq!(
+                secrets.after(Step::Accept, &third).is_ok(),
+                accepted.len() == 1
+            );
+        }
+        secrets.after(Step::Accept, &old).expect_err("it has ended");
+    }
+}

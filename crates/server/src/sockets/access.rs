@@ -1,0 +1,94 @@
+//! What a front end and the rest of its process tell each other about secrets and users.
+
+use std::io::Read;
+use std::path::Path;
+use std::rc::Rc;
+
+use kvorum_base::ConnId;
+use kvorum_front::{Event, LinkKeys, Setting};
+use kvorum_secret::{Secret, random};
+
+use super::{Host, Keeper, Sockets};
+use crate::credentials;
+use crate::disk::replace_file;
+use crate::secrets::Secrets;
+
+/// A longer file has more users than the catalog holds.
+const FILE_BYTES_MAX: u64 = 16 << 20;
+
+const NO_FILE: &str = "This Redis instance is not configured to use an ACL file. The cluster keeps its users \
+    without one; to read or write a file, start this process with --aclfile";
+
+fn link_key(secret: &Secret) -> [u8; 32] {
+    secret.mac("kvorum link", &[])
+}
+
+/// The keys for the links of a front end that starts now.
+pub(crate) fn link_keys(secrets: Option<&Secrets>, need_secret: bool) -> LinkKeys {
+    LinkKeys {
+        key: secrets.map(|secrets| link_key(&secrets.current)),
+        other: secrets
+            .and_then(|secrets| secrets.other.as_ref())
+            .map(link_key),
+        salt: random(),
+        need_secret,
+    }
+}
+
+impl<H: Host> Sockets<H> {
+    /// At each tick.
+    pub(super) fn exchange_credentials(&mut self) {
+        let front = self.host.front();
+        credentials::set_users(front.users().clone());
+        if let Some(secrets) =
+            credentials::secrets().filter(|now| self.secrets.as_ref() != Some(now))
+        {
+            front.change_link_keys(
+                link_key(&secrets.current),
+                secrets.other.as_ref().map(link_key),
+            );
+            self.secrets = Some(secrets);
+        }
+        let wanted = front.tuning().get(Setting::MaxClients);
+        if wanted != self.max_clients_set {
+            self.max_clients_set = wanted;
+            let raised = |clients| crate::process::raise_descriptors(clients as u32);
+            self.max_clients = wanted.map_or(self.max_clients_given, raised);
+        }
+    }
+
+    /// Reads the file of users for a client, or writes this text into it. The loop does not wait for the
+    /// disk.
+    pub(super) fn use_aclfile(
+        &self,
+        keeper: &Rc<impl Keeper>,
+        conn: ConnId,
+        text: Option<Vec<u8>>,
+    ) {
+        let (keeper, path) = (keeper.clone(), self.aclfile.clone());
+        tokio::task::spawn_local(async move {
+            let work = move || match (path, text) {
+                (None, _) => Err(NO_FILE.to_owned()),
+                (Some(path), None) => read(&path).map(Some),
+                (Some(path), Some(text)) => (replace_file(&path, &text).map(|()| None))
+                    .map_err(|error| format!("cannot write {}: {error}", path.display())),
+            };
+            let done = tokio::task::spawn_blocking(work).await;
+            let done = done.unwrap_or_else(|error| Err(error.to_string()));
+            let done = done.as_ref().map(Option::as_deref).map_err(String::as_str);
+            keeper.sockets().step(Event::UsersFile { conn, done });
+        });
+    }
+}
+
+fn read(path: &Path) -> Result<Vec<u8>, String> {
+    let mut text = Vec::new();
+    let file = std::fs::File::open(path);
+    match file.and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut text)) {
+        Ok(len) if len as u64 > FILE_BYTES_MAX => {
+            Err(format!("{} has more than 16 MiB", path.display()))
+        }
+        Ok(_) => Ok(text),
+        Err(error) => Err(format!("cannot read {}: {error}", path.display())),
+    }
+}
