@@ -13,7 +13,7 @@ const HOUSE: &[(&str, &[&str])] = &[
     ("kvorum-raft", &["base"]),
     ("kvorum-lua", &[]),
     ("kvorum-keyspace", &["base", "resp"]),
-    ("kvorum-kv", &["base", "resp", "lua", "keyspace"]),
+    ("kvorum-kv", &["base", "resp", "rdb", "lua", "keyspace"]),
     ("kvorum-cluster", &["base"]),
     ("kvorum-front", &["base", "resp", "kv"]),
     (

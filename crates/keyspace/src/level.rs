@@ -22,7 +22,7 @@ pub const LEVEL_MAX: u32 = 2;
 /// A behaviour that the first level does not have.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Rule {
-    /// Small hashes and sets keep the order of their members, in payloads of DUMP too.
+    /// Small hashes and sets keep the order of their members.
     MembersInOrder,
     /// BYLEX compares members whatever their scores are.
     LexOverScores,
@@ -45,6 +45,8 @@ pub enum Rule {
     Users,
     /// The shard manager brings slots together that are used together.
     Bundles,
+    /// DUMP tells payloads of Redis, and RESTORE takes them.
+    PayloadsOfRedis,
 }
 
 impl Rule {
@@ -62,7 +64,8 @@ impl Rule {
             | Self::NewerCommands
             | Self::Functions
             | Self::Users
-            | Self::Bundles => 2,
+            | Self::Bundles
+            | Self::PayloadsOfRedis => 2,
         };
         level >= since
     }

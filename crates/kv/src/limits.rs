@@ -138,6 +138,10 @@ pub(crate) const PENDING_LET_GO_MAX: u64 = 100_000;
 /// they would take longer than a primary may be silent.
 pub(crate) const COMBINED_ELEMENTS_MAX: u64 = 2_000_000;
 
+/// How many bytes the compressed strings of one payload expand to: a few bytes can stand for many, and every
+/// replica expands them in one step. RESTORE refuses more in Redis's words for bad data.
+pub(crate) const EXPANDED_BYTES_MAX: u64 = VALUE_BYTES_MAX as u64;
+
 /// How many matching keys one shard lists for a transaction or script that runs in another. All shards stand
 /// still meanwhile. Beyond it KEYS is refused with a text that names SCAN, and SCAN asks again.
 pub(crate) const LISTED_KEYS_MAX: u64 = 100_000;

@@ -25,6 +25,8 @@ pub enum Error {
     UnknownType(u64, u8),
     /// Valkey wrote it while slots came in, so it has only some of their keys.
     SlotsMoving,
+    /// The strings of a payload are longer than its reader allows.
+    TooLarge,
 }
 
 impl Error {
@@ -71,6 +73,7 @@ impl fmt::Display for Error {
                 out,
                 "Valkey wrote the file during a migration of slots: save it again when that has ended"
             ),
+            Self::TooLarge => write!(out, "the payload holds more than kvorum takes"),
         }
     }
 }

@@ -17,6 +17,8 @@ use crate::limits::PIECE_BYTES_MAX;
 pub(crate) struct Input<R> {
     from: R,
     pub(crate) offset: u64,
+    /// How many more bytes compressed strings may expand to. Only a payload has this limit.
+    pub(crate) allowance: Option<u64>,
     digest: Digest<'static, u64, Table<16>>,
 }
 
@@ -25,6 +27,7 @@ impl<R: BufRead> Input<R> {
         Self {
             from,
             offset: 0,
+            allowance: None,
             digest: CHECKSUM.digest(),
         }
     }
@@ -64,6 +67,10 @@ impl<R: BufRead> Input<R> {
 
     /// The next `len` bytes; `None` if they are too many, and were passed over.
     pub(crate) fn bytes(&mut self, len: u64) -> Result<Option<Vec<u8>>, Error> {
+        // A payload is held whole, so a false length is found before it costs an allocation.
+        if self.allowance.is_some() && len > self.from.fill_buf()?.len() as u64 {
+            return Err(Error::Truncated(self.offset));
+        }
         if len > PIECE_BYTES_MAX {
             return self.skip(len).map(|()| None);
         }
@@ -122,6 +129,9 @@ impl<R: BufRead> Input<R> {
 
     fn compressed(&mut self) -> Result<Option<Vec<u8>>, Error> {
         let (compressed_len, len) = (self.number()?, self.number()?);
+        if let Some(allowance) = &mut self.allowance {
+            *allowance = allowance.checked_sub(len).ok_or(Error::TooLarge)?;
+        }
         let compressed = self
             .bytes(compressed_len)?
             .filter(|_| len <= PIECE_BYTES_MAX);

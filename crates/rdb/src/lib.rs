@@ -4,8 +4,11 @@
 //!
 //! - [`Reader`] walks over the keys of an RDB file, and [`Writer`] makes one.
 //! - [`read_value`] and [`ValueWriter`] are the codec of one value. They need no file around it:
-//!   [`open_payload`] finds the value in a payload of DUMP.
+//!   [`open_payload`] finds the value in a payload of DUMP, and [`payload_of_value`] makes one.
 //! - [`aof`] reads manifests and commands.
+//!
+//! Replicas read payloads in apply. So a change to what the codec takes, or to the parts that it gives, needs
+//! a level.
 //!
 //! The crate opens no file and reads no clock. The caller hands in the bytes, and judges the deadlines. The
 //! reader does not look for members or keys that occur twice, since that takes memory for all of them.
@@ -18,6 +21,7 @@ pub mod limits;
 mod output;
 mod packed;
 mod part;
+mod payload;
 mod reader;
 mod stream;
 mod value;
@@ -25,10 +29,13 @@ mod value_writer;
 mod writer;
 
 pub use error::Error;
-pub use output::Output;
 pub use packed::Dialect;
 pub use part::{Counters, Id, Kind, Part};
-pub use reader::{Item, Key, Reader, is_rdb, open_payload};
+pub use payload::{
+    is_payload, libraries_in, open_payload, payload_of_libraries, payload_of_value,
+    read_value_within, seal_payload,
+};
+pub use reader::{Item, Key, Reader, is_rdb};
 pub use value::{Encoding, read_value};
 pub use value_writer::ValueWriter;
 pub use writer::{Version, Writer};

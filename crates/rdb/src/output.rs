@@ -6,13 +6,13 @@
 use std::io::{self, Seek, SeekFrom, Write};
 
 use crate::Dialect;
-use crate::code::{NUMBER_32, NUMBER_64};
+use crate::code::{FUNCTIONS, NUMBER_32, NUMBER_64};
 
 /// So much is gathered before it is written.
 const HELD_BYTES: usize = 256 << 10;
 
 /// A file, or a cursor in memory, that is written from its beginning.
-pub struct Output<W> {
+pub(crate) struct Output<W> {
     to: W,
     pub(crate) dialect: Dialect,
     /// The place of `held`.
@@ -22,7 +22,7 @@ pub struct Output<W> {
 
 impl<W: Write + Seek> Output<W> {
     /// Nothing is written yet.
-    pub fn new(to: W, dialect: Dialect) -> Self {
+    pub(crate) fn new(to: W, dialect: Dialect) -> Self {
         Self {
             to,
             dialect,
@@ -54,6 +54,11 @@ impl<W: Write + Seek> Output<W> {
     pub(crate) fn string(&mut self, text: &[u8]) {
         self.number(text.len() as u64);
         self.bytes(text);
+    }
+
+    pub(crate) fn library(&mut self, source: &[u8]) {
+        self.bytes(&[FUNCTIONS]);
+        self.string(source);
     }
 
     /// Leaves room for a count, and gives its place.
@@ -96,10 +101,7 @@ impl<W: Write + Seek> Output<W> {
     }
 
     /// Writes what is still held.
-    ///
-    /// # Errors
-    /// If that fails.
-    pub fn finish(mut self) -> io::Result<W> {
+    pub(crate) fn finish(mut self) -> io::Result<W> {
         self.flush().map(|()| self.to)
     }
 }

@@ -1,13 +1,12 @@
-//! Reads what stands around values.
+//! Reads what stands around the values of a file.
 //!
 //! ```text
-//! file     "REDIS0012" or "VALKEY080", (code, what it announces)..., 0xff, CRC64 or zero
-//! payload  code, value, version 2, CRC64
+//! "REDIS0012" or "VALKEY080", (code, what it announces)..., 0xff, CRC64 or zero
 //! ```
 
 use std::io::BufRead;
 
-use crate::code::{self, CHECKSUM};
+use crate::code;
 use crate::input::Input;
 use crate::value::{skip_module, skip_tagged};
 use crate::{Encoding, Error, Part};
@@ -15,7 +14,7 @@ use crate::{Encoding, Error, Part};
 const HEADER_BYTES: usize = 9;
 /// The first version with a checksum.
 const VERSION_CHECKED: u16 = 5;
-const WRONG_CHECKSUM: &str = "the checksum does not match";
+pub(crate) const WRONG_CHECKSUM: &str = "the checksum does not match";
 
 /// What a file holds.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -64,7 +63,7 @@ fn digits_of(header: &[u8]) -> Option<&[u8]> {
         .or(header.strip_prefix(b"VALKEY"))
 }
 
-fn known(version: u16) -> Result<u16, Error> {
+pub(crate) fn known(version: u16) -> Result<u16, Error> {
     match version {
         1..=code::VERSION_REDIS_MAX | code::VERSION_VALKEY => Ok(version),
         _ => Err(Error::Version(version)),
@@ -169,21 +168,4 @@ impl<R: BufRead> Reader<R> {
             false => Err(self.input.damaged(WRONG_CHECKSUM)),
         }
     }
-}
-
-/// The value in a payload of DUMP, for [`read_value`](crate::read_value).
-///
-/// # Errors
-/// If the payload is damaged, or its version or type is not known.
-pub fn open_payload(payload: &[u8]) -> Result<(Encoding, &[u8]), Error> {
-    let len = payload.len() as u64;
-    let Some((checked @ [code, value @ .., low, high], checksum)) = payload.split_last_chunk()
-    else {
-        return Err(Error::Truncated(len));
-    };
-    if CHECKSUM.checksum(checked) != u64::from_le_bytes(*checksum) {
-        return Err(Error::Damaged(len, WRONG_CHECKSUM));
-    }
-    let encoding = Encoding::of(*code, known(u16::from_le_bytes([*low, *high]))?);
-    Ok((encoding.ok_or(Error::UnknownType(1, *code))?, value))
 }

@@ -133,6 +133,11 @@ fn group<E: From<Error>>(
         Some(pending) => pending.sort_unstable(),
         None => visit(Part::TooLarge)?,
     }
+    // A search among equal ids may find any of them, and replicas must agree.
+    let sorted = pending.as_deref().unwrap_or_default();
+    if !sorted.is_sorted_by(|one, next| one.0 < next.0) {
+        return Err(input.damaged(MALFORMED).into());
+    }
     let mut has_nameless = false;
     for _ in 0..input.number()? {
         let (name, seen_ms) = (input.string()?, input.time()?);

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::io::{self, Seek, Write};
 
+use crate::output::Output;
 use crate::packed::Listpack;
 use crate::writer::Version;
-use crate::{Counters, Dialect, Id, Kind, Output, Part, code};
+use crate::{Counters, Dialect, Id, Kind, Part, code};
 
 /// A node of a stream is closed at the sizes that Redis has by default.
 const NODE_ENTRIES: i64 = 100;
@@ -44,11 +45,7 @@ struct Group {
 
 impl<'a, W: Write + Seek> ValueWriter<'a, W> {
     /// Writes the code of the encoding, and the key: a file has one, a payload has none.
-    pub fn new(out: &'a mut Output<W>, kind: Kind, key: Option<&[u8]>) -> Self {
-        Self::of_version(out, (kind, Version::Common), key)
-    }
-
-    pub(crate) fn of_version(
+    pub(crate) fn new(
         out: &'a mut Output<W>,
         (kind, version): (Kind, Version),
         key: Option<&[u8]>,

@@ -4,7 +4,8 @@
 use std::io::{self, BufReader, Read, Seek, Write};
 
 use crate::input::Input;
-use crate::{Dialect, Kind, Output, ValueWriter, code};
+use crate::output::Output;
+use crate::{Dialect, Kind, ValueWriter, code};
 
 /// Whose files one is like.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
@@ -49,6 +50,11 @@ impl<W: Read + Write + Seek> Writer<W> {
         self.out.offset()
     }
 
+    /// Adds the source of a library of functions.
+    pub fn library(&mut self, source: &[u8]) {
+        self.out.library(source);
+    }
+
     /// Begins a key, with its deadline in milliseconds since 1970.
     pub fn key(
         &mut self,
@@ -58,7 +64,7 @@ impl<W: Read + Write + Seek> Writer<W> {
         kind: Kind,
     ) -> ValueWriter<'_, W> {
         self.begin_key(database, end);
-        ValueWriter::new(&mut self.out, kind, Some(name))
+        ValueWriter::new(&mut self.out, (kind, Version::Common), Some(name))
     }
 
     /// The same for a hash whose fields have deadlines, if the version has those.
@@ -69,7 +75,7 @@ impl<W: Read + Write + Seek> Writer<W> {
         end: Option<i64>,
     ) -> ValueWriter<'_, W> {
         self.begin_key(database, end);
-        ValueWriter::of_version(&mut self.out, (Kind::Hash, self.version), Some(name))
+        ValueWriter::new(&mut self.out, (Kind::Hash, self.version), Some(name))
     }
 
     fn begin_key(&mut self, database: u64, end: Option<i64>) {

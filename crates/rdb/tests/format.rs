@@ -155,6 +155,9 @@ fn what_is_written_is_read_again() {
         Writer::new(&mut copy, kvorum_rdb::Version::Common, Dialect::Padded),
     );
     while let Some(item) = reader.item().expect("an item") {
+        if let Item::Functions(source) = &item {
+            writer.library(source);
+        }
         let Item::Key(key) = item else { continue };
         let mut value = writer.key(
             key.database,
@@ -179,6 +182,12 @@ fn what_is_written_is_read_again() {
         values(&copy.get_ref()[..len]).expect("read"),
         values(&original[..]).expect("read")
     );
+    let first_item = |file: &[u8]| Reader::new(file).and_then(|mut file| file.item()).ok();
+    assert!(matches!(
+        first_item(&original),
+        Some(Some(Item::Functions(_)))
+    ));
+    assert_eq!(first_item(copy.get_ref()), first_item(&original));
 }
 
 #[test]

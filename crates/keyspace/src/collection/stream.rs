@@ -20,6 +20,7 @@
 //! Numbers, of which an id is two, begin with how many bytes they have: so they are in their order among
 //! others, have one form, and an id of today takes eight bytes.
 
+mod assembly;
 mod edit;
 
 use std::collections::BTreeSet;
@@ -28,6 +29,7 @@ use std::ops::Range;
 use super::{CollectionRef, Kind};
 use crate::tree::{Element, Elements, Row, is_leaf};
 
+pub use assembly::Assembly;
 pub use edit::StreamEdit;
 
 const ENTRY: u8 = 0;

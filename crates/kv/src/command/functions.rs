@@ -12,9 +12,11 @@ use std::sync::Arc;
 use kvorum_keyspace::catalog::Rows;
 use kvorum_keyspace::limits::CATALOG_BYTES_MAX;
 use kvorum_keyspace::{Keyspace, Rule};
+use kvorum_rdb::Error;
 use kvorum_resp::{Args, Replies};
 
 use crate::command::collections::as_it_is;
+use crate::command::dump::NO_PAYLOAD;
 use crate::command::encode::Encoder;
 use crate::command::introspect::help;
 use crate::command::refusal::{Refusal, SLOW_PATTERN, shown, wrong_subcommand};
@@ -40,7 +42,6 @@ const _: () = assert!(
     "calls of functions read no text twice"
 );
 const TOO_SLOW: &str = "ERR these libraries take too long to load at once: load them one by one";
-const NO_PAYLOAD: &str = "ERR DUMP payload version or checksum are wrong";
 const NO_POLICY: &str =
     "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.";
 
@@ -192,9 +193,25 @@ fn restore(
     if args.get(2).len() > CATALOG_BYTES_MAX {
         return Err(TOO_LARGE.into());
     }
-    let texts = libraries::texts_in(args.get(2)).ok_or(NO_PAYLOAD)?;
+    let texts = texts_in(keyspace, args.get(2))?;
+    let texts: Vec<&[u8]> = texts.iter().map(Vec::as_slice).collect();
     let replaces = matches!(policy.as_deref(), Some(b"replace"));
     add_all(keyspace, rows, &texts, (replaces, may_be_done))
+}
+
+/// The texts of the libraries in a payload of Redis.
+fn texts_in(keyspace: &Keyspace, payload: &[u8]) -> Result<Vec<Vec<u8>>, Vec<u8>> {
+    // An empty text has two bytes, and compressed ones may fill the catalog.
+    keyspace.meter().on_elements(payload.len() as u64 / 2);
+    keyspace.meter().on_bytes(CATALOG_BYTES_MAX);
+    if !kvorum_rdb::is_payload(payload) {
+        return Err(NO_PAYLOAD.into());
+    }
+    kvorum_rdb::libraries_in(payload, CATALOG_BYTES_MAX as u64).map_err(|error| match error {
+        Error::TooLarge => TOO_LARGE.into(),
+        Error::UnknownType(..) => "ERR given type is not a function".into(),
+        _ => "ERR Failed loading library payload".into(),
+    })
 }
 
 fn add_all(
@@ -275,7 +292,8 @@ fn dump(keyspace: &Keyspace, _: Args<'_>, replies: &mut Replies<'_>) {
     keyspace
         .meter()
         .on_bytes(keyspace.catalog().encoded().len());
-    replies.bulk(&libraries::dumped(keyspace.catalog().rows()));
+    let texts = libraries::all(keyspace.catalog().rows()).map(|(_, text)| text);
+    replies.bulk(&kvorum_rdb::payload_of_libraries(texts));
 }
 
 fn stats(keyspace: &Keyspace, _: Args<'_>, replies: &mut Replies<'_>) {

@@ -34,7 +34,6 @@ pub(crate) mod naming;
 mod node_commands;
 mod object;
 mod operation;
-mod payload;
 mod pubsub;
 pub(crate) mod reach;
 pub(crate) mod refusal;

@@ -12,7 +12,7 @@ use crate::command::refusal::Refusal;
 use crate::command::session::Session;
 use crate::command::spec::{Flags, Keys, Spec};
 use crate::command::transaction::Transaction;
-use crate::command::{KeysOf, dump, resolve_at, resolve_into, table};
+use crate::command::{KeysOf, resolve_at, resolve_into, table};
 
 /// One step of a shard.
 #[derive(Clone, Debug)]
@@ -133,7 +133,7 @@ fn is_known_at(level: u32, spec: &Spec, args: Args<'_>) -> bool {
         "set" | "bitop" | "xadd" | "xtrim" => {
             resolve_at(level, spec, args).is_ok() || resolve_at(LEVEL_MAX, spec, args).is_err()
         }
-        "restore" => Rule::NewerCommands.holds_at(level) || !dump::has_deadlines(args.get(3)),
+        "restore" => Rule::PayloadsOfRedis.holds_at(level) || !kvorum_rdb::is_payload(args.get(3)),
         _ => spec.is_known_at(level),
     }
 }

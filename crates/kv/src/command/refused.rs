@@ -300,8 +300,8 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["dump", "restore"],
-        "The format is kvorum's own; a payload of Redis is refused. A collection has at most 32 MiB and \
-         2000000 elements.",
+        "Payloads go to and from Redis and Valkey; see [FILES.md](FILES.md#dump-and-restore). A value has at \
+         most 32 MiB and 2000000 elements.",
     ),
     (
         &["sort", "sort_ro"],
@@ -503,8 +503,8 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
          [CLIENTS.md](CLIENTS.md#functions). Not in a transaction.",
     ),
     (
-        &["function|dump", "function|restore"],
-        "The format is kvorum's own; a payload of Redis is refused. `RESTORE` works as `FUNCTION LOAD` does.",
+        &["function|restore"],
+        "Changes the whole cluster, as `FUNCTION LOAD` does.",
     ),
     (
         &["script|exists", "script|flush", "script|load"],

@@ -8,6 +8,7 @@ use kvorum_base::{Prng, UnixMillis};
 use kvorum_kv::{LEVEL_FIRST, LEVEL_MAX, Operation, find};
 use kvorum_resp::ArgsBuf;
 
+use crate::dump::payloads;
 use crate::support::{keyspace_of_level, request, run};
 
 /// `#` is a digit, `M` a member, `N` a number; `*` repeats the words behind it.
@@ -153,9 +154,8 @@ fn newer_commands_and_options_are_unknown() {
             "{line}"
         );
     }
-    let mut payload = b"kvorum\x03\x05\x01f\x01v\x09".to_vec();
-    payload.extend(crc32c_from(0, &payload).to_le_bytes());
-    let restore: [&[u8]; 4] = [b"RESTORE", b"g", b"0", &payload];
+    let payload = &payloads("redis-7.0")["text"];
+    let restore: [&[u8]; 4] = [b"RESTORE", b"g", b"0", payload];
     assert!(!is_known_at(LEVEL_FIRST, &restore.iter().collect()));
 }
 

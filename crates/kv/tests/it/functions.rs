@@ -2,9 +2,11 @@
 
 use kvorum_base::SlotSet;
 use kvorum_kv::{Delta, Keyspace, change_of_catalog, installing};
+use kvorum_rdb::{Version, seal_payload};
 use kvorum_resp::ArgsBuf;
 use kvorum_resp::answer::Elements;
 
+use crate::dump::payloads;
 use crate::support::{keyspace_at, request, run, send, target, view_and_load};
 
 const COUNTING: &[u8] = b"#!lua name=counting\nlocal calls = 0
@@ -131,4 +133,43 @@ fn a_change_is_made_whole_or_not_at_all() {
         assert_eq!(change(&mut manager, words, false), "+OK");
     }
     assert_eq!(run(&mut manager, "FCALL count 1 k 5"), "*2\r\n:1\r\n:5\r\n");
+}
+
+#[test]
+fn libraries_come_and_go_in_the_payloads_of_redis() {
+    let mut manager = keyspace_at(9);
+    for server in [
+        "redis-7.0",
+        "redis-7.2",
+        "redis-7.4",
+        "redis-8.8",
+        "valkey-9.1",
+    ] {
+        let payload = &payloads(server)["functions"];
+        assert_eq!(
+            change(&mut manager, &[b"RESTORE", payload, b"FLUSH"], false),
+            "+OK"
+        );
+        assert_eq!(
+            run(&mut manager, "FCALL hello 0"),
+            "$19\r\nhello, hello, hello\r\n"
+        );
+        let dumped = request(&mut manager, &["FUNCTION", "DUMP"].iter().collect());
+        assert_eq!(
+            Elements::new(&dumped).text(),
+            Some(&payloads("kvorum")["functions"][..])
+        );
+    }
+    let refused: [(&[u8], &str); 4] = [
+        (b"\0\x01a", "given type is not a function"),
+        (b"\xf5\x3fa", "Failed loading library payload"),
+        (b"\xf5\x01a", "Missing library metadata"),
+        // A compressed text that claims 3 MiB.
+        (b"\xf5\xc3\x01\x80\0\x30\0\0\0", "at most 2 MiB"),
+    ];
+    for (content, error) in refused {
+        let payload = seal_payload(content.to_vec(), Version::Common);
+        let reply = change(&mut manager, &[b"RESTORE", &payload], false);
+        assert!(reply.contains(error), "{reply}");
+    }
 }

@@ -5,11 +5,11 @@ use kvorum_base::slot::slot_of;
 use kvorum_base::{SessionId, Slot, UnixMillis};
 use kvorum_kv::limits::VALUE_BYTES_MAX;
 use kvorum_kv::{
-    Item, KeyItem, Keyspace, LEVEL_MAX, LoadError, Loader, MetaItem, Recorded, SessionItem,
-    SlotItem, Text, Token, ValueRef,
+    Item, KeyItem, Keyspace, LEVEL_FIRST, LEVEL_MAX, LoadError, Loader, MetaItem, Recorded,
+    SessionItem, SlotItem, Text, Token, ValueRef,
 };
 
-use crate::support::{SECRET, keyspace_at, request, view_and_load};
+use crate::support::{SECRET, keyspace_at, keyspace_of_level, request, view_and_load};
 
 /// One key, one session, in one slot.
 fn small() -> Keyspace {
@@ -290,11 +290,15 @@ fn the_longest_strings_are_loaded_again() {
 /// What is dumped can be restored: a payload is no longer than an argument may be.
 #[test]
 fn a_string_is_dumped_if_its_payload_is_no_longer_than_a_value() {
-    let mut keyspace = keyspace_at(1_000);
-    let mut ask = |line: &str| request(&mut keyspace, &line.split(' ').collect());
-    ask(&format!("SETRANGE a {} x", VALUE_BYTES_MAX - 13));
-    let head = format!("${VALUE_BYTES_MAX}\r\nkvorum");
-    assert!(ask("DUMP a").starts_with(head.as_bytes()));
-    ask("APPEND a x");
-    assert!(ask("DUMP a").starts_with(b"-ERR a string of more than"));
+    for (level, around, mark) in [(LEVEL_FIRST, 12, "kvorum"), (LEVEL_MAX, 16, "\0")] {
+        let mut keyspace = keyspace_of_level(level, 1_000);
+        let mut ask = |line: &str| request(&mut keyspace, &line.split(' ').collect());
+        let most = VALUE_BYTES_MAX - around;
+        ask(&format!("SETRANGE a {} x", most - 1));
+        let head = format!("${VALUE_BYTES_MAX}\r\n{mark}");
+        assert!(ask("DUMP a").starts_with(head.as_bytes()));
+        ask("APPEND a x");
+        let refusal = format!("-ERR a string of more than {most} bytes");
+        assert!(ask("DUMP a").starts_with(refusal.as_bytes()));
+    }
 }

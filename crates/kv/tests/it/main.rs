@@ -8,6 +8,7 @@ mod collections;
 mod commands_md;
 mod databases;
 mod determinism;
+mod dump;
 mod fields;
 mod first_level;
 mod functions;

@@ -327,6 +327,7 @@ fn a_stream_is_restored_as_it_was_dumped() {
         + 1;
     let payload = &dumped[begin..dumped.len() - 2];
     let mut other = Keyspace::new(*b"another secret..");
+    other.raise_level(keyspace.level());
     let restored = ask(&mut other, &[b"RESTORE", KEY.as_bytes(), b"0", payload]);
     assert_eq!(restored, b"+OK\r\n");
     other.check();

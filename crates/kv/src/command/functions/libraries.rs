@@ -1,14 +1,11 @@
-//! The libraries of functions as rows of the catalog, and as a payload of FUNCTION DUMP.
+//! The libraries of functions as rows of the catalog.
 //!
 //! ```text
-//! row `l` name of a library                  its text
-//! row `f` name of a function, lower case     library, block | name, block | flags 1 | description, block, if
-//! any payload                                    "kvorum functions" | each text, block | CRC32C of all
-//! before it, 4 LE
+//! `l` name of a library               its text
+//! `f` name of a function, lower case  library, block | name, block | flags 1 | description, block, if any
 //! ```
 
 use bytes::Bytes;
-use kvorum_base::crc::crc32c;
 use kvorum_base::cursor::{Reader, put_block};
 use kvorum_keyspace::Keyspace;
 use kvorum_keyspace::catalog::Rows;
@@ -17,7 +14,6 @@ use crate::script::library::{self, Function};
 
 const LIBRARY: u8 = b'l';
 const FUNCTION: u8 = b'f';
-const MARK: &[u8] = b"kvorum functions";
 
 fn row_name(kind: u8, name: &[u8]) -> Bytes {
     [&[kind], name].concat().into()
@@ -98,24 +94,4 @@ pub(super) fn add(keyspace: &Keyspace, rows: &mut Rows, text: &[u8]) -> Result<(
         }
     }
     Ok(())
-}
-
-pub(super) fn dumped(rows: &Rows) -> Vec<u8> {
-    let mut payload = MARK.to_vec();
-    all(rows).for_each(|(_, text)| put_block(&mut payload, text));
-    payload.extend_from_slice(&crc32c(&payload).to_le_bytes());
-    payload
-}
-
-/// The texts in a payload, if it is one.
-pub(super) fn texts_in(payload: &[u8]) -> Option<Vec<&[u8]>> {
-    let (content, crc) = payload.split_last_chunk()?;
-    let content = content
-        .strip_prefix(MARK)
-        .filter(|_| crc32c(content) == u32::from_le_bytes(*crc))?;
-    let (mut reader, mut texts) = (Reader::new(content), Vec::new());
-    while !reader.is_empty() {
-        texts.push(reader.block("library").ok()?);
-    }
-    Some(texts)
 }

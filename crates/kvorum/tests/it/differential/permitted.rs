@@ -13,7 +13,7 @@
 //! - BITFIELD ... OVERFLOW SAT with a SET of less than half the smallest number: Redis computes beyond 64
 //!   bits there, and keeps the largest number instead of the smallest.
 //! - OBJECT IDLETIME of a key that is there: kvorum does not note when keys were used last.
-//! - Payloads of DUMP from one server to the other: each has its own format.
+//! - DUMP of a key that is there, except to restore it at the other server: each chooses its own encoding.
 //! - GET of a counter of PFADD: Redis keeps in it what PFCOUNT has told last.
 //! - SORT with patterns for other keys, beside a Redis Cluster: refused there before 7.4.
 //! - Minus zero as a score: Redis has it in large sorted sets only and behind a weight of zero, kvorum never.

@@ -331,7 +331,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// What a server dumps it restores, under the same name or another.
+    /// What one server dumps the other restores, under the same name or another.
     fn payloads(&mut self) {
         for _ in 0..self.maker.prng.range(1, 10) {
             let kind = self.maker.prng.index(2 * TYPED.len());
@@ -342,11 +342,14 @@ impl<'a> Run<'a> {
             let ttl = self.maker.one(&["0", "0", "900000", "-1", "x"]);
             let mut args = vec![b"RESTORE".to_vec(), to.clone(), ttl.into(), Vec::new()];
             self.maker.restore_options(&mut args);
+            let dump = |link: &mut Link| match Value::of(&link.ask(&[b"DUMP", &from[..]])) {
+                Value::Bulk(_, payload) => payload,
+                _ => Vec::new(),
+            };
+            let mut payloads = Vec::from(self.links.each_mut().map(dump));
             let replies = self.links.each_mut().map(|link| {
-                let payload = Value::of(&link.ask(&[b"DUMP", &from[..]]));
-                if let Value::Bulk(_, payload) = payload {
-                    args[3] = payload;
-                }
+                // The first server takes the last payload.
+                args[3] = payloads.pop().unwrap_or_default();
                 let restored = link.ask(&args);
                 let kind = link.ask(&[b"TYPE", &to[..]]);
                 let (name, size) = match &kind[..] {

@@ -1,0 +1,107 @@
+//! Makes a whole stream of parts that come from outside, in one sort instead of a splice for each.
+
+use std::collections::BTreeMap;
+
+use super::{
+    CONSUMER, Consumer, ENTRY, GROUP, Group, HEAD, Head, Id, PENDING, Pending, of_consumer,
+    of_group, with_id,
+};
+use crate::tree::put;
+
+/// A stream that is being made. Each step gives `None` if its part does not agree with the earlier ones.
+#[derive(Default, Debug)]
+pub struct Assembly {
+    /// The entries, as they lie in a leaf.
+    leaf: Vec<u8>,
+    len: u64,
+    last_entry: Option<Id>,
+    head: Head,
+    /// The keys and values behind the head.
+    of_groups: Vec<(Vec<u8>, Vec<u8>)>,
+    /// The numbers of the newest group's consumers.
+    consumers: BTreeMap<Vec<u8>, u64>,
+}
+
+impl Assembly {
+    /// Adds an entry behind the others. `words` are its fields and values in turn.
+    pub fn entry(&mut self, id: Id, words: &[&[u8]]) -> Option<()> {
+        let mut fields = Vec::new();
+        for pair in words.chunks_exact(2) {
+            put(&mut fields, pair[0], pair[1]);
+        }
+        put(&mut self.leaf, &with_id(vec![ENTRY], id), &fields);
+        self.len += 1;
+        (self.last_entry.replace(id) < Some(id) && !fields.is_empty()).then_some(())
+    }
+
+    /// Says what the stream remembers beside its entries: see [`Head`].
+    pub fn counters(&mut self, last: Id, deleted: Id, added: u64) {
+        (self.head.last, self.head.deleted, self.head.added) = (last, deleted, added);
+    }
+
+    /// Adds a group. The consumers and pending entries that follow belong to it.
+    pub fn group(&mut self, name: &[u8], last: Id, read: Option<u64>) {
+        self.head.groups += 1;
+        self.consumers.clear();
+        let number = self.head.groups;
+        let group = Group { number, last, read };
+        self.of_groups
+            .push(([&[GROUP], name].concat(), group.value()));
+    }
+
+    /// Adds a consumer, which also counts as active when it was seen.
+    pub fn consumer(&mut self, name: &[u8], seen_ms: u64) -> Option<()> {
+        let (group, number) = (self.head.groups, self.consumers.len() as u64 + 1);
+        let consumer = Consumer {
+            number,
+            seen_ms,
+            active_ms: Some(seen_ms),
+        };
+        self.of_groups.extend([
+            (
+                [&of_group(group, CONSUMER)[..], name].concat(),
+                consumer.value(),
+            ),
+            (of_consumer(group, number), name.to_vec()),
+        ]);
+        (self.consumers.insert(name.to_vec(), number).is_none() && group > 0).then_some(())
+    }
+
+    /// Makes an entry pending with a consumer that was added.
+    pub fn pending(
+        &mut self,
+        id: Id,
+        consumer: &[u8],
+        delivered_ms: u64,
+        times: u64,
+    ) -> Option<()> {
+        let (group, consumer) = (self.head.groups, *self.consumers.get(consumer)?);
+        let pending = Pending {
+            consumer,
+            delivered_ms,
+            times,
+        };
+        self.of_groups.extend([
+            (with_id(of_group(group, PENDING), id), pending.value()),
+            (with_id(of_consumer(group, consumer), id), Vec::new()),
+        ]);
+        Some(())
+    }
+
+    /// The elements of the stream, as they lie in a leaf.
+    #[must_use]
+    pub fn finish(mut self) -> Option<Vec<u8>> {
+        let head = self.head;
+        self.of_groups.sort_unstable();
+        // Two groups of one name have one key, and so have two deliveries of one entry.
+        let is_sound = self.of_groups.is_sorted_by(|one, next| one.0 < next.0)
+            && self.last_entry <= Some(head.last)
+            && head.deleted <= head.last
+            && self.len <= head.added;
+        put(&mut self.leaf, &[HEAD], &head.value());
+        for (key, value) in &self.of_groups {
+            put(&mut self.leaf, key, value);
+        }
+        is_sound.then_some(self.leaf)
+    }
+}

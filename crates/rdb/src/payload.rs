@@ -1,0 +1,117 @@
+//! Payloads of DUMP and of FUNCTION DUMP.
+//!
+//! ```text
+//! of a key      code, value, version 2, CRC64
+//! of libraries  (0xf5, source)..., version 2, CRC64
+//! ```
+//!
+//! A compressed string can be 88 times as long as its bytes. So whoever reads a client's payload names an
+//! *allowance*: how many bytes all compressed strings may expand to. The reader takes from it what it uses.
+
+use std::io::{self, Cursor};
+
+use crate::code::{self, CHECKSUM};
+use crate::input::Input;
+use crate::output::Output;
+use crate::reader::{WRONG_CHECKSUM, known};
+use crate::{Dialect, Encoding, Error, Kind, Part, ValueWriter, Version};
+
+/// The version of a payload and what stands before it, if the checksum is right.
+fn unsealed(payload: &[u8]) -> Result<(u16, &[u8]), Error> {
+    let len = payload.len() as u64;
+    let Some((checked @ [content @ .., low, high], checksum)) = payload.split_last_chunk() else {
+        return Err(Error::Truncated(len));
+    };
+    if CHECKSUM.checksum(checked) != u64::from_le_bytes(*checksum) {
+        return Err(Error::Damaged(len, WRONG_CHECKSUM));
+    }
+    Ok((known(u16::from_le_bytes([*low, *high]))?, content))
+}
+
+/// Ends a payload with its version and its checksum.
+#[must_use]
+pub fn seal_payload(mut content: Vec<u8>, version: Version) -> Vec<u8> {
+    let number = match version {
+        Version::Common => 10,
+        Version::Redis74 => 12,
+        Version::Valkey9 => code::VERSION_VALKEY,
+    };
+    content.extend_from_slice(&number.to_le_bytes());
+    content.extend_from_slice(&CHECKSUM.checksum(&content).to_le_bytes());
+    content
+}
+
+/// Whether bytes end with a known version and their checksum.
+#[must_use]
+pub fn is_payload(payload: &[u8]) -> bool {
+    unsealed(payload).is_ok()
+}
+
+/// The value in a payload of DUMP, for [`read_value`](crate::read_value) or [`read_value_within`].
+///
+/// # Errors
+/// If the payload is damaged, or its version or type is not known.
+pub fn open_payload(payload: &[u8]) -> Result<(Encoding, &[u8]), Error> {
+    let (version, content) = unsealed(payload)?;
+    let (code, value) = content.split_first().ok_or(Error::Truncated(0))?;
+    let encoding = Encoding::of(*code, version).ok_or(Error::UnknownType(1, *code))?;
+    Ok((encoding, value))
+}
+
+/// As [`read_value`](crate::read_value), with an allowance for compressed strings.
+///
+/// # Errors
+/// If the value is damaged or exceeds the allowance, or `visit` fails.
+pub fn read_value_within<E: From<Error>>(
+    value: &[u8],
+    encoding: Encoding,
+    allowance: &mut u64,
+    mut visit: impl FnMut(Part<'_>) -> Result<(), E>,
+) -> Result<(), E> {
+    let mut input = Input::new(value);
+    input.allowance = Some(*allowance);
+    let read = encoding.read(&mut input, &mut visit);
+    *allowance = input.allowance.unwrap_or(0);
+    read
+}
+
+/// The payload of the value whose parts `fill` puts. Only a hash needs another version than the common one.
+///
+/// # Errors
+/// If `fill` fails.
+pub fn payload_of_value(
+    kind: Kind,
+    version: Version,
+    fill: impl FnOnce(&mut ValueWriter<'_, Cursor<Vec<u8>>>) -> io::Result<()>,
+) -> io::Result<Vec<u8>> {
+    let mut out = Output::new(Cursor::new(Vec::new()), Dialect::default());
+    let mut value = ValueWriter::new(&mut out, (kind, version), None);
+    fill(&mut value)?;
+    value.finish()?;
+    Ok(seal_payload(out.finish()?.into_inner(), version))
+}
+
+/// The sources of the libraries in a payload of FUNCTION DUMP.
+///
+/// # Errors
+/// If the payload is damaged, holds something else, or exceeds the allowance.
+pub fn libraries_in(payload: &[u8], allowance: u64) -> Result<Vec<Vec<u8>>, Error> {
+    let (mut input, mut sources) = (Input::new(unsealed(payload)?.1), Vec::new());
+    input.allowance = Some(allowance);
+    while !input.is_at_end()? {
+        match input.byte()? {
+            code::FUNCTIONS => sources.push(input.string()?.ok_or(Error::TooLarge)?),
+            code => return Err(Error::UnknownType(input.offset, code)),
+        }
+    }
+    Ok(sources)
+}
+
+/// The payload of FUNCTION DUMP for libraries with these sources.
+#[must_use]
+pub fn payload_of_libraries<'a>(sources: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
+    let mut out = Output::new(Cursor::new(Vec::new()), Dialect::default());
+    sources.for_each(|source| out.library(source));
+    let content = out.finish().expect("a vector takes every write");
+    seal_payload(content.into_inner(), Version::Common)
+}
