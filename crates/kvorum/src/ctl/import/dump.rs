@@ -108,6 +108,11 @@ impl<'a> Dump<'a> {
         })
     }
 
+    /// Writes a library of functions.
+    pub(super) fn add_library(&mut self, source: &[u8]) {
+        self.writer.library(source);
+    }
+
     /// Ends the file, and gives its length.
     pub(super) fn finish(self) -> Result<u64, String> {
         self.progress.end();

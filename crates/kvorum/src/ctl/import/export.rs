@@ -1,4 +1,4 @@
-//! `kvorum ctl export`: writes the keys of a cluster into an RDB file.
+//! `kvorum ctl export`: writes the keys and the libraries of a cluster into an RDB file.
 //!
 //! The file gets its name only when it is complete and on the disk, so an earlier export stays until then.
 
@@ -13,6 +13,7 @@ use serde::Serialize;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::dump::{Dump, Server, temporary, unwritten};
+use super::libraries::Libraries;
 use super::report::{Named, Progress};
 use super::store::Cluster;
 use super::target::Target;
@@ -29,7 +30,7 @@ pub(in crate::ctl) struct Options {
     from: Vec<String>,
     #[command(flatten)]
     login: Login,
-    /// Write only keys that match this pattern, as in SCAN
+    /// Write only keys that match this pattern, as in SCAN, and no libraries of functions
     #[arg(long = "match", value_name = "PATTERN")]
     pattern: Option<String>,
     /// The server that will load the file, such as redis-8.8 or valkey-9.1; matters for hash fields with
@@ -44,6 +45,8 @@ pub(in crate::ctl) struct Options {
 #[derive(Serialize)]
 struct Report {
     keys: u64,
+    /// Libraries of functions.
+    libraries: usize,
     /// The length of the file.
     bytes: u64,
     seconds: f64,
@@ -91,6 +94,9 @@ pub(in crate::ctl) fn run(cluster: &[String], options: &Options) -> Result<(), S
     }
     let (keys, bytes, seconds) = (report.keys, amount(report.bytes), report.seconds);
     println!("wrote {keys} keys, {bytes}, to {text} in {seconds:.1} s");
+    if report.libraries > 0 {
+        println!("wrote {} libraries of functions", report.libraries);
+    }
     report
         .changed
         .print("keys were changed while they were read in parts");
@@ -156,6 +162,15 @@ fn write(cluster: &mut Cluster<'_>, file: &File, options: &Options) -> Result<Re
         options.server.unwrap_or_default(),
         Progress::new("wrote", total),
     );
+    let libraries = match options.pattern {
+        None => cluster
+            .runtime
+            .block_on(Libraries::of_cluster(cluster.target))?,
+        Some(_) => Libraries::default(),
+    };
+    for source in libraries.sources() {
+        dump.add_library(source);
+    }
     for database in (0..DATABASES).filter(|database| counts[usize::from(*database)] > 0) {
         cluster.target.select(database);
         dump.add(cluster, database.into(), pattern.as_bytes())
@@ -163,6 +178,7 @@ fn write(cluster: &mut Cluster<'_>, file: &File, options: &Options) -> Result<Re
     }
     Ok(Report {
         keys: dump.progress.keys,
+        libraries: libraries.sources().count(),
         changed: std::mem::take(&mut dump.changed),
         unportable: std::mem::take(&mut dump.unportable),
         endless: std::mem::take(&mut dump.endless),

@@ -14,6 +14,7 @@ pub(super) mod export;
 mod fields;
 mod file;
 mod kind;
+mod libraries;
 mod parts;
 mod report;
 mod source;
@@ -33,6 +34,7 @@ use tokio::runtime::Runtime;
 use tokio::time::sleep;
 
 use self::kind::words_of;
+use self::libraries::Libraries;
 use self::report::{Progress, Report, name_in, name_of};
 use self::source::{Address, Head, Load, NO_KEY, Reader, Record, Source};
 use self::target::{Put, Target, is_too_long};
@@ -97,13 +99,13 @@ pub(super) struct Options {
     to: Vec<String>,
     #[command(flatten)]
     login: Login,
-    /// Copy only keys that match this pattern, as in SCAN
+    /// Copy only keys that match this pattern, as in SCAN, and no libraries of functions
     #[arg(long = "match", value_name = "PATTERN")]
     pattern: Option<String>,
-    /// Write over keys that are there and differ; also goes on with an interrupted import
+    /// Write over keys and libraries that are there and differ; also goes on with an interrupted import
     #[arg(long, conflicts_with = "skip")]
     replace: bool,
-    /// Leave keys that are there as they are
+    /// Leave keys and libraries that are there as they are
     #[arg(long)]
     skip: bool,
     /// Succeed although the source has what kvorum has not, such as types of modules
@@ -183,12 +185,15 @@ async fn import(from: &Address, to: &[String], options: &Options) -> Result<Repo
     let mut sources = Source::all(from, &source_tls(from, options)?).await?;
     let target = Target::connect(to, &options.login).await?;
     let mut total = 0;
-    let mut report = Report::default();
+    let (mut report, mut libraries) = (Report::default(), Libraries::default());
     for source in &mut sources {
         total += source.keys().await?;
         let facts = source.facts().await?;
         report.hashes_with_ends += facts.hashes_with_ends;
         report.other_databases.extend(facts.other_databases);
+        if pattern.is_none() {
+            source.add_libraries(&mut libraries, &mut report).await?;
+        }
     }
     // How many keys match is not known before all were seen.
     let total = pattern.is_none().then_some(total);
@@ -199,6 +204,7 @@ async fn import(from: &Address, to: &[String], options: &Options) -> Result<Repo
             import.refuse_what_is_there(&mut sources, pattern).await?;
         }
     }
+    import.copy_libraries(&libraries, options.skip).await?;
     import.progress = Progress::new("copied", total);
     for source in &mut sources {
         let copied = import.copy(source, pattern).await;

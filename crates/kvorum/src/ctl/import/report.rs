@@ -135,6 +135,8 @@ pub(super) struct Report {
     pub(super) bytes: u64,
     /// Keys that were the same at the target already.
     pub(super) same: u64,
+    /// Libraries of functions that were loaded.
+    pub(super) libraries: u64,
     pub(super) seconds: f64,
     /// Keys that the target had with other values, and has still.
     pub(super) kept: BTreeSet<String>,
@@ -197,6 +199,9 @@ impl Report {
             "copied {copied} keys, {}, in {seconds:.1} s",
             amount(self.bytes)
         );
+        if self.libraries > 0 {
+            println!("loaded {} libraries of functions", self.libraries);
+        }
         if self.same > 0 {
             println!("{} keys were the same already", self.same);
         }

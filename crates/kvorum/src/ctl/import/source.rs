@@ -10,6 +10,8 @@ use kvorum_tls::Tls;
 
 use super::fields;
 use super::kind::{Kind, words_of};
+use super::libraries::{self, Libraries};
+use super::report::Report;
 use super::target::longest_word;
 use crate::link::Link;
 use crate::places::Places;
@@ -25,6 +27,9 @@ pub(super) const PART_BYTES: u64 = 256 << 10;
 pub(super) const PART_ELEMENTS_MAX: u64 = 4096;
 /// Words of a value that is written in one step: small ones take a server little memory, and as much time.
 pub(super) const WORDS_MAX: usize = 32 * 1024;
+
+/// What is left out, as the report says it behind a count.
+const UNLISTED: &str = "servers refuse FUNCTION LIST, so their libraries are not copied";
 
 /// A key that does not end, as PEXPIRETIME says it.
 pub(super) const NO_END: i64 = -1;
@@ -254,6 +259,21 @@ impl Source {
     pub(super) async fn facts(&mut self) -> Result<Facts, String> {
         let info = self.ask(&[b"INFO", b"keyspace"]).await?;
         Ok(Facts::of(&String::from_utf8_lossy(&info), self.database))
+    }
+
+    /// Adds its libraries of functions. A user that may only read keys is not told them.
+    pub(super) async fn add_libraries(
+        &mut self,
+        found: &mut Libraries,
+        report: &mut Report,
+    ) -> Result<(), String> {
+        let mut request = Vec::new();
+        put_words(&mut request, &libraries::LIST);
+        let reply = self.exchange(&request, 1).await?.pop().unwrap_or_default();
+        if let Err(error) = found.add_listed(&reply) {
+            report.leave_out(UNLISTED, format!("{}: {error}", self.server));
+        }
+        Ok(())
     }
 
     /// Some keys from this cursor on, and the next cursor, which is `None` at the end. A key may come twice.

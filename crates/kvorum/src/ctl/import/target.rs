@@ -316,7 +316,7 @@ impl Target {
         Ok(if put == Put::There { Put::Done } else { put })
     }
 
-    /// What a command that reads a key is answered with.
+    /// What a command is answered with that may be sent again, such as a read of this key.
     pub(super) async fn read(&mut self, key: &[u8], words: &[&[u8]]) -> Result<Vec<u8>, String> {
         let replies = self.ask(&[Request::new(key, words)]).await?;
         Ok(replies.into_iter().next().unwrap_or_default())

@@ -27,9 +27,16 @@ fn text(path: &Path) -> &str {
     path.to_str().expect("a path in UTF-8")
 }
 
-/// The keys of all databases, with scores, and with streams but for their times.
+/// The libraries, and the keys of all databases: with scores, and with streams but for their times.
 fn everything(port: u16) -> Contents {
     let (connection, mut all) = (&mut connect(port), Contents::new());
+    for library in ask::<Vec<BTreeMap<String, Value>>>(connection, "FUNCTION LIST WITHCODE") {
+        let field = |name: &str| String::from_redis_value(library[name].clone()).expect(name);
+        all.insert(
+            format!("library {}", field("library_name")).into_bytes(),
+            (field("library_code"), -1, Vec::new()),
+        );
+    }
     for database in 0..16 {
         ask::<()>(connection, &format!("SELECT {database}"));
         for (key, (kind, end, mut words)) in contents(connection) {
@@ -141,6 +148,15 @@ fn exported(from: &str) -> Contents {
     loaded_by_redis(&path)
 }
 
+/// Gives a server the library `numbers`, whose function `number` returns this one.
+fn load_library(connection: &mut Connection, number: i64) {
+    let source = format!(
+        "#!lua name=numbers\nredis.register_function('number', function() return {number} end)"
+    );
+    let loaded = cmd("FUNCTION").arg("LOAD").arg(source).exec(connection);
+    loaded.expect("loaded");
+}
+
 fn commands(lines: &[&str]) -> Vec<u8> {
     lines
         .iter()
@@ -166,11 +182,12 @@ fn the_files_of_every_server_come_over_and_go_back() {
             println!("{server}.{form}");
             let file_of = |server| Path::new(FILES).join(format!("{server}.{form}"));
             ask::<()>(router, "FLUSHALL");
+            ask::<()>(router, "FUNCTION FLUSH");
             let (is_done, report) = import(&file_of(server), address, &["--ignore-unsupported"]);
             assert!(is_done, "{report}");
             let left_out = report["left_out"].to_string();
             assert!(left_out.contains("beyond (database 17)"), "{left_out}");
-            assert_eq!(left_out.contains("greetings"), server >= "redis-7.0");
+            assert_eq!(report["libraries"], u64::from(server >= "redis-7.0"));
             if server >= "redis-7.4" {
                 for key in ["newer:packed", "newer:table"] {
                     let ends: Vec<i64> = ask(
@@ -213,6 +230,7 @@ fn large_values_come_over_and_keys_that_are_there_are_respected() {
                 redis.call('RPUSH', 'list', m) redis.call('SADD', 'set', m) redis.call('SET', i, i) \
                 redis.call('ZADD', 'sorted', i / 7, m) redis.call('XADD', 'stream', i, 'f', i) end";
     cmd("EVAL").arg(fill).arg(0).exec(redis).expect("filled");
+    load_library(redis, 1);
     for line in [
         "XGROUP CREATE stream g 0",
         "XREADGROUP GROUP g c STREAMS stream >",
@@ -232,19 +250,29 @@ fn large_values_come_over_and_keys_that_are_there_are_respected() {
         [fs::read(&path).expect("a file"), vec![b'a'; 40]].concat(),
     )
     .expect("written");
+    load_library(router, 2);
+    let said = refused(&["ctl", "import", "--from", text(&path), "--to", &to]);
+    assert!(said.contains("another library numbers"), "{said}");
     assert_eq!(import(&path, &to, &["--match", "l*"]).1["copied"], 1);
     ask::<()>(router, "LSET list 1000 other");
     let said = refused(&["ctl", "import", "--from", text(&path), "--to", &to]);
     assert!(said.contains("such as list. Nothing is copied"), "{said}");
-    assert_eq!(import(&path, &to, &["--skip"]).1["kept"], json!(["list"]));
+    assert_eq!(
+        import(&path, &to, &["--skip"]).1["kept"],
+        json!(["list", "numbers (library)"])
+    );
+    assert_eq!(ask::<i64>(router, "FCALL number 0"), 2);
     let (is_done, report) = import(&path, &to, &["--replace"]);
     assert!(
         is_done && report["copied"] == 1 && report["same"] == 2204,
         "{report}"
     );
     assert_same(&wanted, &exported(&to));
+    export_while_a_client_writes(router, &to);
+}
 
-    // Redis also loads a file that was made while a client wrote.
+/// Redis also loads a file that was made while a client wrote.
+fn export_while_a_client_writes(router: &mut Connection, to: &str) {
     let is_over = AtomicBool::new(false);
     let found = std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -262,11 +290,11 @@ fn large_values_come_over_and_keys_that_are_there_are_respected() {
                 .take_while(|_| !is_over.load(Ordering::Relaxed))
                 .for_each(|line| ask(router, line));
         });
-        let found = exported(&to);
+        let found = exported(to);
         is_over.store(true, Ordering::Relaxed);
         found
     });
-    assert!(found.len() >= 2204, "{}", found.len());
+    assert!(found.len() >= 2205, "{}", found.len());
 }
 
 /// The fields of some hashes, each with its value and its deadline.
@@ -294,12 +322,13 @@ fn timed_hashes(port: u16) -> Vec<BTreeMap<String, (String, i64)>> {
 }
 
 #[test]
-fn deadlines_of_fields_go_to_redis_and_valkey_and_come_back() {
+fn deadlines_of_fields_and_libraries_go_to_redis_and_valkey_and_come_back() {
     let _turn = my_turn();
     let Some(stage) = Stage::new(&[]).filter(|_| has(REDIS_8) && has(VALKEY_9)) else {
         return;
     };
     let (router, address) = (&mut connect(stage.router.port), stage.target());
+    load_library(router, 7);
     ask::<()>(router, "HSET plain a 1");
     ask::<()>(router, "HSET small a 1 b 2 c 3");
     ask::<()>(router, "HPEXPIREAT small 4102444800000 FIELDS 2 a c");
@@ -329,6 +358,7 @@ fn deadlines_of_fields_go_to_redis_and_valkey_and_come_back() {
         assert!(timed_hashes(port) == wanted, "{server}");
         for from in [text(&path), &format!("redis://127.0.0.1:{port}")] {
             ask::<()>(router, "DEL plain large");
+            ask::<()>(router, "FUNCTION FLUSH");
             ask::<()>(router, "HPERSIST small FIELDS 1 a");
             succeeds(&[
                 "ctl",
@@ -340,6 +370,7 @@ fn deadlines_of_fields_go_to_redis_and_valkey_and_come_back() {
                 &address,
             ]);
             assert!(timed_hashes(stage.router.port) == wanted, "{from}");
+            assert_eq!(ask::<i64>(router, "FCALL number 0"), 7, "{from}");
         }
     }
 }

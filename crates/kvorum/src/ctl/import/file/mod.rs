@@ -21,12 +21,12 @@ use tokio::runtime::Runtime;
 use self::aof::Log;
 use self::load::Loader;
 use self::open::{Opened, Reader};
-use super::report::{Progress, Report, name_in, name_of};
+use super::libraries::Libraries;
+use super::report::{Progress, Report, name_in};
 use super::target::Target;
 use super::{Import, Options};
 
 // What is left out, as the report says it behind a count.
-const FUNCTIONS: &str = "libraries of functions are not copied";
 const MODULE_DATA: &str = "modules have data outside of keys, which is not copied";
 const HIGH_DATABASES: &str = "keys are in databases above 15, which kvorum does not have";
 const PRODUCERS: &str = "streams are copied without the ids that XADD IDMP remembers";
@@ -76,6 +76,7 @@ impl<'a> Contents<'a> {
     fn read(
         files: &'a [Opened],
         pattern: Option<&'a str>,
+        libraries: &mut Libraries,
         report: &mut Report,
     ) -> Result<Self, String> {
         let first = &files[0];
@@ -83,14 +84,15 @@ impl<'a> Contents<'a> {
         let is_commands =
             kvorum_rdb::aof::is_commands(&first.beginning(4)?) || first.len == 0 && files.len() > 1;
         let base = (!is_commands).then_some(first);
-        let checked = base.map(|base| check(base, report).map_err(|error| base.wrong(&error)));
+        let checked =
+            base.map(|base| check(base, libraries, report).map_err(|error| base.wrong(&error)));
         let (keys, offset) = checked.transpose()?.unwrap_or_default();
         let offset = if first.ends_with_mark(offset) {
             first.len
         } else {
             offset
         };
-        let log = Log::read(files, offset, report)?;
+        let log = Log::read(files, offset, libraries, report)?;
         let total = (pattern.is_none() && log.is_empty()).then_some(keys);
         let pattern = pattern.unwrap_or("*").as_bytes();
         let replayed = (!log.is_empty())
@@ -136,8 +138,9 @@ pub(super) fn import(
     let began = Instant::now();
     let files = Opened::all(path)?;
     let target = runtime.block_on(Target::connect(to, &options.login))?;
-    let mut report = Report::default();
-    let contents = Contents::read(&files, options.pattern.as_deref(), &mut report)
+    let (mut report, mut libraries) = (Report::default(), Libraries::default());
+    let pattern = options.pattern.as_deref();
+    let contents = Contents::read(&files, pattern, &mut libraries, &mut report)
         .map_err(|error| format!("{error}. Nothing is copied"))?;
     report.compared = (!options.no_verify).then_some(0);
     let mut import = Import::new(target, options, report, contents.total);
@@ -148,6 +151,9 @@ pub(super) fn import(
             false => loader.refuse_what_is_there(&contents)?,
         }
     }
+    if pattern.is_none() {
+        runtime.block_on(loader.import.copy_libraries(&libraries, options.skip))?;
+    }
     loader.import.progress = Progress::new("copied", contents.total);
     let copied = loader.copy(&contents);
     import.progress.end();
@@ -156,13 +162,18 @@ pub(super) fn import(
     Ok(import.report)
 }
 
-/// Reads an RDB file to its checksum, and names what is no key. Counts its keys and bytes.
-fn check(file: &Opened, report: &mut Report) -> Result<(u64, u64), Error> {
+/// Reads an RDB file to its checksum, takes its libraries, and names what else is no key. Counts its keys and
+/// bytes.
+fn check(
+    file: &Opened,
+    libraries: &mut Libraries,
+    report: &mut Report,
+) -> Result<(u64, u64), Error> {
     let (mut reader, mut progress) = (file.reader()?, Progress::new("checked", None));
     while let Some(item) = reader.item().inspect_err(|_| progress.end())? {
         match item {
             Item::Key(_) => progress.add(1, reader.offset() - progress.bytes),
-            Item::Functions(source) => report.leave_out(FUNCTIONS, library_of(&source)),
+            Item::Functions(source) => libraries.add(source),
             Item::ModuleData(name) => report.leave_out(MODULE_DATA, name),
         }
     }
@@ -193,12 +204,4 @@ fn known_database(number: u64) -> Option<u8> {
     u8::try_from(number)
         .ok()
         .filter(|number| *number < DATABASES)
-}
-
-/// The name of a library whose source begins with `#!lua name=NAME`.
-fn library_of(source: &[u8]) -> String {
-    let name = source
-        .split(u8::is_ascii_whitespace)
-        .find_map(|word| word.strip_prefix(b"name="));
-    name_of(name.unwrap_or(b"(no name)"))
 }

@@ -8,9 +8,9 @@ use kvorum_rdb::Error;
 use kvorum_rdb::aof::{Command, Commands};
 use kvorum_resp::ArgsBuf;
 
+use crate::ctl::import::file::MODULE_DATA;
 use crate::ctl::import::file::builder::text;
 use crate::ctl::import::file::open::Opened;
-use crate::ctl::import::file::{FUNCTIONS, MODULE_DATA, library_of};
 use crate::ctl::import::report::{Progress, name_of};
 use crate::ctl::import::store::parsed;
 use crate::ctl::import::streams::{Words, words};
@@ -22,6 +22,8 @@ pub(super) enum Change {
     Write(Write),
     /// Empties a database, or all.
     Flush(Option<u64>),
+    /// The arguments of FUNCTION.
+    Libraries(Words),
     /// It is about no key: what it is, and its name.
     LeftOut(&'static str, String),
 }
@@ -134,10 +136,8 @@ impl Reading<'_> {
             [b"FLUSHDB", ..] => {
                 (self.take)(Change::Flush(Some(self.swaps.original(self.selected))))?;
             }
-            [b"FUNCTION", verb, ..] if is(verb, &["DELETE", "FLUSH"]) => {}
-            [b"FUNCTION", .., source] => {
-                (self.take)(Change::LeftOut(FUNCTIONS, library_of(source)))?;
-            }
+            [b"FUNCTION", ..] if command.is_cut => return Err(unusable()),
+            [b"FUNCTION", ref rest @ ..] => (self.take)(Change::Libraries(words(rest)))?,
             [name, ..] if name.starts_with(b"FT.") || name.starts_with(b"_FT.") => {
                 (self.take)(Change::LeftOut(MODULE_DATA, "search".into()))?;
             }

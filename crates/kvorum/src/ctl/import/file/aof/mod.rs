@@ -20,6 +20,7 @@ use super::open::Opened;
 use super::outline::{Outline, digest_of};
 use super::{each_key, known_database};
 use crate::ctl::import::dump::{Dump, Server, temporary, unwritten};
+use crate::ctl::import::libraries::Libraries;
 use crate::ctl::import::report::{Progress, Report};
 
 /// The data of one round, about.
@@ -64,6 +65,7 @@ impl<'a> Log<'a> {
     pub(super) fn read(
         files: &'a [Opened],
         offset: u64,
+        libraries: &mut Libraries,
         report: &mut Report,
     ) -> Result<Self, String> {
         let mut log = Self {
@@ -80,6 +82,7 @@ impl<'a> Log<'a> {
             match change {
                 Change::Flush(Some(database)) => drop(log.flushed.insert(database)),
                 Change::Flush(None) => log.is_all_flushed = true,
+                Change::Libraries(words) => libraries.replay(&words)?,
                 Change::LeftOut(what, name) => report.leave_out_once(what, name),
                 Change::Write(write) => {
                     log.bytes += write
@@ -183,7 +186,7 @@ impl<'a> Log<'a> {
                     match change {
                         Change::Flush(database) => replay.flush(database)?,
                         Change::Write(write) if is_due(&write.keys[0]) => replay.write(&write),
-                        Change::Write(_) | Change::LeftOut(..) => {}
+                        Change::Write(_) | Change::Libraries(_) | Change::LeftOut(..) => {}
                     }
                     Ok(())
                 },
@@ -214,7 +217,9 @@ mod tests {
     fn many_rounds_make_what_one_makes() {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../rdb/tests/files/redis-8.8.aof");
         let files = Opened::all(&path).expect("the files");
-        let log = Log::read(&files, files[0].len, &mut Report::default()).expect("the log");
+        let libraries = &mut Libraries::default();
+        let log =
+            Log::read(&files, files[0].len, libraries, &mut Report::default()).expect("the log");
         let keys_after = |rounds| {
             let (mut report, mut keys) = (Report::default(), Vec::new());
             let file = log
