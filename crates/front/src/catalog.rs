@@ -97,7 +97,10 @@ impl Front {
 
     pub(crate) fn put_rows(&mut self, asked: Asked, request: ArgsBuf, deadline_tick: Option<u64>) {
         let change = match request.as_args().get(0).eq_ignore_ascii_case(b"acl") {
-            true => self.change_of_users(request.as_args()),
+            true => self.change_of_users(
+                request.as_args(),
+                self.clients[asked.conn].profile.door != Door::Redis,
+            ),
             false => self.change_of_settings(request.as_args()),
         };
         if change.rows.is_empty() && !change.rests_on_all {
@@ -224,9 +227,9 @@ impl Front {
         &self.catalog
     }
 
-    /// The users in it.
+    /// The users in it; `None` at a router that no node has told of them yet.
     #[must_use]
-    pub fn users(&self) -> &Arc<Users> {
-        &self.users
+    pub fn users(&self) -> Option<&Arc<Users>> {
+        (self.nodes.was_reached || !self.is_router()).then_some(&self.users)
     }
 }

@@ -251,7 +251,7 @@ impl Front {
                         &password
                     },
                 ];
-                self.set_user(DEFAULT, rules.into_iter(), change)?;
+                self.set_user(DEFAULT, (rules.into_iter(), false), change)?;
             } else if matches!(
                 &*name,
                 "cluster-enabled"

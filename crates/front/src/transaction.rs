@@ -46,7 +46,10 @@ impl Front {
         let connection = &mut self.clients[call.asked.conn].connection;
         let is_begun = connection.transaction().is_some();
         let result = match command {
-            NodeCommand::Multi if connection.begin_transaction() => Ok(()),
+            NodeCommand::Multi if connection.begin_transaction() => {
+                self.clients[call.asked.conn].has_new_rights = false;
+                Ok(())
+            }
             NodeCommand::Multi => Err("ERR MULTI calls can not be nested"),
             NodeCommand::Watch if is_begun => Err("ERR WATCH inside MULTI is not allowed"),
             NodeCommand::Watch => return self.watch(call),
@@ -106,6 +109,9 @@ impl Front {
     /// Whether the client's user may still run what it has queued. `Err` says why not.
     fn check_queue(&mut self, conn: ConnId) -> Result<(), &'static str> {
         let client = &mut self.clients[conn];
+        if !client.has_new_rights {
+            return Ok(());
+        }
         let (Some(user), Some(queue)) = (&client.restricted, client.connection.transaction())
         else {
             return Ok(());
@@ -183,6 +189,12 @@ impl Front {
         }
         if queue.is_dirty() {
             return Err(ABORTED);
+        }
+        if let Some(user) = &client.restricted {
+            let queued = queue.queued().iter().map(ArgsBuf::as_args);
+            user.rights.check_size(
+                queued.filter_map(|args| Some((Transaction::spec_of(args).ok()?, args))),
+            )?;
         }
         let (mut answers, mut room) = (Vec::new(), ANSWERS_BYTES_MAX);
         for args in queue.queued() {

@@ -162,3 +162,7 @@ pub const REFERENCES_AT_ONCE: u64 = 200_000;
 /// How far the version of a catalog may be ahead of a shard's clock, in milliseconds: a day. One of the far
 /// future would keep all later ones out. Refused with an error reply.
 pub(crate) const CATALOG_AHEAD_MS_MAX: u64 = 24 * 3_600_000;
+
+/// Bytes of rights that all scripts of one transaction carry together. Beyond it the front end refuses the
+/// transaction: a small request would become gigabytes.
+pub const CARRIED_RIGHTS_BYTES_MAX: usize = 16 << 20;

@@ -348,7 +348,7 @@ impl Cluster {
         // One machine, and the nodes answer at once: this does not hold the loop for long.
         make_cluster(&http, self.options.shape(), None)?;
         if let Some(router) = &mut self.router {
-            router.copy_secret(&self.nodes[0].dir)?;
+            router.copy_secret(self.nodes.iter().map(|node| &*node.dir))?;
             router.start(&self.program, &self.options.dir)?;
         }
         self.wait_until_ready(&http).await
@@ -488,10 +488,14 @@ impl Cluster {
         let Some(router) = &mut self.router else {
             return Ok(());
         };
-        // The secret may be changed. A node that is down, or whose directory is gone, has an old one or none.
-        let running = self.nodes.iter().find(|node| node.child.is_some());
-        if let Some(node) = running.filter(|node| node.dir.join(SECRET_FILE).exists()) {
-            let _ = router.copy_secret(&node.dir);
+        if self
+            .nodes
+            .iter()
+            .any(|node| node.dir.join(SECRET_FILE).exists())
+        {
+            // The secret has been changed, or is being changed. What fails is tried at the next look.
+            let running = self.nodes.iter().filter(|node| node.child.is_some());
+            let _ = router.copy_secret(running.map(|node| &*node.dir));
         }
         if let Some(status) = router.ended() {
             println!("router ended ({status})");

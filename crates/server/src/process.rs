@@ -117,6 +117,10 @@ fn start(settings: Settings, logs: &Logs, jobs: Arc<ReadJobs>) -> Result<End, St
     let http_port = bind(settings.http, "http")?;
     let manifest = Manifest::load(&settings.dir).map_err(|refusal| refusal.0)?;
     check_secret(&settings, manifest.as_ref())?;
+    if let Some(password) = &settings.password {
+        // A new node asks others about their cluster before it has the secret.
+        credentials::set_login("default", password);
+    }
     let users = Users::new(settings.password.as_deref());
     let catalog = recall_catalog(&settings.dir);
     credentials::set_users(Arc::new(

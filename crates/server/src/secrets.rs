@@ -116,6 +116,16 @@ impl Secrets {
         self.ended.contains(&fingerprint(secret))
     }
 
+    pub(crate) fn is_changing_to_other_than(&self, new: &Secret) -> bool {
+        self.other.is_some() && self.accepted().all(|secret| secret != new)
+    }
+
+    /// How many changes have ended here.
+    #[must_use]
+    pub fn changes(&self) -> usize {
+        self.ended.len()
+    }
+
     /// What they are after a step towards `new`. A step that was taken before changes nothing.
     pub(crate) fn after(&self, step: Step, new: &Secret) -> Result<Self, String> {
         let mut next = self.clone();
@@ -123,11 +133,6 @@ impl Secrets {
             return Err("the cluster has had this secret before: make a new one".to_owned());
         }
         if self.current != *new {
-            if self.other.as_ref().is_some_and(|other| other != new) {
-                return Err(
-                    "a change to another secret is under way: finish that one first".to_owned(),
-                );
-            }
             next.other = Some(match step {
                 Step::Accept => new.clone(),
                 Step::Prove | Step::End => std::mem::replace(&mut next.current, new.clone()),
@@ -167,8 +172,8 @@ mod tests {
             assert_eq!(Secrets::load(dir.path(), &manifest).as_ref(), Ok(&secrets));
             assert_eq!(secrets.accepted().collect::<Vec<_>>(), accepted);
             assert_eq!(
-                secrets.after(Step::Accept, &third).is_ok(),
-                accepted.len() == 1
+                secrets.is_changing_to_other_than(&third),
+                accepted.len() == 2
             );
         }
         secrets.after(Step::Accept, &old).expect_err("it has ended");

@@ -101,7 +101,7 @@ impl Front {
     pub(crate) fn is_too_early(&self, call: &Call<'_>) -> bool {
         let args = call.args;
         let credentials = match (call.spec.name, args.len()) {
-            _ if self.nodes.was_reached || !self.is_router() => None,
+            _ if self.users().is_some() => None,
             ("auth", 2) => Some((DEFAULT, args.get(1))),
             ("auth", 3) => Some((args.get(1), args.get(2))),
             ("hello", _) => Hello::parse(args).ok().and_then(|hello| hello.credentials),

@@ -44,6 +44,9 @@ pub(crate) struct Client {
     pub(crate) origin: Origin,
     /// Its user, unless that may do everything.
     pub(crate) restricted: Option<Arc<User>>,
+    pub(crate) user_made_ms: u64,
+    /// Its user's rights have changed since MULTI.
+    pub(crate) has_new_rights: bool,
     /// What it has logged in with: the hash of a password, the name in a certificate.
     pub(crate) password_hash: Vec<u8>,
     pub(crate) certified: Option<String>,

@@ -156,7 +156,13 @@ impl Front {
                 (None, Some(why)) => return Err(self.refused(id.index, why)),
                 (challenge, _) => self.open(id.index, challenge),
             },
-            Awaited::Opening { is_numbered } => self.opened(id.index, is_numbered),
+            Awaited::Opening { is_numbered } => match link.login_error.clone() {
+                // The router would let its clients in by a password that is not the cluster's.
+                Some(why) if self.is_router() && !self.users.has_changed_default() => {
+                    return Err(self.refused(id.index, why));
+                }
+                _ => self.opened(id.index, is_numbered),
+            },
             Awaited::Renewal(offer) if offer == link.offers && reply.starts_with(b"+") => {
                 link.key = link.offered;
             }

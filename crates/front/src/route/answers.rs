@@ -201,13 +201,11 @@ impl Front {
 
     /// Refuses what a client has sent before its user's rights were known here, unless a back end has it.
     pub(crate) fn refuse_pieces_of(&mut self, conn: kvorum_base::ConnId) {
-        const TEXT: &[u8] =
-            b"TRYAGAIN this process has only now learned of the cluster's users; nothing was done";
         for id in self.pieces.overdue(u64::MAX) {
             let is_due =
                 |piece: &Piece| piece.asked.conn == conn && !is_handed(piece) && !piece.is_in_doubt;
             if self.pieces.get(id).is_some_and(is_due) {
-                self.finish(id, &Answer::Refused(TEXT));
+                self.finish(id, &Answer::Refused(crate::users::login::USERS_CHANGED));
             }
         }
     }

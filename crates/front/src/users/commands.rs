@@ -139,10 +139,12 @@ impl Front {
 
     /// What SETUSER, DELUSER or LOAD makes of the users that are known here. LOAD has its file as one more
     /// word.
-    pub(crate) fn change_of_users(&self, args: Args<'_>) -> Change {
+    pub(crate) fn change_of_users(&self, args: Args<'_>, may_be_done: bool) -> Change {
         let mut change = Change::default();
         let done = match &args.get(1).to_ascii_lowercase()[..] {
-            b"setuser" => self.set_user(args.get(2), args.iter().skip(3), &mut change),
+            b"setuser" => {
+                self.set_user(args.get(2), (args.iter().skip(3), may_be_done), &mut change)
+            }
             b"deluser" => self.delete_users(args.skip(2), &mut change),
             _ => self.load_users(args.get(2), &mut change),
         };
@@ -152,7 +154,7 @@ impl Front {
     pub(crate) fn set_user<'a>(
         &self,
         name: &[u8],
-        rules: impl Iterator<Item = &'a [u8]>,
+        (rules, may_be_done): (impl Iterator<Item = &'a [u8]>, bool),
         change: &mut Change,
     ) -> Result<Option<i64>, Vec<u8>> {
         if name.iter().any(|byte| matches!(byte, 0 | 9..=13 | b' ')) {
@@ -160,7 +162,8 @@ impl Front {
         }
         let known = self.users.get(name).map(|user| &**user);
         let mut user = known.cloned().unwrap_or_else(|| User::new(name));
-        let applied = user.apply_all(rules);
+        let applied = user.apply_all(rules, may_be_done);
+        user.made_ms = self.made_ms(name);
         let before = self.users.row(name);
         let after = if known == Some(&user) {
             before.to_vec()
@@ -171,6 +174,12 @@ impl Front {
         applied
             .map(|()| None)
             .map_err(|text| [b"ERR ", &text[..]].concat())
+    }
+
+    fn made_ms(&self, name: &[u8]) -> u64 {
+        self.users
+            .get(name)
+            .map_or(self.wall.get(), |user| user.made_ms)
     }
 
     fn delete_users(&self, names: Args<'_>, change: &mut Change) -> Result<Option<i64>, Vec<u8>> {
@@ -193,7 +202,8 @@ impl Front {
                 change.put(USER_ROW, name, self.users.row(name), Vec::new());
             }
         }
-        for (name, user) in loaded {
+        for (name, mut user) in loaded {
+            user.made_ms = self.made_ms(&name);
             change.put(USER_ROW, &name, self.users.row(&name), user.row());
         }
         change.rests_on_all = true;

@@ -27,7 +27,7 @@ pub(crate) fn read(text: &[u8]) -> Result<BTreeMap<Vec<u8>, User>, String> {
             _ => return Err(format!("line {number} should start with 'user' and a name")),
         };
         let mut user = User::new(name);
-        if let Err(text) = user.apply_all(words) {
+        if let Err(text) = user.apply_all(words, false) {
             let text = String::from_utf8_lossy(&text);
             let why = match text
                 .split_once("modifier '")

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use kvorum_base::ConnId;
 use kvorum_kv::Spec;
+use kvorum_kv::command::spec::Flags;
 use kvorum_kv::rights::Denial;
 use kvorum_resp::{Args, ArgsBuf};
 
@@ -14,16 +15,20 @@ use super::denials::Case;
 use super::user::{User, hash_of};
 use crate::Front;
 use crate::client::Client;
+use crate::held::Held;
 use crate::listeners::Kind;
 
-pub(crate) const WRONG_PASSWORD: &str =
-    "WRONGPASS invalid username-password pair or user is disabled.";
+pub(crate) const USERS_CHANGED: &[u8] =
+    b"TRYAGAIN this process has just learned of a change of users; nothing was done";
+const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 
 impl Client {
     /// Gives the connection the name and the rights of a user.
     pub(crate) fn act_as(&mut self, user: &Arc<User>) {
         self.profile.user = user.name().to_vec();
-        self.restricted = (!user.rights.are_all()).then(|| Arc::clone(user));
+        let restricted = (!user.rights.are_all()).then(|| Arc::clone(user));
+        self.has_new_rights |= restricted != self.restricted;
+        (self.restricted, self.user_made_ms) = (restricted, user.made_ms);
     }
 
     /// Makes it `default`, as a new connection is.
@@ -87,6 +92,7 @@ impl Front {
             self.note_denial(conn, reason, object, user.name());
             return Err([b"NOPERM ", &denial.text(user.name(), false)[..]].concat());
         }
+        user.rights.check_size([(spec, args)].into_iter())?;
         Ok(user.rights.check_patterns(spec, args)?)
     }
 
@@ -131,8 +137,10 @@ impl Front {
             let certified = client.certified.as_deref().filter(|_| is_first);
             let certified = certified.and_then(|name| self.users.get(name.as_bytes()));
             let certified = certified.filter(|user| user.is_on);
-            let user = certified.or_else(|| self.users.get(&client.profile.user));
+            let named = self.users.get(&client.profile.user);
+            let user = certified.or(named.filter(|user| user.made_ms == client.user_made_ms));
             let Some(user) = user.cloned() else {
+                self.refuse_held(conn, |_| true);
                 self.expel(conn);
                 continue;
             };
@@ -143,11 +151,27 @@ impl Front {
             };
             client.connection.set_authenticated(is_in);
             if is_first && (!is_in || !user.rights.are_all()) {
+                self.refuse_held(conn, |_| true);
                 self.refuse_pieces_of(conn);
             }
+            self.refuse_held(conn, |held| {
+                user.rights.check(held.spec, held.args.as_args()).is_err()
+            });
             if was_in && !is_in && self.clients[conn].is_passive() || !self.may_go_on(conn, &user) {
                 self.expel(conn);
             }
+        }
+    }
+
+    /// Refuses held requests that were let in by rights which are outdated. Logins go on.
+    fn refuse_held(&mut self, conn: ConnId, is_outdated: impl Fn(&Held) -> bool) {
+        let held = std::mem::take(&mut self.clients[conn].held).into_iter();
+        let (refused, kept): (Vec<_>, Vec<_>) =
+            held.partition(|held| !held.spec.flags.has(Flags::NO_AUTH) && is_outdated(held));
+        self.clients[conn].held = kept.into();
+        for held in refused {
+            self.reject(held.asked, held.args.as_args(), USERS_CHANGED);
+            self.resumed.insert(conn);
         }
     }
 
@@ -167,5 +191,92 @@ impl Front {
         self.stop_listening(conn);
         self.monitors.end(conn);
         self.kill(conn);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kvorum_base::UnixMillis;
+    use kvorum_base::cursor::{put_block, put_varint};
+    use kvorum_kv::Catalog;
+
+    use super::*;
+    use crate::{Config, Door, Event, Router};
+
+    /// A router that has reached no node, with one client.
+    fn router() -> Router {
+        let mut router = Router::new(Config {
+            seeds: vec!["node:1".to_owned()],
+            password: Some("old".to_owned()),
+            tick_ms: 10,
+            deadline_ticks: 500,
+            ..Config::default()
+        });
+        let opened = Event::Opened {
+            conn: ConnId::default(),
+            address: "",
+            local_address: "",
+            door: Door::Redis,
+        };
+        for event in [Event::Wall(UnixMillis(1000)), opened] {
+            router.step(event, &mut Vec::new());
+        }
+        router
+    }
+
+    /// Gives all replies so far.
+    fn send(router: &mut Router, requests: &str) -> String {
+        let (conn, data) = (ConnId::default(), requests.as_bytes());
+        for event in [Event::Bytes { conn, data }, Event::EndOfTurn] {
+            router.step(event, &mut Vec::new());
+        }
+        let output = router.front().output(conn).expect("a client").to_vec();
+        String::from_utf8(output).expect("text")
+    }
+
+    fn tell(router: &mut Router, version: u64, (name, made_ms): (&str, u64), rules: &str) {
+        let mut user = User::new(name.as_bytes());
+        user.made_ms = made_ms;
+        user.apply_all(rules.split(' ').map(str::as_bytes), false)
+            .expect("rules");
+        let mut encoded = Vec::new();
+        put_varint(&mut encoded, version);
+        put_block(&mut encoded, format!("u{name}").as_bytes());
+        put_block(&mut encoded, &user.row());
+        router
+            .front()
+            .take_catalog(&Arc::new(Catalog::decode(&encoded).expect("a catalog")));
+    }
+
+    #[test]
+    fn nothing_happens_of_what_an_outdated_password_has_let_in() {
+        let mut router = router();
+        let early = "AUTH old\r\nGET a\r\nACL SETUSER evil on nopass +@all\r\nGET b\r\n";
+        assert_eq!(send(&mut router, early), "+OK\r\n");
+        tell(&mut router, 1, ("default", 0), "on >new ~* &* +@all");
+        let replies = send(&mut router, "");
+        let codes: Vec<_> = replies
+            .lines()
+            .filter_map(|line| line.split(' ').next())
+            .collect();
+        assert_eq!(codes, ["+OK", "-TRYAGAIN", "-TRYAGAIN", "-NOAUTH"]);
+    }
+
+    #[test]
+    fn a_user_who_was_deleted_and_made_again_is_another_one() {
+        let mut router = router();
+        for (version, made_ms, is_closed) in [(2000, 5, false), (2001, 5, false), (2003, 6, true)] {
+            tell(
+                &mut router,
+                version,
+                ("bob", made_ms),
+                &format!("on >{version}"),
+            );
+            if version == 2000 {
+                assert_eq!(send(&mut router, "AUTH bob 2000\r\n"), "+OK\r\n");
+            }
+            let connection = &router.front().clients[ConnId::default()].connection;
+            assert_eq!(connection.is_closing(), is_closed);
+        }
     }
 }

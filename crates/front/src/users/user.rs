@@ -1,12 +1,12 @@
 //! One user: the rules of `ACL SETUSER` that make it, and those that describe it.
 //!
 //! ```text
-//! its row   | each rule that describes it, block |
+//! its row   | when it was made, varint | each rule that describes it, block |
 //! ```
 //!
 //! A row has the hashes of passwords, never a password.
 
-use kvorum_base::cursor::{Reader, put_block};
+use kvorum_base::cursor::{Reader, put_block, put_varint};
 use kvorum_kv::printed;
 use kvorum_kv::rights::{Rights, Selector, WrongRule};
 use kvorum_resp::Replies;
@@ -25,6 +25,8 @@ const _: () = assert!(USER_BYTES_MAX == 65_536, "the text says so");
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct User {
+    /// When it was made. A process that has missed a deletion tells the two users of a name by it.
+    pub(crate) made_ms: u64,
     pub(crate) is_on: bool,
     /// Any password will do.
     pub(crate) needs_no_password: bool,
@@ -67,6 +69,7 @@ pub(super) fn words_of(text: &[u8]) -> impl Iterator<Item = &[u8]> {
 impl User {
     pub(crate) fn new(name: &[u8]) -> Self {
         Self {
+            made_ms: 0,
             is_on: false,
             needs_no_password: false,
             skips_sanitizing: false,
@@ -91,6 +94,7 @@ impl User {
     /// A later version may have written rules about commands that this one lacks. They are passed over.
     pub(super) fn of_row(name: &[u8], row: &[u8]) -> Self {
         let (mut user, mut reader) = (Self::new(name), Reader::new(row));
+        user.made_ms = reader.varint("time").unwrap_or(0);
         while let Ok(rule) = reader.block("rule") {
             let _ = user.apply(rule);
         }
@@ -117,10 +121,11 @@ impl User {
     }
 
     /// Applies rules. The words of a selector may stand apart. `Err` is the text of the error, without a
-    /// code.
+    /// code. `may_be_done`: a cluster client sends the same rules to every node.
     pub(crate) fn apply_all<'a>(
         &mut self,
         words: impl Iterator<Item = &'a [u8]>,
+        may_be_done: bool,
     ) -> Result<(), Vec<u8>> {
         let mut rules: Vec<Vec<u8>> = Vec::new();
         let mut open: Option<(&[u8], Vec<u8>)> = None;
@@ -144,7 +149,17 @@ impl User {
             return Err([text, printed(first), b"'."].concat());
         }
         for rule in rules {
-            self.apply(&rule).map_err(|why| {
+            let applied = match self.apply(&rule) {
+                Err(NO_SUCH_PASSWORD) if may_be_done => Ok(()),
+                applied => applied,
+            };
+            if let [earlier @ .., last] = &self.rights.selectors[1..]
+                && may_be_done
+                && earlier.contains(last)
+            {
+                self.rights.selectors.pop();
+            }
+            applied.map_err(|why| {
                 [
                     b"Error in ACL SETUSER modifier '",
                     printed(&rule),
@@ -171,7 +186,12 @@ impl User {
                 self.hashes.clear();
             }
             (b"clearselectors", _) => self.rights.selectors.truncate(1),
-            (b"reset", _) => *self = Self::new(&self.rights.user),
+            (b"reset", _) => {
+                *self = Self {
+                    made_ms: self.made_ms,
+                    ..Self::new(&self.rights.user)
+                }
+            }
             (_, [b'>', password @ ..]) => self.add_hash(hash_of(password)),
             (_, [b'#', hash @ ..]) => self.add_hash(checked_hash(hash)?),
             (_, [b'<', password @ ..]) => self.remove_hash(&hash_of(password))?,
@@ -223,6 +243,7 @@ impl User {
 
     pub(crate) fn row(&self) -> Vec<u8> {
         let mut row = Vec::new();
+        put_varint(&mut row, self.made_ms);
         for rule in self.rules() {
             put_block(&mut row, &rule);
         }

@@ -16,13 +16,38 @@ use kvorum_base::cursor::{Reader, put_block, put_varint};
 use kvorum_resp::{Args, ArgsBuf};
 
 use super::commands::{Commands, LASTING_BYTES};
-use super::{Rights, Selector, transaction_of, wrapped};
+use super::{Rights, Selector, each_command, transaction_of, wrapped};
 use crate::command::spec::{Group, Keys, Spec};
 use crate::command::{Part, Transaction};
+use crate::limits::CARRIED_RIGHTS_BYTES_MAX;
 
 const MARK: &[u8] = b"\0rights";
 
+const TOO_MANY: &str = "ERR this transaction has too many scripts for a user with so many rules: each script \
+    carries them; nothing was done";
+
 impl Rights {
+    /// Checks that the scripts of these requests can carry the rights.
+    ///
+    /// # Errors
+    /// The reply to give instead.
+    pub fn check_size<'a>(
+        &self,
+        requests: impl Iterator<Item = (&'static Spec, Args<'a>)>,
+    ) -> Result<(), &'static str> {
+        let mut scripts = 0;
+        for (spec, args) in requests {
+            each_command::<&str>(spec, args, &mut |spec, _| {
+                scripts += usize::from(spec.group == Group::Scripting);
+                Ok(())
+            })?;
+        }
+        match scripts > 1 && scripts * self.encode().len() > CARRIED_RIGHTS_BYTES_MAX {
+            true => Err(TOO_MANY),
+            false => Ok(()),
+        }
+    }
+
     /// The request with these rights in front of each script; `None` if it has no script.
     #[must_use]
     pub fn carried_by(&self, spec: &'static Spec, args: Args<'_>) -> Option<ArgsBuf> {

@@ -14,7 +14,8 @@ use clap::Subcommand;
 use kvorum_secret::Secret;
 use kvorum_server::control::client;
 use kvorum_server::control::secret::{Order, PATH, Taken};
-use kvorum_server::secrets::{Step, fingerprint};
+use kvorum_server::credentials;
+use kvorum_server::secrets::{Secrets, Step, fingerprint};
 
 use super::cluster::{Access, picture, print_json};
 
@@ -38,41 +39,42 @@ pub(super) enum Command {
     },
 }
 
-struct Change {
+struct Change<'a> {
+    entrances: &'a [String],
     old: Option<Secret>,
     new: Secret,
-    /// The id and the HTTP address of each node that takes part.
-    nodes: Vec<(u64, String)>,
     waits: bool,
-    left_out: BTreeSet<String>,
+    /// Nodes that have missed a step. They get no later one.
+    silent: BTreeSet<String>,
+    /// Who has links that the last step closes.
+    outdated: BTreeSet<String>,
 }
 
 pub(super) fn run(entrances: &[String], command: &Command, access: &Access) -> Result<(), String> {
     let Command::Change { to, now } = command;
     let mut change = Change {
         old: access.secret()?,
-        nodes: Vec::new(),
+        entrances,
         new: read_or_draw(to)?,
         waits: !now,
-        left_out: BTreeSet::new(),
+        silent: BTreeSet::new(),
+        outdated: BTreeSet::new(),
     };
     for (step, what) in [
         (Step::Accept, "1/3: nodes accept the new secret too"),
         (Step::Prove, "2/3: nodes and routers prove the new secret"),
         (Step::End, "3/3: the old secret ends"),
     ] {
-        // A node may have joined since the last step.
-        let nodes = picture(entrances)?
-            .nodes
-            .into_iter()
-            .map(|node| (node.node, node.http));
-        change.nodes = nodes
-            .filter(|(node, _)| !change.left_out.contains(&format!("node {node}")))
-            .collect();
         eprintln!("{what}");
         change.take(step)?;
     }
-    let (fingerprint, left_out) = (fingerprint(&change.new), Vec::from_iter(change.left_out));
+    // A node that has answered dials again by itself.
+    let routers = change
+        .outdated
+        .into_iter()
+        .filter(|name| name.contains("router"));
+    let left_out: Vec<String> = change.silent.into_iter().chain(routers).collect();
+    let fingerprint = fingerprint(&change.new);
     if access.json {
         return print_json(
             &serde_json::json!({ "fingerprint": fingerprint, "left_out": left_out }),
@@ -107,36 +109,42 @@ fn read_or_draw(path: &Path) -> Result<Secret, String> {
     Ok(secret)
 }
 
-impl Change {
+impl Change<'_> {
     /// Has all nodes take a step, and waits for those that lag.
     fn take(&mut self, step: Step) -> Result<(), String> {
         /// With `--now`, so many rounds are left to links that are just being renewed.
         const ROUNDS_OF_GRACE: u32 = 8;
-        let mut said = BTreeSet::new();
+        let mut said = String::new();
         for round in 0.. {
-            let (mut silent, mut outdated) = (BTreeSet::new(), BTreeSet::new());
-            for (node, http) in &self.nodes {
+            let (mut silent, mut outdated, nodes) =
+                (BTreeSet::new(), BTreeSet::new(), self.nodes()?);
+            for (node, http) in &nodes {
                 match self.order(http, step) {
                     Ok(taken) if step == Step::Prove => outdated.extend(taken.outdated),
                     Ok(_) => {}
-                    Err(error) if error.is_refusal => return Err(format!("node {node}: {error}")),
-                    Err(_) => drop(silent.insert(format!("node {node}"))),
+                    Err(error) if error.to_string().ends_with("answers 404") => {
+                        return Err(format!(
+                            "{node} cannot change its secret: upgrade it, and run this again"
+                        ));
+                    }
+                    Err(error) if error.is_refusal => return Err(format!("{node}: {error}")),
+                    Err(_) => drop(silent.insert(node.clone())),
                 }
             }
-            if silent.len() == self.nodes.len() {
+            if silent.len() == nodes.len() {
                 return Err("no node answers: run the same command again when they do".to_owned());
             }
-            let lagging: BTreeSet<String> = silent.into_iter().chain(outdated).collect();
+            let lagging = Vec::from_iter(silent.union(&outdated).map(String::as_str)).join(", ");
             if lagging.is_empty()
                 || !self.waits && (step != Step::Prove || round >= ROUNDS_OF_GRACE)
             {
-                self.left_out.extend(lagging);
+                self.silent.extend(silent);
+                self.outdated.extend(outdated);
                 break;
             }
             if round >= ROUNDS_OF_GRACE && lagging != said {
-                let names = Vec::from_iter(lagging.iter().map(String::as_str)).join(", ");
                 eprintln!(
-                    "waiting for {names}. A node must run; a router needs the new secret in its \
+                    "waiting for {lagging}. A node must run; a router needs the new secret in its \
                      --secret-file. --now goes on without them"
                 );
                 said = lagging;
@@ -144,6 +152,22 @@ impl Change {
             std::thread::sleep(PAUSE);
         }
         Ok(())
+    }
+
+    /// The name and the HTTP address of each node that takes part. Nodes may join at any time.
+    fn nodes(&self) -> Result<Vec<(String, String)>, String> {
+        let picture = picture(self.entrances).or_else(|_| {
+            // With --http-login, a node at which the old secret has ended wants the new one.
+            credentials::set_secrets(Secrets::new(self.new.clone(), None));
+            picture(self.entrances)
+        })?;
+        let nodes = picture
+            .nodes
+            .into_iter()
+            .map(|node| (format!("node {}", node.node), node.http));
+        Ok(nodes
+            .filter(|(node, _)| !self.silent.contains(node))
+            .collect())
     }
 
     fn order(&self, http: &str, step: Step) -> Result<Taken, client::Error> {
@@ -154,6 +178,7 @@ impl Change {
         let order = Order {
             step,
             fingerprint: fingerprint(&self.new),
+            overrides: !self.waits,
             secret: is_safe.then(|| self.new.to_hex()),
         };
         // The node knows the one or the other.

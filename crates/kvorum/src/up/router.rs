@@ -44,11 +44,17 @@ impl RouterProcess {
         }
     }
 
-    /// Gives it the secret of the node in this directory, unless it has that.
-    pub(super) fn copy_secret(&self, node_dir: &Path) -> Result<(), String> {
-        let manifest = Manifest::load(node_dir).map_err(|refusal| refusal.to_string())?;
-        let manifest = manifest.ok_or_else(|| format!("{} holds no node", node_dir.display()))?;
-        let secret = Secrets::load(node_dir, &manifest)?.current;
+    /// Gives it the secret of the nodes in these directories, unless it has that. A node may have missed a
+    /// change.
+    pub(super) fn copy_secret<'a>(
+        &self,
+        dirs: impl DoubleEndedIterator<Item = &'a Path>,
+    ) -> Result<(), String> {
+        let load = |dir| Secrets::load(dir, &Manifest::load(dir).ok()??).ok();
+        let newest = dirs.rev().filter_map(load).max_by_key(Secrets::changes);
+        let secret = newest
+            .ok_or("no node's directory has the cluster's secret")?
+            .current;
         if Secret::read(&self.secret_file).as_ref() == Ok(&secret) {
             return Ok(());
         }

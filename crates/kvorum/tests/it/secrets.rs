@@ -41,8 +41,9 @@ fn those_who_are_left_out_are_named_locked_out_and_can_be_brought_in() {
         nodes[1].said().find("does not know the cluster's secret")
     });
 
-    assert!(!orders(&nodes, &change).contains("left out"));
+    // The router has linked to that node by the old secret, and the change waits for its file.
     fs::copy(&new, &old).expect("copied");
+    assert!(!orders(&nodes, &change).contains("left out"));
     nodes[1].kill();
     assert_eq!(eventually(router.port, &["GET", "a"]), bulk("2"));
 }

@@ -6,7 +6,7 @@ use std::net::TcpStream;
 
 use crate::moves::ctl;
 use crate::nodes::{Node, cluster_of};
-use crate::process::{PATIENCE, TempDir, kvorum, my_turn, wait_for};
+use crate::process::{BUILT, PATIENCE, TempDir, kvorum, my_turn, wait_for};
 use crate::resp::Client;
 use crate::routers::Router;
 use crate::transactions::{connect, say};
@@ -81,6 +81,26 @@ fn users_hold_at_every_port_and_after_a_restart() {
         assert_rights_of_ann(port);
     }
     assert!(say(admin, "ACL LOG 1").contains("object flushall username ann"));
+    // The secret does not make up for a password that is not the cluster's.
+    let secret = ["--secret-file", &nodes[0].secret_file()];
+    let open = Router::launch(BUILT.as_ref(), &dir, &nodes, &secret);
+    wait_for("the router's reason", || {
+        open.report()?.reason?.find("NOAUTH")
+    });
+    drop(open);
+    // A cluster client sends a change to every node.
+    assert_eq!(say(admin, "ACL SETUSER bob on >old >new"), "OK");
+    for node in &nodes {
+        assert_eq!(
+            say(
+                &mut logged_in(node.port, "first"),
+                "ACL SETUSER bob <old (+get)"
+            ),
+            "OK"
+        );
+    }
+    assert_eq!(say(admin, "ACL SETUSER bob off"), "OK");
+    assert_eq!(say(admin, "ACL GETUSER bob").matches("+get").count(), 1);
 
     // What is queued, listened to or waited for is looked at again.
     let [mut queued, mut listener, mut waiter] =

@@ -54,7 +54,7 @@ impl Store {
             }
         }
         self.follow_tuning(front.tuning());
-        if front.users().are_stored() {
+        if front.users().is_some_and(|users| users.are_stored()) {
             self.maybe_say_cut_off();
         }
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use kvorum_secret::Secret;
 use serde::{Deserialize, Serialize};
 
+use super::cluster::Failure;
 use super::{Shared, lock};
 use crate::credentials;
 use crate::secrets::{Secrets, Step, fingerprint};
@@ -27,6 +28,8 @@ pub struct Order {
     pub step: Step,
     /// Names the new secret.
     pub fingerprint: String,
+    /// Whether it gives up a change to another secret that is under way.
+    pub overrides: bool,
     /// Its digits, where they can travel safely. Otherwise the node reads a file.
     pub secret: Option<String>,
 }
@@ -43,10 +46,17 @@ pub(crate) fn publish(secrets: Secrets, outdated: Vec<String>) {
 }
 
 impl Shared {
-    pub(super) async fn change_secret(&self, order: &Order) -> Result<Taken, String> {
+    pub(super) async fn change_secret(&self, order: &Order) -> Result<Taken, Failure> {
         let present = credentials::secrets().filter(|_| self.published().is_some());
-        let present = present.ok_or("this node takes no part in a cluster yet")?;
-        let next = present.after(order.step, &self.new_secret(order, &present)?)?;
+        let early = || Failure::Unanswered("this node takes no part in a cluster yet".to_owned());
+        let present = present.ok_or_else(early)?;
+        let new = self.new_secret(order, &present)?;
+        if !order.overrides && present.is_changing_to_other_than(&new) {
+            let text =
+                "a change to another secret is under way: finish it, or give it up with --now";
+            return Err(Failure::Refused(text.to_owned()));
+        }
+        let next = present.after(order.step, &new)?;
         if next != *present {
             next.store(&self.dir)?;
             credentials::set_secrets(next.clone());
@@ -64,7 +74,9 @@ impl Shared {
             }
             tokio::time::sleep(LOOK).await;
         }
-        Err("this node is too busy: give the order again".to_owned())
+        Err(Failure::Unanswered(
+            "this node is too busy: give the order again".to_owned(),
+        ))
     }
 
     fn new_secret(&self, order: &Order, present: &Secrets) -> Result<Secret, String> {

@@ -39,7 +39,11 @@ impl<H: Host> Sockets<H> {
     /// At each tick.
     pub(super) fn exchange_credentials(&mut self) {
         let front = self.host.front();
-        credentials::set_users(front.users().clone());
+        front
+            .users()
+            .cloned()
+            .into_iter()
+            .for_each(credentials::set_users);
         if let Some(secrets) =
             credentials::secrets().filter(|now| self.secrets.as_ref() != Some(now))
         {
