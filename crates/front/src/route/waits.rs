@@ -13,12 +13,15 @@
 //!
 //! A primary that falls silent never says the number. So the map is asked for more often while a client
 //! waits, and now and then a node is asked whether its waiters are still queued.
+//!
+//! Nor does a primary say the number when a pending entry of a stream becomes idle, since no entry of the log
+//! does that. So XREADGROUP with CLAIM is also tried again by the clock.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_base::{ConnId, Slot};
 use kvorum_kv::{Spec, keys_of, slot_of_keys};
-use kvorum_resp::{ArgsBuf, Replies};
+use kvorum_resp::{Args, ArgsBuf, Replies};
 
 use super::answers::Answer;
 use super::pieces::{Owner, Piece, Via};
@@ -62,6 +65,8 @@ pub(super) struct Wait {
     pub(super) slot: Slot,
     pub(super) posts: Posts,
     until_tick: u64,
+    /// How long after a try that found nothing it is tried again though nobody has woken it.
+    again_ticks: Option<u64>,
     is_tried: bool,
     /// Where it is queued.
     pub(super) at: Option<Via>,
@@ -88,6 +93,8 @@ pub(crate) struct Waits {
     pub(super) clients: BTreeMap<ConnId, Wait>,
     pub(super) numbers: BTreeMap<u64, ConnId>,
     due: BTreeSet<(u64, ConnId)>,
+    /// When waiters are tried again by the clock, by number; they may have gone or been tried since.
+    again: BTreeSet<(u64, u64)>,
     pub(super) last_number: u64,
     /// Clients whose next try waits for the end of a pause.
     paused: BTreeSet<ConnId>,
@@ -101,10 +108,7 @@ impl Waits {
     }
 
     /// The request with which a client waits.
-    pub(crate) fn request_of(
-        &self,
-        conn: ConnId,
-    ) -> Option<(&'static Spec, kvorum_resp::Args<'_>)> {
+    pub(crate) fn request_of(&self, conn: ConnId) -> Option<(&'static Spec, Args<'_>)> {
         let wait = self.clients.get(&conn)?;
         Some((wait.spec, wait.args.as_args()))
     }
@@ -112,6 +116,20 @@ impl Waits {
     pub(crate) fn len(&self) -> usize {
         self.clients.len()
     }
+}
+
+/// The number behind CLAIM of XREADGROUP. Names that look like the option only cost needless tries.
+///
+/// Each try is a write, so they come a tenth of that time apart: at most ten in a second, and at least one.
+fn claimed_idle_ms(spec: &Spec, args: Args<'_>) -> Option<u64> {
+    if spec.name != "xreadgroup" {
+        return None;
+    }
+    let pairs = args.iter().zip(args.iter().skip(1));
+    let claims = pairs.filter(|(word, _)| word.eq_ignore_ascii_case(b"claim"));
+    claims
+        .filter_map(|(_, ms)| str::from_utf8(ms).ok()?.parse().ok())
+        .min()
 }
 
 impl Front {
@@ -138,6 +156,9 @@ impl Front {
             args: kvorum_kv::begin_waiting(call.args).unwrap_or_else(|| call.args.into()),
             slot,
             until_tick: self.now_tick.saturating_add(ticks),
+            again_ticks: claimed_idle_ms(call.spec, call.args).map(|ms| {
+                (ms / self.config.tick_ms / 10).clamp(WAITS_MAP_TICKS / 10, WAITS_MAP_TICKS)
+            }),
             posts: Posts::new(),
             is_tried: false,
             at: None,
@@ -196,6 +217,10 @@ impl Front {
         wait.is_tried = false;
         if is_nothing {
             (wait.at, wait.nothing_tick) = (at, Some(self.now_tick));
+            let again = wait
+                .again_ticks
+                .map(|ticks| (self.now_tick + ticks, number));
+            self.waits.again.extend(again);
         }
         self.leave_queue(before, conn, number);
         if !is_nothing || at != Some(Via::Groups) {
@@ -298,6 +323,19 @@ impl Front {
         {
             self.waits.due.pop_first();
             self.end_wait(conn, End::TimeOver);
+        }
+        while let Some((tick, number)) = self.waits.again.first().copied()
+            && tick <= now_tick
+        {
+            self.waits.again.pop_first();
+            let is_due = |conn: &ConnId| {
+                let wait = &self.waits.clients[conn];
+                let last = wait.nothing_tick.zip(wait.again_ticks);
+                last.is_some_and(|(tick, ticks)| tick + ticks <= now_tick)
+            };
+            if let Some(conn) = self.waits.numbers.get(&number).copied().filter(is_due) {
+                self.try_wait(conn);
+            }
         }
         for conn in std::mem::take(&mut self.waits.paused) {
             self.try_wait(conn);

@@ -283,7 +283,8 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     (
         &["scan"],
         "The cursor has 53 bits and outlives failovers and moves of slots; no key comes twice. `COUNT` is \
-         at most 10000. A pattern that starts with fixed text, such as `user:17:*`, passes over other keys quickly.",
+         at most 10000. A pattern that starts with fixed text, such as `user:17:*`, passes over other keys \
+         quickly.",
     ),
     (
         &["dbsize"],
@@ -343,7 +344,9 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     (
         &["xread", "xreadgroup"],
         "One request is told at most 10000 entries or 32 MiB; \
-         the next one is told more. Where memory is full a new consumer is refused. `CLAIM` is not taken.",
+         the next one is told more. Where memory is full a new consumer is refused. `CLAIM` looks at the \
+         100000 pending entries with the smallest ids, shared among the streams of a request; with `BLOCK` \
+         it finds an idle one up to a second late.",
     ),
     (
         &["xclaim", "xautoclaim"],

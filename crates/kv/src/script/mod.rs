@@ -41,7 +41,7 @@ use crate::script::library::{Function, Registry};
 
 /// The version of Redis that HELLO, INFO and scripts tell: the latest whose commands on data are all here,
 /// since clients decide by it what they send. Scripts can store it, so another one needs a level.
-pub const REDIS_VERSION: &str = "7.4.0";
+pub const REDIS_VERSION: &str = "8.4.0";
 
 /// What it takes to find an element of a reply, to write it and to read it again.
 const REPLIED_ELEMENT_UNITS: u64 = 200;

@@ -166,6 +166,23 @@ fn is_known_at(level: u32, words: &ArgsBuf) -> bool {
 }
 
 #[test]
+fn a_group_claims_as_it_reads_once_the_level_is_raised() {
+    let words = |text: &str| text.split(' ').collect::<ArgsBuf>();
+    let claim = "XREADGROUP GROUP g c CLAIM 0 STREAMS s >";
+    assert!(!is_known_at(LEVEL_FIRST, &words(claim)));
+    let of_such_names = words("XREADGROUP GROUP claim 0 STREAMS claim 0");
+    assert!(is_known_at(LEVEL_FIRST, &of_such_names));
+    let mut keyspace = keyspace_of_level(LEVEL_FIRST, 0);
+    request(&mut keyspace, &words("XGROUP CREATE s g 0 MKSTREAM"));
+    let script = words(&format!(
+        "EVAL return(redis.pcall(unpack(ARGV))) 1 s {claim}"
+    ));
+    assert_eq!(request(&mut keyspace, &script), b"-ERR syntax error\r\n");
+    keyspace.raise_level(LEVEL_MAX);
+    assert_eq!(request(&mut keyspace, &words(claim)), b"*-1\r\n");
+}
+
+#[test]
 fn scripts_tell_the_version_of_hello_once_the_level_is_raised() {
     let mut keyspace = keyspace_of_level(LEVEL_FIRST, 0);
     let words = ["EVAL", SCRIPTS[0], "0"].iter().collect();
@@ -176,6 +193,6 @@ fn scripts_tell_the_version_of_hello_once_the_level_is_raised() {
     keyspace.raise_level(LEVEL_MAX);
     assert_eq!(
         request(&mut keyspace, &words),
-        b"*2\r\n$5\r\n7.4.0\r\n:459776\r\n"
+        b"*2\r\n$5\r\n8.4.0\r\n:525312\r\n"
     );
 }

@@ -30,7 +30,7 @@ const PROBE: &str = "
     redis.call('hset', KEYS[1], 'version', redis.REDIS_VERSION)
     return redis.REDIS_VERSION .. ' ' .. redis.call('hget', KEYS[1], 'f1') .. ' ' .. tostring(in_order)";
 const OLD: &str = "7.0.15 3.1400000000000001 false";
-const NEW: &str = "7.4.0 3.14 true";
+const NEW: &str = "8.4.0 3.14 true";
 
 struct Prober {
     client: Client,

@@ -1,8 +1,11 @@
 //! Entries that were delivered to a consumer and are pending: acknowledged, told, and claimed by others.
 
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+
 use kvorum_keyspace::Keyspace;
 use kvorum_keyspace::collection::Kind;
-use kvorum_keyspace::collection::stream::{Group, Id, Pending, StreamEdit, StreamRef};
+use kvorum_keyspace::collection::stream::{Entry, Group, Id, Pending, StreamEdit, StreamRef};
 use kvorum_resp::{Args, Replies};
 
 use super::ids::{parse_end, parse_id, parse_start};
@@ -281,6 +284,40 @@ fn find_of_consumer(
         .filter(|(_, pending)| range.has_idle(pending, now_ms))
         .take(range.count)
         .collect()
+}
+
+/// The pending entries of a group that have been idle for so long and are still in the stream, the longest
+/// idle first: what XREADGROUP claims.
+///
+/// They lie in the order of their ids, so only the first ones are looked at: as many as by one XAUTOCLAIM,
+/// shared among the `streams` of the request. Those were as a rule delivered first.
+pub(super) fn longest_idle<'a>(
+    keyspace: &'a Keyspace,
+    stream: StreamRef<'a>,
+    group_name: &[u8],
+    idle_ms: u64,
+    streams: usize,
+) -> impl Iterator<Item = (Entry<'a>, Pending)> + use<'a> {
+    let group = stream
+        .group(group_name)
+        .expect("the caller has found it")
+        .number;
+    let looks = (STREAM_ENTRIES_AT_ONCE * LOOKS_EACH).div_ceil(streams as u64);
+    // Each is read, and finds its place in the heap.
+    keyspace
+        .meter()
+        .on_elements(2 * looks.min(stream.pending_len(group)));
+    let now_ms = keyspace.clock().get();
+    let mut idle: BinaryHeap<_> = (stream.pending(group, Id::MIN, Id::MAX))
+        .take(looks as usize)
+        .filter(|(_, pending)| now_ms.saturating_sub(pending.delivered_ms) >= idle_ms)
+        .map(|(id, pending)| Reverse((pending.delivered_ms, id)))
+        .collect();
+    std::iter::from_fn(move || idle.pop()).filter_map(move |Reverse((_, id))| {
+        keyspace.meter().on_places(3);
+        let entry = stream.entry(stream.place(id)?)?;
+        Some((entry, stream.pending_at(group, id)?))
+    })
 }
 
 /// What XCLAIM is asked for, behind the consumer.

@@ -3,7 +3,7 @@
 use kvorum_base::name::key_of;
 use kvorum_keyspace::collection::Kind;
 use kvorum_keyspace::collection::stream::{Group, Id};
-use kvorum_keyspace::{Keyspace, ValueRef};
+use kvorum_keyspace::{Keyspace, Rule, ValueRef};
 use kvorum_resp::{Args, Replies};
 
 use super::claiming::{XAUTOCLAIM, XCLAIM};
@@ -151,6 +151,15 @@ impl Options {
         }
         Ok(Some(options))
     }
+
+    /// The counter for a group of this stream: it has read no more entries than there ever were.
+    fn read_of(self, keyspace: &Keyspace, key: &[u8]) -> Option<u64> {
+        self.read
+            .map(|read| match keyspace.follows(Rule::NewerCommands) {
+                true => read.min(stream_of(keyspace, key).head().added),
+                false => read,
+            })
+    }
 }
 
 fn resolve<const OPERATION: u16>(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
@@ -200,9 +209,8 @@ fn apply_create(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'
         Err(refusal) => refusal.reply(replies),
         Ok(_) if stream.group(name).is_some() => NAME_IS_TAKEN.reply(replies),
         Ok(id) => {
-            edit(keyspace, at, |stream| {
-                stream.make_group(name, id, options.read);
-            });
+            let read = options.read_of(keyspace, key);
+            edit(keyspace, at, |stream| stream.make_group(name, id, read));
             replies.ok();
         }
     }
@@ -221,7 +229,7 @@ fn apply_setid(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_
     match id {
         Err(refusal) => refusal.reply(replies),
         Ok(id) => {
-            (group.last, group.read) = (id, options.read);
+            (group.last, group.read) = (id, options.read_of(keyspace, key));
             let at = keyspace.locate(key);
             edit(keyspace, at, |stream| stream.put_group(args.get(2), group));
             replies.ok();

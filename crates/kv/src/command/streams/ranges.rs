@@ -37,8 +37,18 @@ pub(super) fn tell_entry(
     entry: Option<Entry<'_>>,
     replies: &mut Replies<'_>,
 ) {
-    keyspace.meter().on_places(1);
     replies.array(2);
+    tell_id_and_fields(keyspace, id, entry, replies);
+}
+
+/// The same as two elements of an array that may have more.
+pub(super) fn tell_id_and_fields(
+    keyspace: &Keyspace,
+    id: Id,
+    entry: Option<Entry<'_>>,
+    replies: &mut Replies<'_>,
+) {
+    keyspace.meter().on_places(1);
     tell_id(id, replies);
     let Some(entry) = entry else {
         return replies.null_array();

@@ -12,9 +12,10 @@ use kvorum_keyspace::collection::stream::{Consumer, Group, Id, Pending, StreamEd
 use kvorum_keyspace::{Keyspace, Rule};
 use kvorum_resp::{Args, Replies};
 
+use super::claiming::longest_idle;
 use super::ids::parse_id;
 use super::progress::Progress;
-use super::ranges::{look, tell_entries, tell_entry};
+use super::ranges::{look, tell_entries, tell_entry, tell_id_and_fields};
 use super::waiting::{FOR_ENTRIES, FOR_NEW_ENTRIES};
 use super::{Room, STREAMS, TELLS, edit, no_group, stream_of};
 use crate::command::collections::{as_it_is, integer, settle};
@@ -38,6 +39,10 @@ const GROUP_OF_NONE: Refusal =
     fixed("ERR The GROUP option is only supported by XREADGROUP. You called XREAD instead.");
 const NOACK_OF_NONE: Refusal =
     fixed("ERR The NOACK option is only supported by XREADGROUP. You called XREAD instead.");
+const CLAIM_OF_NONE: Refusal =
+    fixed("ERR The CLAIM option is only supported by XREADGROUP. You called XREAD instead.");
+const NO_IDLE: Refusal = fixed("ERR min-idle-time is not an integer or out of range");
+const IDLE_NEGATIVE: Refusal = fixed("ERR min-idle-time must be a positive integer");
 const NO_GROUP_GIVEN: Refusal = fixed("ERR Missing GROUP option for XREADGROUP");
 const NEW_OF_NONE: Refusal = fixed(
     "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.",
@@ -101,7 +106,8 @@ pub(in crate::command) fn keys_at<'a>(
     0..0
 }
 
-/// How many words an option has, itself included.
+/// How many words an option has, itself included. CLAIM and its number pass as two options, so that the keys
+/// of a request are the same at every level.
 fn words_of(option: &[u8]) -> usize {
     match option.to_ascii_lowercase().as_slice() {
         b"group" => 3,
@@ -111,6 +117,7 @@ fn words_of(option: &[u8]) -> usize {
 }
 
 /// What is asked for.
+#[derive(Clone, Copy)]
 pub(super) struct Request<'a> {
     /// The names of the group and the consumer; of XREAD there are none.
     pub(super) reader: Option<(&'a [u8], &'a [u8])>,
@@ -122,6 +129,8 @@ pub(super) struct Request<'a> {
     count: u64,
     /// Whether what is delivered counts as acknowledged.
     is_forgotten: bool,
+    /// With CLAIM: pending entries that have been idle for so long come before the new ones.
+    idle_ms: Option<u64>,
     pub(super) keys: Args<'a>,
     ids: Args<'a>,
 }
@@ -129,8 +138,13 @@ pub(super) struct Request<'a> {
 impl<'a> Request<'a> {
     /// Reads what stands behind the name.
     pub(super) fn parse(args: Args<'a>, is_group: bool) -> Result<Self, Refusal> {
+        Self::parse_with(args, is_group, true)
+    }
+
+    /// The same where the level may not know CLAIM.
+    fn parse_with(args: Args<'a>, is_group: bool, knows_claim: bool) -> Result<Self, Refusal> {
         let (mut reader, mut count, mut is_forgotten, mut at) = (None, u64::MAX, false, 0);
-        let (mut wait_ms, mut is_pinning) = (None, false);
+        let (mut wait_ms, mut is_pinning, mut idle_ms) = (None, false, None);
         while at < args.len() {
             let is = |word: &[u8]| args.get(at).eq_ignore_ascii_case(word);
             let left = args.len() - at - 1;
@@ -142,6 +156,13 @@ impl<'a> Request<'a> {
                     ..=0 => u64::MAX,
                     count => count.unsigned_abs(),
                 };
+            } else if knows_claim && is(b"claim") && left > 0 {
+                if !is_group {
+                    return Err(CLAIM_OF_NONE);
+                }
+                at += 1;
+                let ms = integer(args.get(at)).map_err(|_| NO_IDLE)?;
+                idle_ms = Some(u64::try_from(ms).map_err(|_| IDLE_NEGATIVE)?);
             } else if is(b"streams") && left > 0 {
                 if left % 2 == 1 {
                     return Err(if is_group {
@@ -160,6 +181,7 @@ impl<'a> Request<'a> {
                     is_pinning,
                     count,
                     is_forgotten,
+                    idle_ms,
                     keys,
                     ids: args.skip(at + 1 + left / 2),
                 });
@@ -204,7 +226,8 @@ fn fitting(stream: StreamRef<'_>, places: Range<u64>, count: u64, room: &mut Roo
 }
 
 fn xread(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
-    let request = match Request::parse(args.skip(1), false) {
+    let is_newer = keyspace.follows(Rule::NewerCommands);
+    let request = match Request::parse_with(args.skip(1), false, is_newer) {
         Ok(request) => request,
         Err(refusal) => return refusal.reply(replies),
     };
@@ -215,9 +238,7 @@ fn xread(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
         };
         let known = match id {
             b"$" => Ok(stream.head().last),
-            b"+" if keyspace.follows(Rule::NewerCommands) => {
-                Ok(stream.last_id().previous().unwrap_or(stream.head().last))
-            }
+            b"+" if is_newer => Ok(stream.last_id().previous().unwrap_or(stream.head().last)),
             b">" => Err(NEW_OF_NONE),
             _ => parse_id(id),
         };
@@ -251,7 +272,7 @@ fn xread(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
 }
 
 fn resolve_xreadgroup(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    Request::parse(args.skip(1), true)?;
+    Request::parse_with(args.skip(1), true, out.follows(Rule::NewerCommands))?;
     as_it_is::<XREADGROUP>(args, out)
 }
 
@@ -277,6 +298,14 @@ impl Wanted {
 /// The entries that are told of one stream: each id, and its place if it is still there.
 type Told = Vec<(Id, Option<u64>)>;
 
+/// What a consumer gets of one stream.
+struct Share<'a> {
+    key: &'a [u8],
+    /// What it has taken over, as it was pending before; `None` unless it asked with CLAIM for what is new.
+    claimed: Option<Vec<(Id, Pending)>>,
+    told: Told,
+}
+
 fn apply_xreadgroup(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let request = Request::parse(args, true).ok();
     let Some((request, reader)) = request.and_then(|request| {
@@ -300,28 +329,94 @@ fn apply_xreadgroup(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Repli
         }
     }
     let mut room = Room::ALL;
-    let mut told: Vec<(&[u8], Told)> = Vec::new();
+    let mut shares = Vec::new();
     for (key, wanted) in wanted {
         let (now, level) = (keyspace.clock().get(), keyspace.level());
-        let at = keyspace.locate(key);
-        let entries = edit(keyspace, at, |stream| {
-            deliver(stream, &request, reader, wanted, &mut room, now, level)
+        let idle_ms = request.idle_ms.filter(|_| matches!(wanted, Wanted::New));
+        let claimed = idle_ms.map(|idle_ms| {
+            let (stream, streams) = (stream_of(keyspace, key), request.keys.len());
+            let idle = longest_idle(keyspace, stream, reader.0, idle_ms, streams);
+            let count = usize::try_from(request.count).unwrap_or(usize::MAX);
+            let fitting = idle
+                .take(count)
+                .take_while(|(entry, _)| room.take(entry.bytes()));
+            fitting
+                .map(|(entry, old)| (entry.id, old))
+                .collect::<Vec<_>>()
         });
-        told.extend(entries.map(|entries| (key, entries)));
+        let taken = claimed.as_deref().unwrap_or_default();
+        let rest = Request {
+            count: request.count - taken.len() as u64,
+            ..request
+        };
+        let at = keyspace.locate(key);
+        let told = edit(keyspace, at, |stream| {
+            take_over(stream, reader, taken, now);
+            deliver(stream, &rest, reader, wanted, &mut room, now, level)
+        });
+        if told.is_some() || !taken.is_empty() {
+            let told = told.unwrap_or_default();
+            shares.push(Share { key, claimed, told });
+        }
     }
-    if told.is_empty() {
+    if shares.is_empty() {
         return replies.null_array();
     }
-    replies.table(told.len());
-    for (key, entries) in told {
-        let stream = stream_of(keyspace, key);
-        replies.row();
-        replies.bulk(key_of(key));
-        replies.array(entries.len());
-        for (id, place) in entries {
-            let entry = place.and_then(|place| stream.entry(place));
+    replies.table(shares.len());
+    for share in shares {
+        tell_share(keyspace, share, replies);
+    }
+}
+
+/// With CLAIM each entry also says for how long it was idle, and how often it was delivered before.
+fn tell_share(keyspace: &Keyspace, share: Share<'_>, replies: &mut Replies<'_>) {
+    let (stream, now_ms) = (stream_of(keyspace, share.key), keyspace.clock().get());
+    replies.row();
+    replies.bulk(key_of(share.key));
+    replies.array(share.claimed.as_ref().map_or(0, Vec::len) + share.told.len());
+    let claimed = share.claimed.iter().flatten().map(|(id, old)| {
+        let past = [now_ms.saturating_sub(old.delivered_ms), old.times];
+        (*id, stream.place(*id), past)
+    });
+    let others = share.told.iter().map(|(id, place)| (*id, *place, [0, 0]));
+    for (id, place, past) in claimed.chain(others) {
+        let entry = place.and_then(|place| stream.entry(place));
+        if share.claimed.is_none() {
             tell_entry(keyspace, id, entry, replies);
+            continue;
         }
+        replies.array(4);
+        tell_id_and_fields(keyspace, id, entry, replies);
+        for number in past {
+            replies.integer(number as i64);
+        }
+    }
+}
+
+/// Makes entries pending with this consumer, also under NOACK: that is only about new ones.
+fn take_over(
+    stream: &mut StreamEdit<'_, '_>,
+    (group_name, name): (&[u8], &[u8]),
+    claimed: &[(Id, Pending)],
+    now_ms: u64,
+) {
+    if claimed.is_empty() {
+        return;
+    }
+    let group = stream
+        .view()
+        .group(group_name)
+        .expect("it has pending entries");
+    let mut consumer = stream.consumer(group.number, name, now_ms);
+    consumer.active_ms = Some(now_ms);
+    stream.put_consumer(group.number, name, consumer);
+    for (id, old) in claimed {
+        let pending = Pending {
+            consumer: consumer.number,
+            delivered_ms: now_ms,
+            times: old.times.saturating_add(1),
+        };
+        stream.put_pending(group.number, *id, pending);
     }
 }
 

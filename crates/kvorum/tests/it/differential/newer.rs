@@ -5,6 +5,9 @@
 //!
 //! - A digest of another length together with GET: Redis 8.8 replies twice.
 //! - XREAD with `+` to Valkey, which tells nothing if the last entry was deleted.
+//! - XREADGROUP with CLAIM of entries that were delivered in one millisecond: Redis tells them in the order
+//!   of their delivery, kvorum in that of their ids.
+//! - XREADGROUP with CLAIM and another id before `>`: Redis 8.8 forgets the option from there on.
 
 use super::permitted::Agree;
 use super::requests::{Args, Maker, Request, words};
@@ -64,6 +67,14 @@ const OF_REDIS: &[&str] = &[
     "XGROUP CREATE @stream g/h 0 MKSTREAM",
     "XREADGROUP GROUP g/h c COUNT 1/3/9 STREAMS @stream >",
     "XREADGROUP GROUP g/h c COUNT 1/3/9 STREAMS @stream >",
+    "XGROUP CREATE @stream g/h 0/$ MKSTREAM ENTRIESREAD ?/9",
+    "XGROUP SETID @stream g/h 0/1-? ENTRIESREAD ?/9",
+    "XINFO GROUPS @stream",
+    "XCLAIM @stream g/h c 0 1-0 TIME 2000 JUSTID FORCE",
+    "XCLAIM @stream g/h c 0 1-1 TIME 1000 JUSTID FORCE",
+    "XCLAIM @stream g/h c 0 1-2 TIME 3000 JUSTID FORCE",
+    "XREADGROUP GROUP g/h c/d COUNT 1/2/9 CLAIM 900000 _/NOACK STREAMS @stream >/>/>/0",
+    "XREADGROUP CLAIM 900000/900000/-1/x GROUP g/h d STREAMS @stream @stream > >/0",
     "XACK @stream g/h 1-? 1-? 1-4/1-5/1-6",
     "XDELEX @stream _/KEEPREF/DELREF/ACKED IDS",
     "XACKDEL @stream g/h _/KEEPREF/DELREF/ACKED IDS",
@@ -195,6 +206,7 @@ impl Maker {
                 b"HGETALL" => Agree::AnyOrder(2),
                 b"HTTL" | b"HEXPIRETIME" => Agree::Within(30),
                 b"HPTTL" | b"HPEXPIRETIME" => Agree::Within(30_000),
+                b"XREADGROUP" if form.contains("CLAIM") => Agree::Within(30_000),
                 _ => Agree::Exact,
             };
             if server == REDIS_8

@@ -28,6 +28,7 @@
 //! - HELLO with an option that is wrong behind one that is right: since 7.2 the right one has no effect then.
 //! - Answers to what came before the first line of an HTTP request on a connection: Redis drops them.
 //! - `+` as an id of XREAD, which came with 7.4.
+//! - ENTRIESREAD above the number of entries that a stream ever had: Redis 8 takes that number instead.
 //! - CONFIG SET of a setting that there is: kvorum has few of Redis's.
 //!
 //! - Other databases than 0, beside a Redis Cluster: it has one.

@@ -284,7 +284,7 @@ impl Maker {
                     let options = [
                         "MKSTREAM",
                         "MKSTREAM",
-                        "ENTRIESREAD 3",
+                        "ENTRIESREAD 0",
                         "ENTRIESREAD x",
                         "FOO",
                     ];
