@@ -7,9 +7,18 @@ use std::net::TcpStream;
 use crate::moves::ctl;
 use crate::nodes::{Node, cluster_of};
 use crate::process::{BUILT, PATIENCE, TempDir, kvorum, my_turn, wait_for};
-use crate::resp::Client;
+use crate::resp::{Client, Reply};
 use crate::routers::Router;
-use crate::transactions::{connect, say};
+use crate::transactions::{self, connect};
+
+/// The reply to a request, which is sent again if it has met an election.
+fn say(client: &mut Client, request: &str) -> String {
+    wait_for(request, || {
+        let reply = transactions::say(client, request);
+        let codes = ["TRYAGAIN", "CLUSTERDOWN", "UNKNOWN"];
+        (!codes.iter().any(|code| reply.starts_with(code))).then_some(reply)
+    })
+}
 
 /// Waits until a port lets a user in.
 fn logged_in(port: u16, login: &str) -> Client {
@@ -26,7 +35,12 @@ fn until(client: &mut Client, request: &str, beginning: &str) {
 }
 
 fn assert_closed(client: &mut Client) {
-    let end = client.reply().expect_err("its end").kind();
+    // A client whose wait is just being tried is told first that there was nothing.
+    let end = match client.reply() {
+        Ok(Reply::Bulk(None)) => client.reply(),
+        other => other,
+    };
+    let end = end.expect_err("its end").kind();
     assert_eq!(end, std::io::ErrorKind::UnexpectedEof);
 }
 
@@ -128,6 +142,10 @@ fn users_hold_at_every_port_and_after_a_restart() {
     for node in &nodes {
         wait_for("a line in the log", || {
             node.said().find("lets no client in")
+        });
+        wait_for("the user in the node's directory", || {
+            let kept = fs::read(node.dir.join("CATALOG")).ok()?;
+            kept.windows(8).position(|bytes| bytes == b"udefault")
         });
     }
     nodes.iter_mut().for_each(Node::kill);
@@ -273,7 +291,9 @@ fn config_set_is_for_the_whole_cluster_and_stronger_than_flags() {
             "CONFIG GET maxmemory",
             "maxmemory 1048576",
         );
-        assert!(node.said().contains("stronger than files and flags"));
+        wait_for("a line in the log", || {
+            node.said().find("stronger than files and flags")
+        });
     }
     until(client, "SET a 1", "OOM");
     until(client, "CONFIG SET maxmemory default", "OK");
