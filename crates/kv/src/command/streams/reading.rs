@@ -364,12 +364,12 @@ fn apply_xreadgroup(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Repli
     }
     replies.table(shares.len());
     for share in shares {
-        tell_share(keyspace, share, replies);
+        tell_share(keyspace, &share, replies);
     }
 }
 
 /// With CLAIM each entry also says for how long it was idle, and how often it was delivered before.
-fn tell_share(keyspace: &Keyspace, share: Share<'_>, replies: &mut Replies<'_>) {
+fn tell_share(keyspace: &Keyspace, share: &Share<'_>, replies: &mut Replies<'_>) {
     let (stream, now_ms) = (stream_of(keyspace, share.key), keyspace.clock().get());
     replies.row();
     replies.bulk(key_of(share.key));
