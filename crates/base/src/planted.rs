@@ -117,6 +117,10 @@ bugs! {
     FenceIgnored = "fence-ignored",
     /// A shard that raises a fence says that all slots are covered.
     FenceOnOneShard = "fence-on-one-shard",
+    /// A shard says that it stands at a mark although it has written since.
+    MarkSurvivesWrites = "mark-survives-writes",
+    /// A shard takes its view for a mark while some of its keys are lent.
+    MarkPassesLocks = "mark-passes-locks",
     /// A step uses a key of its shard that is lent.
     LockIgnored = "lock-ignored",
     /// A primary answers a read of a key that is lent.

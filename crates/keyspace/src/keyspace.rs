@@ -79,6 +79,8 @@ pub struct Keyspace {
     pub(crate) open_sessions: Arc<BTreeMap<UnixMillis, u64>>,
     /// By name. What they show is no part of the state.
     pub(crate) pinned: BTreeMap<Bytes, Pinned>,
+    /// The view that the last command took for a mark: no part of the state.
+    pub(crate) marked: Option<Bytes>,
     pub(crate) fences: Arc<Fences>,
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) loans: Loans,
@@ -166,6 +168,7 @@ impl Keyspace {
             next_session,
             open_sessions: Arc::default(),
             pinned: BTreeMap::new(),
+            marked: None,
             fences: Arc::default(),
             catalog: Arc::default(),
             loans: Loans::default(),

@@ -47,6 +47,8 @@ pub enum Rule {
     Bundles,
     /// DUMP tells payloads of Redis, and RESTORE takes them.
     PayloadsOfRedis,
+    /// Shards take views of one moment together.
+    Marks,
 }
 
 impl Rule {
@@ -65,7 +67,8 @@ impl Rule {
             | Self::Functions
             | Self::Users
             | Self::Bundles
-            | Self::PayloadsOfRedis => 2,
+            | Self::PayloadsOfRedis
+            | Self::Marks => 2,
         };
         level >= since
     }

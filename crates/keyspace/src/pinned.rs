@@ -10,6 +10,7 @@
 //!
 //! A view ends by the logged clock, so that what nobody asks for any more is not kept for ever.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -17,7 +18,7 @@ use kvorum_base::planted::Bug;
 use kvorum_base::{SlotSet, UnixMillis};
 
 use crate::deadlines::Deadlines;
-use crate::directory::Directory;
+use crate::directory::{Difference, Directory, Side};
 use crate::entry::Entry;
 use crate::hash;
 use crate::keyspace::Keyspace;
@@ -85,6 +86,25 @@ impl<'a> PinnedKeys<'a> {
     pub fn keys_from(self, from: Position) -> impl Iterator<Item = StoredKey<'a>> {
         self.0.range(from).map(StoredKey)
     }
+
+    /// Shows `each` the keys from a position to the end of its slot that are not as in an `earlier` view,
+    /// and whether they are gone. Without one all keys are new. Gives how many keys it looked at.
+    pub fn changes(
+        self,
+        earlier: Option<Self>,
+        from: Position,
+        mut each: impl FnMut(StoredKey<'_>, bool) -> ControlFlow<()>,
+    ) -> u64 {
+        let (_, last) = Position::range_of(from.slot());
+        let earlier = earlier.map(|keys| keys.0.span(from, last));
+        let mut difference = Difference::between(earlier, &self.0.span(from, last));
+        while let Some(side) = difference.advance() {
+            if each(StoredKey(difference.item(side)), side == Side::Old).is_break() {
+                break;
+            }
+        }
+        difference.looked_at()
+    }
 }
 
 impl Keyspace {
@@ -125,6 +145,26 @@ impl Keyspace {
         self.pinned
             .insert(item.name.clone(), Pinned { item, content });
         Ok(())
+    }
+
+    /// Notes that the command being applied has taken this view for a mark. Only in apply.
+    pub fn mark(&mut self, view: &[u8]) {
+        self.marked = Some(Bytes::copy_from_slice(view));
+    }
+
+    /// Another command or a step of a move is about to be applied.
+    #[inline]
+    pub fn leave_mark(&mut self) {
+        if self.marked.is_some() && !self.planted.has(Bug::MarkSurvivesWrites) {
+            self.marked = None;
+        }
+    }
+
+    /// Whether nothing was applied since this view was taken for a mark. A replica that began with a later
+    /// snapshot says no.
+    #[must_use]
+    pub fn stands_at(&self, view: &[u8]) -> bool {
+        self.marked.as_deref() == Some(view)
     }
 
     /// Has a view end so much later than now; false if there is none of this name. Only in apply.

@@ -238,6 +238,7 @@ impl Keyspace {
             chance: _,
             scripts: _,
             lookups: _,
+            marked: _,
             planted,
             #[cfg(feature = "planted")]
                 local_clock: _,

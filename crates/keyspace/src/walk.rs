@@ -46,6 +46,11 @@ impl<'a> StoredKey<'a> {
         self.0.value.value()
     }
 
+    /// When it ends, if it does.
+    pub fn deadline(self) -> Option<UnixMillis> {
+        self.0.value.deadline()
+    }
+
     /// The logical bytes of its name and its value.
     pub fn logical_bytes(self) -> u64 {
         self.0.value.weight().bytes

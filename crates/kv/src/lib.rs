@@ -56,6 +56,7 @@ pub use command::{
     REFUSAL, answer_question, finds_keys, is_about_all, names_all_keys, run_trial, wait_numbers,
     waits_by_key,
 };
+pub use command::{mark, page};
 pub use kvorum_keyspace::catalog::Catalog;
 pub use kvorum_keyspace::collection::{Collection, CollectionRef, Kind};
 pub use kvorum_keyspace::fences::Fences;

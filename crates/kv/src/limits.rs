@@ -105,6 +105,21 @@ pub(crate) const SORTED_BYTES_MAX: usize = 128 << 20;
 /// for: the value that goes over it is the last. COUNT is a hint, so nobody needs to be told.
 pub(crate) const VIEW_REPLY_BYTES: u64 = 1 << 20;
 
+/// A page of a view ends when it has this many bytes: the node serves nobody else while it fills one. The
+/// reader asks for the next page.
+pub(crate) const PAGE_BYTES: usize = 256 << 10;
+
+/// The same for the keys that a page looks at, of which a pattern may take none.
+pub(crate) const PAGE_KEYS: u64 = 8192;
+
+/// For how many milliseconds a shard holds writes or loans back for a mark. A client that dies costs the
+/// others no more than this. Refused with an error reply.
+pub const MARK_MS_MAX: u64 = 2000;
+
+/// How long the view of a mark lasts unless it is kept, in milliseconds. A shard has room for few views, so
+/// those of a client that died must go soon.
+pub const MARK_LIFE_MS: u64 = 120_000;
+
 /// How many elements a collection has at most that a view shows, which has no more bytes than the longest
 /// string either: some ten milliseconds of work. A larger one is shown without its value.
 pub(crate) const VIEW_ELEMENTS_MAX: u64 = 500_000;

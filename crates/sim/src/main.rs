@@ -30,6 +30,7 @@ Runs clusters of kvorum in a simulated world, through faults of all kinds, and j
 kvorum-sim [--seeds N] [--first-seed S] [--jobs J]          N seeds, from S on or fresh random ones
 kvorum-sim --seed S [--trace]                               one seed, told as it goes
 kvorum-sim --loans ...                                      either, with nearly all requests over shards
+kvorum-sim --marks ...                                      either, with marks for backups among transfers
 kvorum-sim --seed S --dangers-of NAME [--trace]             one seed as that bug is hunted, without the bug
 kvorum-sim --planted NAME|all [--first-seed S] [--jobs J]   is the judge any good? (feature `planted`)
 
@@ -41,11 +42,21 @@ struct Args {
     jobs: u64,
     is_traced: bool,
     is_about_loans: bool,
+    is_about_marks: bool,
     planted: Option<String>,
     dangers_of: Option<Bug>,
 }
 
 impl Args {
+    /// The flag that a seed needs to run as it does here.
+    fn about(&self) -> &'static str {
+        match (self.is_about_marks, self.is_about_loans) {
+            (true, _) => " --marks",
+            (_, true) => " --loans",
+            _ => "",
+        }
+    }
+
     /// Whether such a run fails if this never came to pass.
     fn demands(&self, mark: Mark) -> bool {
         let from = if RARE.contains(&mark) {
@@ -53,7 +64,8 @@ impl Args {
         } else {
             COVERED_FROM
         };
-        self.seeds >= from && !self.is_about_loans
+        let is_of_marks = matches!(mark, Mark::MarksCounted | Mark::MarksSpoiled);
+        self.seeds >= from && !self.is_about_loans && is_of_marks == self.is_about_marks
     }
 }
 
@@ -64,6 +76,7 @@ fn parse() -> Result<Args, String> {
         jobs: 2,
         is_traced: false,
         is_about_loans: false,
+        is_about_marks: false,
         planted: None,
         dangers_of: None,
     };
@@ -71,6 +84,10 @@ fn parse() -> Result<Args, String> {
     while let Some(arg) = args.next() {
         if arg == "--trace" {
             parsed.is_traced = true;
+            continue;
+        }
+        if arg == "--marks" {
+            parsed.is_about_marks = true;
             continue;
         }
         if arg == "--loans" {
@@ -143,6 +160,7 @@ fn judge(args: &Args) -> ExitCode {
                     }
                     let options = match args.dangers_of {
                         Some(bug) => planted::options(seed, bug),
+                        None if args.is_about_marks => Options::draw(seed).about_marks(),
                         None if args.is_about_loans => Options::draw(seed).about_loans(),
                         None => Options::draw(seed),
                     };
@@ -180,9 +198,9 @@ fn judge(args: &Args) -> ExitCode {
         args.seeds as f64 * 60.0 / seconds,
     );
     // Said last: of a long output the end is what is kept.
-    let loans = if args.is_about_loans { " --loans" } else { "" };
+    let about = args.about();
     for seed in &failures {
-        println!("  cargo run --release -p kvorum-sim -- --seed {seed}{loans} --trace");
+        println!("  cargo run --release -p kvorum-sim -- --seed {seed}{about} --trace");
     }
     if failures.is_empty() && missing.is_empty() {
         println!("PASSED");

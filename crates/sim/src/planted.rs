@@ -92,6 +92,7 @@ fn meant_for_loans(bug: Bug) -> &'static [&'static str] {
         }
         Bug::ReturnKeepsVersion => &["transactions"],
         Bug::ScanPassesLocks => &["scan"],
+        Bug::MarkSurvivesWrites | Bug::MarkPassesLocks => &["marks"],
         Bug::LockedKeyExpires
         | Bug::LoanWithoutClock
         | Bug::HomeLeavesWithLoans
@@ -152,6 +153,7 @@ fn themes(bug: Bug) -> &'static [Theme] {
         | Bug::LockedSlotSealed
         | Bug::LendsAtFirstLevel => &[Theme::Transfers],
         Bug::ReturnShownEarly => &[Theme::Chains],
+        Bug::MarkSurvivesWrites | Bug::MarkPassesLocks => &[Theme::Marks],
         Bug::LockedKeyExpires | Bug::LoanWithoutClock => &[Theme::Deadlines],
         Bug::ReturnKeepsVersion | Bug::ScanPassesLocks => &[Theme::OwnKeys],
         _ => &[],

@@ -5,6 +5,7 @@
 //! work is counted, and a compressed value stays short in the log.
 
 mod first;
+pub(super) mod parts;
 mod redis;
 
 use std::borrow::Cow;

@@ -34,7 +34,7 @@ use crate::command::encode::Encoder;
 use crate::command::listing::{Matching, chance_of};
 use crate::command::refusal::Refusal;
 use crate::command::spec::{Categories, Flags, Group, Spec};
-use crate::command::{catalog, fence, scan, view};
+use crate::command::{catalog, fence, mark, scan, view};
 use crate::work::Work;
 
 const COUNT: u16 = 168;
@@ -54,7 +54,7 @@ pub(super) struct Sweeping {
     pub(super) runs_max: usize,
 }
 
-const fn of_slots(operation: u16, runs_at: usize, runs_max: usize) -> Sweeping {
+pub(super) const fn of_slots(operation: u16, runs_at: usize, runs_max: usize) -> Sweeping {
     Sweeping {
         operation,
         runs_at,
@@ -75,6 +75,10 @@ const SWEEPING: &[Sweeping] = &[
     view::PINNING,
     fence::RAISING,
     catalog::INSTALLING,
+    mark::CALMING,
+    mark::BEGINNING,
+    mark::CHECKING,
+    mark::ENDING,
 ];
 
 /// Where the runs begin in a request of KVORUM.SLOTS; KEYS and RANDOM have an argument before them.
@@ -198,7 +202,7 @@ pub fn narrow_sweep(spec: &Spec, args: Args<'_>, owned: &SlotSet) -> Option<Args
 }
 
 /// Reads pairs of slots, at most so many.
-fn parse_runs(args: Args<'_>, runs_max: usize) -> Option<SlotSet> {
+pub(super) fn parse_runs(args: Args<'_>, runs_max: usize) -> Option<SlotSet> {
     let mut set = SlotSet::none();
     let mut next = 0;
     let pairs = (0..args.len()).step_by(2).take(runs_max);

@@ -7,8 +7,8 @@ use kvorum_resp::Args;
 use crate::command::spec::Spec;
 use crate::command::{
     bitfield, bits, catalog, conditional, connection, counting, dump, expiry, fence, functions,
-    geo, hashes, hyperloglog, introspect, keys, listing, lists, object, pubsub, renaming, scan,
-    scripts, server, session, sets, sort, sorted, streams, strings, subsequence, sweep,
+    geo, hashes, hyperloglog, introspect, keys, listing, lists, mark, object, pubsub, renaming,
+    scan, scripts, server, session, sets, sort, sorted, streams, strings, subsequence, sweep,
     transaction, view,
 };
 
@@ -55,6 +55,7 @@ const FAMILIES: &[&[Spec]] = &[
     pubsub::SPECS,
     sweep::SPECS,
     view::SPECS,
+    mark::SPECS,
     fence::SPECS,
     introspect::SPECS,
     connection::SPECS,

@@ -4,6 +4,7 @@
 //! KVORUM.VIEW PIN  name seconds first last [first last ...]  -> [[[first, last], ...], OK]
 //! KVORUM.VIEW READ name first last cursor [MATCH pattern] [COUNT count] [TYPE type]
 //!                                                            -> [cursor, [key, type, value, ...]]
+//! KVORUM.VIEW DUMP name first last place pattern [earlier]   -> [next place or nil, page]
 //! KVORUM.VIEW KEEP name seconds                              -> OK
 //! KVORUM.VIEW DROP name                                      -> OK
 //! ```
@@ -13,9 +14,11 @@
 //! slot is left. So every slot is in exactly one view, whatever moves meanwhile: it is never named again once
 //! it was covered, and one that is on its way is covered by whoever has it next.
 //!
-//! READ is answered by any node that has a replica of the view's group and took the view, at once: a view
-//! never changes, so nobody has to be asked whether it is fresh. KEEP and DROP go where the view is, too,
-//! wherever its slots are by then; both may be repeated.
+//! DUMP tells everything that a backup needs, as a [`page`](super::page).
+//!
+//! READ and DUMP are answered by any node that has a replica of the view's group and took the view, at once:
+//! a view never changes, so nobody has to be asked whether it is fresh. KEEP and DROP go where the view is,
+//! too, wherever its slots are by then; both may be repeated.
 //!
 //! A value is given behind its type, as the type has it: a string as a string, a collection as an array of
 //! what is in it. Who does not know a type leaves it out. A collection that is too large to be told at once
@@ -24,12 +27,13 @@
 use kvorum_base::Slot;
 use kvorum_base::UnixMillis;
 use kvorum_keyspace::collection::{CollectionRef, Kind, score};
-use kvorum_keyspace::{Keyspace, NotPinned, Position, Text, ValueRef};
+use kvorum_keyspace::{Keyspace, NotPinned, PinnedItem, PinnedKeys, Position, Text, ValueRef};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
 use crate::command::collections::member_of;
 use crate::command::encode::{Encoder, number};
+use crate::command::page;
 use crate::command::refusal::Refusal;
 use crate::command::scan::Request;
 use crate::command::spec::{Categories, Flags, Group, NodeCommand, Spec};
@@ -85,6 +89,13 @@ const VIEWS: &[Spec] = &[
             "Walks over keys and values of a view, some at a time.",
         )
         .complexity("O(COUNT) for a call"),
+    view(Spec::node("kvorum.view|dump", -7, NodeCommand::ViewRead))
+        .flags(Flags::READONLY)
+        .docs(
+            Group::Kvorum,
+            "kvorum",
+            "For backups: tells the keys of a view, or what differs from an earlier view.",
+        ),
     view(Spec::write(
         KEEP,
         "kvorum.view|keep",
@@ -113,7 +124,7 @@ pub fn named_view<'a>(spec: &Spec, args: Args<'a>) -> Option<&'a [u8]> {
     matches!(spec.operation, KEEP | DROP).then(|| args.get(2))
 }
 
-fn name_of(args: Args<'_>) -> Result<&[u8], Refusal> {
+pub(super) fn name_of(args: Args<'_>) -> Result<&[u8], Refusal> {
     let name = args.get(2);
     if (1..=VIEW_NAME_BYTES_MAX).contains(&name.len()) {
         return Ok(name);
@@ -150,8 +161,14 @@ fn apply_pin(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>)
             sweep::covers(&slots, replies);
             replies.ok();
         }
-        Err(NotPinned::Exists) => replies.error("ERR there is a view of this name"),
-        Err(NotPinned::TooMany) => replies.error(&format!(
+        Err(why) => tell_not_pinned(why, replies),
+    }
+}
+
+pub(super) fn tell_not_pinned(why: NotPinned, replies: &mut Replies<'_>) {
+    match why {
+        NotPinned::Exists => replies.error("ERR there is a view of this name"),
+        NotPinned::TooMany => replies.error(&format!(
             "VIEWLIMIT this shard has {VIEWS_MAX} views already: drop one, or wait until one ends"
         )),
     }
@@ -190,7 +207,16 @@ pub const NO_VIEW: &str =
 const NOT_SHOWN: &str =
     "NOVIEW this replica began after the view was taken, and cannot show it: ask another node";
 
-/// Answers KVORUM.VIEW READ, if there is such a view here.
+/// A view and what it shows; `Err` is the reply if this replica cannot show it.
+pub(super) fn shown<'a>(
+    keyspace: &'a Keyspace,
+    view: &[u8],
+) -> Result<(&'a PinnedItem, PinnedKeys<'a>), &'static str> {
+    let why = || keyspace.shows(view).map_or(NO_VIEW, |_| NOT_SHOWN);
+    keyspace.content_of(view).ok_or_else(why)
+}
+
+/// Answers KVORUM.VIEW READ and DUMP, if there is such a view here.
 pub fn read_view(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let slots = args.skip(READ_SLOTS_AT);
     let Some((first, last)) = sweep::slot_number(slots.get(0))
@@ -199,11 +225,12 @@ pub fn read_view(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>)
     else {
         return replies.error(sweep::WRONG_RUNS);
     };
-    let Some((pinned, content)) = keyspace.content_of(args.get(2)) else {
-        return replies.error(match keyspace.shows(args.get(2)) {
-            Some(_) => NOT_SHOWN,
-            None => NO_VIEW,
-        });
+    if args.get(1).eq_ignore_ascii_case(b"dump") {
+        return page::dump(keyspace, args, (first, last), replies);
+    }
+    let (pinned, content) = match shown(keyspace, args.get(2)) {
+        Ok(view) => view,
+        Err(text) => return replies.error(text),
     };
     let request = match Request::parse(args.skip(READ_CURSOR_AT)) {
         Ok(request) => request,

@@ -4,8 +4,11 @@
 //! For a cluster client "all keys" are those of the shards that its port stands for: the port for primaries
 //! for what is led here, that for replicas for what is followed.
 
+use std::sync::Arc;
+
 use kvorum_base::{Slot, SlotSet};
 use kvorum_front::{Admission, Door, Order, Request};
+use kvorum_kv::mark::{self, Wish};
 use kvorum_kv::{NO_VIEW, Operation, Spread, cursor_of};
 use kvorum_resp::{Args, ArgsBuf};
 
@@ -76,14 +79,56 @@ impl Store {
             .as_ref()
             .map(|words| Operation::plain(spec, words.as_args()));
         let operation = changed.as_ref().unwrap_or(request.operation);
-        self.admit_to_slot(
-            &Request {
-                operation,
-                ..*request
-            },
-            order,
-            (slot, false),
-        )
+        let request = &Request {
+            operation,
+            ..*request
+        };
+        match mark::wish_of(spec, args) {
+            Some(wish) => self.admit_for_mark(request, order, slot, wish),
+            None => self.admit_to_slot(request, order, (slot, false)),
+        }
+    }
+
+    /// Holds loans and writes back, so that a mark finds the shard standing still. Nothing rests on that: a
+    /// shard that goes on spoils the mark.
+    fn admit_for_mark(
+        &mut self,
+        request: &Request<'_>,
+        order: Option<&mut Order>,
+        slot: Slot,
+        wish: Wish,
+    ) -> Admission {
+        let (now_tick, tick_ms) = (self.shared.now_tick, self.shared.config.tick_ms);
+        let Some(at) = self
+            .slot_table
+            .group_of(slot)
+            .filter(|at| self.groups[*at].leading())
+        else {
+            return self.admit_to_slot(request, order, (slot, false));
+        };
+        let group = &mut self.groups[at];
+        let served = Arc::clone(group.served());
+        match wish {
+            Wish::NoLoans { ms } => {
+                group.calm(&served, now_tick, ms.div_ceil(tick_ms));
+                // The read waits for locks, but would not see one that is on its way through the log.
+                if ms > 0 && group.is_lending(&served) {
+                    return Admission::Later("TRYAGAIN keys of this shard are being lent", 0);
+                }
+            }
+            Wish::NoWrites { .. } => {}
+            Wish::GoOn => {
+                group.calm(&served, now_tick, 0);
+                group.batches.release();
+            }
+        }
+        let admission = self.admit_to_slot(request, order, (slot, false));
+        if let (Admission::Taken, Wish::NoWrites { ms }) = (&admission, wish) {
+            self.groups[at]
+                .batches
+                .hold_until(now_tick + ms.div_ceil(tick_ms));
+        }
+        admission
     }
 
     /// The redirect names the manager's primary under the first slot; a front end keeps it out of its map.

@@ -321,6 +321,9 @@ impl Group {
             _ => {}
         }
         let is_piece = matches!(step, MoveEntry::Stage(_));
+        if !is_piece {
+            state.keyspace.leave_mark();
+        }
         let planted = shared.config.planted;
         let fits = Arc::make_mut(&mut state.moves).apply(&mut state.keyspace, step, planted);
         self.unchanged = false;

@@ -65,6 +65,8 @@ pub(crate) struct Batches {
     orphans: Vec<PendingBatch>,
     /// A batch with so many bytes is full.
     full_bytes: usize,
+    /// For a mark: batches behind this one are not proposed before this tick.
+    held: (BatchNumber, u64),
     /// Emptied reply lists, to be used again.
     spare: Vec<Vec<ReplyTo>>,
 }
@@ -92,6 +94,7 @@ impl Batches {
             pending: VecDeque::new(),
             orphans: Vec::new(),
             full_bytes,
+            held: (0, 0),
             spare: Vec::new(),
         }
     }
@@ -112,6 +115,20 @@ impl Batches {
     pub(crate) fn added(&mut self, reply_to: ReplyTo) -> BatchNumber {
         self.open.replies.push(reply_to);
         self.open.number
+    }
+
+    /// Keeps all commands that come from now on out of the log until a tick.
+    pub(crate) fn hold_until(&mut self, tick: u64) {
+        if !self.open.is_empty() {
+            let last = self.take_open();
+            self.closed.push_back(last);
+        }
+        self.held = (self.open.number - 1, tick);
+    }
+
+    /// Ends that.
+    pub(crate) fn release(&mut self) {
+        self.held = (0, 0);
     }
 
     fn take_open(&mut self) -> OpenBatch {
@@ -159,6 +176,10 @@ impl Batches {
     /// The next batch to propose at the end of a turn, by the sealing rule. What is committed is
     /// acknowledged, also before it is applied.
     pub(crate) fn take_due(&mut self, commit: Index, now_tick: u64) -> Option<OpenBatch> {
+        if now_tick < self.held.1 && self.closed.front().unwrap_or(&self.open).number > self.held.0
+        {
+            return None;
+        }
         if let Some(full) = self.closed.pop_front() {
             return Some(full);
         }

@@ -56,6 +56,7 @@ pub(crate) fn run_commands<'a>(
                 break 'all false;
             }
             count += 1;
+            keyspace.leave_mark();
             let to = waiting.next();
             let Some(command) = command else {
                 apply_step(keyspace, step_of(logged), entry);

@@ -3,6 +3,7 @@
 use kvorum_base::{Bug, SlotSet};
 use kvorum_front::{ReplyTo, TOO_LARGE};
 use kvorum_kv::loans::{LoanId, LockedAt, Wants};
+use kvorum_kv::mark::is_of_marks;
 use kvorum_kv::{
     Command, Fixed, Keyspace, OUT_OF_MEMORY, Reach, TakenBack, is_about_all, run_trial,
 };
@@ -47,6 +48,7 @@ pub(crate) fn may_meet_lock(keyspace: &Keyspace, command: &Command<'_>) -> bool 
         && (command.keys().any(|name| loans.lock_on(name).is_some())
             || is_about_all(command.spec())
             || command.finds_keys())
+        && !(keyspace.has_planted(Bug::MarkPassesLocks) && is_of_marks(command.spec()))
 }
 
 /// Runs a command as a step, and answers who waits for it.

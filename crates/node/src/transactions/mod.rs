@@ -49,7 +49,7 @@ pub(crate) struct Transactions {
     proposed: VecDeque<(BatchNumber, Proposed, LoanId)>,
     /// Parcels that it sends: offers of its locks, returns of its closed loans.
     outgoing: BTreeMap<LoanId, Outgoing>,
-    /// Slots that a move wants to seal, and until which tick.
+    /// Slots that a move wants to seal or a mark wants calm, and until which tick.
     sealing: Vec<(SlotSet, u64)>,
     /// Up to this entry and this batch there may be steps of an earlier term.
     inherited: (Index, BatchNumber),
@@ -223,14 +223,25 @@ impl Group {
     /// A move wants to seal these slots: their loans come back, and no new ones begin. Says whether it may
     /// now.
     pub(crate) fn clear_for_seal(&mut self, slots: &SlotSet, now_tick: u64) -> bool {
-        let sealing = &mut self.transactions.sealing;
-        sealing.retain(|(known, until_tick)| known != slots && *until_tick > now_tick);
-        sealing.push((slots.clone(), now_tick + MOVE_PROPOSE_TICKS));
-        self.transactions.is_stirred = true;
-        !self.transactions.lender.is_lending_any_of(slots)
+        self.calm(slots, now_tick, MOVE_PROPOSE_TICKS);
+        !self.is_lending(slots)
             && self
                 .keyspace()
                 .is_some_and(|keyspace| apply::may_seal(keyspace, slots))
+    }
+
+    /// Whether a lock on keys of these slots is proposed and not applied yet.
+    pub(crate) fn is_lending(&self, slots: &SlotSet) -> bool {
+        self.transactions.lender.is_lending_any_of(slots)
+    }
+
+    /// For so many ticks no loan of these slots begins, and those under way are recalled. With all of its
+    /// slots the group borrows nothing either.
+    pub(crate) fn calm(&mut self, slots: &SlotSet, now_tick: u64, ticks: u64) {
+        let sealing = &mut self.transactions.sealing;
+        sealing.retain(|(known, until_tick)| known != slots && *until_tick > now_tick);
+        sealing.extend((ticks > 0).then(|| (slots.clone(), now_tick + ticks)));
+        self.transactions.is_stirred = true;
     }
 
     /// Recalls the keys that blocked clients wait for: those are woken only by a return.

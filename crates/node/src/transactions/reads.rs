@@ -198,6 +198,7 @@ impl Transactions {
 /// The planted bug that lets this read pass a lock.
 fn bug_of(spec: &Spec, at: Reading<'_>) -> Bug {
     match (is_about_all(spec), at.is_primary) {
+        (true, _) if kvorum_kv::mark::is_of_marks(spec) => Bug::MarkPassesLocks,
         (true, _) => Bug::ScanPassesLocks,
         (false, true) => Bug::LockedKeyRead,
         (false, false) => Bug::FollowerReadsLocked,

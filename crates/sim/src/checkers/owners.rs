@@ -27,7 +27,12 @@ impl Owners {
     /// The group that serves a key, unless its slot is between two.
     #[must_use]
     pub fn of(&self, key: &[u8]) -> Option<GroupId> {
-        let slot = slot_of(key);
+        self.of_slot(slot_of(key))
+    }
+
+    /// The group that serves a slot, unless it is between two.
+    #[must_use]
+    pub fn of_slot(&self, slot: Slot) -> Option<GroupId> {
         let mut groups = self.groups.iter();
         groups.find_map(|(group, (_, served, _))| served.contains(slot).then_some(*group))
     }

@@ -206,6 +206,10 @@ marks! {
     ViewsRead = "pages of pinned views",
     /// A pinned view was asked for at a replica that could not show it.
     ViewsElsewhere = "pinned views that a node did not have",
+    /// The views of a mark that counted were added up.
+    MarksCounted = "marks that counted",
+    /// A shard said that it had gone on since its view.
+    MarksSpoiled = "marks spoiled",
     /// The write of a writer that was replaced was refused.
     WritesFenced = "writes kept out by a fence",
     /// An older program was replaced by the newer one.

@@ -26,12 +26,12 @@ const ASKS_MAX: u64 = 60;
 /// Some slots, and the number of the request that covered them.
 type Parts = Vec<(u64, SlotSet)>;
 
-/// The slots that a reply says are covered; `None` if it says nothing of the kind.
-fn covered(reply: &Reply) -> Option<SlotSet> {
+/// The slots that a reply says are covered, and its result; `None` if it says nothing of the kind.
+pub(super) fn covered(reply: &Reply) -> Option<(SlotSet, &Reply)> {
     let Reply::Array(parts) = reply else {
         return None;
     };
-    let [Reply::Array(runs), Reply::Simple(_)] = &parts[..] else {
+    let [Reply::Array(runs), result] = &parts[..] else {
         return None;
     };
     let run = |run: &Reply| match run {
@@ -41,9 +41,8 @@ fn covered(reply: &Reply) -> Option<SlotSet> {
         },
         _ => None,
     };
-    Some(SlotSet::of_runs(
-        runs.iter().map(run).collect::<Option<Vec<_>>>()?,
-    ))
+    let runs = runs.iter().map(run).collect::<Option<Vec<_>>>()?;
+    Some((SlotSet::of_runs(runs), result))
 }
 
 impl Worker {
@@ -75,7 +74,7 @@ impl Worker {
             match answer {
                 Answer::Done(reply) => {
                     // There may be too many views already.
-                    let slots = covered(&reply)?;
+                    let (slots, _) = covered(&reply)?;
                     for slot in slots.iter() {
                         left.remove(slot);
                     }

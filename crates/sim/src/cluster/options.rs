@@ -285,6 +285,15 @@ impl Options {
         }
     }
 
+    /// The same seed with a short storm in which one client takes marks while the others transfer money.
+    #[must_use]
+    pub fn about_marks(self) -> Self {
+        Self {
+            themes: &[Theme::Marks],
+            ..self.about_loans()
+        }
+    }
+
     /// Whether this danger is met.
     #[must_use]
     pub fn has(&self, danger: Danger) -> bool {

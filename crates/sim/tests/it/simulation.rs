@@ -50,6 +50,18 @@ fn misfortunes_meet_loans() {
     on_seeds(6, |seed| passes(Options::draw(1 + seed).about_loans()));
 }
 
+#[test]
+fn marks_have_whole_transfers_while_things_go_wrong() {
+    let mut counts = [0, 0];
+    for seed in 1..=4 {
+        let report = run(Options::draw(seed).about_marks(), false);
+        assert_eq!(report.failure, None, "seed {seed}");
+        counts[0] += report.coverage.count(Mark::MarksCounted);
+        counts[1] += report.coverage.count(Mark::MarksSpoiled);
+    }
+    assert!(counts.iter().all(|count| *count > 0), "{counts:?}");
+}
+
 /// Clients change their slots with each round, so not every seed has a pair that meets in two windows.
 #[test]
 fn slots_come_together_while_things_go_wrong() {

@@ -8,13 +8,12 @@
 use std::io;
 
 use kvorum_base::UnixMillis;
-use kvorum_keyspace::collection::stream::{Assembly, Id, StreamRef};
-use kvorum_keyspace::collection::{CollectionRef, Element, Fields, Kind, order, put, score};
+use kvorum_keyspace::collection::stream::{Assembly, Id};
+use kvorum_keyspace::collection::{CollectionRef, Element, Kind, order, put, score};
 use kvorum_keyspace::{Keyspace, ValueRef};
 use kvorum_rdb::{self as rdb, Counters, Part, Version};
 
-use super::Restored;
-use crate::command::collections::member_of;
+use super::{Restored, parts};
 use crate::limits::{COMBINED_ELEMENTS_MAX, EXPANDED_BYTES_MAX, VALUE_BYTES_MAX};
 
 /// What a payload has besides a long string: code, length, version and checksum.
@@ -48,8 +47,6 @@ impl Size {
     }
 }
 
-type Visit<'a> = &'a mut dyn FnMut(Part<'_>) -> io::Result<()>;
-
 /// The payload of a value; `None` if it is more than RESTORE takes.
 pub(super) fn dumped(keyspace: &Keyspace, value: ValueRef<'_>) -> Option<Vec<u8>> {
     let clock = keyspace.expiry_clock();
@@ -69,14 +66,11 @@ pub(super) fn dumped(keyspace: &Keyspace, value: ValueRef<'_>) -> Option<Vec<u8>
     };
     let mut size = Size::default();
     let payload = rdb::payload_of_value(kind, version, |writer| {
-        let visit: Visit<'_> = &mut |part| match size.admits(part) {
+        let mut put = |part: Part<'_>| match size.admits(part) {
             true => writer.put(part),
             false => Err(io::ErrorKind::FileTooLarge.into()),
         };
-        match value {
-            ValueRef::String(text) => visit(Part::Text(text.as_bytes())),
-            ValueRef::Collection(collection) => visit_collection(collection, clock, visit),
-        }
+        parts::visit(value, clock, &mut parts::Place::default(), &mut put)
     });
     keyspace.meter().on_bytes(4 * size.bytes);
     payload
@@ -86,66 +80,10 @@ pub(super) fn dumped(keyspace: &Keyspace, value: ValueRef<'_>) -> Option<Vec<u8>
 
 /// The type of a collection, and the oldest version that holds it.
 fn form_of(collection: CollectionRef<'_>, clock: UnixMillis) -> (rdb::Kind, Version) {
-    let is_timed = |fields: Fields<'_>| fields.iter().any(|field| field.deadline.is_some());
-    let kind = match collection.kind() {
-        Kind::Hash if collection.has_deadlines() && is_timed(collection.fields(clock)) => {
-            return (rdb::Kind::Hash, Version::Redis74);
-        }
-        Kind::Hash => rdb::Kind::Hash,
-        Kind::List => rdb::Kind::List,
-        Kind::Set => rdb::Kind::Set,
-        Kind::SortedSet => rdb::Kind::SortedSet,
-        Kind::Stream => rdb::Kind::Stream,
-    };
-    (kind, Version::Common)
-}
-
-fn visit_collection(
-    collection: CollectionRef<'_>,
-    clock: UnixMillis,
-    visit: Visit<'_>,
-) -> io::Result<()> {
-    let mut elements = collection.row().iter();
-    match collection.kind() {
-        Kind::List => elements.try_for_each(|one| visit(Part::Text(one.value))),
-        Kind::Set => elements.try_for_each(|one| visit(Part::Text(member_of(one)))),
-        Kind::SortedSet => elements
-            .try_for_each(|one| visit(Part::Scored(score::member_of(one), score::score_of(one)))),
-        Kind::Hash => collection.fields(clock).iter().try_for_each(|field| {
-            let end = field.deadline.map(|end| end.get() as i64);
-            visit(Part::Field(member_of(field), field.value, end))
-        }),
-        Kind::Stream => visit_stream(collection.as_stream(), visit),
+    match parts::is_timed(collection, clock) {
+        true => (rdb::Kind::Hash, Version::Redis74),
+        false => (parts::kind_of(collection.kind()), Version::Common),
     }
-}
-
-fn visit_stream(stream: StreamRef<'_>, visit: Visit<'_>) -> io::Result<()> {
-    let told = |id: Id| rdb::Id(id.ms, id.sequence);
-    for entry in stream.entries(0..stream.len()) {
-        let words = entry.fields().flat_map(|field| [field.key, field.value]);
-        visit(Part::Entry(told(entry.id), &words.collect::<Vec<_>>()))?;
-    }
-    let head = stream.head();
-    visit(Part::Counters(Counters {
-        last: told(head.last),
-        deleted: told(head.deleted),
-        added: head.added,
-    }))?;
-    for (name, group) in stream.groups() {
-        visit(Part::Group(name, told(group.last), group.read))?;
-        for (name, consumer) in stream.consumers(group.number) {
-            visit(Part::Consumer(name, consumer.seen_ms as i64))?;
-        }
-        for (id, pending) in stream.pending(group.number, Id::MIN, Id::MAX) {
-            visit(Part::Pending {
-                id: told(id),
-                consumer: stream.consumer_name(group.number, pending.consumer),
-                delivered_ms: pending.delivered_ms as i64,
-                times: pending.times,
-            })?;
-        }
-    }
-    Ok(())
 }
 
 /// A payload holds no value that kvorum takes. Redis has one text for all reasons.

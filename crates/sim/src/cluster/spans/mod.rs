@@ -7,9 +7,11 @@
 //!
 //! - [`appends`]: lists of numbers, from which the order of all transactions follows;
 //! - [`stocks`]: money, elements and values go from key to key, and none is made or lost;
+//! - [`marks`]: views of all shards are taken while money is transferred, and have all of it;
 //! - [`strings`]: deadlines, versions and scans.
 
 mod appends;
+mod marks;
 mod stocks;
 mod strings;
 
@@ -54,6 +56,8 @@ pub enum Theme {
     Deadlines,
     /// Each writes keys of its own, and looks at their versions or scans for them.
     OwnKeys,
+    /// One takes marks while the others transfer money.
+    Marks,
 }
 
 impl Theme {
@@ -222,6 +226,8 @@ impl Spanner {
                     Theme::Chains => self.chains().await,
                     Theme::Deadlines => self.deadlines().await,
                     Theme::OwnKeys => self.own_keys().await,
+                    Theme::Marks if self.direct.number == NUMBER_FIRST + 1 => self.mark().await,
+                    Theme::Marks => self.transfers().await,
                 }
             }
         }
@@ -281,7 +287,12 @@ impl Spanner {
     /// The cluster client, at a node that has this key: at its primary or at another replica, as the door
     /// says.
     fn direct(&self, key: &str, door: Door) -> &Client {
-        let group = self.cluster.judge.borrow().owners().of(key.as_bytes());
+        self.direct_to(slot_of(key.as_bytes()), door)
+    }
+
+    /// The same for a slot.
+    fn direct_to(&self, slot: Slot, door: Door) -> &Client {
+        let group = self.cluster.judge.borrow().owners().of_slot(slot);
         let suits = |node: &kvorum_node::Node| {
             let replica = group.and_then(|group| node.inspect(group));
             replica.is_some_and(|replica| replica.raft.is_leader() == (door == Door::Primary))

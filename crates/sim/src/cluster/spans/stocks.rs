@@ -12,7 +12,7 @@ use crate::cluster::reply::Reply;
 use crate::cluster::transactions::integer;
 use crate::cluster::workload::request;
 
-const ACCOUNTS: u64 = 6;
+pub(super) const ACCOUNTS: u64 = 6;
 const QUEUES: u64 = 3;
 /// For each of the two parcels.
 const SHELVES: u64 = 2;

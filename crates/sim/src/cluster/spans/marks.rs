@@ -1,0 +1,168 @@
+//! Marks for backups. The views of one that counts have whole transfers, and the write that was answered
+//! before it began.
+//!
+//! This client is a careless one: it asks shard after shard, may leave out CALM, and often asks the shards to
+//! wait for too short a time. None of that may fake a mark.
+
+use kvorum_base::SlotSet;
+use kvorum_base::slot::slot_of;
+use kvorum_front::Door;
+
+use super::Spanner;
+use super::stocks::ACCOUNTS;
+use crate::cluster::client::Answer;
+use crate::cluster::coverage::Mark;
+use crate::cluster::jobs::covered;
+use crate::cluster::reply::Reply;
+use crate::cluster::transactions::integer;
+use crate::cluster::workload::request;
+
+/// How many shards are asked at most.
+const VIEWS_MAX: usize = 12;
+
+/// The name of a view, and its slots.
+type View = (String, SlotSet);
+
+impl Spanner {
+    /// One activity of this theme.
+    pub(super) async fn mark(&mut self) {
+        let tag = self.worker.unique();
+        let before = format!("before-{tag}");
+        if !self.is_promised() || self.reply_to(&["SET", &before, "1"]).await.is_none() {
+            return;
+        }
+        let (ms, mut views) = (["0", "10", "300"][self.below(3) as usize], Vec::new());
+        if self.below(3) > 0 {
+            self.ask_all(|_| vec!["CALM".into(), ms.into()], &mut Vec::new())
+                .await;
+        }
+        let begin = |number: usize| vec!["BEGIN".into(), format!("{tag}:{number}"), ms.into()];
+        let counts = self.ask_all(begin, &mut views).await && self.all_stand(&views).await;
+        self.ask_all(|_| vec!["END".into()], &mut Vec::new()).await;
+        if counts {
+            self.add_up(&views, &before).await;
+        }
+        for (name, slots) in &views {
+            self.go_to_primary(slots);
+            self.direct
+                .ask(&[request(&["KVORUM.VIEW", "DROP", name])])
+                .await;
+        }
+    }
+
+    fn go_to_primary(&self, slots: &SlotSet) {
+        let first = slots.next_from(0).unwrap_or_default();
+        self.direct_to(first, Door::Primary);
+    }
+
+    /// What the owner of the first of these slots covers, and its result.
+    async fn ask_shard(&self, mut words: Vec<String>, slots: &SlotSet) -> Option<(SlotSet, Reply)> {
+        words.insert(0, "KVORUM.MARK".into());
+        words.extend(
+            slots
+                .runs()
+                .flat_map(<[u16; 2]>::from)
+                .map(|slot| slot.to_string()),
+        );
+        let words: Vec<&str> = words.iter().map(String::as_str).collect();
+        self.go_to_primary(slots);
+        let answer = self.direct.ask(&[request(&words)]).await.remove(0);
+        self.cluster
+            .trace(|| format!("mark: {:?} -> {answer:.200?}", &words[1..3]));
+        let Answer::Done(reply) = answer else {
+            return None;
+        };
+        covered(&reply).map(|(slots, result)| (slots, result.clone()))
+    }
+
+    /// Whether all slots were covered. Each part is noted under the second word of its request.
+    async fn ask_all(&self, words: impl Fn(usize) -> Vec<String>, parts: &mut Vec<View>) -> bool {
+        let mut left = SlotSet::all();
+        while !left.is_empty() && parts.len() < VIEWS_MAX {
+            let words = words(parts.len());
+            let name = words.get(1).cloned().unwrap_or_default();
+            let Some((slots, _)) = self.ask_shard(words, &left).await else {
+                return false;
+            };
+            for slot in slots.iter() {
+                left.remove(slot);
+            }
+            parts.push((name, slots));
+        }
+        left.is_empty()
+    }
+
+    async fn all_stand(&self, views: &[View]) -> bool {
+        for (name, slots) in views {
+            match self
+                .ask_shard(vec!["CHECK".into(), name.clone()], slots)
+                .await
+            {
+                Some((_, Reply::Int(1))) => {}
+                Some(_) => {
+                    self.cluster.hit(Mark::MarksSpoiled);
+                    return false;
+                }
+                None => return false,
+            }
+        }
+        true
+    }
+
+    async fn add_up(&self, views: &[View], before: &str) {
+        let round = self
+            .cluster
+            .spans
+            .borrow()
+            .banks
+            .last()
+            .copied()
+            .unwrap_or_default();
+        let accounts =
+            (0..ACCOUNTS).map(|index| super::tagged(round + index, &format!("account.{round}")));
+        let mut values = Vec::new();
+        for key in [before.to_owned()].into_iter().chain(accounts) {
+            let Some(value) = self.value_in(views, &key).await else {
+                return;
+            };
+            values.push(value);
+        }
+        self.cluster.hit(Mark::MarksCounted);
+        if values[0] != 1 || values[1..].iter().sum::<i64>() != 0 {
+            let text =
+                format!("{before} and the accounts of round {round} hold {values:?} in {views:?}");
+            self.cluster.fail("marks", text);
+        }
+    }
+
+    /// The number that a key has in the views, 0 if it is not there; `None` if the node cannot show that.
+    async fn value_in(&self, views: &[View], key: &str) -> Option<i64> {
+        let slot = slot_of(key.as_bytes());
+        let (name, _) = views.iter().find(|(_, slots)| slots.contains(slot))?;
+        let number = slot.to_string();
+        let words = [
+            "KVORUM.VIEW",
+            "READ",
+            name,
+            &number,
+            &number,
+            "0",
+            "MATCH",
+            key,
+            "COUNT",
+            "100000",
+        ];
+        let answer = self
+            .direct_to(slot, Door::Primary)
+            .ask(&[request(&words)])
+            .await
+            .remove(0);
+        let Answer::Done(Reply::Array(page)) = answer else {
+            return None;
+        };
+        let Some(Reply::Array(found)) = page.get(1) else {
+            return None;
+        };
+        found.get(2).map_or(Some(0), integer)
+    }
+}
