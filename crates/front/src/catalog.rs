@@ -22,7 +22,7 @@ use crate::held::Ran;
 use crate::requests::Call;
 use crate::route::answers::Answer;
 use crate::route::pieces::{Owner, Piece};
-use crate::settings::Tuning;
+use crate::settings::{RESTORING_ROW, Tuning};
 use crate::{Door, Effect, Front, Users};
 
 /// The first byte of a row's name.
@@ -194,6 +194,7 @@ impl Front {
         }
         if has_other_settings {
             self.follow_settings(Tuning::of(catalog));
+            self.is_restoring = catalog.rows().contains_key(RESTORING_ROW);
         }
         if has_other_users || has_other_settings {
             let routers = self.clients.iter().filter(|client| client.takes_catalogs());
@@ -206,12 +207,10 @@ impl Front {
         }
     }
 
-    /// Tells a router's new link what there is, before the link carries a request.
+    /// Tells a router's new link what there is, before the link carries a request. It does so without rows
+    /// too: the router may know some that were removed while it had no link.
     pub(crate) fn brief(&mut self, conn: ConnId) {
-        let mut rows = rows_of(&self.catalog, USER_ROW).chain(rows_of(&self.catalog, SETTING_ROW));
-        let has_rows = rows.next().is_some();
-        drop(rows);
-        if has_rows {
+        if self.catalog.version() > 0 {
             self.push_catalog(conn);
         }
     }

@@ -45,6 +45,7 @@ pub struct Front {
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) users: Arc<Users>,
     pub(crate) tuning: Tuning,
+    pub(crate) is_restoring: bool,
     pub(crate) denials: Denials,
     pub(crate) passwords_drawn: u64,
     pub(crate) pause: Pause,

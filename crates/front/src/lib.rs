@@ -64,7 +64,7 @@ pub use groups::{
 pub use info::{human, put_lines};
 pub use link::map::{address, parse_slots};
 pub use router::Router;
-pub use settings::{Setting, Tuning};
+pub use settings::{RESTORER, RESTORING_ROW, Setting, Tuning};
 pub use statistics::Stamp;
 pub use status::Status;
 pub use users::Users;

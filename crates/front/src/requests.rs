@@ -9,6 +9,7 @@ use crate::client::Asked;
 use crate::held::{Cause, Ran};
 use crate::limits::INPUT_LIMITS;
 use crate::link::serve::proves_secret;
+use crate::settings::{LOADING, RESTORER};
 use crate::{Door, Front, Groups, Stamp, listeners};
 
 /// A request that its client may send, with names in the places of its keys.
@@ -104,6 +105,9 @@ impl Front {
                 return self.reject(asked, args, &text);
             }
         }
+        if self.is_restoring && self.must_await_restore(conn, spec) {
+            return self.reject(asked, args, LOADING);
+        }
         self.show_request(conn, spec, args);
         let named = match named {
             Ok(named) => named,
@@ -121,6 +125,13 @@ impl Front {
         if let Err(cause) = self.prepare(&call, groups) {
             self.hold_call(&call, cause);
         }
+    }
+
+    /// Programs must not work on half of the data. What a link carries was let in at its other end.
+    #[cold]
+    fn must_await_restore(&self, conn: ConnId, spec: &Spec) -> bool {
+        let client = &self.clients[conn];
+        spec.is_of_shards() && !client.is_link() && client.profile.name != RESTORER.as_bytes()
     }
 
     #[cold]

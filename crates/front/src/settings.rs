@@ -22,6 +22,13 @@ use crate::{Door, Effect, Front, Groups, SYNTAX, slow};
 const NOTIFICATIONS: &str = "notify-keyspace-events";
 /// The password of `default`.
 const PASSWORD: &str = "requirepass";
+/// The row of the catalog that is there while a backup is being restored. Its value names the backup.
+pub const RESTORING_ROW: &[u8] = b"srestoring";
+/// Only connections of this name may use keys meanwhile.
+pub const RESTORER: &str = "kvorum-restore";
+pub(crate) const LOADING: &[u8] =
+    b"LOADING kvorum is restoring a backup; see 'kvorum ctl restore --help'";
+
 /// Stands for what each process has in its file or its flags.
 const UNSET: &str = "default";
 
