@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use kvorum_resp::answer::{NoReply, Scanner};
 use kvorum_resp::request::put_words;
+use kvorum_server::credentials;
 use kvorum_tls::Tls;
 use kvorum_tls::stream::{Stream, Writer};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
@@ -34,6 +35,15 @@ pub(crate) struct Login {
         hide_env_values = true
     )]
     password: Option<String>,
+}
+
+impl Login {
+    /// Has this process log in so at HTTP ports too.
+    pub(crate) fn use_for_http(&self) {
+        if let Some(password) = &self.password {
+            credentials::set_login(self.user.as_deref().unwrap_or_default(), password);
+        }
+    }
 }
 
 /// A connection.

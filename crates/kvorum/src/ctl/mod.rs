@@ -122,8 +122,20 @@ enum Command {
     /// Write the keys of the cluster into an RDB file
     ///
     /// All databases with their deadlines, as RDB version 10: Redis 7.0, Valkey and their successors load it.
-    /// While clients write, the file is not of one moment: each key is read at another time.
+    /// The file is of one moment if this machine reaches the nodes. If not, each key is read at another time.
     Export(import::export::Options),
+    /// Write a backup of one moment into a folder; list and verify backups
+    ///
+    /// A backup has the keys of all databases, the functions, the users and the settings of CONFIG SET.
+    /// Writes stand still for a moment at its beginning. If the cluster still holds the views of the last
+    /// backup in the folder, only what differs is written. An interrupted backup harms no other.
+    Backup(import::backup::Options),
+    /// Fill an empty cluster from a backup, or add some of its keys to a cluster in use
+    ///
+    /// The cluster may have any number of shards. Its clients are told LOADING until the restore has ended.
+    /// After an interruption the same command goes on, and --give-up leaves the cluster empty. With --match
+    /// the cluster stays in use, and gets only keys.
+    Restore(import::backup::restore::Options),
     /// Look into a node's log
     #[command(subcommand)]
     Wal(WalCommand),
@@ -196,6 +208,8 @@ pub(crate) fn run(options: Options) -> Result<(), String> {
         Command::Recover(options) => recover::run(&entrances(&named)?, &options),
         Command::Import(options) => import::run(&named, &options),
         Command::Export(options) => import::export::run(&named, &options),
+        Command::Backup(options) => import::backup::run(&named, &options),
+        Command::Restore(options) => import::backup::restore::run(&named, &options),
         Command::Wal(WalCommand::Dump { dir }) => wal::dump(&dir),
     }
 }

@@ -1,5 +1,6 @@
 //! `kvorum ctl import` from a real Redis: everything comes over, also after an interruption.
 
+mod backups;
 mod files;
 mod odd;
 

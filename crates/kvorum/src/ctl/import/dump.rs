@@ -5,11 +5,13 @@ use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use kvorum_base::name::parts_of;
 use kvorum_rdb::{Dialect, Part, ValueWriter, Version, Writer};
 use kvorum_resp::answer::Elements;
 
 use super::fields;
 use super::kind::{Kind, words_of};
+use super::moment::pages::Pages;
 use super::parts;
 use super::report::{Named, Progress, name_in};
 use super::source::{NO_END, NO_KEY, now_ms};
@@ -24,6 +26,9 @@ const WHOLE_BYTES: u64 = 4 << 20;
 const TIMES_AGAIN: u32 = 100;
 /// How often a list is read again that clients change meanwhile: each pop moves all its indexes.
 const LIST_TIMES_AGAIN: u32 = 2;
+
+/// The deadline of a key that a file of differences names as gone. Redis passes over it.
+pub(super) const GONE: i64 = 0;
 
 /// Ends the reading of a hash that was begun as one without deadlines.
 const HAS_DEADLINES: &str = "a field has a deadline";
@@ -57,7 +62,9 @@ pub(super) struct Dump<'a> {
     writer: Writer<&'a File>,
     version: Option<Version>,
     database: u64,
-    pub(super) progress: Progress,
+    pub(super) progress: &'a mut Progress,
+    /// So many bytes of the file are in the progress.
+    counted: u64,
     /// Keys that were read in parts while clients changed them.
     pub(super) changed: Named,
     /// Streams that only servers of the chosen dialect can read.
@@ -69,7 +76,12 @@ pub(super) struct Dump<'a> {
 }
 
 impl<'a> Dump<'a> {
-    pub(super) fn new(file: &'a File, path: &'a Path, server: Server, progress: Progress) -> Self {
+    pub(super) fn new(
+        file: &'a File,
+        path: &'a Path,
+        server: Server,
+        progress: &'a mut Progress,
+    ) -> Self {
         Self {
             file,
             path,
@@ -78,6 +90,7 @@ impl<'a> Dump<'a> {
             endless: Named::default(),
             database: 0,
             progress,
+            counted: 0,
             changed: Named::default(),
             unportable: Named::default(),
             again: Vec::new(),
@@ -106,6 +119,36 @@ impl<'a> Dump<'a> {
                 name_in(database, &keys[0])
             ))
         })
+    }
+
+    /// Writes all keys in these pages of a view. One that is gone becomes a key that ended at [`GONE`].
+    pub(super) fn add_pages(&mut self, mut pages: Pages<'_, '_>) -> Result<(), String> {
+        while let Some(head) = pages.key()? {
+            let (database, key) = parts_of(&head.name);
+            if key.starts_with(UNFINISHED_PREFIX) {
+                continue;
+            }
+            self.database = database.into();
+            let is_timed = head.is_timed && self.holds_deadlines(key)?;
+            let (kind, end) = head
+                .kind
+                .map_or((kvorum_rdb::Kind::String, Some(GONE)), |kind| {
+                    (kind, head.end)
+                });
+            let mut value = begin(&mut self.writer, (self.database, key, end), kind, is_timed);
+            let mut take =
+                |part: Part<'_>| put(&mut value, part, is_timed).map_err(unwritten(self.path));
+            match head.kind {
+                Some(_) => pages.value(take)?,
+                None => take(Part::Text(b""))?,
+            }
+            if value.needs_dialect() {
+                self.unportable.add(name_in(self.database, key));
+            }
+            value.finish().map_err(unwritten(self.path))?;
+            self.count();
+        }
+        Ok(())
     }
 
     /// Writes a library of functions.
@@ -297,8 +340,8 @@ impl<'a> Dump<'a> {
     }
 
     fn count(&mut self) {
-        self.progress
-            .add(1, self.writer.offset() - self.progress.bytes);
+        self.progress.add(1, self.writer.offset() - self.counted);
+        self.counted = self.writer.offset();
     }
 }
 

@@ -1,5 +1,7 @@
 //! `kvorum ctl export`: writes the keys and the libraries of a cluster into an RDB file.
 //!
+//! It reads views of one moment ([`super::moment`]). Where it cannot have those, it reads key after key.
+//!
 //! The file gets its name only when it is complete and on the disk, so an earlier export stays until then.
 
 use std::fs::{self, File};
@@ -14,6 +16,9 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::dump::{Dump, Server, temporary, unwritten};
 use super::libraries::Libraries;
+use super::moment::nodes::Nodes;
+use super::moment::pages::{NOT_SHOWN, Pages};
+use super::moment::{Moment, View};
 use super::report::{Named, Progress};
 use super::store::Cluster;
 use super::target::Target;
@@ -50,6 +55,8 @@ struct Report {
     /// The length of the file.
     bytes: u64,
     seconds: f64,
+    /// Why the file is not of one moment, if it is not.
+    no_moment: Option<String>,
     /// Keys that were read in parts while clients changed them.
     changed: Named,
     /// Streams for which `--for` matters.
@@ -82,10 +89,16 @@ pub(in crate::ctl) fn run(cluster: &[String], options: &Options) -> Result<(), S
     for kind in [SignalKind::interrupt(), SignalKind::terminate()] {
         runtime.spawn(remove_at(kind, unfinished.clone()));
     }
-    let report = write(&mut Cluster { runtime, target }, &file, options).and_then(|report| {
-        publish(&file, &unfinished, &path).map_err(unwritten(&path))?;
-        Ok(report)
-    });
+    let named = if options.from.is_empty() {
+        cluster
+    } else {
+        &options.from
+    };
+    let report =
+        write(&mut Cluster { runtime, target }, named, &file, options).and_then(|report| {
+            publish(&file, &unfinished, &path).map_err(unwritten(&path))?;
+            Ok(report)
+        });
     // The first failure is the one to tell.
     let report = report.inspect_err(|_| drop(fs::remove_file(&unfinished)))?;
     if options.json {
@@ -94,6 +107,9 @@ pub(in crate::ctl) fn run(cluster: &[String], options: &Options) -> Result<(), S
     }
     let (keys, bytes, seconds) = (report.keys, amount(report.bytes), report.seconds);
     println!("wrote {keys} keys, {bytes}, to {text} in {seconds:.1} s");
+    if let Some(why) = &report.no_moment {
+        println!("the file is not of one moment, if clients wrote meanwhile: {why}");
+    }
     if report.libraries > 0 {
         println!("wrote {} libraries of functions", report.libraries);
     }
@@ -147,20 +163,56 @@ async fn remove_at(kind: SignalKind, unfinished: PathBuf) {
     }
 }
 
-fn write(cluster: &mut Cluster<'_>, file: &File, options: &Options) -> Result<Report, String> {
+/// Writes one moment, or else key after key.
+fn write(
+    cluster: &mut Cluster<'_>,
+    named: &[String],
+    file: &File,
+    options: &Options,
+) -> Result<Report, String> {
     let began = Instant::now();
+    let moment = Nodes::find(cluster.runtime, named, &options.login)
+        .and_then(|(mut nodes, _)| Ok((Moment::take(&mut nodes)?.views, nodes)));
+    let why = match moment {
+        Ok((views, mut nodes)) => {
+            let written = nodes.keeping(&views, |nodes| {
+                write_from(cluster, Some((nodes, &views)), file, (options, began))
+            });
+            nodes.let_go(&views);
+            match written {
+                Err(why) if why == NOT_SHOWN => why,
+                written => return written,
+            }
+        }
+        Err(why) => why,
+    };
+    let report = write_from(cluster, None, file, (options, began))?;
+    Ok(Report {
+        no_moment: Some(why),
+        ..report
+    })
+}
+
+/// Writes the file from its beginning.
+fn write_from(
+    cluster: &mut Cluster<'_>,
+    views: Option<(&mut Nodes<'_>, &[View])>,
+    file: &File,
+    (options, began): (&Options, Instant),
+) -> Result<Report, String> {
     let mut counts = Vec::new();
     for database in 0..DATABASES {
         cluster.target.select(database);
         counts.push(cluster.count()?);
     }
     let total = options.pattern.is_none().then(|| counts.iter().sum());
-    let pattern = options.pattern.as_deref().unwrap_or("*");
+    let pattern = options.pattern.as_deref().unwrap_or("*").as_bytes();
+    let mut progress = Progress::new("wrote", total);
     let mut dump = Dump::new(
         file,
         &options.to,
         options.server.unwrap_or_default(),
-        Progress::new("wrote", total),
+        &mut progress,
     );
     let libraries = match options.pattern {
         None => cluster
@@ -171,14 +223,24 @@ fn write(cluster: &mut Cluster<'_>, file: &File, options: &Options) -> Result<Re
     for source in libraries.sources() {
         dump.add_library(source);
     }
-    for database in (0..DATABASES).filter(|database| counts[usize::from(*database)] > 0) {
-        cluster.target.select(database);
-        dump.add(cluster, database.into(), pattern.as_bytes())
-            .inspect_err(|_| dump.progress.end())?;
-    }
+    let added = match views {
+        Some((nodes, views)) => {
+            let add = |view| dump.add_pages(Pages::new(nodes, view, None, pattern));
+            views.iter().try_for_each(add)
+        }
+        None => {
+            let mut used = (0..DATABASES).filter(|database| counts[usize::from(*database)] > 0);
+            used.try_for_each(|database| {
+                cluster.target.select(database);
+                dump.add(cluster, database.into(), pattern)
+            })
+        }
+    };
+    added.inspect_err(|_| dump.progress.end())?;
     Ok(Report {
         keys: dump.progress.keys,
         libraries: libraries.sources().count(),
+        no_moment: None,
         changed: std::mem::take(&mut dump.changed),
         unportable: std::mem::take(&mut dump.unportable),
         endless: std::mem::take(&mut dump.endless),

@@ -1,5 +1,5 @@
 //! `kvorum ctl import`: copies a running Redis or Valkey into a cluster. [`mod@file`] does the same for their
-//! files, and [`export`] is the way back.
+//! files, and [`export`] is the way back. [`backup`] writes and reads such files too.
 //!
 //! Two passes over the keys of the source. The first copies, the second compares every value and deadline.
 //! Nothing is remembered between two runs: with `--replace` what is the same already is left alone, so an
@@ -9,12 +9,14 @@
 //! The source is only read, and may be written to meanwhile; what changes after it was copied is found by the
 //! second pass.
 
+pub(super) mod backup;
 mod dump;
 pub(super) mod export;
 mod fields;
 mod file;
 mod kind;
 mod libraries;
+mod moment;
 mod parts;
 mod report;
 mod source;
@@ -197,7 +199,7 @@ async fn import(from: &Address, to: &[String], options: &Options) -> Result<Repo
     }
     // How many keys match is not known before all were seen.
     let total = pattern.is_none().then_some(total);
-    let mut import = Import::new(target, options, report, total);
+    let mut import = Import::new(target, options.replace, report, total);
     if !import.target.is_empty().await? {
         import.compares_first = options.replace || options.skip;
         if !import.compares_first {
@@ -249,10 +251,10 @@ struct Import {
 }
 
 impl Import {
-    fn new(target: Target, options: &Options, report: Report, total: Option<u64>) -> Self {
+    fn new(target: Target, replaces: bool, report: Report, total: Option<u64>) -> Self {
         Self {
             target,
-            replaces: options.replace,
+            replaces,
             compares_first: false,
             report,
             progress: Progress::new("looked for", total),

@@ -23,9 +23,9 @@ use crate::link::{Link, Login};
 use crate::places::Places;
 
 /// How long one request is repeated: a failover takes a second, a router that is started again some more.
-const PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 /// Between two tries.
-const PAUSE: Duration = Duration::from_millis(50);
+pub(super) const PAUSE: Duration = Duration::from_millis(50);
 /// Two deadlines that are no further apart are one: older servers tell what is left, and that takes time.
 pub(super) const END_TOLERANCE_MS: u64 = 1000;
 /// How long an unfinished collection stays without another part.
@@ -95,14 +95,16 @@ struct Session {
 pub(super) struct Target {
     login: Login,
     places: Places,
-    links: BTreeMap<u16, Link>,
+    /// By server, each with the database that it has selected.
+    links: BTreeMap<u16, (Link, u8)>,
     /// A node, which counts and serves only its own part.
     pub(super) is_node: bool,
     /// For each slot a text that lies in it.
     tags: Vec<String>,
     session: Option<Session>,
-    /// All links have selected it.
     database: u8,
+    /// All links have this name, unless it is empty.
+    name: &'static str,
 }
 
 impl Target {
@@ -135,11 +137,12 @@ impl Target {
         Ok(Self {
             login: login.clone(),
             places: Places::new(addresses),
-            links: BTreeMap::from([(at as u16, link)]),
+            links: BTreeMap::from([(at as u16, (link, 0))]),
             is_node: info.contains("cluster_enabled:1"),
             tags: tags(),
             session: None,
             database: 0,
+            name: "",
         })
     }
 
@@ -149,9 +152,13 @@ impl Target {
 
     /// Sends all further requests to this database.
     pub(super) fn select(&mut self, database: u8) {
-        if std::mem::replace(&mut self.database, database) != database {
-            self.links.clear();
-        }
+        self.database = database;
+    }
+
+    /// Sends all further requests over connections of this name.
+    pub(super) fn call(&mut self, name: &'static str) {
+        self.name = name;
+        self.links.clear();
     }
 
     /// Whether there is certainly no key.
@@ -419,18 +426,19 @@ impl Target {
     ) -> Result<Vec<Vec<u8>>, String> {
         if !self.links.contains_key(&server) {
             let address = self.places.address(server);
-            let mut link = Link::connect(address, &self.login).await?;
-            if self.database != 0 {
-                let reply = link
-                    .ask(&[b"SELECT", self.database.to_string().as_bytes()])
-                    .await?;
-                if reply.starts_with(b"-") {
-                    return Err(said(&reply));
-                }
-            }
-            self.links.insert(server, link);
+            let link = connect_as(address, &self.login, self.name).await?;
+            self.links.insert(server, (link, 0));
         }
-        let link = self.links.get_mut(&server).ok_or("no connection")?;
+        let (link, selected) = self.links.get_mut(&server).ok_or("no connection")?;
+        if *selected != self.database {
+            let reply = link
+                .ask(&[b"SELECT", self.database.to_string().as_bytes()])
+                .await?;
+            if reply.starts_with(b"-") {
+                return Err(said(&reply));
+            }
+            *selected = self.database;
+        }
         let bytes = places.iter().map(|at| &requests[*at].bytes[..]);
         link.exchange(&bytes.collect::<Vec<_>>().concat(), places.len())
             .await
@@ -442,10 +450,31 @@ impl Target {
         let text = String::from_utf8_lossy(error).trim_end().to_owned();
         match text.split(' ').next() {
             Some("MOVED") => self.places.moved(&text).map(|_| text),
-            Some("TRYAGAIN" | "CLUSTERDOWN" | "LOADING" | "MASTERDOWN" | "UNKNOWN") => Some(text),
-            _ => None,
+            Some("LOADING") => Some(text),
+            _ => is_passing(&text).then_some(text),
         }
     }
+}
+
+/// A connection that has this name, unless it is empty.
+pub(super) async fn connect_as(address: &str, login: &Login, name: &str) -> Result<Link, String> {
+    let mut link = Link::connect(address, login).await?;
+    if !name.is_empty() {
+        let reply = link.ask(&[b"CLIENT", b"SETNAME", name.as_bytes()]).await?;
+        if reply.starts_with(b"-") {
+            return Err(said(&reply));
+        }
+    }
+    Ok(link)
+}
+
+/// Whether a request may succeed when it is sent again after this error.
+pub(super) fn is_passing(error: &str) -> bool {
+    let word = error.split(' ').next();
+    matches!(
+        word,
+        Some("TRYAGAIN" | "CLUSTERDOWN" | "MASTERDOWN" | "UNKNOWN")
+    )
 }
 
 /// Words as one command.

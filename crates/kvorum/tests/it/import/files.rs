@@ -15,7 +15,7 @@ use crate::resp::request;
 
 const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../rdb/tests/files");
 
-fn ask<T: FromRedisValue>(connection: &mut Connection, line: &str) -> T {
+pub(super) fn ask<T: FromRedisValue>(connection: &mut Connection, line: &str) -> T {
     let words: Vec<&str> = line.split(' ').collect();
     cmd(words[0])
         .arg(&words[1..])
@@ -23,12 +23,12 @@ fn ask<T: FromRedisValue>(connection: &mut Connection, line: &str) -> T {
         .expect(line)
 }
 
-fn text(path: &Path) -> &str {
+pub(super) fn text(path: &Path) -> &str {
     path.to_str().expect("a path in UTF-8")
 }
 
 /// The libraries, and the keys of all databases: with scores, and with streams but for their times.
-fn everything(port: u16) -> Contents {
+pub(super) fn everything(port: u16) -> Contents {
     let (connection, mut all) = (&mut connect(port), Contents::new());
     for library in ask::<Vec<BTreeMap<String, Value>>>(connection, "FUNCTION LIST WITHCODE") {
         let field = |name: &str| String::from_redis_value(library[name].clone()).expect(name);
@@ -149,7 +149,7 @@ fn exported(from: &str) -> Contents {
 }
 
 /// Gives a server the library `numbers`, whose function `number` returns this one.
-fn load_library(connection: &mut Connection, number: i64) {
+pub(super) fn load_library(connection: &mut Connection, number: i64) {
     let source = format!(
         "#!lua name=numbers\nredis.register_function('number', function() return {number} end)"
     );

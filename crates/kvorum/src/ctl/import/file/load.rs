@@ -4,7 +4,7 @@
 
 use kvorum_base::name::DATABASES;
 use kvorum_kv::limits::KEY_BYTES_MAX;
-use kvorum_rdb::{Key, read_value};
+use kvorum_rdb::{Key, Part, read_value};
 use tokio::runtime::Runtime;
 
 use super::builder::Builder;
@@ -21,14 +21,15 @@ use crate::ctl::import::{Import, parts};
 
 const KEY_TOO_LONG: &str = "the key is longer than kvorum takes";
 
-pub(super) struct Loader<'a> {
+pub(in crate::ctl::import) struct Loader<'a> {
     runtime: &'a Runtime,
     pub(super) import: &'a mut Import,
-    /// Small values of the selected database that are not written yet.
-    held: Vec<Record>,
-    held_bytes: u64,
+    /// By database: small values that are not written yet, and their bytes. A file may mix its databases.
+    held: [(Vec<Record>, u64); DATABASES as usize],
     /// Deadlines before this have passed. Both readings of a value must agree on that.
     now_ms: i64,
+    /// All deadlines are so much later than the file says.
+    pub(in crate::ctl::import) later_ms: i64,
 }
 
 /// A value that is sent in parts.
@@ -43,13 +44,13 @@ struct Large<'a> {
 }
 
 impl<'a> Loader<'a> {
-    pub(super) fn new(runtime: &'a Runtime, import: &'a mut Import) -> Self {
+    pub(in crate::ctl::import) fn new(runtime: &'a Runtime, import: &'a mut Import) -> Self {
         Self {
             runtime,
             import,
-            held: Vec::new(),
-            held_bytes: 0,
+            held: Default::default(),
             now_ms: now_ms(),
+            later_ms: 0,
         }
     }
 
@@ -72,48 +73,62 @@ impl<'a> Loader<'a> {
 
     /// Ends the import before it has begun if the target has some of the keys.
     pub(super) fn refuse_what_is_there(&mut self, contents: &Contents<'_>) -> Result<(), String> {
-        let mut keys = Vec::new();
+        let mut all: [Vec<Vec<u8>>; DATABASES as usize] = Default::default();
+        let (runtime, now_ms) = (self.runtime, self.now_ms);
+        let mut refuse = |database: u8, keys: &mut Vec<Vec<u8>>| {
+            self.import.target.select(database);
+            runtime.block_on(self.import.refuse_any_of(std::mem::take(keys)))
+        };
         contents.each(|key, _, _| {
-            let is_alive = key.end.is_none_or(|end| end >= self.now_ms);
+            let is_alive = key.end.is_none_or(|end| end >= now_ms);
             let name = key
                 .name
                 .filter(|name| is_alive && name.len() <= KEY_BYTES_MAX);
             if let Some((database, name)) = known_database(key.database).zip(name) {
-                if database != self.import.target.database() || keys.len() == KEYS_AT_ONCE {
-                    self.runtime
-                        .block_on(self.import.refuse_any_of(std::mem::take(&mut keys)))?;
-                    self.import.target.select(database);
-                }
+                let keys = &mut all[usize::from(database)];
                 keys.push(name);
+                if keys.len() == KEYS_AT_ONCE {
+                    refuse(database, keys)?;
+                }
             }
             Ok(())
         })?;
-        self.runtime.block_on(self.import.refuse_any_of(keys))
+        (0..)
+            .zip(&mut all)
+            .try_for_each(|(database, keys)| refuse(database, keys))
     }
 
     pub(super) fn copy(&mut self, contents: &Contents<'_>) -> Result<(), String> {
-        contents.each(|key, file, reader| self.take(&key, file, reader))?;
+        contents.each(|key, file, reader| self.take(key, file, reader))?;
         self.flush()
     }
 
-    fn take(&mut self, key: &Key, file: &Opened, reader: &mut Reader<'_>) -> Result<(), String> {
+    /// Writes a key, or holds it until the next [`Self::flush`].
+    pub(in crate::ctl::import) fn take(
+        &mut self,
+        key: Key,
+        file: &Opened,
+        reader: &mut Reader<'_>,
+    ) -> Result<(), String> {
         self.now_ms = now_ms();
         let (offset, mut outline) = (
             reader.offset(),
             Outline::new(key.encoding.kind(), self.now_ms),
         );
-        reader.value(outline.visitor())?;
+        reader.value(delayed(self.later_ms, outline.visitor()))?;
+        let key = &Key {
+            end: key.end.map(|end| end.saturating_add(self.later_ms)),
+            ..key
+        };
         let Some(((database, name), kind)) = self.admit(key, &mut outline).zip(key.encoding.kind())
         else {
             self.import.progress.pass_over();
             return Ok(());
         };
-        if database != self.import.target.database()
-            || self.held.len() == KEYS_AT_ONCE
-            || self.held_bytes > GROUP_BYTES
-        {
-            self.flush()?;
-            self.import.target.select(database);
+        self.import.target.select(database);
+        let (records, bytes) = &self.held[usize::from(database)];
+        if records.len() == KEYS_AT_ONCE || *bytes > GROUP_BYTES {
+            self.flush_selected()?;
         }
         let end = key.end.unwrap_or(NO_END);
         let Some((kind, words)) = Kind::of_file(kind).zip(outline.words.take()) else {
@@ -131,8 +146,9 @@ impl<'a> Loader<'a> {
         if outline.first_end.is_some() {
             record.field_ends = outline.field_ends;
         }
-        self.held_bytes += record.bytes();
-        self.held.push(record);
+        let (records, bytes) = &mut self.held[usize::from(database)];
+        *bytes += record.bytes();
+        records.push(record);
         Ok(())
     }
 
@@ -169,13 +185,19 @@ impl<'a> Loader<'a> {
         Some((database?, name))
     }
 
-    fn flush(&mut self) -> Result<(), String> {
-        let mut records = std::mem::take(&mut self.held);
+    pub(in crate::ctl::import) fn flush(&mut self) -> Result<(), String> {
+        (0..DATABASES).try_for_each(|database| {
+            self.import.target.select(database);
+            self.flush_selected()
+        })
+    }
+
+    fn flush_selected(&mut self) -> Result<(), String> {
+        let database = usize::from(self.import.target.database());
+        let (mut records, bytes) = std::mem::take(&mut self.held[database]);
         self.runtime
             .block_on(self.import.copy_small(records.clone()))?;
-        self.import
-            .progress
-            .add(records.len() as u64, std::mem::take(&mut self.held_bytes));
+        self.import.progress.add(records.len() as u64, bytes);
         if self.import.report.compared.is_some() {
             records.retain(|record| !self.import.excused.contains(&record.key));
             let same = self.runtime.block_on(self.import.target.same(&records))?;
@@ -242,10 +264,10 @@ impl<'a> Loader<'a> {
         read_value(
             large.file.rest(large.offset),
             large.encoding,
-            |part| match has_ended(part, self.now_ms) {
+            delayed(self.later_ms, |part| match has_ended(part, self.now_ms) {
                 true => Ok(()),
                 false => builder.put(part),
-            },
+            }),
         )?;
         builder.finish()?;
         self.runtime
@@ -289,5 +311,20 @@ impl<'a> Loader<'a> {
     fn forget(&mut self) {
         self.import.excused.clear();
         self.import.report.trim();
+    }
+}
+
+/// Hands parts on with the deadlines of their fields so much later.
+fn delayed(
+    later_ms: i64,
+    mut take: impl FnMut(Part<'_>) -> Result<(), String>,
+) -> impl FnMut(Part<'_>) -> Result<(), String> {
+    move |part| match part {
+        Part::Field(field, value, Some(end)) => take(Part::Field(
+            field,
+            value,
+            Some(end.saturating_add(later_ms)),
+        )),
+        part => take(part),
     }
 }

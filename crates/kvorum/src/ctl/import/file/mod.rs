@@ -6,8 +6,8 @@
 
 mod aof;
 mod builder;
-mod load;
-mod open;
+pub(super) mod load;
+pub(super) mod open;
 mod outline;
 
 use std::path::Path;
@@ -143,7 +143,7 @@ pub(super) fn import(
     let contents = Contents::read(&files, pattern, &mut libraries, &mut report)
         .map_err(|error| format!("{error}. Nothing is copied"))?;
     report.compared = (!options.no_verify).then_some(0);
-    let mut import = Import::new(target, options, report, contents.total);
+    let mut import = Import::new(target, options.replace, report, contents.total);
     let mut loader = Loader::new(runtime, &mut import);
     if !loader.is_target_empty()? {
         match options.replace || options.skip {
@@ -181,7 +181,7 @@ fn check(
     Ok((progress.keys, reader.offset()))
 }
 
-fn each_key(
+pub(super) fn each_key(
     file: &Opened,
     mut take: impl FnMut(Key, &mut Reader<'_>) -> Result<(), String>,
 ) -> Result<(), String> {
@@ -195,7 +195,7 @@ fn each_key(
 }
 
 /// As in SCAN, where `*` also finds the empty key.
-fn matches(pattern: &[u8], key: &[u8]) -> bool {
+pub(super) fn matches(pattern: &[u8], key: &[u8]) -> bool {
     pattern == b"*" || glob::matches(pattern, key)
 }
 

@@ -18,19 +18,19 @@ const MANIFEST_BYTES_MAX: u64 = 1 << 20;
 /// Hexadecimal digits with which a server ends a transfer. `redis-cli --rdb -` leaves them in the file.
 const MARK_BYTES: usize = 40;
 
-pub(super) struct Opened {
-    pub(super) path: PathBuf,
-    pub(super) file: File,
-    pub(super) len: u64,
+pub(in crate::ctl::import) struct Opened {
+    pub(in crate::ctl::import) path: PathBuf,
+    pub(in crate::ctl::import) file: File,
+    pub(in crate::ctl::import) len: u64,
 }
 
 /// The rest of a file. Several can be read at the same time.
-pub(super) struct Rest<'a> {
+pub(in crate::ctl::import) struct Rest<'a> {
     opened: &'a Opened,
     offset: u64,
 }
 
-pub(super) type Reader<'a> = kvorum_rdb::Reader<BufReader<Rest<'a>>>;
+pub(in crate::ctl::import) type Reader<'a> = kvorum_rdb::Reader<BufReader<Rest<'a>>>;
 
 impl Read for Rest<'_> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
@@ -59,7 +59,7 @@ impl Opened {
             .collect()
     }
 
-    fn new(path: &Path) -> Result<Self, String> {
+    pub(in crate::ctl::import) fn new(path: &Path) -> Result<Self, String> {
         if !path.metadata().map_err(unread(path))?.is_file() {
             return Err(format!(
                 "{} is no regular file: save it as one, since it is read several times",
@@ -81,7 +81,7 @@ impl Opened {
         })
     }
 
-    pub(super) fn reader(&self) -> Result<Reader<'_>, Error> {
+    pub(in crate::ctl::import) fn reader(&self) -> Result<Reader<'_>, Error> {
         Reader::new(self.rest(0))
     }
 
@@ -102,7 +102,7 @@ impl Opened {
             && mark.iter().all(u8::is_ascii_hexdigit)
     }
 
-    pub(super) fn wrong(&self, error: &Error) -> String {
+    pub(in crate::ctl::import) fn wrong(&self, error: &Error) -> String {
         format!("{}: {error}", self.path.display())
     }
 }

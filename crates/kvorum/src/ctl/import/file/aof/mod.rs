@@ -158,6 +158,7 @@ impl<'a> Log<'a> {
     ) -> Result<Opened, String> {
         let (file, path) = temporary(&std::env::temp_dir().join("kvorum-import"))?;
         std::fs::remove_file(&path).map_err(unwritten(&path))?;
+        let mut progress = Progress::new("prepared", None);
         let mut dump = Dump::new(
             &file,
             &path,
@@ -165,7 +166,7 @@ impl<'a> Log<'a> {
                 version: Some(Version::Valkey9),
                 ..Server::default()
             },
-            Progress::new("prepared", None),
+            &mut progress,
         );
         for round in 0..rounds {
             let is_due = |key: &[u8]| self.round_of(key, rounds) == Some(round);

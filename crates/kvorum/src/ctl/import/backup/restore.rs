@@ -1,0 +1,316 @@
+//! `kvorum ctl restore`: writes the keys of a backup into a cluster, as an import of its files would.
+//!
+//! 1. All files are read to their checksums, so a damaged backup changes nothing.
+//! 2. A row of the catalog closes the cluster to its clients, and names the backup.
+//! 3. The files are loaded from the newest backup back to the full one. A key counts where it is met first.
+//! 4. One change of the catalog brings the users and the settings, and removes that row.
+//!
+//! So a restore that was interrupted has left the row. The next one finds it, and writes what is not there
+//! yet. With `--match` steps 2 and 4 are left out.
+
+use std::collections::HashSet;
+use std::path::PathBuf;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use clap::builder::RangedI64ValueParser;
+use clap::{Args, ValueEnum};
+use kvorum_base::SlotSet;
+use kvorum_base::name::DATABASES;
+use kvorum_base::slot::{SLOT_COUNT, slot_of_key};
+use kvorum_front::{RESTORER, RESTORING_ROW};
+use kvorum_rdb::Item;
+
+use super::check;
+use super::folder::{Backup, Folder, until_of};
+use crate::ctl::import::dump::GONE;
+use crate::ctl::import::file::load::Loader;
+use crate::ctl::import::file::{each_key, matches};
+use crate::ctl::import::libraries::Libraries;
+use crate::ctl::import::moment::nodes::Nodes;
+use crate::ctl::import::report::{Progress, Report};
+use crate::ctl::import::source::now_ms;
+use crate::ctl::import::store::number;
+use crate::ctl::import::target::Target;
+use crate::ctl::import::{Import, runtime};
+use crate::ctl::picture::amount;
+use crate::ctl::survey::Survey;
+use crate::link::Login;
+
+/// A change of the catalog has reached all nodes and routers after this time.
+const SPREAD: Duration = Duration::from_secs(1);
+
+const IN_USE: &str = "the cluster has keys, and nothing is restored. Restore into an empty cluster, or add \
+    keys to this one with --match";
+const CLOSED: &str = "Clients are told LOADING. The same command goes on; 'kvorum ctl restore --give-up' \
+    leaves the cluster empty";
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Deadlines {
+    /// Keys end when they would have ended; those that have passed their deadlines are counted and left out
+    Keep,
+    /// Keys have as much time left as they had at the moment of the backup
+    RunOn,
+}
+
+#[derive(Args)]
+pub(in crate::ctl) struct Options {
+    /// The folder of the backups
+    #[arg(long, value_name = "FOLDER", required_unless_present = "give_up")]
+    from: Option<PathBuf>,
+    /// Take the last backup up to this time, or the one of this name [default: the last one]
+    #[arg(long, value_name = "TIME", value_parser = until_of)]
+    at: Option<u64>,
+    /// Add only keys that match this pattern, as in SCAN, to a cluster that stays in use
+    #[arg(long = "match", value_name = "PATTERN")]
+    pattern: Option<String>,
+    /// With --match: only keys of this database [default: of all]
+    #[arg(long, value_name = "N", requires = "pattern", value_parser = databases())]
+    database: Option<u8>,
+    /// With --match: write over keys that are there [default: leave them]
+    #[arg(long, requires = "pattern")]
+    replace: bool,
+    /// What becomes of the deadlines of keys and fields
+    #[arg(long, value_enum, default_value_t = Deadlines::Keep)]
+    deadlines: Deadlines,
+    /// End an interrupted restore: remove what it wrote, and let clients in
+    #[arg(long, conflicts_with_all = ["from", "at", "pattern"])]
+    give_up: bool,
+    #[command(flatten)]
+    login: Login,
+    /// Answer in JSON
+    #[arg(long)]
+    json: bool,
+}
+
+fn databases() -> RangedI64ValueParser<u8> {
+    RangedI64ValueParser::new().range(0..i64::from(DATABASES))
+}
+
+pub(in crate::ctl) fn run(cluster: &[String], options: &Options) -> Result<(), String> {
+    let (began, runtime) = (Instant::now(), &runtime()?);
+    let (mut nodes, survey) = Nodes::find(runtime, cluster, &options.login)?;
+    nodes.name = RESTORER;
+    let Some(from) = &options.from else {
+        return give_up(&mut nodes);
+    };
+    let folder = Folder::read(from)?;
+    let chain = folder.chain(folder.last(options.at)?)?;
+    let (backup, is_whole) = (chain[0], options.pattern.is_none());
+    let goes_on = may_begin(&mut nodes, &survey, backup, is_whole)?;
+    let libraries =
+        read_all(&folder, &chain).map_err(|why| format!("{why}. Nothing is restored"))?;
+    if is_whole && !goes_on {
+        close(&mut nodes, backup)?;
+    }
+    let mut restore = || {
+        let mut target = runtime.block_on(Target::connect(&nodes.addresses, &options.login))?;
+        target.call(RESTORER);
+        let mut import = Import::new(target, is_whole || options.replace, Report::default(), None);
+        import.compares_first = goes_on || !is_whole;
+        if is_whole {
+            runtime.block_on(import.copy_libraries(&libraries, false))?;
+        }
+        import.progress = Progress::new("restored", is_whole.then_some(backup.keys));
+        let loaded = load(
+            &mut Loader::new(runtime, &mut import),
+            &folder,
+            &chain,
+            options,
+        );
+        import.progress.end();
+        loaded?;
+        if let Some(complaint) = import.report.complaint(true, false) {
+            import.report.print();
+            return Err(complaint);
+        }
+        if is_whole {
+            open(&mut nodes, &backup.rows)?;
+        }
+        Ok(import.report)
+    };
+    let mut report = restore().map_err(|why| match is_whole {
+        true => format!("{why}\n{CLOSED}"),
+        false => format!("{why}\nThe same command goes on"),
+    })?;
+    report.seconds = began.elapsed().as_secs_f64();
+    if options.json {
+        println!(
+            "{}",
+            serde_json::json!({ "backup": backup.name(), "report": report })
+        );
+        return Ok(());
+    }
+    println!("restored backup {}", backup.name());
+    report.print();
+    if report.ended > 0 && options.deadlines == Deadlines::Keep {
+        println!("--deadlines run-on gives keys the time that they had left");
+    }
+    Ok(())
+}
+
+/// The backup whose restore has not ended, if there is one.
+fn unfinished(nodes: &mut Nodes<'_>) -> Result<Option<String>, String> {
+    let (_, catalog) = nodes.put_rows(&[])?;
+    let row = catalog.rows().get(RESTORING_ROW);
+    Ok(row.map(|name| String::from_utf8_lossy(name).into_owned()))
+}
+
+fn has_keys(nodes: &mut Nodes<'_>) -> Result<bool, String> {
+    let shards = nodes.cover(&[b"KVORUM.SLOTS", b"COUNT"])?;
+    Ok(shards.iter().any(|shard| number(&shard.result) != Ok(0)))
+}
+
+/// Refuses a cluster that cannot take the backup. Says whether an earlier restore of it was interrupted.
+fn may_begin(
+    nodes: &mut Nodes<'_>,
+    survey: &Survey,
+    backup: &Backup,
+    is_whole: bool,
+) -> Result<bool, String> {
+    let goes_on = match unfinished(nodes)? {
+        None if !is_whole => return Ok(false),
+        None if has_keys(nodes)? => return Err(IN_USE.into()),
+        None => false,
+        Some(name) if is_whole && name == backup.name() => true,
+        Some(name) => {
+            return Err(format!(
+                "the restore of backup {name} has not ended. Go on with 'kvorum ctl restore --from FOLDER \
+                 --at {name}', or end it with --give-up"
+            ));
+        }
+    };
+    for node in survey
+        .running()
+        .filter_map(|process| process.status.as_ref())
+    {
+        let runs = node.groups.iter().flat_map(|group| &group.slots);
+        let slots = SlotSet::of_runs(runs.copied()).len();
+        let needed = backup.memory_bytes / u64::from(SLOT_COUNT) * u64::from(slots);
+        if (1..needed).contains(&node.memory_max_bytes) {
+            return Err(format!(
+                "node {} would hold about {} and may hold {}. Raise its --max-memory, or add nodes and \
+                 shards; nothing is restored",
+                node.node,
+                amount(needed),
+                amount(node.memory_max_bytes)
+            ));
+        }
+    }
+    Ok(goes_on)
+}
+
+/// Checks all files, and gives the libraries of the newest backup.
+fn read_all(folder: &Folder, chain: &[&Backup]) -> Result<Libraries, String> {
+    let mut progress = Progress::new("checked", None);
+    let checked = chain.iter().try_for_each(|backup| {
+        backup
+            .pieces()
+            .try_for_each(|piece| check(folder, backup, piece, &mut progress))
+    });
+    progress.end();
+    checked?;
+    let (file, mut libraries) = (
+        folder.open(chain[0], &chain[0].functions)?,
+        Libraries::default(),
+    );
+    let mut reader = file.reader()?;
+    while let Some(Item::Functions(source)) = reader.item()? {
+        libraries.add(source);
+    }
+    Ok(libraries)
+}
+
+/// Closes an empty cluster to its clients.
+fn close(nodes: &mut Nodes<'_>, backup: &Backup) -> Result<(), String> {
+    let name = backup.name().into_bytes();
+    let (_, catalog) = nodes.put_rows(&[[RESTORING_ROW.to_vec(), Vec::new(), name.clone()]])?;
+    if catalog
+        .rows()
+        .get(RESTORING_ROW)
+        .is_none_or(|row| *row != name)
+    {
+        return Err("another restore has just begun".into());
+    }
+    sleep(SPREAD);
+    if has_keys(nodes)? {
+        open(nodes, &[])?;
+        return Err(IN_USE.into());
+    }
+    Ok(())
+}
+
+/// Lets clients in again, with these users and settings.
+fn open(nodes: &mut Nodes<'_>, rows: &[(Vec<u8>, Vec<u8>)]) -> Result<(), String> {
+    let (_, mut catalog) = nodes.put_rows(&[])?;
+    while catalog.rows().contains_key(RESTORING_ROW) {
+        let rows = rows.iter().filter(|(name, _)| name != RESTORING_ROW);
+        let rows = rows
+            .map(|(name, value)| (&name[..], &value[..]))
+            .chain([(RESTORING_ROW, &[][..])]);
+        let present = |name: &[u8]| {
+            catalog
+                .rows()
+                .get(name)
+                .map_or(Vec::new(), |value| value.to_vec())
+        };
+        let changes: Vec<_> = rows
+            .map(|(name, value)| [name.to_vec(), present(name), value.to_vec()])
+            .collect();
+        (_, catalog) = nodes.put_rows(&changes)?;
+    }
+    sleep(SPREAD);
+    Ok(())
+}
+
+fn give_up(nodes: &mut Nodes<'_>) -> Result<(), String> {
+    let name = unfinished(nodes)?.ok_or("no restore is under way; nothing was done")?;
+    nodes.cover(&[b"KVORUM.SLOTS", b"FLUSH"])?;
+    open(nodes, &[])?;
+    println!("gave up the restore of backup {name}: the cluster has no keys");
+    Ok(())
+}
+
+fn load(
+    loader: &mut Loader<'_>,
+    folder: &Folder,
+    chain: &[&Backup],
+    options: &Options,
+) -> Result<(), String> {
+    if options.deadlines == Deadlines::RunOn {
+        loader.later_ms = (now_ms() - chain[0].moment_ms as i64).max(0);
+    }
+    let pattern = options.pattern.as_deref().unwrap_or("*").as_bytes();
+    // The slots of which no whole file was met yet, and their keys that newer differences have.
+    let (mut open, mut met) = (SlotSet::all(), HashSet::new());
+    for backup in chain {
+        for piece in backup
+            .files
+            .iter()
+            .filter(|piece| piece.slots().meets(&open))
+        {
+            let file = &folder.open(backup, piece)?;
+            each_key(file, |key, reader| {
+                let name = key.name.clone().unwrap_or_default();
+                let is_wanted = options
+                    .database
+                    .is_none_or(|database| key.database == u64::from(database))
+                    && matches(pattern, &name)
+                    && open.contains(slot_of_key(&name));
+                let is_first = || match piece.is_difference {
+                    true => met.insert((key.database, name)),
+                    false => !met.contains(&(key.database, name)),
+                };
+                match is_wanted && is_first() && key.end != Some(GONE) {
+                    true => loader.take(key, file, reader),
+                    false => Ok(()),
+                }
+            })?;
+        }
+        let whole = backup.files.iter().filter(|piece| !piece.is_difference);
+        for slot in SlotSet::of_runs(whole.flat_map(|piece| piece.slots.clone())).iter() {
+            open.remove(slot);
+        }
+    }
+    loader.flush()
+}

@@ -1,0 +1,375 @@
+//! Backups: of one moment, by differences, into other shards, and through interruptions.
+
+use std::fs;
+use std::path::Path;
+use std::process::Stdio;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::thread;
+
+use kvorum_base::Prng;
+use redis::{Connection, cmd, pipe};
+use serde_json::Value;
+
+use super::files::{ask, everything, load_library, text};
+use super::{assert_same, connect, fill};
+use crate::moves::{ctl, orders, wait_until_settled};
+use crate::nodes::{Node, cluster_of};
+use crate::process::{Running, TempDir, kvorum, my_turn, refused, succeeds, wait_for};
+use crate::transactions::{connect as plain, say};
+
+/// Elements of each large collection: several pages of a view.
+const ELEMENTS: usize = 6000;
+
+fn one_node(dir: &TempDir, shards: u16) -> Vec<Node> {
+    cluster_of(dir, 1, shards, |_| Vec::new(), &[])
+}
+
+fn json(said: &str) -> Value {
+    serde_json::from_str(said).expect(said)
+}
+
+fn back_up(nodes: &[Node], folder: &Path, more: &[&str]) -> Value {
+    json(&orders(
+        nodes,
+        &[&["backup", "--json", "--to", text(folder)], more].concat(),
+    ))
+}
+
+fn restore(nodes: &[Node], folder: &Path, more: &[&str]) -> String {
+    orders(
+        nodes,
+        &[&["restore", "--from", text(folder)], more].concat(),
+    )
+}
+
+fn is_refused(nodes: &[Node], words: &[&str]) -> String {
+    let words = ctl(nodes, words);
+    refused(&words.iter().map(String::as_str).collect::<Vec<_>>())
+}
+
+fn name(backup: &Value) -> &str {
+    backup["name"].as_str().expect("a name")
+}
+
+fn fill_pages(client: &mut Connection) {
+    let (mut pipe, long) = (pipe(), "x".repeat(100));
+    for part in 0..ELEMENTS / 500 {
+        let words: Vec<String> = (0..500)
+            .map(|number| format!("{part}.{number}{long}"))
+            .collect();
+        let pairs: Vec<(usize, &String)> = words.iter().enumerate().collect();
+        pipe.cmd("RPUSH").arg("long-list").arg(&words).ignore();
+        pipe.cmd("SADD").arg("long-set").arg(&words).ignore();
+        pipe.cmd("ZADD").arg("long-sorted").arg(&pairs).ignore();
+        let pairs: Vec<_> = words.iter().zip(0..).collect();
+        pipe.cmd("HSET").arg("long-hash").arg(&pairs).ignore();
+    }
+    for number in 1..=ELEMENTS / 2 {
+        pipe.cmd("XADD")
+            .arg("events")
+            .arg(format!("{number}-1"))
+            .arg("f")
+            .arg(&long)
+            .ignore();
+    }
+    pipe.atomic().exec(client).expect("filled");
+    for group in ["one", "two"] {
+        ask::<()>(client, &format!("XGROUP CREATE events {group} 0"));
+        ask::<()>(
+            client,
+            &format!("XGROUP CREATECONSUMER events {group} idle"),
+        );
+        ask::<()>(
+            client,
+            &format!("XREADGROUP GROUP {group} {long} COUNT 2900 STREAMS events >"),
+        );
+    }
+    ask::<()>(client, "HPEXPIREAT hash 4102444800000 FIELDS 1 ");
+}
+
+#[test]
+fn a_backup_and_its_differences_come_back_in_other_shards() {
+    let _turn = my_turn();
+    let (dir, other_dir) = (TempDir::new(), TempDir::new());
+    let (nodes, other) = (
+        cluster_of(&dir, 3, 3, |_| Vec::new(), &[]),
+        one_node(&other_dir, 2),
+    );
+    let (port, other_port, folder) = (
+        nodes[0].redis_port(),
+        other[0].redis_port(),
+        &dir.path().join("backups"),
+    );
+    let client = &mut connect(port);
+    fill(client);
+    fill_pages(client);
+    load_library(client, 7);
+    for line in [
+        "COPY list list DB 5",
+        "ACL SETUSER app on >pw ~* +get",
+        "CONFIG SET slowlog-max-len 77",
+    ] {
+        ask::<()>(client, line);
+    }
+    let (first, at_first) = (back_up(&nodes, folder, &[]), everything(port));
+    assert_eq!(first["parent"], Value::Null);
+
+    // The slot of `a` moves after `a` was in a difference, so the next backup has that slot whole.
+    for line in [
+        "DEL small:1 long-set",
+        "SET small:2 changed",
+        "SET a 1",
+        "LPOP long-list",
+    ] {
+        ask::<()>(client, line);
+    }
+    let second = back_up(&nodes, folder, &[]);
+    assert_eq!(
+        (&second["parent"], &second["keys_written"]),
+        (&first["name"], &5.into())
+    );
+    orders(&nodes, &["shards", "move", "15495", "1"]);
+    wait_until_settled(&nodes);
+    for line in ["DEL a small:2", "SET small:1 again"] {
+        ask::<()>(client, line);
+    }
+    let third = back_up(&nodes, folder, &["--keep", "1"]);
+    assert_eq!(third["parent"], second["name"]);
+
+    restore(&other, folder, &[]);
+    assert_same(&everything(port), &everything(other_port));
+    let restored = &mut plain(other_port);
+    assert_eq!(
+        say(restored, "HPEXPIRETIME hash FIELDS 1 "),
+        "4102444800000"
+    );
+    assert_eq!(
+        say(restored, "CONFIG GET slowlog-max-len"),
+        "slowlog-max-len 77"
+    );
+    assert_eq!(say(&mut plain(other_port), "AUTH app pw"), "OK");
+
+    // A cluster in use gets only what is asked for.
+    assert!(
+        is_refused(&other, &["restore", "--from", text(folder)]).contains("the cluster has keys")
+    );
+    let some = ["--at", name(&first), "--match", "small:[12]"];
+    restore(&other, folder, &some);
+    assert_eq!(say(restored, "MGET small:1 small:2"), "again 2");
+    restore(&other, folder, &[&some[..], &["--replace"]].concat());
+    assert_eq!(say(restored, "MGET small:1 small:2"), "1 2");
+    say(restored, "FLUSHALL");
+    restore(&other, folder, &["--at", name(&first)]);
+    assert_same(&at_first, &everything(other_port));
+
+    damage_is_found(&other, folder, name(&first));
+    let full = back_up(&nodes, folder, &["--full", "--keep", "1", "--hold", "0"]);
+    let listed = json(&succeeds(&[
+        "ctl",
+        "backup",
+        "list",
+        "--json",
+        "--from",
+        text(folder),
+    ]));
+    assert_eq!(listed, Value::Array(vec![full]));
+    assert_eq!(back_up(&nodes, folder, &[])["parent"], Value::Null);
+}
+
+fn damage_is_found(nodes: &[Node], folder: &Path, first: &str) {
+    let verify = ["ctl", "backup", "verify", "--from", text(folder)];
+    assert_eq!(succeeds(&verify).matches("is whole").count(), 3);
+    let client = &mut plain(nodes[0].redis_port());
+    say(client, "FLUSHALL");
+    for file in ["2.rdb", "backup.json"] {
+        let path = folder.join(first).join(file);
+        let whole = fs::read(&path).expect("a file");
+        let mut bytes = whole.clone();
+        bytes[whole.len() / 2] ^= 1;
+        fs::write(&path, bytes).expect("written");
+        assert!(refused(&verify).contains("3 of 3 backups cannot be restored"));
+        assert!(is_refused(nodes, &["restore", "--from", text(folder)]).contains(file));
+        assert_eq!(say(client, "DBSIZE"), "0");
+        fs::write(&path, whole).expect("written");
+    }
+}
+
+const ACCOUNTS: u64 = 40;
+const WORKERS: usize = 4;
+
+/// Moves money and counts its transfers, until it is told to stop.
+fn transfer(port: u16, worker: usize, (answered, stop): (&AtomicI64, &AtomicBool)) {
+    let (mut client, mut prng) = (connect(port), Prng::new(worker as u64));
+    while !stop.load(Ordering::Relaxed) {
+        let [from, to] = [(); 2].map(|()| format!("account:{}", prng.below(ACCOUNTS)));
+        let mut pipe = pipe();
+        pipe.atomic()
+            .decr(from, 7)
+            .incr(to, 7)
+            .incr(format!("count:{worker}"), 1);
+        // Nothing was done after an error: no node falls.
+        if let Ok((_, _, count)) = pipe.query::<(i64, i64, i64)>(&mut client) {
+            answered.store(count, Ordering::SeqCst);
+        }
+    }
+}
+
+fn numbers(port: u16, prefix: &str, count: u64) -> Vec<i64> {
+    let keys: Vec<String> = (0..count)
+        .map(|number| format!("{prefix}:{number}"))
+        .collect();
+    let values: Vec<Option<i64>> = cmd("MGET")
+        .arg(keys)
+        .query(&mut connect(port))
+        .expect("read");
+    values.into_iter().map(Option::unwrap_or_default).collect()
+}
+
+#[test]
+fn backups_and_exports_are_of_one_moment_while_money_and_slots_move() {
+    let _turn = my_turn();
+    let (dir, other_dir) = (TempDir::new(), TempDir::new());
+    let (nodes, other) = (
+        cluster_of(&dir, 3, 3, |_| Vec::new(), &[]),
+        one_node(&other_dir, 1),
+    );
+    let (port, folder, file) = (
+        nodes[0].redis_port(),
+        &dir.path().join("backups"),
+        dir.path().join("out.rdb"),
+    );
+    orders(&nodes, &["together", "off"]);
+    let (answered, stop) = (
+        [const { AtomicI64::new(0) }; WORKERS],
+        AtomicBool::new(false),
+    );
+    let counts = || {
+        answered
+            .each_ref()
+            .map(|count| count.load(Ordering::SeqCst))
+    };
+    let taken = thread::scope(|scope| {
+        for (worker, count) in answered.iter().enumerate() {
+            let stop = &stop;
+            scope.spawn(move || transfer(port, worker, (count, stop)));
+        }
+        let taken = scope.spawn(|| {
+            let take = |round: u64| {
+                let seen = counts();
+                wait_for("transfers", || {
+                    counts()
+                        .iter()
+                        .zip(seen)
+                        .all(|(now, seen)| *now > seen)
+                        .then_some(())
+                });
+                orders(
+                    &nodes,
+                    &[
+                        "shards",
+                        "move",
+                        "0-3000",
+                        &(1 + (round + 1) % 3).to_string(),
+                    ],
+                );
+                let (before, backup) = (counts(), back_up(&nodes, folder, &[]));
+                (backup, before, counts())
+            };
+            let taken: Vec<_> = (0..5).map(take).collect();
+            let said = succeeds(&[
+                "ctl",
+                "export",
+                "--json",
+                "--from",
+                &format!("127.0.0.1:{port}"),
+                "--to",
+                text(&file),
+            ]);
+            assert_eq!(json(&said)["no_moment"], Value::Null);
+            taken
+        });
+        let taken = taken.join();
+        stop.store(true, Ordering::Relaxed);
+        taken.expect("backups")
+    });
+    let other_port = other[0].redis_port();
+    for (backup, before, after) in taken {
+        restore(&other, folder, &["--at", name(&backup)]);
+        assert_eq!(
+            numbers(other_port, "account", ACCOUNTS).iter().sum::<i64>(),
+            0
+        );
+        for (worker, count) in numbers(other_port, "count", WORKERS as u64)
+            .iter()
+            .enumerate()
+        {
+            // One more transfer may have been on its way.
+            assert!(
+                (before[worker]..=after[worker] + 1).contains(count),
+                "{before:?} {count} {after:?}"
+            );
+        }
+        say(&mut plain(other_port), "FLUSHALL");
+    }
+    orders(&other, &["import", "--from", text(&file)]);
+    let accounts = numbers(other_port, "account", ACCOUNTS);
+    assert!(accounts.iter().sum::<i64>() == 0 && accounts.iter().any(|held| *held != 0));
+}
+
+/// Starts `ctl`, and kills it as soon as it is so.
+fn kill_when(nodes: &[Node], words: &[&str], mut is_so: impl FnMut() -> bool) {
+    let words = ctl(nodes, words);
+    let mut command = kvorum(&words.iter().map(String::as_str).collect::<Vec<_>>());
+    let _running = Running {
+        child: command.stdout(Stdio::null()).spawn().expect("started"),
+    };
+    wait_for("the moment to kill", || is_so().then_some(()));
+}
+
+#[test]
+fn a_killed_restore_keeps_clients_out_until_it_goes_on_or_is_given_up() {
+    let _turn = my_turn();
+    let dir = TempDir::new();
+    let nodes = one_node(&dir, 3);
+    let (port, folder) = (nodes[0].redis_port(), &dir.path().join("backups"));
+    fill(&mut connect(port));
+    let (wanted, client) = (everything(port), &mut plain(port));
+
+    // What a killed backup leaves is no backup, and the next one removes it.
+    let left = folder.join("2026-01-01T00-00-00.000Z.unfinished");
+    fs::create_dir_all(&left).expect("a folder");
+    fs::write(left.join("1.rdb"), "REDIS0012").expect("written");
+    assert!(is_refused(&nodes, &["restore", "--from", text(folder)]).contains("has no backup"));
+    say(client, "SET brief 1 PX 6000");
+    back_up(&nodes, folder, &[]);
+    assert!(!left.exists());
+    wait_for("the end of a key", || {
+        (say(client, "EXISTS brief") == "0").then_some(())
+    });
+
+    let words = ["restore", "--from", text(folder)];
+    for goes_on in [false, true] {
+        say(client, "FLUSHALL");
+        kill_when(&nodes, &words, || {
+            say(client, "GET small:1").starts_with("LOADING ")
+        });
+        assert!(say(client, "INFO persistence").contains("\nloading:1"));
+        assert!(say(client, "SET k 1").starts_with("LOADING "));
+        assert!(
+            is_refused(&nodes, &[&words[..], &["--match", "*"]].concat()).contains("has not ended")
+        );
+        if goes_on {
+            assert!(restore(&nodes, folder, &[]).contains("1 keys had passed their deadlines"));
+            assert_same(&wanted, &everything(port));
+        } else {
+            orders(&nodes, &["restore", "--give-up"]);
+            assert_eq!(say(client, "DBSIZE"), "0");
+        }
+    }
+    let said = restore(
+        &nodes,
+        folder,
+        &["--match", "brief", "--deadlines", "run-on"],
+    );
+    assert!(said.contains("copied 1 keys"), "{said}");
+}
