@@ -86,6 +86,13 @@ impl SlotSet {
         was_there
     }
 
+    /// Takes the slots of another set out.
+    pub fn remove_all(&mut self, other: &Self) {
+        for (word, other) in self.words.iter_mut().zip(other.words.iter()) {
+            *word &= !other;
+        }
+    }
+
     /// Whether a slot is in both.
     #[must_use]
     pub fn meets(&self, other: &Self) -> bool {
@@ -213,6 +220,10 @@ mod tests {
             assert_eq!(set.len() as usize, twin.len());
             assert!(set.iter().map(Slot::get).eq(twin.iter().copied()));
             assert_eq!(SlotSet::of_runs(set.runs()), set);
+            let mut rest = SlotSet::of_runs([(0, 99)]);
+            rest.remove_all(&set);
+            let others = (0..100).filter(|slot| !twin.contains(slot));
+            assert!(rest.iter().map(Slot::get).eq(others));
             for _ in 0..1000 {
                 let from = prng.below(u64::from(SLOT_COUNT)) as u16;
                 let next = twin.range(from..).next().copied();

@@ -68,9 +68,7 @@ pub(crate) fn view_and_load(keyspace: &Keyspace) -> Keyspace {
 /// A keyspace that hides these slots and holds nothing.
 pub(crate) fn target(slots: &SlotSet) -> Keyspace {
     let mut served = SlotSet::all();
-    for slot in slots.iter() {
-        served.remove(slot);
-    }
+    served.remove_all(slots);
     let mut target = Keyspace::serving(SECRET, served, SessionId(1));
     target.raise_level(LEVEL_MAX);
     target

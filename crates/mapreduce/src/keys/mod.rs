@@ -195,9 +195,7 @@ fn cover(
                     };
                     return Err(Uncovered::Refused(at, text));
                 };
-                for slot in slots.iter() {
-                    left.remove(slot);
-                }
+                left.remove_all(&slots);
                 done(number, slots);
                 redirects = 0;
                 if left.is_empty() {

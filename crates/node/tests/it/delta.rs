@@ -209,9 +209,7 @@ fn slots_arrive_whole_by_way_of_bytes() {
             _ => SlotSet::of_runs([(0, 5000), (6000, 12_000)]),
         };
         let mut served = SlotSet::all();
-        for slot in slots.iter() {
-            served.remove(slot);
-        }
+        served.remove_all(&slots);
         let mut target = Keyspace::serving(SECRET, served, SessionId(1));
         let mut old = None;
         for _ in 0..3 {

@@ -75,9 +75,7 @@ impl Worker {
                 Answer::Done(reply) => {
                     // There may be too many views already.
                     let (slots, _) = covered(&reply)?;
-                    for slot in slots.iter() {
-                        left.remove(slot);
-                    }
+                    left.remove_all(&slots);
                     parts.push((number, slots));
                     if left.is_empty() {
                         return Some(parts);

@@ -84,9 +84,7 @@ impl Spanner {
             let Some((slots, _)) = self.ask_shard(words, &left).await else {
                 return false;
             };
-            for slot in slots.iter() {
-                left.remove(slot);
-            }
+            left.remove_all(&slots);
             parts.push((name, slots));
         }
         left.is_empty()
