@@ -4,6 +4,7 @@
 
 mod folder;
 pub(in crate::ctl) mod restore;
+mod times;
 mod write;
 
 use std::path::PathBuf;
@@ -13,7 +14,8 @@ use clap::{Args, Subcommand};
 use kvorum_rdb::Item;
 use serde_json::json;
 
-use self::folder::{Backup, Folder, Piece, until_of};
+use self::folder::{Backup, Folder, Piece};
+use self::times::until_of;
 use super::report::Progress;
 use super::source::now_ms;
 use crate::ctl::picture::amount;

@@ -22,7 +22,8 @@ use kvorum_front::{RESTORER, RESTORING_ROW};
 use kvorum_rdb::Item;
 
 use super::check;
-use super::folder::{Backup, Folder, until_of};
+use super::folder::{Backup, Folder};
+use super::times::until_of;
 use crate::ctl::import::dump::GONE;
 use crate::ctl::import::file::load::Loader;
 use crate::ctl::import::file::{each_key, matches};
@@ -151,7 +152,7 @@ pub(in crate::ctl) fn run(cluster: &[String], options: &Options) -> Result<(), S
 
 /// The backup whose restore has not ended, if there is one.
 fn unfinished(nodes: &mut Nodes<'_>) -> Result<Option<String>, String> {
-    let (_, catalog) = nodes.put_rows(&[])?;
+    let catalog = nodes.put_rows(&[])?;
     let row = catalog.rows().get(RESTORING_ROW);
     Ok(row.map(|name| String::from_utf8_lossy(name).into_owned()))
 }
@@ -224,7 +225,7 @@ fn read_all(folder: &Folder, chain: &[&Backup]) -> Result<Libraries, String> {
 /// Closes an empty cluster to its clients.
 fn close(nodes: &mut Nodes<'_>, backup: &Backup) -> Result<(), String> {
     let name = backup.name().into_bytes();
-    let (_, catalog) = nodes.put_rows(&[[RESTORING_ROW.to_vec(), Vec::new(), name.clone()]])?;
+    let catalog = nodes.put_rows(&[[RESTORING_ROW.to_vec(), Vec::new(), name.clone()]])?;
     if catalog
         .rows()
         .get(RESTORING_ROW)
@@ -242,7 +243,7 @@ fn close(nodes: &mut Nodes<'_>, backup: &Backup) -> Result<(), String> {
 
 /// Lets clients in again, with these users and settings.
 fn open(nodes: &mut Nodes<'_>, rows: &[(Vec<u8>, Vec<u8>)]) -> Result<(), String> {
-    let (_, mut catalog) = nodes.put_rows(&[])?;
+    let mut catalog = nodes.put_rows(&[])?;
     while catalog.rows().contains_key(RESTORING_ROW) {
         let rows = rows.iter().filter(|(name, _)| name != RESTORING_ROW);
         let rows = rows
@@ -257,7 +258,7 @@ fn open(nodes: &mut Nodes<'_>, rows: &[(Vec<u8>, Vec<u8>)]) -> Result<(), String
         let changes: Vec<_> = rows
             .map(|(name, value)| [name.to_vec(), present(name), value.to_vec()])
             .collect();
-        (_, catalog) = nodes.put_rows(&changes)?;
+        catalog = nodes.put_rows(&changes)?;
     }
     sleep(SPREAD);
     Ok(())
@@ -307,9 +308,8 @@ fn load(
                 }
             })?;
         }
-        let whole = backup.files.iter().filter(|piece| !piece.is_difference);
-        for slot in SlotSet::of_runs(whole.flat_map(|piece| piece.slots.clone())).iter() {
-            open.remove(slot);
+        for piece in backup.files.iter().filter(|piece| !piece.is_difference) {
+            open.remove_all(&piece.slots());
         }
     }
     loader.flush()

@@ -159,7 +159,7 @@ fn fill(
     path: &Path,
     parent: Option<&Backup>,
 ) -> Result<(), String> {
-    let (_, catalog) = nodes.put_rows(&[])?;
+    let catalog = nodes.put_rows(&[])?;
     let rows = catalog
         .rows()
         .iter()
@@ -196,9 +196,7 @@ fn fill(
                 is_difference: earlier.is_some(),
                 ..piece
             });
-            for slot in slots.iter() {
-                left.remove(slot);
-            }
+            left.remove_all(&slots);
         }
     }
     let has_differences = backup.files.iter().any(|piece| piece.is_difference);

@@ -187,9 +187,7 @@ impl<'a> Nodes<'a> {
                 .collect();
             let (address, reply) = self.ask_primary(&words, PATIENCE)?;
             let (slots, result) = covered(&reply).ok_or(NO_REPLY)?;
-            for slot in slots.iter() {
-                left.remove(slot);
-            }
+            left.remove_all(&slots);
             parts.push(Covered {
                 slots,
                 address,
@@ -199,35 +197,33 @@ impl<'a> Nodes<'a> {
         Ok(parts)
     }
 
-    /// Changes rows of the catalog, each from a value to another, if they have these values. Says whether
-    /// they had, and gives the catalog.
+    /// Changes rows of the catalog, each from a value to another, if they have these values. Gives the
+    /// catalog as it is then.
     pub(in crate::ctl::import) fn put_rows(
         &mut self,
         rows: &[[Vec<u8>; 3]],
-    ) -> Result<(bool, Catalog), String> {
+    ) -> Result<Catalog, String> {
         let words = kvorum_kv::putting(rows);
         let (_, reply) = self.ask_primary(&words.as_args().iter().collect::<Vec<_>>(), PATIENCE)?;
         let mut elements = Elements::new(&reply);
-        let told = elements
-            .array()
-            .and_then(|_| elements.integer().zip(elements.text()));
-        let (was_known, catalog) = told.ok_or(NO_REPLY)?;
-        Ok((was_known == 1, Catalog::decode(catalog).unwrap_or_default()))
+        elements.array().ok_or(NO_REPLY)?;
+        elements.integer().ok_or(NO_REPLY)?;
+        let catalog = elements.text().ok_or(NO_REPLY)?;
+        Ok(Catalog::decode(catalog).unwrap_or_default())
     }
 
-    /// Has views last for so long from now; says whether all will.
-    pub(in crate::ctl::import) fn keep(&mut self, views: &[View], life: Duration) -> bool {
+    /// Has views last for so long from now, as far as their shards answer.
+    pub(in crate::ctl::import) fn keep(&mut self, views: &[View], life: Duration) {
         let seconds = life.as_secs().to_string();
-        let kept = views.iter().filter(|view| {
+        for view in views {
             let words = [
                 &b"KVORUM.VIEW"[..],
                 b"KEEP",
                 view.name.as_bytes(),
                 seconds.as_bytes(),
             ];
-            self.ask_primary(&words, BRIEFLY).is_ok()
-        });
-        kept.count() == views.len()
+            drop(self.ask_primary(&words, BRIEFLY));
+        }
     }
 
     /// Frees views, as far as their shards answer.
