@@ -93,7 +93,6 @@ impl Front {
                 replies.ok();
             }
             Is::Monitor => {
-                client.is_monitor = true;
                 self.monitors.begin(conn);
                 replies.ok();
             }

@@ -29,6 +29,10 @@ impl Monitors {
         !self.clients.is_empty()
     }
 
+    pub(crate) fn has(&self, conn: ConnId) -> bool {
+        self.clients.contains(&conn)
+    }
+
     pub(crate) fn begin(&mut self, conn: ConnId) {
         self.clients.insert(conn);
     }

@@ -319,7 +319,7 @@ impl Front {
         let idle = self.clients.iter().filter(|client| {
             client.profile.active_tick < since_tick
                 && client.connection.outstanding() == 0
-                && !client.is_passive()
+                && !client.is_passive(&self.monitors)
         });
         for conn in idle.map(|client| client.profile.conn).collect::<Vec<_>>() {
             self.kill(conn);

@@ -150,7 +150,7 @@ pub(crate) fn same_bytes(expected: &[u8], given: &[u8]) -> bool {
 /// RESET: as it was when it was made.
 pub(crate) fn reset(client: &mut Client, seq: u32, users: &Users) {
     client.log_out(users.default_user());
-    (client.is_readonly, client.is_monitor, client.watched) = (false, false, Vec::new());
+    (client.is_readonly, client.watched) = (false, Vec::new());
     let (connection, profile) = (&mut client.connection, &mut client.profile);
     profile.listens = [0; 3];
     connection.take_transaction();

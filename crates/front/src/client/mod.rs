@@ -17,6 +17,7 @@ use crate::limits::{
     CLIENT_HELD_BYTES_MAX, CLIENT_REQUEST_BYTES_MAX, CLIENT_REQUESTS_MAX, CONNECTION_REQUESTS_MAX,
     LISTENER_BYTES_MAX, OUTPUT_BYTES_MAX, OUTPUT_BYTES_PAUSE,
 };
+use crate::monitor::Monitors;
 use crate::route::survey::Findings;
 use crate::users::user::User;
 use crate::{Door, Effect, Front, Order, Origin, Stamp};
@@ -62,8 +63,6 @@ pub(crate) struct Client {
     pub(crate) router_http: Option<u16>,
     /// It has sent READONLY: replicas may answer its reads.
     pub(crate) is_readonly: bool,
-    /// It has sent MONITOR.
-    pub(crate) is_monitor: bool,
     /// The names of the keys that it watches, with the version that each had.
     pub(crate) watched: Vec<(Vec<u8>, i64)>,
     pub(crate) order: Order,
@@ -100,8 +99,9 @@ impl Client {
     }
 
     /// Whether it gets something without asking again.
-    pub(crate) fn is_passive(&self) -> bool {
-        self.is_link() || self.profile.is_listening() || self.profile.is_blocked || self.is_monitor
+    pub(crate) fn is_passive(&self, monitors: &Monitors) -> bool {
+        let profile = &self.profile;
+        self.is_link() || profile.is_listening() || profile.is_blocked || monitors.has(profile.conn)
     }
 
     /// Whether its next request must wait: for an earlier one, or for room.

@@ -157,7 +157,8 @@ impl Front {
             self.refuse_held(conn, |held| {
                 user.rights.check(held.spec, held.args.as_args()).is_err()
             });
-            if was_in && !is_in && self.clients[conn].is_passive() || !self.may_go_on(conn, &user) {
+            let is_passive = self.clients[conn].is_passive(&self.monitors);
+            if was_in && !is_in && is_passive || !self.may_go_on(conn, &user) {
                 self.expel(conn);
             }
         }
