@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use kvorum_base::{ConnId, Slot};
 use kvorum_kv::Catalog;
+use kvorum_kv::catalog::{SETTING_ROW, USER_ROW, rows_of};
 use kvorum_resp::answer::Elements;
 use kvorum_resp::{ArgsBuf, Replies, replay};
 
@@ -25,21 +26,11 @@ use crate::route::pieces::{Owner, Piece};
 use crate::settings::{RESTORING_ROW, Tuning};
 use crate::{Door, Effect, Front, Users};
 
-/// The first byte of a row's name.
-pub(crate) const SETTING_ROW: u8 = b's';
-pub(crate) const USER_ROW: u8 = b'u';
-
 /// The push that brings a catalog to a router.
 pub(crate) const CATALOG: &[u8] = b"kvorum.catalog";
 
 const PASSWORD_IGNORED: &str = "an ACL command has changed the user 'default': the password of this \
     process's settings lets no client in, unless it is one of that user's";
-
-/// The rows of one kind, without the first byte of their names.
-pub(crate) fn rows_of(catalog: &Catalog, kind: u8) -> impl Iterator<Item = (&[u8], &[u8])> {
-    let rows = catalog.rows().iter();
-    rows.filter_map(move |(name, value)| Some((name.strip_prefix(&[kind])?, &value[..])))
-}
 
 /// What a request wants of the catalog, and its reply if the rows were as this front end knew them.
 #[derive(Default, Debug)]
@@ -161,7 +152,7 @@ impl Front {
 
     fn has_missed_users(&self, change: &Change) -> bool {
         let is_known = |name: &[u8]| change.rows.iter().any(|[row, ..]| row[1..] == *name);
-        let mut names = rows_of(&self.catalog, USER_ROW).map(|(name, _)| name);
+        let mut names = rows_of(self.catalog.rows(), USER_ROW).map(|(name, _)| name);
         change.rests_on_all && !names.all(|name| name == crate::users::DEFAULT || is_known(name))
     }
 
@@ -177,7 +168,7 @@ impl Front {
             return;
         }
         let before = std::mem::replace(&mut self.catalog, Arc::clone(catalog));
-        let differs = |kind| !rows_of(&before, kind).eq(rows_of(catalog, kind));
+        let differs = |kind| !rows_of(before.rows(), kind).eq(rows_of(catalog.rows(), kind));
         let (has_other_users, has_other_settings) = (differs(USER_ROW), differs(SETTING_ROW));
         if has_other_users {
             let had_changed_default = self.users.has_changed_default();

@@ -7,12 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use kvorum_base::name::DATABASES;
+use kvorum_kv::catalog::{SETTING_ROW, rows_of};
 use kvorum_kv::glob::matches;
 use kvorum_kv::{Catalog, printed};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
-use crate::catalog::{Change, SETTING_ROW, rows_of};
+use crate::catalog::Change;
 use crate::limits::{DENIALS_MAX, INPUT_LIMITS};
 use crate::requests::Call;
 use crate::users::DEFAULT;
@@ -105,7 +106,7 @@ pub struct Tuning(BTreeMap<Setting, i64>);
 
 impl Tuning {
     pub(crate) fn of(catalog: &Catalog) -> Self {
-        let values = rows_of(catalog, SETTING_ROW).filter_map(|(name, value)| {
+        let values = rows_of(catalog.rows(), SETTING_ROW).filter_map(|(name, value)| {
             let (setting, _, _, range) = SETTINGS
                 .iter()
                 .find(|(_, known, ..)| known.as_bytes() == name)?;
@@ -238,7 +239,7 @@ impl Front {
                 SETTINGS.iter().find(|(_, known, ..)| *known == name)
             {
                 let after = row_of(value, *is_size, range).map_err(|why| failed(&why))?;
-                let mut rows = rows_of(&self.catalog, SETTING_ROW);
+                let mut rows = rows_of(self.catalog.rows(), SETTING_ROW);
                 let before = rows
                     .find(|(known, _)| *known == name.as_bytes())
                     .unwrap_or_default()

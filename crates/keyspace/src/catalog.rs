@@ -23,6 +23,26 @@ use crate::limits::CATALOG_BYTES_MAX;
 /// Values by name. The first byte of a name says whose row it is.
 pub type Rows = BTreeMap<Bytes, Bytes>;
 
+/// A library of functions.
+pub const LIBRARY_ROW: u8 = b'l';
+/// One function of a library.
+pub const FUNCTION_ROW: u8 = b'f';
+/// A setting, or something else that all front ends must know.
+pub const SETTING_ROW: u8 = b's';
+/// A user.
+pub const USER_ROW: u8 = b'u';
+
+/// Whether only front ends understand the row of this name.
+pub fn is_of_front_ends(name: &[u8]) -> bool {
+    matches!(name, [SETTING_ROW | USER_ROW, ..])
+}
+
+/// The rows of one kind, without the first byte of their names.
+pub fn rows_of(rows: &Rows, kind: u8) -> impl Iterator<Item = (&[u8], &[u8])> {
+    let rows = rows.range(Bytes::from(vec![kind])..);
+    rows.map_while(move |(name, value)| Some((name.strip_prefix(&[kind])?, &value[..])))
+}
+
 /// One version of the rows. Version 0 has none, and is in no snapshot, move or hash.
 #[derive(Default, PartialEq, Eq, Debug)]
 pub struct Catalog {

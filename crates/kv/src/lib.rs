@@ -57,7 +57,7 @@ pub use command::{
     waits_by_key,
 };
 pub use command::{mark, page};
-pub use kvorum_keyspace::catalog::Catalog;
+pub use kvorum_keyspace::catalog::{self, Catalog};
 pub use kvorum_keyspace::collection::{Collection, CollectionRef, Kind};
 pub use kvorum_keyspace::fences::Fences;
 pub use kvorum_keyspace::{

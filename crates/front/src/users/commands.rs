@@ -1,6 +1,7 @@
 //! ACL and its subcommands. Those that change users say which rows of the catalog they want.
 
 use kvorum_base::ConnId;
+use kvorum_kv::catalog::USER_ROW;
 use kvorum_kv::command::table;
 use kvorum_kv::{AclCommand, named, printed, wrong_subcommand};
 use kvorum_resp::number::parse_integer;
@@ -8,7 +9,7 @@ use kvorum_resp::{Args, ArgsBuf, Replies};
 
 use super::user::{User, hexadecimal};
 use super::{DEFAULT, file};
-use crate::catalog::{Change, USER_ROW};
+use crate::catalog::Change;
 use crate::held::Ran;
 use crate::link::serve::proof;
 use crate::requests::Call;

@@ -17,10 +17,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kvorum_kv::Catalog;
+use kvorum_kv::catalog::{USER_ROW, rows_of};
 use kvorum_kv::command::table;
 use kvorum_resp::ArgsBuf;
 
-use crate::catalog::{USER_ROW, rows_of};
 use user::User;
 
 /// The user of a client that names none.
@@ -48,7 +48,7 @@ impl Users {
     /// The users of a catalog. Those that have not changed are not read again.
     #[must_use]
     pub fn of(&self, catalog: &Catalog) -> Self {
-        let stored = rows_of(catalog, USER_ROW).map(|(name, row)| {
+        let stored = rows_of(catalog.rows(), USER_ROW).map(|(name, row)| {
             let known = self.stored.get(name).filter(|(known, _)| known == row);
             let read = || (row.to_vec(), Arc::new(User::of_row(name, row)));
             (name.to_vec(), known.cloned().unwrap_or_else(read))

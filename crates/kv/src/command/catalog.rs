@@ -15,7 +15,7 @@
 //! knew it; an empty value stands for no row. Shards need no copy of these.
 
 use bytes::Bytes;
-use kvorum_keyspace::catalog::Catalog;
+use kvorum_keyspace::catalog::{Catalog, is_of_front_ends};
 use kvorum_keyspace::{Keyspace, Rule};
 use kvorum_resp::{Args, ArgsBuf, Replies};
 
@@ -143,7 +143,7 @@ fn apply_change(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'
 fn resolve_put(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     let rows = args.skip(2);
     let mut names = rows.iter().step_by(3);
-    if !rows.len().is_multiple_of(3) || !names.all(|name| matches!(name, [b's' | b'u', ..])) {
+    if !rows.len().is_multiple_of(3) || !names.all(is_of_front_ends) {
         return Err(SYNTAX);
     }
     as_it_is::<PUT>(args.skip(1), out)

@@ -8,41 +8,34 @@
 use bytes::Bytes;
 use kvorum_base::cursor::{Reader, put_block};
 use kvorum_keyspace::Keyspace;
-use kvorum_keyspace::catalog::Rows;
+use kvorum_keyspace::catalog::{FUNCTION_ROW, LIBRARY_ROW, Rows, rows_of};
 
 use crate::script::library::{self, Function};
-
-const LIBRARY: u8 = b'l';
-const FUNCTION: u8 = b'f';
 
 fn row_name(kind: u8, name: &[u8]) -> Bytes {
     [&[kind], name].concat().into()
 }
 
-fn rows_of(rows: &Rows, kind: u8) -> impl Iterator<Item = (&[u8], &[u8])> {
-    let rows = rows.range(row_name(kind, b"")..row_name(kind + 1, b""));
-    rows.map(|(name, value)| (&name[1..], &value[..]))
-}
-
 /// The names and texts of all libraries.
 pub(super) fn all(rows: &Rows) -> impl Iterator<Item = (&[u8], &[u8])> {
-    rows_of(rows, LIBRARY)
+    rows_of(rows, LIBRARY_ROW)
 }
 
 /// The text of a library.
 pub(super) fn text<'a>(rows: &'a Rows, library: &[u8]) -> Option<&'a [u8]> {
-    rows.get(&row_name(LIBRARY, library)).map(|text| &text[..])
+    rows.get(&row_name(LIBRARY_ROW, library))
+        .map(|text| &text[..])
 }
 
 /// All functions, each behind the name of its library.
 pub(super) fn functions(rows: &Rows) -> impl Iterator<Item = (&[u8], Function)> {
-    rows_of(rows, FUNCTION).filter_map(|(_, row)| read_function(row))
+    rows_of(rows, FUNCTION_ROW).filter_map(|(_, row)| read_function(row))
 }
 
 /// The function of a name in any case of letters, and the text of its library.
 pub(super) fn function<'a>(rows: &'a Rows, name: &[u8]) -> Option<(Function, &'a [u8])> {
     let (library, function) =
-        read_function(rows.get(&row_name(FUNCTION, &name.to_ascii_lowercase()))?)?;
+        read_function(rows.get(&row_name(FUNCTION_ROW, &name.to_ascii_lowercase()))?)?;
     Some((function, text(rows, library)?))
 }
 
@@ -59,23 +52,23 @@ fn read_function(row: &[u8]) -> Option<(&[u8], Function)> {
 
 /// Takes a library out with its functions; says whether it was there.
 pub(super) fn remove(rows: &mut Rows, library: &[u8]) -> bool {
-    if rows.remove(&row_name(LIBRARY, library)).is_none() {
+    if rows.remove(&row_name(LIBRARY_ROW, library)).is_none() {
         return false;
     }
     let is_its = |row: &[u8]| Reader::new(row).block("library").ok() == Some(library);
-    rows.retain(|name, row| name.first() != Some(&FUNCTION) || !is_its(row));
+    rows.retain(|name, row| name.first() != Some(&FUNCTION_ROW) || !is_its(row));
     true
 }
 
 pub(super) fn clear(rows: &mut Rows) {
-    rows.retain(|name, _| !matches!(name.first(), Some(&(LIBRARY | FUNCTION))));
+    rows.retain(|name, _| !matches!(name.first(), Some(&(LIBRARY_ROW | FUNCTION_ROW))));
 }
 
 /// Runs a library and puts it in with its functions. After an error the rows are of no use.
 pub(super) fn add(keyspace: &Keyspace, rows: &mut Rows, text: &[u8]) -> Result<(), Vec<u8>> {
     let name = library::name_of(text)?;
     if rows
-        .insert(row_name(LIBRARY, name.as_bytes()), text.to_vec().into())
+        .insert(row_name(LIBRARY_ROW, name.as_bytes()), text.to_vec().into())
         .is_some()
     {
         return Err(format!("ERR Library '{name}' already exists").into());
@@ -88,7 +81,7 @@ pub(super) fn add(keyspace: &Keyspace, rows: &mut Rows, text: &[u8]) -> Result<(
         if let Some(description) = &function.description {
             put_block(&mut row, description);
         }
-        let row_name = row_name(FUNCTION, function.name.to_ascii_lowercase().as_bytes());
+        let row_name = row_name(FUNCTION_ROW, function.name.to_ascii_lowercase().as_bytes());
         if rows.insert(row_name, row.into()).is_some() {
             return Err(format!("ERR Function {} already exists", function.name).into());
         }

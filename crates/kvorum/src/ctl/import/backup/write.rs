@@ -163,7 +163,7 @@ fn fill(
     let rows = catalog
         .rows()
         .iter()
-        .filter(|(name, _)| matches!(name[..], [b's' | b'u', ..]));
+        .filter(|(name, _)| kvorum_kv::catalog::is_of_front_ends(name));
     backup.rows = rows
         .map(|(name, value)| (name.to_vec(), value.to_vec()))
         .collect();
