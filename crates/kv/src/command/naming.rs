@@ -2,13 +2,17 @@
 //!
 //! All that a command knows of databases is here and in the replies that tell keys. One about all keys names
 //! none: it gets a sign of the database behind its words, or a pattern that is a name.
+//!
+//! So every word that can tell a database passes here, inside other commands too. One that did not would let
+//! a client choose a database without the right to SELECT.
 
 use kvorum_base::name::{is_its_own_name, name_of, sign_of};
+use kvorum_keyspace::{LEVEL_MAX, Rule};
 use kvorum_resp::{Args, ArgsBuf};
 
 use crate::command::refusal::{Refusal, key_too_long};
 use crate::command::spec::{Group, Keys, NodeCommand, Run, Spec};
-use crate::command::{keys_of, range_of, scripts, table, told, transaction};
+use crate::command::{keys_of, range_of, scan, scripts, table, told, transaction};
 use crate::limits::KEY_BYTES_MAX;
 
 /// A request of a client that has chosen this database, with names in the places of its keys; `None` if it is
@@ -17,12 +21,24 @@ use crate::limits::KEY_BYTES_MAX;
 /// # Errors
 /// The reply to give instead, if its keys cannot be named.
 pub fn named(spec: &Spec, args: Args<'_>, database: u8) -> Result<Option<ArgsBuf>, Refusal> {
-    if spec.keys == Keys::None {
-        return Ok(about_all(spec, args, database));
+    named_at(LEVEL_MAX, spec, args, database)
+}
+
+/// The same for what a script calls at a level.
+pub(crate) fn named_at(
+    level: u32,
+    spec: &Spec,
+    args: Args<'_>,
+    database: u8,
+) -> Result<Option<ArgsBuf>, Refusal> {
+    match spec.keys {
+        Keys::None => return Ok(about_all(level, spec, args, database)),
+        Keys::Transaction => return transaction::named(args, database),
+        Keys::Wrapped { at } => return named_inside(args, at, database),
+        _ => {}
     }
     if spec.group == Group::Scripting
         && spec.takes(args.len())
-        && spec.keys != Keys::None
         && scripts::check_count(spec.name, args)? == 0
     {
         // Nothing else tells the database.
@@ -33,29 +49,23 @@ pub fn named(spec: &Spec, args: Args<'_>, database: u8) -> Result<Option<ArgsBuf
     }
     let is_of_keys = spec.is_of_shards() || matches!(spec.run, Run::Node(NodeCommand::Watch));
     let is_own = |key| is_its_own_name(database, key);
-    // A script in a transaction must learn its database even if nothing names a key.
-    let tells_database = spec.keys == Keys::Transaction && database != 0;
-    if !is_of_keys || !tells_database && keys_of(spec, args).all(is_own) {
+    if !is_of_keys || keys_of(spec, args).all(is_own) {
         return Ok(None);
-    }
-    match spec.keys {
-        Keys::Transaction => return transaction::named(args, database).map(Some),
-        Keys::Wrapped { at } => {
-            let wrapped = args.skip(at);
-            let inner = table::of_request(wrapped).map(|spec| named(spec, wrapped, database));
-            let Some(inner) = inner.transpose()?.flatten() else {
-                return Ok(None);
-            };
-            let words = args.iter().take(at).chain(inner.as_args().iter());
-            return Ok(Some(words.collect()));
-        }
-        _ => {}
     }
     let mut words: Vec<Vec<u8>> = args.iter().map(<[u8]>::to_vec).collect();
     for at in positions(spec.keys, args) {
         words[at] = checked_name(database, args.get(at))?;
     }
     Ok(Some(words.iter().collect()))
+}
+
+/// The same for a request that wraps another from this position on. What cannot be wrapped is refused later.
+fn named_inside(args: Args<'_>, at: usize, database: u8) -> Result<Option<ArgsBuf>, Refusal> {
+    let wrapped = args.skip(at);
+    let inner = table::of_request(wrapped)
+        .filter(|inner| inner.takes(wrapped.len()) && !matches!(inner.keys, Keys::Wrapped { .. }));
+    let inner = inner.map_or(Ok(None), |inner| named(inner, wrapped, database))?;
+    Ok(inner.map(|inner| args.iter().take(at).chain(inner.as_args().iter()).collect()))
 }
 
 /// The name of a key that a client has sent. One that is too long would be in the way of every snapshot,
@@ -77,14 +87,22 @@ fn positions(keys: Keys, args: Args<'_>) -> Vec<usize> {
 }
 
 /// The same for a request about all keys of the database.
-fn about_all(spec: &Spec, args: Args<'_>, database: u8) -> Option<ArgsBuf> {
+fn about_all(level: u32, spec: &Spec, args: Args<'_>, database: u8) -> Option<ArgsBuf> {
     let sign = sign_of(database);
     let mut words: Vec<Vec<u8>> = args.iter().map(<[u8]>::to_vec).collect();
     match spec.name {
         "keys" => words[1] = name_of(database, &words[1]).into_owned(),
         "scan" => {
             let is_match = |at: &usize| words[*at].eq_ignore_ascii_case(b"match");
-            let matches: Vec<usize> = (2..words.len()).step_by(2).filter(is_match).collect();
+            let mut options = Vec::new();
+            let mut at = 2;
+            while let Some(word) = words.get(at) {
+                options.push(at);
+                let has_two_values =
+                    Rule::Users.holds_at(level) && word.eq_ignore_ascii_case(scan::WITHIN);
+                at += 2 + usize::from(has_two_values);
+            }
+            let matches: Vec<usize> = options.into_iter().filter(is_match).collect();
             for at in matches
                 .iter()
                 .map(|at| at + 1)

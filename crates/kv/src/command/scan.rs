@@ -58,7 +58,7 @@ pub(super) struct Request<'a> {
 }
 
 /// The name of the option that bounds a walk.
-const WITHIN: &[u8] = b"kvorum.within";
+pub(super) const WITHIN: &[u8] = b"kvorum.within";
 
 /// The cursor of a walk and the slot that it points into; `None` if it is no cursor.
 #[must_use]

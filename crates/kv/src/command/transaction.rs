@@ -27,7 +27,7 @@
 //! ```
 
 use kvorum_base::Bug;
-use kvorum_base::name::by_sign;
+use kvorum_base::name::{by_sign, is_its_own_name};
 use kvorum_base::slot::slot_of;
 use kvorum_keyspace::Keyspace;
 use kvorum_resp::number::parse_integer;
@@ -336,24 +336,27 @@ pub(super) fn commands_of(args: Args<'_>) -> Args<'_> {
     args.skip(1 + 2 * number(args.get(0)) as usize)
 }
 
-/// The same request with the names of keys in their places.
+/// The same request with the names of keys in their places; `None` if it is that already.
 ///
 /// # Errors
 /// The reply to give instead, if one of them cannot be named.
-pub(super) fn named(args: Args<'_>, database: u8) -> Result<ArgsBuf, Refusal> {
+pub(super) fn named(args: Args<'_>, database: u8) -> Result<Option<ArgsBuf>, Refusal> {
     let transaction = Transaction::parse(args)?;
-    let names = transaction
-        .versions
-        .iter()
-        .map(|(key, _)| checked_name(database, key));
-    let names = names.collect::<Result<Vec<_>, _>>()?;
     let named = transaction.parts.iter().map(|part| match part {
-        Part::Command(words) => table::of_request(*words)
-            .filter(|spec| is_keyed(spec))
-            .map_or(Ok(None), |spec| naming::named(spec, *words, database)),
+        // Not `spec_of`, which takes the sign of a database that a client has written itself.
+        Part::Command(words) => match find(*words)? {
+            spec if is_keyed(spec) => naming::named(spec, *words, database),
+            _ => Ok(None),
+        },
         Part::Answered(_) => Ok(None),
     });
     let named = named.collect::<Result<Vec<_>, _>>()?;
+    let watched = || transaction.versions.iter().map(|(key, _)| *key);
+    if named.iter().all(Option::is_none) && watched().all(|key| is_its_own_name(database, key)) {
+        return Ok(None);
+    }
+    let names = watched().map(|key| checked_name(database, key));
+    let names = names.collect::<Result<Vec<_>, _>>()?;
     let versions = names
         .iter()
         .zip(&transaction.versions)
@@ -364,7 +367,7 @@ pub(super) fn named(args: Args<'_>, database: u8) -> Result<ArgsBuf, Refusal> {
             .map_or(*part, |words| Part::Command(words.as_args()))
     });
     let (versions, parts) = (versions.collect(), parts.collect());
-    Ok(Transaction { versions, parts }.words())
+    Ok(Some(Transaction { versions, parts }.words()))
 }
 
 fn malformed() -> Refusal {

@@ -312,7 +312,8 @@ impl<'a> Calls<'a> {
         words: &ArgsBuf,
         replies: &mut Replies<'_>,
     ) -> Result<(), Vec<u8>> {
-        let named = naming::named(spec, words.as_args(), self.database);
+        let level = self.keyspace().level();
+        let named = naming::named_at(level, spec, words.as_args(), self.database);
         let named = named.map_err(|refusal| refusal.text().to_vec())?;
         let words = named.as_ref().unwrap_or(words).as_args();
         self.check_keys(spec, words)?;

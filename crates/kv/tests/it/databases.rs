@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_base::Prng;
-use kvorum_base::name::{DATABASES, by_sign};
+use kvorum_base::name::{DATABASES, by_sign, sign_of};
 use kvorum_base::slot::slot_of_key;
 use kvorum_kv::limits::KEY_BYTES_MAX;
-use kvorum_kv::{Keyspace, Refusal, apply, find, named, read, resolve};
+use kvorum_kv::{Keyspace, LEVEL_MAX, Refusal, apply, find, named, read, resolve};
 use kvorum_resp::{ArgsBuf, Replies};
 
 use crate::support::{keyspace_at, view_and_load};
@@ -70,6 +70,61 @@ fn nobody_names_another_database_by_hand() {
     let reply = ask(&mut keyspace, 0, &[b"FLUSHDB", b"\xff\x03"]);
     assert_eq!(reply, "-ERR syntax error");
     assert_eq!(ask(&mut keyspace, 3, &[b"DBSIZE"]), ":1\r\n");
+}
+
+/// The same for words with spaces between them, in which `@` stands for the sign of database 3.
+fn say(keyspace: &mut Keyspace, database: u8, request: &str) -> String {
+    let signed = |word: &str| {
+        let parts: Vec<_> = word.split('@').map(str::as_bytes).collect();
+        parts.join(&sign_of(3)[..])
+    };
+    let words: Vec<Vec<u8>> = request.split(' ').map(signed).collect();
+    let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
+    ask(keyspace, database, &words)
+}
+
+#[test]
+fn nobody_names_another_database_inside_another_command() {
+    let mut keyspace = keyspace_at(0);
+    keyspace.raise_level(LEVEL_MAX);
+    say(&mut keyspace, 3, "SET hidden hidden");
+    let token = say(&mut keyspace, 0, "KVORUM.SESSION");
+    let token = token.lines().nth(1).expect("a token");
+    let scan = "return(redis.call('SCAN',0,'KVORUM.WITHIN',16383,0,'MATCH',ARGV[1]))";
+    let commands = [
+        "EVAL return(redis.call('GET','hidden')) -3",
+        "EVAL_RO return(redis.call('GET','hidden')) -3",
+        &format!("EVAL {scan} 0 @*"),
+        "GET @hidden",
+        "KEYS @*",
+        "SCAN 0 MATCH @*",
+        "SCAN 0 KVORUM.WITHIN 16383 0 MATCH @*",
+        "RANDOMKEY @",
+        "DBSIZE @",
+        "FLUSHDB @",
+        "KEYS",
+    ];
+    let cases = [0, 1]
+        .into_iter()
+        .flat_map(|at| commands.map(|one| (at, one)));
+    for ((database, command), number) in cases.zip(1..) {
+        let len = command.split(' ').count();
+        let exec = format!("KVORUM.EXEC 0 2 2 GET a {len} {command}");
+        let once = |sequence: u32, inner| format!("KVORUM.ONCE {token} {sequence} {inner}");
+        for request in [
+            command,
+            &exec,
+            &once(2 * number, command),
+            &once(2 * number + 1, &exec),
+        ] {
+            let reply = say(&mut keyspace, database, request);
+            let has_seen = reply.contains("hidden") || reply.contains(":1\r\n");
+            assert!(!has_seen, "{database}: {request}: {reply}");
+            assert_eq!(say(&mut keyspace, 3, "DBSIZE"), ":1\r\n", "{request}");
+        }
+    }
+    let own = say(&mut keyspace, 3, "SCAN 0 KVORUM.WITHIN 16383 0 MATCH h*");
+    assert!(own.contains("hidden"), "{own}");
 }
 
 /// Counts are kept beside the keys, and slots come, go and are hidden.

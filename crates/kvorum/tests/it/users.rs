@@ -62,6 +62,10 @@ fn assert_rights_of_ann(port: u16) {
         ("KVORUM.EXEC 0 1 2 GET c", OF_KEY),
         ("KVORUM.EXEC 1 c 0 1 2 GET a", OF_KEY),
         (
+            "KVORUM.EXEC 0 2 2 GET a 3 EVAL return(redis.call('GET','a')) -1",
+            "ERR Number of keys can't be negative",
+        ),
+        (
             &format!("KVORUM.ONCE {token} 2 KVORUM.EXEC 0 1 4 {steal}"),
             IN_SCRIPT,
         ),
