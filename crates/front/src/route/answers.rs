@@ -59,7 +59,7 @@ impl Front {
             && piece.before.is_none()
         {
             self.pieces.at_groups.take(number);
-            let asked = self.remove_piece(ticket.id).asked;
+            let asked = self.remove_piece(ticket.id, true).asked;
             return self.reply(asked, write);
         }
         self.answered_aside(number, write);
@@ -215,7 +215,17 @@ impl Front {
         self.finish(id, &Answer::Unknown(text.as_bytes()));
     }
 
-    fn remove_piece(&mut self, id: PieceId) -> Piece {
+    /// `is_answered`: by a shard, so its queue gets on. A client that has gone gains no time by that: it may
+    /// have come back, and its old writes must not go on long after its new ones.
+    fn remove_piece(&mut self, id: PieceId, is_answered: bool) -> Piece {
+        let piece = &self.pieces[id];
+        if piece.behind.is_some() {
+            let deadline_tick = match is_answered && self.clients.get(piece.asked.conn).is_some() {
+                true => self.now_tick + self.config.deadline_ticks,
+                false => piece.deadline_tick,
+            };
+            self.pieces.prolong_behind(id, deadline_tick);
+        }
         let piece = self.pieces.remove(id);
         if let Some(client) = self.clients.touch(piece.asked.conn) {
             client.request_bytes -= piece.args.memory_bytes();
@@ -225,7 +235,7 @@ impl Front {
 
     /// A piece has ended: its owner goes on, and so does what stood behind it.
     pub(crate) fn finish(&mut self, id: PieceId, answer: &Answer<'_>) {
-        let piece = self.remove_piece(id);
+        let piece = self.remove_piece(id, matches!(answer, Answer::Reply(_)));
         let asked = piece.asked;
         self.counters.unknown += u64::from(matches!(answer, Answer::Unknown(_)));
         let error = answer.value().err().unwrap_or_default();

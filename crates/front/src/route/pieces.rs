@@ -13,6 +13,10 @@
 //! reads from there on are recalled: their answers are dropped, and they are sent again. A long read goes
 //! alone, since its answer comes later than the moment that it shows.
 //!
+//! Each write of a queue takes a commit of its own, so a long queue takes longer than a request may. Waiting
+//! behind pieces that are being answered is therefore not a piece's own time: its deadline counts from the
+//! last answer in its queue. A queue that stands still is given up whole, after one deadline.
+//!
 //! Invariant: the pieces of a queue that are sent are its first ones; if there are several, all are quick
 //! reads at one back end.
 
@@ -253,7 +257,11 @@ impl Pieces {
     pub(crate) fn attempt(&mut self, id: PieceId, via: Via) -> Ticket {
         self.attempts += 1;
         let (attempt, is_handed) = (self.attempts, via == Via::Groups);
+        let ahead_tick = self[id]
+            .before
+            .map_or(0, |before| self[before].deadline_tick);
         let piece = &mut self[id];
+        piece.deadline_tick = piece.deadline_tick.max(ahead_tick);
         (piece.attempt, piece.stage) = (attempt, Stage::Sent { via, is_handed });
         Ticket { id, attempt }
     }
@@ -304,6 +312,14 @@ impl Pieces {
         self.due.pop_front()
     }
 
+    /// A piece ends: those behind it have until this tick at least.
+    pub(crate) fn prolong_behind(&mut self, id: PieceId, deadline_tick: u64) {
+        if let Some(behind) = self[id].behind {
+            let behind = &mut self[behind];
+            behind.deadline_tick = behind.deadline_tick.max(deadline_tick);
+        }
+    }
+
     /// Takes a piece out, and lets the next one of its queue go.
     pub(crate) fn remove(&mut self, id: PieceId) -> Piece {
         let piece = self.table[id as usize].take().expect("a piece");
@@ -333,9 +349,20 @@ impl Pieces {
         lasts.flat_map(queue)
     }
 
+    /// The pieces whose deadlines have passed, with those of all before them; each queue from its end.
     pub(crate) fn overdue(&self, now_tick: u64) -> Vec<PieceId> {
-        let is_overdue = |id: &PieceId| self[*id].deadline_tick <= now_tick;
-        self.ids().filter(is_overdue).collect()
+        let (mut overdue, mut of_other_queues) = (Vec::new(), 0);
+        for id in self.ids() {
+            let piece = &self[id];
+            if piece.behind.is_none() {
+                of_other_queues = overdue.len();
+            }
+            match piece.deadline_tick <= now_tick {
+                true => overdue.push(id),
+                false => overdue.truncate(of_other_queues),
+            }
+        }
+        overdue
     }
 
     pub(crate) fn len(&self) -> usize {

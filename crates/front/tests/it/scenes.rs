@@ -2,7 +2,7 @@
 
 use kvorum_base::{ConnId, SlotSet};
 use kvorum_front::Event;
-use kvorum_front::limits::CLIENT_REQUESTS_MAX;
+use kvorum_front::limits::{ANSWER_GRACE_TICKS, CLIENT_REQUESTS_MAX, DEADLINE_LOOK_TICKS};
 use kvorum_front::planted::Planted;
 
 use crate::world::{DEADLINE_TICKS, Reply, World};
@@ -301,6 +301,33 @@ fn a_sealed_slot_is_waited_for_alone_and_refused_in_the_end() {
     assert_eq!(ask(&mut world, slow, "GET a"), bulk("012"));
 }
 
+/// Each write of the pipeline takes a tenth of a deadline, until the slot stands still.
+fn a_pipeline_has_time_for_as_long_as_it_gets_on() {
+    let mut world = World::new(4, 3, 3);
+    let conn = world.open(0);
+    assert_eq!(ask(&mut world, conn, "SET a 0"), ok());
+    world.send(conn, &["INCR a"; 60].map(words));
+    let pass = |world: &mut World, ticks| (0..ticks).for_each(|_| world.step(Event::Tick));
+    for done in 1..=30 {
+        pass(&mut world, DEADLINE_TICKS / 10);
+        run_until(&mut world, |world| world.replies(conn).len() > done);
+        assert_eq!(world.replies(conn)[done], Reply::Integer(done as i64));
+    }
+    let slot = kvorum_base::slot::slot_of(b"a");
+    world.cluster.begin_move(run_of(slot.get(), slot.get()), 0);
+    for _ in 0..DEADLINE_TICKS + ANSWER_GRACE_TICKS + 2 * DEADLINE_LOOK_TICKS {
+        (0..20).for_each(|_| world.network());
+        pass(&mut world, 1);
+    }
+    let refused = &world.replies(conn)[31..];
+    assert_eq!(refused.len(), 30, "one deadline for all");
+    let is_refusal =
+        |reply: &Reply| matches!(reply, Reply::Error(text) if text.starts_with("TRYAGAIN"));
+    assert!(refused.iter().all(is_refusal), "{refused:?}");
+    world.cluster.end_move(false);
+    assert_eq!(ask(&mut world, conn, "GET a"), bulk("30"));
+}
+
 /// Without any node everything waits, then is refused; nothing is called unknown that cannot have happened.
 fn without_nodes_requests_are_refused_at_their_deadline() {
     let mut world = World::new(5, 3, 3);
@@ -566,6 +593,7 @@ in_each_setup! {
     keys_of_several_slots_are_split_and_put_together,
     a_client_of_version_3_gets_that_version,
     a_sealed_slot_is_waited_for_alone_and_refused_in_the_end,
+    a_pipeline_has_time_for_as_long_as_it_gets_on,
     without_nodes_requests_are_refused_at_their_deadline,
     a_router_that_is_asked_to_stop_finishes_what_it_took,
     requests_of_a_client_that_is_gone_go_on,

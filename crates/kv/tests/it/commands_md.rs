@@ -31,6 +31,9 @@ What holds for all of them:
   not run.
 - **Overload.** A node that is behind with its writes holds further ones until it has room, so a pipeline
   keeps its order. If the shard makes no progress until the deadline, the reply is `CLUSTERDOWN`.
+- **Pipelines.** At ports 7151 and 7379, a client's pipelined writes to one slot take one commit each. They
+  do not time out for as long as those before them get answers. Writes to different slots, those in one
+  `MULTI`, and those of a cluster client share commits.
 - **Memory.** Where a node has as much data as it may have (`maxmemory`), commands that need more are
   refused with `OOM`, in the middle of a pipeline or a transaction too. Nothing is evicted.
 - **Time.** A key or a field of a hash ends when the clock in the log has passed its time, on all \
