@@ -108,9 +108,16 @@ impl Front {
                 .enter((to.conn, number), seq, call.spec, call.args);
         }
         let (admission, door) = (self.admit(to, &call, groups), call.door);
-        self.pieces[id].args = args;
+        let piece = &mut self.pieces[id];
+        piece.args = args;
         match admission {
             Admission::Taken => {}
+            // It goes when the reads before it are answered. Recalled, it would be sent and refused again
+            // without end, and the turn in which they are answered would never come.
+            _ if piece.before.is_some() && piece.is_quick_read() => {
+                piece.stage = Stage::Queued;
+                self.pieces.at_groups.take(seq);
+            }
             Admission::Refused(text) => self.refuse(to, &text),
             Admission::Later(text, _) if door == Door::Redis => self.refuse(to, text.as_bytes()),
             Admission::Later(..) => self.refuse(to, NO_PRIMARY.as_bytes()),

@@ -55,6 +55,8 @@ pub(crate) struct Cluster {
     pub(crate) published: Vec<Message>,
     /// Of a thousand requests, so many are refused for no reason, and so many writes end in -UNKNOWN.
     pub(crate) whims: u64,
+    /// How many requests the groups of the front end's own node take at a time.
+    pub(crate) room: usize,
 }
 
 pub(crate) fn address(node: usize) -> String {
@@ -97,6 +99,7 @@ impl Cluster {
             listeners: Listeners::default(),
             published: Vec::new(),
             whims: 0,
+            room: usize::MAX,
         }
     }
 

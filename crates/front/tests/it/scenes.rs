@@ -583,6 +583,18 @@ fn pipelined_reads_never_go_back_in_time() {
     assert!(pipelined_reads_rise(Planted::default()));
 }
 
+fn a_read_that_finds_no_room_waits_for_those_before_it() {
+    let mut world = World::new(19, 2, 2);
+    let conn = world.open(0);
+    world.cluster.truth.primary.fill(Some(1));
+    world.cluster.tell_all();
+    world.cluster.room = 2;
+    assert_eq!(ask(&mut world, conn, "SET a 1"), ok());
+    world.send(conn, &["GET a"; 5].map(words));
+    run_until(&mut world, |world| world.replies(conn).len() == 6);
+    assert_eq!(world.replies(conn)[1..], ["1"; 5].map(bulk));
+}
+
 in_each_setup! {
     flushall_leaves_nothing_behind_while_slots_move,
     a_quiet_cluster_is_counted_and_walked_whole,
@@ -605,4 +617,5 @@ in_each_setup! {
     what_only_a_cluster_knows_is_refused_as_by_a_redis_alone,
     info_tells_how_many_keys_the_nodes_have_while_they_are_there,
     pipelined_reads_never_go_back_in_time,
+    a_read_that_finds_no_room_waits_for_those_before_it,
 }

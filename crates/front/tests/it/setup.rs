@@ -56,6 +56,9 @@ impl Groups for OwnGroups<'_> {
     }
 
     fn submit(&mut self, request: &Request<'_>, _: Option<&mut Order>) -> Admission {
+        if self.taken.len() >= self.cluster.room {
+            return Admission::Later("TRYAGAIN there is no room", 0);
+        }
         let once = request.operation.session.map(|session| {
             [
                 "KVORUM.ONCE".to_owned(),
