@@ -74,8 +74,8 @@ pub struct Replies<'a> {
     outcome: Outcome,
     /// How many elements are still to come. Below zero: more than announced.
     missing: i64,
-    /// The first word of an error of [`Reason::Other`].
-    own_code: Option<Box<str>>,
+    /// The beginning of its text, if the whole reply is an error.
+    failure: Option<Box<[u8]>>,
     /// It is stored only until it is known to count.
     is_draft: bool,
 }
@@ -124,7 +124,7 @@ impl<'a> Replies<'a> {
             sink,
             outcome: Outcome::Nothing,
             missing: 1,
-            own_code: None,
+            failure: None,
             is_draft: false,
         }
     }
@@ -135,11 +135,23 @@ impl<'a> Replies<'a> {
         self.outcome
     }
 
-    /// The first word of an error, if it is not among the known ones and can stand in a line of INFO.
+    /// The beginning of its text, if the whole reply is an error.
     #[must_use]
     #[inline]
+    pub fn failure(&self) -> Option<&[u8]> {
+        self.failure.as_deref()
+    }
+
+    /// The first word of an error, if it is not among the known ones and can stand in a line of INFO.
+    #[must_use]
     pub fn own_code(&self) -> Option<&str> {
-        self.own_code.as_deref()
+        const CODE_BYTES_MAX: usize = 32;
+        let code = self.failure()?.split(u8::is_ascii_whitespace).next()?;
+        let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"_-.".contains(byte);
+        let is_own = self.outcome == Outcome::Error(Reason::Other)
+            && (1..=CODE_BYTES_MAX).contains(&code.len())
+            && code.iter().all(is_plain);
+        std::str::from_utf8(code).ok().filter(|_| is_own)
     }
 
     /// The version that [`Replies::encoded`] takes.
@@ -153,20 +165,9 @@ impl<'a> Replies<'a> {
 
     /// The reply is this error.
     fn fail(&mut self, text: &[u8]) {
-        const CODE_BYTES_MAX: usize = 32;
-        let reason = Reason::of(text);
-        self.outcome = Outcome::Error(reason);
-        let code = text
-            .split(u8::is_ascii_whitespace)
-            .next()
-            .unwrap_or_default();
-        let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"_-.".contains(byte);
-        if reason == Reason::Other
-            && (1..=CODE_BYTES_MAX).contains(&code.len())
-            && code.iter().all(is_plain)
-        {
-            self.own_code = Some(String::from_utf8_lossy(code).into());
-        }
+        const KEPT_BYTES_MAX: usize = 512;
+        self.outcome = Outcome::Error(Reason::of(text));
+        self.failure = Some(text[..text.len().min(KEPT_BYTES_MAX)].into());
     }
 
     /// Whether the reply is whole: every element that was announced was written, and no more.

@@ -9,6 +9,7 @@ use std::ops::{Index, IndexMut};
 use std::sync::Arc;
 
 use kvorum_base::{ConnId, Slot};
+use kvorum_kv::rights::IN_SCRIPT;
 use kvorum_resp::{ArgsBuf, Connection, OutBuf, Outcome, Replies, Version};
 
 use crate::catalog::Change;
@@ -264,11 +265,14 @@ impl Front {
     #[inline]
     pub(crate) fn reply(&mut self, asked: Asked, write: impl FnOnce(&mut Replies<'_>)) {
         let Asked { conn, seq, stamp } = asked;
-        let statistics = &mut self.statistics;
+        let (statistics, mut in_script) = (&mut self.statistics, None);
         let write = |replies: &mut Replies<'_>| {
             write(replies);
-            if let Some(code) = replies.own_code() {
-                statistics.note_code(code);
+            if let Some(text) = replies.failure() {
+                in_script = text.strip_prefix(IN_SCRIPT).map(Box::<[u8]>::from);
+                if let Some(code) = replies.own_code() {
+                    statistics.note_code(code);
+                }
             }
         };
         let client = self.clients.touch(conn);
@@ -297,6 +301,9 @@ impl Front {
             nobody.outcome()
         };
         self.statistics.answered(stamp, outcome);
+        if let Some(sentence) = in_script {
+            self.note_denial_in_script(conn, &sentence);
+        }
         if !self.messages.unsent.is_empty() {
             self.publish_unsent(asked, outcome == Outcome::Value);
         }

@@ -16,17 +16,23 @@ const TEXT_BYTES_MAX: usize = 1024;
 pub(crate) struct Case {
     /// `command`, `key`, `channel` or `auth`.
     reason: &'static str,
-    is_queued: bool,
+    /// `toplevel`, `multi` or `lua`.
+    context: &'static str,
     object: Vec<u8>,
     user: Vec<u8>,
 }
 
 impl Case {
-    pub(crate) fn new(reason: &'static str, is_queued: bool, object: &[u8], user: &[u8]) -> Self {
+    pub(crate) fn new(
+        reason: &'static str,
+        context: &'static str,
+        object: &[u8],
+        user: &[u8],
+    ) -> Self {
         let cut = |text: &[u8]| text[..text.len().min(TEXT_BYTES_MAX)].to_vec();
         Self {
             reason,
-            is_queued,
+            context,
             object: cut(object),
             user: cut(user),
         }
@@ -85,11 +91,7 @@ impl Denials {
     pub(super) fn reply(&self, count: usize, now: UnixMillis, replies: &mut Replies<'_>) {
         replies.array(count.min(self.entries.len()));
         for entry in self.entries.iter().take(count) {
-            let context = if entry.case.is_queued {
-                "multi"
-            } else {
-                "toplevel"
-            };
+            let context = entry.case.context;
             replies.map(10);
             replies.bulk(b"count");
             replies.integer(entry.count as i64);

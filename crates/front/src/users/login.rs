@@ -84,11 +84,7 @@ impl Front {
             return Ok(());
         };
         if let Err(denial) = user.rights.check(spec, args) {
-            let (reason, object) = match denial {
-                Denial::Command(name) => ("command", name.as_bytes()),
-                Denial::Key(_, key) => ("key", key),
-                Denial::Channel(_, channel) => ("channel", channel),
-            };
+            let (reason, object) = reason_of(denial);
             self.note_denial(conn, reason, object, user.name());
             return Err([b"NOPERM ", &denial.text(user.name(), false)[..]].concat());
         }
@@ -112,14 +108,30 @@ impl Front {
     }
 
     fn note_denial(&mut self, conn: ConnId, reason: &'static str, object: &[u8], user: &[u8]) {
-        let client = &mut self.clients[conn];
-        let case = Case::new(
-            reason,
-            client.connection.transaction().is_some(),
-            object,
-            user,
-        );
-        let line = client.profile.line(self.now_tick);
+        let context = match self.clients[conn].connection.transaction() {
+            Some(_) => "multi",
+            None => "toplevel",
+        };
+        self.note_case(conn, Case::new(reason, context, object, user));
+    }
+
+    /// A script is denied at its shard. All that reaches its client's front end is the error that it ends
+    /// with.
+    #[cold]
+    pub(crate) fn note_denial_in_script(&mut self, conn: ConnId, sentence: &[u8]) {
+        if let Some(user) = self
+            .clients
+            .get(conn)
+            .and_then(|client| client.restricted.as_ref())
+            && let Some(denial) = Denial::of_text(sentence, user.name())
+        {
+            let (reason, object) = reason_of(denial);
+            self.note_case(conn, Case::new(reason, "lua", object, user.name()));
+        }
+    }
+
+    fn note_case(&mut self, conn: ConnId, case: Case) {
+        let line = self.clients[conn].profile.line(self.now_tick);
         self.denials
             .note(case, line, self.wall, self.tuning.denials_max());
     }
@@ -192,6 +204,15 @@ impl Front {
         self.stop_listening(conn);
         self.monitors.end(conn);
         self.kill(conn);
+    }
+}
+
+/// Reason and object of a denial in ACL LOG.
+fn reason_of(denial: Denial<'_>) -> (&'static str, &[u8]) {
+    match denial {
+        Denial::Command(name) => ("command", name.as_bytes()),
+        Denial::Key(_, key) => ("key", key),
+        Denial::Channel(_, channel) => ("channel", channel),
     }
 }
 

@@ -402,8 +402,8 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
             "acl|log",
         ],
         "Users belong to the whole cluster and outlive restarts; see [Who may connect](ACCESS.md#users). \
-         Changes are refused inside MULTI. ACL LOG is of the process that answers, and lacks \
-         what scripts were refused.",
+         Changes are refused inside MULTI. ACL LOG is of the process that answers, and has \
+         only those denials of scripts that end a script outside MULTI.",
     ),
     (
         &["config|resetstat"],

@@ -12,7 +12,7 @@ mod commands;
 mod rules;
 
 use kvorum_base::name::key_of;
-use kvorum_resp::Args;
+use kvorum_resp::{Args, ArgsBuf};
 
 use crate::command::spec::{Flags, Group, Keys, ListenCommand, NodeCommand, Run, Spec};
 use crate::command::{Transaction, access_of, keys_of, printed, table};
@@ -27,6 +27,9 @@ const WRITE: u8 = 2;
 
 /// How many bytes of patterns one check looks at. A key that needs more counts as forbidden.
 const STEPS_MAX: u64 = 8 << 20;
+
+/// What stands before the sentence of a denial where a script was denied.
+pub const IN_SCRIPT: &[u8] = b"ERR ACL failure in script: ";
 
 /// The rights of one user.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -65,6 +68,21 @@ impl Denial<'_> {
             format!("' {noun}"),
         );
         [b"User ", user, middle.as_bytes(), object, end.as_bytes()].concat()
+    }
+}
+
+impl Denial<'static> {
+    /// The denial with whose sentence a text begins. No sentence for a script names its key or channel.
+    #[must_use]
+    pub fn of_text(text: &[u8], user: &[u8]) -> Option<Self> {
+        let after_user = text.get(b"User ".len() + user.len()..).unwrap_or_default();
+        let name = after_user.split(|byte| *byte == b'\'').nth(1);
+        let words: ArgsBuf = (name.unwrap_or_default().split(|byte| *byte == b'|')).collect();
+        let command = table::of_request(words.as_args()).map(|spec| Self::Command(spec.name));
+        let mut all = command
+            .into_iter()
+            .chain([Self::Key(0, b""), Self::Channel(0, b"")]);
+        all.find(|denial| text.starts_with(&denial.text(user, false)))
     }
 }
 

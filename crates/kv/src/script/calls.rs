@@ -18,7 +18,7 @@ use crate::command::spec::{Flags, Group, Keys, NodeCommand, Run, Spec};
 use crate::command::{self, keys_of, table};
 use crate::command::{listing, naming};
 use crate::limits::{COMMAND_UNITS, KEY_BYTES_MAX, SCRIPT_REPLY_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::rights::Rights;
+use crate::rights::{IN_SCRIPT, Rights};
 use crate::script::guesses::Guesses;
 use crate::script::{Access, Asked, REDIS_VERSION, digest, values};
 
@@ -249,7 +249,7 @@ impl<'a> Calls<'a> {
             .add(4 * steps + 50 * rights.selectors.len() as u64);
         if let Err(denial) = checked {
             let text = denial.text(&rights.user, false);
-            return Err([b"ERR ACL failure in script: ", &text[..]].concat());
+            return Err([IN_SCRIPT, &text].concat());
         }
         Ok(rights.check_patterns(spec, words)?)
     }

@@ -82,6 +82,28 @@ fn assert_rights_of_ann(port: u16) {
     }
 }
 
+fn assert_log_of_scripts(port: u16) {
+    let (ann, admin) = (
+        &mut logged_in(port, "ann pass"),
+        &mut logged_in(port, "first"),
+    );
+    for (call, entry) in [
+        (
+            "'FLUSHALL'",
+            "command context lua object flushall username ann",
+        ),
+        ("'GET','c'", "key context lua object  username ann"),
+        (
+            "'PUBLISH','c',1",
+            "channel context lua object  username ann",
+        ),
+    ] {
+        say(ann, &format!("EVAL return(redis.call({call})) 1 a"));
+        let log = say(admin, "ACL LOG 1");
+        assert!(log.contains(entry), "{port}: {log}");
+    }
+}
+
 #[test]
 fn users_hold_at_every_port_and_after_a_restart() {
     let _turn = my_turn();
@@ -99,6 +121,8 @@ fn users_hold_at_every_port_and_after_a_restart() {
         assert_rights_of_ann(port);
     }
     assert!(say(admin, "ACL LOG 1").contains("object flushall username ann"));
+    assert_log_of_scripts(router.port);
+    assert_log_of_scripts(nodes[0].redis_port());
     // The secret does not make up for a password that is not the cluster's.
     let secret = ["--secret-file", &nodes[0].secret_file()];
     let open = Router::launch(BUILT.as_ref(), &dir, &nodes, &secret);
