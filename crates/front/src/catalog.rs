@@ -24,6 +24,7 @@ use crate::requests::Call;
 use crate::route::answers::Answer;
 use crate::route::pieces::{Owner, Piece};
 use crate::settings::{RESTORING_ROW, Tuning};
+use crate::users::first::NO_CLIENT;
 use crate::{Door, Effect, Front, Users};
 
 /// The push that brings a catalog to a router.
@@ -104,7 +105,7 @@ impl Front {
     }
 
     /// A cluster client's change goes the same way as any other.
-    fn ask_manager(&mut self, asked: Asked, words: &ArgsBuf, deadline_tick: u64) {
+    pub(crate) fn ask_manager(&mut self, asked: Asked, words: &ArgsBuf, deadline_tick: u64) {
         self.nodes.are_needed = true;
         let call = Call {
             asked,
@@ -124,6 +125,13 @@ impl Front {
         let told = elements
             .array()
             .and_then(|_| elements.raw().zip(elements.text()));
+        if let Some((_, catalog)) = told {
+            self.hear_catalog(catalog);
+        }
+        if asked.conn == NO_CLIENT {
+            let was_put = told.map(|(reply, _)| reply == b":1\r\n");
+            return self.first_users_answered(piece, answer, was_put);
+        }
         let change = self
             .clients
             .get_mut(asked.conn)
@@ -131,7 +139,6 @@ impl Front {
         let Some((reply, catalog)) = told else {
             return self.reply(asked, |replies| answer.tell(replies));
         };
-        self.hear_catalog(catalog);
         match change.map(|change| *change) {
             Some((request, change)) if reply != b":1\r\n" || self.has_missed_users(&change) => {
                 match self.now_tick < piece.deadline_tick {

@@ -26,7 +26,7 @@ use crate::statistics::Statistics;
 use crate::status::{Counters, Rates};
 use crate::users::denials::Denials;
 use crate::wait_queue::WaitQueues;
-use crate::{Config, Door, Effect, Event, Groups, LinkId, Process, Tuning, Users};
+use crate::{Config, Door, Effect, Event, FirstUsers, Groups, LinkId, Process, Tuning, Users};
 
 /// All clients of a process, and their requests on the way.
 #[derive(Default, Debug)]
@@ -44,6 +44,8 @@ pub struct Front {
     /// The newest that was heard of, and what follows from it.
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) users: Arc<Users>,
+    /// Those of this node's file, while the cluster may still take them.
+    pub(crate) first_users: Option<FirstUsers>,
     pub(crate) tuning: Tuning,
     pub(crate) is_restoring: bool,
     pub(crate) denials: Denials,
@@ -212,6 +214,7 @@ impl Front {
             self.renew_links();
         }
         self.wait_queues.drop_absent(self.now_tick);
+        self.tick_first_users();
         self.tick_waits();
         self.tick_links();
         self.tick_ear();
@@ -232,6 +235,7 @@ impl Front {
     /// and are redirected.
     fn shut_down(&mut self) {
         self.stopping.get_or_insert(self.now_tick);
+        self.first_users = None;
         for conn in self.redis_clients().collect::<Vec<_>>() {
             let client = self.clients.touch(conn).expect("an open connection");
             client.has_ended = true;

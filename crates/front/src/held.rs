@@ -23,7 +23,7 @@ pub(crate) enum Cause {
     Group(u64),
     /// For a node to confirm a router's subscription.
     Ear,
-    /// For a node to tell a router of the users. At its deadline it is judged without them.
+    /// For the users to be known here. At its deadline it is judged without them.
     Users,
     /// For the end of CLIENT PAUSE.
     Pause,

@@ -68,6 +68,7 @@ pub use settings::{RESTORER, RESTORING_ROW, Setting, Tuning};
 pub use statistics::Stamp;
 pub use status::Status;
 pub use users::Users;
+pub use users::first::FirstUsers;
 pub use wait_queue::is_nothing;
 
 const SYNTAX: &str = "ERR syntax error";

@@ -166,5 +166,11 @@ pub const READ_TRIES_MAX: u8 = 3;
 /// Bytes of one user's rules. Each script of the user carries them. Beyond it ACL SETUSER is refused.
 pub const USER_BYTES_MAX: usize = 64 << 10;
 
+/// Ticks between two tries to give a cluster its first users.
+pub const FIRST_USERS_TICKS: u64 = 10;
+
+/// Ticks that one such try may take. A node that is to end waits for it.
+pub const FIRST_USERS_DEADLINE_TICKS: u64 = 200;
+
 /// Entries of ACL LOG, unless `acllog-max-len` is set. The oldest gives way.
 pub const DENIALS_MAX: usize = 128;

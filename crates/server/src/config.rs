@@ -106,8 +106,8 @@ pub struct NodeOptions {
     #[arg(long, env = "KVORUM_LINKS_NEED_SECRET")]
     pub links_need_secret: bool,
 
-    /// File of users as Redis writes it, for ACL LOAD and ACL SAVE. It is not read at the start: the cluster
-    /// keeps its users
+    /// File of users as Redis writes it, for ACL LOAD and ACL SAVE. A cluster without users takes its first
+    /// ones from it, once
     #[arg(long, env = "KVORUM_ACLFILE", value_name = "FILE")]
     pub aclfile: Option<PathBuf>,
 

@@ -11,7 +11,8 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kvorum_front::Users;
+use kvorum_front::{FirstUsers, Users};
+use kvorum_kv::Catalog;
 use kvorum_node::Node;
 use kvorum_tls::Tls;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -35,6 +36,7 @@ use crate::mail::Mailbox;
 use crate::peers::handshake::Identity;
 use crate::secrets::Secrets;
 use crate::sockets::accept::{Bound, bind};
+use crate::sockets::first_users;
 
 /// Descriptors that are not clients: files of the log, links, listeners, HTTP.
 pub(crate) const DESCRIPTORS_BESIDE_CLIENTS: u64 = 256;
@@ -121,11 +123,7 @@ fn start(settings: Settings, logs: &Logs, jobs: Arc<ReadJobs>) -> Result<End, St
         // A new node asks others about their cluster before it has the secret.
         credentials::set_login("default", password);
     }
-    let users = Users::new(settings.password.as_deref());
-    let catalog = recall_catalog(&settings.dir);
-    credentials::set_users(Arc::new(
-        catalog.map_or(users.clone(), |catalog| users.of(&catalog)),
-    ));
+    let access = Access::read(&settings)?;
     match &manifest {
         Some(manifest) => join::check_cluster(&settings, manifest)?,
         None => warn_of_foreign_files(&settings.dir),
@@ -142,15 +140,44 @@ fn start(settings: Settings, logs: &Logs, jobs: Arc<ReadJobs>) -> Result<End, St
         .filter(|manifest| shared.was_taken_in(manifest))
     {
         shared.finish_joining(manifest.plan.cluster)?;
-    } else if manifest.is_none_or(|manifest| manifest.state == State::Prepared) {
+    } else if manifest
+        .as_ref()
+        .is_none_or(|manifest| manifest.state == State::Prepared)
+    {
         let (dir, http) = (shared.dir.display(), shared.settings.http);
         tracing::info!("{dir} is a new node: waiting for `kvorum ctl init --nodes {http},...`");
     }
     // The sender lives as long as `shared`, which the control thread keeps.
-    let manifest = starts
+    let member = starts
         .recv()
         .map_err(|_| "the control thread has ended".to_owned())?;
-    run_lane(&shared, &manifest, ports, clients_max)
+    if manifest.as_ref() != Some(&member) {
+        // A new node has its cluster's secret only now.
+        credentials::set_secrets(Secrets::load(&shared.dir, &member)?);
+    }
+    run_lane(&shared, &member, ports, clients_max, access)
+}
+
+/// What a node knows of users before it hears its cluster.
+struct Access {
+    catalog: Arc<Catalog>,
+    first_users: Option<FirstUsers>,
+}
+
+impl Access {
+    /// The HTTP port goes by it from now on. A node that has known users starts whatever is in its
+    /// `--aclfile`.
+    fn read(settings: &Settings) -> Result<Self, String> {
+        let catalog = recall_catalog(&settings.dir).unwrap_or_default();
+        let users = Users::new(settings.password.as_deref()).of(&catalog);
+        credentials::set_users(Arc::new(users));
+        let file = (settings.aclfile.as_deref()).filter(|_| FirstUsers::are_wanted(&catalog));
+        let first_users = file.map_or(Ok(None), first_users)?;
+        Ok(Self {
+            catalog,
+            first_users,
+        })
+    }
 }
 
 /// The addresses of a lane, taken and not yet listened on.
@@ -262,14 +289,18 @@ fn run_lane(
     manifest: &Manifest,
     ports: Ports,
     max_clients: u32,
+    access: Access,
 ) -> Result<End, String> {
     let settings = &shared.settings;
-    let secrets = Secrets::load(&settings.dir, manifest)?;
-    credentials::set_secrets(secrets.clone());
+    let secrets = Secrets::clone(&credentials::secrets().expect("a member has a secret"));
     shared.check_no_duplicate(manifest)?;
     let mail_wake = Arc::new(Notify::new());
     let (mailbox, mail) = Mailbox::new(mail_wake.clone());
-    let (started, disk) = recover(shared, manifest, &mailbox)?;
+    let (mut started, disk) = recover(shared, manifest, &secrets, &mailbox)?;
+    started.node.front().take_catalog(&access.catalog);
+    if let Some(users) = access.first_users {
+        started.node.front().offer_users(users);
+    }
     shared.begin_to_remember()?;
     shared.lane_runs(&mailbox);
     shared.announce_itself(manifest)?;
@@ -306,6 +337,7 @@ fn run_lane(
 fn recover(
     shared: &Shared,
     manifest: &Manifest,
+    secrets: &Secrets,
     mailbox: &Mailbox,
 ) -> Result<(startup::Started, Disk), String> {
     let settings = &shared.settings;
@@ -319,10 +351,7 @@ fn recover(
     )
     .map_err(|error| format!("cannot open the log: {error}"))?;
     let snapshots = settings.dir.join(SNAPSHOT_DIR);
-    let mut started = startup::start(settings, manifest, log, &files, &snapshots)?;
-    if let Some(catalog) = recall_catalog(&settings.dir) {
-        started.node.front().take_catalog(&catalog);
-    }
+    let started = startup::start(settings, manifest, secrets, log, &files, &snapshots)?;
     give_memory_back();
     let options = DiskOptions {
         sync: settings.sync,

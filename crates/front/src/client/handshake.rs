@@ -97,11 +97,12 @@ impl Front {
         }
     }
 
-    /// Whether a login would fail at a router that no node has told of the users yet.
+    /// Whether a login would fail at a router that no node has told of the users yet, or at a node whose
+    /// first users are on their way.
     pub(crate) fn is_too_early(&self, call: &Call<'_>) -> bool {
         let args = call.args;
         let credentials = match (call.spec.name, args.len()) {
-            _ if self.users().is_some() => None,
+            _ if self.users().is_some() && self.first_users.is_none() => None,
             ("auth", 2) => Some((DEFAULT, args.get(1))),
             ("auth", 3) => Some((args.get(1), args.get(2))),
             ("hello", _) => Hello::parse(args).ok().and_then(|hello| hello.credentials),
@@ -111,7 +112,13 @@ impl Front {
             let user = self.users.get(name);
             user.is_some_and(|user| !user.needs_no_password && user.admits(password))
         };
-        self.now_tick < call.deadline_tick && credentials.is_some_and(|given| !is_known(given))
+        let may_come = |name| {
+            self.first_users
+                .as_ref()
+                .is_none_or(|users| users.have(name))
+        };
+        self.now_tick < call.deadline_tick
+            && credentials.is_some_and(|given| !is_known(given) && may_come(given.0))
     }
 }
 

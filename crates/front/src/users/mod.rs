@@ -4,12 +4,14 @@
 //! until then it has every right, and the password of this process's settings.
 //!
 //! - [`user`]: one user and its rules; [`file`]: all of them as a file of Redis;
+//! - [`first`]: the users of that file that a cluster begins with;
 //! - [`login`]: which user a connection is, and whether it may send a request;
 //! - [`commands`]: ACL; [`denials`]: ACL LOG.
 
 pub(crate) mod commands;
 pub(crate) mod denials;
 pub(crate) mod file;
+pub(crate) mod first;
 pub(crate) mod login;
 pub(crate) mod user;
 

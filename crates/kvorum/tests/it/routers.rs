@@ -84,6 +84,10 @@ impl Router {
         get(&format!("127.0.0.1:{}", self.port + 1), "/api/v1/status").ok()
     }
 
+    pub(crate) fn pid(&self) -> u32 {
+        self.running.child.id()
+    }
+
     fn terminate(&self) {
         signal("-TERM", self.running.child.id());
     }

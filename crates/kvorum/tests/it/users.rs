@@ -5,8 +5,10 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use crate::moves::ctl;
-use crate::nodes::{Node, cluster_of};
-use crate::process::{BUILT, PATIENCE, TempDir, kvorum, my_turn, wait_for};
+use crate::nodes::{Node, cluster_of, signal};
+use crate::process::{
+    BUILT, PATIENCE, TempDir, free_port, kvorum, my_turn, refused, succeeds, wait_for,
+};
 use crate::resp::{Client, Reply};
 use crate::routers::Router;
 use crate::transactions::{self, connect};
@@ -275,6 +277,98 @@ fn a_file_of_redis_gives_users_who_may_read_over_http() {
             .status
             .success()
     );
+}
+
+fn assert_tools_log_in(dir: &TempDir, node: &Node) {
+    let admin = &mut connect(node.redis_port());
+    assert_eq!(say(admin, "ACL SETUSER tool on >word ~* &* +@all"), "OK");
+    let (address, file) = (
+        format!("127.0.0.1:{}", node.port),
+        dir.path().join("dump.rdb"),
+    );
+    let file = file.display().to_string();
+    for tool in [
+        &["ctl", "export", "--from", &address, "--to", &file][..],
+        &["ctl", "import", "--from", &file, "--to", &address],
+        &["mr", "list", "--cluster", &address],
+    ] {
+        let said = refused(&[tool, &["--user=tool", "--password=wrong"]].concat());
+        assert!(said.contains("WRONGPASS"), "{tool:?}: {said}");
+        succeeds(&[tool, &["--user=tool", "--password=word"]].concat());
+    }
+    assert_eq!(say(admin, "ACL DELUSER tool"), "1");
+}
+
+#[test]
+fn a_cluster_takes_its_first_users_from_the_file_once() {
+    let _turn = my_turn();
+    let dir = TempDir::new();
+    let file = dir.path().join("users.acl");
+    let flag = format!("--aclfile={}", file.display());
+    fs::write(&file, "user app on >run\nuser wrong +nothing\n").expect("written");
+    let alone = format!("--dir={}", dir.path().join("alone").display());
+    let port = free_port(1);
+    let listen = format!("--listen=127.0.0.1:{port}");
+    let said = refused(&["node", &alone, &listen, &flag]);
+    assert!(said.contains("users.acl (--aclfile): line 2"), "{said}");
+
+    fs::write(&file, "user app on >run ~* +get\n").expect("written");
+    let mut nodes = cluster_of(&dir, 2, 1, |_| vec![flag.clone()], &[]);
+    for node in &nodes {
+        let app = &mut connect(node.redis_port());
+        assert_eq!(say(app, "AUTH app run"), "OK");
+        assert!(say(app, "SET a 1").starts_with("NOPERM"));
+    }
+    assert_eq!(
+        say(&mut connect(nodes[0].redis_port()), "ACL DELUSER app"),
+        "1"
+    );
+
+    assert_tools_log_in(&dir, &nodes[0]);
+
+    // A node that remembers nothing offers its file again.
+    nodes.iter_mut().for_each(Node::kill);
+    for node in &mut nodes {
+        let _ = fs::remove_file(node.dir.join("CATALOG"));
+        node.restart();
+    }
+    for node in &nodes {
+        let client = &mut wait_for("the port", || {
+            Client::connect_patient(node.redis_port(), PATIENCE).ok()
+        });
+        until(client, "CONFIG SET timeout 0", "OK");
+        assert!(say(client, "AUTH app run").starts_with("WRONGPASS"));
+        assert_eq!(say(client, "ACL USERS"), "default");
+    }
+}
+
+#[test]
+fn a_router_hears_on_a_new_link_what_it_has_missed() {
+    let _turn = my_turn();
+    let dir = TempDir::new();
+    let nodes = cluster_of(&dir, 1, 1, |_| Vec::new(), &[]);
+    let router = Router::start(&dir, &nodes, &[]);
+    let admin = &mut connect(nodes[0].port);
+    assert_eq!(say(admin, "ACL SETUSER ann on >pass"), "OK");
+    let ann = &mut logged_in(router.port, "ann pass");
+
+    // The catalog that it misses has no row at all.
+    signal("-STOP", router.pid());
+    let clients = say(admin, "CLIENT LIST");
+    for link in clients
+        .lines()
+        .filter(|line| line.contains("name=kvorum-router"))
+    {
+        let id = link.split([' ', '=']).nth(1).expect("an id");
+        assert_eq!(say(admin, &format!("CLIENT KILL ID {id}")), "1");
+    }
+    wait_for("no link", || {
+        (!say(admin, "CLIENT LIST").contains("name=kvorum-router")).then_some(())
+    });
+    assert_eq!(say(admin, "ACL DELUSER ann"), "1");
+    signal("-CONT", router.pid());
+    assert_closed(ann);
+    assert!(say(&mut connect(router.port), "AUTH ann pass").starts_with("WRONGPASS"));
 }
 
 #[test]

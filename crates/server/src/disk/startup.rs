@@ -30,6 +30,7 @@ use super::segments::SegmentFiles;
 use crate::config::Settings;
 use crate::control::remembered::recall;
 use crate::identity::Manifest;
+use crate::secrets::Secrets;
 use crate::sockets::{TICK, link_keys};
 use kvorum_secret::{from_hex, random_id};
 
@@ -73,12 +74,13 @@ pub fn log_options(manifest: &Manifest) -> LogOptions {
 pub fn start(
     settings: &Settings,
     manifest: &Manifest,
+    secrets: &Secrets,
     log: LogOptions,
     files: &SegmentFiles,
     snapshot_dir: &Path,
 ) -> Result<Started, String> {
     let begin = std::time::Instant::now();
-    let mut config = node_config(settings, manifest, log)?;
+    let mut config = node_config(settings, manifest, secrets, log)?;
     let mut bytes = Vec::new();
     let recovered = match recover(manifest, &config, files, &mut bytes)? {
         Ok(recovered) => recovered,
@@ -265,6 +267,7 @@ fn hash_key(manifest: &Manifest) -> [u8; 16] {
 fn node_config(
     settings: &Settings,
     manifest: &Manifest,
+    secrets: &Secrets,
     log: LogOptions,
 ) -> Result<Config, String> {
     let tick_ms = TICK.as_millis() as u64;
@@ -292,10 +295,7 @@ fn node_config(
             .map(|bytes| (bytes * tick_ms / 1000).max(1)),
         node_dead_ticks: u64::from(ticks(settings.node_dead_ms)),
         password: settings.password.clone(),
-        links: link_keys(
-            Some(&crate::secrets::Secrets::load(&settings.dir, manifest)?),
-            settings.links_need_secret,
-        ),
+        links: link_keys(Some(secrets), settings.links_need_secret),
         tick_ms,
         heartbeat_ticks: ticks(heartbeat_ms).max(1),
         election_ticks_min: ticks(settings.election_ms),

@@ -65,10 +65,11 @@ fn rig_in(dir: TempDir, max_clients: u32, segment_bytes: u32) -> Rig {
         ..LogOptions::small(segment_bytes)
     };
     let faults = Faults::with_file(dir.path().join(FAULTS));
-    let bytes = u64::from(log.segment_bytes);
-    let files = SegmentFiles::open(dir.path(), 0, bytes, faults.clone()).expect("files");
+    let files =
+        SegmentFiles::open(dir.path(), 0, segment_bytes.into(), faults.clone()).expect("files");
     let snapshots = dir.path().join(SNAPSHOT_DIR);
-    let started = startup::start(&settings, &manifest, log, &files, &snapshots).expect("a core");
+    let secrets = crate::secrets::Secrets::new(manifest.secret(), None);
+    let started = startup::start(&settings, &manifest, &secrets, log, &files, &snapshots);
     let options = DiskOptions {
         sync: SyncMode::Auto,
         snapshot_bandwidth: 1 << 30,
@@ -81,7 +82,7 @@ fn rig_in(dir: TempDir, max_clients: u32, segment_bytes: u32) -> Rig {
     let clients = any();
     let address = clients.address;
     let parts = Parts {
-        started,
+        started: started.expect("a core"),
         disk,
         mail,
         mail_wake,
@@ -95,7 +96,7 @@ fn rig_in(dir: TempDir, max_clients: u32, segment_bytes: u32) -> Rig {
         identity: Identity {
             cluster: manifest.cluster(),
             node: NodeId(1),
-            secrets: crate::secrets::Secrets::new(manifest.secret(), None),
+            secrets,
         },
         members: manifest.peers(),
         publish: Box::new(|_| {}),

@@ -52,8 +52,8 @@ pub struct RouterOptions {
     #[arg(long, env = "KVORUM_ROUTER_SECRET_FILE", value_name = "FILE")]
     pub secret_file: Option<PathBuf>,
 
-    /// File of users as Redis writes it, for ACL LOAD and ACL SAVE. It is not read at the start: the cluster
-    /// keeps its users
+    /// File of users as Redis writes it, for ACL LOAD and ACL SAVE. A router does not read it at the
+    /// start; a node does
     #[arg(long, env = "KVORUM_ACLFILE", value_name = "FILE")]
     pub aclfile: Option<PathBuf>,
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::rc::Rc;
 
 use kvorum_base::ConnId;
-use kvorum_front::{Event, LinkKeys, Setting};
+use kvorum_front::{Event, FirstUsers, LinkKeys, Setting};
 use kvorum_secret::{Secret, random};
 
 use super::{Host, Keeper, Sockets};
@@ -83,6 +83,18 @@ impl<H: Host> Sockets<H> {
             keeper.sockets().step(Event::UsersFile { conn, done });
         });
     }
+}
+
+/// The users that a node offers to its cluster. The file may be missing, since ACL SAVE makes it.
+pub(crate) fn first_users(path: &Path) -> Result<Option<FirstUsers>, String> {
+    if matches!(path.try_exists(), Ok(false)) {
+        tracing::warn!(
+            "there is no {} (--aclfile): no user comes from it",
+            path.display()
+        );
+        return Ok(None);
+    }
+    FirstUsers::read(&read(path)?).map_err(|why| format!("{} (--aclfile): {why}", path.display()))
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, String> {

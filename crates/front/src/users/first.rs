@@ -1,0 +1,137 @@
+//! The first users of a cluster: those in the file that a node is started with.
+//!
+//! A cluster takes them once, and only if it has no user. Otherwise a restart would bring back users and
+//! passwords that were removed since. What a node knows of the catalog may be outdated, so it takes two
+//! steps:
+//!
+//! 1. It puts no row. The answer has the present catalog.
+//! 2. If that has no user and no [`TAKEN_ROW`], it puts that row and the users, provided that none of them
+//!    exists. Of several nodes that try, one succeeds.
+//!
+//! It repeats this until it has heard of a catalog that needs no first users.
+
+use kvorum_base::ConnId;
+use kvorum_kv::Catalog;
+use kvorum_kv::catalog::{USER_ROW, rows_of};
+
+use super::file;
+use crate::client::Asked;
+use crate::limits::{FIRST_USERS_DEADLINE_TICKS, FIRST_USERS_TICKS};
+use crate::route::answers::Answer;
+use crate::route::pieces::Piece;
+use crate::{Effect, Front};
+
+/// The row of the catalog that says that the cluster has taken its first users.
+const TAKEN_ROW: &[u8] = b"sfirst-users";
+
+/// In the place of a client, for what the front end asks by itself. No place is used so often.
+pub(crate) const NO_CLIENT: ConnId = ConnId {
+    index: 0,
+    generation: u32::MAX,
+};
+
+/// Users that a cluster is to take if it has none.
+#[derive(Debug)]
+pub struct FirstUsers {
+    /// Name, before, after.
+    rows: Vec<[Vec<u8>; 3]>,
+    is_on_its_way: bool,
+}
+
+impl FirstUsers {
+    /// Whether a cluster with this catalog takes any.
+    #[must_use]
+    pub fn are_wanted(catalog: &Catalog) -> bool {
+        let rows = catalog.rows();
+        !rows.contains_key(TAKEN_ROW) && rows_of(rows, USER_ROW).next().is_none()
+    }
+
+    /// The users in a file of Redis; `None` if it has none.
+    ///
+    /// # Errors
+    /// The first line that is wrong.
+    pub fn read(text: &[u8]) -> Result<Option<Self>, String> {
+        let users = file::read(text)?.into_iter();
+        let rows =
+            users.map(|(name, user)| [[&[USER_ROW], &name[..]].concat(), Vec::new(), user.row()]);
+        let mut rows: Vec<_> = rows.collect();
+        if rows.is_empty() {
+            return Ok(None);
+        }
+        rows.push([TAKEN_ROW.to_vec(), Vec::new(), b"1".to_vec()]);
+        let is_on_its_way = false;
+        Ok(Some(Self {
+            rows,
+            is_on_its_way,
+        }))
+    }
+
+    pub(crate) fn have(&self, name: &[u8]) -> bool {
+        let mut names = self.rows.iter().map(|[row, ..]| row.split_first());
+        names.any(|row| row == Some((&USER_ROW, name)))
+    }
+}
+
+impl Front {
+    /// Has the cluster take these users, unless it has or had some.
+    pub fn offer_users(&mut self, users: FirstUsers) {
+        self.first_users = Some(users);
+    }
+
+    pub(crate) fn tick_first_users(&mut self) {
+        if !self.now_tick.is_multiple_of(FIRST_USERS_TICKS) {
+            return;
+        }
+        (self.first_users).take_if(|_| !FirstUsers::are_wanted(&self.catalog));
+        if self
+            .first_users
+            .as_ref()
+            .is_some_and(|users| !users.is_on_its_way)
+        {
+            self.put_first_users(false);
+        }
+    }
+
+    /// The second step, or the first.
+    fn put_first_users(&mut self, is_second: bool) {
+        let Some(users) = &mut self.first_users else {
+            return;
+        };
+        users.is_on_its_way = true;
+        let words = kvorum_kv::putting(if is_second { &users.rows } else { &[] });
+        let asked = Asked {
+            conn: NO_CLIENT,
+            seq: is_second.into(),
+            ..Asked::default()
+        };
+        self.ask_manager(asked, &words, self.now_tick + FIRST_USERS_DEADLINE_TICKS);
+    }
+
+    /// A step has ended. `was_put`: what the shard manager said, if it has run it; its catalog is known here
+    /// then.
+    pub(crate) fn first_users_answered(
+        &mut self,
+        piece: &Piece,
+        answer: &Answer<'_>,
+        was_put: Option<bool>,
+    ) {
+        if let Some(users) = &mut self.first_users {
+            users.is_on_its_way = false;
+        }
+        let note = match (piece.asked.seq == 1, was_put, answer) {
+            (false, Some(_), _) if FirstUsers::are_wanted(&self.catalog) => {
+                return self.put_first_users(true);
+            }
+            (true, Some(true), _) => {
+                "the cluster has taken its first users from --aclfile".to_owned()
+            }
+            (true, None, Answer::Reply(_)) => {
+                let why = String::from_utf8_lossy(answer.value().err().unwrap_or_default());
+                format!("the cluster does not take the users of --aclfile: {why}")
+            }
+            _ => return,
+        };
+        self.first_users = None;
+        self.effects.push(Effect::Note(note));
+    }
+}
