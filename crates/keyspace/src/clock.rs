@@ -86,6 +86,14 @@ impl Keyspace {
         key.chain(row).chain(view).chain(fence).min()
     }
 
+    /// The first moment at which this key or one of its fields ends, if the clock has not passed it.
+    #[must_use]
+    pub fn next_deadline_of(&self, name: &[u8]) -> Option<UnixMillis> {
+        let due = self.entry(self.locate(name))?.due();
+        let first = due.key.into_iter().chain(due.first_field).min();
+        first.filter(|first| *first >= self.clock)
+    }
+
     /// Removes keys, fields and session rows that the clock has passed, at most `limit` of each, in the order
     /// of their ends; says how many keys and rows. Views and fences go as well. Every entry's
     /// apply calls it once with the same fixed limit.

@@ -26,6 +26,15 @@ pub const BATCH_BYTES_EAGER: usize = 64 << 10;
 /// out of memory.
 pub const UNCOMMITTED_BYTES_MAX: u64 = 128 << 20;
 
+/// For how many milliseconds after its deadline a key or field may be read before the log has said that it
+/// has ended. Later reads of it wait for that entry. Without this margin busy shards would look up each key
+/// twice.
+pub const EXPIRY_LATE_MS_MAX: u64 = 20;
+
+/// Until how many milliseconds after the deadline they wait. Then they show the key as it is in the log:
+/// reads go on where no entry can be committed.
+pub const EXPIRY_WAIT_MS_MAX: u64 = 1000;
+
 /// Entries kept in memory for followers, in bytes. A follower further behind gets a snapshot.
 pub const LOG_CACHE_BYTES: u64 = 64 << 20;
 

@@ -38,6 +38,7 @@ What holds for all of them:
   refused with `OOM`, in the middle of a pipeline or a transaction too. Nothing is evicted.
 - **Time.** A key or a field of a hash ends when the clock in the log has passed its time, on all \
 replicas alike.
+  A read that names it and comes over 20 ms after that time waits for the log, until a second after that time.
 - **Upgrades.** Functions, and writes with commands or options that came after Redis 7.2, are \
 refused as long as a
   node of the first release is in the cluster.

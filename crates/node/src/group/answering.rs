@@ -1,13 +1,15 @@
 //! How requests end other than at apply: reads are run or given back, and what waited too long is refused.
 
+use kvorum_base::UnixMillis;
 use kvorum_front::ReplyTo;
-use kvorum_kv::{REFUSAL, Rule, finds_nothing};
+use kvorum_kv::{Keyspace, REFUSAL, Rule, Spec, finds_nothing, keys_of};
 use kvorum_resp::Args;
 
 use super::Group;
 use super::reads::{By, Ran};
 use crate::backend::Clients;
 use crate::backend::Notices;
+use crate::limits::{EXPIRY_LATE_MS_MAX, EXPIRY_WAIT_MS_MAX};
 use crate::shared::Shared;
 use crate::status::Counters;
 use crate::transactions::reads::{Checked, Reading};
@@ -59,11 +61,11 @@ impl Group {
             is_primary: self.raft.is_leader(),
             state,
         };
+        let is_clock_late = since_clock_ms > EXPIRY_LATE_MS_MAX
+            && (state.keyspace.next_deadline()).is_some_and(|deadline| deadline < now);
         let mut has_more = false;
         let time = (shared.now_tick, shared.config.deadline_ticks);
-        let run = |(to, since_tick): (ReplyTo, u64),
-                   spec: &'static kvorum_kv::Spec,
-                   args: Args<'_>| {
+        let run = |(to, since_tick): (ReplyTo, u64), spec: &'static Spec, args: Args<'_>| {
             let (mut waits_since, is_served) = (None, state.slot_not_served(spec, args).is_none());
             let checked = match is_served {
                 true => self.transactions.check_read(
@@ -86,6 +88,10 @@ impl Group {
                 clients.front.give_back(to, spec, args, since_tick);
             } else if spec.is_write() {
                 clients.front.answer(to, |replies| replies.null_array());
+            } else if is_clock_late
+                && shows_ended(&state.keyspace, (spec, args), now, since_tick, shared)
+            {
+                waits_since = Some(since_tick);
             } else {
                 waits_since =
                     clients.answer_read((to, since_tick), &state.keyspace, (spec, args), time);
@@ -101,7 +107,7 @@ impl Group {
         let is_left = self.reads.run_ready(state.applied, &state.keyspace, run);
         let spent = clients.spent(&state.keyspace) - spent_before;
         shared.budget.read_units = shared.budget.read_units.saturating_sub(spent);
-        // A read that waits for a lock needs no further turn: the return brings one.
+        // A read that waits for a lock or for the clock needs no further turn: an entry brings one.
         shared.budget.more_to_do |= is_left && has_more;
     }
 
@@ -156,4 +162,22 @@ impl Group {
         shared.topology.primaries.remove(&self.id);
         shared.notices.groups_changed = true;
     }
+}
+
+/// Whether a read would show a key or field whose deadline had passed when the read came. Only the logged
+/// clock ends it, and the entry that says the time takes a commit: as long as the slowest sync.
+#[cold]
+fn shows_ended(
+    keyspace: &Keyspace,
+    (spec, args): (&Spec, Args<'_>),
+    now: UnixMillis,
+    since_tick: u64,
+    shared: &Shared,
+) -> bool {
+    let waited_ms = shared.now_tick.saturating_sub(since_tick) * shared.config.tick_ms;
+    let mut deadlines = keys_of(spec, args).filter_map(|name| keyspace.next_deadline_of(name));
+    deadlines.any(|deadline| {
+        let late_ms = now.get().saturating_sub(deadline.get());
+        late_ms > EXPIRY_LATE_MS_MAX + waited_ms && late_ms <= EXPIRY_WAIT_MS_MAX
+    })
 }
