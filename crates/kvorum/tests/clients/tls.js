@@ -20,11 +20,18 @@ async function main() {
   const cluster = new Redis.Cluster([{ host, port: Number(node) }], { redisOptions: { tls } });
   assert.deepEqual(await Promise.all(numbers.map((number) => cluster.get(`js:${number}`))), numbers.map(String));
 
-  await redis.acl('SETUSER', 'js', 'on', '>word', '~js:*', '+get', '+info');
-  const few = new Redis({ host, port: Number(router), tls, username: 'js', password: 'word' });
-  assert.equal(await few.get('js:7'), '7');
-  await assert.rejects(few.del('js:7'), /^ReplyError: NOPERM User js has no permissions to run the 'del' command/);
-  for (const client of [redis, listener, cluster, few]) client.disconnect();
+  const refusal = "User js has no permissions to run the 'del' command";
+  for (const port of [Number(router), Number(node) + 150]) {
+    const admin = new Redis({ host, port, tls });
+    await admin.acl('SETUSER', 'js', 'on', '>word', '~js:*', '+get', '+info', '+eval', '+@transaction');
+    const few = new Redis({ host, port, tls, username: 'js', password: 'word' });
+    await assert.rejects(few.del('js:7'), { message: `NOPERM ${refusal}` });
+    await assert.rejects(few.multi().del('js:7').exec(), (error) => error.previousErrors[0].message === `NOPERM ${refusal}`);
+    await assert.rejects(few.eval("redis.call('DEL', 'js:7')", 0), new RegExp(`ERR ACL failure in script: ${refusal}`));
+    assert.equal(await few.get('js:7'), '7');
+    for (const client of [admin, few]) client.disconnect();
+  }
+  for (const client of [redis, listener, cluster]) client.disconnect();
   console.log('done');
 }
 

@@ -34,16 +34,26 @@ with RedisCluster(port=node, load_balancing_strategy=LoadBalancingStrategy.ROUND
             time.sleep(0.01)
 
 # A user with few rights.
-with redis.Redis(port=router, **tls) as admin:
-    assert admin.acl_setuser("few", enabled=True, passwords=["+word"], keys=["few:*"], commands=["+get", "+set", "+ping"])
-    assert admin.acl_getuser("few")["keys"] == ["~few:*"]
-with redis.Redis(port=router, username="few", password="word", **tls) as few:
-    assert few.set("few:py", 1) and few.get("few:py") == b"1"
+def refusal(call):
     try:
-        few.get("large")
-        raise AssertionError("it was not refused")
-    except redis.exceptions.NoPermissionError as refusal:
-        assert str(refusal) == "No permissions to access a key"
+        call()
+    except redis.ResponseError as error:
+        return str(error)
+    raise AssertionError("it was not refused")
+
+
+for port in (router, node + 150):
+    with redis.Redis(port=port, **tls) as admin:
+        commands = ["+get", "+set", "+ping", "+eval", "+@transaction"]
+        assert admin.acl_setuser("few", enabled=True, passwords=["+word"], keys=["few:*"], commands=commands)
+        assert admin.acl_getuser("few")["keys"] == ["~few:*"]
+    with redis.Redis(port=port, username="few", password="word", **tls) as few:
+        assert few.set("few:py", 1) and few.get("few:py") == b"1"
+        of_key = "No permissions to access a key"
+        assert refusal(lambda: few.get("large")) == of_key
+        assert refusal(few.pipeline().set("few:py", 2).get("large").execute).endswith(of_key)
+        assert refusal(lambda: few.eval("return redis.call('GET', 'large')", 0)).startswith(f"ACL failure in script: {of_key}")
+        assert few.get("few:py") == b"1"
 
 # TLS 1.2, as older clients speak it.
 context = ssl.create_default_context(cafile=f"{folder}/ca.crt")

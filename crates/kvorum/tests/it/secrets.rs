@@ -3,9 +3,9 @@
 use std::fs;
 
 use crate::cluster::eventually;
-use crate::moves::orders;
-use crate::nodes::cluster;
-use crate::process::{TempDir, my_turn, wait_for};
+use crate::moves::{ctl, orders};
+use crate::nodes::{cluster, cluster_of};
+use crate::process::{TempDir, my_turn, refused, wait_for};
 use crate::resp::{bulk, ok};
 use crate::routers::Router;
 
@@ -46,4 +46,24 @@ fn those_who_are_left_out_are_named_locked_out_and_can_be_brought_in() {
     assert!(!orders(&nodes, &change).contains("left out"));
     nodes[1].kill();
     assert_eq!(eventually(router.port, &["GET", "a"]), bulk("2"));
+}
+
+/// A node that is known by a name may be on another machine.
+#[test]
+fn without_tls_a_secret_reaches_another_machine_only_as_a_file() {
+    let _turn = my_turn();
+    let dir = TempDir::new();
+    let by_name = |_| vec!["--advertise-http=localhost".to_owned()];
+    let nodes = cluster_of(&dir, 1, 1, by_name, &[]);
+    let (old, new) = (nodes[0].secret_file(), dir.path().join("new"));
+    let to = format!("--to={}", new.display());
+    let change = ["secret", "change", &to, "--secret-file", &old];
+    let words = ctl(&nodes, &change);
+    let said = refused(&words.iter().map(String::as_str).collect::<Vec<_>>());
+    assert!(
+        said.contains("not sent without TLS") && said.contains("secret.new"),
+        "{said}"
+    );
+    fs::copy(&new, nodes[0].dir.join("secret.new")).expect("copied");
+    assert!(orders(&nodes, &change).starts_with("the cluster has the secret"));
 }

@@ -151,11 +151,21 @@ fn real_clients_use_every_port_and_plain_ones_are_told_what_to_do() {
     let shell = |line: &str| run(Command::new("sh").args(["-c", line]));
     match shell("redis-cli --version") {
         Ok(_) => {
-            let added = shell(&format!("{cli} acl setuser cli on '>word' '~a' +set"));
+            let added = shell(&format!(
+                "{cli} acl setuser cli on '>word' '~a' +set +eval +@transaction"
+            ));
             assert_eq!(added.as_deref(), Ok("OK\n"));
             let set =
                 |key| shell(&format!("{cli} --user cli --pass word set {key} 1")).expect("a reply");
             assert_says(&(set("a") + &set("b")), &["OK\nNOPERM"]);
+            let lines = r"multi\nset b 1\nexec\neval redis.call([[set]],[[b]],1) 0\n";
+            let said = shell(&format!("printf '{lines}' | {cli} --user cli --pass word"));
+            let refusals = [
+                "NOPERM No permissions",
+                "EXECABORT",
+                "in script: No permissions",
+            ];
+            assert_says(&said.expect("replies"), &refusals);
         }
         Err(reason) => ignored(&reason),
     }

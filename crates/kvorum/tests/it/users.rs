@@ -72,6 +72,7 @@ fn assert_rights_of_ann(port: u16) {
             IN_SCRIPT,
         ),
         ("KVORUM.SLOTS KEYS * 0 16383", "NOPERM"),
+        ("KVORUM.VIEW DROP v", "NOPERM"),
         ("KVORUM.LINK ROUTER", "NOPERM"),
         ("KVORUM.CATALOG PUT uann x y", "NOPERM"),
         (
@@ -227,6 +228,8 @@ fn a_file_of_redis_gives_users_who_may_read_over_http() {
     fs::write(&file, users).expect("written");
     assert_eq!(say(admin, "ACL LOAD"), "OK");
     assert_eq!(say(admin, "ACL USERS"), "app default eye");
+    let drawn = [(); 2].map(|()| say(admin, "ACL GENPASS"));
+    assert!(drawn[0].len() == 64 && drawn[0] != drawn[1], "{drawn:?}");
     assert_eq!(say(admin, "ACL SAVE"), "OK");
     let saved = fs::read_to_string(&file).expect("read");
     assert_eq!(saved.trim_end().replace('\n', " "), say(admin, "ACL LIST"));
@@ -245,6 +248,16 @@ fn a_file_of_redis_gives_users_who_may_read_over_http() {
                     "{path} {login}"
                 );
             }
+        }
+        let hashes: Vec<_> = saved
+            .split([' ', '\n'])
+            .filter_map(|word| word.strip_prefix('#'))
+            .collect();
+        assert_eq!(hashes.len(), 3, "{saved}");
+        for page in ["status", "overview", "config", "cluster"] {
+            let page = status_of(http, &format!("/api/v1/{page}"), eye);
+            assert_eq!(&page[9..12], "200", "{page}");
+            assert!(!hashes.iter().any(|hash| page.contains(hash)), "{page}");
         }
         assert_eq!(&status_of(http, "/healthz", "")[9..12], "200");
         wait_for("both nodes in the overview", || {
