@@ -453,14 +453,14 @@ fn apply_set(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>)
         Some(_) => flags & IF_ABSENT == 0,
         None => flags & IF_PRESENT == 0,
     };
-    if args.len() > 3 {
+    if is_met && args.len() > 3 {
         let comparison = Comparison::of(args.get(3)).expect("checked before it was logged");
         let Some(old) = text_or_reply(keyspace.found(at), replies) else {
             return;
         };
-        match is_met.then(|| comparison.holds(keyspace, old, args.get(4))) {
-            Some(Err(refusal)) => return refusal.reply(replies),
-            holds => is_met = holds == Some(Ok(true)),
+        match comparison.holds(keyspace, old, args.get(4)) {
+            Ok(holds) => is_met = holds,
+            Err(refusal) => return refusal.reply(replies),
         }
     }
     if flags & TELL_OLD != 0 {
