@@ -7,6 +7,8 @@ RUN cargo build --release --locked --package kvorum
 
 FROM debian:trixie-slim
 RUN useradd --uid 1000 --create-home --home-dir /data --shell /usr/sbin/nologin kvorum
+# Object stores are reached over HTTPS.
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /source/target/release/kvorum /usr/local/bin/kvorum
 USER kvorum
 WORKDIR /data

@@ -22,13 +22,14 @@ const HOUSE: &[(&str, &[&str])] = &[
     ),
     ("kvorum-secret", &[]),
     ("kvorum-tls", &[]),
+    ("kvorum-objects", &[]),
     (
         "kvorum-server",
         &[
             "base", "resp", "raft", "kv", "cluster", "node", "front", "secret", "tls",
         ],
     ),
-    ("kvorum-mapreduce", &["base", "secret", "tls"]),
+    ("kvorum-mapreduce", &["base", "secret", "tls", "objects"]),
     (
         "kvorum-sim",
         &["base", "resp", "raft", "kv", "cluster", "node", "front"],
@@ -47,6 +48,7 @@ const HOUSE: &[(&str, &[&str])] = &[
             "server",
             "mapreduce",
             "rdb",
+            "objects",
         ],
     ),
 ];

@@ -69,6 +69,12 @@ impl Error {
     }
 }
 
+impl From<kvorum_objects::Error> for Error {
+    fn from(error: kvorum_objects::Error) -> Self {
+        Self::new(error)
+    }
+}
+
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

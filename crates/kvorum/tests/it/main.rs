@@ -44,6 +44,8 @@ mod relay;
 mod replies;
 mod resp;
 mod routers;
+#[path = "../../../mapreduce/tests/it/s3.rs"]
+mod s3;
 mod scripting;
 mod secrets;
 mod settings;

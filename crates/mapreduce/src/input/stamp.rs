@@ -23,6 +23,17 @@ pub(crate) struct Stamp {
     pub(crate) identity: String,
 }
 
+impl From<kvorum_objects::Version> for Stamp {
+    fn from(version: kvorum_objects::Version) -> Self {
+        Self {
+            size: version.size,
+            modified_ns: version.modified_ns,
+            device: 0,
+            identity: version.tag,
+        }
+    }
+}
+
 impl Stamp {
     pub(crate) fn of(meta: &Metadata) -> Self {
         let seconds = meta.mtime().wrapping_mul(1_000_000_000);

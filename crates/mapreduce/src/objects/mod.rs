@@ -6,22 +6,17 @@
 //!
 //! Everything here waits for the network on the calling thread; what can be asked for ahead is.
 
-#[cfg(feature = "object-stores")]
-mod bucket;
-#[cfg(not(feature = "object-stores"))]
-#[path = "without.rs"]
-mod bucket;
-#[cfg(feature = "object-stores")]
-mod connect;
 pub(crate) mod output;
 pub(crate) mod read;
 
 use std::path::{Path, PathBuf};
 
+use kvorum_objects::{Bucket, below, open};
+
 use crate::error::{Error, Result};
+use crate::input::kind::HEAD_BYTES;
 use crate::input::source::Head;
 use crate::input::{list, name};
-use crate::objects::bucket::Bucket;
 
 /// What URLs of objects begin with.
 const SCHEMES: [&str; 6] = ["s3", "gs", "az", "http", "https", "file"];
@@ -32,22 +27,6 @@ pub(crate) const HEADS_AT_ONCE: usize = 64;
 pub(crate) fn is_url(name: &Path) -> bool {
     let name = name.to_str().and_then(|name| name.split_once("://"));
     name.is_some_and(|(scheme, _)| SCHEMES.contains(&scheme))
-}
-
-/// The store and the key of a URL.
-fn open(url: &str) -> Result<(Bucket, String)> {
-    let (scheme, rest) = url.split_once("://").unwrap_or(("", url));
-    let (host, key) = rest.split_once('/').unwrap_or((rest, ""));
-    let bucket = Bucket::open(&format!("{scheme}://{host}"))?;
-    Ok((bucket, key.trim_end_matches('/').to_owned()))
-}
-
-/// A name below a folder. The folder of everything has no name.
-fn below(folder: &str, name: &str) -> String {
-    if folder.is_empty() {
-        return name.to_owned();
-    }
-    format!("{folder}/{name}")
 }
 
 /// The objects that a URL stands for, by the rules for files: itself, those that fit the pattern, or all in
@@ -142,12 +121,17 @@ pub(crate) fn heads<'a>(urls: impl Iterator<Item = &'a PathBuf>) -> Result<Vec<H
     let mut coming = Vec::new();
     for url in urls {
         let (bucket, key) = open(url.to_str().unwrap_or_default())?;
-        coming.push(bucket.head(&key));
+        coming.push(bucket.head(&key, HEAD_BYTES as u64));
     }
-    coming.into_iter().map(bucket::Coming::wait).collect()
+    let heads = coming.into_iter().map(|coming| {
+        let (bytes, version) = coming.wait()?;
+        let stamp = version.into();
+        Ok(Head { stamp, bytes })
+    });
+    heads.collect()
 }
 
-#[cfg(all(test, feature = "object-stores"))]
+#[cfg(test)]
 mod tests {
     use super::*;
 

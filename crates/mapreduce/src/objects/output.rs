@@ -12,16 +12,16 @@
 //! `_SUCCESS` does not name.
 
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 
+use kvorum_objects::{Bucket, below, open};
 use serde::{Deserialize, Serialize};
 
 use crate::coordinator::{AttemptId, Phase};
 use crate::error::{Error, Result};
 use crate::job::{LOGS, SKIPPED};
-use crate::objects::bucket::Bucket;
-use crate::objects::{below, open};
 use crate::worker::pulse::Pulse;
 
 pub(crate) const SUCCESS: &str = "_SUCCESS";
@@ -52,7 +52,7 @@ pub(crate) fn manifest(bucket: &Bucket, folder: &str) -> Result<Option<Vec<Strin
 /// The report of the job that has succeeded in this folder, as it was written.
 pub(crate) fn report(url: &str) -> Result<Option<Vec<u8>>> {
     let (bucket, folder) = open(url)?;
-    bucket.content(&below(&folder, SUCCESS))
+    Ok(bucket.content(&below(&folder, SUCCESS))?)
 }
 
 /// The job that writes into this folder.
@@ -67,7 +67,7 @@ pub(crate) fn release(url: &str) -> Result<()> {
     let (bucket, folder) = open(url)?;
     let key = below(&folder, OWNER);
     match bucket.size(&key)? {
-        Some(_) => bucket.remove(&key).wait(),
+        Some(_) => Ok(bucket.remove(&key).wait()?),
         None => Ok(()),
     }
 }
@@ -153,14 +153,17 @@ impl Objects {
     /// Writes what an attempt has made. It is complete and durable when this returns.
     pub(crate) fn put(&self, attempt: AttemptId, file: &Path, pulse: &Arc<Pulse>) -> Result<()> {
         let (bucket, key) = self.key(&self.name(attempt))?;
-        bucket.put_file(&key, file, pulse)?;
+        let content = File::open(file).map_err(Error::io(format!("read {}", file.display())))?;
+        // Each request has a time limit, so waiting for one counts as progress.
+        bucket.put_file(&key, content, || pulse.advance(1))?;
         pulse.beat()
     }
 
     /// Writes the log of an attempt, unless an earlier coordinator has.
     pub(crate) fn put_log(&self, attempt: &str, text: Vec<u8>) -> Result<()> {
         let (bucket, key) = self.key(&below(LOGS, attempt))?;
-        bucket.put_new(&key, text).map(drop)
+        bucket.put_new(&key, text)?;
+        Ok(())
     }
 
     /// Whether it is there.

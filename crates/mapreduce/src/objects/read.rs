@@ -3,11 +3,11 @@
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::PathBuf;
 
-use crate::error::Result;
+use kvorum_objects::{Bucket, Coming, Version, open};
+
+use crate::error::{Error, Result};
 use crate::input::split::Piece;
 use crate::input::stamp::Stamp;
-use crate::objects::bucket::{Bucket, Coming};
-use crate::objects::open;
 
 /// What is asked for at once: long enough that the way there and back costs little.
 const BLOCK_BYTES: u64 = 4 << 20;
@@ -28,7 +28,7 @@ pub(crate) struct ObjectReader {
     wanted: u64,
     /// Without a stamp not known before the first answer.
     size: Option<u64>,
-    coming: Option<Coming<(Vec<u8>, Stamp)>>,
+    coming: Option<Coming<(Vec<u8>, Version)>>,
     block: Vec<u8>,
     used: usize,
 }
@@ -81,7 +81,10 @@ impl Read for ObjectReader {
             let Some(coming) = self.coming.take() else {
                 return Ok(0);
             };
-            let (block, now) = coming.wait().map_err(io::Error::other)?;
+            let (block, now) = coming
+                .wait()
+                .map_err(|error| io::Error::other(Error::from(error)))?;
+            let now = Stamp::from(now);
             if let Some(stamp) = &self.stamp {
                 stamp.check(&now, &self.url).map_err(io::Error::other)?;
             }

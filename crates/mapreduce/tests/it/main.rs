@@ -9,5 +9,6 @@ mod kills;
 mod lab;
 mod objects;
 mod objects_odd;
+mod s3;
 mod simulation;
 mod world;

@@ -1,22 +1,16 @@
 //! Results and inputs in object stores: in the file system's own, where any moment can be hit, and in
-//! a server that speaks S3. That is fetched once, into the build directory; where it cannot be had the
-//! test says so, except where everything has to be there (`KVORUM_CI` in the environment).
-#![cfg(feature = "object-stores")]
+//! a server that speaks S3.
 
 use std::fs;
-use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::io::Write;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use kvorum_base::Prng;
 use serde_json::Value;
 
-use crate::jobs::{PATIENCE, Process, TestDirectory, my_turn, sorted_lines, zipf_text};
-
-/// The versions that are known to work, by their exact numbers: a test must not depend on the day.
-const SERVER: [&str; 3] = ["moto[s3]==5.2.7", "flask==3.1.3", "flask-cors==6.0.5"];
+use crate::jobs::{TestDirectory, my_turn, sorted_lines, zipf_text};
+use crate::s3::Server;
 
 fn files(report: &Value) -> Vec<String> {
     let files = report["files"].as_array().expect("files").iter();
@@ -141,116 +135,23 @@ fn coordinators_killed_while_results_become_objects() {
     assert!(resumed > 0, "no job was ever taken over");
 }
 
-/// A server that speaks S3, on this machine.
-struct Server {
-    port: u16,
-    _process: Process,
-}
-
-impl Server {
-    fn start() -> Result<Self, String> {
-        let library = library()?;
-        let free = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
-        let port = free.map_err(|error| error.to_string())?.port();
-        let child = Command::new("python3")
-            .env("PYTHONPATH", library)
-            .args([
-                "-m",
-                "moto.server",
-                "-H",
-                "127.0.0.1",
-                "-p",
-                &port.to_string(),
-            ])
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .map_err(|error| format!("python3 cannot be run: {error}"))?;
-        let mut process = Process(child);
-        let began = Instant::now();
-        while TcpStream::connect(("127.0.0.1", port)).is_err() {
-            if process.is_over() {
-                return Err("the S3 server ends before it begins".to_owned());
-            }
-            assert!(began.elapsed() < PATIENCE, "the S3 server does not listen");
-            std::thread::sleep(Duration::from_millis(20));
-        }
-        Ok(Self {
-            port,
-            _process: process,
-        })
-    }
-
-    /// Makes a bucket, or an object that anybody may read.
-    fn put(&self, path: &str, content: &[u8]) {
-        let mut stream = TcpStream::connect(("127.0.0.1", self.port)).expect("connected");
-        let head = format!(
-            "PUT /{path} HTTP/1.1\r\nhost: 127.0.0.1:{}\r\ncontent-length: {}\r\nx-amz-acl: public-read\r\nconnection: close\r\n\r\n",
-            self.port,
-            content.len()
-        );
-        stream.write_all(head.as_bytes()).expect("written");
-        stream.write_all(content).expect("written");
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).expect("an answer");
-        assert!(answer.starts_with("HTTP/1.1 200"), "{path}: {answer}");
-    }
-
-    /// Runs a job that may use it; its report.
-    fn job(&self, place: &TestDirectory, words: &[&str]) -> Value {
-        let output = place
-            .command(&[&["run", "--json"], words].concat())
-            .env("AWS_ACCESS_KEY_ID", "a key")
-            .env("AWS_SECRET_ACCESS_KEY", "a secret")
-            .env("AWS_REGION", "us-east-1")
-            .env(
-                "AWS_ENDPOINT_URL",
-                format!("http://127.0.0.1:{}", self.port),
-            )
-            .output()
-            .expect("the program");
-        let error = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{words:?}: {error}");
-        serde_json::from_slice(&output.stdout).expect("a report")
-    }
-}
-
-/// The server's library, fetched if an earlier run has not done it.
-fn library() -> Result<PathBuf, String> {
-    let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("moto-5.2.7");
-    if dir.exists() {
-        return Ok(dir);
-    }
-    let partial = dir.with_extension(format!("partial-{}", std::process::id()));
-    let output = Command::new("python3")
-        .args(["-m", "pip", "install", "--quiet", "--no-compile"])
-        .arg("--target")
-        .arg(&partial)
-        .args(SERVER)
-        .stdin(Stdio::null())
+/// Runs a job that may use the server; its report.
+fn job(server: &Server, place: &TestDirectory, words: &[&str]) -> Value {
+    let mut command = place.command(&[&["run", "--json"], words].concat());
+    let output = command
+        .envs(server.account())
         .output()
-        .map_err(|error| format!("python3 cannot be run: {error}"))?;
-    // Another process may have been faster; then its own is as good.
-    if !output.status.success() || fs::rename(&partial, &dir).is_err() {
-        let _ = fs::remove_dir_all(&partial);
-    }
-    if output.status.success() {
-        return Ok(dir);
-    }
-    Err(String::from_utf8_lossy(&output.stderr).into_owned())
+        .expect("the program");
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{words:?}: {error}");
+    serde_json::from_slice(&output.stdout).expect("a report")
 }
 
 #[test]
 fn jobs_from_s3_to_s3() {
     let _turn = my_turn();
-    let server = match Server::start() {
-        Ok(server) => server,
-        Err(reason) => {
-            assert!(std::env::var_os("KVORUM_CI").is_none(), "{reason}");
-            println!("ignored: {reason}");
-            return;
-        }
+    let Some(server) = Server::maybe() else {
+        return;
     };
     let place = TestDirectory::new();
     // Large enough to be read in blocks, cut into tasks, and written in parts.
@@ -279,7 +180,7 @@ fn jobs_from_s3_to_s3() {
         "s3://books/out/1",
     ];
     let shape = ["--split-size", "3M", "--reducers", "1", "--workers", "2"];
-    let report = server.job(&place, &[&words[..], &shape].concat());
+    let report = job(&server, &place, &[&words[..], &shape].concat());
     assert!(report["maps"].as_u64() >= Some(4), "{report}");
     let words = [
         "--app",
@@ -289,7 +190,7 @@ fn jobs_from_s3_to_s3() {
         "--output",
         "back",
     ];
-    server.job(&place, &words);
+    job(&server, &place, &words);
     let expected = place.sequential("sort", &["in"]);
     assert!(
         place.output("back") == expected,
@@ -297,7 +198,8 @@ fn jobs_from_s3_to_s3() {
     );
 
     let page = format!("http://127.0.0.1:{}/books/in/small.gz", server.port);
-    server.job(
+    job(
+        &server,
         &place,
         &["--app", "wc", "--input", &page, "--output", "words"],
     );

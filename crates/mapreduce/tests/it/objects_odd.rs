@@ -1,5 +1,4 @@
 //! Object stores that are slow, change, or ignore what they are asked for: played by a server in the test.
-#![cfg(feature = "object-stores")]
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;

@@ -10,7 +10,7 @@ use object_store::http::HttpBuilder;
 use object_store::local::LocalFileSystem;
 use object_store::{ClientConfigKey, ClientOptions, ObjectStore, RetryConfig};
 
-use crate::error::{Error, Result};
+use crate::{Error, Result};
 
 /// How long a request is repeated that fails for no reason of its own.
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::future::Future;
-use std::io::Read;
-use std::path::Path as FilePath;
+use std::os::unix::fs::FileExt;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
@@ -16,12 +16,8 @@ use object_store::{
 };
 use tokio::runtime::{Builder, Handle};
 
-use crate::error::{Error, Result};
-use crate::input::kind::HEAD_BYTES;
-use crate::input::source::Head;
-use crate::input::stamp::Stamp;
-use crate::objects::connect::connect;
-use crate::worker::pulse::Pulse;
+use crate::connect::connect;
+use crate::{Error, Result};
 
 /// Objects are written in parts of this size, or larger ones if there would be too many.
 const PART_BYTES: u64 = 8 << 20;
@@ -33,14 +29,15 @@ const PARTS_AT_ONCE: usize = 3;
 const REQUEST_PATIENCE: Duration = Duration::from_secs(60);
 /// The slowest link that an upload has time for.
 const BYTES_PER_SECOND_MIN: u64 = 16 << 10;
-/// How often a task that waits for its upload says so.
+/// How often the caller of an upload is asked whether it still wants it.
 const UPLOAD_LOOK: Duration = Duration::from_millis(50);
 
 /// An answer that is on its way.
-pub(crate) struct Coming<T>(Receiver<Result<T>>);
+pub struct Coming<T>(Receiver<Result<T>>);
 
 impl<T> Coming<T> {
-    pub(crate) fn wait(self) -> Result<T> {
+    /// Waits for it.
+    pub fn wait(self) -> Result<T> {
         let ended = |_| {
             Err(Error::new(
                 "a request to an object store ended without an answer",
@@ -51,14 +48,26 @@ impl<T> Coming<T> {
 }
 
 /// What is in a folder, by names without the folder's.
-pub(crate) struct Listing {
-    pub(crate) objects: Vec<String>,
-    pub(crate) folders: Vec<String>,
+pub struct Listing {
+    /// The objects.
+    pub objects: Vec<String>,
+    /// The folders below.
+    pub folders: Vec<String>,
+}
+
+/// What tells one state of an object from another.
+pub struct Version {
+    /// In bytes.
+    pub size: u64,
+    /// The last write in nanoseconds since 1970; 0 if there is a tag.
+    pub modified_ns: i64,
+    /// The entity tag; empty for none.
+    pub tag: String,
 }
 
 /// A store with its root, such as `s3://bucket`.
 #[derive(Clone)]
-pub(crate) struct Bucket {
+pub struct Bucket {
     store: Arc<dyn ObjectStore>,
     root: String,
 }
@@ -80,7 +89,8 @@ impl Bucket {
         Ok(Self { store, root })
     }
 
-    pub(crate) fn root(&self) -> &str {
+    /// The URL without a key.
+    pub fn root(&self) -> &str {
         &self.root
     }
 
@@ -115,7 +125,7 @@ impl Bucket {
     }
 
     /// How large an object is, `None` if it is not there.
-    pub(crate) fn size(&self, key: &str) -> Result<Option<u64>> {
+    pub fn size(&self, key: &str) -> Result<Option<u64>> {
         if key.is_empty() {
             return Ok(None);
         }
@@ -127,36 +137,33 @@ impl Bucket {
         size.wait()
     }
 
-    /// What it is like.
-    pub(crate) fn head(&self, key: &str) -> Coming<Head> {
-        self.ask(key, async |store, path| {
-            let error = match bytes_of(&store, &path, 0, HEAD_BYTES as u64).await {
-                Ok((bytes, stamp)) => return Ok(Head { stamp, bytes }),
+    /// So many of its first bytes, and its version.
+    pub fn head(&self, key: &str, len: u64) -> Coming<(Vec<u8>, Version)> {
+        self.ask(key, async move |store, path| {
+            let error = match bytes_of(&store, &path, 0, len).await {
+                Ok(found) => return Ok(found),
                 Err(error) => error,
             };
             // An empty one has no first bytes to give. Some servers call every object empty in
             // answer to HEAD.
             let found = store.get(&path).await?;
-            let stamp = stamp_of(&found.meta);
-            if stamp.size > 0 || !found.bytes().await?.is_empty() {
+            let version = version_of(&found.meta);
+            if version.size > 0 || !found.bytes().await?.is_empty() {
                 return Err(error);
             }
-            Ok(Head {
-                stamp,
-                bytes: Vec::new(),
-            })
+            Ok((Vec::new(), version))
         })
     }
 
-    /// So many of its bytes from some offset, fewer at its end, and its stamp.
-    pub(crate) fn bytes(&self, key: &str, from: u64, len: u64) -> Coming<(Vec<u8>, Stamp)> {
+    /// So many of its bytes from some offset, fewer at its end, and its version.
+    pub fn bytes(&self, key: &str, from: u64, len: u64) -> Coming<(Vec<u8>, Version)> {
         self.ask(key, async move |store, path| {
             bytes_of(&store, &path, from, len).await
         })
     }
 
     /// All of a small object; `None` if it is not there.
-    pub(crate) fn content(&self, key: &str) -> Result<Option<Vec<u8>>> {
+    pub fn content(&self, key: &str) -> Result<Option<Vec<u8>>> {
         let content = self.ask(key, async |store, path| match store.get(&path).await {
             Ok(found) => Ok(Some(found.bytes().await?.into())),
             Err(object_store::Error::NotFound { .. }) => Ok(None),
@@ -166,7 +173,7 @@ impl Bucket {
     }
 
     /// Writes an object that must not be there. False if it is.
-    pub(crate) fn put_new(&self, key: &str, content: Vec<u8>) -> Result<bool> {
+    pub fn put_new(&self, key: &str, content: Vec<u8>) -> Result<bool> {
         let put = self.ask(key, async |store, path| {
             let put = store.put_opts(&path, content.into(), PutMode::Create.into());
             match put.await {
@@ -181,22 +188,27 @@ impl Bucket {
         put.wait()
     }
 
-    /// Writes a file as an object: it is there when all of it is. Each request has a time limit by its
-    /// size, so waiting for one counts as progress.
-    pub(crate) fn put_file(&self, key: &str, file: &FilePath, pulse: &Arc<Pulse>) -> Result<()> {
-        let what = || Error::io(format!("read {}", file.display()));
-        let mut content = File::open(file).map_err(what())?;
-        let size = content.metadata().map_err(what())?.len();
+    /// Writes a file as an object: it is there when all of it is. Each request has a time limit by its size.
+    /// `go_on` is called often meanwhile, and its error ends the upload.
+    pub fn put_file<E: From<Error>>(
+        &self,
+        key: &str,
+        content: File,
+        mut go_on: impl FnMut() -> Result<(), E>,
+    ) -> Result<(), E> {
+        let unread = |error| Error::new(format!("cannot read the file for {key}: {error}"));
+        let size = content.metadata().map_err(unread)?.len();
         let part_bytes = PART_BYTES.max(size.div_ceil(PARTS_MAX));
         let seconds = size.min(part_bytes * PARTS_AT_ONCE as u64) / BYTES_PER_SECOND_MIN;
         let mut patient = self.clone();
         if seconds > 0 {
             patient.store = connect(&self.root, REQUEST_PATIENCE + Duration::from_secs(seconds))?;
         }
-        let wanted = Arc::clone(pulse);
+        let is_ended = Arc::new(AtomicBool::new(false));
+        let sees_end = Arc::clone(&is_ended);
         let put = patient.ask(key, async move |store, path| {
             if size <= part_bytes {
-                let bytes = part(&mut content, size)?;
+                let bytes = part(&content, 0, size)?;
                 return store.put(&path, bytes.into()).await.map(drop);
             }
             let upload = store.put_multipart(&path).await?;
@@ -204,10 +216,10 @@ impl Bucket {
             let mut left = size;
             while left > 0 {
                 upload.wait_for_capacity(PARTS_AT_ONCE).await?;
-                if wanted.beat().is_err() {
+                if sees_end.load(Ordering::Relaxed) {
                     return upload.abort().await;
                 }
-                let bytes = part(&mut content, part_bytes.min(left))?;
+                let bytes = part(&content, size - left, part_bytes.min(left))?;
                 left -= bytes.len() as u64;
                 upload.put(bytes.into());
             }
@@ -215,20 +227,22 @@ impl Bucket {
         });
         loop {
             match put.0.recv_timeout(UPLOAD_LOOK) {
-                Ok(result) => return result,
-                Err(RecvTimeoutError::Timeout) => pulse.advance(1)?,
-                Err(RecvTimeoutError::Disconnected) => return put.wait(),
+                Ok(result) => return Ok(result?),
+                Err(RecvTimeoutError::Timeout) => {
+                    go_on().inspect_err(|_| is_ended.store(true, Ordering::Relaxed))?;
+                }
+                Err(RecvTimeoutError::Disconnected) => return Ok(put.wait()?),
             }
         }
     }
 
-    /// Has an object removed soon, if it is there. Nothing rests on it.
-    pub(crate) fn remove(&self, key: &str) -> Coming<()> {
+    /// Removes an object.
+    pub fn remove(&self, key: &str) -> Coming<()> {
         self.ask(key, async |store, path| store.delete(&path).await)
     }
 
     /// What is in a folder.
-    pub(crate) fn list(&self, folder: &str) -> Result<Listing> {
+    pub fn list(&self, folder: &str) -> Result<Listing> {
         let listed = self.ask(folder, async |store, path| {
             store.list_with_delimiter(Some(&path)).await
         });
@@ -252,7 +266,7 @@ async fn bytes_of(
     path: &Path,
     from: u64,
     len: u64,
-) -> object_store::Result<(Vec<u8>, Stamp)> {
+) -> object_store::Result<(Vec<u8>, Version)> {
     let range = Some(GetRange::Bounded(from..from + len));
     let options = GetOptions {
         range,
@@ -268,32 +282,31 @@ async fn bytes_of(
             object_store::Error::NotSupported { .. } => no_ranges(),
             other => other,
         })?;
-    let stamp = stamp_of(&found.meta);
+    let version = version_of(&found.meta);
     let bytes = found.bytes().await?;
-    if bytes.len() as u64 != len.min(stamp.size.saturating_sub(from)) {
+    if bytes.len() as u64 != len.min(version.size.saturating_sub(from)) {
         return Err(no_ranges());
     }
-    Ok((bytes.into(), stamp))
+    Ok((bytes.into(), version))
 }
 
 /// A tag says more than a time, which may differ between the servers behind one name.
-fn stamp_of(meta: &ObjectMeta) -> Stamp {
+fn version_of(meta: &ObjectMeta) -> Version {
     let time = meta
         .last_modified
         .timestamp_nanos_opt()
         .filter(|_| meta.e_tag.is_none());
-    Stamp {
+    Version {
         size: meta.size,
         modified_ns: time.unwrap_or(0),
-        device: 0,
-        identity: meta.e_tag.clone().unwrap_or_default(),
+        tag: meta.e_tag.clone().unwrap_or_default(),
     }
 }
 
-/// The next bytes of a file. The thread of all requests does this: there is one upload at a time.
-fn part(file: &mut File, len: u64) -> object_store::Result<Vec<u8>> {
+/// Some bytes of a file. The thread of all requests does this: there is one upload at a time.
+fn part(file: &File, from: u64, len: u64) -> object_store::Result<Vec<u8>> {
     let mut bytes = vec![0; len as usize];
-    let read = file.read_exact(&mut bytes);
+    let read = file.read_exact_at(&mut bytes, from);
     read.map_err(|source| object_store::Error::Generic {
         store: "file",
         source: Box::new(source),

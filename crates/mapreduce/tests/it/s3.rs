@@ -1,0 +1,120 @@
+//! A server that speaks S3, on this machine. It is fetched once, into the build directory. The tests of
+//! backups use this file too.
+
+use std::fs;
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+/// The versions that are known to work, by their exact numbers: a test must not depend on the day.
+const SERVER: [&str; 3] = ["moto[s3]==5.2.7", "flask==3.1.3", "flask-cors==6.0.5"];
+const PATIENCE: Duration = Duration::from_secs(120);
+
+pub(crate) struct Server {
+    pub(crate) port: u16,
+    child: Child,
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+impl Server {
+    /// Where it cannot be had the test says so, except where everything has to be there (`KVORUM_CI`).
+    pub(crate) fn maybe() -> Option<Self> {
+        let started = Self::start().inspect_err(|reason| {
+            assert!(std::env::var_os("KVORUM_CI").is_none(), "{reason}");
+            println!("ignored: {reason}");
+        });
+        started.ok()
+    }
+
+    fn start() -> Result<Self, String> {
+        let library = library()?;
+        let free = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
+        let port = free.map_err(|error| error.to_string())?.port();
+        let child = Command::new("python3")
+            .env("PYTHONPATH", library)
+            .args([
+                "-m",
+                "moto.server",
+                "-H",
+                "127.0.0.1",
+                "-p",
+                &port.to_string(),
+            ])
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()
+            .map_err(|error| format!("python3 cannot be run: {error}"))?;
+        let mut server = Self { port, child };
+        let began = Instant::now();
+        while TcpStream::connect(("127.0.0.1", port)).is_err() {
+            if !matches!(server.child.try_wait(), Ok(None)) {
+                return Err("the S3 server ends before it begins".to_owned());
+            }
+            assert!(began.elapsed() < PATIENCE, "the S3 server does not listen");
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        Ok(server)
+    }
+
+    /// Makes a bucket, or an object that anybody may read.
+    pub(crate) fn put(&self, path: &str, content: &[u8]) {
+        let mut stream = TcpStream::connect(("127.0.0.1", self.port)).expect("connected");
+        let head = format!(
+            "PUT /{path} HTTP/1.1\r\nhost: 127.0.0.1:{}\r\ncontent-length: {}\r\nx-amz-acl: public-read\r\nconnection: close\r\n\r\n",
+            self.port,
+            content.len()
+        );
+        stream.write_all(head.as_bytes()).expect("written");
+        stream.write_all(content).expect("written");
+        let mut answer = String::new();
+        stream.read_to_string(&mut answer).expect("an answer");
+        assert!(answer.starts_with("HTTP/1.1 200"), "{path}: {answer}");
+    }
+
+    /// The variables with which a program uses it.
+    pub(crate) fn account(&self) -> [(&'static str, String); 4] {
+        [
+            ("AWS_ACCESS_KEY_ID", "a key".to_owned()),
+            ("AWS_SECRET_ACCESS_KEY", "a secret".to_owned()),
+            ("AWS_REGION", "us-east-1".to_owned()),
+            (
+                "AWS_ENDPOINT_URL",
+                format!("http://127.0.0.1:{}", self.port),
+            ),
+        ]
+    }
+}
+
+/// The server's library, fetched if an earlier run has not done it.
+fn library() -> Result<PathBuf, String> {
+    let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("moto-5.2.7");
+    if dir.exists() {
+        return Ok(dir);
+    }
+    let partial = dir.with_extension(format!("partial-{}", std::process::id()));
+    let output = Command::new("python3")
+        .args(["-m", "pip", "install", "--quiet", "--no-compile"])
+        .arg("--target")
+        .arg(&partial)
+        .args(SERVER)
+        .stdin(Stdio::null())
+        .output()
+        .map_err(|error| format!("python3 cannot be run: {error}"))?;
+    // Another process may have been faster; then its own is as good.
+    if !output.status.success() || fs::rename(&partial, &dir).is_err() {
+        let _ = fs::remove_dir_all(&partial);
+    }
+    if output.status.success() {
+        return Ok(dir);
+    }
+    Err(String::from_utf8_lossy(&output.stderr).into_owned())
+}

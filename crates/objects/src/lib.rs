@@ -1,0 +1,50 @@
+//! Object stores, for MapReduce and for backups.
+//!
+//! A [`Bucket`] is one store, and an [`Object`] is read like a file. Accounts come from the environment.
+//! Every call waits on the calling thread, or gives an answer that is [`Coming`].
+
+mod bucket;
+mod connect;
+mod object;
+
+pub use bucket::{Bucket, Coming, Listing, Version};
+pub use object::Object;
+
+/// Why a store did not do what it was asked for. The text names the URL.
+#[derive(Debug)]
+pub struct Error(String);
+
+/// The result of a request.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+impl Error {
+    fn new(text: impl Into<String>) -> Self {
+        Self(text.into())
+    }
+}
+
+impl From<Error> for String {
+    fn from(error: Error) -> Self {
+        error.0
+    }
+}
+
+/// The store and the key of a URL.
+///
+/// # Errors
+/// If the URL or the account in the environment is wrong.
+pub fn open(url: &str) -> Result<(Bucket, String)> {
+    let (scheme, rest) = url.split_once("://").unwrap_or(("", url));
+    let (host, key) = rest.split_once('/').unwrap_or((rest, ""));
+    let bucket = Bucket::open(&format!("{scheme}://{host}"))?;
+    Ok((bucket, key.trim_end_matches('/').to_owned()))
+}
+
+/// A name below a folder. The folder of everything has no name.
+#[must_use]
+pub fn below(folder: &str, name: &str) -> String {
+    if folder.is_empty() {
+        return name.to_owned();
+    }
+    format!("{folder}/{name}")
+}
