@@ -15,10 +15,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kvorum_base::Reader;
 use kvorum_base::cursor::{put_block, put_varint};
+use kvorum_resp::number::parse_integer;
 
 use crate::hash;
 use crate::keyspace::Keyspace;
-use crate::limits::CATALOG_BYTES_MAX;
+use crate::limits::{CATALOG_BYTES_MAX, SESSION_COUNT_BITS};
 
 /// Values by name. The first byte of a name says whose row it is.
 pub type Rows = BTreeMap<Bytes, Bytes>;
@@ -31,6 +32,8 @@ pub const FUNCTION_ROW: u8 = b'f';
 pub const SETTING_ROW: u8 = b's';
 /// A user.
 pub const USER_ROW: u8 = b'u';
+/// What backups and restores note. No backup has these rows.
+pub const BACKUP_ROW: u8 = b'b';
 
 /// Whether only front ends understand the row of this name.
 pub fn is_of_front_ends(name: &[u8]) -> bool {
@@ -42,6 +45,11 @@ pub fn rows_of(rows: &Rows, kind: u8) -> impl Iterator<Item = (&[u8], &[u8])> {
     let rows = rows.range(Bytes::from(vec![kind])..);
     rows.map_while(move |(name, value)| Some((name.strip_prefix(&[kind])?, &value[..])))
 }
+
+/// The row with the last good backup and the last failure.
+pub const LAST_BACKUP_ROW: &[u8] = b"bstate";
+/// The row that a restore leaves: sessions are counted from this number on, and earlier ones are refused.
+pub const FIRST_SESSION_ROW: &[u8] = b"bfirst-session";
 
 /// One version of the rows. Version 0 has none, and is in no snapshot, move or hash.
 #[derive(Default, PartialEq, Eq, Debug)]
@@ -91,6 +99,15 @@ impl Catalog {
     /// The rows.
     pub fn rows(&self) -> &Rows {
         &self.rows
+    }
+
+    /// The count of the first session since the last restore; 0 without one.
+    pub fn first_session(&self) -> u64 {
+        let number = self
+            .rows
+            .get(FIRST_SESSION_ROW)
+            .and_then(|row| parse_integer(row));
+        number.map_or(0, |number| number as u64 % (1 << SESSION_COUNT_BITS))
     }
 
     pub(crate) fn hash(&self) -> u64 {

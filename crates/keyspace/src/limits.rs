@@ -154,3 +154,6 @@ const _: () = assert!(SLOT_COUNT.is_power_of_two());
 const _: () = assert!(BUCKET_ITEMS_JOIN < BUCKET_ITEMS_MAX / 2);
 const _: () = assert!(INLINE_BYTES_MAX < kvorum_resp::SHARED_BYTES_MIN);
 const _: () = assert!(SESSION_LIFE_MS_DEFAULT <= SESSION_LIFE_MS_MAX);
+
+/// The low bits of a session's number count the sessions of one shard; the others name the shard.
+pub const SESSION_COUNT_BITS: u32 = 40;

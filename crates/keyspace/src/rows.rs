@@ -8,7 +8,7 @@ use kvorum_base::{SessionId, Slot, UnixMillis};
 
 use crate::entry::Weight;
 use crate::keyspace::Keyspace;
-use crate::limits::{SESSION_LIFE_MS_MAX, SESSION_ROWS_MAX, SESSIONS_MAX};
+use crate::limits::{SESSION_COUNT_BITS, SESSION_LIFE_MS_MAX, SESSION_ROWS_MAX, SESSIONS_MAX};
 use crate::position::Position;
 use crate::session::{Recorded, SessionRow, Token, Verdict};
 
@@ -32,6 +32,8 @@ pub enum NotRun {
     Forgotten,
     /// The session has ended.
     Ended,
+    /// The session is older than a restore, which brings no replies.
+    BeforeRestore,
     /// No shard gave this token out.
     WrongToken,
     /// The keyspace has no room for another row.
@@ -69,9 +71,15 @@ impl Keyspace {
         }
         let end = UnixMillis((clock + life_ms).get().next_multiple_of(END_STEP_MS));
         *open_sessions.entry(end).or_insert(0) += 1;
-        let session = self.next_session;
+        let session = SessionId(self.next_session.get() + self.lead_of_restore(self.next_session));
         self.next_session = SessionId(session.get() + 1);
         Some(Token { session, end })
+    }
+
+    /// By how much the count of a session is below the first one since the last restore.
+    fn lead_of_restore(&self, session: SessionId) -> u64 {
+        let count = session.get() % (1 << SESSION_COUNT_BITS);
+        self.catalog.first_session().saturating_sub(count)
     }
 
     /// Whether a command is to be run; if so, [`Keyspace::record`] follows.
@@ -83,6 +91,9 @@ impl Keyspace {
         }
         if once.token.end < self.clock {
             return Err(NotRun::Ended);
+        }
+        if self.lead_of_restore(once.token.session) > 0 {
+            return Err(NotRun::BeforeRestore);
         }
         let Some(row) = self.row(once.slot, once.token.session) else {
             return if self.rows.len() < SESSION_ROWS_MAX {

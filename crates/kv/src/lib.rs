@@ -53,8 +53,8 @@ pub use command::{
     wrong_subcommand,
 };
 pub use command::{
-    REFUSAL, answer_question, finds_keys, is_about_all, names_all_keys, run_trial, wait_numbers,
-    waits_by_key,
+    REFUSAL, answer_question, finds_keys, is_about_all, meets_all_locks, names_all_keys, run_trial,
+    wait_numbers, waits_by_key,
 };
 pub use command::{mark, page};
 pub use kvorum_keyspace::catalog::{self, Catalog};

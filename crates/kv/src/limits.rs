@@ -3,9 +3,9 @@
 
 pub use kvorum_keyspace::limits::{
     BORROWED_BYTES_MAX, FENCE_LIFE_MS_MAX, FENCE_NAME_BYTES_MAX, FENCES_MAX, KEY_BYTES_MAX,
-    KEY_OVERHEAD_BYTES, LOAN_BYTES_MAX, SESSION_LIFE_MS_DEFAULT, SESSION_LIFE_MS_MAX,
-    SESSION_ROWS_MAX, SESSION_WINDOW, SESSIONS_MAX, VALUE_BYTES_MAX, VIEW_LIFE_MS_MAX,
-    VIEW_NAME_BYTES_MAX, VIEWS_MAX,
+    KEY_OVERHEAD_BYTES, LOAN_BYTES_MAX, SESSION_COUNT_BITS, SESSION_LIFE_MS_DEFAULT,
+    SESSION_LIFE_MS_MAX, SESSION_ROWS_MAX, SESSION_WINDOW, SESSIONS_MAX, VALUE_BYTES_MAX,
+    VIEW_LIFE_MS_MAX, VIEW_NAME_BYTES_MAX, VIEWS_MAX,
 };
 pub(crate) use kvorum_keyspace::limits::{
     ELEMENT_UNITS, KEYLESS_UNITS, LISTED_MEMBERS_MAX, PASSED_UNITS, PLACE_UNITS, REMOVED_AT_ONCE,
@@ -118,7 +118,7 @@ pub const MARK_MS_MAX: u64 = 2000;
 
 /// How long the view of a mark lasts unless it is kept, in milliseconds. A shard has room for few views, so
 /// those of a client that died must go soon.
-pub const MARK_LIFE_MS: u64 = 120_000;
+pub const MARK_LIFE_MS: u64 = 40_000;
 
 /// How many elements a collection has at most that a view shows, which has no more bytes than the longest
 /// string either: some ten milliseconds of work. A larger one is shown without its value.

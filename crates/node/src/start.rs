@@ -305,8 +305,7 @@ fn empty_state(
 
 /// Sessions are good for all groups, so their numbers say which group gave them.
 fn first_session_of(group: GroupId) -> SessionId {
-    const SESSIONS_BITS: u32 = 40;
-    SessionId((group.get().saturating_sub(1) << SESSIONS_BITS) + 1)
+    SessionId((group.get().saturating_sub(1) << kvorum_kv::limits::SESSION_COUNT_BITS) + 1)
 }
 
 fn is_of(loaded: &Loaded, index: Index, term: Term) -> bool {

@@ -11,11 +11,11 @@
 //! end that died has left half done. AGAIN says that the client sends the same change to every primary, as
 //! cluster clients do; one that is made already succeeds then.
 //!
-//! PUT changes rows that only front ends understand, such as users. It does so if each is as the front end
-//! knew it; an empty value stands for no row. Shards need no copy of these.
+//! PUT changes the rows of users, settings and backups. It does so if each is as the sender knew it; an
+//! empty value stands for no row. Of these a shard needs only the one that a restore installs.
 
 use bytes::Bytes;
-use kvorum_keyspace::catalog::{Catalog, is_of_front_ends};
+use kvorum_keyspace::catalog::{BACKUP_ROW, Catalog, is_of_front_ends};
 use kvorum_keyspace::{Keyspace, Rule};
 use kvorum_resp::{Args, ArgsBuf, Replies};
 
@@ -143,7 +143,8 @@ fn apply_change(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'
 fn resolve_put(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     let rows = args.skip(2);
     let mut names = rows.iter().step_by(3);
-    if !rows.len().is_multiple_of(3) || !names.all(is_of_front_ends) {
+    let may_be_put = |name: &[u8]| is_of_front_ends(name) || name.starts_with(&[BACKUP_ROW]);
+    if !rows.len().is_multiple_of(3) || !names.all(may_be_put) {
         return Err(SYNTAX);
     }
     as_it_is::<PUT>(args.skip(1), out)

@@ -3,12 +3,14 @@
 //! ```text
 //! KVORUM.MARK CALM  ms first last [...]       -> [[[first, last], ...], OK]
 //! KVORUM.MARK BEGIN name ms first last [...]  -> [[[first, last], ...], clock]
+//! KVORUM.MARK FORCE name ms first last [...]  -> [[[first, last], ...], [[[first, last], ...], clock]]
 //! KVORUM.MARK CHECK name first last [...]     -> [[[first, last], ...], 1 or 0]
 //! KVORUM.MARK END   first last [...]          -> [[[first, last], ...], OK]
 //! ```
 //!
 //! A client sends each of them to all shards, and waits for all replies before it sends the next. They name
-//! slots as the commands of [`sweep`](super::sweep) do, and wait while any key of the shard is lent.
+//! slots as the commands of [`sweep`](super::sweep) do. CALM and BEGIN wait while any key of the shard is
+//! lent.
 //!
 //! BEGIN pins a [`view`](super::view). CHECK is a linearizable read: has the shard applied no command and no
 //! step of a move since? The mark counts if the views cover every slot and every CHECK says 1:
@@ -20,7 +22,12 @@
 //!
 //! The rest only makes success likely. After CALM a primary neither lends nor borrows, after BEGIN it
 //! proposes no write; both last until END, or for so many milliseconds. Reads go on.
+//!
+//! Keys that are lent to a shard without a primary do not come back. FORCE is a BEGIN that does not wait for
+//! them, and names their slots: 3 holds for all other slots.
 
+use kvorum_base::SlotSet;
+use kvorum_base::slot::slot_of;
 use kvorum_keyspace::{Keyspace, Rule};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
@@ -36,9 +43,11 @@ const CALM: u16 = 489;
 const BEGIN: u16 = 490;
 const CHECK: u16 = 491;
 const END: u16 = 492;
+const FORCE: u16 = 493;
 
 pub(super) const CALMING: Sweeping = of_slots(CALM, 3, usize::MAX);
 pub(super) const BEGINNING: Sweeping = of_slots(BEGIN, 4, usize::MAX);
+pub(super) const FORCING: Sweeping = of_slots(FORCE, 4, usize::MAX);
 pub(super) const CHECKING: Sweeping = of_slots(CHECK, 3, usize::MAX);
 pub(super) const ENDING: Sweeping = of_slots(END, 2, usize::MAX);
 
@@ -55,8 +64,24 @@ const MARKS: &[Spec] = &[
         "For backups: holds requests over shards back for a moment.",
     ),
     mark(
-        Spec::write(BEGIN, "kvorum.mark|begin", -6, resolve_begin, apply_begin),
+        Spec::write(
+            BEGIN,
+            "kvorum.mark|begin",
+            -6,
+            resolve::<BEGIN>,
+            apply::<BEGIN>,
+        ),
         "For backups: takes a view, and holds writes back for a moment.",
+    ),
+    mark(
+        Spec::write(
+            FORCE,
+            "kvorum.mark|force",
+            -6,
+            resolve::<FORCE>,
+            apply::<FORCE>,
+        ),
+        "For backups: begins although keys are lent, and names their slots.",
     ),
     mark(
         Spec::read(CHECK, "kvorum.mark|check", -5, check),
@@ -95,7 +120,12 @@ pub enum Wish {
 /// Whether a command is one of these.
 #[must_use]
 pub fn is_of_marks(spec: &Spec) -> bool {
-    (CALM..=END).contains(&spec.operation)
+    (CALM..=FORCE).contains(&spec.operation)
+}
+
+/// Whether it is one that does not wait for lent keys.
+pub(super) fn passes_locks(spec: &Spec) -> bool {
+    matches!(spec.operation, CHECK | END | FORCE)
 }
 
 /// What a request asks of a primary, if anything.
@@ -103,7 +133,7 @@ pub fn is_of_marks(spec: &Spec) -> bool {
 pub fn wish_of(spec: &Spec, args: Args<'_>) -> Option<Wish> {
     match spec.operation {
         CALM => ms_of(args.get(2)).ok().map(|ms| Wish::NoLoans { ms }),
-        BEGIN => ms_of(args.get(3)).ok().map(|ms| Wish::NoWrites { ms }),
+        BEGIN | FORCE => ms_of(args.get(3)).ok().map(|ms| Wish::NoWrites { ms }),
         END => Some(Wish::GoOn),
         _ => None,
     }
@@ -138,22 +168,39 @@ fn calm(_: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     }
 }
 
-fn resolve_begin(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+fn resolve<const OPERATION: u16>(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     let name = view::name_of(args)?;
     ms_of(args.get(3))?;
     let slots = sweep::encoded_slots(&BEGINNING, args)?;
-    out.begin(BEGIN, 2).argument(&slots).argument(name);
+    out.begin(OPERATION, 2).argument(&slots).argument(name);
     Ok(())
 }
 
-fn apply_begin(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply<const OPERATION: u16>(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let (slots, name) = (sweep::logged_slots(args), args.get(1));
     if let Err(why) = keyspace.pin(name, slots.clone(), MARK_LIFE_MS) {
         return view::tell_not_pinned(why, replies);
     }
     keyspace.mark(name);
     sweep::covers(&slots, replies);
+    if OPERATION == FORCE {
+        sweep::covers(&lent(keyspace).common(&slots), replies);
+    }
     replies.integer(keyspace.clock().get() as i64);
+}
+
+/// The slots that have a lent key.
+fn lent(keyspace: &Keyspace) -> SlotSet {
+    let mut slots = SlotSet::none();
+    for lock in keyspace.loans().locks().values() {
+        if lock.wants.is_all() {
+            return SlotSet::all();
+        }
+        for name in lock.wants.keys.keys() {
+            slots.insert(slot_of(name));
+        }
+    }
+    slots
 }
 
 fn check(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {

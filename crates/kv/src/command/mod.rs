@@ -81,7 +81,9 @@ pub use crate::command::fence::Fence;
 pub(crate) use crate::command::introspect::access_of;
 pub use crate::command::naming::named;
 pub use crate::command::operation::Operation;
-pub use crate::command::reach::{REFUSAL, finds_keys, is_about_all, names_all_keys};
+pub use crate::command::reach::{
+    REFUSAL, finds_keys, is_about_all, meets_all_locks, names_all_keys,
+};
 pub use crate::command::refusal::{NOT_DONE, Refusal, TOO_MANY_CLIENTS, printed, wrong_subcommand};
 pub use crate::command::session::Session;
 pub use crate::command::streams::{begin_waiting, go_on_waiting};

@@ -23,6 +23,12 @@ pub fn is_about_all(spec: &Spec) -> bool {
         && (spec.spread() != Spread::One || sweep::is_sweep(spec))
 }
 
+/// Whether a command waits while any key of its shard is lent.
+#[must_use]
+pub fn meets_all_locks(spec: &Spec) -> bool {
+    is_about_all(spec) && !super::mark::passes_locks(spec)
+}
+
 /// Whether a command may use keys that it does not name.
 #[must_use]
 #[inline]
@@ -77,7 +83,7 @@ impl Command<'_> {
     #[must_use]
     pub fn wants(&self) -> Wants {
         let mut wants = Wants {
-            all_here: is_about_all(self.spec),
+            all_here: meets_all_locks(self.spec),
             ..Wants::default()
         };
         self.keys().for_each(|name| wants.add(name, false));

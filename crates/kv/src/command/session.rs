@@ -283,6 +283,10 @@ fn refuse(not_run: &NotRun, once: Once, clock: UnixMillis, replies: &mut Replies
             "SESSIONEXPIRED session {token} had ended at {clock}: this attempt did not happen, \
              earlier ones are unknown"
         ),
+        NotRun::BeforeRestore => format!(
+            "SESSIONEXPIRED session {token} is older than the restore of a backup: this attempt did not \
+             happen, earlier ones are unknown"
+        ),
         NotRun::Forgotten => format!(
             "SESSIONWINDOW sequence number {sequence} was answered long ago: its reply is \
              forgotten, and this attempt did not happen"

@@ -77,6 +77,7 @@ const SWEEPING: &[Sweeping] = &[
     catalog::INSTALLING,
     mark::CALMING,
     mark::BEGINNING,
+    mark::FORCING,
     mark::CHECKING,
     mark::ENDING,
 ];

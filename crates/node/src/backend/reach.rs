@@ -9,7 +9,7 @@
 use kvorum_base::slot::slot_of;
 use kvorum_base::{Bug, SlotSet};
 use kvorum_front::{Admission, Origin, ReplyTo, Request};
-use kvorum_kv::{CrossSlot, Keyspace, Operation, REFUSAL, Rule, is_about_all, names_all_keys};
+use kvorum_kv::{CrossSlot, Keyspace, Operation, REFUSAL, Rule, meets_all_locks, names_all_keys};
 use kvorum_resp::ArgsBuf;
 
 use crate::group::Group;
@@ -143,7 +143,7 @@ pub(super) fn must_go_alone(group: &Group, request: &Request<'_>, has_reads: boo
             .iter()
             .flat_map(|transaction| transaction.commands());
         operation.finds_keys()
-            || is_about_all(operation.spec)
+            || meets_all_locks(operation.spec)
             || operation.names().any(|name| group.may_be_locked(name))
             || queued.chain([operation.args]).any(hides_key)
     };

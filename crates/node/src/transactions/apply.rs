@@ -5,7 +5,7 @@ use kvorum_front::{ReplyTo, TOO_LARGE};
 use kvorum_kv::loans::{LoanId, LockedAt, Wants};
 use kvorum_kv::mark::is_of_marks;
 use kvorum_kv::{
-    Command, Fixed, Keyspace, OUT_OF_MEMORY, Reach, TakenBack, is_about_all, run_trial,
+    Command, Fixed, Keyspace, OUT_OF_MEMORY, Reach, TakenBack, meets_all_locks, run_trial,
 };
 use kvorum_resp::Replies;
 
@@ -46,7 +46,7 @@ pub(crate) fn may_meet_lock(keyspace: &Keyspace, command: &Command<'_>) -> bool 
     let loans = keyspace.loans();
     !loans.locks().is_empty()
         && (command.keys().any(|name| loans.lock_on(name).is_some())
-            || is_about_all(command.spec())
+            || meets_all_locks(command.spec())
             || command.finds_keys())
         && !(keyspace.has_planted(Bug::MarkPassesLocks) && is_of_marks(command.spec()))
 }
@@ -63,7 +63,7 @@ pub(crate) fn run_as_step(
     clients: &mut Clients,
     meetings: &mut Meetings,
 ) -> Result<(), Wants> {
-    if is_about_all(command.spec()) {
+    if meets_all_locks(command.spec()) {
         // Locks are all that makes it a step, and a pinned view could not be taken back.
         return Err(Wants::default());
     }

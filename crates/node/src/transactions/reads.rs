@@ -12,7 +12,7 @@ use kvorum_base::slot::slot_of;
 use kvorum_base::{Bug, GroupId, Index};
 use kvorum_front::{Origin, ReplyTo, RequestKey};
 use kvorum_kv::loans::{LoanId, Wants};
-use kvorum_kv::{Keyspace, Reach, Rule, Spec, finds_keys, is_about_all, keys_of};
+use kvorum_kv::{Keyspace, Reach, Rule, Spec, finds_keys, keys_of, meets_all_locks};
 use kvorum_resp::Args;
 
 use super::Transactions;
@@ -69,7 +69,7 @@ impl LockedReads {
 impl LockedRead {
     fn new(age: Age, spec: &Spec, args: Args<'_>, applied: Index) -> Self {
         let mut wants = Wants {
-            all_here: is_about_all(spec),
+            all_here: meets_all_locks(spec),
             ..Wants::default()
         };
         keys_of(spec, args).for_each(|name| wants.add(name, true));
@@ -120,8 +120,9 @@ impl Transactions {
         (shared, clients): (&Shared, &mut Clients),
     ) -> Checked {
         let (keyspace, loans) = (&at.state.keyspace, at.state.keyspace.loans());
-        let is_locked =
-            || is_about_all(spec) || keys_of(spec, args).any(|name| loans.lock_on(name).is_some());
+        let is_locked = || {
+            meets_all_locks(spec) || keys_of(spec, args).any(|name| loans.lock_on(name).is_some())
+        };
         match finds_keys(spec) && keyspace.follows(Rule::Loans)
             || !loans.locks().is_empty() && is_locked() && !keyspace.has_planted(bug_of(spec, at))
         {
@@ -197,7 +198,7 @@ impl Transactions {
 
 /// The planted bug that lets this read pass a lock.
 fn bug_of(spec: &Spec, at: Reading<'_>) -> Bug {
-    match (is_about_all(spec), at.is_primary) {
+    match (meets_all_locks(spec), at.is_primary) {
         (true, _) if kvorum_kv::mark::is_of_marks(spec) => Bug::MarkPassesLocks,
         (true, _) => Bug::ScanPassesLocks,
         (false, true) => Bug::LockedKeyRead,
