@@ -63,6 +63,7 @@ pub use groups::{
 };
 pub use info::{human, put_lines};
 pub use link::map::{address, parse_slots};
+pub use link::serve::proof;
 pub use router::Router;
 pub use settings::{RESTORER, RESTORING_ROW, Setting, Tuning};
 pub use statistics::Stamp;

@@ -50,7 +50,7 @@ impl Front {
         let links = self
             .clients
             .iter()
-            .filter(|link| link.link_key.is_some_and(is_other));
+            .filter(|link| link.is_link() && link.link_key.is_some_and(is_other));
         let names = links.map(|link| {
             let address = &link.profile.address;
             let host = address

@@ -4,6 +4,7 @@
 //! KVORUM.LINK CHALLENGE                        -> bytes that no other connection gets
 //! KVORUM.LINK NUMBERED|ORDERED proof [port]    -> OK; the proof is the MAC of the challenge
 //! KVORUM.LINK ROUTER [port]                    -> OK; as a user with all rights, answered in order
+//! KVORUM.LINK TOOL proof                       -> OK; no link, but a client with all rights and no user
 //! on a link:
 //! KVORUM.LINK PROOF proof                      -> OK; of the secret that replaces the one of its opening
 //! KVORUM.LINK SCRIPTS hash ... | FORGET        -> the texts of scripts | OK
@@ -32,6 +33,7 @@ use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies, Version};
 use sha2::Sha256;
 
+use crate::client::Client;
 use crate::client::handshake::same_bytes;
 use crate::held::Ran;
 use crate::requests::Call;
@@ -48,7 +50,9 @@ const NEEDS_SECRET: &str = "ERR this node takes links only with the cluster's se
     start the router with --secret-file";
 const WRONG_SECRET: &str = "ERR that is not the secret of this cluster: check --secret-file";
 
-pub(crate) fn proof(key: &[u8; 32], challenge: &[u8]) -> [u8; 32] {
+/// What proves the key of links for a challenge.
+#[must_use]
+pub fn proof(key: &[u8; 32], challenge: &[u8]) -> [u8; 32] {
     let mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
     mac.chain_update(challenge).finalize().into_bytes().into()
 }
@@ -58,13 +62,21 @@ pub(crate) fn proves_secret(spec: &Spec, args: Args<'_>) -> bool {
     spec.name == "kvorum.link"
         && matches!(
             args.keyword(1).as_deref(),
-            Some(b"challenge" | b"ordered" | b"numbered")
+            Some(b"challenge" | b"ordered" | b"numbered" | b"tool")
         )
 }
 
 pub(crate) fn parse_slot(text: &[u8]) -> Option<Slot> {
     let slot = u16::try_from(parse_integer(text)?).ok()?;
     (slot < SLOT_COUNT).then_some(Slot(slot))
+}
+
+impl Client {
+    /// It has proved this key, and needs no user.
+    fn trust(&mut self, key: Option<[u8; 32]>) {
+        (self.link_key, self.restricted) = (key, None);
+        self.connection.set_authenticated(true);
+    }
 }
 
 impl Front {
@@ -85,11 +97,16 @@ impl Front {
             }
             (b"router", _) if keys.need_secret => self.reply_error(asked, NEEDS_SECRET),
             (b"router", _) => return self.open_link(call, Origin::OrderedLink, None),
-            (b"ordered" | b"numbered" | b"proof", _) if proved().is_none() => {
+            (b"ordered" | b"numbered" | b"proof" | b"tool", _) if proved().is_none() => {
                 self.reply_error(asked, WRONG_SECRET);
             }
             (b"ordered", _) => return self.open_link(call, Origin::OrderedLink, proved()),
             (b"numbered", _) => return self.open_link(call, Origin::NumberedLink, proved()),
+            (b"tool", false) => {
+                let key = proved();
+                self.clients[asked.conn].trust(key);
+                self.reply_ok(asked, Ok(()));
+            }
             (b"proof", true) => {
                 self.clients[asked.conn].link_key = proved();
                 self.reply_ok(asked, Ok(()));
@@ -156,8 +173,7 @@ impl Front {
         self.reply_ok(call.asked, Ok(()));
         let client = &mut self.clients[call.asked.conn];
         if key.is_some() {
-            (client.link_key, client.restricted) = (key, None);
-            client.connection.set_authenticated(true);
+            client.trust(key);
         }
         (client.origin, client.router_http) = (origin, port.flatten());
         if origin == Origin::NumberedLink {
