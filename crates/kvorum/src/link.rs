@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use kvorum_resp::answer::{NoReply, Scanner};
+use kvorum_resp::answer::{Elements, NoReply, Scanner};
 use kvorum_resp::request::put_words;
 use kvorum_server::credentials;
 use kvorum_tls::Tls;
@@ -35,9 +35,19 @@ pub(crate) struct Login {
         hide_env_values = true
     )]
     password: Option<String>,
+    #[arg(skip)]
+    proves_secret: bool,
 }
 
 impl Login {
+    /// For a node: it proves the cluster's secret, whatever has become of the users.
+    pub(crate) fn by_secret() -> Self {
+        Self {
+            proves_secret: true,
+            ..Self::default()
+        }
+    }
+
     /// Has this process log in so at HTTP ports too.
     pub(crate) fn use_for_http(&self) {
         if let Some(password) = &self.password {
@@ -97,7 +107,25 @@ impl Link {
             None => Vec::new(),
         };
         let words: Vec<&str> = words.into_iter().map(String::as_str).collect();
-        Self::connect_with(kvorum_tls::of_process(), address, &words).await
+        let mut link = Self::connect_with(kvorum_tls::of_process(), address, &words).await?;
+        if login.proves_secret {
+            let proved = link.prove_secret().await;
+            proved.map_err(|why| format!("cannot connect to {address}: {why}"))?;
+        }
+        Ok(link)
+    }
+
+    async fn prove_secret(&mut self) -> Result<(), String> {
+        let mut reply = self.ask(&[b"KVORUM.LINK", b"CHALLENGE"]).await?;
+        if !reply.starts_with(b"-") {
+            let challenge = Elements::new(&reply).text().ok_or(NO_REPLY)?;
+            let proof = credentials::proof_for(challenge).ok_or("this process has no secret")?;
+            reply = self.ask(&[b"KVORUM.LINK", b"TOOL", &proof]).await?;
+        }
+        match reply.strip_prefix(b"-") {
+            Some(error) => Err(String::from_utf8_lossy(error).trim_end().to_owned()),
+            None => Ok(()),
+        }
     }
 
     /// Connects, and logs in with these words of AUTH if there are any: a password, or a user and a password.

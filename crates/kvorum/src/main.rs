@@ -72,7 +72,12 @@ fn main() -> ExitCode {
     }
     let result = match command {
         Command::Node(options) => {
-            return kvorum_server::process::run_node(*options, &warnings, mr::pages);
+            return kvorum_server::process::run_node(
+                *options,
+                &warnings,
+                mr::pages,
+                ctl::back_up_on_schedule,
+            );
         }
         Command::Router(options) => return kvorum_server::router::run_router(*options, &warnings),
         Command::Up(options) => up::run(options),

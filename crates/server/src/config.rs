@@ -11,15 +11,17 @@
 mod values;
 
 use std::net::{IpAddr, SocketAddr};
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 
+use crate::control::backups::Schedule;
 use crate::identity::split_address;
 use crate::memory;
 use kvorum_secret::Secret;
 use kvorum_tls::{Mode, Tls};
-pub use values::{Listen, LogFormat, LogLevel, RedisListen, Size, SyncMode};
+pub use values::{Interval, Listen, LogFormat, LogLevel, RedisListen, Size, SyncMode};
 
 /// Distance from a node's client port to its port for replica reads, where not said otherwise.
 pub const REPLICA_PORT_OFFSET: u16 = 50;
@@ -181,6 +183,18 @@ pub struct NodeOptions {
     #[arg(long, env = "KVORUM_MOVE_BANDWIDTH", value_name = "SIZE")]
     pub move_bandwidth: Option<Size>,
 
+    /// Make backups in this folder, which all nodes share, or at s3://BUCKET/FOLDER. Give all nodes the same
+    #[arg(long, env = "KVORUM_BACKUP_TO", value_name = "FOLDER|URL")]
+    pub backup_to: Option<String>,
+
+    /// Time between two backups, such as 10m, 6h or 1d [default: 1h]
+    #[arg(long, env = "KVORUM_BACKUP_EVERY", value_name = "TIME")]
+    pub backup_every: Option<Interval>,
+
+    /// Keep the last N backups and those that they rest on [default: all]
+    #[arg(long, env = "KVORUM_BACKUP_KEEP", value_name = "N")]
+    pub backup_keep: Option<NonZeroUsize>,
+
     /// Least important log lines to write: error, warn, info, debug [default: info]
     #[arg(long, env = "KVORUM_LOG_LEVEL", value_name = "LEVEL")]
     pub log_level: Option<LogLevel>,
@@ -228,6 +242,7 @@ impl NodeOptions {
         let http = beside(&options.http, HTTP_PORT_OFFSET, "http")?;
         let secret = options.secret_file.as_deref().map(Secret::read);
         let advertised = options.advertised([&listen, &replica_listen, &peer_listen, &http])?;
+        let backups = options.schedule()?;
         let files = [options.tls_ca, options.tls_cert, options.tls_key];
         let tls = kvorum_tls::settings::for_server(files, options.tls_mode)?;
         let all = &advertised;
@@ -264,12 +279,27 @@ impl NodeOptions {
             sync: options.sync.unwrap_or(SyncMode::Auto),
             snapshot_bandwidth: options.snapshot_bandwidth.map_or(200 << 20, |size| size.0),
             move_bandwidth: options.move_bandwidth.map(|size| size.0),
+            backups,
             log_level: options.log_level.unwrap_or(LogLevel::Info),
             log_format: options.log_format.unwrap_or(LogFormat::Text),
             stop_with_stdin: options.stop_with_stdin,
         };
         settings.check()?;
         Ok(settings)
+    }
+
+    fn schedule(&self) -> Result<Option<Schedule>, String> {
+        let Some(place) = self.backup_to.as_ref().filter(|place| !place.is_empty()) else {
+            return match self.backup_every.is_some() || self.backup_keep.is_some() {
+                true => Err("--backup-every and --backup-keep need --backup-to".to_owned()),
+                false => Ok(None),
+            };
+        };
+        Ok(Some(Schedule {
+            place: place.clone(),
+            every: self.backup_every.unwrap_or(Interval::HOUR).0,
+            keep: self.backup_keep,
+        }))
     }
 
     fn advertised(
@@ -333,6 +363,9 @@ impl NodeOptions {
             sync: self.sync.or(file.sync),
             snapshot_bandwidth: self.snapshot_bandwidth.or(file.snapshot_bandwidth),
             move_bandwidth: self.move_bandwidth.or(file.move_bandwidth),
+            backup_to: self.backup_to.or(file.backup_to),
+            backup_every: self.backup_every.or(file.backup_every),
+            backup_keep: self.backup_keep.or(file.backup_keep),
             log_level: self.log_level.or(file.log_level),
             log_format: self.log_format.or(file.log_format),
             stop_with_stdin: self.stop_with_stdin,
@@ -395,6 +428,8 @@ pub struct Settings {
     pub snapshot_bandwidth: u64,
     /// Bytes a second for slots that move away.
     pub move_bandwidth: Option<u64>,
+    /// Where and how often backups are made, if they are.
+    pub backups: Option<Schedule>,
     /// Least important log lines to write.
     pub log_level: LogLevel,
     /// How they look.

@@ -16,6 +16,7 @@ use kvorum_front::Users;
 use crate::control::admin::{self, PROOF_HEADER};
 use crate::control::lock;
 use crate::secrets::Secrets;
+use crate::sockets::access::link_key;
 use crate::web::HEALTH_CHECKS;
 
 static SECRETS: Mutex<Option<Arc<Secrets>>> = Mutex::new(None);
@@ -42,6 +43,15 @@ pub(crate) fn set_users(users: Arc<Users>) {
 /// This process logs in so wherever an HTTP port asks for it.
 pub fn set_login(user: &str, password: &str) {
     let _ = LOGIN.set(STANDARD.encode(format!("{user}:{password}")));
+}
+
+/// What proves the secret at a client port that has given this challenge, if the process has one.
+#[must_use]
+pub fn proof_for(challenge: &[u8]) -> Option<[u8; 32]> {
+    Some(kvorum_front::proof(
+        &link_key(&secrets()?.current),
+        challenge,
+    ))
 }
 
 /// The line of a request's head that proves the secret for reading this page, if the process has one.

@@ -19,6 +19,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::Notify;
 
 use crate::config::{NodeOptions, RedisListen, Settings, warn_of_placeholder};
+use crate::control::backups::{self, BackUp, Backups};
 use crate::control::jobs::ReadJobs;
 use crate::control::remembered::recall_catalog;
 use crate::control::status::NodeStatus;
@@ -42,12 +43,13 @@ use crate::sockets::first_users;
 pub(crate) const DESCRIPTORS_BESIDE_CLIENTS: u64 = 256;
 
 /// Runs a node to its end. `jobs` makes what reads the jobs of MapReduce out of this node's store, for its
-/// pages. Its log begins with `warnings`.
+/// pages, and `back_up` makes a scheduled backup. Its log begins with `warnings`.
 #[must_use]
 pub fn run_node(
     options: NodeOptions,
     warnings: &[String],
     jobs: impl FnOnce(&Settings) -> Arc<ReadJobs>,
+    back_up: BackUp,
 ) -> ExitCode {
     let settings = match options.settle() {
         Ok(settings) => settings,
@@ -60,7 +62,7 @@ pub fn run_node(
     };
     warn_of_settings(warnings, settings.password.as_deref());
     let jobs = jobs(&settings);
-    let end = start(settings, &logs, jobs);
+    let end = start(settings, &logs, jobs, back_up);
     let code = match end {
         Ok(End::Shutdown) => {
             tracing::info!("stopped");
@@ -112,7 +114,12 @@ pub(crate) fn refuse(text: &str) -> ExitCode {
     ExitCode::FAILURE
 }
 
-fn start(settings: Settings, logs: &Logs, jobs: Arc<ReadJobs>) -> Result<End, String> {
+fn start(
+    settings: Settings,
+    logs: &Logs,
+    jobs: Arc<ReadJobs>,
+    back_up: BackUp,
+) -> Result<End, String> {
     install_tls(&settings.tls)?;
     let _lock = DirectoryLock::take(&settings.dir)?;
     let ports = Ports::bind(&settings)?;
@@ -155,6 +162,7 @@ fn start(settings: Settings, logs: &Logs, jobs: Arc<ReadJobs>) -> Result<End, St
         // A new node has its cluster's secret only now.
         credentials::set_secrets(Secrets::load(&shared.dir, &member)?);
     }
+    backups::start(&shared, back_up)?;
     run_lane(&shared, &member, ports, clients_max, access)
 }
 
@@ -325,7 +333,11 @@ fn run_lane(
         },
         members: manifest.peers(),
         publish: Box::new(move |node: &Node| {
-            publish_to.publish(NodeStatus::from(&node.status()), node.cluster());
+            let status = NodeStatus {
+                backups: Backups::of(node.catalog(), publish_to.settings.backups.as_ref()),
+                ..NodeStatus::from(&node.status())
+            };
+            publish_to.publish(status, node.cluster());
             publish_to.remember(node.catalog());
         }),
         managed: Box::new(move |token, answer| answer_to.managed(token, answer)),

@@ -22,6 +22,7 @@ use kvorum_server::credentials;
 use kvorum_server::identity::Shape;
 use kvorum_server::secrets::Secrets;
 
+pub(crate) use self::import::backup::on_schedule as back_up_on_schedule;
 use self::survey::entrances;
 use crate::up::{REPLICAS_DEFAULT, SHARDS_DEFAULT};
 
@@ -124,7 +125,7 @@ enum Command {
     /// All databases with their deadlines, as RDB version 10: Redis 7.0, Valkey and their successors load it.
     /// The file is of one moment if this machine reaches the nodes. If not, each key is read at another time.
     Export(import::export::Options),
-    /// Write a backup of one moment into a folder; list and verify backups
+    /// Write a backup of one moment into a folder or an object store; list and verify backups
     ///
     /// A backup has the keys of all databases, the functions, the users and the settings of CONFIG SET.
     /// Writes stand still for a moment at its beginning. If the cluster still holds the views of the last

@@ -130,6 +130,15 @@ pub(super) fn outsider_line(survey: &Survey, outsider: &Answer) -> String {
     format!("{}  pid {}  {what}", outsider.http, status.pid)
 }
 
+/// Milliseconds for a reader.
+pub(super) fn time(ms: u64) -> String {
+    let seconds = match ms / 1000 {
+        seconds @ ..600 => seconds,
+        seconds => seconds / 60 * 60,
+    };
+    humantime::format_duration(std::time::Duration::from_secs(seconds)).to_string()
+}
+
 /// Bytes for a reader.
 pub(super) fn amount(bytes: u64) -> String {
     match bytes {

@@ -1,5 +1,6 @@
 //! `kvorum ctl status`: what all nodes say, as one picture, or side by side.
 
+use kvorum_server::control::backups::{Backups, Record};
 use kvorum_server::control::status::GroupStatus;
 
 use super::cluster::print_json;
@@ -21,6 +22,7 @@ pub(crate) fn run(named: &[String], replicas: bool, json: bool) -> Result<(), St
             false => picture::print(&survey),
         }
         print_stuck_loans(&survey);
+        print_backups(&survey);
         for outsider in &survey.outsiders {
             println!("  {}", picture::outsider_line(&survey, outsider));
         }
@@ -49,6 +51,41 @@ fn print_stuck_loans(survey: &Survey) {
                 group.group
             );
         }
+    }
+}
+
+fn print_backups(survey: &Survey) {
+    let all = || {
+        survey
+            .running()
+            .filter_map(|process| process.status.as_ref()?.backups.as_ref())
+    };
+    let newness = |backups: &&Backups| {
+        let Record { last, failure } = &backups.record;
+        (last.as_ref().map(|last| last.moment_ms))
+            .max(failure.as_ref().map(|failure| failure.at_ms))
+    };
+    let Some(backups) = all().max_by_key(newness) else {
+        return;
+    };
+    let every_ms = all().find_map(|backups| backups.every_ms);
+    let schedule = every_ms.map_or(String::new(), |ms| {
+        let gap = if backups.age_ms > Some(2 * ms) {
+            " There is a GAP."
+        } else {
+            ""
+        };
+        format!(" One is due every {}.{gap}", picture::time(ms))
+    });
+    match backups.record.last.as_ref().zip(backups.age_ms) {
+        Some((last, age_ms)) => {
+            let (age, name, place) = (picture::time(age_ms), &last.name, &last.place);
+            println!("  Last good backup: {age} ago, {name} in {place}.{schedule}");
+        }
+        None => println!("  No good backup yet.{schedule}"),
+    }
+    if let Some(failure) = &backups.record.failure {
+        println!("  The last backup FAILED: {}", failure.why);
     }
 }
 

@@ -1,6 +1,8 @@
 //! `kvorum ctl import` from a real Redis: everything comes over, also after an interruption.
 
 mod backups;
+mod backups_interrupted;
+mod backups_scheduled;
 mod files;
 mod odd;
 

@@ -21,7 +21,7 @@ pub(crate) fn page(http: &str) -> Option<String> {
 }
 
 /// A number of the page.
-fn figure(page: &str, name: &str) -> Option<f64> {
+pub(crate) fn figure(page: &str, name: &str) -> Option<f64> {
     let row = page.lines().find_map(|line| line.strip_prefix(name))?;
     row.trim().parse().ok()
 }

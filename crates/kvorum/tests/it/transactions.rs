@@ -12,7 +12,7 @@ use crate::cluster::{Up, eventually};
 use crate::metrics::page;
 use crate::moves::{orders, picture, wait_until_settled};
 use crate::nodes::{Node, cluster_of};
-use crate::process::{PATIENCE, TempDir, free_port, my_turn, succeeds, wait_for};
+use crate::process::{PATIENCE, TempDir, free_port, my_turn, refused, succeeds, wait_for};
 use crate::relay::{Relayed, id, others, relayed_of};
 use crate::resp::{Client, Reply, ask, bulk, ok};
 use crate::routers::Router;
@@ -232,6 +232,7 @@ fn keys_that_are_lent_to_a_shard_without_a_primary_are_named_and_come_back() {
     });
     let others = others(home).map(|at| &nodes[at]);
     let (port, is_over) = (others[0].redis_port(), AtomicBool::new(false));
+    assert_eq!(eventually(port, &["INCR", "c"]), Reply::Integer(1));
     let is_counted = |node: &&Node| {
         let metrics = page(&node.http()).unwrap_or_default();
         let mut lines = metrics.lines();
@@ -260,9 +261,45 @@ fn keys_that_are_lent_to_a_shard_without_a_primary_are_named_and_come_back() {
         assert!(status.contains(named), "{status}");
         let refusal = say(&mut connect(port), "GET b");
         assert!(refusal.contains("lent to shard 3"), "{refusal}");
+        a_backup_has_the_other_shards(others[0], &dir);
         nodes[home].signal("-CONT");
     });
     assert_eq!(eventually(port, &["GET", "b"]), bulk("1"));
+}
+
+/// The shard of `a` has no primary, and has borrowed `b`.
+fn a_backup_has_the_other_shards(node: &Node, dir: &TempDir) {
+    let folder = dir.path().join("backups").display().to_string();
+    let said = refused(&[
+        "ctl",
+        "--cluster",
+        &node.http(),
+        "backup",
+        "--wait",
+        "0",
+        "--to",
+        &folder,
+    ]);
+    assert!(
+        said.contains("-16383; transactions may lack their part in slots 3300\n"),
+        "{said}"
+    );
+    let other_dir = TempDir::new();
+    let other = cluster_of(&other_dir, 1, 1, |_| Vec::new(), &[]);
+    let said = refused(&[
+        "ctl",
+        "--cluster",
+        &other[0].http(),
+        "restore",
+        "--from",
+        &folder,
+    ]);
+    let (_, name) = said
+        .split_once("has only partial backups: name one, such as --at ")
+        .expect(&said);
+    orders(&other, &["restore", "--from", &folder, "--at", name]);
+    let client = &mut connect(other[0].redis_port());
+    assert_eq!([say(client, "GET c"), say(client, "EXISTS a")], ["1", "0"]);
 }
 
 #[test]

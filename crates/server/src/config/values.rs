@@ -3,6 +3,7 @@
 use std::fmt;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::str::FromStr;
+use std::time::Duration;
 
 use kvorum_base::size::parse_size;
 use serde::Deserialize;
@@ -106,6 +107,34 @@ impl FromStr for RedisListen {
 }
 
 impl TryFrom<String> for RedisListen {
+    type Error = String;
+    fn try_from(text: String) -> Result<Self, String> {
+        text.parse()
+    }
+}
+
+/// A time of a second or more, written `90s`, `10m`, `6h` or `1d`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
+#[serde(try_from = "String")]
+pub struct Interval(pub Duration);
+
+impl Interval {
+    pub(super) const HOUR: Self = Self(Duration::from_secs(3600));
+}
+
+impl FromStr for Interval {
+    type Err = String;
+    fn from_str(text: &str) -> Result<Self, String> {
+        // `10M` is meant as minutes, and would be months.
+        let time = humantime::parse_duration(&text.to_ascii_lowercase()).ok();
+        let time = time.filter(|time| (1..=366 * 86_400).contains(&time.as_secs()));
+        time.map(Self).ok_or_else(|| {
+            format!("{text} is no time from a second to a year, such as 10m, 6h or 1d")
+        })
+    }
+}
+
+impl TryFrom<String> for Interval {
     type Error = String;
     fn try_from(text: String) -> Result<Self, String> {
         text.parse()

@@ -8,6 +8,7 @@ pub mod admin;
 pub mod announce;
 pub mod api;
 mod ask;
+pub mod backups;
 pub mod benchmarks;
 mod blocking;
 pub mod client;

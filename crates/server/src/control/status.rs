@@ -6,6 +6,7 @@ use kvorum_node::status::{Counters, Status};
 use serde::{Deserialize, Serialize};
 
 use crate::config::Advertised;
+use crate::control::backups::Backups;
 use crate::control::routing::Routing;
 use crate::control::statistics::{Spread, Statistics};
 use crate::identity::level_first;
@@ -55,6 +56,9 @@ pub struct NodeStatus {
     pub memory_max_bytes: u64,
     /// When the last snapshot was stored in this life, in Unix milliseconds; 0 for never.
     pub last_snapshot_ms: u64,
+    /// Backups, if there is a schedule or one was tried.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backups: Option<Backups>,
     /// The highest level that its program can apply.
     #[serde(default = "level_first")]
     pub level_max: u32,
@@ -312,6 +316,7 @@ impl From<&Status> for NodeStatus {
             },
             memory_max_bytes: status.memory_bytes_max.unwrap_or(0),
             last_snapshot_ms: status.last_snapshot_ms,
+            backups: None,
             level_max: status.level_max.into(),
             peers: peers.collect(),
             moves: status.moves.iter().map(MoveStatus::from).collect(),

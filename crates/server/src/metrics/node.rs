@@ -287,6 +287,7 @@ impl NodeStatus {
         self.statistics.write("kvorum", page);
         self.routing.write_metrics("kvorum_routing", page);
         self.write_batches(page);
+        self.write_backups(page);
         self.write_shards(page);
         let of = |moving: &MoveStatus| {
             let ids = [moving.id, moving.from, moving.to].map(|id| id.to_string());
@@ -308,6 +309,24 @@ impl NodeStatus {
     /// What was counted under this name of the status.
     fn counted(&self, name: &str) -> f64 {
         self.counters.get(name).copied().unwrap_or_default() as f64
+    }
+
+    /// Without a backup there is no age: a 0 would say that all is well.
+    fn write_backups(&self, page: &mut Page) {
+        const AGE: &str = "kvorum_backup_age_seconds";
+        let backups = self.backups.as_ref();
+        page.family(AGE, "Age of the last good backup.", Kind::Gauge);
+        if let Some(age_ms) = backups.and_then(|backups| backups.age_ms) {
+            page.sample(AGE, &[], age_ms / 1000);
+        }
+        let has_failed = backups.is_some_and(|backups| backups.record.failure.is_some());
+        let help = "1 if the last try to make a backup has failed.";
+        page.single(
+            "kvorum_backup_failed",
+            help,
+            Kind::Gauge,
+            u8::from(has_failed),
+        );
     }
 
     fn write_batches(&self, page: &mut Page) {

@@ -19,7 +19,7 @@ const FILE_BYTES_MAX: u64 = 16 << 20;
 const NO_FILE: &str = "This Redis instance is not configured to use an ACL file. The cluster keeps its users \
     without one; to read or write a file, start this process with --aclfile";
 
-fn link_key(secret: &Secret) -> [u8; 32] {
+pub(crate) fn link_key(secret: &Secret) -> [u8; 32] {
     secret.mac("kvorum link", &[])
 }
 

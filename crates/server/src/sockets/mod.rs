@@ -15,7 +15,7 @@
 //! turns, so that a tokio that behaves otherwise is noticed.
 
 pub mod accept;
-mod access;
+pub(crate) mod access;
 mod bell;
 mod dial;
 mod greet;

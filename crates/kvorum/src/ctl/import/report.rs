@@ -29,6 +29,7 @@ pub(super) struct Progress {
     began: Instant,
     shown: Instant,
     is_terminal: bool,
+    is_silent: bool,
 }
 
 impl Progress {
@@ -41,6 +42,16 @@ impl Progress {
             began: Instant::now(),
             shown: Instant::now(),
             is_terminal: std::io::stderr().is_terminal(),
+            is_silent: false,
+        }
+    }
+
+    /// One that only counts.
+    pub(super) fn silent() -> Self {
+        Self {
+            is_silent: true,
+            is_terminal: false,
+            ..Self::new("", None)
         }
     }
 
@@ -53,7 +64,7 @@ impl Progress {
         } else {
             LINE_PAUSE
         };
-        if self.shown.elapsed() < pause {
+        if self.is_silent || self.shown.elapsed() < pause {
             return;
         }
         self.shown = Instant::now();

@@ -1,8 +1,7 @@
-//! Backups: of one moment, by differences, into other shards, and through interruptions.
+//! Backups: of one moment, by differences, and into other shards.
 
 use std::fs;
 use std::path::Path;
-use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::thread;
 
@@ -14,44 +13,45 @@ use super::files::{ask, everything, load_library, text};
 use super::{assert_same, connect, fill};
 use crate::moves::{ctl, orders, wait_until_settled};
 use crate::nodes::{Node, cluster_of};
-use crate::process::{Running, TempDir, kvorum, my_turn, refused, succeeds, wait_for};
+use crate::process::{TempDir, my_turn, refused, succeeds, wait_for};
+use crate::resp::Client;
 use crate::transactions::{connect as plain, say};
 
 /// Elements of each large collection: several pages of a view.
 const ELEMENTS: usize = 6000;
 
-fn one_node(dir: &TempDir, shards: u16) -> Vec<Node> {
+pub(super) fn one_node(dir: &TempDir, shards: u16) -> Vec<Node> {
     cluster_of(dir, 1, shards, |_| Vec::new(), &[])
 }
 
-fn json(said: &str) -> Value {
+pub(super) fn json(said: &str) -> Value {
     serde_json::from_str(said).expect(said)
 }
 
-fn back_up(nodes: &[Node], folder: &Path, more: &[&str]) -> Value {
+pub(super) fn back_up(nodes: &[Node], folder: &Path, more: &[&str]) -> Value {
     json(&orders(
         nodes,
         &[&["backup", "--json", "--to", text(folder)], more].concat(),
     ))
 }
 
-fn restore(nodes: &[Node], folder: &Path, more: &[&str]) -> String {
+pub(super) fn restore(nodes: &[Node], folder: &Path, more: &[&str]) -> String {
     orders(
         nodes,
         &[&["restore", "--from", text(folder)], more].concat(),
     )
 }
 
-fn is_refused(nodes: &[Node], words: &[&str]) -> String {
+pub(super) fn is_refused(nodes: &[Node], words: &[&str]) -> String {
     let words = ctl(nodes, words);
     refused(&words.iter().map(String::as_str).collect::<Vec<_>>())
 }
 
-fn name(backup: &Value) -> &str {
+pub(super) fn name(backup: &Value) -> &str {
     backup["name"].as_str().expect("a name")
 }
 
-fn fill_pages(client: &mut Connection) {
+pub(super) fn fill_pages(client: &mut Connection) {
     let (mut pipe, long) = (pipe(), "x".repeat(100));
     for part in 0..ELEMENTS / 500 {
         let words: Vec<String> = (0..500)
@@ -136,9 +136,14 @@ fn a_backup_and_its_differences_come_back_in_other_shards() {
     let third = back_up(&nodes, folder, &["--keep", "1"]);
     assert_eq!(third["parent"], second["name"]);
 
+    let restored = &mut plain(other_port);
+    let old_tokens = [
+        say(&mut plain(port), "KVORUM.SESSION"),
+        say(restored, "KVORUM.SESSION"),
+    ];
     restore(&other, folder, &[]);
     assert_same(&everything(port), &everything(other_port));
-    let restored = &mut plain(other_port);
+    only_new_sessions_count(restored, &old_tokens);
     assert_eq!(
         say(restored, "HPEXPIRETIME hash FIELDS 1 "),
         "4102444800000"
@@ -174,6 +179,19 @@ fn a_backup_and_its_differences_come_back_in_other_shards() {
     ]));
     assert_eq!(listed, Value::Array(vec![full]));
     assert_eq!(back_up(&nodes, folder, &[])["parent"], Value::Null);
+}
+
+/// The cluster does not know what was answered under an old token.
+fn only_new_sessions_count(client: &mut Client, old_tokens: &[String]) {
+    let new_token = say(client, "KVORUM.SESSION");
+    for key in ["a", "b"] {
+        for token in old_tokens {
+            let reply = say(client, &format!("KVORUM.ONCE {token} 1 INCR {{{key}}}n"));
+            assert!(reply.starts_with("SESSIONEXPIRED "), "{reply}");
+        }
+        let once = format!("KVORUM.ONCE {new_token} 1 INCR {{{key}}}n");
+        assert_eq!([say(client, &once), say(client, &once)], ["1", "1"]);
+    }
 }
 
 fn damage_is_found(nodes: &[Node], folder: &Path, first: &str) {
@@ -314,62 +332,4 @@ fn backups_and_exports_are_of_one_moment_while_money_and_slots_move() {
     orders(&other, &["import", "--from", text(&file)]);
     let accounts = numbers(other_port, "account", ACCOUNTS);
     assert!(accounts.iter().sum::<i64>() == 0 && accounts.iter().any(|held| *held != 0));
-}
-
-/// Starts `ctl`, and kills it as soon as it is so.
-fn kill_when(nodes: &[Node], words: &[&str], mut is_so: impl FnMut() -> bool) {
-    let words = ctl(nodes, words);
-    let mut command = kvorum(&words.iter().map(String::as_str).collect::<Vec<_>>());
-    let _running = Running {
-        child: command.stdout(Stdio::null()).spawn().expect("started"),
-    };
-    wait_for("the moment to kill", || is_so().then_some(()));
-}
-
-#[test]
-fn a_killed_restore_keeps_clients_out_until_it_goes_on_or_is_given_up() {
-    let _turn = my_turn();
-    let dir = TempDir::new();
-    let nodes = one_node(&dir, 3);
-    let (port, folder) = (nodes[0].redis_port(), &dir.path().join("backups"));
-    fill(&mut connect(port));
-    let (wanted, client) = (everything(port), &mut plain(port));
-
-    // What a killed backup leaves is no backup, and the next one removes it.
-    let left = folder.join("2026-01-01T00-00-00.000Z.unfinished");
-    fs::create_dir_all(&left).expect("a folder");
-    fs::write(left.join("1.rdb"), "REDIS0012").expect("written");
-    assert!(is_refused(&nodes, &["restore", "--from", text(folder)]).contains("has no backup"));
-    say(client, "SET brief 1 PX 6000");
-    back_up(&nodes, folder, &[]);
-    assert!(!left.exists());
-    wait_for("the end of a key", || {
-        (say(client, "EXISTS brief") == "0").then_some(())
-    });
-
-    let words = ["restore", "--from", text(folder)];
-    for goes_on in [false, true] {
-        say(client, "FLUSHALL");
-        kill_when(&nodes, &words, || {
-            say(client, "GET small:1").starts_with("LOADING ")
-        });
-        assert!(say(client, "INFO persistence").contains("\nloading:1"));
-        assert!(say(client, "SET k 1").starts_with("LOADING "));
-        assert!(
-            is_refused(&nodes, &[&words[..], &["--match", "*"]].concat()).contains("has not ended")
-        );
-        if goes_on {
-            assert!(restore(&nodes, folder, &[]).contains("1 keys had passed their deadlines"));
-            assert_same(&wanted, &everything(port));
-        } else {
-            orders(&nodes, &["restore", "--give-up"]);
-            assert_eq!(say(client, "DBSIZE"), "0");
-        }
-    }
-    let said = restore(
-        &nodes,
-        folder,
-        &["--match", "brief", "--deadlines", "run-on"],
-    );
-    assert!(said.contains("copied 1 keys"), "{said}");
 }

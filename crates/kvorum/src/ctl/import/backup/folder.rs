@@ -1,20 +1,9 @@
-//! A folder of backups.
-//!
-//! ```text
-//! lock                          held while a backup is written or removed
-//! 2026-03-01T02-00-00.000Z/     a backup, named by its moment
-//!     backup.json               its list: all files with their checksums, users and settings
-//!     functions.rdb  1.rdb ...  the libraries; the keys of some slots, or what differs from the parent
-//! ....unfinished/               no backup: one that is being written or removed
-//! ```
-//!
-//! A backup gets its name when all of it is on the disk, and loses it before anything of it is removed.
+//! The backups in a [place](super::place): their lists, what rests on what, and which of them are kept.
 
-use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder, File, TryLockError};
-use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, FileExt};
-use std::path::{Path, PathBuf};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
 
 use kvorum_base::SlotSet;
 use kvorum_base::crc::crc32c;
@@ -22,13 +11,13 @@ use kvorum_base::slot::SLOT_COUNT;
 use kvorum_secret::to_hex;
 use serde::{Deserialize, Serialize};
 
+use super::place::{LIST, Place};
 use super::times::{moment_of_name, name_of_moment};
-use crate::ctl::import::dump::unwritten;
 use crate::ctl::import::file::open::Opened;
 use crate::ctl::import::moment::View;
 
-const LIST: &str = "backup.json";
-const UNFINISHED: &str = ".unfinished";
+/// No writer is at work on an unfinished backup that is so much older than a finished one.
+const ABANDONED_MS: u64 = 24 * 3_600_000;
 pub(super) const FORMAT: u32 = 1;
 
 /// The list of a backup.
@@ -37,6 +26,18 @@ pub(super) struct Backup {
     pub(super) format: u32,
     /// Its moment, in milliseconds since 1970.
     pub(super) moment_ms: u64,
+    /// The name of its cluster.
+    #[serde(default)]
+    pub(super) cluster: Option<String>,
+    /// After this time the next one was due, if a schedule made it.
+    #[serde(default)]
+    pub(super) every_ms: Option<u64>,
+    /// The slots of shards without a primary: it has none of their keys.
+    #[serde(default)]
+    pub(super) missing: Vec<(u16, u16)>,
+    /// The slots with keys that were lent: a transaction may lack its part there.
+    #[serde(default)]
+    pub(super) uncertain: Vec<(u16, u16)>,
     /// The backup that its differences rest on.
     pub(super) parent: Option<String>,
     /// About how many keys the cluster had, and how many bytes `--max-memory` counted for them.
@@ -45,7 +46,7 @@ pub(super) struct Backup {
     /// The views that it was read from.
     pub(super) views: Vec<View>,
     pub(super) functions: Piece,
-    /// Each slot is in one of them.
+    /// Each slot that is not missing is in one of them.
     pub(super) files: Vec<Piece>,
     /// The names and values of the catalog's rows for users and settings.
     pub(super) rows: Vec<(Vec<u8>, Vec<u8>)>,
@@ -80,14 +81,47 @@ impl Backup {
         self.pieces().map(|piece| piece.bytes).sum()
     }
 
+    pub(super) fn keys_written(&self) -> u64 {
+        self.files.iter().map(|piece| piece.keys).sum()
+    }
+
     pub(super) fn pieces(&self) -> impl Iterator<Item = &Piece> {
         self.files.iter().chain([&self.functions])
     }
 
-    fn read(path: &Path) -> Result<Self, String> {
-        let wrong = |why: &dyn std::fmt::Display| format!("{}: {why}", path.display());
+    pub(super) fn is_partial(&self) -> bool {
+        !self.missing.is_empty() || !self.uncertain.is_empty()
+    }
+
+    /// What a partial one lacks.
+    pub(super) fn flaws(&self) -> String {
+        let named = |runs: &[(u16, u16)]| {
+            let runs = runs.iter().map(|(first, last)| match first == last {
+                true => first.to_string(),
+                false => format!("{first}-{last}"),
+            });
+            runs.collect::<Vec<_>>().join(",")
+        };
+        let mut flaws = Vec::new();
+        if !self.missing.is_empty() {
+            flaws.push(format!(
+                "it lacks the keys of slots {}",
+                named(&self.missing)
+            ));
+        }
+        if !self.uncertain.is_empty() {
+            flaws.push(format!(
+                "transactions may lack their part in slots {}",
+                named(&self.uncertain)
+            ));
+        }
+        flaws.join("; ")
+    }
+
+    fn read(path: &str, bytes: io::Result<Vec<u8>>) -> Result<Self, String> {
+        let wrong = |why: &dyn std::fmt::Display| format!("{path}: {why}");
         let damaged = |why: &dyn std::fmt::Display| wrong(&format!("the file is damaged: {why}"));
-        let bytes = fs::read(path).map_err(|error| wrong(&error))?;
+        let bytes = bytes.map_err(|error| wrong(&error))?;
         let sealed: Sealed = serde_json::from_slice(&bytes).map_err(|error| damaged(&error))?;
         if crc32c(sealed.backup.to_string().as_bytes()) != sealed.checksum {
             return Err(damaged(&"the checksum does not match"));
@@ -102,7 +136,9 @@ impl Backup {
             .files
             .iter()
             .flat_map(|piece| &piece.slots)
-            .chain(of_views);
+            .chain(of_views)
+            .chain(&backup.missing)
+            .chain(&backup.uncertain);
         let is_plain =
             |piece: &Piece| Path::new(&piece.name).file_name() == Some(piece.name.as_ref());
         // The year 10000 has no name.
@@ -122,86 +158,54 @@ impl Piece {
     }
 }
 
-/// The CRC64 at the end of an RDB file of this length.
-pub(super) fn checksum_of(file: &File, len: u64) -> io::Result<String> {
-    let mut checksum = [0; 8];
-    file.read_exact_at(&mut checksum, len.saturating_sub(8))?;
-    Ok(to_hex(&checksum))
-}
+/// Bytes of the CRC64 at the end of an RDB file.
+pub(super) const CHECKSUM_BYTES: usize = 8;
 
-/// The backups in a folder.
 pub(super) struct Folder {
-    pub(super) path: PathBuf,
+    pub(super) place: Place,
     /// By name, and so the oldest first.
     pub(super) backups: BTreeMap<String, Backup>,
-    /// Why the lists of the others cannot be read.
-    pub(super) damaged: BTreeMap<String, String>,
+    /// Why the lists of others cannot be read.
+    damaged: BTreeMap<String, String>,
+    /// The names of those without a list, in an object store.
+    unfinished: Vec<String>,
     _lock: Option<File>,
 }
 
 impl Folder {
-    pub(super) fn read(path: &Path) -> Result<Self, String> {
-        let shown = path.display();
-        if path.to_string_lossy().contains("://") {
-            return Err(format!(
-                "{shown} is no folder of this machine: name one, and copy it with the store's own tool"
-            ));
-        }
-        if path.join(LIST).exists() {
-            return Err(format!(
-                "{shown} is one backup: name the folder above it, and the backup with --at"
-            ));
-        }
-        let (mut backups, mut damaged) = (BTreeMap::new(), BTreeMap::new());
-        for entry in fs::read_dir(path).map_err(|error| format!("cannot read {shown}: {error}"))? {
-            let entry = entry.map_err(|error| format!("cannot read {shown}: {error}"))?;
-            let name = entry.file_name().to_string_lossy().into_owned();
-            if moment_of_name(&name).is_none() {
-                continue;
-            }
-            match Backup::read(&entry.path().join(LIST)) {
-                Ok(backup) if backup.name() == name => drop(backups.insert(name, backup)),
-                Ok(backup) => drop(damaged.insert(
-                    name,
-                    format!("its folder was renamed from {}", backup.name()),
-                )),
-                Err(why) => drop(damaged.insert(name, why)),
-            }
-        }
-        Ok(Self {
-            path: path.to_owned(),
-            backups,
-            damaged,
-            _lock: None,
-        })
+    pub(super) fn read(named: &Path) -> Result<Self, String> {
+        Self::of(Place::new(named)?, None)
     }
 
-    /// Makes the folder if need be, takes its lock, and removes what an interrupted writer has left.
-    pub(super) fn for_writing(path: &Path) -> Result<Self, String> {
-        if path.to_string_lossy().contains("://") || path.join(LIST).exists() {
-            return Self::read(path);
-        }
-        fs::create_dir_all(path).map_err(unwritten(path))?;
-        let lock = File::create(path.join("lock")).map_err(unwritten(path))?;
-        lock.try_lock().map_err(|error| match error {
-            TryLockError::WouldBlock => {
-                format!("another backup is being written to {}", path.display())
-            }
-            TryLockError::Error(error) => unwritten(path)(error),
-        })?;
-        for entry in fs::read_dir(path).map_err(unwritten(path))?.flatten() {
-            let name = entry.file_name().to_string_lossy().into_owned();
-            if name
-                .strip_suffix(UNFINISHED)
-                .and_then(moment_of_name)
-                .is_some()
-            {
-                fs::remove_dir_all(entry.path()).map_err(unwritten(&entry.path()))?;
+    pub(super) fn for_writing(named: &Path) -> Result<Self, String> {
+        let place = Place::new(named)?;
+        let lock = place.lock()?;
+        Self::of(place, lock)
+    }
+
+    fn of(place: Place, _lock: Option<File>) -> Result<Self, String> {
+        let (mut backups, mut damaged, mut unfinished) =
+            (BTreeMap::new(), BTreeMap::new(), Vec::new());
+        for name in place.names()? {
+            let list = place.list_of(&name)?;
+            match list.map(|list| Backup::read(&format!("{place}/{name}/{LIST}"), list)) {
+                None => unfinished.push(name),
+                Some(Ok(backup)) if backup.name() == name => drop(backups.insert(name, backup)),
+                Some(Ok(backup)) => {
+                    damaged.insert(
+                        name,
+                        format!("its folder was renamed from {}", backup.name()),
+                    );
+                }
+                Some(Err(why)) => drop(damaged.insert(name, why)),
             }
         }
         Ok(Self {
-            _lock: Some(lock),
-            ..Self::read(path)?
+            place,
+            backups,
+            damaged,
+            unfinished,
+            _lock,
         })
     }
 
@@ -216,10 +220,7 @@ impl Folder {
             let backup = backup.ok_or_else(|| match self.damaged.get(link) {
                 Some(why) if link == name => why.clone(),
                 Some(why) => format!("{name} rests on {link}: {why}"),
-                None => format!(
-                    "{name} rests on {link}, which is not in {}",
-                    self.path.display()
-                ),
+                None => format!("{name} rests on {link}, which is not in {}", self.place),
             })?;
             chain.push(backup);
             next = backup.parent.as_deref();
@@ -239,94 +240,97 @@ impl Folder {
         names
     }
 
-    /// The name of the last backup, or of the last one up to a moment.
+    /// The name of the oldest backup.
+    pub(super) fn first(&self) -> Result<&str, String> {
+        let first = self.names().into_iter().next();
+        first.ok_or_else(|| format!("{} has no backup", self.place))
+    }
+
+    /// The name of the last backup, or of the last one up to a moment. A partial one counts only by its name.
     pub(super) fn last(&self, until_ms: Option<u64>) -> Result<&str, String> {
-        let (names, path) = (self.names(), self.path.display());
-        let first = names
-            .first()
-            .ok_or_else(|| format!("{path} has no backup"))?;
-        let is_in_time = |name: &&&str| until_ms.is_none() || moment_of_name(name) <= until_ms;
-        let last = names.iter().rfind(is_in_time).copied();
-        last.ok_or_else(|| format!("{path} has no backup that is so old: the first one is {first}"))
+        let (first, place, mut names) = (self.first()?, &self.place, self.names());
+        names.retain(|name| until_ms.is_none() || moment_of_name(name) <= until_ms);
+        let newest = names.last().ok_or_else(|| {
+            format!("{place} has no backup that is so old: the first one is {first}")
+        })?;
+        let counts = |name: &&&str| {
+            moment_of_name(name) == until_ms
+                || !self.backups.get(**name).is_some_and(Backup::is_partial)
+        };
+        names.iter().rfind(counts).copied().ok_or_else(|| {
+            format!("{place} has only partial backups: name one, such as --at {newest}")
+        })
     }
 
     /// A file of a backup, if it is as long as the list says and ends with its checksum.
     pub(super) fn open(&self, backup: &Backup, piece: &Piece) -> Result<Opened, String> {
-        let opened = Opened::new(&self.path.join(backup.name()).join(&piece.name))?;
-        if opened.len != piece.bytes
-            || checksum_of(&opened.file, opened.len).ok().as_ref() != Some(&piece.checksum)
-        {
+        let opened = self.place.open(&backup.name(), &piece.name)?;
+        let (path, mut checksum) = (opened.path.display(), Vec::new());
+        let mut end = opened.rest(opened.len.saturating_sub(CHECKSUM_BYTES as u64));
+        end.read_to_end(&mut checksum)
+            .map_err(|error| format!("cannot read {path}: {error}"))?;
+        if opened.len != piece.bytes || to_hex(&checksum) != piece.checksum {
             return Err(format!(
-                "{} is damaged: it is not the file that {LIST} names",
-                opened.path.display()
+                "{path} is damaged: it is not the file that {LIST} names"
             ));
         }
         Ok(opened)
     }
 
-    /// Where a backup of this name is written. Only its owner may look into it: it has hashes of passwords.
-    pub(super) fn begin(&self, name: &str) -> Result<PathBuf, String> {
-        let path = self.unfinished(name);
-        DirBuilder::new()
-            .mode(0o700)
-            .create(&path)
-            .map_err(unwritten(&path))?;
-        Ok(path)
-    }
-
-    /// Makes a backup of files that are on the disk.
-    pub(super) fn publish(&mut self, backup: Backup) -> Result<(), String> {
-        let (name, unfinished) = (backup.name(), self.unfinished(&backup.name()));
+    /// Makes a backup of files that were written.
+    pub(super) fn publish(&mut self, backup: Backup, scratch: &Path) -> Result<(), String> {
+        if let Some(parent) = &backup.parent
+            && self.place.list_of(parent)?.is_none_or(|list| list.is_err())
+        {
+            return Err(format!(
+                "{parent} was removed meanwhile. Run the command again"
+            ));
+        }
         let list = serde_json::json!(backup);
         let sealed = Sealed {
             checksum: crc32c(list.to_string().as_bytes()),
             backup: list,
         };
-        let write = || {
-            let mut file = File::create_new(unfinished.join(LIST))?;
-            file.write_all(&serde_json::to_vec(&sealed)?)?;
-            file.sync_all()?;
-            File::open(&unfinished)?.sync_all()?;
-            fs::rename(&unfinished, self.path.join(&name))?;
-            File::open(&self.path)?.sync_all()
-        };
-        write().map_err(unwritten(&unfinished))?;
-        self.backups.insert(name, backup);
+        let bytes = serde_json::to_vec(&sealed).map_err(|error| error.to_string())?;
+        self.place.publish(&backup.name(), &bytes, scratch)?;
+        self.backups.insert(backup.name(), backup);
         Ok(())
     }
 
-    /// Removes all backups but the last so many and those that they rest on; gives their names. The newest go
-    /// first, so that an interruption leaves none without its parent.
-    pub(super) fn thin(&self, keep: usize) -> Result<Vec<String>, String> {
-        let chains = self
-            .backups
-            .keys()
-            .rev()
-            .take(keep)
-            .map(|name| self.chain(name));
-        let needed: Vec<String> = chains
-            .collect::<Result<Vec<_>, _>>()?
-            .concat()
-            .into_iter()
-            .map(Backup::name)
-            .collect();
-        let old: Vec<String> = self
-            .backups
-            .keys()
-            .rev()
-            .filter(|name| !needed.contains(name))
-            .cloned()
-            .collect();
-        for name in &old {
-            let (path, unfinished) = (self.path.join(name), self.unfinished(name));
-            let removed =
-                fs::rename(&path, &unfinished).and_then(|()| fs::remove_dir_all(&unfinished));
-            removed.map_err(|error| format!("cannot remove {}: {error}", path.display()))?;
-        }
-        Ok(old)
+    /// Removes what interrupted writers left long before this moment.
+    pub(super) fn tidy(&mut self, now_ms: u64) -> Result<(), String> {
+        let before_ms = Some(now_ms.saturating_sub(ABANDONED_MS));
+        let mut abandoned = self
+            .unfinished
+            .extract_if(.., |name| moment_of_name(name) < before_ms);
+        abandoned.try_for_each(|name| self.place.remove(&name))
     }
 
-    fn unfinished(&self, name: &str) -> PathBuf {
-        self.path.join(format!("{name}{UNFINISHED}"))
+    /// Removes all backups of a cluster but the last so many and those that they rest on; gives their names.
+    /// Partial ones push no whole one out. The newest go first, so that an interruption leaves none without
+    /// its parent.
+    pub(super) fn thin(&self, cluster: Option<&str>, keep: usize) -> Result<Vec<String>, String> {
+        let own = || {
+            (self.backups.iter().rev()).filter(|(_, backup)| backup.cluster.as_deref() == cluster)
+        };
+        let whole = own().filter(|(_, backup)| !backup.is_partial());
+        // Another writer may be making differences to the last backup before its own.
+        let in_use = (self.unfinished.iter())
+            .filter_map(|name| self.backups.range(..name.clone()).next_back());
+        let mut needed = BTreeSet::new();
+        for (name, _) in own().take(keep).chain(whole.take(keep)).chain(in_use) {
+            let mut next = Some(name);
+            while let Some(name) = next.filter(|name| needed.insert(*name)) {
+                next = self
+                    .backups
+                    .get(name)
+                    .and_then(|backup| backup.parent.as_ref());
+            }
+        }
+        let old = own()
+            .map(|(name, _)| name)
+            .filter(|name| !needed.contains(name));
+        old.map(|name| self.place.remove(name).map(|()| name.clone()))
+            .collect()
     }
 }

@@ -1,24 +1,37 @@
-//! `kvorum ctl backup`: backups of one moment, in a [`folder`].
+//! `kvorum ctl backup`: backups of one moment, in a [`place`].
 //!
-//! [`mod@write`] makes one, and [`restore`] is the way back. This module lists and verifies them.
+//! [`mod@write`] makes one, and [`restore`] is the way back. This module has the commands, and lists and
+//! verifies backups.
 
 mod folder;
+mod place;
 pub(in crate::ctl) mod restore;
 mod times;
 mod write;
 
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use kvorum_kv::limits::VIEW_LIFE_MS_MAX;
 use kvorum_rdb::Item;
+use kvorum_server::config::Settings;
+use kvorum_server::control::backups::Schedule;
 use serde_json::json;
 
 use self::folder::{Backup, Folder, Piece};
 use self::times::until_of;
+use self::write::Order;
 use super::report::Progress;
 use super::source::now_ms;
-use crate::ctl::picture::amount;
+use crate::ctl::picture::{amount, time};
+use crate::link::Login;
+
+/// A schedule with a longer interval holds no views, and so makes only full backups.
+const HELD_INTERVAL_MAX: Duration = Duration::from_secs(30 * 60);
+/// For how long a schedule waits for a shard without a primary.
+const WAIT: Duration = Duration::from_secs(60);
 
 #[derive(Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
@@ -26,7 +39,41 @@ pub(in crate::ctl) struct Options {
     #[command(subcommand)]
     command: Option<Command>,
     #[command(flatten)]
-    write: write::Writing,
+    write: Writing,
+}
+
+#[derive(Args)]
+struct Writing {
+    /// The folder of the backups, on this machine or as s3://BUCKET/FOLDER; it is made if it is not there
+    #[arg(long, value_name = "FOLDER|URL", required = true)]
+    to: Option<PathBuf>,
+    /// Write all keys, even if differences would do
+    #[arg(long)]
+    full: bool,
+    /// For how long the cluster holds this backup's views, so that the next one can write only differences;
+    /// every key that changes meanwhile takes its memory twice. At most 1h; 0 for not at all
+    #[arg(long, value_name = "TIME", default_value = "20m", value_parser = up_to_an_hour)]
+    hold: Duration,
+    /// How long to wait for a shard without a primary; then a partial backup has the other shards
+    #[arg(long, value_name = "TIME", default_value = "1m", value_parser = up_to_an_hour)]
+    wait: Duration,
+    /// Afterwards remove this cluster's backups but the last N and those that they rest on [default: remove
+    /// none]
+    #[arg(long, value_name = "N")]
+    keep: Option<NonZeroUsize>,
+    #[command(flatten)]
+    login: Login,
+    /// Answer in JSON
+    #[arg(long)]
+    json: bool,
+}
+
+fn up_to_an_hour(text: &str) -> Result<Duration, &'static str> {
+    let time = humantime::parse_duration(text)
+        .ok()
+        .or((text == "0").then_some(Duration::ZERO));
+    time.filter(|time| *time <= Duration::from_millis(VIEW_LIFE_MS_MAX))
+        .ok_or("give a time of up to an hour, such as 90s, 20m or 1h")
 }
 
 #[derive(Subcommand)]
@@ -45,8 +92,8 @@ enum Command {
 
 #[derive(Args)]
 struct Looking {
-    /// The folder of the backups
-    #[arg(long, visible_alias = "to", value_name = "FOLDER")]
+    /// The folder of the backups, on this machine or as s3://BUCKET/FOLDER
+    #[arg(long, visible_alias = "to", value_name = "FOLDER|URL")]
     from: PathBuf,
     /// Answer in JSON
     #[arg(long)]
@@ -55,7 +102,7 @@ struct Looking {
 
 pub(in crate::ctl) fn run(cluster: &[String], options: &Options) -> Result<(), String> {
     match &options.command {
-        None => write::run(cluster, &options.write),
+        None => by_hand(cluster, &options.write),
         Some(Command::List(looking)) => list(&Folder::read(&looking.from)?, looking.json),
         Some(Command::Verify { looking, at }) => {
             verify(&Folder::read(&looking.from)?, *at, looking.json)
@@ -63,11 +110,60 @@ pub(in crate::ctl) fn run(cluster: &[String], options: &Options) -> Result<(), S
     }
 }
 
+fn by_hand(cluster: &[String], options: &Writing) -> Result<(), String> {
+    let order = Order {
+        to: options.to.clone().ok_or("--to names no folder")?,
+        full: options.full,
+        hold: options.hold,
+        wait: options.wait,
+        keep: options.keep,
+        login: options.login.clone(),
+        scratch: std::env::temp_dir(),
+        every_ms: None,
+    };
+    let made = write::make(cluster, &order)?;
+    match options.json {
+        true => println!("{}", summary(&made.backup)),
+        false => println!("{}", made.line()),
+    }
+    for name in made.removed.iter().flatten() {
+        eprintln!("removed {name}");
+    }
+    made.complaint().map_or(Ok(()), Err)
+}
+
+/// Makes the backup that a node's schedule asks for.
+pub(crate) fn on_schedule(settings: &Settings, schedule: &Schedule) -> Result<String, String> {
+    let order = Order {
+        to: schedule.place.clone().into(),
+        full: false,
+        hold: match schedule.every <= HELD_INTERVAL_MAX {
+            true => (2 * schedule.every).max(WAIT),
+            false => Duration::ZERO,
+        },
+        wait: WAIT,
+        keep: schedule.keep,
+        login: Login::by_secret(),
+        scratch: settings.dir.clone(),
+        every_ms: Some(schedule.every_ms()),
+    };
+    let made = write::make(std::slice::from_ref(&settings.advertised.http), &order)?;
+    made.complaint().map_or_else(|| Ok(made.line()), Err)
+}
+
 fn list(folder: &Folder, as_json: bool) -> Result<(), String> {
-    let mut rows = Vec::new();
+    let (mut rows, mut last_good) = (Vec::new(), None);
     for name in folder.names() {
         let (row, line) = match folder.chain(name) {
-            Ok(chain) => (summary(chain[0]), line_of(chain[0])),
+            Ok(chain) => {
+                if !chain[0].is_partial() {
+                    tell_gap(
+                        last_good.replace(chain[0]).filter(|_| !as_json),
+                        chain[0].moment_ms,
+                    );
+                }
+                (summary(chain[0]), line_of(chain[0]))
+            }
             Err(why) => (
                 json!({ "name": name, "error": why }),
                 format!("cannot be restored: {why}"),
@@ -78,11 +174,27 @@ fn list(folder: &Folder, as_json: bool) -> Result<(), String> {
             println!("{name}  {line}");
         }
     }
-    match as_json {
-        true => println!("{}", json!(rows)),
-        false => drop(folder.last(None)?),
+    if as_json {
+        println!("{}", json!(rows));
+        return Ok(());
     }
-    Ok(())
+    tell_gap(last_good, now_ms() as u64);
+    folder.first().map(drop)
+}
+
+/// Says so if the schedule that made a backup has missed one between it and this moment.
+fn tell_gap(before: Option<&Backup>, moment_ms: u64) {
+    let gap = before
+        .and_then(|before| Some((moment_ms.saturating_sub(before.moment_ms), before.every_ms?)));
+    if let Some((gap_ms, every_ms)) =
+        gap.filter(|(gap_ms, every_ms)| *gap_ms > every_ms.saturating_mul(2))
+    {
+        println!(
+            "GAP of {} without a good backup; one was due every {}",
+            time(gap_ms),
+            time(every_ms)
+        );
+    }
 }
 
 fn summary(backup: &Backup) -> serde_json::Value {
@@ -91,7 +203,9 @@ fn summary(backup: &Backup) -> serde_json::Value {
         "moment_ms": backup.moment_ms,
         "parent": backup.parent,
         "keys": backup.keys,
-        "keys_written": backup.files.iter().map(|piece| piece.keys).sum::<u64>(),
+        "keys_written": backup.keys_written(),
+        "missing_slots": backup.missing,
+        "uncertain_slots": backup.uncertain,
         "bytes": backup.bytes(),
     })
 }
@@ -102,25 +216,23 @@ fn line_of(backup: &Backup) -> String {
     } else {
         "full"
     };
-    let seconds = (now_ms() as u64).saturating_sub(backup.moment_ms) / 1000;
-    let age = Duration::from_secs(if seconds < 60 {
-        seconds
-    } else {
-        seconds / 60 * 60
-    });
-    let (keys, bytes, age) = (
+    let age = time((now_ms() as u64).saturating_sub(backup.moment_ms));
+    let line = format!(
+        "{kind:11}  {} keys  {}  {age} ago",
         backup.keys,
-        amount(backup.bytes()),
-        humantime::format_duration(age),
+        amount(backup.bytes())
     );
-    format!("{kind:11}  {keys} keys  {bytes}  {age} ago")
+    match backup.is_partial() {
+        true => format!("{line}  PARTIAL: {}", backup.flaws()),
+        false => line,
+    }
 }
 
 fn verify(folder: &Folder, until_ms: Option<u64>, as_json: bool) -> Result<(), String> {
-    let last = folder.last(until_ms)?;
+    folder.first()?;
     let names: Vec<String> = match until_ms {
         Some(_) => folder
-            .chain(last)?
+            .chain(folder.last(until_ms)?)?
             .into_iter()
             .rev()
             .map(Backup::name)
@@ -139,6 +251,12 @@ fn verify(folder: &Folder, until_ms: Option<u64>, as_json: bool) -> Result<(), S
         progress.end();
         match &checked {
             _ if as_json => rows.push(json!({ "name": name, "error": checked.as_ref().err() })),
+            Ok(()) if folder.backups[name].is_partial() => {
+                println!(
+                    "{name}  is undamaged, but partial: {}",
+                    folder.backups[name].flaws()
+                );
+            }
             Ok(()) => println!("{name}  is whole"),
             Err(why) => println!("{name}  cannot be restored: {why}"),
         }

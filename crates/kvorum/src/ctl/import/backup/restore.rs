@@ -1,7 +1,8 @@
 //! `kvorum ctl restore`: writes the keys of a backup into a cluster, as an import of its files would.
 //!
 //! 1. All files are read to their checksums, so a damaged backup changes nothing.
-//! 2. A row of the catalog closes the cluster to its clients, and names the backup.
+//! 2. A row of the catalog closes the cluster to its clients, and names the backup. Another one ends all
+//!    sessions: their replies are in no backup.
 //! 3. The files are loaded from the newest backup back to the full one. A key counts where it is met first.
 //! 4. One change of the catalog brings the users and the settings, and removes that row.
 //!
@@ -19,6 +20,7 @@ use kvorum_base::SlotSet;
 use kvorum_base::name::DATABASES;
 use kvorum_base::slot::{SLOT_COUNT, slot_of_key};
 use kvorum_front::{RESTORER, RESTORING_ROW};
+use kvorum_kv::catalog::{Catalog, FIRST_SESSION_ROW};
 use kvorum_rdb::Item;
 
 use super::check;
@@ -31,8 +33,8 @@ use crate::ctl::import::libraries::Libraries;
 use crate::ctl::import::moment::nodes::Nodes;
 use crate::ctl::import::report::{Progress, Report};
 use crate::ctl::import::source::now_ms;
-use crate::ctl::import::store::number;
-use crate::ctl::import::target::Target;
+use crate::ctl::import::store::{Cluster, each_page, number};
+use crate::ctl::import::target::{Target, UNFINISHED_PREFIX};
 use crate::ctl::import::{Import, runtime};
 use crate::ctl::picture::amount;
 use crate::ctl::survey::Survey;
@@ -40,6 +42,9 @@ use crate::link::Login;
 
 /// A change of the catalog has reached all nodes and routers after this time.
 const SPREAD: Duration = Duration::from_secs(1);
+
+/// A cluster opens sessions less often than this, as a mean since its last restore.
+const MS_PER_SESSION: u64 = 4;
 
 const IN_USE: &str = "the cluster has keys, and nothing is restored. Restore into an empty cluster, or add \
     keys to this one with --match";
@@ -56,10 +61,11 @@ enum Deadlines {
 
 #[derive(Args)]
 pub(in crate::ctl) struct Options {
-    /// The folder of the backups
-    #[arg(long, value_name = "FOLDER", required_unless_present = "give_up")]
+    /// The folder of the backups, on this machine or as s3://BUCKET/FOLDER
+    #[arg(long, value_name = "FOLDER|URL", required_unless_present = "give_up")]
     from: Option<PathBuf>,
-    /// Take the last backup up to this time, or the one of this name [default: the last one]
+    /// Take the last backup up to this time, or the one of this name [default: the last one]. A partial
+    /// backup is taken only by its name
     #[arg(long, value_name = "TIME", value_parser = until_of)]
     at: Option<u64>,
     /// Add only keys that match this pattern, as in SCAN, to a cluster that stays in use
@@ -110,6 +116,7 @@ pub(in crate::ctl) fn run(cluster: &[String], options: &Options) -> Result<(), S
         let mut import = Import::new(target, is_whole || options.replace, Report::default(), None);
         import.compares_first = goes_on || !is_whole;
         if is_whole {
+            end_sessions(&mut nodes, backup)?;
             runtime.block_on(import.copy_libraries(&libraries, false))?;
         }
         import.progress = Progress::new("restored", is_whole.then_some(backup.keys));
@@ -125,6 +132,12 @@ pub(in crate::ctl) fn run(cluster: &[String], options: &Options) -> Result<(), S
             import.report.print();
             return Err(complaint);
         }
+        if goes_on {
+            remove_unfinished(&mut Cluster {
+                runtime,
+                target: &mut import.target,
+            })?;
+        }
         if is_whole {
             open(&mut nodes, &backup.rows)?;
         }
@@ -135,19 +148,25 @@ pub(in crate::ctl) fn run(cluster: &[String], options: &Options) -> Result<(), S
         false => format!("{why}\nThe same command goes on"),
     })?;
     report.seconds = began.elapsed().as_secs_f64();
+    tell(backup, &report, options);
+    Ok(())
+}
+
+fn tell(backup: &Backup, report: &Report, options: &Options) {
+    if backup.is_partial() {
+        eprintln!("the backup is partial: {}", backup.flaws());
+    }
     if options.json {
-        println!(
+        return println!(
             "{}",
             serde_json::json!({ "backup": backup.name(), "report": report })
         );
-        return Ok(());
     }
     println!("restored backup {}", backup.name());
     report.print();
     if report.ended > 0 && options.deadlines == Deadlines::Keep {
         println!("--deadlines run-on gives keys the time that they had left");
     }
-    Ok(())
 }
 
 /// The backup whose restore has not ended, if there is one.
@@ -241,6 +260,35 @@ fn close(nodes: &mut Nodes<'_>, backup: &Backup) -> Result<(), String> {
     Ok(())
 }
 
+/// Has the shards count sessions from a number that no earlier cluster has reached, and refuse lower ones.
+fn end_sessions(nodes: &mut Nodes<'_>, backup: &Backup) -> Result<(), String> {
+    let by_clock = (now_ms() as u64).max(backup.moment_ms) / MS_PER_SESSION;
+    let first = |catalog: &Catalog| by_clock.max(catalog.first_session()).to_string().into();
+    let catalog = nodes.change_row(FIRST_SESSION_ROW, first)?;
+    nodes
+        .cover(&kvorum_kv::installing(catalog.encoded()))
+        .map(drop)
+}
+
+/// Removes the large collections that an interrupted restore had begun.
+fn remove_unfinished(cluster: &mut Cluster<'_>) -> Result<(), String> {
+    for database in 0..DATABASES {
+        cluster.target.select(database);
+        if cluster.count()? > 0 {
+            each_page(
+                cluster,
+                &[UNFINISHED_PREFIX, b"*"].concat(),
+                |cluster, names| {
+                    names
+                        .iter()
+                        .try_for_each(|name| cluster.runtime.block_on(cluster.target.abandon(name)))
+                },
+            )?;
+        }
+    }
+    Ok(())
+}
+
 /// Lets clients in again, with these users and settings.
 fn open(nodes: &mut Nodes<'_>, rows: &[(Vec<u8>, Vec<u8>)]) -> Result<(), String> {
     let mut catalog = nodes.put_rows(&[])?;
@@ -284,6 +332,7 @@ fn load(
     let pattern = options.pattern.as_deref().unwrap_or("*").as_bytes();
     // The slots of which no whole file was met yet, and their keys that newer differences have.
     let (mut open, mut met) = (SlotSet::all(), HashSet::new());
+    open.remove_all(&SlotSet::of_runs(chain[0].missing.iter().copied()));
     for backup in chain {
         for piece in backup
             .files

@@ -1,77 +1,258 @@
-//! Writes a backup: one file for each shard's view.
+//! Writes a backup: files of the shards' views, and a note in the catalog.
 //!
 //! The views stay in the cluster for a while. If the next backup finds them, it writes only what differs;
 //! slots that have moved meanwhile are written whole.
 
-use std::fs::{self, File};
 use std::num::NonZeroUsize;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use clap::Args;
-use kvorum_kv::limits::VIEW_LIFE_MS_MAX;
+use kvorum_base::SlotSet;
+use kvorum_base::slot::SLOT_COUNT;
+use kvorum_kv::catalog::{LAST_BACKUP_ROW, LIBRARY_ROW, rows_of};
 use kvorum_rdb::Version;
+use kvorum_secret::to_hex;
+use kvorum_server::control::backups::{Failure, Good, Record};
+use tokio::runtime::Runtime;
 
-use super::folder::{Backup, FORMAT, Folder, Piece, checksum_of};
-use super::summary;
+use super::folder::{Backup, CHECKSUM_BYTES, FORMAT, Folder, Piece};
+use super::place::Place;
 use crate::ctl::import::dump::{Dump, Server, unwritten};
-use crate::ctl::import::libraries::Libraries;
 use crate::ctl::import::moment::nodes::Nodes;
 use crate::ctl::import::moment::pages::{NOT_SHOWN, Pages};
 use crate::ctl::import::moment::{Moment, View};
 use crate::ctl::import::report::Progress;
 use crate::ctl::import::runtime;
-use crate::ctl::import::target::Target;
-use crate::ctl::picture::amount;
+use crate::ctl::import::source::now_ms;
+use crate::ctl::picture::{amount, time};
+use crate::ctl::survey::Survey;
 use crate::link::Login;
 
 /// So many backups at most rest on one full backup.
 const DIFFERENCES_MAX: usize = 100;
+/// A file has about so many bytes of keys at most: one for an object store is on this machine first.
+const FILE_BYTES: u64 = 256 << 20;
+/// Between two looks for a primary.
+const LOOK: Duration = Duration::from_millis(500);
+/// The catalog has no more of a failure's text.
+const WHY_CHARS_MAX: usize = 500;
 
-#[derive(Args)]
-pub(super) struct Writing {
-    /// The folder of the backups, on this machine; it is made if it is not there
-    #[arg(long, value_name = "FOLDER", required = true)]
-    to: Option<PathBuf>,
-    /// Write all keys, even if differences would do
-    #[arg(long)]
-    full: bool,
-    /// For how long the cluster holds this backup's views, so that the next one can write only differences;
-    /// every key that changes meanwhile takes its memory twice. At most 1h; 0 for not at all
-    #[arg(long, value_name = "TIME", default_value = "20m", value_parser = hold_of)]
-    hold: Duration,
-    /// Afterwards remove all backups but the last N and those that they rest on [default: remove none]
-    #[arg(long, value_name = "N")]
-    keep: Option<NonZeroUsize>,
-    #[command(flatten)]
-    login: Login,
-    /// Answer in JSON
-    #[arg(long)]
-    json: bool,
+/// What an operator or a schedule asks for.
+pub(super) struct Order {
+    pub(super) to: PathBuf,
+    pub(super) full: bool,
+    /// For how long the cluster holds the views afterwards.
+    pub(super) hold: Duration,
+    /// For how long a shard without a primary is waited for.
+    pub(super) wait: Duration,
+    pub(super) keep: Option<NonZeroUsize>,
+    pub(super) login: Login,
+    /// A folder for the file that is on its way to an object store.
+    pub(super) scratch: PathBuf,
+    /// The interval of the schedule that gives the order. Nothing is printed for one.
+    pub(super) every_ms: Option<u64>,
 }
 
-fn hold_of(text: &str) -> Result<Duration, &'static str> {
-    let hold = humantime::parse_duration(text)
-        .ok()
-        .or((text == "0").then_some(Duration::ZERO));
-    hold.filter(|hold| *hold <= Duration::from_millis(VIEW_LIFE_MS_MAX))
-        .ok_or("give a time of up to an hour, such as 90s, 20m or 1h")
+/// A backup that is in its place.
+pub(super) struct Made {
+    pub(super) backup: Backup,
+    took: Duration,
+    /// The older ones that went, or why some have stayed.
+    pub(super) removed: Result<Vec<String>, String>,
 }
 
-pub(super) fn run(cluster: &[String], options: &Writing) -> Result<(), String> {
-    let (began, runtime) = (Instant::now(), &runtime()?);
-    let (mut nodes, survey) = Nodes::find(runtime, cluster, &options.login)?;
-    let mut folder = Folder::for_writing(options.to.as_deref().ok_or("--to names no folder")?)?;
-    let moment = Moment::take(&mut nodes).map_err(|why| format!("no backup was made: {why}"))?;
-    let groups = survey.groups();
+impl Made {
+    pub(super) fn line(&self) -> String {
+        let Self { backup, took, .. } = self;
+        let (keys, bytes) = (backup.keys_written(), amount(backup.bytes()));
+        let what = match &backup.parent {
+            Some(parent) => format!("{keys} keys that differ from {parent}"),
+            None => format!("{keys} keys"),
+        };
+        format!(
+            "backup {}: {what}, {bytes}, in {:.1} s",
+            backup.name(),
+            took.as_secs_f64()
+        )
+    }
+
+    /// What the operator has to hear of, if anything.
+    pub(super) fn complaint(&self) -> Option<String> {
+        let Self {
+            backup, removed, ..
+        } = self;
+        if backup.is_partial() {
+            let (name, flaws) = (backup.name(), backup.flaws());
+            return Some(format!(
+                "backup {name} is partial, since a shard had no primary: {flaws}"
+            ));
+        }
+        let why = removed.as_ref().err()?;
+        Some(format!(
+            "backup {} is whole, but older ones were not removed: {why}",
+            backup.name()
+        ))
+    }
+}
+
+/// Makes a backup, and notes in the catalog how that has ended.
+pub(super) fn make(cluster: &[String], order: &Order) -> Result<Made, String> {
+    let runtime = &runtime()?;
+    let (mut nodes, survey) = await_primaries(runtime, cluster, order)?;
+    let made = back_up(&mut nodes, (cluster, &survey), order);
+    let (last, why) = match &made {
+        Ok(made) => (
+            Some(&made.backup).filter(|backup| !backup.is_partial()),
+            made.complaint(),
+        ),
+        Err(why) => (None, Some(why.clone())),
+    };
+    let last = last.map(|backup| Good {
+        name: backup.name(),
+        moment_ms: backup.moment_ms,
+        place: for_all_to_read(&order.to.to_string_lossy()),
+    });
+    let failure = why.map(|why| Failure {
+        at_ms: now_ms() as u64,
+        why: for_all_to_read(&why),
+    });
+    // Without the note the last backup seems older than it is, which is the safe side.
+    drop(nodes.change_row(LAST_BACKUP_ROW, |catalog| {
+        let last = last.clone().or(Record::of(catalog).last);
+        serde_json::to_vec(&Record {
+            last,
+            failure: failure.clone(),
+        })
+        .unwrap_or_default()
+    }));
+    made
+}
+
+/// One short line, without the queries of URLs: they may have signatures.
+fn for_all_to_read(text: &str) -> String {
+    let words = text.split(|letter: char| letter == ' ' || letter.is_control());
+    let words = words.map(|word| match word.contains("://") {
+        true => word.split('?').next().unwrap_or_default(),
+        false => word,
+    });
+    words
+        .collect::<Vec<_>>()
+        .join(" ")
+        .chars()
+        .take(WHY_CHARS_MAX)
+        .collect()
+}
+
+fn lacks_primary(survey: &Survey) -> bool {
+    survey
+        .needed_groups()
+        .values()
+        .any(|group| group.primary().is_none())
+}
+
+fn await_primaries<'a>(
+    runtime: &'a Runtime,
+    cluster: &[String],
+    order: &Order,
+) -> Result<(Nodes<'a>, Survey), String> {
+    let (began, mut is_told) = (Instant::now(), order.every_ms.is_some());
+    loop {
+        let (nodes, survey) = Nodes::find(runtime, cluster, &order.login)?;
+        if !lacks_primary(&survey) || began.elapsed() >= order.wait {
+            return Ok((nodes, survey));
+        }
+        if !std::mem::replace(&mut is_told, true) {
+            eprintln!(
+                "a shard has no primary: waiting for up to {}",
+                time(order.wait.as_millis() as u64)
+            );
+        }
+        sleep(LOOK);
+    }
+}
+
+fn back_up(
+    nodes: &mut Nodes<'_>,
+    (cluster, survey): (&[String], &Survey),
+    order: &Order,
+) -> Result<Made, String> {
+    let (began, not_made) = (Instant::now(), |why| format!("no backup was made: {why}"));
+    let mut folder = Folder::for_writing(&order.to).map_err(not_made)?;
+    let last = folder.backups.values().next_back().cloned();
+    if order.every_ms.is_some()
+        && last
+            .as_ref()
+            .is_some_and(|last| last.cluster != survey.cluster)
+    {
+        // Its empty backups would hide the one that an operator is about to restore.
+        return Err(not_made(format!(
+            "the last backup in {0} is another cluster's. Restore it first if that is meant; then run \
+             'kvorum ctl backup --to {0}' once, or give --backup-to another place",
+            folder.place
+        )));
+    }
+    let moment = match lacks_primary(survey) {
+        true => Moment::force(nodes, cluster),
+        false => Moment::take(nodes),
+    };
+    let mut backup = list_of(moment.map_err(not_made)?, survey, last.as_ref(), order);
+    let parent = last
+        .as_ref()
+        .filter(|last| !order.full && is_fit_parent(&folder, last));
+    let earlier = parent.iter().flat_map(|parent| &parent.views);
+    let held: Vec<View> = backup.views.iter().chain(earlier).cloned().collect();
+    let written = nodes.keeping(&held, |nodes| {
+        let name = backup.name();
+        folder.place.begin(&name)?;
+        let filled = fill(&mut backup, nodes, (&folder.place, order), parent);
+        // The first failure is the one to tell.
+        filled.inspect_err(|_| drop(folder.place.remove(&name)))?;
+        folder.publish(backup.clone(), &order.scratch)
+    });
+    if written.is_err() || order.hold.as_secs() == 0 {
+        nodes.let_go(&backup.views);
+    } else {
+        nodes.keep(&backup.views, order.hold);
+    }
+    written.map_err(|why| {
+        format!("no backup was made, and the earlier ones are as they were: {why}")
+    })?;
+    nodes.let_go(last.as_ref().map_or(&[], |last| &last.views));
+    let took = began.elapsed();
+    let removed = folder
+        .tidy(backup.moment_ms)
+        .and_then(|()| match order.keep {
+            Some(keep) => folder.thin(backup.cluster.as_deref(), keep.get()),
+            None => Ok(Vec::new()),
+        });
+    Ok(Made {
+        backup,
+        took,
+        removed,
+    })
+}
+
+/// The list of a backup, without its files.
+fn list_of(moment: Moment, survey: &Survey, last: Option<&Backup>, order: &Order) -> Backup {
+    let (groups, mut missing) = (survey.groups(), SlotSet::all());
+    for view in &moment.views {
+        missing.remove_all(&view.slots());
+    }
     let sizes = groups
         .values()
         .filter_map(|group| Some(group.newest()?.logical_bytes));
-    let mut backup = Backup {
+    Backup {
         format: FORMAT,
         // The names keep their order even if a clock was set back.
-        moment_ms: (folder.backups.values().map(|last| last.moment_ms + 1))
-            .fold(moment.clock_ms, u64::max),
+        moment_ms: moment
+            .clock_ms
+            .max(last.map_or(0, |last| last.moment_ms + 1)),
+        cluster: survey.cluster.clone(),
+        every_ms: order.every_ms,
+        missing: missing.runs().collect(),
+        uncertain: moment.uncertain.runs().collect(),
         parent: None,
         keys: moment.keys,
         memory_bytes: sizes.sum(),
@@ -79,60 +260,7 @@ pub(super) fn run(cluster: &[String], options: &Writing) -> Result<(), String> {
         functions: Piece::default(),
         files: Vec::new(),
         rows: Vec::new(),
-    };
-    let last = folder.backups.values().next_back().cloned();
-    let parent = last
-        .as_ref()
-        .filter(|last| !options.full && is_fit_parent(&folder, last));
-    let held: Vec<View> = backup
-        .views
-        .iter()
-        .chain(parent.iter().flat_map(|parent| &parent.views))
-        .cloned()
-        .collect();
-    let written = nodes.keeping(&held, |nodes| {
-        let path = folder.begin(&backup.name())?;
-        let target = &mut runtime.block_on(Target::connect(&nodes.addresses, &options.login))?;
-        let libraries = runtime.block_on(Libraries::of_cluster(target))?;
-        let filled = fill(&mut backup, (nodes, &libraries), &path, parent);
-        // The first failure is the one to tell.
-        filled.inspect_err(|_| drop(fs::remove_dir_all(&path)))?;
-        folder.publish(backup.clone())
-    });
-    if written.is_err() || options.hold.as_secs() == 0 {
-        nodes.let_go(&backup.views);
-    } else {
-        nodes.keep(&backup.views, options.hold);
     }
-    written.map_err(|why| {
-        format!("no backup was made, and the earlier ones are as they were: {why}")
-    })?;
-    nodes.let_go(last.as_ref().map_or(&[], |last| &last.views));
-    tell(&backup, options, began.elapsed());
-    for name in options
-        .keep
-        .map_or(Ok(Vec::new()), |keep| folder.thin(keep.get()))?
-    {
-        eprintln!("removed {name}");
-    }
-    Ok(())
-}
-
-fn tell(backup: &Backup, options: &Writing, took: Duration) {
-    let summary = summary(backup);
-    if options.json {
-        return println!("{summary}");
-    }
-    let (keys, bytes) = (&summary["keys_written"], amount(backup.bytes()));
-    let what = match &backup.parent {
-        Some(parent) => format!("{keys} keys that differ from {parent}"),
-        None => format!("{keys} keys"),
-    };
-    println!(
-        "backup {}: {what}, {bytes}, in {:.1} s",
-        backup.name(),
-        took.as_secs_f64()
-    );
 }
 
 /// A restore reads the whole chain, and remembers the name of every key in a difference. So the chain ends
@@ -155,8 +283,8 @@ fn is_fit_parent(folder: &Folder, last: &Backup) -> bool {
 /// Writes the files of a backup, and enters them into its list.
 fn fill(
     backup: &mut Backup,
-    (nodes, libraries): (&mut Nodes<'_>, &Libraries),
-    path: &Path,
+    nodes: &mut Nodes<'_>,
+    (place, order): (&Place, &Order),
     parent: Option<&Backup>,
 ) -> Result<(), String> {
     let catalog = nodes.put_rows(&[])?;
@@ -167,36 +295,46 @@ fn fill(
     backup.rows = rows
         .map(|(name, value)| (name.to_vec(), value.to_vec()))
         .collect();
-    let progress = &mut Progress::new("wrote", parent.is_none().then_some(backup.keys));
-    backup.functions = write_file(path, "functions.rdb".into(), progress, |dump| {
-        libraries
-            .sources()
-            .for_each(|source| dump.add_library(source));
+    let mut files = Files {
+        place,
+        backup: backup.name(),
+        scratch: &order.scratch,
+        progress: match order.every_ms {
+            Some(_) => Progress::silent(),
+            None => Progress::new("wrote", parent.is_none().then_some(backup.keys)),
+        },
+    };
+    backup.functions = files.write("functions.rdb".into(), |dump| {
+        rows_of(catalog.rows(), LIBRARY_ROW).for_each(|(_, source)| dump.add_library(source));
         Ok(())
     })?;
+    let slots_max =
+        (u64::from(SLOT_COUNT) * FILE_BYTES / backup.memory_bytes.max(FILE_BYTES)).max(1);
     for view in &backup.views {
-        let mut left = view.slots();
-        let earlier = parent.iter().flat_map(|parent| &parent.views).map(Some);
-        for earlier in earlier.chain([None]) {
-            let slots = earlier.map_or(left.clone(), |earlier| earlier.slots().common(&left));
-            if slots.is_empty() {
-                continue;
+        let slots: Vec<u16> = view.slots().iter().map(|slot| slot.get()).collect();
+        for slots in slots.chunks(slots_max as usize) {
+            let mut left = SlotSet::of_runs(slots.iter().map(|slot| (*slot, *slot)));
+            let earlier = parent.iter().flat_map(|parent| &parent.views).map(Some);
+            for earlier in earlier.chain([None]) {
+                let slots = earlier.map_or(left.clone(), |earlier| earlier.slots().common(&left));
+                if slots.is_empty() {
+                    continue;
+                }
+                let (part, name) = (view.of(&slots), format!("{}.rdb", backup.files.len() + 1));
+                let earlier = earlier.map(|view| view.name.as_str());
+                let piece = match files.write(name, |dump| {
+                    dump.add_pages(Pages::new(nodes, &part, earlier, b"*"))
+                }) {
+                    Err(why) if why == NOT_SHOWN && earlier.is_some() => continue,
+                    written => written.inspect_err(|_| files.progress.end())?,
+                };
+                backup.files.push(Piece {
+                    slots: part.slots,
+                    is_difference: earlier.is_some(),
+                    ..piece
+                });
+                left.remove_all(&slots);
             }
-            let (part, name) = (view.of(&slots), format!("{}.rdb", backup.files.len() + 1));
-            let earlier = earlier.map(|view| view.name.as_str());
-            let written = write_file(path, name, progress, |dump| {
-                dump.add_pages(Pages::new(nodes, &part, earlier, b"*"))
-            });
-            let piece = match written {
-                Err(why) if why == NOT_SHOWN && earlier.is_some() => continue,
-                written => written.inspect_err(|_| progress.end())?,
-            };
-            backup.files.push(Piece {
-                slots: part.slots,
-                is_difference: earlier.is_some(),
-                ..piece
-            });
-            left.remove_all(&slots);
         }
     }
     let has_differences = backup.files.iter().any(|piece| piece.is_difference);
@@ -204,37 +342,54 @@ fn fill(
     Ok(())
 }
 
-/// Writes and syncs an RDB file, in the first version that has deadlines of fields.
-fn write_file(
-    folder: &Path,
-    name: String,
-    progress: &mut Progress,
-    add: impl FnOnce(&mut Dump<'_>) -> Result<(), String>,
-) -> Result<Piece, String> {
-    let (path, keys_before) = (&folder.join(&name), progress.keys);
-    let file = File::options()
-        .read(true)
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .open(path);
-    let file = &file.map_err(unwritten(path))?;
-    let server = Server {
-        version: Some(Version::Redis74),
-        ..Server::default()
-    };
-    let mut dump = Dump::new(file, path, server, progress);
-    add(&mut dump)?;
-    let bytes = dump.finish()?;
-    let checksum = file
-        .sync_all()
-        .and_then(|()| checksum_of(file, bytes))
-        .map_err(unwritten(path))?;
-    Ok(Piece {
-        name,
-        keys: progress.keys - keys_before,
-        bytes,
-        checksum,
-        ..Piece::default()
-    })
+/// Writes the files of one backup.
+struct Files<'a> {
+    place: &'a Place,
+    backup: String,
+    scratch: &'a Path,
+    progress: Progress,
+}
+
+impl Files<'_> {
+    /// Writes an RDB file, in the first version that has deadlines of fields.
+    fn write(
+        &mut self,
+        name: String,
+        add: impl FnOnce(&mut Dump<'_>) -> Result<(), String>,
+    ) -> Result<Piece, String> {
+        let keys_before = self.progress.keys;
+        let server = Server {
+            version: Some(Version::Redis74),
+            ..Server::default()
+        };
+        let (bytes, checksum) =
+            self.place
+                .write((&self.backup, &name), self.scratch, |file, path| {
+                    let mut dump = Dump::new(file, path, server, &mut self.progress);
+                    add(&mut dump)?;
+                    let (bytes, mut checksum) = (dump.finish()?, [0; CHECKSUM_BYTES]);
+                    file.read_exact_at(&mut checksum, bytes - CHECKSUM_BYTES as u64)
+                        .map_err(unwritten(path))?;
+                    Ok((bytes, to_hex(&checksum)))
+                })?;
+        let keys = self.progress.keys - keys_before;
+        Ok(Piece {
+            name,
+            keys,
+            bytes,
+            checksum,
+            ..Piece::default()
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_catalog_gets_no_signature_and_no_control_character() {
+        let text = "PUT https://a/b?sig=secret failed:\n\x1b[2Jwhy?";
+        assert_eq!(for_all_to_read(text), "PUT https://a/b failed:  [2Jwhy?");
+    }
 }

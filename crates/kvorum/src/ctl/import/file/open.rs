@@ -10,6 +10,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use kvorum_objects::Object;
 use kvorum_rdb::{Error, aof};
 
 /// A manifest has a short line for each of a few files.
@@ -20,8 +21,13 @@ const MARK_BYTES: usize = 40;
 
 pub(in crate::ctl::import) struct Opened {
     pub(in crate::ctl::import) path: PathBuf,
-    pub(in crate::ctl::import) file: File,
+    source: Source,
     pub(in crate::ctl::import) len: u64,
+}
+
+enum Source {
+    File(File),
+    Object(Object),
 }
 
 /// The rest of a file. Several can be read at the same time.
@@ -35,7 +41,10 @@ pub(in crate::ctl::import) type Reader<'a> = kvorum_rdb::Reader<BufReader<Rest<'
 impl Read for Rest<'_> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let len = (self.opened.len - self.offset).min(into.len() as u64) as usize;
-        let count = self.opened.file.read_at(&mut into[..len], self.offset)?;
+        let count = match &self.opened.source {
+            Source::File(file) => file.read_at(&mut into[..len], self.offset)?,
+            Source::Object(object) => object.read_at(&mut into[..len], self.offset)?,
+        };
         self.offset += count as u64;
         Ok(count)
     }
@@ -67,14 +76,27 @@ impl Opened {
             ));
         }
         let file = File::open(path).map_err(unread(path))?;
-        Ok(Self {
-            path: path.to_owned(),
-            len: file.metadata().map_err(unread(path))?.len(),
-            file,
-        })
+        let len = file.metadata().map_err(unread(path))?.len();
+        Ok(Self::of_file(path.to_owned(), file, len))
     }
 
-    pub(super) fn rest(&self, offset: u64) -> BufReader<Rest<'_>> {
+    pub(super) fn of_file(path: PathBuf, file: File, len: u64) -> Self {
+        Self {
+            path,
+            len,
+            source: Source::File(file),
+        }
+    }
+
+    pub(in crate::ctl::import) fn of_object(url: String, object: Object) -> Self {
+        Self {
+            path: url.into(),
+            len: object.size(),
+            source: Source::Object(object),
+        }
+    }
+
+    pub(in crate::ctl::import) fn rest(&self, offset: u64) -> BufReader<Rest<'_>> {
         BufReader::new(Rest {
             opened: self,
             offset,
@@ -98,7 +120,7 @@ impl Opened {
     pub(super) fn ends_with_mark(&self, offset: u64) -> bool {
         let mut mark = [0; MARK_BYTES];
         self.len - offset == MARK_BYTES as u64
-            && self.file.read_exact_at(&mut mark, offset).is_ok()
+            && self.rest(offset).read_exact(&mut mark).is_ok()
             && mark.iter().all(u8::is_ascii_hexdigit)
     }
 

@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use self::nodes::{Covered, Nodes, covered, ends_of};
 use super::store::number;
 use super::target::{PATIENCE, PAUSE, is_passing, said};
+use crate::ctl::survey::{Group, Survey};
 
 /// For how many milliseconds the shards hold writes back at most, at the first try.
 const FIRST_WAIT_MS: u64 = 100;
@@ -52,6 +53,15 @@ pub(super) struct Moment {
     pub(super) clock_ms: u64,
     /// About how many keys the views have.
     pub(super) keys: u64,
+    /// The slots with keys that were lent.
+    pub(super) uncertain: SlotSet,
+}
+
+/// A shard that has a primary.
+struct Shard {
+    slots: SlotSet,
+    primary: String,
+    keys: u64,
 }
 
 /// Why a try gave no mark.
@@ -61,30 +71,74 @@ enum Failure {
 }
 
 impl Moment {
+    /// Of all slots, with no key lent.
     pub(super) fn take(nodes: &mut Nodes<'_>) -> Result<Self, String> {
+        Self::take_of(nodes, false, |nodes| {
+            let shard = |part: Covered| Shard {
+                keys: number(&part.result).unwrap_or_default(),
+                slots: part.slots,
+                primary: part.address,
+            };
+            Ok(nodes
+                .cover(&[b"KVORUM.SLOTS", b"COUNT"])?
+                .into_iter()
+                .map(shard)
+                .collect())
+        })
+    }
+
+    /// Of the shards that have a primary, whatever they have lent.
+    pub(super) fn force(nodes: &mut Nodes<'_>, named: &[String]) -> Result<Self, String> {
+        Self::take_of(nodes, true, |_| {
+            let (survey, mut shards) = (Survey::take(named), Vec::new());
+            for primary in survey.groups().values().filter_map(Group::primary) {
+                let node = primary
+                    .primary
+                    .and_then(|node| survey.member(node)?.status.as_ref());
+                shards.extend(
+                    node.filter(|_| !primary.slots.is_empty())
+                        .map(|node| Shard {
+                            slots: SlotSet::of_runs(primary.slots.iter().copied()),
+                            primary: node.addresses.client.clone(),
+                            keys: primary.keys,
+                        }),
+                );
+            }
+            (!shards.is_empty())
+                .then_some(shards)
+                .ok_or_else(|| "no shard has a primary".into())
+        })
+    }
+
+    fn take_of(
+        nodes: &mut Nodes<'_>,
+        is_forced: bool,
+        find: impl Fn(&mut Nodes<'_>) -> Result<Vec<Shard>, String>,
+    ) -> Result<Self, String> {
         let (began, mut wait_ms, mut pause) = (Instant::now(), FIRST_WAIT_MS, PAUSE);
         loop {
-            let shards = nodes.cover(&[b"KVORUM.SLOTS", b"COUNT"])?;
+            let shards = find(nodes)?;
             let tag = to_hex(&random::<8>());
-            let view = |(at, shard): (usize, &Covered)| View {
+            let view = |(at, shard): (usize, &Shard)| View {
                 name: format!("mark:{tag}:{at}"),
                 slots: shard.slots.runs().collect(),
-                primary: shard.address.clone(),
+                primary: shard.primary.clone(),
             };
             let views: Vec<View> = shards.iter().enumerate().map(view).collect();
-            let marked = mark(nodes, &views, wait_ms);
+            let marked = mark(nodes, &views, wait_ms, is_forced);
             // A shard that does not hear this goes on by itself.
             drop(ask_all(nodes, &views, "END", false, None));
             if marked.is_err() {
                 nodes.let_go(&views);
             }
             match marked {
-                Ok(clock_ms) => {
-                    let keys = shards.iter().filter_map(|shard| number(&shard.result).ok());
+                Ok((clock_ms, uncertain)) => {
+                    let keys = shards.iter().map(|shard| shard.keys).sum();
                     return Ok(Self {
                         views,
                         clock_ms,
-                        keys: keys.sum(),
+                        keys,
+                        uncertain,
                     });
                 }
                 Err(Failure::Refused(why)) if why.starts_with("ERR unknown") => {
@@ -106,28 +160,47 @@ impl Moment {
     }
 }
 
-/// One try; gives the latest clock.
-fn mark(nodes: &mut Nodes<'_>, views: &[View], wait_ms: u64) -> Result<u64, Failure> {
-    ask_all(nodes, views, "CALM", false, Some(2 * wait_ms))?;
-    let clocks = ask_all(nodes, views, "BEGIN", true, Some(wait_ms))?;
+/// One try; gives the latest clock, and the slots with lent keys.
+fn mark(
+    nodes: &mut Nodes<'_>,
+    views: &[View],
+    wait_ms: u64,
+    is_forced: bool,
+) -> Result<(u64, SlotSet), Failure> {
+    if !is_forced {
+        ask_all(nodes, views, "CALM", false, Some(2 * wait_ms))?;
+    }
+    let begun = ask_all(
+        nodes,
+        views,
+        if is_forced { "FORCE" } else { "BEGIN" },
+        true,
+        Some(wait_ms),
+    )?;
     if ask_all(nodes, views, "CHECK", true, None)?
         .iter()
-        .any(|stands| *stands != 1)
+        .any(|stands| number(stands) != Ok(1))
     {
         let why = format!("a shard went on before all had answered within {wait_ms} ms");
         return Err(Failure::Spoiled(why));
     }
-    Ok(clocks.into_iter().max().unwrap_or_default())
+    let (mut clock_ms, mut lent) = (0, Vec::new());
+    for result in &begun {
+        let (slots, clock) = covered(result).unwrap_or((SlotSet::none(), result));
+        clock_ms = clock_ms.max(number(clock).map_err(Failure::Refused)?);
+        lent.extend(slots.runs());
+    }
+    Ok((clock_ms, SlotSet::of_runs(lent)))
 }
 
-/// Sends a step of the mark to all shards at once, and gives the numbers that they answer.
+/// Sends a step of the mark to all shards at once, and gives their results.
 fn ask_all(
     nodes: &mut Nodes<'_>,
     views: &[View],
     step: &str,
     names_view: bool,
     ms: Option<u64>,
-) -> Result<Vec<u64>, Failure> {
+) -> Result<Vec<Vec<u8>>, Failure> {
     let requests = views.iter().map(|view| {
         let mut words = vec![b"KVORUM.MARK".to_vec(), step.into()];
         words.extend(names_view.then(|| view.name.clone().into_bytes()));
@@ -144,10 +217,12 @@ fn ask_all(
         .ask_together(&requests.collect::<Vec<_>>())
         .map_err(Failure::Spoiled)?;
     let result = |(view, reply): (&View, &Vec<u8>)| match covered(reply) {
-        Some((slots, result)) if slots == view.slots() => Ok(number(result).unwrap_or_default()),
+        Some((slots, result)) if slots == view.slots() => Ok(result.to_vec()),
         Some(_) => Err(Failure::Spoiled("slots have moved".into())),
         None => Err(match said(reply) {
             text if text.starts_with("MOVED ") || is_passing(&text) => Failure::Spoiled(text),
+            // The views of clients that were killed end soon.
+            text if text.starts_with("VIEWLIMIT ") => Failure::Spoiled(text),
             text => Failure::Refused(text),
         }),
     };

@@ -186,7 +186,9 @@ impl<'a> Nodes<'a> {
                 .chain(ends.iter().map(Vec::as_slice))
                 .collect();
             let (address, reply) = self.ask_primary(&words, PATIENCE)?;
-            let (slots, result) = covered(&reply).ok_or(NO_REPLY)?;
+            let (slots, result) = covered(&reply)
+                .filter(|(slots, _)| !slots.is_empty())
+                .ok_or(NO_REPLY)?;
             left.remove_all(&slots);
             parts.push(Covered {
                 slots,
@@ -203,8 +205,36 @@ impl<'a> Nodes<'a> {
         &mut self,
         rows: &[[Vec<u8>; 3]],
     ) -> Result<Catalog, String> {
+        self.put_rows_within(rows, PATIENCE)
+    }
+
+    /// Changes one row, whatever its value is, without waiting for long. `change` gives its next value.
+    pub(in crate::ctl::import) fn change_row(
+        &mut self,
+        name: &[u8],
+        change: impl Fn(&Catalog) -> Vec<u8>,
+    ) -> Result<Catalog, String> {
+        let mut catalog = self.put_rows_within(&[], BRIEFLY)?;
+        loop {
+            let before = catalog
+                .rows()
+                .get(name)
+                .map_or(Vec::new(), |row| row.to_vec());
+            let after = change(&catalog);
+            catalog = self.put_rows_within(&[[name.to_vec(), before, after.clone()]], BRIEFLY)?;
+            if catalog.rows().get(name).is_some_and(|row| *row == after) {
+                return Ok(catalog);
+            }
+        }
+    }
+
+    fn put_rows_within(
+        &mut self,
+        rows: &[[Vec<u8>; 3]],
+        patience: Duration,
+    ) -> Result<Catalog, String> {
         let words = kvorum_kv::putting(rows);
-        let (_, reply) = self.ask_primary(&words.as_args().iter().collect::<Vec<_>>(), PATIENCE)?;
+        let (_, reply) = self.ask_primary(&words.as_args().iter().collect::<Vec<_>>(), patience)?;
         let mut elements = Elements::new(&reply);
         elements.array().ok_or(NO_REPLY)?;
         elements.integer().ok_or(NO_REPLY)?;
@@ -271,7 +301,7 @@ pub(super) fn ends_of(slots: &SlotSet) -> Vec<Vec<u8>> {
 pub(super) fn covered(reply: &[u8]) -> Option<(SlotSet, &[u8])> {
     let (mut elements, mut slots) = (Elements::new(reply), SlotSet::none());
     elements.array()?;
-    for _ in 0..elements.array().filter(|runs| *runs > 0)? {
+    for _ in 0..elements.array()? {
         elements.array()?;
         let mut slot = || {
             u16::try_from(elements.integer()?)

@@ -200,11 +200,8 @@ impl<'a> Log<'a> {
             }
             replay.tell_losses(&self.swaps, pattern, report);
         }
-        Ok(Opened {
-            len: dump.finish()?,
-            path,
-            file,
-        })
+        let len = dump.finish()?;
+        Ok(Opened::of_file(path, file, len))
     }
 }
 

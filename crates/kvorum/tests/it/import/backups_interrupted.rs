@@ -1,0 +1,147 @@
+//! Backups and restores that are killed, or whose nodes are.
+
+use std::fs;
+use std::path::Path;
+use std::process::Stdio;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use super::backups::{back_up, fill_pages, is_refused, one_node, restore};
+use super::files::{everything, text};
+use super::{assert_same, connect, fill};
+use crate::moves::{ctl, orders};
+use crate::nodes::{Node, cluster_of};
+use crate::process::{Running, TempDir, kvorum, my_turn, succeeds, wait_for};
+use crate::transactions::{connect as plain, say};
+
+/// At so many points a backup and a restore are killed, spread over the time that a whole one takes.
+const BACKUP_KILLS: u32 = 12;
+const RESTORE_KILLS: u32 = 5;
+
+fn start(nodes: &[Node], words: &[&str]) -> Running {
+    let words = ctl(nodes, words);
+    let mut command = kvorum(&words.iter().map(String::as_str).collect::<Vec<_>>());
+    Running {
+        child: command
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()
+            .expect("started"),
+    }
+}
+
+fn time_of<T>(work: impl FnOnce() -> T) -> Duration {
+    let began = Instant::now();
+    work();
+    began.elapsed()
+}
+
+fn verify(folder: &Path) {
+    succeeds(&["ctl", "backup", "verify", "--from", text(folder)]);
+}
+
+#[test]
+fn a_kill_at_any_point_of_a_backup_or_a_restore_loses_nothing() {
+    let _turn = my_turn();
+    let (dir, other_dir) = (TempDir::new(), TempDir::new());
+    let (mut nodes, other) = (
+        cluster_of(&dir, 3, 3, |_| Vec::new(), &[]),
+        one_node(&other_dir, 2),
+    );
+    let (port, folder) = (nodes[0].redis_port(), &dir.path().join("backups"));
+    fill(&mut connect(port));
+    fill_pages(&mut connect(port));
+    let whole = time_of(|| back_up(&nodes, folder, &[]));
+    let client = &mut plain(port);
+    for kill in 1..=BACKUP_KILLS {
+        assert_eq!(say(client, "INCR kills"), kill.to_string());
+        let words = ["backup", "--keep", "1", "--to", text(folder), "--full"];
+        let running = start(&nodes, &words[..5 + kill as usize % 2]);
+        thread::sleep(whole * kill / BACKUP_KILLS);
+        drop(running);
+        verify(folder);
+    }
+
+    // The other replicas have the views of a node that falls.
+    let mut running = start(&nodes, &["backup", "--full", "--to", text(folder)]);
+    thread::sleep(whole / 2);
+    nodes[2].kill();
+    assert!(wait_for("the backup", || running.child.try_wait().expect("a status")).success());
+
+    let (wanted, other_port) = (everything(port), other[0].redis_port());
+    let (client, words) = (&mut plain(other_port), ["restore", "--from", text(folder)]);
+    let whole = time_of(|| restore(&other, folder, &[]));
+    let keys = say(client, "DBSIZE");
+    for kill in 1..=RESTORE_KILLS {
+        say(client, "FLUSHALL");
+        let running = start(&other, &words);
+        thread::sleep(whole * kill / (RESTORE_KILLS + 1));
+        drop(running);
+        // Clients see nothing or everything, and the same command goes on.
+        let mut again = start(&other, &words);
+        wait_for("the restore", || {
+            let seen = say(client, "DBSIZE");
+            assert!(
+                seen == "0" || seen == keys || seen.starts_with("LOADING "),
+                "{seen}"
+            );
+            again.child.try_wait().expect("a status")
+        });
+        assert_eq!(say(client, "DBSIZE"), keys);
+        assert_same(&wanted, &everything(other_port));
+    }
+}
+
+/// Starts `ctl`, and kills it as soon as it is so.
+fn kill_when(nodes: &[Node], words: &[&str], mut is_so: impl FnMut() -> bool) {
+    let _running = start(nodes, words);
+    wait_for("the moment to kill", || is_so().then_some(()));
+}
+
+#[test]
+fn a_killed_restore_keeps_clients_out_until_it_goes_on_or_is_given_up() {
+    let _turn = my_turn();
+    let dir = TempDir::new();
+    let nodes = one_node(&dir, 3);
+    let (port, folder) = (nodes[0].redis_port(), &dir.path().join("backups"));
+    fill(&mut connect(port));
+    let (wanted, client) = (everything(port), &mut plain(port));
+
+    // What a killed backup leaves is no backup, and the next one removes it.
+    let left = folder.join("2026-01-01T00-00-00.000Z.unfinished");
+    fs::create_dir_all(&left).expect("a folder");
+    fs::write(left.join("1.rdb"), "REDIS0012").expect("written");
+    assert!(is_refused(&nodes, &["restore", "--from", text(folder)]).contains("has no backup"));
+    say(client, "SET brief 1 PX 6000");
+    back_up(&nodes, folder, &[]);
+    assert!(!left.exists());
+    wait_for("the end of a key", || {
+        (say(client, "EXISTS brief") == "0").then_some(())
+    });
+
+    let words = ["restore", "--from", text(folder)];
+    for goes_on in [false, true] {
+        say(client, "FLUSHALL");
+        kill_when(&nodes, &words, || {
+            say(client, "GET small:1").starts_with("LOADING ")
+        });
+        assert!(say(client, "INFO persistence").contains("\nloading:1"));
+        assert!(say(client, "SET k 1").starts_with("LOADING "));
+        assert!(
+            is_refused(&nodes, &[&words[..], &["--match", "*"]].concat()).contains("has not ended")
+        );
+        if goes_on {
+            assert!(restore(&nodes, folder, &[]).contains("1 keys had passed their deadlines"));
+            assert_same(&wanted, &everything(port));
+        } else {
+            orders(&nodes, &["restore", "--give-up"]);
+            assert_eq!(say(client, "DBSIZE"), "0");
+        }
+    }
+    let said = restore(
+        &nodes,
+        folder,
+        &["--match", "brief", "--deadlines", "run-on"],
+    );
+    assert!(said.contains("copied 1 keys"), "{said}");
+}

@@ -1,0 +1,200 @@
+//! What a node knows of backups, and when it makes one.
+//!
+//! Every backup notes how it ended in a row of the catalog, so all nodes know. The shard manager's primary
+//! keeps the schedule. Nothing rests on there being only one: two backups do not harm each other.
+
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kvorum_kv::catalog::{Catalog, LAST_BACKUP_ROW};
+use serde::{Deserialize, Serialize};
+
+use super::Shared;
+use super::admin::unix_ms;
+use crate::config::Settings;
+
+/// How often a node looks whether a backup is due.
+const LOOK: Duration = Duration::from_millis(250);
+/// A backup that failed is tried again after this time at the latest.
+const RETRY_MS: u64 = 60_000;
+
+/// Makes a backup, notes it in the catalog, and says what it has done.
+pub type BackUp = fn(&Settings, &Schedule) -> Result<String, String>;
+
+/// Where and how often the cluster makes backups.
+#[derive(Clone, Debug)]
+pub struct Schedule {
+    /// A folder or a URL.
+    pub place: String,
+    /// From one backup to the next.
+    pub every: Duration,
+    /// How many are kept; `None` for all.
+    pub keep: Option<NonZeroUsize>,
+}
+
+/// The row of the catalog.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Record {
+    /// The last good backup.
+    pub last: Option<Good>,
+    /// The last try, if it has failed.
+    pub failure: Option<Failure>,
+}
+
+/// A backup that has all keys.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Good {
+    /// Its name.
+    pub name: String,
+    /// Its moment, in Unix milliseconds.
+    pub moment_ms: u64,
+    /// Where it is.
+    pub place: String,
+}
+
+/// A try that gave no such backup.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Failure {
+    /// When it ended, in Unix milliseconds.
+    pub at_ms: u64,
+    /// Why.
+    pub why: String,
+}
+
+impl Record {
+    /// What a catalog says.
+    #[must_use]
+    pub fn of(catalog: &Catalog) -> Self {
+        let row = catalog.rows().get(LAST_BACKUP_ROW);
+        row.and_then(|row| serde_json::from_slice(row).ok())
+            .unwrap_or_default()
+    }
+}
+
+/// What a node says of backups.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Backups {
+    /// How the last ones ended.
+    #[serde(flatten)]
+    pub record: Record,
+    /// The age of the last good one.
+    pub age_ms: Option<u64>,
+    /// The time between two backups, if this node has a schedule.
+    pub every_ms: Option<u64>,
+}
+
+impl Backups {
+    /// `None` if there is neither a schedule nor a try.
+    #[must_use]
+    pub fn of(catalog: &Catalog, schedule: Option<&Schedule>) -> Option<Self> {
+        let record = Record::of(catalog);
+        let backups = Self {
+            age_ms: (record.last.as_ref()).map(|last| unix_ms().saturating_sub(last.moment_ms)),
+            every_ms: schedule.map(Schedule::every_ms),
+            record,
+        };
+        (backups != Self::default()).then_some(backups)
+    }
+}
+
+impl Schedule {
+    /// The time between two backups.
+    #[must_use]
+    pub fn every_ms(&self) -> u64 {
+        self.every.as_millis() as u64
+    }
+
+    fn pause_ms(&self) -> u64 {
+        self.every_ms().min(RETRY_MS)
+    }
+
+    /// When the next backup is due. One in another place does not count.
+    fn due_ms(&self, record: &Record) -> u64 {
+        let last = record.last.as_ref().filter(|last| last.place == self.place);
+        let after_last = last.map(|last| last.moment_ms.saturating_add(self.every_ms()));
+        let after_failure =
+            (record.failure.as_ref()).map(|failure| failure.at_ms + self.pause_ms());
+        after_last.max(after_failure).unwrap_or(0)
+    }
+}
+
+/// Follows the node's schedule, if it has one, on a thread of its own.
+///
+/// # Errors
+/// If there can be no thread.
+pub fn start(shared: &Arc<Shared>, back_up: BackUp) -> Result<(), String> {
+    let (shared, Some(schedule)) = (Arc::clone(shared), shared.settings.backups.clone()) else {
+        return Ok(());
+    };
+    let thread = std::thread::Builder::new().name("kvorum-backups".to_owned());
+    let started = thread.spawn(move || follow(&shared, &schedule, back_up));
+    started
+        .map(drop)
+        .map_err(|error| format!("cannot start a thread: {error}"))
+}
+
+fn follow(shared: &Shared, schedule: &Schedule, back_up: BackUp) {
+    // The catalog may not hear how a try has ended.
+    let mut not_before_ms = 0;
+    loop {
+        std::thread::sleep(LOOK);
+        let Some((_, status)) = shared.published() else {
+            continue;
+        };
+        let leads = (status.manager.as_ref())
+            .is_some_and(|group| group.role == "leader" && group.level > 1);
+        let due_ms = status
+            .backups
+            .as_ref()
+            .map_or(0, |backups| schedule.due_ms(&backups.record));
+        let began_ms = unix_ms();
+        if !leads || began_ms < due_ms.max(not_before_ms) {
+            continue;
+        }
+        match back_up(&shared.settings, schedule) {
+            Ok(done) => {
+                tracing::info!("{done}");
+                not_before_ms = began_ms.saturating_add(schedule.every_ms());
+            }
+            Err(why) => {
+                tracing::error!("{why}");
+                not_before_ms = unix_ms() + schedule.pause_ms();
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backup_is_due_after_the_last_one_in_its_place_and_soon_after_a_failure() {
+        let schedule = Schedule {
+            place: "/b".into(),
+            every: Duration::from_secs(3600),
+            keep: None,
+        };
+        let due_ms = |place: &str, failed_ms: Option<u64>| {
+            schedule.due_ms(&Record {
+                last: Some(Good {
+                    name: String::new(),
+                    moment_ms: 1000,
+                    place: place.into(),
+                }),
+                failure: failed_ms.map(|at_ms| Failure {
+                    at_ms,
+                    why: String::new(),
+                }),
+            })
+        };
+        assert_eq!(schedule.due_ms(&Record::default()), 0);
+        assert_eq!(due_ms("/other", None), 0);
+        assert_eq!(due_ms("/b", None), 3_601_000);
+        assert_eq!(due_ms("/b", Some(2000)), 3_601_000);
+        assert_eq!(due_ms("/b", Some(3_700_000)), 3_760_000);
+    }
+}
