@@ -334,7 +334,7 @@ fn run_lane(
         members: manifest.peers(),
         publish: Box::new(move |node: &Node| {
             let status = NodeStatus {
-                backups: Backups::of(node.catalog(), publish_to.settings.backups.as_ref()),
+                backups: Backups::of(node.catalog(), &publish_to),
                 ..NodeStatus::from(&node.status())
             };
             publish_to.publish(status, node.cluster());

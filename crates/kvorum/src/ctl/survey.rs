@@ -365,12 +365,18 @@ fn at_once<T: Sync, A: Send>(all: &[T], ask: impl Fn(&T) -> A + Sync) -> Vec<A> 
     let mut answers = Vec::new();
     for some in all.chunks(ASKED_MAX) {
         std::thread::scope(|scope| {
-            let threads: Vec<_> = some.iter().map(|one| scope.spawn(|| ask(one))).collect();
-            answers.extend(
-                threads
-                    .into_iter()
-                    .map(|thread| thread.join().expect("asking does not panic")),
-            );
+            let ask = &ask;
+            let start = |one| {
+                std::thread::Builder::new()
+                    .spawn_scoped(scope, move || ask(one))
+                    .map_err(|_| one)
+            };
+            let threads: Vec<_> = some.iter().map(start).collect();
+            // A node makes backups too, and must not end where the system has no further thread.
+            answers.extend(threads.into_iter().map(|thread| match thread {
+                Ok(thread) => thread.join().expect("asking does not panic"),
+                Err(one) => ask(one),
+            }));
         });
     }
     answers

@@ -10,14 +10,16 @@ use std::time::Duration;
 use kvorum_kv::catalog::{Catalog, LAST_BACKUP_ROW};
 use serde::{Deserialize, Serialize};
 
-use super::Shared;
 use super::admin::unix_ms;
+use super::{Shared, lock};
 use crate::config::Settings;
 
 /// How often a node looks whether a backup is due.
 const LOOK: Duration = Duration::from_millis(250);
 /// A backup that failed is tried again after this time at the latest.
 const RETRY_MS: u64 = 60_000;
+/// The catalog has no more of a failure's text.
+const WHY_CHARS_MAX: usize = 500;
 
 /// Makes a backup, notes it in the catalog, and says what it has done.
 pub type BackUp = fn(&Settings, &Schedule) -> Result<String, String>;
@@ -63,6 +65,33 @@ pub struct Failure {
     pub why: String,
 }
 
+impl Failure {
+    /// One that has just happened.
+    #[must_use]
+    pub fn now(why: &str) -> Self {
+        Self {
+            at_ms: unix_ms(),
+            why: for_all_to_read(why),
+        }
+    }
+}
+
+/// One short line, without the queries of URLs: they may have signatures.
+#[must_use]
+pub fn for_all_to_read(text: &str) -> String {
+    let words = text.split(|letter: char| letter == ' ' || letter.is_control());
+    let words = words.map(|word| match word.contains("://") {
+        true => word.split('?').next().unwrap_or_default(),
+        false => word,
+    });
+    words
+        .collect::<Vec<_>>()
+        .join(" ")
+        .chars()
+        .take(WHY_CHARS_MAX)
+        .collect()
+}
+
 impl Record {
     /// What a catalog says.
     #[must_use]
@@ -89,8 +118,14 @@ pub struct Backups {
 impl Backups {
     /// `None` if there is neither a schedule nor a try.
     #[must_use]
-    pub fn of(catalog: &Catalog, schedule: Option<&Schedule>) -> Option<Self> {
-        let record = Record::of(catalog);
+    pub fn of(catalog: &Catalog, shared: &Shared) -> Option<Self> {
+        let (mut record, schedule) = (Record::of(catalog), shared.settings.backups.as_ref());
+        // A try that has not reached the cluster could not note its failure.
+        let good_ms = record.last.as_ref().map(|last| last.moment_ms);
+        let own = lock(&shared.backup_failure).clone();
+        record.failure = record
+            .failure
+            .or(own.filter(|own| Some(own.at_ms) > good_ms));
         let backups = Self {
             age_ms: (record.last.as_ref()).map(|last| unix_ms().saturating_sub(last.moment_ms)),
             every_ms: schedule.map(Schedule::every_ms),
@@ -113,7 +148,10 @@ impl Schedule {
 
     /// When the next backup is due. One in another place does not count.
     fn due_ms(&self, record: &Record) -> u64 {
-        let last = record.last.as_ref().filter(|last| last.place == self.place);
+        let last = record
+            .last
+            .as_ref()
+            .filter(|last| last.place == for_all_to_read(&self.place));
         let after_last = last.map(|last| last.moment_ms.saturating_add(self.every_ms()));
         let after_failure =
             (record.failure.as_ref()).map(|failure| failure.at_ms + self.pause_ms());
@@ -154,7 +192,9 @@ fn follow(shared: &Shared, schedule: &Schedule, back_up: BackUp) {
         if !leads || began_ms < due_ms.max(not_before_ms) {
             continue;
         }
-        match back_up(&shared.settings, schedule) {
+        let done = back_up(&shared.settings, schedule);
+        *lock(&shared.backup_failure) = done.as_ref().err().map(|why| Failure::now(why));
+        match done {
             Ok(done) => {
                 tracing::info!("{done}");
                 not_before_ms = began_ms.saturating_add(schedule.every_ms());
@@ -196,5 +236,11 @@ mod tests {
         assert_eq!(due_ms("/b", None), 3_601_000);
         assert_eq!(due_ms("/b", Some(2000)), 3_601_000);
         assert_eq!(due_ms("/b", Some(3_700_000)), 3_760_000);
+    }
+
+    #[test]
+    fn the_catalog_gets_no_signature_and_no_control_character() {
+        let text = "PUT https://a/b?sig=secret failed:\n\x1b[2Jwhy?";
+        assert_eq!(for_all_to_read(text), "PUT https://a/b failed:  [2Jwhy?");
     }
 }

@@ -80,6 +80,8 @@ pub struct Shared {
     memory: OnceLock<Memory>,
     /// What to tell the operator, once this node has learned that it was removed.
     removal: OnceLock<String>,
+    /// Why the last scheduled backup of this node has failed, if it has.
+    backup_failure: Mutex<Option<backups::Failure>>,
     /// What went through this node lately.
     history: Mutex<History>,
     /// What went through the cluster, as it was last asked for.
@@ -143,6 +145,7 @@ impl Shared {
             redis: OnceLock::new(),
             memory: OnceLock::new(),
             removal: OnceLock::new(),
+            backup_failure: Mutex::default(),
             history: Mutex::default(),
             traffic: LastTraffic::default(),
             lookout: Lookout::default(),

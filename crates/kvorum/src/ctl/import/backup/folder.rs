@@ -21,7 +21,7 @@ const ABANDONED_MS: u64 = 24 * 3_600_000;
 pub(super) const FORMAT: u32 = 1;
 
 /// The list of a backup.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Default, Debug, Serialize, Deserialize)]
 pub(super) struct Backup {
     pub(super) format: u32,
     /// Its moment, in milliseconds since 1970.
@@ -166,7 +166,7 @@ pub(super) struct Folder {
     /// By name, and so the oldest first.
     pub(super) backups: BTreeMap<String, Backup>,
     /// Why the lists of others cannot be read.
-    damaged: BTreeMap<String, String>,
+    pub(super) damaged: BTreeMap<String, String>,
     /// The names of those without a list, in an object store.
     unfinished: Vec<String>,
     _lock: Option<File>,
@@ -307,15 +307,21 @@ impl Folder {
     }
 
     /// Removes all backups of a cluster but the last so many and those that they rest on; gives their names.
-    /// Partial ones push no whole one out. The newest go first, so that an interruption leaves none without
-    /// its parent.
     pub(super) fn thin(&self, cluster: Option<&str>, keep: usize) -> Result<Vec<String>, String> {
+        let old = self.unneeded(cluster, keep);
+        old.iter().try_for_each(|name| self.place.remove(name))?;
+        Ok(old)
+    }
+
+    /// The newest come first, so that an interruption leaves none without its parent. Partial backups push no
+    /// whole one out.
+    fn unneeded(&self, cluster: Option<&str>, keep: usize) -> Vec<String> {
         let own = || {
             (self.backups.iter().rev()).filter(|(_, backup)| backup.cluster.as_deref() == cluster)
         };
         let whole = own().filter(|(_, backup)| !backup.is_partial());
-        // Another writer may be making differences to the last backup before its own.
-        let in_use = (self.unfinished.iter())
+        // A backup whose list is not there yet, or cannot be read now, may rest on the one before it.
+        let in_use = (self.unfinished.iter().chain(self.damaged.keys()))
             .filter_map(|name| self.backups.range(..name.clone()).next_back());
         let mut needed = BTreeSet::new();
         for (name, _) in own().take(keep).chain(whole.take(keep)).chain(in_use) {
@@ -327,10 +333,56 @@ impl Folder {
                     .and_then(|backup| backup.parent.as_ref());
             }
         }
-        let old = own()
-            .map(|(name, _)| name)
-            .filter(|name| !needed.contains(name));
-        old.map(|name| self.place.remove(name).map(|()| name.clone()))
+        let names = own().map(|(name, _)| name);
+        names
+            .filter(|name| !needed.contains(name))
+            .cloned()
             .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The moments of the backups that go. A letter stands for each: full, differences, partial, of another
+    /// cluster, unreadable, unfinished.
+    fn unneeded(letters: &str, keep: usize) -> Vec<u64> {
+        let mut folder = Folder {
+            place: Place::Disk("unused".into()),
+            backups: BTreeMap::new(),
+            damaged: BTreeMap::new(),
+            unfinished: Vec::new(),
+            _lock: None,
+        };
+        for (moment_ms, letter) in (0..).zip(letters.chars()) {
+            let backup = Backup {
+                moment_ms,
+                parent: (letter == 'd').then(|| name_of_moment(moment_ms - 1)),
+                missing: Vec::from_iter((letter == 'p').then_some((0, 9))),
+                cluster: (letter == 'o').then(String::new),
+                ..Backup::default()
+            };
+            match letter {
+                '!' => drop(folder.damaged.insert(backup.name(), String::new())),
+                '.' => folder.unfinished.push(backup.name()),
+                _ => drop(folder.backups.insert(backup.name(), backup)),
+            }
+        }
+        let names = folder.unneeded(None, keep);
+        names
+            .iter()
+            .filter_map(|name| moment_of_name(name))
+            .collect()
+    }
+
+    #[test]
+    fn nothing_goes_that_a_kept_backup_may_rest_on() {
+        assert_eq!(unneeded("fdfdd", 1), [1, 0]);
+        assert_eq!(unneeded("fdfdf", 2), [1, 0]);
+        assert_eq!(unneeded("ffppp", 1), [3, 2, 0]);
+        assert_eq!(unneeded("ooff", 1), [2]);
+        assert_eq!(unneeded("ffd!df", 2), [0]);
+        assert_eq!(unneeded("ffd.f", 1), [0]);
     }
 }

@@ -315,6 +315,9 @@ fn open(nodes: &mut Nodes<'_>, rows: &[(Vec<u8>, Vec<u8>)]) -> Result<(), String
 fn give_up(nodes: &mut Nodes<'_>) -> Result<(), String> {
     let name = unfinished(nodes)?.ok_or("no restore is under way; nothing was done")?;
     nodes.cover(&[b"KVORUM.SLOTS", b"FLUSH"])?;
+    // Only some shards may have ended the sessions; they would refuse the new tokens of the others.
+    let catalog = nodes.put_rows(&[])?;
+    nodes.cover(&kvorum_kv::installing(catalog.encoded()))?;
     open(nodes, &[])?;
     println!("gave up the restore of backup {name}: the cluster has no keys");
     Ok(())

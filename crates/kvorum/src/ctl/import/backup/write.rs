@@ -14,7 +14,7 @@ use kvorum_base::slot::SLOT_COUNT;
 use kvorum_kv::catalog::{LAST_BACKUP_ROW, LIBRARY_ROW, rows_of};
 use kvorum_rdb::Version;
 use kvorum_secret::to_hex;
-use kvorum_server::control::backups::{Failure, Good, Record};
+use kvorum_server::control::backups::{Failure, Good, Record, for_all_to_read};
 use tokio::runtime::Runtime;
 
 use super::folder::{Backup, CHECKSUM_BYTES, FORMAT, Folder, Piece};
@@ -36,8 +36,6 @@ const DIFFERENCES_MAX: usize = 100;
 const FILE_BYTES: u64 = 256 << 20;
 /// Between two looks for a primary.
 const LOOK: Duration = Duration::from_millis(500);
-/// The catalog has no more of a failure's text.
-const WHY_CHARS_MAX: usize = 500;
 
 /// What an operator or a schedule asks for.
 pub(super) struct Order {
@@ -111,13 +109,11 @@ pub(super) fn make(cluster: &[String], order: &Order) -> Result<Made, String> {
     };
     let last = last.map(|backup| Good {
         name: backup.name(),
-        moment_ms: backup.moment_ms,
+        // A name may be later than now, if a clock was set back.
+        moment_ms: backup.moment_ms.min(now_ms() as u64),
         place: for_all_to_read(&order.to.to_string_lossy()),
     });
-    let failure = why.map(|why| Failure {
-        at_ms: now_ms() as u64,
-        why: for_all_to_read(&why),
-    });
+    let failure = why.as_deref().map(Failure::now);
     // Without the note the last backup seems older than it is, which is the safe side.
     drop(nodes.change_row(LAST_BACKUP_ROW, |catalog| {
         let last = last.clone().or(Record::of(catalog).last);
@@ -128,21 +124,6 @@ pub(super) fn make(cluster: &[String], order: &Order) -> Result<Made, String> {
         .unwrap_or_default()
     }));
     made
-}
-
-/// One short line, without the queries of URLs: they may have signatures.
-fn for_all_to_read(text: &str) -> String {
-    let words = text.split(|letter: char| letter == ' ' || letter.is_control());
-    let words = words.map(|word| match word.contains("://") {
-        true => word.split('?').next().unwrap_or_default(),
-        false => word,
-    });
-    words
-        .collect::<Vec<_>>()
-        .join(" ")
-        .chars()
-        .take(WHY_CHARS_MAX)
-        .collect()
 }
 
 fn lacks_primary(survey: &Survey) -> bool {
@@ -181,17 +162,8 @@ fn back_up(
     let (began, not_made) = (Instant::now(), |why| format!("no backup was made: {why}"));
     let mut folder = Folder::for_writing(&order.to).map_err(not_made)?;
     let last = folder.backups.values().next_back().cloned();
-    if order.every_ms.is_some()
-        && last
-            .as_ref()
-            .is_some_and(|last| last.cluster != survey.cluster)
-    {
-        // Its empty backups would hide the one that an operator is about to restore.
-        return Err(not_made(format!(
-            "the last backup in {0} is another cluster's. Restore it first if that is meant; then run \
-             'kvorum ctl backup --to {0}' once, or give --backup-to another place",
-            folder.place
-        )));
+    if let Some((last, every_ms)) = last.as_ref().zip(order.every_ms) {
+        check_schedule(&folder, last, survey, every_ms).map_err(not_made)?;
     }
     let moment = match lacks_primary(survey) {
         true => Moment::force(nodes, cluster),
@@ -201,7 +173,12 @@ fn back_up(
     let parent = last
         .as_ref()
         .filter(|last| !order.full && is_fit_parent(&folder, last));
-    let earlier = parent.iter().flat_map(|parent| &parent.views);
+    // A shard without a primary would hold up the renewal of the other views.
+    let missing = SlotSet::of_runs(backup.missing.iter().copied());
+    let earlier = parent
+        .iter()
+        .flat_map(|parent| &parent.views)
+        .filter(|view| !view.slots().meets(&missing));
     let held: Vec<View> = backup.views.iter().chain(earlier).cloned().collect();
     let written = nodes.keeping(&held, |nodes| {
         let name = backup.name();
@@ -232,6 +209,40 @@ fn back_up(
         took,
         removed,
     })
+}
+
+/// Refuses what a schedule must not do by itself.
+fn check_schedule(
+    folder: &Folder,
+    last: &Backup,
+    survey: &Survey,
+    every_ms: u64,
+) -> Result<(), String> {
+    if last.cluster != survey.cluster {
+        // Its empty backups would hide the one that an operator is about to restore.
+        let unread = folder.damaged.range(last.name()..).next_back();
+        return Err(unread.map_or_else(
+            || {
+                format!(
+                    "the last backup in {0} is another cluster's. Restore it first if that is meant; then \
+                     run 'kvorum ctl backup --to {0}' once, or give --backup-to another place",
+                    folder.place
+                )
+            },
+            |(_, why)| why.clone(),
+        ));
+    }
+    // A failure is tried again soon, and so many partial backups would fill the place.
+    match last.is_partial()
+        && lacks_primary(survey)
+        && (now_ms() as u64) < last.moment_ms + every_ms
+    {
+        true => Err(format!(
+            "a shard still has no primary, and {} has the others",
+            last.name()
+        )),
+        false => Ok(()),
+    }
 }
 
 /// The list of a backup, without its files.
@@ -380,16 +391,5 @@ impl Files<'_> {
             checksum,
             ..Piece::default()
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_catalog_gets_no_signature_and_no_control_character() {
-        let text = "PUT https://a/b?sig=secret failed:\n\x1b[2Jwhy?";
-        assert_eq!(for_all_to_read(text), "PUT https://a/b failed:  [2Jwhy?");
     }
 }

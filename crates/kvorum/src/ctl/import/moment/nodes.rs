@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::mpsc::{RecvTimeoutError, channel};
-use std::thread::{scope, sleep};
+use std::thread::{Builder, scope, sleep};
 use std::time::{Duration, Instant};
 
 use kvorum_base::SlotSet;
@@ -273,8 +273,8 @@ impl<'a> Nodes<'a> {
         let life = Duration::from_millis(MARK_LIFE_MS);
         scope(|threads| {
             let (_is_working, ended) = channel::<()>();
-            threads.spawn(move || {
-                // Without it the views end, and the work says so.
+            // Without this thread the views end, and the work says so.
+            let _ = Builder::new().spawn_scoped(threads, move || {
                 let Ok(runtime) = crate::ctl::import::runtime() else {
                     return;
                 };
