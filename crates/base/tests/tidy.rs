@@ -85,7 +85,7 @@ const FILE_LINES_MAX: usize = 800;
 /// Lines of a function beyond which it is hard to hold in the head.
 const FUNCTION_LINES_MAX: usize = 70;
 /// Files whose long functions are one flat `match`, table or codec.
-const LONG_FUNCTIONS_ALLOWED: &[&str] = &["crates/server/src/config.rs"];
+const LONG_FUNCTIONS_ALLOWED: &[&str] = &["crates/server/src/config/options.rs"];
 /// rustfmt keeps code to 100; prose may run a little over.
 const LINE_CHARS_MAX: usize = 110;
 const FILE_BYTES_MAX: u64 = 1 << 20;

@@ -1,0 +1,535 @@
+//! The options of one node, from flags, the environment and a TOML file, under the same names.
+//!
+//! One struct, [`NodeOptions`], is at once the command line and the file, so that the two cannot
+//! drift apart: `--peer-listen`, `KVORUM_PEER_LISTEN` and `peer-listen = ...` are one field. A flag
+//! beats the environment, which beats the file.
+
+use std::net::{IpAddr, SocketAddr};
+use std::num::NonZeroUsize;
+use std::path::{Path, PathBuf};
+
+use kvorum_secret::Secret;
+use kvorum_tls::Mode;
+use serde::Deserialize;
+
+use super::values::{Interval, Listen, LogFormat, LogLevel, RedisListen, Size, SyncMode};
+use super::{Advertised, HTTP_PORT_OFFSET, PEER_PORT_OFFSET, REPLICA_PORT_OFFSET, Settings};
+use crate::control::backups::Schedule;
+use crate::memory;
+
+/// What can be said about a node, by flag, environment or file. Everything may be left out.
+#[derive(clap::Args, Deserialize, Clone, Default, Debug)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+pub struct NodeOptions {
+    /// File with these settings (TOML; the same names without the dashes in front)
+    #[arg(long, env = "KVORUM_CONFIG", value_name = "FILE")]
+    #[serde(skip)]
+    pub config: Option<PathBuf>,
+
+    /// Data directory; an empty or missing one is a new node [default: ./kvorum-data/node]
+    #[arg(long, env = "KVORUM_DIR", value_name = "DIR")]
+    pub dir: Option<PathBuf>,
+
+    /// Address for cluster clients, routers, and requests that other nodes pass on [default: 127.0.0.1:7001]
+    #[arg(long, env = "KVORUM_LISTEN", value_name = "HOST:PORT")]
+    pub listen: Option<Listen>,
+
+    /// Address for clients that read from replicas: connections there only read [default: --listen with
+    /// port + 50]
+    #[arg(long, env = "KVORUM_REPLICA_LISTEN", value_name = "HOST:PORT")]
+    pub replica_listen: Option<Listen>,
+
+    /// Address at which the whole cluster is one Redis, for any client and any key; or `off` [default:
+    /// --listen with port + 150, if that is free]
+    #[arg(long, env = "KVORUM_REDIS_LISTEN", value_name = "HOST:PORT")]
+    pub redis_listen: Option<RedisListen>,
+
+    /// Address for the other nodes [default: --listen with port + 100]
+    #[arg(long, env = "KVORUM_PEER_LISTEN", value_name = "HOST:PORT")]
+    pub peer_listen: Option<Listen>,
+
+    /// Address for HTTP: health, metrics, status, administration [default: --listen with port + 200]
+    #[arg(long, env = "KVORUM_HTTP", value_name = "HOST:PORT")]
+    pub http: Option<Listen>,
+
+    /// Host (or host:port) under which clients reach this node, and other nodes unless said
+    /// otherwise [default: what it listens on]
+    #[arg(long, env = "KVORUM_ADVERTISE", value_name = "HOST[:PORT]")]
+    pub advertise: Option<String>,
+
+    /// The same for clients that read from replicas
+    #[arg(long, env = "KVORUM_ADVERTISE_REPLICA", value_name = "HOST[:PORT]")]
+    pub advertise_replica: Option<String>,
+
+    /// The same for the other nodes
+    #[arg(long, env = "KVORUM_ADVERTISE_PEER", value_name = "HOST[:PORT]")]
+    pub advertise_peer: Option<String>,
+
+    /// The same for HTTP
+    #[arg(long, env = "KVORUM_ADVERTISE_HTTP", value_name = "HOST[:PORT]")]
+    pub advertise_http: Option<String>,
+
+    /// Do not tell clients where replicas are: all reads go to the primaries, except those of who comes
+    /// to --replica-listen by himself
+    #[arg(long, env = "KVORUM_HIDE_REPLICAS")]
+    pub hide_replicas: bool,
+
+    /// Password that clients must give; needed to listen beyond loopback (prefer the file or the
+    /// environment: other users of this machine can read flags)
+    #[arg(
+        long,
+        env = "KVORUM_PASSWORD",
+        value_name = "TEXT",
+        hide_env_values = true
+    )]
+    pub password: Option<String>,
+
+    /// File with the secret of the cluster, 64 hexadecimal digits, the same on all nodes; needed to
+    /// listen beyond loopback (make one: `openssl rand -hex 32`)
+    #[arg(long, env = "KVORUM_SECRET_FILE", value_name = "FILE")]
+    pub secret_file: Option<PathBuf>,
+
+    /// Refuse routers that have the password alone: each needs --secret-file
+    #[arg(long, env = "KVORUM_LINKS_NEED_SECRET")]
+    pub links_need_secret: bool,
+
+    /// File of users as Redis writes it, for ACL LOAD and ACL SAVE. A cluster without users takes its first
+    /// ones from it, once
+    #[arg(long, env = "KVORUM_ACLFILE", value_name = "FILE")]
+    pub aclfile: Option<PathBuf>,
+
+    /// Show the dashboard, the API and the metrics only to users who may call INFO; health checks stay open
+    #[arg(long, env = "KVORUM_HTTP_LOGIN")]
+    pub http_login: bool,
+
+    /// File with the certificate for TLS on all ports (PEM), followed by those between it and its authority.
+    /// The TLS files are read again when they change
+    #[arg(long, env = "KVORUM_TLS_CERT", value_name = "FILE")]
+    pub tls_cert: Option<PathBuf>,
+
+    /// File with the private key of --tls-cert (PEM)
+    #[arg(long, env = "KVORUM_TLS_KEY", value_name = "FILE")]
+    pub tls_key: Option<PathBuf>,
+
+    /// File with the authorities that sign the certificates of nodes and of clients (PEM) [default: the
+    /// system's, and no certificates of clients]
+    #[arg(long, env = "KVORUM_TLS_CA", value_name = "FILE")]
+    pub tls_ca: Option<PathBuf>,
+
+    /// Which connections are encrypted; a running cluster goes through all three [default: require]
+    #[arg(long, env = "KVORUM_TLS_MODE", value_name = "MODE")]
+    pub tls_mode: Option<Mode>,
+
+    /// Most client connections at a time [default: 10000]
+    #[arg(long, env = "KVORUM_MAX_CLIENTS", value_name = "N")]
+    pub max_clients: Option<u32>,
+
+    /// Most bytes of data; above it writes that need room are refused. 0 for no limit: then clients can take
+    /// all memory, and the system kills the process [default: half of the memory that the machine has, or the
+    /// control group allows]
+    #[arg(long, env = "KVORUM_MAX_MEMORY", value_name = "SIZE")]
+    pub max_memory: Option<Size>,
+
+    /// How many nodes there are on this machine, if somebody has started all of them: they share its memory
+    #[arg(long, hide = true)]
+    #[serde(skip)]
+    pub nodes_here: Option<u32>,
+
+    /// Shortest election timeout in milliseconds; the longest is twice that [default: 500]
+    #[arg(long, env = "KVORUM_ELECTION_MS", value_name = "MS")]
+    pub election_ms: Option<u64>,
+
+    /// Client or HTTP addresses of nodes of a running cluster: a new node asks them to be taken in, until one
+    /// does or `kvorum ctl init` makes it part of a new cluster
+    #[arg(
+        long,
+        env = "KVORUM_JOIN",
+        value_name = "ADDR,...",
+        value_delimiter = ','
+    )]
+    pub join: Vec<String>,
+
+    /// Milliseconds of silence after which a node counts as dead and its replicas are put on others
+    /// [default: 300000]
+    #[arg(long, env = "KVORUM_NODE_DEAD_MS", value_name = "MS")]
+    pub node_dead_ms: Option<u64>,
+
+    /// Where the log is synced: helper, inline, or auto (decides by what is going on) [default: auto]
+    #[arg(long, env = "KVORUM_SYNC", value_name = "MODE")]
+    pub sync: Option<SyncMode>,
+
+    /// The most bandwidth for writing snapshots, in bytes a second. A node uses less while its clients
+    /// wait [default: 200mb]
+    #[arg(long, env = "KVORUM_SNAPSHOT_BANDWIDTH", value_name = "SIZE")]
+    pub snapshot_bandwidth: Option<Size>,
+
+    /// The most bandwidth for slots that move away from this node, in bytes a second as a mean over ten
+    /// seconds [default: what clients leave, at least 1mb]
+    #[arg(long, env = "KVORUM_MOVE_BANDWIDTH", value_name = "SIZE")]
+    pub move_bandwidth: Option<Size>,
+
+    /// Make backups in this folder, which all nodes share, or at s3://BUCKET/FOLDER. Give all nodes the same
+    #[arg(long, env = "KVORUM_BACKUP_TO", value_name = "FOLDER|URL")]
+    pub backup_to: Option<String>,
+
+    /// Time between two backups, such as 10m, 6h or 1d [default: 1h]
+    #[arg(long, env = "KVORUM_BACKUP_EVERY", value_name = "TIME")]
+    pub backup_every: Option<Interval>,
+
+    /// Keep the last N backups and those that they rest on [default: all]
+    #[arg(long, env = "KVORUM_BACKUP_KEEP", value_name = "N")]
+    pub backup_keep: Option<NonZeroUsize>,
+
+    /// Least important log lines to write: error, warn, info, debug [default: info]
+    #[arg(long, env = "KVORUM_LOG_LEVEL", value_name = "LEVEL")]
+    pub log_level: Option<LogLevel>,
+
+    /// How log lines look: text or json [default: text]
+    #[arg(long, env = "KVORUM_LOG_FORMAT", value_name = "FORMAT")]
+    pub log_format: Option<LogFormat>,
+
+    /// Stop, as on SIGTERM, when standard input ends: for a parent that must not leave nodes behind
+    #[arg(long, hide = true)]
+    #[serde(skip)]
+    pub stop_with_stdin: bool,
+}
+
+impl NodeOptions {
+    /// Checks everything and fills in what was not said. Reads the files of the configuration, the
+    /// secret and TLS.
+    ///
+    /// # Errors
+    /// With a sentence for the operator, if a file cannot be read or understood, or if the settings
+    /// contradict each other.
+    pub fn settle(self) -> Result<Settings, String> {
+        let options = match &self.config {
+            Some(path) => {
+                let file = read_file(path)?;
+                self.over(file)
+            }
+            None => self,
+        };
+        let listen = options
+            .listen
+            .clone()
+            .unwrap_or_else(|| SocketAddr::from(([127, 0, 0, 1], 7001)).into());
+        let beside = |given: &Option<Listen>, offset: u16, flag: &str| {
+            given
+                .clone()
+                .map_or_else(|| listen.beside(offset, flag), Ok)
+        };
+        let replica_listen = beside(
+            &options.replica_listen,
+            REPLICA_PORT_OFFSET,
+            "replica-listen",
+        )?;
+        let peer_listen = beside(&options.peer_listen, PEER_PORT_OFFSET, "peer-listen")?;
+        let http = beside(&options.http, HTTP_PORT_OFFSET, "http")?;
+        let secret = options.secret_file.as_deref().map(Secret::read);
+        let advertised = options.advertised([&listen, &replica_listen, &peer_listen, &http])?;
+        let backups = options.schedule()?;
+        let files = [options.tls_ca, options.tls_cert, options.tls_key];
+        let tls = kvorum_tls::settings::for_server(files, options.tls_mode)?;
+        let all = &advertised;
+        for address in [&all.client, &all.replica, &all.peer, &all.http] {
+            tls.serve_at(address)?;
+        }
+        let settings = Settings {
+            dir: options
+                .dir
+                .unwrap_or_else(|| PathBuf::from("kvorum-data/node")),
+            listen: listen.address,
+            replica_listen: replica_listen.address,
+            redis_listen: options.redis_listen.unwrap_or_default(),
+            peer_listen: peer_listen.address,
+            http: http.address,
+            advertised,
+            hide_replicas: options.hide_replicas,
+            password: options.password.filter(|password| !password.is_empty()),
+            secret: secret.transpose()?,
+            secret_file: options.secret_file,
+            aclfile: options.aclfile,
+            http_login: options.http_login,
+            links_need_secret: options.links_need_secret,
+            tls,
+            max_clients: options.max_clients.unwrap_or(10_000).max(1),
+            max_memory: match options.max_memory {
+                Some(Size(0)) => None,
+                Some(Size(bytes)) => Some(bytes),
+                None => memory::share(options.nodes_here.unwrap_or(1)),
+            },
+            election_ms: options.election_ms.unwrap_or(500),
+            join: options.join,
+            node_dead_ms: options.node_dead_ms.unwrap_or(300_000),
+            sync: options.sync.unwrap_or(SyncMode::Auto),
+            snapshot_bandwidth: options.snapshot_bandwidth.map_or(200 << 20, |size| size.0),
+            move_bandwidth: options.move_bandwidth.map(|size| size.0),
+            backups,
+            log_level: options.log_level.unwrap_or(LogLevel::Info),
+            log_format: options.log_format.unwrap_or(LogFormat::Text),
+            stop_with_stdin: options.stop_with_stdin,
+        };
+        settings.check()?;
+        Ok(settings)
+    }
+
+    fn schedule(&self) -> Result<Option<Schedule>, String> {
+        let Some(place) = self.backup_to.as_ref().filter(|place| !place.is_empty()) else {
+            return match self.backup_every.is_some() || self.backup_keep.is_some() {
+                true => Err("--backup-every and --backup-keep need --backup-to".to_owned()),
+                false => Ok(None),
+            };
+        };
+        Ok(Some(Schedule {
+            place: place.clone(),
+            every: self.backup_every.unwrap_or(Interval::HOUR).0,
+            keep: self.backup_keep,
+        }))
+    }
+
+    fn advertised(
+        &self,
+        [listen, replica_listen, peer_listen, http]: [&Listen; 4],
+    ) -> Result<Advertised, String> {
+        Ok(Advertised {
+            client: advertise(&[&self.advertise], listen, "advertise")?,
+            replica: advertise(
+                &[&self.advertise_replica, &host_of(&self.advertise)],
+                replica_listen,
+                "advertise-replica",
+            )?,
+            peer: advertise(
+                &[&self.advertise_peer, &host_of(&self.advertise)],
+                peer_listen,
+                "advertise-peer",
+            )?,
+            http: advertise(
+                &[&self.advertise_http, &host_of(&self.advertise)],
+                http,
+                "advertise-http",
+            )?,
+        })
+    }
+
+    /// These options, with what they leave open taken from `file`.
+    fn over(self, file: Self) -> Self {
+        Self {
+            config: self.config,
+            dir: self.dir.or(file.dir),
+            listen: self.listen.or(file.listen),
+            replica_listen: self.replica_listen.or(file.replica_listen),
+            redis_listen: self.redis_listen.or(file.redis_listen),
+            peer_listen: self.peer_listen.or(file.peer_listen),
+            http: self.http.or(file.http),
+            advertise: self.advertise.or(file.advertise),
+            advertise_replica: self.advertise_replica.or(file.advertise_replica),
+            advertise_peer: self.advertise_peer.or(file.advertise_peer),
+            advertise_http: self.advertise_http.or(file.advertise_http),
+            hide_replicas: self.hide_replicas || file.hide_replicas,
+            password: self.password.or(file.password),
+            secret_file: self.secret_file.or(file.secret_file),
+            links_need_secret: self.links_need_secret || file.links_need_secret,
+            aclfile: self.aclfile.or(file.aclfile),
+            http_login: self.http_login || file.http_login,
+            tls_cert: self.tls_cert.or(file.tls_cert),
+            tls_key: self.tls_key.or(file.tls_key),
+            tls_ca: self.tls_ca.or(file.tls_ca),
+            tls_mode: self.tls_mode.or(file.tls_mode),
+            max_clients: self.max_clients.or(file.max_clients),
+            max_memory: self.max_memory.or(file.max_memory),
+            nodes_here: self.nodes_here,
+            election_ms: self.election_ms.or(file.election_ms),
+            join: if self.join.is_empty() {
+                file.join
+            } else {
+                self.join
+            },
+            node_dead_ms: self.node_dead_ms.or(file.node_dead_ms),
+            sync: self.sync.or(file.sync),
+            snapshot_bandwidth: self.snapshot_bandwidth.or(file.snapshot_bandwidth),
+            move_bandwidth: self.move_bandwidth.or(file.move_bandwidth),
+            backup_to: self.backup_to.or(file.backup_to),
+            backup_every: self.backup_every.or(file.backup_every),
+            backup_keep: self.backup_keep.or(file.backup_keep),
+            log_level: self.log_level.or(file.log_level),
+            log_format: self.log_format.or(file.log_format),
+            stop_with_stdin: self.stop_with_stdin,
+        }
+    }
+}
+
+fn read_file(path: &Path) -> Result<NodeOptions, String> {
+    let text = std::fs::read_to_string(path)
+        .map_err(|error| format!("cannot read the configuration {}: {error}", path.display()))?;
+    toml::from_str(&text).map_err(|error| format!("in {}: {error}", path.display()))
+}
+
+/// The first given of these, or else the host listened on, completed with the port listened on.
+fn advertise(given: &[&Option<String>], listen: &Listen, name: &str) -> Result<String, String> {
+    let (host, listen) = (listen.name.as_deref(), listen.address);
+    let Some(text) = given.iter().find_map(|text| text.as_deref()).or(host) else {
+        return if listen.ip().is_unspecified() {
+            Err(format!(
+                "listening on {listen} does not say where others reach this node: give --{name} HOST"
+            ))
+        } else {
+            Ok(listen.to_string())
+        };
+    };
+    if let Ok(ip) = text.parse::<IpAddr>() {
+        return Ok(SocketAddr::new(ip, listen.port()).to_string());
+    }
+    match text.rsplit_once(':') {
+        None if is_host(text) => Ok(format!("{text}:{}", listen.port())),
+        Some((host, port))
+            if is_host(host.trim_matches(['[', ']'])) && port.parse::<u16>().is_ok() =>
+        {
+            Ok(text.to_owned())
+        }
+        _ => Err(format!("--{name} {text} is not HOST or HOST:PORT")),
+    }
+}
+
+fn is_host(text: &str) -> bool {
+    text.parse::<IpAddr>().is_ok()
+        || (!text.is_empty()
+            && text
+                .bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_')))
+}
+
+/// The host alone of `HOST[:PORT]`: other ports have their own numbers.
+fn host_of(text: &Option<String>) -> Option<String> {
+    let text = text.as_deref()?;
+    if text.parse::<IpAddr>().is_ok() {
+        return Some(text.to_owned());
+    }
+    let host = text.rsplit_once(':').map_or(text, |(host, _)| host);
+    Some(host.trim_matches(['[', ']']).to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn options(text: &str) -> NodeOptions {
+        toml::from_str(text).expect("options")
+    }
+
+    #[test]
+    fn everything_follows_from_one_address() {
+        let settings = options("listen = \"127.0.0.1:7003\"")
+            .settle()
+            .expect("settings");
+        assert_eq!(settings.replica_listen.port(), 7053);
+        assert_eq!(settings.peer_listen.port(), 7103);
+        assert_eq!(settings.http.port(), 7203);
+        assert_eq!(settings.advertised.peer, "127.0.0.1:7103");
+        assert!(!settings.beyond_loopback());
+    }
+
+    #[test]
+    fn a_flag_beats_the_file() {
+        let flags = options("max-clients = 5");
+        let merged = flags.over(options("max-clients = 9\nmax-memory = \"2gb\""));
+        assert_eq!(merged.max_clients, Some(5));
+        assert_eq!(merged.max_memory, Some(Size(2 << 30)));
+    }
+
+    #[test]
+    fn there_is_a_limit_on_memory_unless_somebody_wants_none() {
+        let limit = |text| options(text).settle().expect("settings").max_memory;
+        assert!(limit("").is_some());
+        assert_eq!(limit("max-memory = \"1gb\""), Some(1 << 30));
+        assert_eq!(limit("max-memory = 0"), None);
+    }
+
+    #[test]
+    fn a_misspelt_name_is_an_error() {
+        assert!(toml::from_str::<NodeOptions>("max-client = 5").is_err());
+    }
+
+    #[test]
+    fn the_sample_for_machines_is_right() {
+        let mut sample = options(include_str!("../../../../deploy/node.toml"));
+        let secret = sample.secret_file.take();
+        assert!(secret.is_some(), "without it no other machine is let in");
+        let refused = sample
+            .clone()
+            .settle()
+            .expect_err("it comes without a password");
+        assert!(refused.contains("Set a password"), "{refused}");
+        sample.password = Some("the operator's".to_owned());
+        let settings = sample.settle().expect("settings");
+        assert_eq!(settings.advertised.peer, "node-1.example:7101");
+        assert!(settings.beyond_loopback());
+    }
+
+    #[test]
+    fn beyond_loopback_a_password_is_needed() {
+        let refused = options("listen = \"10.0.0.1:7001\"")
+            .settle()
+            .expect_err("refused");
+        assert!(refused.contains("password"), "{refused}");
+        assert!(
+            options("listen = \"10.0.0.1:7001\"\npassword = \"x\"")
+                .settle()
+                .is_ok()
+        );
+    }
+
+    #[test]
+    fn listening_everywhere_needs_an_address_to_announce() {
+        let text = "listen = \"0.0.0.0:7001\"\npassword = \"x\"";
+        assert!(
+            options(text)
+                .settle()
+                .expect_err("refused")
+                .contains("--advertise")
+        );
+        let text = format!("{text}\nadvertise = \"db1.example:17001\"");
+        let advertised = options(&text).settle().expect("settings").advertised;
+        assert_eq!(advertised.client, "db1.example:17001");
+        assert_eq!(advertised.peer, "db1.example:7101");
+        let bad = "advertise = \"db 1:x\"";
+        assert!(options(bad).settle().is_err());
+    }
+
+    #[test]
+    fn a_chosen_one_redis_port_is_checked_like_the_others() {
+        let settle = |value| options(&format!("redis-listen = '{value}'")).settle();
+        for (value, word) in [("0.0.0.0:6379", "password"), ("127.0.0.1:7101", "twice")] {
+            assert!(settle(value).expect_err(value).contains(word));
+        }
+        assert_eq!(
+            settle("off").expect("settings").redis_listen,
+            RedisListen::Off
+        );
+    }
+
+    #[test]
+    fn one_port_twice_is_refused() {
+        let text = "listen = \"127.0.0.1:7001\"\nhttp = \"127.0.0.1:7001\"";
+        assert!(
+            options(text)
+                .settle()
+                .expect_err("refused")
+                .contains("twice")
+        );
+    }
+
+    #[test]
+    fn a_name_that_is_listened_on_is_advertised() {
+        let mut named = options("password = \"x\"\nhttp = \"localhost:80\"");
+        named.listen = Some(Listen {
+            address: SocketAddr::from(([10, 0, 0, 1], 7001)),
+            name: Some("db1".to_owned()),
+        });
+        let advertised = named.settle().expect("settings").advertised;
+        assert_eq!(advertised.peer, "db1:7101");
+        assert_eq!(advertised.http, "127.0.0.1:80");
+        for bad in ["localhost", "7001", ":7001", "::1", "localhost:70000"] {
+            assert!(bad.parse::<Listen>().expect_err(bad).contains("HOST:PORT"));
+        }
+    }
+}
