@@ -1,6 +1,6 @@
 //! `kvorum ctl status`: what all nodes say, as one picture, or side by side.
 
-use kvorum_server::control::backups::{Backups, Record};
+use kvorum_server::control::backups::{Backups, Record, is_late};
 use kvorum_server::control::status::GroupStatus;
 
 use super::cluster::print_json;
@@ -70,7 +70,7 @@ fn print_backups(survey: &Survey) {
     };
     let every_ms = all().find_map(|backups| backups.every_ms);
     let schedule = every_ms.map_or(String::new(), |ms| {
-        let gap = if backups.age_ms > Some(2 * ms) {
+        let gap = if backups.age_ms.is_some_and(|age_ms| is_late(age_ms, ms)) {
             " There is a GAP."
         } else {
             ""

@@ -76,6 +76,12 @@ impl Failure {
     }
 }
 
+/// Whether a schedule has missed a backup: the last good one is older than twice the interval.
+#[must_use]
+pub fn is_late(age_ms: u64, every_ms: u64) -> bool {
+    age_ms > every_ms.saturating_mul(2)
+}
+
 /// One short line, without the queries of URLs: they may have signatures.
 #[must_use]
 pub fn for_all_to_read(text: &str) -> String {

@@ -17,7 +17,7 @@ use clap::{Args, Subcommand};
 use kvorum_kv::limits::VIEW_LIFE_MS_MAX;
 use kvorum_rdb::Item;
 use kvorum_server::config::Settings;
-use kvorum_server::control::backups::Schedule;
+use kvorum_server::control::backups::{Schedule, is_late};
 use serde_json::json;
 
 use self::folder::{Backup, Folder, Piece};
@@ -186,9 +186,7 @@ fn list(folder: &Folder, as_json: bool) -> Result<(), String> {
 fn tell_gap(before: Option<&Backup>, moment_ms: u64) {
     let gap = before
         .and_then(|before| Some((moment_ms.saturating_sub(before.moment_ms), before.every_ms?)));
-    if let Some((gap_ms, every_ms)) =
-        gap.filter(|(gap_ms, every_ms)| *gap_ms > every_ms.saturating_mul(2))
-    {
+    if let Some((gap_ms, every_ms)) = gap.filter(|&(gap_ms, every_ms)| is_late(gap_ms, every_ms)) {
         println!(
             "GAP of {} without a good backup; one was due every {}",
             time(gap_ms),
