@@ -116,15 +116,20 @@ impl Link {
     }
 
     async fn prove_secret(&mut self) -> Result<(), String> {
-        let mut reply = self.ask(&[b"KVORUM.LINK", b"CHALLENGE"]).await?;
-        if !reply.starts_with(b"-") {
-            let challenge = Elements::new(&reply).text().ok_or(NO_REPLY)?;
-            let proof = credentials::proof_for(challenge).ok_or("this process has no secret")?;
-            reply = self.ask(&[b"KVORUM.LINK", b"TOOL", &proof]).await?;
-        }
+        let reply = self.ask_to_log_in(&[b"KVORUM.LINK", b"CHALLENGE"]).await?;
+        let challenge = Elements::new(&reply).text().ok_or(NO_REPLY)?;
+        let proof = credentials::proof_for(challenge).ok_or("this process has no secret")?;
+        self.ask_to_log_in(&[b"KVORUM.LINK", b"TOOL", &proof])
+            .await?;
+        Ok(())
+    }
+
+    /// Sends one step of a login. An error reply is a failure.
+    async fn ask_to_log_in(&mut self, words: &[&[u8]]) -> Result<Vec<u8>, String> {
+        let reply = self.ask(words).await?;
         match reply.strip_prefix(b"-") {
             Some(error) => Err(String::from_utf8_lossy(error).trim_end().to_owned()),
-            None => Ok(()),
+            None => Ok(reply),
         }
     }
 
@@ -148,10 +153,8 @@ impl Link {
         if !login.is_empty() {
             let mut words: Vec<&[u8]> = vec![b"AUTH"];
             words.extend(login.iter().map(|word| word.as_bytes()));
-            let answer = link.ask(&words).await.map_err(|error| wrong(&error))?;
-            if let Some(error) = answer.strip_prefix(b"-") {
-                return Err(wrong(&String::from_utf8_lossy(error).trim_end()));
-            }
+            let answer = link.ask_to_log_in(&words).await;
+            answer.map_err(|error| wrong(&error))?;
         }
         Ok(link)
     }
