@@ -265,6 +265,11 @@ fn end_sessions(nodes: &mut Nodes<'_>, backup: &Backup) -> Result<(), String> {
     let by_clock = (now_ms() as u64).max(backup.moment_ms) / MS_PER_SESSION;
     let first = |catalog: &Catalog| by_clock.max(catalog.first_session()).to_string().into();
     let catalog = nodes.change_row(FIRST_SESSION_ROW, first)?;
+    install(nodes, &catalog)
+}
+
+/// Has every shard install this catalog.
+fn install(nodes: &mut Nodes<'_>, catalog: &Catalog) -> Result<(), String> {
     nodes
         .cover(&kvorum_kv::installing(catalog.encoded()))
         .map(drop)
@@ -317,7 +322,7 @@ fn give_up(nodes: &mut Nodes<'_>) -> Result<(), String> {
     nodes.cover(&[b"KVORUM.SLOTS", b"FLUSH"])?;
     // Only some shards may have ended the sessions; they would refuse the new tokens of the others.
     let catalog = nodes.put_rows(&[])?;
-    nodes.cover(&kvorum_kv::installing(catalog.encoded()))?;
+    install(nodes, &catalog)?;
     open(nodes, &[])?;
     println!("gave up the restore of backup {name}: the cluster has no keys");
     Ok(())
