@@ -24,7 +24,7 @@ pub(crate) const NO_REPLY: &str = "the server sends what is no reply of this pro
 /// Who a tool is at the server.
 #[derive(Args, Clone, Default)]
 pub(crate) struct Login {
-    /// The user that --password belongs to [default: default]
+    /// Log in as this user, with --password [default: default]
     #[arg(long, value_name = "NAME", env = "KVORUM_USER")]
     user: Option<String>,
     /// Log in with this password

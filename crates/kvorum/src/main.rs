@@ -34,7 +34,7 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Start a whole cluster on this machine, every node its own process
+    /// Start a cluster on this machine, with one process per node
     Up(up::Options),
     /// Run one node
     #[command(
@@ -43,7 +43,7 @@ enum Command {
         under the name of the flag without its dashes."
     )]
     Node(Box<NodeOptions>),
-    /// Run a router: to its clients one Redis, behind it the cluster
+    /// Run a router, which presents the cluster to clients as a single Redis server
     #[command(
         long_about = "Run a router: to its clients one Redis, behind it the cluster.\n\nAny Redis client \
         can use it as it would use a single server. It finds out by itself which node serves what, takes \
@@ -52,7 +52,7 @@ enum Command {
         or behind a load balancer."
     )]
     Router(Box<RouterOptions>),
-    /// Make a cluster, ask how it does, look inside
+    /// Create, inspect and change a cluster
     Ctl(ctl::Options),
     /// Measure a node, a router, a cluster or any Redis
     Bench(bench::Options),

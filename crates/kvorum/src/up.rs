@@ -50,24 +50,25 @@ const RESTART_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Args)]
 pub(crate) struct Options {
-    /// Nodes, each its own process
+    /// Number of nodes; each node is a separate process
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=49))]
     nodes: u16,
-    /// Shards of a new cluster [default: 3]
+    /// Number of shards of a new cluster [default: 3]
     #[arg(long, value_name = "N")]
     shards: Option<u16>,
-    /// Replicas of each shard, each on another node [default: 3, or as many as there are nodes]
+    /// Number of replicas of each shard, each on a different node [default: 3, or the number of
+    /// nodes if that is smaller]
     #[arg(long, value_name = "N")]
     replicas: Option<u16>,
-    /// Directory for everything: data in DIR/node-<i>, log lines in DIR/node-<i>.log
+    /// Base directory. Node i keeps its data in DIR/node-<i> and logs to DIR/node-<i>.log
     #[arg(long, value_name = "DIR", default_value = "./kvorum-data")]
     dir: PathBuf,
     /// Node i (from 1) serves clients on PORT + i, replica reads on PORT + 50 + i, the other nodes on
     /// PORT + 100 + i, the cluster as one Redis on PORT + 150 + i, and HTTP on PORT + 200 + i
     #[arg(long, value_name = "PORT", default_value_t = 7000)]
     port: u16,
-    /// Port of a router, to whose clients the cluster is one Redis; its HTTP is on the next port. 0: no
-    /// router
+    /// Port of a router, which presents the cluster as a single Redis server. The router serves
+    /// HTTP on the next port. 0 starts no router
     #[arg(
         long,
         value_name = "PORT",
@@ -75,10 +76,10 @@ pub(crate) struct Options {
         value_parser = clap::value_parser!(u16).range(0..=65534)
     )]
     router_port: u16,
-    /// Start a node again when it dies, or the router
+    /// Restart a node or the router when its process dies
     #[arg(long)]
     supervise: bool,
-    /// Encrypt all connections, with certificates that are made in DIR/tls
+    /// Encrypt all connections, with certificates that the command creates in DIR/tls
     #[arg(long)]
     tls: bool,
     /// More arguments of each node

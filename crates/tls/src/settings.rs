@@ -21,11 +21,11 @@ pub const VARIABLES: [&str; 5] = [
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Mode {
-    /// Accept both kinds of connection, and dial plain ones
+    /// Accept plain and TLS connections; connect to other processes without TLS
     Allow,
-    /// Accept both kinds, and dial with TLS
+    /// Accept plain and TLS connections; connect to other processes with TLS
     Prefer,
-    /// Accept only TLS, and dial with it
+    /// Accept only TLS connections; connect to other processes with TLS
     #[default]
     Require,
 }
@@ -131,10 +131,11 @@ pub fn for_server(
 /// The flags of a tool.
 #[derive(Args, Clone, Default, Debug)]
 pub struct Flags {
-    /// Connect with TLS, and trust the system's authorities unless --tls-ca names others
+    /// Connect with TLS, and trust the system's certificate authorities unless --tls-ca names
+    /// others
     #[arg(long, global = true, env = "KVORUM_TLS", help_heading = "TLS")]
     tls: bool,
-    /// Connect with TLS, and trust the authorities in this file (PEM)
+    /// Connect with TLS, and trust the certificate authorities in this file (PEM)
     #[arg(
         long,
         global = true,
@@ -143,7 +144,7 @@ pub struct Flags {
         help_heading = "TLS"
     )]
     tls_ca: Option<PathBuf>,
-    /// Connect with TLS, and show this certificate (PEM)
+    /// Connect with TLS, and present this client certificate (PEM)
     #[arg(
         long,
         global = true,

@@ -17,9 +17,9 @@ const ZIPF_EXPONENT: f64 = 0.99;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Distribution {
-    /// All alike
+    /// Every key is equally likely
     Uniform,
-    /// The n-th most frequent one n^0.99 times less often than the first
+    /// The n-th key is n^0.99 times less likely than the first
     Zipf,
 }
 

@@ -36,23 +36,24 @@ pub(crate) struct Options {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Load a node, a router, a cluster or any Redis with reads and writes, and measure it
+    /// Send reads and writes to a node, a router, a cluster or any Redis, and measure the result
     Run(Box<RunOptions>),
-    /// Start clusters of several sizes on this machine and measure what each does
+    /// Start clusters of several sizes on this machine and measure each one
     ///
-    /// For each size all connections read, and then all write. The result is a file for the dashboard, a
-    /// picture and a table. The nodes share the machine with each other and with the clients;
-    /// --cpu-per-node gives each the same part of a processor at every size, which shows how a cluster
-    /// grows.
+    /// At each size, all connections first read and then write. The command writes a file for the
+    /// dashboard, a chart and a table. The nodes share the machine with each other and with the
+    /// clients. With --cpu-per-node, each node gets the same share of a processor at every size,
+    /// which shows how a cluster scales.
     Scale(scale::ScaleOptions),
-    /// Draw the chart of a result of `bench scale` again, and print its table
+    /// Redraw the chart of a `bench scale` result, and print its table
     Chart(scale::ChartOptions),
 }
 
 /// What load, on whom.
 #[derive(Args, Clone)]
 pub(crate) struct RunOptions {
-    /// Servers; clients are spread over them. With --cluster: any nodes of the cluster
+    /// Server addresses; the clients spread over them. With --cluster, name any nodes of the
+    /// cluster
     #[arg(
         long,
         value_name = "HOST:PORT,...",
@@ -60,41 +61,41 @@ pub(crate) struct RunOptions {
         default_value = "127.0.0.1:7379"
     )]
     address: Vec<String>,
-    /// Go to the owner of each slot, as a cluster client does, and follow redirects
+    /// Send each request to the owner of its slot and follow redirects, as a cluster client does
     #[arg(long)]
     cluster: bool,
-    /// With --cluster: each client keeps to one node and asks for keys that it serves, so that there are as
-    /// many connections as clients
+    /// With --cluster: each client connects to one node only and requests only that node's keys
     #[arg(long = "one-node-each", requires = "cluster")]
     keeps_to_one: bool,
-    /// Connections at work at the same time
+    /// Number of concurrent clients
     #[arg(long, value_name = "N", default_value_t = 50, value_parser = value_parser!(u32).range(1..=100_000))]
     clients: u32,
-    /// Requests that a client sends before it waits for replies
+    /// Number of requests that a client sends before it waits for replies
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = value_parser!(u32).range(1..=10_000))]
     pipeline: u32,
-    /// How long
+    /// Duration of the measurement, in seconds
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = value_parser!(u32).range(1..))]
     seconds: u32,
-    /// Open loop: requests a second of all clients together, due at fixed moments
+    /// Run an open loop: all clients together send this many requests per second, on a fixed
+    /// schedule
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
     rate: Option<u32>,
-    /// Of 100 requests so many are reads (GET), the others writes (SET)
+    /// Percentage of requests that are reads (GET); the rest are writes (SET)
     #[arg(long, value_name = "N", default_value_t = 50, value_parser = value_parser!(u32).range(0..=100))]
     reads: u32,
-    /// Different keys
+    /// Number of distinct keys
     #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = value_parser!(u64).range(1..))]
     keys: u64,
-    /// Bytes of a key
+    /// Size of a key, in bytes
     #[arg(long, value_name = "SIZE", default_value_t = 16, value_parser = size::<13, 1024>)]
     key_size: u32,
-    /// Bytes of a value
+    /// Size of a value, in bytes
     #[arg(long, value_name = "SIZE", default_value_t = 100, value_parser = size::<1, 33_554_432>)]
     value_size: u32,
-    /// Which keys are asked for: all alike, or some far more often (Zipf, exponent 0.99)
+    /// How the clients choose keys: uniformly, or by a Zipf distribution with exponent 0.99
     #[arg(long, value_enum, default_value_t = Distribution::Uniform)]
     distribution: Distribution,
-    /// Only keys of these slots, such as 0-999
+    /// Use only keys in these slots, such as 0-999
     #[arg(long, value_name = "A-B", value_parser = slots)]
     slots: Option<RangeInclusive<u16>>,
     /// Write every key once before the measurement, so that no read misses
@@ -102,13 +103,13 @@ pub(crate) struct RunOptions {
     fill: bool,
     #[command(flatten)]
     login: Login,
-    /// Seed of what is random; the same seed asks for the same keys
+    /// Random seed; the same seed requests the same keys
     #[arg(long, value_name = "N", default_value_t = 1)]
     seed: u64,
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
-    /// Write the result as JSON to this file, too
+    /// Also write the result as JSON to this file
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
     #[command(flatten)]

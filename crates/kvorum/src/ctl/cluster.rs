@@ -14,35 +14,35 @@ use crate::up::REPLICAS_DEFAULT;
 
 #[derive(Subcommand)]
 pub(super) enum Shards {
-    /// List the shards: how many slots they have and should have, and where their replicas are
+    /// List the shards with their current and target slot counts and their replicas
     List,
-    /// Add shards; slots move to them while clients go on
+    /// Add shards; the cluster moves slots to them and keeps serving clients
     Add {
-        /// Names of the new shards [default: one shard with a name made up]
+        /// Names of the new shards [default: one shard with a generated name]
         names: Vec<String>,
-        /// Replicas of each, each on another node
+        /// Number of replicas of each new shard, each on a different node
         #[arg(long, value_name = "N")]
         replicas: Option<u8>,
     },
-    /// Take a shard away; it serves until all its slots have moved to others
+    /// Remove a shard; the shard serves until all its slots have moved to other shards
     Remove {
-        /// Its name or number
+        /// Name or number of the shard
         shard: String,
     },
-    /// Move slots to a shard; holds until shards are added, removed or rebalanced
+    /// Move slots to a shard; they stay there until you add, remove or rebalance shards
     Move {
-        /// The slots: numbers and ranges, as in 0-99,200
+        /// Slot numbers and ranges, such as 0-99,200
         slots: String,
-        /// The shard's name or number
+        /// Name or number of the shard
         shard: String,
     },
-    /// Even the slots out over the shards
+    /// Spread the slots evenly over the shards
     Rebalance,
-    /// Set how many replicas a shard should have
+    /// Set the number of replicas of a shard
     Replicas {
-        /// Its name or number
+        /// Name or number of the shard
         shard: String,
-        /// How many
+        /// Number of replicas
         replicas: u8,
     },
 }
@@ -53,15 +53,15 @@ pub(super) enum Moves {
     List,
     /// Cancel a move, if it is not too late
     Cancel {
-        /// Its number
+        /// Number of the move
         id: u64,
     },
-    /// Set how many moves may be open at once, and how many shards may change their replicas
+    /// Limit the number of concurrent moves and replica changes
     Limit {
-        /// Moves
+        /// Maximum number of open moves
         #[arg(long, value_name = "N")]
         moves: Option<u32>,
-        /// Shards that change their replicas
+        /// Maximum number of shards that change their replicas at once
         #[arg(long, value_name = "N")]
         changes: Option<u32>,
     },
@@ -69,20 +69,20 @@ pub(super) enum Moves {
 
 #[derive(Subcommand)]
 pub(super) enum Primary {
-    /// Hand a shard's primary over to a node, and keep it there
+    /// Transfer a shard's primary to a node, and keep the primary there
     Transfer {
-        /// The shard's name or number
+        /// Name or number of the shard
         shard: String,
-        /// The node
+        /// Number of the node
         node: u64,
     },
 }
 
 #[derive(Subcommand)]
 pub(super) enum Config {
-    /// Show a numbered config: which shard should have which slots
+    /// Show a numbered config, which assigns slots to shards
     Query {
-        /// Its number [default: the newest]
+        /// Number of the config [default: the newest]
         number: Option<u64>,
     },
 }
@@ -90,10 +90,10 @@ pub(super) enum Config {
 /// What all of them take.
 #[derive(Args)]
 pub(super) struct Access {
-    /// File with the cluster's secret (needed to give orders from another machine)
+    /// File with the cluster's secret (required to change the cluster from another machine)
     #[arg(long, global = true, env = "KVORUM_SECRET_FILE", value_name = "FILE")]
     secret_file: Option<PathBuf>,
-    /// Answer in JSON
+    /// Print the result as JSON
     #[arg(long, global = true)]
     pub(super) json: bool,
 }

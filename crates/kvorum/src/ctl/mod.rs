@@ -31,8 +31,8 @@ pub(crate) const MANAGER: u64 = 0;
 
 #[derive(Args)]
 pub(crate) struct Options {
-    /// Client or HTTP addresses of some nodes or routers of a running cluster: the other nodes are found
-    /// through them [default: 127.0.0.1:7201,127.0.0.1:7202,127.0.0.1:7203]
+    /// Client or HTTP addresses of some nodes or routers of a running cluster. The command finds
+    /// the other nodes through them [default: 127.0.0.1:7201,127.0.0.1:7202,127.0.0.1:7203]
     #[arg(
         long,
         global = true,
@@ -49,12 +49,12 @@ pub(crate) struct Options {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Make one cluster of fresh nodes; once
+    /// Create a cluster from new nodes
     ///
-    /// All nodes must be running. Either all of them become one cluster, or nothing happens. After a
-    /// crash in the middle the same command goes on where it was.
+    /// Run this command once, while all nodes are running. Either all nodes form one cluster, or
+    /// nothing changes. If the command is interrupted, run it again to resume.
     Init(InitOptions),
-    /// Say how the cluster and each of its nodes do
+    /// Show the state of the cluster and of each node
     Status(StatusOptions),
     /// List, add, remove and rebalance shards
     Shards {
@@ -70,14 +70,15 @@ enum Command {
         #[command(flatten)]
         access: cluster::Access,
     },
-    /// List, cancel and limit moves of slots
+    /// List, cancel and limit slot moves
     Moves {
         #[command(subcommand)]
         command: cluster::Moves,
         #[command(flatten)]
         access: cluster::Access,
     },
-    /// List the slots that were brought together because they are used together; switch that off or on
+    /// List the slots that the cluster keeps on one shard because requests use them together, or
+    /// turn this feature on or off
     Together {
         #[command(subcommand)]
         command: together::Together,
@@ -91,53 +92,58 @@ enum Command {
         #[command(flatten)]
         access: cluster::Access,
     },
-    /// Hand primaries over
+    /// Transfer a shard's primary to another node
     Primary {
         #[command(subcommand)]
         command: cluster::Primary,
         #[command(flatten)]
         access: cluster::Access,
     },
-    /// Show which shard should have which slots, now or in an earlier config
+    /// Show the assignment of slots to shards, in the current config or an earlier one
     Config {
         #[command(subcommand)]
         command: cluster::Config,
         #[command(flatten)]
         access: cluster::Access,
     },
-    /// Go on with one replica where a majority is lost for good
+    /// Recover from one replica after the permanent loss of a majority
     ///
-    /// A shard, or the shard manager, serves only while a majority of its voters answers. If the others will
-    /// never come back, one that is left can go on alone: it keeps all that it has, and what only the lost
-    /// ones had is gone, acknowledged or not. Without --i-accept-loss nothing is done; it is shown which
-    /// replicas are left and how far each of them is. Without --shard everything without a majority is
-    /// recovered, the shard manager first. What is let go never counts again, even if it comes back.
+    /// A shard, or the shard manager, serves only while a majority of its voters answers. If that
+    /// majority will never return, one surviving replica can continue alone. The survivor keeps all
+    /// its data. Writes that only the lost replicas had are lost, even acknowledged writes. Without
+    /// --i-accept-loss, the command changes nothing and shows the surviving replicas and their log
+    /// positions. Without --shard, the command recovers every group that has no majority, the shard
+    /// manager first. The lost replicas never count again, even if their nodes return.
     Recover(recover::Options),
     /// Copy a running Redis or Valkey, or its RDB or AOF files, into the cluster
     ///
-    /// Strings, hashes, lists, sets, sorted sets and streams with their deadlines; the source is only read.
-    /// Then every key is compared. Types of modules are not copied: they are named at the end. Keys that
-    /// kvorum has already are a reason not to begin, unless --replace or --skip says what to do with them.
-    /// After an interruption the same command with --replace goes on: it writes only what differs.
+    /// The import copies strings, hashes, lists, sets, sorted sets and streams with their expiry
+    /// times, and then compares every key. It only reads from the source. It skips module types and
+    /// lists them at the end. If kvorum already has some of the keys, the import starts only with
+    /// --replace or --skip. To resume an interrupted import, run the same command with --replace,
+    /// which writes only the keys that differ.
     Import(Box<import::Options>),
     /// Write the keys of the cluster into an RDB file
     ///
-    /// All databases with their deadlines, as RDB version 10: Redis 7.0, Valkey and their successors load it.
-    /// The file is of one moment if this machine reaches the nodes. If not, each key is read at another time.
+    /// The export writes all databases with their expiry times as RDB version 10, which Redis 7.0,
+    /// Valkey and their successors load. If this machine reaches the nodes, the file is a
+    /// point-in-time snapshot. Otherwise the export reads each key at a different time.
     Export(import::export::Options),
-    /// Write a backup of one moment into a folder or an object store; list and verify backups
+    /// Write a point-in-time backup to a folder or an object store; list and verify backups
     ///
-    /// A backup has the keys of all databases, the functions, the users and the settings of CONFIG SET.
-    /// Writes stand still for a moment at its beginning. If the cluster still holds the views of the last
-    /// backup in the folder, only what differs is written. An interrupted backup harms no other.
+    /// A backup contains the keys of all databases, the functions, the users and the CONFIG SET
+    /// settings. The cluster pauses writes briefly when a backup starts. If the cluster still holds
+    /// the views of the last backup in the folder, the new backup is incremental. An interrupted
+    /// backup does not harm other backups.
     Backup(import::backup::Options),
-    /// Fill an empty cluster from a backup, or add some of its keys to a cluster in use
+    /// Restore a backup into an empty cluster, or restore selected keys into a cluster in use
     ///
-    /// The cluster may have any number of shards. Its clients are told LOADING until the restore has ended.
-    /// After an interruption the same command goes on, and --give-up leaves the cluster empty. With --match
-    /// the cluster stays in use, and gets only keys.
+    /// The cluster may have any number of shards. Clients get LOADING errors until the restore
+    /// ends. After an interruption, run the same command to resume, or use --give-up to leave the
+    /// cluster empty. With --match, the cluster keeps serving clients and the command restores only
+    /// keys.
     Restore(import::backup::restore::Options),
-    /// Look into a node's log
+    /// Inspect a node's write-ahead log
     #[command(subcommand)]
     Wal(WalCommand),
 }
@@ -147,16 +153,17 @@ struct InitOptions {
     /// Client or HTTP addresses of all nodes of the new cluster
     #[arg(long, value_name = "ADDR,...", value_delimiter = ',', required = true)]
     nodes: Vec<String>,
-    /// Shards of the new cluster
+    /// Number of shards of the new cluster
     #[arg(long, value_name = "N", default_value_t = SHARDS_DEFAULT)]
     shards: u16,
-    /// Replicas of each shard, each on another node [default: 3, or as many as there are nodes]
+    /// Number of replicas of each shard, each on a different node [default: 3, or the number of
+    /// nodes if that is smaller]
     #[arg(long, value_name = "N")]
     replicas: Option<u16>,
-    /// File with the secret that all nodes were started with (needed beyond loopback)
+    /// File with the secret that all nodes were started with (required beyond loopback)
     #[arg(long, env = "KVORUM_SECRET_FILE", value_name = "FILE")]
     secret_file: Option<PathBuf>,
-    /// Answer in JSON
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
 }
@@ -166,14 +173,14 @@ struct StatusOptions {
     /// Show each replica as its node sees it: terms, indexes, hashes
     #[arg(long)]
     replicas: bool,
-    /// Answer in JSON
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
 }
 
 #[derive(Subcommand)]
 enum WalCommand {
-    /// Print every record of a data directory's log; changes nothing
+    /// Print every record in the log of a data directory. This command changes nothing
     Dump {
         /// The data directory of a node
         dir: PathBuf,

@@ -10,19 +10,19 @@ use super::survey::Survey;
 pub(super) enum Nodes {
     /// List the nodes
     List,
-    /// Put a node's replicas elsewhere and give it no more
+    /// Move a node's replicas to other nodes, and place no new replicas on the node
     Drain {
-        /// The node
+        /// Number of the node
         node: u64,
     },
-    /// Let a drained node have replicas again
+    /// Allow replicas on a drained node again
     Undrain {
-        /// The node
+        /// Number of the node
         node: u64,
     },
-    /// Forget a node that is drained, dead or damaged and has no replica any more
+    /// Remove a drained, dead or damaged node that has no replicas left
     Remove {
-        /// The node
+        /// Number of the node
         node: u64,
     },
 }

@@ -30,16 +30,16 @@ const LOOKS: u32 = 8;
 
 #[derive(Args)]
 pub(super) struct Options {
-    /// What to recover: a shard's name or number, or `manager` [default: all that have no majority]
+    /// Name or number of the shard to recover, or `manager` [default: all that have no majority]
     #[arg(long, value_name = "SHARD")]
     shard: Option<String>,
-    /// The node whose replica is to go on
+    /// Node with the surviving replica to recover from
     #[arg(long, value_name = "N")]
     from_node: Option<u64>,
-    /// Do it: what only the lost replicas had is lost
+    /// Run the recovery, and accept the loss of writes that only the lost replicas had
     #[arg(long)]
     i_accept_loss: bool,
-    /// Go on with a replica although another that is left has more
+    /// Recover from this replica even if another surviving replica is further ahead
     #[arg(long)]
     even_if_behind: bool,
     #[command(flatten)]

@@ -24,16 +24,19 @@ const PAUSE: Duration = Duration::from_millis(250);
 
 #[derive(Subcommand)]
 pub(super) enum Command {
-    /// Give the running cluster a new secret; no request fails
+    /// Change the secret of a running cluster without failing any request
     ///
-    /// Nodes accept the old and the new one until every node and every router has the new one. The secret is
-    /// sent only over TLS or within this machine; otherwise copy it to each node first, beside its
-    /// --secret-file and with .new behind the name. Routers read their --secret-file again by themselves.
+    /// Nodes accept both secrets until every node and every router has the new one. The command
+    /// sends the secret only over TLS or within this machine. Otherwise, first copy the new secret
+    /// to each node, to the path of its --secret-file with .new appended. Routers reload their
+    /// --secret-file automatically.
     Change {
-        /// File with the new secret. If there is none, a secret is drawn and written there
+        /// File with the new secret. If the file is missing, the command creates it with a random
+        /// secret
         #[arg(long, value_name = "FILE")]
         to: PathBuf,
-        /// End the old secret without waiting for nodes and routers that lack the new one; they are named
+        /// Retire the old secret without waiting for nodes and routers that lack the new one. The
+        /// command lists them
         #[arg(long)]
         now: bool,
     },

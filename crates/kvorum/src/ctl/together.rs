@@ -8,13 +8,14 @@ use super::cluster::{Access, give, picture, print_json, runs_text};
 
 #[derive(Subcommand)]
 pub(super) enum Together {
-    /// List the slots that were brought together, and why
+    /// List the slots that the cluster has brought together, with the reasons
     List,
-    /// Bring slots together that are used together (the default)
+    /// Move slots to one shard when requests use them together (the default)
     On,
-    /// Bring no more slots together; those that are together stay
+    /// Stop bringing slots together. Slots that are already together stay in place
     Off,
-    /// Let all slots go back that were brought together; those still used together come together again
+    /// Release all slots that the cluster has brought together. If requests still use them
+    /// together, the cluster brings them together again
     Forget,
 }
 

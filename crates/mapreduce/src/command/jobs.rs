@@ -17,7 +17,7 @@ use crate::store::{BRIEFLY, JobId, StoreOptions};
 pub(crate) struct ListOptions {
     #[command(flatten)]
     store: StoreOptions,
-    /// As JSON
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
 }
@@ -29,7 +29,7 @@ pub(crate) struct StatusOptions {
     job: String,
     #[command(flatten)]
     store: StoreOptions,
-    /// As JSON
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
 }

@@ -19,11 +19,11 @@ use crate::{host, keys, objects};
 #[derive(Args)]
 #[command(mut_arg("cluster", |cluster| cluster.required(false)))]
 pub(crate) struct LogsOptions {
-    /// The output of a job on this machine; with --cluster, the name of a job
+    /// Output directory of a job on this machine; with --cluster, the name of a job
     job: String,
     #[command(flatten)]
     store: StoreOptions,
-    /// As JSON
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
 }

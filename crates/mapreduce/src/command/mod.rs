@@ -44,7 +44,7 @@ pub struct Options {
     command: Command,
     #[command(flatten)]
     tls: kvorum_tls::Flags,
-    /// Which connections of workers and coordinators are encrypted [default: require]
+    /// TLS mode for connections between workers and coordinators [default: require]
     #[arg(
         long,
         global = true,
@@ -57,23 +57,23 @@ pub struct Options {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Run a job: on this machine, with worker processes of its own, or with those of a cluster
+    /// Run a job, with its own worker processes on this machine or with the workers of a cluster
     Run(Box<run::Options>),
-    /// Work: for a job that runs on this machine, beside its own workers, or for all jobs of a cluster
+    /// Run a worker: an extra one for a job on this machine, or one for all jobs of a cluster
     Worker(WorkerOptions),
-    /// Coordinate a job of a cluster that nobody coordinates; workers start this by themselves
+    /// Take over a cluster job that has no coordinator. Workers run this command automatically
     Coordinate(CoordinateOptions),
-    /// Show the jobs of a cluster, those that are over too
+    /// List the jobs of a cluster, including finished jobs
     List(jobs::ListOptions),
     /// Show one job of a cluster
     Status(jobs::StatusOptions),
     /// Show what the tasks of a job wrote to their standard error, and why attempts failed
     Logs(logs::LogsOptions),
-    /// End a job of a cluster without a result
+    /// Stop a job of a cluster; the job produces no result
     Kill(jobs::KillOptions),
-    /// Show what can be run
+    /// List the built-in apps
     Apps {
-        /// As JSON
+        /// Print the result as JSON
         #[arg(long)]
         json: bool,
     },
@@ -86,7 +86,8 @@ struct WorkerOptions {
     job: Option<PathBuf>,
     #[command(flatten)]
     site: SiteOptions,
-    /// For what maps write, and only for this worker; on a disk of its own
+    /// Directory for this worker's map output. Give each worker its own directory, best on its own
+    /// disk
     #[arg(long, value_name = "DIR", default_value = "./kvorum-mr-worker")]
     dir: PathBuf,
 }

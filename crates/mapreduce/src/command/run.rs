@@ -39,7 +39,7 @@ use kvorum_secret::Secret;
     anywhere, and if this process dies, another goes on. Input and output must have the same names for all \
     of them.")]
 pub(crate) struct Options {
-    /// A function of this program: see `apps`
+    /// Built-in app to run; `apps` lists them
     #[arg(long, value_name = "NAME", conflicts_with_all = ["map", "reduce", "combine"])]
     app: Option<String>,
     /// A command that turns input lines into lines KEY TAB VALUE
@@ -48,65 +48,69 @@ pub(crate) struct Options {
     /// A command that turns sorted lines KEY TAB VALUE into output lines
     #[arg(long, value_name = "COMMAND", requires = "map")]
     reduce: Option<String>,
-    /// A command like --reduce, for parts of the map output
+    /// A command like --reduce that runs on parts of the map output
     #[arg(long, value_name = "COMMAND", requires = "map")]
     combine: Option<String>,
-    /// Files, patterns or directories; gzip, zstd, bzip2, xz, lz4 and zip are unpacked. Or keys of a store,
-    /// as they are now: kv://HOST:PORT/?match=PATTERN
+    /// Input files, patterns or directories; the job unpacks gzip, zstd, bzip2, xz, lz4 and zip. To
+    /// read a snapshot of a store's keys, give kv://HOST:PORT/?match=PATTERN
     #[arg(long, value_name = "PATH", num_args = 1..)]
     input: Vec<PathBuf>,
-    /// The directory for the results; it must not exist. Or keys of a store: kv://HOST:PORT/?prefix=PREFIX
+    /// Output directory, which must not exist. To write keys to a store, give
+    /// kv://HOST:PORT/?prefix=PREFIX
     #[arg(long, value_name = "DIR")]
     output: PathBuf,
-    /// How many partitions and output files [default: the number of workers]
+    /// Number of partitions and output files [default: the number of workers]
     #[arg(long, value_name = "N")]
     reducers: Option<u32>,
-    /// How many worker processes [default: the number of processors]; with 0 the job waits for others, and
-    /// with --cluster none is started: the number says into how many tasks the input is cut
+    /// Number of worker processes [default: the number of processors]. With 0, the job waits for
+    /// workers that you start. With --cluster, the job starts no workers and uses the number only
+    /// to split the input into tasks
     #[arg(long, value_name = "N")]
     workers: Option<u32>,
-    /// How the input is cut into records: lines, whole (files), kv (KEY TAB VALUE), json (lines)
+    /// Record format of the input: lines, whole (files), kv (KEY TAB VALUE), json (lines)
     #[arg(long)]
     format: Option<Format>,
     #[command(flatten)]
     dialect: Dialect,
-    /// A parameter of the functions; with --format json, key=FIELD and value=FIELD; with --separator,
-    /// key=COLUMN and value=COLUMN, from 1
+    /// A parameter of the app. With --format json, key=FIELD and value=FIELD select fields. With
+    /// --separator, key=COLUMN and value=COLUMN select columns, counted from 1
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse_param)]
     param: Vec<(String, String)>,
-    /// What each worker may use for sorting and merging
+    /// Memory that each worker may use for sorting and merging
     #[arg(long, value_name = "SIZE", default_value = "256M", value_parser = parse_size)]
     memory: u64,
-    /// About how much each map task reads [default: by the size of the input, 1M to 64M]
+    /// Approximate input size of each map task [default: 1M to 64M, depending on the input size]
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     split_size: Option<u64>,
-    /// No two files share a map task, so mapreduce_map_input_file is always set; large files are still cut
+    /// Give each map task only one file, so that mapreduce_map_input_file is always set. The job
+    /// still splits large files
     #[arg(long)]
     per_file: bool,
-    /// Leave out up to so many bad records of each map task, and keep them in _SKIPPED in the output
+    /// Skip up to this many bad records per map task, and save them in _SKIPPED in the output
     #[arg(long, value_name = "N", default_value_t = 0)]
     skip_bad: u64,
-    /// How often a task may fail before the job does
+    /// Number of times that a task may fail before the job fails
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..))]
     attempts: u32,
-    /// How long a worker may be silent before its task is given to another, in seconds
+    /// Seconds that a worker may be silent before the coordinator reassigns its task
     #[arg(long, value_name = "SECONDS", default_value = "10", value_parser = parse_seconds)]
     lease: u64,
-    /// How long a task may get no further, though its worker lives, in seconds
+    /// Seconds that a task may run without progress while its worker is alive
     #[arg(long, value_name = "SECONDS", default_value = "600", value_parser = parse_seconds)]
     stall: u64,
-    /// No second attempts for tasks that take much longer than the others
+    /// Do not start backup attempts for tasks that take much longer than the others
     #[arg(long)]
     no_backups: bool,
     #[command(flatten)]
     site: SiteOptions,
-    /// Go on with the unfinished job in --output; begin it if there is none and a program is given
+    /// Resume the unfinished job in --output. If there is no such job and you name a program, start
+    /// the job
     #[arg(long)]
     resume: bool,
     /// Print the report as JSON, and no progress
     #[arg(long)]
     json: bool,
-    /// Print nothing but warnings and errors
+    /// Print only warnings and errors
     #[arg(long)]
     quiet: bool,
 }

@@ -13,10 +13,10 @@ use kvorum_secret::Secret;
 /// `--cluster` a job is one of this machine.
 #[derive(Args)]
 pub(crate) struct SiteOptions {
-    /// Work with a cluster: client or HTTP addresses of its nodes or routers
+    /// Use a cluster: give client or HTTP addresses of its nodes or routers
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
     cluster: Vec<String>,
-    /// The user that --password belongs to [default: default]
+    /// Log in as this user, with --password [default: default]
     #[arg(long, env = "KVORUM_USER", value_name = "NAME")]
     user: Option<String>,
     /// The cluster's password, if it has one
@@ -30,7 +30,8 @@ pub(crate) struct SiteOptions {
     /// With --cluster: file with the secret of all coordinators and workers, 64 hexadecimal digits
     #[arg(long, env = "KVORUM_MR_SECRET_FILE", value_name = "FILE")]
     secret_file: Option<PathBuf>,
-    /// With --cluster: the address to listen on, which the others must reach. Port 0 is any
+    /// With --cluster: address to listen on. The other workers and coordinators must be able to
+    /// reach it. Port 0 picks a free port
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:0")]
     listen: String,
 }

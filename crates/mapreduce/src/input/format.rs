@@ -58,14 +58,14 @@ const BYTES: &str = "bytes";
 /// How the files of a job were saved, as far as their first bytes cannot tell.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize, clap::Args)]
 pub(crate) struct Dialect {
-    /// The input is a table with this character between its columns, or `tab`; quotes are those of CSV
+    /// Read the input as a table with this column separator (a character or `tab`) and CSV quoting
     #[arg(long, value_name = "CHARACTER", value_parser = parse_separator)]
     pub(crate) separator: Option<u8>,
-    /// Leave out the first line of each file, or the first N: the titles
+    /// Skip the header of each file: the first line, or the first N lines
     #[arg(long, value_name = "N", num_args = 0..=1, default_missing_value = "1")]
     pub(crate) header: Option<u64>,
-    /// The encoding of files without a byte order mark, such as windows-1252; `bytes` leaves marks, line
-    /// ends and binary data as they are [default: utf-8]
+    /// Encoding of files without a byte order mark, such as windows-1252. With `bytes`, the job
+    /// passes marks, line ends and binary data through unchanged [default: utf-8]
     #[arg(long, value_name = "NAME", value_parser = parse_encoding)]
     pub(crate) encoding: Option<String>,
 }

@@ -55,7 +55,7 @@ pub(crate) struct StoreOptions {
         required = true
     )]
     pub(crate) cluster: Vec<String>,
-    /// The user that --password belongs to [default: default]
+    /// Log in as this user, with --password [default: default]
     #[arg(long, env = "KVORUM_USER", value_name = "NAME")]
     pub(crate) user: Option<String>,
     /// The cluster's password, if it has one

@@ -21,26 +21,28 @@ use crate::memory;
 #[derive(clap::Args, Deserialize, Clone, Default, Debug)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct NodeOptions {
-    /// File with these settings (TOML; the same names without the dashes in front)
+    /// TOML file with settings. Its keys are the names of these flags without the leading dashes
     #[arg(long, env = "KVORUM_CONFIG", value_name = "FILE")]
     #[serde(skip)]
     pub config: Option<PathBuf>,
 
-    /// Data directory; an empty or missing one is a new node [default: ./kvorum-data/node]
+    /// Data directory. If the directory is empty or missing, the node starts as a new node
+    /// [default: ./kvorum-data/node]
     #[arg(long, env = "KVORUM_DIR", value_name = "DIR")]
     pub dir: Option<PathBuf>,
 
-    /// Address for cluster clients, routers, and requests that other nodes pass on [default: 127.0.0.1:7001]
+    /// Address for cluster clients, routers, and requests that other nodes forward [default:
+    /// 127.0.0.1:7001]
     #[arg(long, env = "KVORUM_LISTEN", value_name = "HOST:PORT")]
     pub listen: Option<Listen>,
 
-    /// Address for clients that read from replicas: connections there only read [default: --listen with
-    /// port + 50]
+    /// Address for clients that read from replicas. These connections are read-only [default:
+    /// --listen with port + 50]
     #[arg(long, env = "KVORUM_REPLICA_LISTEN", value_name = "HOST:PORT")]
     pub replica_listen: Option<Listen>,
 
-    /// Address at which the whole cluster is one Redis, for any client and any key; or `off` [default:
-    /// --listen with port + 150, if that is free]
+    /// Address that serves the whole cluster as a single Redis server, for any client and any key;
+    /// or `off` [default: --listen with port + 150, if that port is free]
     #[arg(long, env = "KVORUM_REDIS_LISTEN", value_name = "HOST:PORT")]
     pub redis_listen: Option<RedisListen>,
 
@@ -52,30 +54,30 @@ pub struct NodeOptions {
     #[arg(long, env = "KVORUM_HTTP", value_name = "HOST:PORT")]
     pub http: Option<Listen>,
 
-    /// Host (or host:port) under which clients reach this node, and other nodes unless said
-    /// otherwise [default: what it listens on]
+    /// Host (or host:port) that clients use to reach this node. The host is also the default for
+    /// the other --advertise flags [default: the address that the node listens on]
     #[arg(long, env = "KVORUM_ADVERTISE", value_name = "HOST[:PORT]")]
     pub advertise: Option<String>,
 
-    /// The same for clients that read from replicas
+    /// Host (or host:port) that clients use to read from this node's replicas
     #[arg(long, env = "KVORUM_ADVERTISE_REPLICA", value_name = "HOST[:PORT]")]
     pub advertise_replica: Option<String>,
 
-    /// The same for the other nodes
+    /// Host (or host:port) that other nodes use to reach this node
     #[arg(long, env = "KVORUM_ADVERTISE_PEER", value_name = "HOST[:PORT]")]
     pub advertise_peer: Option<String>,
 
-    /// The same for HTTP
+    /// Host (or host:port) that tools and other nodes use to reach this node's HTTP port
     #[arg(long, env = "KVORUM_ADVERTISE_HTTP", value_name = "HOST[:PORT]")]
     pub advertise_http: Option<String>,
 
-    /// Do not tell clients where replicas are: all reads go to the primaries, except those of who comes
-    /// to --replica-listen by himself
+    /// Do not announce replicas to clients. All reads go to the primaries, unless a client connects
+    /// to --replica-listen directly
     #[arg(long, env = "KVORUM_HIDE_REPLICAS")]
     pub hide_replicas: bool,
 
-    /// Password that clients must give; needed to listen beyond loopback (prefer the file or the
-    /// environment: other users of this machine can read flags)
+    /// Password that clients must give; required to listen beyond loopback. Prefer the
+    /// configuration file or the environment, because other users of this machine can read flags
     #[arg(
         long,
         env = "KVORUM_PASSWORD",
@@ -84,17 +86,17 @@ pub struct NodeOptions {
     )]
     pub password: Option<String>,
 
-    /// File with the secret of the cluster, 64 hexadecimal digits, the same on all nodes; needed to
-    /// listen beyond loopback (make one: `openssl rand -hex 32`)
+    /// File with the cluster's secret: 64 hexadecimal digits, the same on all nodes; required to
+    /// listen beyond loopback (create one with `openssl rand -hex 32`)
     #[arg(long, env = "KVORUM_SECRET_FILE", value_name = "FILE")]
     pub secret_file: Option<PathBuf>,
 
-    /// Refuse routers that have the password alone: each needs --secret-file
+    /// Refuse routers that have only the password. Each router then needs --secret-file
     #[arg(long, env = "KVORUM_LINKS_NEED_SECRET")]
     pub links_need_secret: bool,
 
-    /// File of users as Redis writes it, for ACL LOAD and ACL SAVE. A cluster without users takes its first
-    /// ones from it, once
+    /// ACL file in the Redis format, for ACL LOAD and ACL SAVE. A cluster without users loads its
+    /// first users from this file, once
     #[arg(long, env = "KVORUM_ACLFILE", value_name = "FILE")]
     pub aclfile: Option<PathBuf>,
 
@@ -102,8 +104,8 @@ pub struct NodeOptions {
     #[arg(long, env = "KVORUM_HTTP_LOGIN")]
     pub http_login: bool,
 
-    /// File with the certificate for TLS on all ports (PEM), followed by those between it and its authority.
-    /// The TLS files are read again when they change
+    /// File with the TLS certificate for all ports (PEM), followed by any intermediate
+    /// certificates. The process reloads the TLS files when they change
     #[arg(long, env = "KVORUM_TLS_CERT", value_name = "FILE")]
     pub tls_cert: Option<PathBuf>,
 
@@ -111,36 +113,37 @@ pub struct NodeOptions {
     #[arg(long, env = "KVORUM_TLS_KEY", value_name = "FILE")]
     pub tls_key: Option<PathBuf>,
 
-    /// File with the authorities that sign the certificates of nodes and of clients (PEM) [default: the
-    /// system's, and no certificates of clients]
+    /// File with the certificate authorities that sign node and client certificates (PEM) [default:
+    /// the system's authorities, and no client certificates]
     #[arg(long, env = "KVORUM_TLS_CA", value_name = "FILE")]
     pub tls_ca: Option<PathBuf>,
 
-    /// Which connections are encrypted; a running cluster goes through all three [default: require]
+    /// Which connections use TLS. To turn TLS on in a running cluster, step through allow, prefer
+    /// and require [default: require]
     #[arg(long, env = "KVORUM_TLS_MODE", value_name = "MODE")]
     pub tls_mode: Option<Mode>,
 
-    /// Most client connections at a time [default: 10000]
+    /// Maximum number of client connections [default: 10000]
     #[arg(long, env = "KVORUM_MAX_CLIENTS", value_name = "N")]
     pub max_clients: Option<u32>,
 
-    /// Most bytes of data; above it writes that need room are refused. 0 for no limit: then clients can take
-    /// all memory, and the system kills the process [default: half of the memory that the machine has, or the
-    /// control group allows]
+    /// Memory limit for data. Above the limit, the node refuses writes that need more memory. 0
+    /// means no limit: clients can then use all memory, until the system kills the process
+    /// [default: half of the machine's memory or of the control group's limit]
     #[arg(long, env = "KVORUM_MAX_MEMORY", value_name = "SIZE")]
     pub max_memory: Option<Size>,
 
-    /// How many nodes there are on this machine, if somebody has started all of them: they share its memory
+    /// Number of nodes that one parent process has started on this machine; they share the memory
     #[arg(long, hide = true)]
     #[serde(skip)]
     pub nodes_here: Option<u32>,
 
-    /// Shortest election timeout in milliseconds; the longest is twice that [default: 500]
+    /// Minimum election timeout in milliseconds; the maximum is twice this value [default: 500]
     #[arg(long, env = "KVORUM_ELECTION_MS", value_name = "MS")]
     pub election_ms: Option<u64>,
 
-    /// Client or HTTP addresses of nodes of a running cluster: a new node asks them to be taken in, until one
-    /// does or `kvorum ctl init` makes it part of a new cluster
+    /// Client or HTTP addresses of nodes of a running cluster. A new node keeps asking these nodes
+    /// to add it, until one does or `kvorum ctl init` makes the node part of a new cluster
     #[arg(
         long,
         env = "KVORUM_JOIN",
@@ -149,26 +152,28 @@ pub struct NodeOptions {
     )]
     pub join: Vec<String>,
 
-    /// Milliseconds of silence after which a node counts as dead and its replicas are put on others
-    /// [default: 300000]
+    /// Milliseconds of silence after which the cluster declares a node dead and rebuilds its
+    /// replicas on other nodes [default: 300000]
     #[arg(long, env = "KVORUM_NODE_DEAD_MS", value_name = "MS")]
     pub node_dead_ms: Option<u64>,
 
-    /// Where the log is synced: helper, inline, or auto (decides by what is going on) [default: auto]
+    /// Which thread syncs the log: helper, inline, or auto (the node chooses by its load) [default:
+    /// auto]
     #[arg(long, env = "KVORUM_SYNC", value_name = "MODE")]
     pub sync: Option<SyncMode>,
 
-    /// The most bandwidth for writing snapshots, in bytes a second. A node uses less while its clients
-    /// wait [default: 200mb]
+    /// Maximum bandwidth for writing snapshots, in bytes per second. The node uses less while its
+    /// clients wait [default: 200mb]
     #[arg(long, env = "KVORUM_SNAPSHOT_BANDWIDTH", value_name = "SIZE")]
     pub snapshot_bandwidth: Option<Size>,
 
-    /// The most bandwidth for slots that move away from this node, in bytes a second as a mean over ten
-    /// seconds [default: what clients leave, at least 1mb]
+    /// Maximum bandwidth for moving slots away from this node, in bytes per second, averaged over
+    /// ten seconds [default: the bandwidth that clients leave unused, at least 1mb]
     #[arg(long, env = "KVORUM_MOVE_BANDWIDTH", value_name = "SIZE")]
     pub move_bandwidth: Option<Size>,
 
-    /// Make backups in this folder, which all nodes share, or at s3://BUCKET/FOLDER. Give all nodes the same
+    /// Write scheduled backups to this folder, which all nodes must share, or to
+    /// s3://BUCKET/FOLDER. Give all nodes the same value
     #[arg(long, env = "KVORUM_BACKUP_TO", value_name = "FOLDER|URL")]
     pub backup_to: Option<String>,
 
@@ -176,15 +181,15 @@ pub struct NodeOptions {
     #[arg(long, env = "KVORUM_BACKUP_EVERY", value_name = "TIME")]
     pub backup_every: Option<Interval>,
 
-    /// Keep the last N backups and those that they rest on [default: all]
+    /// Keep the last N backups and the backups that they depend on [default: all]
     #[arg(long, env = "KVORUM_BACKUP_KEEP", value_name = "N")]
     pub backup_keep: Option<NonZeroUsize>,
 
-    /// Least important log lines to write: error, warn, info, debug [default: info]
+    /// Lowest level to log: error, warn, info, debug [default: info]
     #[arg(long, env = "KVORUM_LOG_LEVEL", value_name = "LEVEL")]
     pub log_level: Option<LogLevel>,
 
-    /// How log lines look: text or json [default: text]
+    /// Log format: text or json [default: text]
     #[arg(long, env = "KVORUM_LOG_FORMAT", value_name = "FORMAT")]
     pub log_format: Option<LogFormat>,
 

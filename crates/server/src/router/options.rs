@@ -22,8 +22,8 @@ pub struct RouterOptions {
     )]
     pub listen: SocketAddr,
 
-    /// Nodes of the cluster, by their client or HTTP addresses. One is enough, and more are better: the
-    /// others are found by asking these
+    /// Client or HTTP addresses of some nodes. The router finds the other nodes through them. One
+    /// address is enough, but more are safer
     #[arg(
         long,
         env = "KVORUM_ROUTER_CLUSTER",
@@ -37,8 +37,8 @@ pub struct RouterOptions {
     #[arg(long, env = "KVORUM_ROUTER_HTTP", value_name = "HOST:PORT", value_parser = listen_address)]
     pub http: Option<SocketAddr>,
 
-    /// Password of the nodes, which clients must give as well; needed to listen beyond loopback (prefer the
-    /// environment: other users of this machine can read flags)
+    /// Password of the nodes, which clients must also give; required to listen beyond loopback.
+    /// Prefer the environment, because other users of this machine can read flags
     #[arg(
         long,
         env = "KVORUM_PASSWORD",
@@ -47,13 +47,14 @@ pub struct RouterOptions {
     )]
     pub password: Option<String>,
 
-    /// File with the secret of the cluster. With it nodes answer in any order, so a slow request delays no
-    /// other; nodes with --links-need-secret refuse a router without it. It is read again when it changes
+    /// File with the cluster's secret. If the router has the secret, nodes answer in any order, so
+    /// a slow request delays no other request. Nodes with --links-need-secret refuse a router
+    /// without the secret. The router reloads the file when it changes
     #[arg(long, env = "KVORUM_ROUTER_SECRET_FILE", value_name = "FILE")]
     pub secret_file: Option<PathBuf>,
 
-    /// File of users as Redis writes it, for ACL LOAD and ACL SAVE. A router does not read it at the
-    /// start; a node does
+    /// ACL file in the Redis format, for ACL LOAD and ACL SAVE. Unlike a node, a router does not
+    /// read the file at startup
     #[arg(long, env = "KVORUM_ACLFILE", value_name = "FILE")]
     pub aclfile: Option<PathBuf>,
 
@@ -61,8 +62,8 @@ pub struct RouterOptions {
     #[arg(long, env = "KVORUM_HTTP_LOGIN")]
     pub http_login: bool,
 
-    /// File with the certificate for TLS on all ports (PEM), followed by those between it and its authority.
-    /// The TLS files are read again when they change
+    /// File with the TLS certificate for all ports (PEM), followed by any intermediate
+    /// certificates. The process reloads the TLS files when they change
     #[arg(long, env = "KVORUM_TLS_CERT", value_name = "FILE")]
     pub tls_cert: Option<PathBuf>,
 
@@ -70,16 +71,18 @@ pub struct RouterOptions {
     #[arg(long, env = "KVORUM_TLS_KEY", value_name = "FILE")]
     pub tls_key: Option<PathBuf>,
 
-    /// File with the authorities that sign the certificates of nodes and of clients (PEM) [default: the
-    /// system's, and no certificates of clients]
+    /// File with the certificate authorities that sign node and client certificates (PEM) [default:
+    /// the system's authorities, and no client certificates]
     #[arg(long, env = "KVORUM_TLS_CA", value_name = "FILE")]
     pub tls_ca: Option<PathBuf>,
 
-    /// Which connections are encrypted; a running cluster goes through all three [default: require]
+    /// Which connections use TLS. To turn TLS on in a running cluster, step through allow, prefer
+    /// and require [default: require]
     #[arg(long, env = "KVORUM_TLS_MODE", value_name = "MODE")]
     pub tls_mode: Option<Mode>,
 
-    /// How long a request may take, in milliseconds, before it is refused or its outcome is called unknown
+    /// Time limit for a request, in milliseconds. After this time the router refuses the request or
+    /// reports its outcome as unknown
     #[arg(
         long,
         env = "KVORUM_ROUTER_DEADLINE_MS",
@@ -88,11 +91,11 @@ pub struct RouterOptions {
     )]
     pub deadline_ms: u64,
 
-    /// Changes nothing: a transaction is one step over any keys
+    /// This flag has no effect: a transaction is atomic over any keys
     #[arg(long, env = "KVORUM_ROUTER_SPLIT_TRANSACTIONS")]
     pub split_transactions: bool,
 
-    /// Most client connections at a time
+    /// Maximum number of client connections
     #[arg(
         long,
         env = "KVORUM_MAX_CLIENTS",
@@ -101,11 +104,11 @@ pub struct RouterOptions {
     )]
     pub max_clients: u32,
 
-    /// Least important log lines to write: error, warn, info, debug [default: info]
+    /// Lowest level to log: error, warn, info, debug [default: info]
     #[arg(long, env = "KVORUM_LOG_LEVEL", value_name = "LEVEL")]
     pub log_level: Option<LogLevel>,
 
-    /// How log lines look: text or json [default: text]
+    /// Log format: text or json [default: text]
     #[arg(long, env = "KVORUM_LOG_FORMAT", value_name = "FORMAT")]
     pub log_format: Option<LogFormat>,
 

@@ -44,13 +44,13 @@ const ASKED_MAX: u32 = 10;
 
 #[derive(Args, Clone)]
 pub(crate) struct ScaleOptions {
-    /// Sizes of the clusters
+    /// Cluster sizes to measure, in nodes
     #[arg(
         long, value_name = "N,...", value_delimiter = ',', default_value = "1,3,5,10",
         value_parser = value_parser!(u16).range(1..=49)
     )]
     nodes: Vec<u16>,
-    /// Connections at work at the same time
+    /// Number of concurrent clients
     #[arg(
         long,
         value_name = "N",
@@ -58,16 +58,16 @@ pub(crate) struct ScaleOptions {
         value_parser = value_parser!(u32).range(1..=50_000)
     )]
     clients: u32,
-    /// Requests that a client sends before it waits for replies
+    /// Number of requests that a client sends before it waits for replies
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = value_parser!(u32).range(1..=10_000))]
     pipeline: u32,
-    /// How long to read, and how long to write, at each size
+    /// Duration of the read phase and of the write phase at each size, in seconds
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = value_parser!(u32).range(1..))]
     seconds: u32,
-    /// Different keys
+    /// Number of distinct keys
     #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = value_parser!(u64).range(1000..))]
     keys: u64,
-    /// Bytes of a value
+    /// Size of a value, in bytes
     #[arg(
         long,
         value_name = "SIZE",
@@ -75,10 +75,10 @@ pub(crate) struct ScaleOptions {
         value_parser = super::size::<1, 1_048_576>
     )]
     value_size: u32,
-    /// Give every node so much of a processor, by a control group of the kernel (needs root); at most 1
+    /// Limit each node to this share of a processor, at most 1. Uses a control group and needs root
     #[arg(long, value_name = "PART", value_parser = part)]
     cpu_per_node: Option<f64>,
-    /// Directory for the result file and the picture, and for the nodes' data meanwhile
+    /// Directory for the result file, the chart and the nodes' temporary data
     #[arg(long, value_name = "DIR", default_value = "./kvorum-bench")]
     out: PathBuf,
     /// Node i (from 1) uses the ports PORT + i, + 50 + i, + 100 + i and + 200 + i
@@ -385,7 +385,7 @@ pub(crate) struct ChartOptions {
     /// A result file of `kvorum bench scale`
     #[arg(value_name = "FILE")]
     result: PathBuf,
-    /// Where to write the picture [default: beside the result]
+    /// File for the chart [default: next to the result file]
     #[arg(long, value_name = "FILE.svg")]
     out: Option<PathBuf>,
 }

@@ -27,22 +27,22 @@ use crate::link::Login;
 
 #[derive(Args)]
 pub(in crate::ctl) struct Options {
-    /// The RDB file to write; one that is there is replaced when the new one is complete
+    /// RDB file to write. The command replaces an existing file only when the new one is complete
     #[arg(long, value_name = "FILE")]
     to: PathBuf,
-    /// Routers or nodes of the cluster to read [default: the nodes that --cluster knows]
+    /// Routers or nodes to read from [default: the nodes found through --cluster]
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
     from: Vec<String>,
     #[command(flatten)]
     login: Login,
-    /// Write only keys that match this pattern, as in SCAN, and no libraries of functions
+    /// Export only keys that match this SCAN pattern, and no function libraries
     #[arg(long = "match", value_name = "PATTERN")]
     pattern: Option<String>,
-    /// The server that will load the file, such as redis-8.8 or valkey-9.1; matters for hash fields with
-    /// deadlines and for some streams
+    /// Server that will load the file, such as redis-8.8 or valkey-9.1. Servers differ in how they
+    /// store expiring hash fields and some streams
     #[arg(long = "for", value_name = "SERVER", value_parser = server_of)]
     server: Option<Server>,
-    /// Answer in JSON
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
 }

@@ -78,7 +78,7 @@ impl FromStr for Origin {
 
 #[derive(Args)]
 pub(super) struct Options {
-    /// An RDB file, an AOF file or folder, or a running Redis or Valkey (of a cluster any node):
+    /// An RDB file, an AOF file or folder, or a running Redis or Valkey (for a cluster, any node):
     /// redis://[[USER:]PASSWORD@]HOST[:PORT][/DATABASE], or rediss:// for TLS
     #[arg(
         long,
@@ -87,36 +87,37 @@ pub(super) struct Options {
         hide_env_values = true
     )]
     from: Origin,
-    /// With rediss://: trust the authorities in this file (PEM) [default: the system's]
+    /// With rediss://: trust the certificate authorities in this file (PEM) [default: the system's]
     #[arg(long, value_name = "FILE")]
     from_tls_ca: Option<PathBuf>,
-    /// With rediss://: show the source this certificate (PEM)
+    /// With rediss://: present this client certificate to the source (PEM)
     #[arg(long, value_name = "FILE")]
     from_tls_cert: Option<PathBuf>,
     /// The private key of --from-tls-cert (PEM)
     #[arg(long, value_name = "FILE")]
     from_tls_key: Option<PathBuf>,
-    /// Routers or nodes of the cluster to write to [default: the nodes that --cluster knows]
+    /// Routers or nodes to write to [default: the nodes found through --cluster]
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
     to: Vec<String>,
     #[command(flatten)]
     login: Login,
-    /// Copy only keys that match this pattern, as in SCAN, and no libraries of functions
+    /// Copy only keys that match this SCAN pattern, and no function libraries
     #[arg(long = "match", value_name = "PATTERN")]
     pattern: Option<String>,
-    /// Write over keys and libraries that are there and differ; also goes on with an interrupted import
+    /// Overwrite existing keys and libraries that differ. Use this flag to resume an interrupted
+    /// import
     #[arg(long, conflicts_with = "skip")]
     replace: bool,
-    /// Leave keys and libraries that are there as they are
+    /// Keep existing keys and libraries unchanged
     #[arg(long)]
     skip: bool,
-    /// Succeed although the source has what kvorum has not, such as types of modules
+    /// Succeed even if the source has data that kvorum does not support, such as module types
     #[arg(long)]
     ignore_unsupported: bool,
-    /// Do not compare all keys afterwards
+    /// Skip the comparison of all keys after the copy
     #[arg(long)]
     no_verify: bool,
-    /// Answer in JSON
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
 }

@@ -44,26 +44,28 @@ pub(in crate::ctl) struct Options {
 
 #[derive(Args)]
 struct Writing {
-    /// The folder of the backups, on this machine or as s3://BUCKET/FOLDER; it is made if it is not there
+    /// Backup folder, on this machine or as s3://BUCKET/FOLDER. The command creates a missing
+    /// folder
     #[arg(long, value_name = "FOLDER|URL", required = true)]
     to: Option<PathBuf>,
-    /// Write all keys, even if differences would do
+    /// Write all keys, even if an incremental backup is possible
     #[arg(long)]
     full: bool,
-    /// For how long the cluster holds this backup's views, so that the next one can write only differences;
-    /// every key that changes meanwhile takes its memory twice. At most 1h; 0 for not at all
+    /// How long the cluster keeps this backup's views, so that the next backup can be incremental.
+    /// A key that changes in this time uses twice its memory. At most 1h; 0 keeps no views
     #[arg(long, value_name = "TIME", default_value = "20m", value_parser = up_to_an_hour)]
     hold: Duration,
-    /// How long to wait for a shard without a primary; then a partial backup has the other shards
+    /// How long to wait for a shard without a primary. After this time the command writes a partial
+    /// backup of the other shards
     #[arg(long, value_name = "TIME", default_value = "1m", value_parser = up_to_an_hour)]
     wait: Duration,
-    /// Afterwards remove this cluster's backups but the last N and those that they rest on [default: remove
-    /// none]
+    /// After the backup, remove this cluster's backups except the last N and the backups that they
+    /// depend on [default: remove none]
     #[arg(long, value_name = "N")]
     keep: Option<NonZeroUsize>,
     #[command(flatten)]
     login: Login,
-    /// Answer in JSON
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
 }
@@ -78,13 +80,14 @@ fn up_to_an_hour(text: &str) -> Result<Duration, &'static str> {
 
 #[derive(Subcommand)]
 enum Command {
-    /// List the backups in a folder, the oldest first
+    /// List the backups in a folder, oldest first
     List(Looking),
-    /// Read and check all files of the backups in a folder; needs no cluster
+    /// Read and check all backup files in a folder. This command needs no cluster
     Verify {
         #[command(flatten)]
         looking: Looking,
-        /// Only the last backup up to this time or of this name, with those that it rests on
+        /// Verify only the backup with this name, or the last one up to this time, and the backups
+        /// that it depends on
         #[arg(long, value_name = "TIME", value_parser = until_of)]
         at: Option<u64>,
     },
@@ -92,10 +95,10 @@ enum Command {
 
 #[derive(Args)]
 struct Looking {
-    /// The folder of the backups, on this machine or as s3://BUCKET/FOLDER
+    /// Backup folder, on this machine or as s3://BUCKET/FOLDER
     #[arg(long, visible_alias = "to", value_name = "FOLDER|URL")]
     from: PathBuf,
-    /// Answer in JSON
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
 }

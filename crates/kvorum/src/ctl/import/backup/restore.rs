@@ -53,39 +53,39 @@ const CLOSED: &str = "Clients are told LOADING. The same command goes on; 'kvoru
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Deadlines {
-    /// Keys end when they would have ended; those that have passed their deadlines are counted and left out
+    /// Keys keep their expiry times; the restore skips and counts expired keys
     Keep,
-    /// Keys have as much time left as they had at the moment of the backup
+    /// Keys get the time to live that they had at the moment of the backup
     RunOn,
 }
 
 #[derive(Args)]
 pub(in crate::ctl) struct Options {
-    /// The folder of the backups, on this machine or as s3://BUCKET/FOLDER
+    /// Backup folder, on this machine or as s3://BUCKET/FOLDER
     #[arg(long, value_name = "FOLDER|URL", required_unless_present = "give_up")]
     from: Option<PathBuf>,
-    /// Take the last backup up to this time, or the one of this name [default: the last one]. A partial
-    /// backup is taken only by its name
+    /// Restore the backup with this name, or the last one up to this time [default: the last one].
+    /// To restore a partial backup, give its name
     #[arg(long, value_name = "TIME", value_parser = until_of)]
     at: Option<u64>,
-    /// Add only keys that match this pattern, as in SCAN, to a cluster that stays in use
+    /// Restore only keys that match this SCAN pattern. The cluster keeps serving clients
     #[arg(long = "match", value_name = "PATTERN")]
     pattern: Option<String>,
-    /// With --match: only keys of this database [default: of all]
+    /// With --match: restore only keys of this database [default: all databases]
     #[arg(long, value_name = "N", requires = "pattern", value_parser = databases())]
     database: Option<u8>,
-    /// With --match: write over keys that are there [default: leave them]
+    /// With --match: overwrite existing keys [default: keep them]
     #[arg(long, requires = "pattern")]
     replace: bool,
-    /// What becomes of the deadlines of keys and fields
+    /// How to restore the expiry times of keys and fields
     #[arg(long, value_enum, default_value_t = Deadlines::Keep)]
     deadlines: Deadlines,
-    /// End an interrupted restore: remove what it wrote, and let clients in
+    /// Abort an interrupted restore: remove the restored keys and serve clients again
     #[arg(long, conflicts_with_all = ["from", "at", "pattern"])]
     give_up: bool,
     #[command(flatten)]
     login: Login,
-    /// Answer in JSON
+    /// Print the result as JSON
     #[arg(long)]
     json: bool,
 }
