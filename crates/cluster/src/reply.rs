@@ -129,38 +129,52 @@ pub enum Refusal {
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::OtherCluster => write!(f, "this is another cluster"),
-            Self::Malformed => write!(f, "a name or number is out of its range"),
+            Self::OtherCluster => write!(f, "the request is for another cluster"),
+            Self::Malformed => write!(f, "a name or number is out of range"),
             Self::TooMany => write!(f, "a limit is reached"),
             Self::NoSuchNode(node) => write!(f, "there is no node {node}"),
-            Self::NodeGone(node) => write!(f, "node {node} is gone for ever"),
+            Self::NodeGone(node) => write!(f, "node {node} has left the cluster permanently"),
             Self::OtherDirectory(node) => write!(f, "node {node} has another data directory"),
-            Self::NodeNotIn(node) => write!(f, "node {node} is not in"),
-            Self::NodeIn(node) => write!(f, "node {node} is in; drain it first"),
-            Self::HoldsReplicas(node) => write!(f, "node {node} has replicas"),
+            Self::NodeNotIn(node) => write!(f, "node {node} is not in service"),
+            Self::NodeIn(node) => write!(f, "node {node} is in service; drain it first"),
+            Self::HoldsReplicas(node) => write!(
+                f,
+                "node {node} still has replicas; wait until they have moved to other nodes"
+            ),
             Self::Unproven { have, need } => {
-                write!(f, "{have} primaries miss the node, {need} must")
+                write!(
+                    f,
+                    "only {have} primaries report the node as silent, and {need} are required"
+                )
             }
             Self::NoSuchShard => write!(f, "there is no such shard"),
             Self::NameTaken => write!(f, "another shard has this name"),
-            Self::BadReplicas => write!(f, "replicas cannot be placed like this"),
-            Self::LastShard => write!(f, "the last shard cannot leave"),
+            Self::BadReplicas => write!(
+                f,
+                "the cluster cannot place this number of replicas on these nodes"
+            ),
+            Self::LastShard => write!(f, "the cluster cannot remove its last shard"),
             Self::NotServing(group) => write!(f, "shard {group} does not serve"),
             Self::StillNeeded(group) => write!(f, "shard {group} is still needed"),
-            Self::BadSlots => write!(f, "no slots, too many, or not there"),
+            Self::BadSlots => write!(f, "the list of slots is empty, too long or out of range"),
             Self::NotOwner(slot) => write!(f, "slot {slot} belongs to another shard"),
-            Self::NotWanted(slot) => write!(f, "slot {slot} is not wanted there"),
+            Self::NotWanted(slot) => {
+                write!(f, "the config does not assign slot {slot} to that shard")
+            }
             Self::SlotMoving(slot) => write!(f, "slot {slot} is moving"),
-            Self::Busy => write!(f, "as many moves or changes are open as may be"),
+            Self::Busy => write!(
+                f,
+                "the limit of open moves or replica changes is reached; try again later"
+            ),
             Self::NoSuchMove(id) => write!(f, "move {id} is not open"),
-            Self::WrongEvidence => write!(f, "this proves nothing here"),
+            Self::WrongEvidence => write!(f, "the report does not match the shard manager's state"),
             Self::Changing(group) => write!(f, "group {group} is changing its replicas"),
             Self::NotChanging(group) => write!(f, "group {group} is not changing its replicas"),
             Self::OtherMembers(id) => write!(f, "the present members have id {id}"),
             Self::NoSuchReplica(replica) => write!(f, "there is no such replica: {replica}"),
             Self::NodeTaken(node) => write!(f, "node {node} has a replica of the group"),
             Self::BelowWanted => write!(f, "too few replicas would be left"),
-            Self::OneNodeAtATime(node) => write!(f, "node {node} is being replaced first"),
+            Self::OneNodeAtATime(node) => write!(f, "the cluster is replacing node {node} first"),
             Self::NoSuchOrder(order) => write!(f, "order {order} is not outstanding"),
             Self::OrderOutstanding(order) => write!(f, "order {order} is outstanding"),
             Self::NoSuchIssuer => write!(f, "the issuer is not known"),
@@ -172,8 +186,8 @@ impl fmt::Display for Refusal {
             Self::Placed(slot) => write!(f, "an operator has placed slot {slot}"),
             Self::CannotRecover(group) => write!(
                 f,
-                "the replica of group {group} there cannot go on alone: it is gone, has no whole state, or \
-                 has changed since it was looked at"
+                "the replica of group {group} on that node cannot continue alone: it is missing, \
+                 incomplete or changed. Run `kvorum ctl recover` again to see its state"
             ),
         }
     }

@@ -30,8 +30,8 @@ use crate::{Door, Effect, Front, Users};
 /// The push that brings a catalog to a router.
 pub(crate) const CATALOG: &[u8] = b"kvorum.catalog";
 
-const PASSWORD_IGNORED: &str = "an ACL command has changed the user 'default': the password of this \
-    process's settings lets no client in, unless it is one of that user's";
+const PASSWORD_IGNORED: &str = "an ACL command has changed the user 'default': clients can log in \
+     with this process's configured password only if that user still has it";
 
 /// What a request wants of the catalog, and its reply if the rows were as this front end knew them.
 #[derive(Default, Debug)]

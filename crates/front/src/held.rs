@@ -13,8 +13,8 @@ use crate::client::Asked;
 use crate::requests::Call;
 use crate::{Front, Groups, NO_PRIMARY};
 
-const NO_EAR: &str =
-    "CLUSTERDOWN no node of the cluster says that it tells this router of messages; try again";
+const NO_EAR: &str = "CLUSTERDOWN no node of the cluster has confirmed that it sends messages to \
+     this router; try again";
 
 /// What a request waits for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

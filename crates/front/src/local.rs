@@ -11,8 +11,8 @@ use crate::{Door, Front, Groups, SYNTAX, settings};
 
 /// What a Redis that stands alone says to everything about clusters.
 pub(crate) const NO_CLUSTER: &str = "ERR This instance has cluster support disabled";
-const NO_WAIT: &str = "ERR WAIT is not known to a router: what was acknowledged is on the disks of a \
-    majority already";
+const NO_WAIT: &str = "ERR a router does not support WAIT: every acknowledged write is already on \
+     the disks of a majority";
 
 impl Front {
     /// Runs such a command. Those named here change how the connection is answered, or have long replies.

@@ -290,10 +290,10 @@ impl Front {
         for (setting, name, ..) in &SETTINGS {
             let text = match tuning.0.get(setting) {
                 value if value == self.tuning.0.get(setting) => continue,
-                Some(value) => format!(
-                    "CONFIG SET has made {name} {value}: that is stronger than files and flags"
-                ),
-                None => format!("CONFIG SET has taken {name} back: files and flags hold again"),
+                Some(value) => {
+                    format!("CONFIG SET has set {name} to {value}, which overrides files and flags")
+                }
+                None => format!("CONFIG SET has reset {name}: files and flags apply again"),
             };
             self.effects.push(Effect::Note(text));
         }

@@ -25,8 +25,9 @@ pub(crate) const ENTRIES_MAX: usize = 128;
 /// Entries that SLOWLOG GET gives, if not said otherwise.
 const ENTRIES_GIVEN: i64 = 10;
 
-const DOCTOR: &str = "No events are watched here. How long each command takes is told by LATENCY \
-     HISTOGRAM, INFO latencystats and the metrics of Prometheus; what took long by SLOWLOG.\n";
+const DOCTOR: &str = "kvorum does not monitor latency events. For the latency of each command, see \
+     LATENCY HISTOGRAM, INFO latencystats or the Prometheus metrics. For slow commands, see \
+     SLOWLOG.\n";
 
 /// Requests that took long, and were alike.
 #[derive(Clone, Copy, Debug)]

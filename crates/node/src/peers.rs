@@ -664,7 +664,8 @@ impl Store {
         };
         if !peer.lost {
             peer.lost = true;
-            let text = format!("node {from} lost what it had promised and must be replaced");
+            let text =
+                format!("node {from} lost data that it had acknowledged and must be replaced");
             self.shared.outbox.note(Level::Error, None, text);
         }
     }

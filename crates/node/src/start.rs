@@ -207,11 +207,11 @@ pub(crate) fn start_group(
         (Some(file), other) => {
             let reason = match other {
                 Some(Err(reason)) => reason,
-                Some(Ok(_)) => "it is of another index than the log says".to_owned(),
-                None => "it is not there".to_owned(),
+                Some(Ok(_)) => "its index differs from the index in the log".to_owned(),
+                None => "the file is missing".to_owned(),
             };
             let way_on = if alone {
-                "there is no other replica to get the state from: put its files back from a copy"
+                "no other replica has the state: restore the snapshot's files from a copy"
             } else {
                 "this replica asks the primary for its state"
             };

@@ -241,7 +241,9 @@ impl Store {
         let waited = self.append_since_tick.map_or(0, |since| now - since);
         if !self.stalled && waited >= u64::from(self.shared.config.election_ticks_min) {
             self.stalled = true;
-            let text = format!("the disk has not answered for {waited} ticks: handing over");
+            let text = format!(
+                "the disk has not answered for {waited} ticks: this node hands over its primaries"
+            );
             self.shared.outbox.note(Level::Warn, None, text);
             self.set_can_vote(false);
         }
@@ -279,8 +281,10 @@ impl Store {
             group.set_clock_fit(fit);
         }
         if !fit {
-            let text =
-                format!("the wall clock is {skew} ms off the median: this node does not lead");
+            let text = format!(
+                "the wall clock is {skew} ms off the median of the nodes: this node will not be a \
+                 primary until you correct its clock"
+            );
             self.shared.outbox.note(Level::Warn, None, text);
         }
     }

@@ -26,7 +26,7 @@ impl Object {
     /// # Errors
     /// If it is not there.
     pub fn open(bucket: &Bucket, key: String) -> Result<Self> {
-        let is_missing = || Error::new(format!("{}/{key} is not there", bucket.root()));
+        let is_missing = || Error::new(format!("{}/{key} does not exist", bucket.root()));
         Ok(Self {
             size: bucket.size(&key)?.ok_or_else(is_missing)?,
             bucket: bucket.clone(),

@@ -1,7 +1,7 @@
 //! The resolved settings of one node.
 //!
-//! [`NodeOptions`] holds what the operator gave. [`NodeOptions::settle`] fills in the defaults and checks
-//! the whole once. The rest of the server trusts the result, [`Settings`].
+//! [`NodeOptions`] holds what the operator gave. [`NodeOptions::settle`] fills in the defaults
+//! and checks the whole once. The rest of the server trusts the result, [`Settings`].
 //!
 //! A client that reaches an open port can read and write everything. So a node that listens beyond
 //! loopback needs a password for its clients and a secret for its peers, and does not start without.
@@ -99,9 +99,10 @@ impl Settings {
             ] {
                 if let Some(address) = address.filter(|address| !address.ip().is_loopback()) {
                     return Err(format!(
-                        "refusing to listen on {address} (--{name}) without authentication: anyone who \
-                         reaches it could read and change everything. Set a password (KVORUM_PASSWORD, \
-                         or password = \"...\" in the configuration file), or listen on 127.0.0.1"
+                        "refusing to listen on {address} (--{name}) without authentication: any \
+                         client that reaches this address could read and change all data. Set a \
+                         password (KVORUM_PASSWORD, or password = \"...\" in the configuration \
+                         file), or listen on 127.0.0.1"
                     ));
                 }
             }
@@ -114,7 +115,7 @@ impl Settings {
         }
         if self.node_dead_ms < 10 * self.election_ms {
             return Err(format!(
-                "--node-dead-ms {} is too short: at least ten election timeouts, {}",
+                "--node-dead-ms {} is too short: give at least ten election timeouts, {}",
                 self.node_dead_ms,
                 10 * self.election_ms
             ));
@@ -132,7 +133,7 @@ impl Settings {
             .find(|pair| pair[0] == pair[1] && pair[0].port() != 0)
         {
             return Err(format!(
-                "{} is used twice: each kind of traffic has its own port",
+                "{} is used twice: give each kind of traffic its own port",
                 pair[0]
             ));
         }
@@ -173,8 +174,8 @@ pub(crate) fn warn_of_placeholder(password: Option<&str>) {
     let word = word.replace([' ', '-', '_', '<', '>'], "");
     if ["changeme", "password", "..."].contains(&word.as_str()) {
         tracing::warn!(
-            "the password is a placeholder from an example and guards nothing: give all nodes and routers \
-             one of your own (make one: openssl rand -hex 16)"
+            "the password is a placeholder from an example and protects nothing: give all nodes \
+             and routers your own password (make one: openssl rand -hex 16)"
         );
     }
 }

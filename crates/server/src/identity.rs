@@ -120,7 +120,8 @@ impl Shape {
         }
         if self.replicas == 0 || usize::from(self.replicas) > nodes {
             return Err(format!(
-                "{} replicas of each shard: there are {nodes} nodes, and no node has two of one shard",
+                "cannot place {} replicas of each shard on {nodes} nodes: each replica of a shard \
+                 needs its own node",
                 self.replicas
             ));
         }
@@ -202,14 +203,14 @@ impl Plan {
             let known = |node| self.member(node).is_some();
             if !are_ids(places.clone()) || !places.chain(shard.preferred).all(known) {
                 return Err(format!(
-                    "the plan's shard {} has no good place",
+                    "the plan places shard {} on an invalid set of nodes",
                     shard.group
                 ));
             }
         }
         let places = self.manager.iter().map(|replica| replica.node);
         if !are_ids(places.clone()) || !places.into_iter().all(|node| self.member(node).is_some()) {
-            return Err("the plan's shard manager has no good place".to_owned());
+            return Err("the plan places the shard manager on an invalid set of nodes".to_owned());
         }
         for member in &self.members {
             for address in [
@@ -222,7 +223,7 @@ impl Plan {
             }
         }
         let state = founding::State::initial(&self.founding()?);
-        state.map_err(|refusal| format!("the plan is none: {refusal}"))?;
+        state.map_err(|refusal| format!("the plan is invalid: {refusal}"))?;
         Ok(())
     }
 
@@ -515,9 +516,9 @@ impl Manifest {
     }
 
     fn parse(text: &[u8]) -> Result<Self, String> {
-        let damaged = "it is damaged: do not edit or remove it. If this node is one of several, move the \
-                       whole directory aside and replace the node; if it is the only one, restore the \
-                       directory from a backup";
+        let damaged = "the file is damaged: do not edit or remove it. If this node is one of \
+             several, move the whole directory aside and replace the node. If this is the only \
+             node, restore the directory from a backup";
         let (title, rest) = split_line(text).ok_or(damaged)?;
         let format: u32 = title
             .strip_prefix(TITLE)
@@ -525,14 +526,14 @@ impl Manifest {
             .ok_or(damaged)?;
         if format > FORMAT {
             return Err(format!(
-                "it was written by a newer kvorum (format {format}, this one reads up to {FORMAT}): \
-                 start that version again"
+                "a newer kvorum wrote this file (format {format}, this version reads up to \
+                 {FORMAT}): start that version again"
             ));
         }
         if format < FORMAT_FIRST {
             return Err(format!(
-                "it was written by a kvorum before the first release (format {format}, this one reads \
-                 {FORMAT_FIRST} and {FORMAT}): take the data out with the version that wrote it"
+                "a kvorum before the first release wrote this file (format {format}, this version \
+                 reads {FORMAT_FIRST} and {FORMAT}): export the data with the version that wrote it"
             ));
         }
         let (checksum, body) = split_line(rest).ok_or(damaged)?;
@@ -568,9 +569,9 @@ fn no_data(dir: &Path) -> Result<(), Refusal> {
             .is_some_and(|name| name.starts_with("lane-") || name == "snapshots")
         {
             return Err(Refusal(format!(
-                "{} holds a node's data and no {MANIFEST_FILE}: who it is is lost, and with it every \
-                 promise it made. Move the directory aside and replace the node; if it was the whole \
-                 cluster, restore the directory from a backup",
+                "{} holds a node's data but no {MANIFEST_FILE}, so the node has lost its identity. \
+                 Move the directory aside and replace the node. If the node was the whole cluster, \
+                 restore the directory from a backup",
                 dir.display()
             )));
         }
@@ -621,7 +622,7 @@ mod tests {
         let dir = TempDir::new("identity");
         std::fs::create_dir(dir.path().join("lane-0")).expect("made");
         let refused = Manifest::load(dir.path()).expect_err("refused");
-        assert!(refused.0.contains("promise"), "{refused}");
+        assert!(refused.0.contains("has lost its identity"), "{refused}");
     }
 
     #[test]

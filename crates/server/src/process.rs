@@ -225,23 +225,23 @@ fn check_secret(settings: &Settings, manifest: Option<&Manifest>) -> Result<(), 
     match (&settings.secret, manifest.zip(own)) {
         (Some(given), Some((_, own))) if own.has_ended(given) => {
             tracing::warn!(
-                "--secret-file has a secret that has ended: put the cluster's present one there"
+                "--secret-file holds a retired secret: put the cluster's current secret in the file"
             );
             Ok(())
         }
         (Some(given), Some((manifest, own))) if own.accepted().all(|secret| secret != given) => {
             Err(format!(
-                "--secret-file is not the secret of this directory's cluster {}: the directory belongs to \
-             another cluster, or the file does. Give the right one, or leave it out to use the \
-             directory's own. A node that has missed a change of the secret starts so too; then run \
-             `kvorum ctl secret change` again",
+                "--secret-file is not the secret of this directory's cluster {}. Give the right \
+                 file, or leave out the flag to use the secret in the directory. If this node has \
+                 missed a change of the secret, start it without the flag, then run `kvorum ctl \
+                 secret change` again",
                 manifest.plan.cluster_name()
             ))
         }
         (None, None) if settings.beyond_loopback() => Err(format!(
-            "refusing to listen on {} and {} (--peer-listen, --http) without a secret: anyone who \
-             reaches them could make this node part of his cluster. Give all nodes the same \
-             --secret-file (make one: openssl rand -hex 32), or listen on 127.0.0.1",
+            "refusing to listen on {} and {} (--peer-listen, --http) without a secret: any client \
+             that reaches these ports could add this node to its own cluster. Give all nodes the \
+             same --secret-file (make one: openssl rand -hex 32), or listen on 127.0.0.1",
             settings.peer_listen, settings.http
         )),
         _ => Ok(()),
@@ -259,8 +259,9 @@ fn warn_of_foreign_files(dir: &Path) {
     };
     if let Some(name) = names.find(is_foreign) {
         tracing::warn!(
-            "{} holds other files, such as {name:?}, and no node: a new, empty node begins beside them and \
-             reads none of them. If that is not meant, stop it and give another --dir",
+            "{} holds other files, such as {name:?}, but no node. A new, empty node starts in this \
+             directory and ignores those files. If you meant another directory, stop the node and \
+             change --dir",
             dir.display()
         );
     }
@@ -287,7 +288,8 @@ pub fn raise_descriptors(clients: u32) -> u32 {
     }
     let room = now.saturating_sub(DESCRIPTORS_BESIDE_CLIENTS).max(1);
     tracing::warn!(
-        "only {now} open files are allowed: {room} clients instead of {clients} (ulimit -n)"
+        "only {now} open files are allowed, so this process accepts {room} clients instead of \
+         {clients}: raise ulimit -n"
     );
     u32::try_from(room).unwrap_or(clients)
 }
@@ -342,7 +344,7 @@ fn run_lane(
         }),
         managed: Box::new(move |token, answer| answer_to.managed(token, answer)),
     };
-    run(parts).map_err(|error| format!("the lane cannot start: {error}"))
+    run(parts).map_err(|error| format!("cannot start the node's event loop: {error}"))
 }
 
 /// Reads the directory, and starts the threads that write it.

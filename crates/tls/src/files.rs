@@ -126,7 +126,7 @@ fn ciphers() -> CryptoProvider {
 
 pub(crate) fn server_name(host: &str) -> Result<ServerName<'static>, String> {
     ServerName::try_from(host.to_owned())
-        .map_err(|_| format!("{host:?} is no name that a certificate can have"))
+        .map_err(|_| format!("{host:?} is not a valid host name for a certificate"))
 }
 
 fn named(settings: &Settings, path: &Path, name: &str) -> String {
@@ -150,7 +150,9 @@ fn authorities(settings: &Settings, text: &[u8]) -> Result<RootCertStore, String
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
         let flag = settings.flag("ca");
         return match roots.is_empty() {
-            true => Err(format!("this system has no authorities: give {flag}")),
+            true => Err(format!(
+                "this system has no certificate authorities: give {flag}"
+            )),
             false => Ok(roots),
         };
     };

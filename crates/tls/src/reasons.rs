@@ -8,7 +8,8 @@ use crate::certificate::moment;
 use crate::settings::Settings;
 
 /// Said of a server that answers a handshake with something else, or with nothing.
-pub(crate) const NO_TLS: &str = "it does not answer the TLS handshake: does it have a certificate?";
+pub(crate) const NO_TLS: &str =
+    "the server does not answer the TLS handshake: check that it has a certificate";
 
 /// What is wrong with a certificate, as the rest of a sentence about it.
 pub(crate) fn of_certificate(settings: &Settings, error: &Error) -> String {
@@ -42,7 +43,9 @@ pub(crate) fn of_certificate(settings: &Settings, error: &Error) -> String {
         }
         other => match format!("{other:?}") {
             text if text.contains("CaUsedAsEndEntity") => {
-                "is that of an authority (CA:TRUE): use one that the authority has signed".into()
+                "belongs to a certificate authority (CA:TRUE): use a certificate that the \
+                 authority has signed"
+                    .into()
             }
             text if text.contains("UnsupportedCertVersion") => {
                 "is of X.509 version 1: make it with an extension, such as subjectAltName".into()
@@ -76,10 +79,10 @@ pub(crate) fn of_connection(settings: &Settings, error: &Error) -> io::Error {
             let flag = settings.flag("cert");
             match &settings.cert {
                 Some(cert) => format!(
-                    "it refuses the certificate {} ({flag}): {alert:?}",
+                    "the other side refuses the certificate {} ({flag}): {alert:?}",
                     cert.display()
                 ),
-                None => format!("it asks for a certificate: give {flag}"),
+                None => format!("the server asks for a certificate: give {flag}"),
             }
         }
         _ => return io::Error::new(io::ErrorKind::InvalidData, format!("TLS: {error}")),

@@ -78,7 +78,9 @@ impl Settings {
 
     pub(crate) fn no_certificate(&self) -> String {
         let (cert, key) = (self.flag("cert"), self.flag("key"));
-        format!("others connect to this process, so TLS needs a certificate: give {cert} and {key}")
+        format!(
+            "this process accepts connections, so TLS needs a certificate: give {cert} and {key}"
+        )
     }
 
     /// The flag for `ca`, `cert` or `key`.

@@ -116,7 +116,7 @@ impl Front {
         if !self.nodes[EAR].is_up() {
             self.maybe_dial_ear();
         } else if self.nodes[EAR].is_silent(now_tick, EAR_SILENCE_TICKS) {
-            self.hang_up(EAR, "the node that is listened to says nothing");
+            self.hang_up(EAR, "the node that sends messages to this router is silent");
         } else if now_tick.is_multiple_of(EAR_PING_TICKS) {
             self.nodes
                 .touch(EAR)

@@ -112,7 +112,7 @@ impl Front {
                 Ok(Some(len)) => len,
                 Ok(None) if input.len() <= REPLY_BYTES_MAX => break,
                 Ok(None) => return self.hang_up(id.index, "a reply is too long"),
-                Err(_) => return self.hang_up(id.index, "what came is no reply"),
+                Err(_) => return self.hang_up(id.index, "the node sent an invalid reply"),
             };
             if let Err(reason) = self.link_replied(id, &input[..len]) {
                 return self.hang_up(id.index, &reason);
@@ -137,7 +137,7 @@ impl Front {
             return Ok(());
         }
         let text = || String::from_utf8_lossy(&reply[1..]).trim_end().to_owned();
-        let unasked = || format!("it said unasked: {}", text());
+        let unasked = || format!("the node sent an unexpected reply: {}", text());
         let link = &mut self.nodes[id.index];
         if link.is_numbered && link.number.is_none() {
             link.number = Some(Elements::new(reply).integer().ok_or_else(unasked)? as u32);
@@ -247,7 +247,7 @@ impl Front {
         for index in 0..self.nodes.links.len() as u32 {
             let link = &self.nodes[index];
             if link.is_silent(now_tick, LINK_SILENCE_TICKS) {
-                self.hang_up(index, "it owes replies and says nothing");
+                self.hang_up(index, "the node does not answer pending requests");
             } else if link.is_silent(now_tick, LINK_DOUBT_TICKS) {
                 if self.nodes.is_optional(link) {
                     self.recall_astray(index);

@@ -189,7 +189,10 @@ impl Front {
             return self.reply_error(asked, NO_LINK);
         }
         let Some(number @ 0..) = parse_integer(args.get(1)) else {
-            return self.reply_error(asked, "ERR whoever waits has a number");
+            return self.reply_error(
+                asked,
+                "ERR the id of a waiter must be a non-negative integer",
+            );
         };
         let (waiter, args) = ((asked.conn, number as u64), args.skip(2));
         if args.is_empty() {

@@ -12,7 +12,7 @@ const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 /// have a password.
 pub(crate) fn read(text: &[u8]) -> Result<BTreeMap<Vec<u8>, User>, String> {
     if text.contains(&0) {
-        return Err("the file is no plain text: save it as UTF-8".to_owned());
+        return Err("the file is not plain text: save it as UTF-8".to_owned());
     }
     let lines = text
         .strip_prefix(BYTE_ORDER_MARK)
@@ -43,7 +43,7 @@ pub(crate) fn read(text: &[u8]) -> Result<BTreeMap<Vec<u8>, User>, String> {
         }
         if users.insert(name.to_vec(), user).is_some() {
             return Err(format!(
-                "line {number}: the user '{}' stands twice",
+                "line {number}: the user '{}' appears twice",
                 name.escape_ascii()
             ));
         }
@@ -89,9 +89,9 @@ mod tests {
                 "line 2: '+nothing': Unknown command or category name in ACL",
             ),
             (b"user a hunter2", "line 1: Syntax error"),
-            (b"user a\nuser a", "line 2: the user 'a' stands twice"),
+            (b"user a\nuser a", "line 2: the user 'a' appears twice"),
             (b"a on", "line 1 should start with 'user' and a name"),
-            (b"u\0s\0", "the file is no plain text: save it as UTF-8"),
+            (b"u\0s\0", "the file is not plain text: save it as UTF-8"),
         ] {
             assert_eq!(lines(text), Err(error.to_owned()));
         }

@@ -127,7 +127,7 @@ impl Front {
             }
             (true, None, Answer::Reply(_)) => {
                 let why = String::from_utf8_lossy(answer.value().err().unwrap_or_default());
-                format!("the cluster does not take the users of --aclfile: {why}")
+                format!("the cluster refuses the users of --aclfile: {why}")
             }
             _ => return,
         };

@@ -82,7 +82,7 @@ fn a_node_whose_log_is_damaged_is_silent_and_says_why() {
             }
             reply => panic!("{reply:?} of a node that has lost its promises"),
         }
-        let name = "lost what it had promised";
+        let name = "lost data that it had acknowledged";
         wait_for("another node to be told", || {
             nodes
                 .iter()

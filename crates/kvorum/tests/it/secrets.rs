@@ -35,7 +35,7 @@ fn those_who_are_left_out_are_named_locked_out_and_can_be_brought_in() {
     nodes[0].kill();
     nodes[0].arguments = vec![format!("--secret-file={old}")];
     nodes[0].restart();
-    assert!(nodes[0].said().contains("a secret that has ended"));
+    assert!(nodes[0].said().contains("holds a retired secret"));
     nodes[2].restart();
     wait_for("the reason in a log", || {
         nodes[1].said().find("does not know the cluster's secret")
@@ -61,7 +61,7 @@ fn without_tls_a_secret_reaches_another_machine_only_as_a_file() {
     let words = ctl(&nodes, &change);
     let said = refused(&words.iter().map(String::as_str).collect::<Vec<_>>());
     assert!(
-        said.contains("not sent without TLS") && said.contains("secret.new"),
+        said.contains("does not send a secret without TLS") && said.contains("secret.new"),
         "{said}"
     );
     fs::copy(&new, nodes[0].dir.join("secret.new")).expect("copied");

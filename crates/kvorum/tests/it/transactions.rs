@@ -388,7 +388,7 @@ fn split_transactions_is_accepted_and_changes_nothing() {
         router.said().find("--split-transactions")
     });
     assert_eq!(
-        router.said().matches("changes nothing").count(),
+        router.said().matches("has no effect").count(),
         1,
         "{}",
         router.said()

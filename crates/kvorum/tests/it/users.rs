@@ -172,7 +172,7 @@ fn users_hold_at_every_port_and_after_a_restart() {
     assert_eq!(say(admin, "ACL SETUSER default resetpass >second"), "OK");
     for node in &nodes {
         wait_for("a line in the log", || {
-            node.said().find("lets no client in")
+            node.said().find("only if that user still has it")
         });
         wait_for("the user in the node's directory", || {
             let kept = fs::read(node.dir.join("CATALOG")).ok()?;
@@ -194,7 +194,7 @@ fn users_hold_at_every_port_and_after_a_restart() {
     let ann = &mut logged_in(nodes[3].redis_port(), "ann pass");
     assert!(say(ann, "GET c").starts_with("NOPERM"));
     wait_for("a line in the log", || {
-        nodes[3].said().find("keep the rights that it knows")
+        nodes[3].said().find("keep their last known permissions")
     });
 }
 
@@ -427,7 +427,7 @@ fn config_set_is_for_the_whole_cluster_and_stronger_than_flags() {
             "maxmemory 1048576",
         );
         wait_for("a line in the log", || {
-            node.said().find("stronger than files and flags")
+            node.said().find("overrides files and flags")
         });
     }
     until(client, "SET a 1", "OOM");

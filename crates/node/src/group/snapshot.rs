@@ -242,7 +242,7 @@ impl Group {
         let bytes = match result {
             Ok(bytes) => bytes,
             Err(reason) => {
-                let text = format!("no snapshot at {}: {reason}", storing.index);
+                let text = format!("cannot write the snapshot at {}: {reason}", storing.index);
                 shared.outbox.note(Level::Warn, Some(self.id), text);
                 self.snapshots.files.forget_base();
                 self.snapshots.retry_tick = shared.now_tick + SNAPSHOT_RETRY_TICKS;
@@ -463,7 +463,7 @@ impl Group {
         else {
             return self.staging_failed(
                 id,
-                "its pieces are of several snapshots",
+                "its pieces belong to different snapshots",
                 outbox,
                 counters,
             );
@@ -481,13 +481,13 @@ impl Group {
             Ok(loaded) if (loaded.header.index, loaded.header.term) != (id.index, id.term) => {
                 self.staging_failed(
                     id,
-                    "it is of another index than it was sent for",
+                    "its index differs from the index that the primary announced",
                     outbox,
                     counters,
                 );
             }
             Ok(loaded) if loaded.keyspace.level() > u32::from(shared.config.level_max) => {
-                self.staging_failed(id, "a newer program made it", outbox, counters);
+                self.staging_failed(id, "a newer kvorum wrote the snapshot", outbox, counters);
             }
             Ok(loaded) => {
                 let mut state = State::from(loaded);
@@ -643,7 +643,10 @@ impl Group {
         if self.leading() || self.state.is_none() || noted != Some(hash) {
             return;
         }
-        let text = format!("this replica's state differs at checkpoint {index}: it is replaced");
+        let text = format!(
+            "this replica's state differs at checkpoint {index}: the replica drops its state and \
+             gets the primary's"
+        );
         outbox.note(Level::Error, Some(self.id), text);
         self.drop_state(outbox);
     }

@@ -111,7 +111,8 @@ impl Store {
             *ticks + 1
         };
         if *ticks == CUT_OFF_TICKS {
-            let text = "this node does not hear the shard manager: its users keep the rights that it knows";
+            let text = "this node cannot reach the shard manager: users keep their last known \
+                 permissions on this node";
             shared.outbox.note(Level::Warn, None, text.to_owned());
         }
     }

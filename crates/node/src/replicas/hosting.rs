@@ -88,7 +88,7 @@ impl Store {
                 floor,
             } if self.hosts(group, *replica) => {
                 if let Err(refusal) = self.recover_group(group, *term, *floor) {
-                    let text = format!("an order to go on alone is refused: {refusal}");
+                    let text = format!("refused an order to recover from this replica: {refusal}");
                     self.shared.outbox.note(Level::Warn, Some(group), text);
                 }
             }
@@ -130,7 +130,7 @@ impl Store {
         self.groups.insert(at, made);
         self.slot_table.update(&self.groups);
         self.shared.counters.replicas_made += 1;
-        let text = format!("replica {replica} is made, as ordered");
+        let text = format!("created replica {replica}, as the shard manager ordered");
         self.shared.outbox.note(Level::Info, Some(group), text);
     }
 
@@ -150,7 +150,7 @@ impl Store {
         self.hosting.leaving.insert(id, group.take_files());
         self.slot_table.update(&self.groups);
         self.shared.counters.replicas_deleted += 1;
-        let text = format!("replica {replica} is deleted, as ordered");
+        let text = format!("deleted replica {replica}, as the shard manager ordered");
         self.shared.outbox.note(Level::Info, Some(id), text);
     }
 

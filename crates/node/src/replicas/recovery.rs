@@ -61,8 +61,8 @@ impl Store {
         match group.raft.recover(term, floor) {
             Ok(at) => {
                 let text = format!(
-                    "goes on with replica {} alone from entry {at} on, as an operator ordered: what only \
-                     the others had is lost",
+                    "continues with replica {} alone from entry {at}, as an operator ordered: \
+                     writes that only the other replicas had are lost",
                     group.replica
                 );
                 shared.outbox.note(Level::Warn, Some(id), text);
@@ -70,7 +70,7 @@ impl Store {
             }
             Err(RecoveryRefused::HasLeader) => Err(Refusal::HasMajority(id)),
             Err(refused) => {
-                let text = format!("cannot go on with this replica alone: {refused}");
+                let text = format!("cannot recover from this replica: {refused}");
                 shared.outbox.note(Level::Warn, Some(id), text);
                 Err(cannot)
             }

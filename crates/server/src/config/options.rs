@@ -375,7 +375,8 @@ fn advertise(given: &[&Option<String>], listen: &Listen, name: &str) -> Result<S
     let Some(text) = given.iter().find_map(|text| text.as_deref()).or(host) else {
         return if listen.ip().is_unspecified() {
             Err(format!(
-                "listening on {listen} does not say where others reach this node: give --{name} HOST"
+                "this node listens on {listen}, which clients and other nodes cannot connect to: \
+                 give --{name} HOST"
             ))
         } else {
             Ok(listen.to_string())

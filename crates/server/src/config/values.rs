@@ -129,7 +129,7 @@ impl FromStr for Interval {
         let time = humantime::parse_duration(&text.to_ascii_lowercase()).ok();
         let time = time.filter(|time| (1..=366 * 86_400).contains(&time.as_secs()));
         time.map(Self).ok_or_else(|| {
-            format!("{text} is no time from a second to a year, such as 10m, 6h or 1d")
+            format!("{text} is not a duration from a second to a year, such as 10m, 6h or 1d")
         })
     }
 }

@@ -54,8 +54,8 @@ pub fn authorise(
     match check(secrets, proof, path, body) {
         Err(_) if is_near && is_direct => Ok(()),
         Err(_) if is_near && proof.is_none() => Err(
-            "without a proof by the secret, orders are taken by address only (127.0.0.1), from no web page \
-             and through no proxy"
+            "without the cluster's secret, this node accepts admin requests only at its IP address \
+             (127.0.0.1), and not from a web page or through a proxy"
                 .to_owned(),
         ),
         checked => checked,
@@ -79,8 +79,8 @@ fn check_at(
     body: &[u8],
     now_ms: u64,
 ) -> Result<(), String> {
-    let needed =
-        "orders are taken from this machine only, or with the cluster's secret: give --secret-file";
+    let needed = "this node accepts admin requests only from its own machine or with the cluster's \
+         secret: give --secret-file";
     let (Some(secrets), Some(proof)) = (secrets, proof) else {
         return Err(needed.to_owned());
     };
@@ -95,7 +95,10 @@ fn check_at(
         return Err(super::client::OTHER_SECRET.to_owned());
     }
     if now_ms.abs_diff(ms) > PROOF_AGE_MS {
-        return Err("the clocks of the two machines are more than five minutes apart".to_owned());
+        return Err(
+            "the clocks of the two machines are more than five minutes apart: synchronise them"
+                .to_owned(),
+        );
     }
     Ok(())
 }

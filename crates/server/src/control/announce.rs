@@ -127,16 +127,18 @@ impl Shared {
             match client::ask_any(&asked, ask) {
                 Ok(Announced { refused: None }) => {
                     complaint.clear();
-                    tracing::info!("the cluster knows this node at its present addresses");
+                    tracing::info!("the cluster has recorded this node's current addresses");
                 }
                 Ok(Announced {
                     refused: Some(reason),
-                }) => return tracing::error!("the cluster does not take this node back: {reason}"),
+                }) => {
+                    return tracing::error!("the cluster refuses to take this node back: {reason}");
+                }
                 Err(error) if error != complaint => {
                     tracing::warn!(
-                        "cannot tell the cluster where this node is, trying on: {error}. If most nodes have \
-                         new addresses, start them at their old ones and move one at a time; nodes that \
-                         --advertise names may all move at once"
+                        "cannot tell the cluster this node's addresses, retrying: {error}. If most \
+                         nodes have new addresses, start them at their old addresses and move one \
+                         node at a time. Nodes that --advertise a host name may all move at once"
                     );
                     complaint = error;
                 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 
 /// Said where all places are taken.
-pub(super) const BUSY: &str = "too many ask for this at once: try again\n";
+pub(super) const BUSY: &str = "this node is serving too many of these requests: try again\n";
 
 /// Places for such work.
 #[derive(Clone, Debug)]

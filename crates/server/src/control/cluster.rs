@@ -205,7 +205,10 @@ fn sound_slots(runs: &[(u16, u16)]) -> Result<SlotRuns, String> {
     let sound = |(first, last): &(u16, u16)| first <= last && *last < SLOT_COUNT;
     match runs.iter().all(sound) && !runs.is_empty() {
         true => Ok(SlotRuns::of_runs(runs.iter().copied())),
-        false => Err(format!("slots are runs within 0 to {}", SLOT_COUNT - 1)),
+        false => Err(format!(
+            "give slots as ranges within 0 to {}",
+            SLOT_COUNT - 1
+        )),
     }
 }
 
@@ -241,8 +244,8 @@ fn new_shards(
         .find(|nodes| nodes.len() < usize::from(replicas))
     {
         return Err(format!(
-            "{replicas} replicas of a shard need as many nodes, and {} can take one: add nodes, or ask \
-             for fewer with --replicas",
+            "{replicas} replicas of a shard need as many nodes, but only {} can take a replica: \
+             add nodes, or ask for fewer replicas with --replicas",
             few.len()
         ));
     }
@@ -295,7 +298,7 @@ impl Shared {
     pub async fn carry_out(self: &Arc<Self>, given: &Given) -> Result<Carried, Failure> {
         let state = self
             .cluster()
-            .ok_or("this node has heard nothing of the shard manager yet: try again")
+            .ok_or("this node has not heard from the shard manager yet: try again")
             .map_err(|text| Failure::Unanswered(text.to_owned()))?;
         let request = Request {
             once: given.issuer.map(|issuer| (IssuerId(issuer), 1)),
@@ -374,7 +377,7 @@ impl Shared {
         };
         if !self.ask(control(token)) {
             lock(&self.orders).waiting.remove(&token);
-            let text = "this node is not ready: try another".to_owned();
+            let text = "this node is not ready: try another node".to_owned();
             return Err(Failure::Unanswered(text));
         }
         let failed = |text: &str| Err(Failure::Unanswered(text.to_owned()));
@@ -384,7 +387,8 @@ impl Shared {
                 "not carried out: no majority of the shard manager's replicas answers this node",
             ),
             Ok(Ok(Answer::Unknown) | Err(_)) | Err(_) => failed(
-                "no answer: it may have been carried out, now or later; look before giving it again",
+                "the shard manager did not answer: the command may have taken effect, or may take \
+                 effect later. Check `kvorum ctl status` before you repeat the command",
             ),
         }
     }

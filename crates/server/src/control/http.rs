@@ -86,7 +86,7 @@ async fn healthz(State(shared): App) -> Response {
             let silence = when.elapsed().as_secs();
             text(
                 StatusCode::SERVICE_UNAVAILABLE,
-                format!("the lane has been silent for {silence} s\n"),
+                format!("the node's event loop has not responded for {silence} s\n"),
             )
         }
         _ => text(StatusCode::OK, "ok\n".to_owned()),
@@ -125,14 +125,14 @@ fn readiness(shared: &Shared) -> Result<(), String> {
     shared.check_member()?;
     match (shared.phase(), shared.published()) {
         (Phase::Uninitialised, _) => {
-            Err("a new node: make a cluster of it with `kvorum ctl init`".to_owned())
+            Err("this node is new: create a cluster with `kvorum ctl init`".to_owned())
         }
         (Phase::Prepared(_), _) => {
-            Err("half initialised: run the same `kvorum ctl init` again".to_owned())
+            Err("this node is half initialised: run the same `kvorum ctl init` again".to_owned())
         }
         (Phase::Started(_), None) => Err("loading".to_owned()),
         (Phase::Started(_), Some((when, _))) if when.elapsed() > LANE_SILENCE_MAX => {
-            Err("the lane is silent".to_owned())
+            Err("the node's event loop does not respond".to_owned())
         }
         (Phase::Started(_), Some((_, status))) => status.ready(),
     }
@@ -233,7 +233,7 @@ async fn config(State(shared): App, Query(wanted): Query<ConfigQuery>) -> Respon
 async fn current_state(shared: &Shared) -> Result<Arc<kvorum_cluster::State>, String> {
     shared.check_member()?;
     shared.status_from_now().await;
-    let unheard = || "this node has heard nothing of the shard manager yet".to_owned();
+    let unheard = || "this node has not heard from the shard manager yet".to_owned();
     shared.cluster().ok_or_else(unheard)
 }
 
@@ -415,11 +415,11 @@ async fn watch_signals(shared: Arc<Shared>, logs: Logs) {
         let again_means_now = signals.next().await;
         match shared.ask_to_stop() {
             Asked::Passed => {
-                tracing::info!("stopping: handing over");
+                tracing::info!("stopping: handing over this node's primaries");
                 let logs = logs.clone();
                 tokio::spawn(async move {
                     tokio::time::sleep(STOP_PATIENCE).await;
-                    tracing::error!("handing over took too long: ending now");
+                    tracing::error!("handing over the primaries took too long: stopping now");
                     logs.flush();
                     std::process::exit(1);
                 });

@@ -102,10 +102,10 @@ impl Shared {
         let member = request
             .plan
             .member(request.node)
-            .ok_or("the plan lacks this node")?;
+            .ok_or("the plan of the new cluster does not include this node")?;
         if member.addresses != self.settings.advertised {
             return Err(format!(
-                "the plan has this node at {}, it is at {}",
+                "the plan of the new cluster has this node at {}, but the node is at {}",
                 member.addresses.client, self.settings.advertised.client
             ));
         }
@@ -145,7 +145,7 @@ impl Shared {
                     secret: manifest.secret,
                 })
             }
-            _ => Err("this node is not half way into that cluster".to_owned()),
+            _ => Err("this node is not waiting for a secret of that cluster".to_owned()),
         }
     }
 
@@ -156,7 +156,9 @@ impl Shared {
     pub fn commit(&self, request: &Commit) -> Result<(), String> {
         let mut phase = lock(&self.phase);
         match &*phase {
-            Phase::Uninitialised => Err("this node is not prepared".to_owned()),
+            Phase::Uninitialised => Err(
+                "this node is not prepared for a cluster: run `kvorum ctl init` again".to_owned(),
+            ),
             Phase::Prepared(manifest) | Phase::Started(manifest)
                 if manifest.plan.cluster != request.cluster =>
             {

@@ -144,7 +144,7 @@ impl Shared {
                     return Ok(());
                 }
                 Err(errors) if errors != said => {
-                    tracing::warn!("cannot join yet, trying on: {errors}");
+                    tracing::warn!("cannot join yet, retrying: {errors}");
                     said = errors;
                 }
                 Err(_) => {}
@@ -227,8 +227,9 @@ pub(crate) fn check_cluster(settings: &Settings, manifest: &Manifest) -> Result<
             return Ok(());
         }
         verdict = Err(format!(
-            "{} is node {} of cluster {own}, but --join {node} is of another cluster, {cluster}. To join \
-             that one, give an empty --dir; to go on in the directory's own, leave --join out",
+            "{} is node {} of cluster {own}, but --join {node} belongs to another cluster, \
+             {cluster}. To join that cluster, give an empty --dir. To stay in the directory's \
+             cluster, leave out --join",
             settings.dir.display(),
             manifest.node
         ));

@@ -285,7 +285,7 @@ impl Sources<'_> {
                 (Some(said), _) => said.reason.clone().filter(|_| !is_spare),
                 (None, Some(Err(reason))) => Some(reason.clone()),
                 (None, Some(Ok(other))) => Some(address_taken(other, self.own.cluster.as_deref())),
-                (None, None) => Some("it was not asked yet".to_owned()),
+                (None, None) => Some("the node was not asked yet".to_owned()),
             };
             let links = status.map_or(0, |status| {
                 status.routers.iter().map(|(_, links)| links).sum::<u64>() + status.node_links

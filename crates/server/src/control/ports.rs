@@ -19,7 +19,7 @@ const HTTP_OFFSETS: [u16; 2] = [HTTP_PORT_OFFSET, 1];
 
 /// What answers on that page.
 #[derive(Deserialize)]
-#[serde(untagged, expecting = "it is no kvorum node and no router")]
+#[serde(untagged, expecting = "the server is not a kvorum node or router")]
 enum Process {
     Node(Box<ProcessStatus>),
     Router(Box<RouterReport>),

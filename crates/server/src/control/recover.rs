@@ -40,7 +40,7 @@ impl Shared {
         let control = |token| Control::RecoverManager { token, term };
         match self.answer_to(control).await? {
             Reply::Done => Ok(Carried {
-                text: "the shard manager goes on here".to_owned(),
+                text: "the shard manager continues on this node".to_owned(),
             }),
             Reply::Refused(refusal) => Err(Failure::Refused(format!("refused: {refusal}"))),
             other => Err(unexpected(&other)),

@@ -42,7 +42,7 @@ pub fn recall_catalog(dir: &Path) -> Option<Arc<Catalog>> {
     let catalog = whole.and_then(|(encoded, _)| Catalog::decode(encoded));
     if catalog.is_none() {
         tracing::warn!(
-            "{} cannot be read: the users come from the cluster",
+            "cannot read {}: this process gets the users from the cluster instead",
             path.display()
         );
     }
@@ -64,11 +64,14 @@ pub fn recall(dir: &Path, cluster: ClusterId) -> Option<Arc<State>> {
     match State::decode(&bytes) {
         Ok(state) if state.cluster() == cluster => Some(Arc::new(state)),
         Ok(_) => {
-            tracing::warn!("{} is another cluster's: it is ignored", path.display());
+            tracing::warn!(
+                "ignoring {}: the file belongs to another cluster",
+                path.display()
+            );
             None
         }
         Err(malformed) => {
-            tracing::warn!("{}: {malformed}: it is ignored", path.display());
+            tracing::warn!("ignoring {}: {malformed}", path.display());
             None
         }
     }

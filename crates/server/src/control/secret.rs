@@ -48,12 +48,12 @@ pub(crate) fn publish(secrets: Secrets, outdated: Vec<String>) {
 impl Shared {
     pub(super) async fn change_secret(&self, order: &Order) -> Result<Taken, Failure> {
         let present = credentials::secrets().filter(|_| self.published().is_some());
-        let early = || Failure::Unanswered("this node takes no part in a cluster yet".to_owned());
+        let early = || Failure::Unanswered("this node does not belong to a cluster yet".to_owned());
         let present = present.ok_or_else(early)?;
         let new = self.new_secret(order, &present)?;
         if !order.overrides && present.is_changing_to_other_than(&new) {
-            let text =
-                "a change to another secret is under way: finish it, or give it up with --now";
+            let text = "a change to another secret is under way: finish that change, or abandon it \
+                 with --now";
             return Err(Failure::Refused(text.to_owned()));
         }
         let next = present.after(order.step, &new)?;
@@ -75,7 +75,7 @@ impl Shared {
             tokio::time::sleep(LOOK).await;
         }
         Err(Failure::Unanswered(
-            "this node is too busy: give the order again".to_owned(),
+            "this node is too busy: run the command again".to_owned(),
         ))
     }
 
@@ -92,7 +92,8 @@ impl Shared {
         let mut known = present.accepted().cloned().chain(sent).chain(read);
         known.find(|secret| fingerprint(secret) == order.fingerprint).ok_or_else(|| {
             format!(
-                "a secret is not sent without TLS: copy the new one to {} on this node's machine",
+                "ctl does not send a secret without TLS: copy the new secret to {} on this node's \
+                 machine",
                 files[0].display()
             )
         })

@@ -78,8 +78,8 @@ impl Shared {
                 tokio::time::sleep(LOOK_PAUSE).await;
             }
         };
-        let text = "refused: slots are brought together only once all nodes run this program and the \
-                    shard manager has a primary (see 'kvorum ctl status')";
+        let text = "refused: the cluster brings slots together only once all nodes run this \
+             version and the shard manager has a primary (see 'kvorum ctl status')";
         let waited = tokio::time::timeout(BEGIN_PATIENCE, begun).await;
         waited.map_err(|_| Failure::Refused(text.to_owned()))
     }

@@ -131,14 +131,15 @@ pub fn start(
 /// A node that answers for itself and for nothing that it ever promised.
 fn lost(settings: &Settings, config: Config, damage: &str) -> Started {
     tracing::error!(
-        "the log in {} is damaged: {damage}. What this node promised may be lost, so it must not take \
-         part again under its identity. If other nodes have replicas: move the whole directory aside \
-         and replace this node. If it is the whole cluster: restore the directory from a backup",
+        "the log in {} is damaged: {damage}. This node may have lost votes and writes that it \
+         acknowledged, so it must not rejoin under its identity. If other nodes have replicas, \
+         move the whole directory aside and replace this node. If this node is the whole cluster, \
+         restore the directory from a backup",
         settings.dir.display()
     );
     let reason = format!(
-        "its log is damaged ({damage}), and what it promised may be lost: its directory is to be moved \
-         aside, and the node replaced"
+        "its log is damaged ({damage}), and acknowledged writes may be lost: move the node's \
+         directory aside and replace the node"
     );
     Started {
         node: Node::start_lost(config, &reason),

@@ -206,7 +206,7 @@ async fn begin(socket: TcpStream) -> std::io::Result<Stream> {
         Ok(Arrival::Allowed(stream)) => Ok(stream),
         Ok(Arrival::Forbidden(stream)) => {
             stream.turn_away(&[handshake::REFUSED_PLAIN]).await;
-            Err(std::io::Error::other("it does not use TLS"))
+            Err(std::io::Error::other("the peer does not use TLS"))
         }
         Err(error) => Err(std::io::Error::other(error)),
     }

@@ -39,7 +39,7 @@ const REFUSED_PROOF: u8 = 5;
 pub(super) const REFUSED_PLAIN: u8 = 6;
 
 const PLAIN_PEER: &str =
-    "it takes only TLS: give this node --tls-cert, and --tls-mode prefer or require";
+    "the peer accepts only TLS: give this node --tls-cert, and --tls-mode prefer or require";
 
 /// Who we are and what we hold.
 #[derive(Clone, Debug)]
@@ -86,11 +86,21 @@ pub async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
 
     match stream.read_u8().await? {
         OK => {}
-        REFUSED_VERSION => return Err(refused("it speaks another version of the peer protocol")),
-        REFUSED_CLUSTER => return Err(refused("it belongs to another cluster")),
-        REFUSED_NODE => return Err(refused("it is another node, or does not know this one")),
+        REFUSED_VERSION => {
+            return Err(refused(
+                "the peer speaks another version of the peer protocol: run the same version on all \
+                 nodes",
+            ));
+        }
+        REFUSED_CLUSTER => return Err(refused("the peer belongs to another cluster")),
+        REFUSED_NODE => {
+            return Err(refused(
+                "the peer refused this node, or another node has the peer's address: the peer's \
+                 log says which",
+            ));
+        }
         REFUSED_PLAIN => return Err(refused(PLAIN_PEER)),
-        _ => return Err(refused("its answer is not one of a kvorum node")),
+        _ => return Err(refused("the peer does not answer like a kvorum node")),
     }
     let mut answer = [0; NONCE_LEN + MAC_LEN];
     stream.read_exact(&mut answer).await?;
@@ -98,13 +108,13 @@ pub async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
     let mut accepted = identity.secrets.accepted().take(if renews { 1 } else { 2 });
     let secret =
         accepted.find(|secret| secret.verify("kvorum acceptor", &[&hello, their_nonce], mac));
-    let secret = secret.ok_or_else(|| refused("it does not know the cluster's secret"))?;
+    let secret = secret.ok_or_else(|| refused("the peer does not know the cluster's secret"))?;
     let proof = secret.mac("kvorum dialer", &[&hello, their_nonce]);
     say(stream, &proof).await?;
     match stream.read_u8().await? {
         OK => Ok(secret.clone()),
         _ => Err(refused(
-            "it did not accept our proof of the cluster's secret",
+            "the peer did not accept our proof of the cluster's secret",
         )),
     }
 }

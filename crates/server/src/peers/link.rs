@@ -207,7 +207,7 @@ impl Core {
         let ended: Vec<_> = ended.map(|((node, _), out)| (*node, out.serial)).collect();
         for (node, serial) in ended {
             for link in [Link::Urgent, Link::Bulk] {
-                self.link_down(node, link, serial, "its secret has ended");
+                self.link_down(node, link, serial, "the link's secret was retired");
             }
         }
     }
@@ -231,7 +231,7 @@ impl Core {
             for link in [Link::Urgent, Link::Bulk] {
                 let open = self.peers.get(node, link).map(|out| out.serial);
                 if let Some(serial) = open {
-                    self.link_down(node, link, serial, "the node is gone");
+                    self.link_down(node, link, serial, "the node has left the cluster");
                 }
             }
         }

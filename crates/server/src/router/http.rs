@@ -77,12 +77,12 @@ impl Shared {
             return Some("starting".to_owned());
         };
         if when.elapsed() > SILENCE_MAX {
-            return Some("the loop is silent".to_owned());
+            return Some("the router's event loop does not respond".to_owned());
         }
         if let Some(reason) = &status.link_trouble {
             return Some(format!("no node of the cluster can be reached: {reason}"));
         }
-        (status.slots_known == 0).then(|| "the map is not known yet".to_owned())
+        (status.slots_known == 0).then(|| "the router does not know the slot map yet".to_owned())
     }
 }
 
@@ -138,9 +138,11 @@ pub(crate) fn start(
 /// Whether the process does its work, also where the cluster does not.
 async fn healthz(State(shared): State<Arc<Shared>>) -> Response {
     match shared.published() {
-        Some((when, _)) if when.elapsed() > SILENCE_MAX => {
-            (StatusCode::SERVICE_UNAVAILABLE, "the loop is silent\n").into_response()
-        }
+        Some((when, _)) if when.elapsed() > SILENCE_MAX => (
+            StatusCode::SERVICE_UNAVAILABLE,
+            "the router's event loop does not respond\n",
+        )
+            .into_response(),
         _ => (StatusCode::OK, "ok\n").into_response(),
     }
 }

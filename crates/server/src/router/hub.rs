@@ -100,7 +100,7 @@ impl Hub {
     /// Waits until the control thread says that it is time to go.
     async fn watch_for_stop(self: Rc<Self>, accepting: AbortHandle) {
         self.shared.stop.notified().await;
-        tracing::info!("stopping: finishing what is on its way");
+        tracing::info!("stopping: finishing the requests in flight");
         accepting.abort();
         self.sockets().step(Event::Shutdown);
     }

@@ -74,9 +74,7 @@ fn start(settings: &RouterSettings, logs: &Logs) -> Result<(), String> {
     http::start(shared.clone(), http, logs.clone(), settings.http_login)
         .map_err(|error| format!("cannot start the HTTP interface: {error}"))?;
     if settings.splits_transactions {
-        tracing::warn!(
-            "--split-transactions changes nothing: a transaction is one step over any keys"
-        );
+        tracing::warn!("--split-transactions has no effect: a transaction is atomic over any keys");
     }
     tracing::info!(
         "routing {} to {}",

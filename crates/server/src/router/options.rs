@@ -168,27 +168,27 @@ impl RouterOptions {
         };
         let http = self.http.or_else(beside).ok_or_else(|| {
             format!(
-                "--http must be given: there is no port behind {}",
+                "--http must be given: there is no port after {}",
                 self.listen
             )
         })?;
         if http == self.listen {
             return Err(format!(
-                "{http} is used twice: clients and HTTP have their own ports"
+                "{http} is used twice: give clients and HTTP different ports"
             ));
         }
         let password = self.password.filter(|password| !password.is_empty());
         if password.is_none() && !self.listen.ip().is_loopback() {
             return Err(format!(
-                "refusing to listen on {} (--listen) without authentication: anyone who reaches it could \
-                 read and change everything. Set the password of the nodes (KVORUM_PASSWORD), or listen \
-                 on 127.0.0.1",
+                "refusing to listen on {} (--listen) without authentication: any client that \
+                 reaches this address could read and change all data. Set the password of the \
+                 nodes (KVORUM_PASSWORD), or listen on 127.0.0.1",
                 self.listen
             ));
         }
         if let Some(wrong) = self.cluster.iter().find(|node| !is_address(node)) {
             return Err(format!(
-                "--cluster {wrong}: a node is HOST:PORT, such as 127.0.0.1:7001"
+                "--cluster {wrong}: give each node as HOST:PORT, such as 127.0.0.1:7001"
             ));
         }
         if !(100..=600_000).contains(&self.deadline_ms) {

@@ -89,7 +89,7 @@ impl<H: Host> Sockets<H> {
 pub(crate) fn first_users(path: &Path) -> Result<Option<FirstUsers>, String> {
     if matches!(path.try_exists(), Ok(false)) {
         tracing::warn!(
-            "there is no {} (--aclfile): no user comes from it",
+            "{} (--aclfile) does not exist: this process loads no users from it",
             path.display()
         );
         return Ok(None);

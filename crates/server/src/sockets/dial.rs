@@ -37,7 +37,7 @@ pub(super) async fn dial(keeper: Rc<impl Keeper>, link: LinkId, address: String)
 async fn connect(target: &str) -> Result<Stream, String> {
     let socket = tokio::time::timeout(DIAL_PATIENCE, TcpStream::connect(target))
         .await
-        .map_err(|_| "it does not answer".to_owned())?
+        .map_err(|_| "the node does not answer".to_owned())?
         .map_err(|error| error.to_string())?;
     tune(&socket, KEEPALIVE, KEEPALIVE);
     let dialling = kvorum_tls::of_process().dial(socket, target, TLS_PATIENCE);

@@ -39,7 +39,7 @@ pub(super) fn greet(keeper: &Rc<impl Keeper>, socket: TcpStream, from: SocketAdd
         match arrival(socket).await {
             Ok(Arrival::Allowed(stream)) => welcome(&keeper, stream, from, door).await,
             Ok(Arrival::Forbidden(stream)) => {
-                maybe_log(&*keeper, from, "it does not use TLS");
+                maybe_log(&*keeper, from, "the client does not use TLS");
                 let reply = format!("-ERR {PLAIN_REFUSAL}\r\n");
                 stream.turn_away(reply.as_bytes()).await;
             }
@@ -57,7 +57,7 @@ async fn arrival(socket: TcpStream) -> io::Result<Arrival<Stream>> {
     if tls.is_required() {
         tokio::time::timeout(HANDSHAKE_PATIENCE, socket.peek(&mut [0]))
             .await
-            .map_err(|_| io::Error::other("it does not begin a TLS handshake"))?
+            .map_err(|_| io::Error::other("the client did not begin a TLS handshake"))?
             .map_err(|_| io::ErrorKind::UnexpectedEof)?;
     }
     tls.accept_client(socket).await

@@ -59,7 +59,10 @@ fn a_cluster_changes_over_node_by_node() {
     // A node that has missed two steps is refused, and says why.
     restart(&mut nodes[0], "allow");
     wait_for("the reason in its log", || {
-        nodes[0].said().contains("it takes only TLS").then_some(())
+        nodes[0]
+            .said()
+            .contains("the peer accepts only TLS")
+            .then_some(())
     });
 }
 
