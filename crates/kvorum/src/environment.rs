@@ -15,7 +15,7 @@ pub(crate) fn warnings(program: &Command) -> Vec<String> {
             && !is_service_link(name, value);
         is_unknown.then(|| {
             format!(
-                "the variable {name:?} is no setting and is ignored: --help lists the variables"
+                "the variable {name:?} is not a setting and is ignored: --help lists the variables"
             )
         })
     };

@@ -19,7 +19,7 @@ const REPLY_PATIENCE: Duration = Duration::from_secs(30);
 const READ_BYTES: usize = 16 << 10;
 
 /// What is said of a server that does not keep to the protocol.
-pub(crate) const NO_REPLY: &str = "the server sends what is no reply of this protocol";
+pub(crate) const NO_REPLY: &str = "the server's reply is not valid RESP";
 
 /// Who a tool is at the server.
 #[derive(Args, Clone, Default)]
@@ -142,7 +142,7 @@ impl Link {
         let wrong = |error: &dyn std::fmt::Display| format!("cannot connect to {address}: {error}");
         let socket = timeout(CONNECT_PATIENCE, TcpStream::connect(address)).await;
         let socket = socket
-            .map_err(|_| wrong(&"it takes too long"))?
+            .map_err(|_| wrong(&"the connection timed out"))?
             .map_err(|error| wrong(&error))?;
         socket.set_nodelay(true).map_err(|error| wrong(&error))?;
         let stream = tls.dial(socket, address, CONNECT_PATIENCE).await;

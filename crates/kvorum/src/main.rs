@@ -39,17 +39,17 @@ enum Command {
     /// Run one node
     #[command(
         long_about = "Run one node.\n\nA node with an empty directory waits for `kvorum ctl init`. \
-        Every setting can also be given in the environment, as shown, or in the configuration file, \
-        under the name of the flag without its dashes."
+             You can also give each setting in the environment variable shown, or in the \
+             configuration file under the name of the flag without its leading dashes."
     )]
     Node(Box<NodeOptions>),
     /// Run a router, which presents the cluster to clients as a single Redis server
     #[command(
-        long_about = "Run a router: to its clients one Redis, behind it the cluster.\n\nAny Redis client \
-        can use it as it would use a single server. It finds out by itself which node serves what, takes \
-        commands, transactions and scripts over the keys of any shards, and waits through \
-        failovers. It keeps no data and needs no directory: run as many as you like, beside the clients \
-        or behind a load balancer."
+        long_about = "Run a router, which presents the cluster to clients as a single Redis \
+             server.\n\nAny Redis client can use a router. The router finds the node for each key, \
+             accepts commands, transactions and scripts over the keys of any shards, and waits \
+             through failovers. A router keeps no data and needs no directory: run as many as you \
+             like, next to the clients or behind a load balancer."
     )]
     Router(Box<RouterOptions>),
     /// Create, inspect and change a cluster

@@ -46,7 +46,9 @@ impl Places {
         let ranges = parse_slots(reply).ok_or_else(|| {
             let text = String::from_utf8_lossy(reply);
             let line = text.lines().next().unwrap_or_default();
-            format!("CLUSTER SLOTS answers {line}; is this a cluster? Without: no --cluster")
+            format!(
+                "CLUSTER SLOTS answers {line}. If the server is not a cluster, leave out --cluster"
+            )
         })?;
         for range in ranges {
             let server = self.number(&range.primary);

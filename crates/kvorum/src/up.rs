@@ -209,7 +209,7 @@ pub(crate) fn check(options: &Options) -> Result<(), String> {
         .is_none()
     {
         return Err(format!(
-            "--port {} is too large: ports up to + 200 + nodes are used",
+            "--port {} is too large: the cluster uses ports up to --port + 200 + --nodes",
             options.port
         ));
     }
@@ -277,8 +277,9 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Of processes that are not started yet.
     pub(crate) fn new(options: Options) -> Result<Self, String> {
-        let program = std::env::current_exe()
-            .map_err(|error| format!("cannot find this program to start nodes with: {error}"))?;
+        let program = std::env::current_exe().map_err(|error| {
+            format!("cannot find the kvorum executable to start the nodes: {error}")
+        })?;
         kvorum_server::disk::make_dir(&options.dir)
             .map_err(|error| format!("cannot make {}: {error}", options.dir.display()))?;
         if let Some(certificates) = options.certificates() {
@@ -331,7 +332,7 @@ impl Cluster {
             status += &format!(" --tls-ca {}", certificates.authority());
             scheme = "https";
         }
-        println!("{client}   talks to it; {status}   says how it does");
+        println!("{client}   connects to the cluster; {status}   shows its state");
         println!("dashboard   {scheme}://{http}/");
         loop {
             tokio::time::sleep(LOOK).await;

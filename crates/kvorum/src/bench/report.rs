@@ -143,7 +143,9 @@ fn table(options: &RunOptions, totals: &Totals) {
     for (error, count) in &totals.errors {
         let hint = match error.as_str() {
             "MOVED" => " (this is a cluster: add --cluster)",
-            "LOST" => " (sent, and the connection broke: nobody knows)",
+            "LOST" => {
+                " (the connection broke after the request was sent, so the outcome is unknown)"
+            }
             _ => "",
         };
         println!("{count} errors {error}{hint}");

@@ -136,7 +136,7 @@ async fn fill(shared: &Rc<Shared>) -> Result<(), String> {
             second.writes.per_second
         );
         if second.errors > 0 {
-            return Err("the server refuses what should be there before the measurement".into());
+            return Err("the server refused writes while the benchmark filled in the keys".into());
         }
     }
     Ok(())
@@ -204,7 +204,7 @@ async fn watch(shared: &Shared, mut clients: JoinSet<()>) {
         } else if Instant::now() > end + LAST_REPLIES {
             let left = clients.len();
             clients.abort_all();
-            eprintln!("  {left} clients had no reply {LAST_REPLIES:?} after the end");
+            eprintln!("  {left} clients still had no reply {LAST_REPLIES:?} after the run ended");
             for _ in 0..left {
                 shared.tally.borrow_mut().failed("UNANSWERED");
             }

@@ -247,8 +247,8 @@ pub(super) fn print_shards(picture: &Picture) {
             shard => format!("shard {shard}"),
         };
         println!(
-            "  {what} lost its majority and went on with node {} from entry {} on: what only the others had \
-             is lost",
+            "  {what} lost its majority and was recovered from node {} at entry {}: writes that \
+             only the other replicas had are lost",
             recovery.node, recovery.at
         );
     }
@@ -327,7 +327,7 @@ fn runs(text: &str) -> Result<Vec<(u16, u16)>, String> {
         match (number(first), number(last)) {
             (Some(first), Some(last)) if first <= last => Ok((first, last)),
             _ => Err(format!(
-                "{part} is no slot and no range: write slots as in 0-99,200"
+                "{part} is not a slot or a range: write slots as in 0-99,200"
             )),
         }
     };

@@ -169,7 +169,8 @@ fn secret_to_give(
     }
     if with > 0 {
         return Err(
-            "some nodes were started with --secret-file and some without: give it to all"
+            "some nodes were started with --secret-file and some without: start all nodes with the \
+             same --secret-file"
                 .to_owned(),
         );
     }
@@ -179,8 +180,9 @@ fn secret_to_give(
             .is_ok_and(|mut addresses| addresses.all(|address| address.ip().is_loopback()));
         if !here {
             return Err(format!(
-                "{node} is not on this machine and was started without --secret-file: a secret is not \
-                 sent over a network. Start all nodes with the same one (make it: openssl rand -hex 32)"
+                "{node} is not on this machine and was started without --secret-file, and init \
+                 does not send a secret over a network. Start all nodes with the same \
+                 --secret-file (make one: openssl rand -hex 32)"
             ));
         }
     }
@@ -198,7 +200,7 @@ fn secret_to_give(
             let secret = Secret::from_hex(&drawn.secret);
             secret
                 .map(Some)
-                .ok_or_else(|| format!("{node} has a bad secret"))
+                .ok_or_else(|| format!("{node} returned an invalid secret"))
         }
     }
 }

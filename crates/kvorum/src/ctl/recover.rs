@@ -158,10 +158,13 @@ pub(super) fn run(nodes: &[String], options: &Options) -> Result<(), String> {
         return print_json(&recovered);
     }
     println!(
-        "\nKept is all that node {} had; what only the others had is lost, and nobody knows what that is. Now:\n\
-         - start new nodes with --join: shards and the shard manager get their replicas back by themselves\n\
-         - a lost node that comes back hears of this and deletes its old replicas\n\
-         - `kvorum ctl nodes remove N` only those whose directories are destroyed: they would not hear of it",
+        "\nThe recovery kept all data of node {}. Writes that only the other replicas had are \
+         lost, and kvorum cannot list them. Next steps:\n\
+         - Start new nodes with --join. The shards and the shard manager rebuild their replicas \
+         automatically.\n\
+         - If a lost node returns, it learns of the recovery and deletes its old replicas.\n\
+         - Run `kvorum ctl nodes remove N` only for nodes whose directories are destroyed. A \
+         removed node would not learn of the recovery.",
         chosen[0].1.node
     );
     for warning in misplaced(nodes, &recovered).into_iter().chain(loans) {
@@ -169,7 +172,7 @@ pub(super) fn run(nodes: &[String], options: &Options) -> Result<(), String> {
     }
     for group in others {
         println!(
-            "{} still has no majority, and no replica there",
+            "{} still has no majority, and has no replica on that node",
             group.title()
         );
     }
@@ -189,7 +192,8 @@ fn open_loans(nodes: &[String], chosen: &[(&Group, &Left)]) -> Vec<String> {
         };
         warnings.extend(all.iter().filter(is_partner).map(|other| {
             format!(
-                "{} and {} had open transactions: one of the two may lack its part of them",
+                "{} and {} had open transactions: these transactions may be incomplete on one of \
+                 the two",
                 group.title(),
                 other.title()
             )
@@ -253,14 +257,14 @@ fn look(nodes: &[String], only: Option<&str>) -> Result<Vec<Group>, String> {
 }
 
 fn print(group: &Group) {
-    println!("{} has no majority. What is left of it:", group.title());
+    println!("{} has no majority. Surviving replicas:", group.title());
     let best = group.best().map(|best| best.node);
     for left in &group.left {
         let mut voters = left.replica.voters.clone();
         voters.sort_unstable();
         let voters: Vec<String> = voters.iter().map(u64::to_string).collect();
         let remark = match (left.is_whole(), best == Some(left.node)) {
-            (false, _) => "  has no whole state",
+            (false, _) => "  has an incomplete state",
             (true, true) => "  <- has most",
             (true, false) => "",
         };
@@ -276,7 +280,7 @@ fn print(group: &Group) {
         );
     }
     if group.left.is_empty() {
-        println!("  nothing that answers");
+        println!("  no replica answers");
     }
 }
 
@@ -286,20 +290,20 @@ fn choose<'a>(lost: &'a [Group], options: &Options) -> Result<Choice<'a>, String
         let best = lost.iter().find_map(Group::best);
         let best = best.map_or_else(|| "N".to_owned(), |best| best.node.to_string());
         return Err(format!(
-            "nothing was done. Choose the node to go on with: --from-node {best}"
+            "nothing was done. Choose the node to recover from: --from-node {best}"
         ));
     };
     let (here, others): (Vec<_>, Vec<_>) = lost.iter().partition(|group| group.on(node).is_some());
     if let Some(manager) = others.iter().find(|group| group.number == MANAGER) {
         return Err(format!(
-            "nothing was done. Nobody orders the shards before {} is recovered, and node {node} has no \
-             replica of it: use --shard manager with a node that has one",
+            "nothing was done. Recover {} before the shards. Node {node} has no replica of the \
+             manager: use --shard manager with a node that has one",
             manager.title()
         ));
     }
     if here.is_empty() {
         return Err(format!(
-            "nothing was done. Node {node} has no replica of it"
+            "nothing was done. Node {node} has no replica of a group that needs recovery"
         ));
     }
     let mut chosen = Vec::new();
@@ -308,14 +312,14 @@ fn choose<'a>(lost: &'a [Group], options: &Options) -> Result<Choice<'a>, String
         let title = group.title();
         if !left.is_whole() {
             return Err(format!(
-                "nothing was done. Node {node} has no whole state of {title}"
+                "nothing was done. Node {node} has an incomplete state of {title}"
             ));
         }
         let best = group.best().expect("this one at least");
         if left.progress() < best.progress() && !options.even_if_behind {
             return Err(format!(
-                "nothing was done. Of {title} node {} has more: use it for --shard {}, or add \
-                 --even-if-behind",
+                "nothing was done. For {title}, node {} has more of the log: use that node for \
+                 --shard {}, or add --even-if-behind",
                 best.node,
                 group.argument()
             ));
@@ -324,8 +328,9 @@ fn choose<'a>(lost: &'a [Group], options: &Options) -> Result<Choice<'a>, String
     }
     if !options.i_accept_loss {
         return Err(format!(
-            "nothing was done. Node {node} would go on alone; what only the others had would be lost, and \
-             they would never count again. If they will not come back: add --i-accept-loss"
+            "nothing was done. Node {node} would continue alone. Writes that only the other \
+             replicas had would be lost, and those replicas would never count again. If their \
+             nodes will not return, add --i-accept-loss"
         ));
     }
     Ok(Choice { chosen, others })
@@ -348,7 +353,7 @@ fn carry_out(
                 _ => format!(", {} keys", now.keys),
             };
             let (title, node, last) = (group.title(), left.node, left.replica.last);
-            println!("{title} goes on with node {node}: kept all {last} entries{keys}");
+            println!("{title} continues on node {node}: kept all {last} entries{keys}");
         }
         recovered.push(Recovered {
             shard: group.number,
@@ -369,7 +374,7 @@ fn recover(
     secret: Option<&Secret>,
 ) -> Result<GroupStatus, String> {
     let begin = Instant::now();
-    let mut error = "its node does not go on".to_owned();
+    let mut error = "the surviving replica did not become the primary".to_owned();
     while begin.elapsed() < PATIENCE {
         let ordered: Result<Carried, client::Error> = match group.number {
             MANAGER => {
@@ -401,7 +406,7 @@ fn recover(
         let now = look(nodes, Some(&group.argument()))?;
         let mut leaders = now.iter().flat_map(|group| &group.left);
         if leaders.any(|one| one.replica.role == "leader" && !one.replica.recovered) {
-            return Err("it has a majority by now: nothing to recover".to_owned());
+            return Err("the group has a majority again: nothing to recover".to_owned());
         }
     }
     Err(error)

@@ -65,8 +65,11 @@ pub(super) fn run(entrances: &[String], command: &Command, access: &Access) -> R
     };
     for (step, what) in [
         (Step::Accept, "1/3: nodes accept the new secret too"),
-        (Step::Prove, "2/3: nodes and routers prove the new secret"),
-        (Step::End, "3/3: the old secret ends"),
+        (
+            Step::Prove,
+            "2/3: nodes and routers authenticate with the new secret",
+        ),
+        (Step::End, "3/3: nodes stop accepting the old secret"),
     ] {
         eprintln!("{what}");
         change.take(step)?;
@@ -89,8 +92,8 @@ pub(super) fn run(entrances: &[String], command: &Command, access: &Access) -> R
     );
     if !left_out.is_empty() {
         println!(
-            "left out: {}. Give such a router the new file. \
-             For such a node run this command again when it runs",
+            "left out: {}. Give each router in this list the new file. For each node in this list, \
+             run this command again when the node is up",
             left_out.join(", ")
         );
     }
@@ -135,7 +138,9 @@ impl Change<'_> {
                 }
             }
             if silent.len() == nodes.len() {
-                return Err("no node answers: run the same command again when they do".to_owned());
+                return Err(
+                    "no node answers: start the nodes, then run the same command again".to_owned(),
+                );
             }
             let lagging = Vec::from_iter(silent.union(&outdated).map(String::as_str)).join(", ");
             if lagging.is_empty()
@@ -147,8 +152,8 @@ impl Change<'_> {
             }
             if round >= ROUNDS_OF_GRACE && lagging != said {
                 eprintln!(
-                    "waiting for {lagging}. A node must run; a router needs the new secret in its \
-                     --secret-file. --now goes on without them"
+                    "waiting for {lagging}. Each node must be running, and each router needs the \
+                     new secret in its --secret-file. Use --now to continue without them"
                 );
                 said = lagging;
             }

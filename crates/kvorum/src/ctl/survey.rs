@@ -209,7 +209,7 @@ impl Survey {
                     ..
                 }) => Some(address_taken(other, self.cluster.as_deref())),
                 Some(silent) => silent.error.clone(),
-                None => Some("it has just joined, and was not asked".to_owned()),
+                None => Some("the node has just joined and was not asked yet".to_owned()),
             };
             (
                 node,

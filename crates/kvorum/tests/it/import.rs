@@ -362,7 +362,7 @@ fn what_is_there_is_left_or_written_over_as_one_says() {
 
     let to = format!("127.0.0.1:{}", stage.redis_port);
     let said = refused(&["ctl", "import", "--from", &stage.source(), "--to", &to]);
-    assert!(said.contains("is no kvorum"), "{said}");
+    assert!(said.contains("is not a kvorum server"), "{said}");
 }
 
 /// With their groups, and what is pending with whom.
@@ -485,10 +485,7 @@ fn an_import_that_was_killed_goes_on_with_replace() {
     }
 
     let said = stage.is_refused(&[]);
-    assert!(
-        said.contains("goes on with an interrupted import"),
-        "{said}"
-    );
+    assert!(said.contains("to resume an interrupted import"), "{said}");
     let report = stage.import(&["--replace"]);
     assert_eq!(report["same"], found.len(), "{report}");
     assert_eq!(report["copied"], wanted.len() - found.len(), "{report}");

@@ -132,7 +132,7 @@ fn one_node_of_three_goes_on_alone_and_new_ones_join_it() {
     let said = orders(left, &recover);
     for what in ["the shard manager", "shard 1", "shard 2", "shard 3"] {
         assert!(
-            said.contains(&format!("{what} ")) && said.contains("goes on"),
+            said.contains(&format!("{what} ")) && said.contains("continues on node"),
             "{said}"
         );
     }
@@ -274,7 +274,7 @@ fn shards_are_recovered_while_the_manager_works() {
         ];
         let said = orders(&left, &words);
         assert!(
-            said.contains(&format!("shard {shard} (shard-{shard}) goes on")),
+            said.contains(&format!("shard {shard} (shard-{shard}) continues on node")),
             "{said}"
         );
     }

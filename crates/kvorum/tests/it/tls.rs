@@ -147,7 +147,8 @@ fn real_clients_use_every_port_and_plain_ones_are_told_what_to_do() {
         Some(stage.up.said()).filter(|said| said.contains("dashboard   https://"))
     });
     let advice = said.lines().find(|line| line.starts_with("redis-cli"));
-    let (cli, ctl) = (advice.and_then(|line| line.split_once("   talks to it; "))).expect("advice");
+    let (cli, ctl) =
+        (advice.and_then(|line| line.split_once("   connects to the cluster; "))).expect("advice");
     let shell = |line: &str| run(Command::new("sh").args(["-c", line]));
     match shell("redis-cli --version") {
         Ok(_) => {
@@ -170,7 +171,7 @@ fn real_clients_use_every_port_and_plain_ones_are_told_what_to_do() {
         Err(reason) => ignored(&reason),
     }
     let ctl = ctl.replacen("kvorum", BUILT, 1);
-    shell(ctl.trim_end_matches("says how it does")).expect("a status");
+    shell(ctl.trim_end_matches("shows its state")).expect("a status");
 
     for script in [python("tls.py"), node_js("tls.js")] {
         match script {

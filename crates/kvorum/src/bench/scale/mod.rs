@@ -92,7 +92,7 @@ pub(crate) struct ScaleOptions {
 fn part(text: &str) -> Result<f64, String> {
     match text.parse::<f64>() {
         Ok(part) if (0.01..=1.0).contains(&part) => Ok(part),
-        _ => Err("give a part of one processor, from 0.01 to 1".into()),
+        _ => Err("give a share of one processor, from 0.01 to 1".into()),
     }
 }
 
@@ -101,7 +101,8 @@ pub(super) fn run(options: &ScaleOptions) -> Result<(), String> {
     let mut notes = Vec::new();
     let slice = permitted_slice(options).unwrap_or_else(|refusal| {
         notes.push(format!(
-            "No slices are permitted here, so the nodes share the machine: {refusal}"
+            "The benchmark cannot limit each node's processor time, so the nodes share the \
+             machine: {refusal}"
         ));
         None
     });
@@ -157,8 +158,8 @@ fn overbooked(options: &ScaleOptions, slice: Option<Slice>) -> Option<String> {
     let processors = std::thread::available_parallelism().map_or(0, usize::from);
     (wanted + 1.0 > processors as f64).then(|| {
         format!(
-            "{most} nodes may use {wanted:.1} processors and the clients one, of {processors}: the \
-             largest sizes have less than their slices"
+            "{most} nodes may use {wanted:.1} processors and the clients need one more, but the \
+             machine has {processors}: nodes of the largest clusters get less than their share"
         )
     })
 }
@@ -316,7 +317,7 @@ fn counted(http: &[&str], ask: impl Fn(&str) -> Option<NodeStatus>) -> Result<Co
             }
             ask(http)
         });
-        let status = status.ok_or_else(|| format!("{http} does not say what it has counted"))?;
+        let status = status.ok_or_else(|| format!("{http} does not report its counters"))?;
         let counter = |name: &str| status.counters.get(name).copied().unwrap_or(0);
         all.replicated += counter("replicated");
         all.writes += counter("writes");
@@ -330,7 +331,7 @@ fn copies(before: Counted, after: Counted) -> Result<f64, String> {
     let writes = after.writes.checked_sub(before.writes);
     match (replicated, writes) {
         (Some(replicated), Some(writes)) => Ok(replicated as f64 / writes.max(1) as f64),
-        _ => Err("a node was started again during the measurement".to_owned()),
+        _ => Err("a node restarted during the measurement".to_owned()),
     }
 }
 

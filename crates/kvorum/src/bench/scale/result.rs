@@ -163,12 +163,14 @@ impl ScaleResult {
             .map_err(|error| format!("cannot read {}: {error}", path.display()))?;
         let wrong = |error: &dyn std::fmt::Display| {
             let path = path.display();
-            format!("{path} is no result of `kvorum bench scale`: {error}")
+            format!("{path} is not a result file of `kvorum bench scale`: {error}")
         };
         let result: Self = serde_json::from_str(&text).map_err(|error| wrong(&error))?;
         match (&*result.kind, result.version) {
             (KIND, VERSION) => Ok(result),
-            (kind, version) => Err(wrong(&format!("it is of kind {kind}, version {version}"))),
+            (kind, version) => Err(wrong(&format!(
+                "the file has kind {kind} and version {version}"
+            ))),
         }
     }
 

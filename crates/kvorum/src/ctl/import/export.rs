@@ -108,7 +108,9 @@ pub(in crate::ctl) fn run(cluster: &[String], options: &Options) -> Result<(), S
     let (keys, bytes, seconds) = (report.keys, amount(report.bytes), report.seconds);
     println!("wrote {keys} keys, {bytes}, to {text} in {seconds:.1} s");
     if let Some(why) = &report.no_moment {
-        println!("the file is not of one moment, if clients wrote meanwhile: {why}");
+        println!(
+            "the file is not a point-in-time snapshot if clients wrote during the export: {why}"
+        );
     }
     if report.libraries > 0 {
         println!("wrote {} libraries of functions", report.libraries);

@@ -17,7 +17,7 @@ pub(super) const LIST: [&[u8]; 3] = [b"FUNCTION", b"LIST", b"WITHCODE"];
 /// How many bytes of sources are held, so that memory does not grow with a file: more than a cluster takes.
 /// The report names the first library beyond it as refused.
 const HELD_BYTES_MAX: usize = 16 << 20;
-const TOO_MANY: &str = "with it the libraries are larger than kvorum takes";
+const TOO_MANY: &str = "this library would take the libraries over kvorum's size limit";
 
 /// Sources by the names of their libraries.
 #[derive(Default)]
@@ -78,7 +78,7 @@ impl Libraries {
                     self.add(source);
                 }
             }
-            _ => return Err("kvorum cannot replay a command FUNCTION in it".into()),
+            _ => return Err("kvorum cannot replay a FUNCTION command in this file".into()),
         }
         Ok(())
     }
@@ -117,8 +117,8 @@ impl Import {
                 self.report.kept.insert(shown(name));
             } else {
                 return Err(format!(
-                    "the target has another library {} already. Nothing is copied. --replace writes over it; \
-                     --skip leaves it",
+                    "the target has another library {} already. Nothing is copied. Add --replace \
+                     to overwrite the library, or --skip to keep it",
                     name_of(name)
                 ));
             }

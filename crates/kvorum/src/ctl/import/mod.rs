@@ -52,7 +52,7 @@ const REQUEST_BYTES: usize = 1 << 20;
 /// Keys that are named when an import is refused.
 const NAMED_MAX: usize = 3;
 
-const TOO_LONG: &str = "a value is longer than kvorum takes";
+const TOO_LONG: &str = "a value exceeds kvorum's size limit";
 
 /// What `--from` names.
 #[derive(Clone)]
@@ -68,9 +68,9 @@ impl FromStr for Origin {
         match text.parse() {
             Ok(address) => Ok(Self::Server(address)),
             Err(error) if text.contains("://") => Err(error),
-            Err(error) if matches!(std::fs::exists(text), Ok(false)) => {
-                Err(format!("there is no such file; if it is a server, {error}"))
-            }
+            Err(error) if matches!(std::fs::exists(text), Ok(false)) => Err(format!(
+                "there is no such file; if you mean a server, {error}"
+            )),
             Err(_) => Ok(Self::File(text.into())),
         }
     }
@@ -267,7 +267,7 @@ impl Import {
     /// What is said when the copying fails.
     fn interrupted(&self, error: &str) -> String {
         let keys = self.progress.keys;
-        format!("{error}\n{keys} keys are copied; with --replace it goes on from there")
+        format!("{error}\n{keys} keys are copied; run the command with --replace to resume")
     }
 
     /// A key of the selected database, for people.
@@ -306,8 +306,9 @@ impl Import {
             .map(|key| self.name_of(key))
             .collect();
         Err(format!(
-            "the target has keys of the source already, such as {}. Nothing is copied. --replace writes \
-             over what differs, and goes on with an interrupted import; --skip leaves what is there",
+            "the target has keys of the source already, such as {}. Nothing is copied. Add \
+             --replace to overwrite keys that differ or to resume an interrupted import, or --skip \
+             to keep existing keys",
             names.join(", ")
         ))
     }

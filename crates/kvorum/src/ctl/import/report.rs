@@ -228,7 +228,7 @@ impl Report {
             println!("compared {compared} keys{all}");
         }
         print_names(
-            "keys there with another value, and left as they are",
+            "keys already exist with another value and were kept",
             &self.kept,
             self.unnamed.kept,
         );
@@ -268,7 +268,7 @@ impl Report {
             (
                 unsupported,
                 !may_lack,
-                "have what is not copied (see --ignore-unsupported)",
+                "have data that is not copied (see --ignore-unsupported)",
             ),
             (
                 self.refused.len() + self.unnamed.refused,
@@ -278,7 +278,7 @@ impl Report {
             (
                 self.kept.len() + self.unnamed.kept,
                 !may_keep,
-                "were written by somebody else meanwhile",
+                "were written by another client during the import",
             ),
             (
                 self.different.len() + self.unnamed.different,
@@ -381,7 +381,7 @@ mod tests {
         assert!(
             report
                 .complaint(false, false)
-                .is_some_and(|text| text.contains("1 keys have what"))
+                .is_some_and(|text| text.contains("1 keys have data that"))
         );
         assert_eq!(report.complaint(false, true), None);
         report.kept = names;

@@ -186,9 +186,7 @@ async fn copy_group(
         };
         for entry in &pending {
             let [id, consumer, idle, times] = &texts(entry)[..] else {
-                return Err(
-                    "the source tells of pending entries in a way that is not known".into(),
-                );
+                return Err("the source reports pending entries in an unknown format".into());
             };
             let idle = std::str::from_utf8(idle)
                 .ok()

@@ -131,7 +131,7 @@ impl Target {
         }
         if !info.contains("server_name:kvorum") {
             return Err(format!(
-                "{address} is no kvorum: name a router or a node of the cluster"
+                "{address} is not a kvorum server: name a router or a node of the cluster"
             ));
         }
         Ok(Self {

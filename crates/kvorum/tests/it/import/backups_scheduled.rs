@@ -85,7 +85,7 @@ fn a_schedule_outlives_its_node_and_the_users_and_shows_its_gaps() {
 
     // A new cluster with the same settings does not push the old one's backups out.
     let other = cluster_of(&other_dir, 1, 1, |_| schedule(text(folder)), &[]);
-    wait_for_status(&other, "is another cluster's");
+    wait_for_status(&other, "belongs to another cluster. If you need its data");
     restore(&other, folder, &["--match", "*"]);
     assert_eq!(say(&mut plain(other[0].redis_port()), "MGET a b"), "1 2");
 }

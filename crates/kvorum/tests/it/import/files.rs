@@ -454,7 +454,7 @@ fn a_bad_file_is_explained_and_changes_nothing() {
         (
             "a.aof",
             &commands(&["SET a 1", "EVAL script 0"]),
-            "cannot replay a command EVAL",
+            "cannot replay the command EVAL",
         ),
         (
             "a.manifest",

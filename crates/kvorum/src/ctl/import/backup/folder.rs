@@ -105,13 +105,13 @@ impl Backup {
         let mut flaws = Vec::new();
         if !self.missing.is_empty() {
             flaws.push(format!(
-                "it lacks the keys of slots {}",
+                "the keys of slots {} are missing",
                 named(&self.missing)
             ));
         }
         if !self.uncertain.is_empty() {
             flaws.push(format!(
-                "transactions may lack their part in slots {}",
+                "transactions may be incomplete in slots {}",
                 named(&self.uncertain)
             ));
         }
@@ -148,7 +148,7 @@ impl Backup {
         drop(runs);
         is_sound
             .then_some(backup)
-            .ok_or_else(|| damaged(&"it is no list of a backup"))
+            .ok_or_else(|| damaged(&"the content is not a valid file list of a backup"))
     }
 }
 
@@ -194,7 +194,7 @@ impl Folder {
                 Some(Ok(backup)) => {
                     damaged.insert(
                         name,
-                        format!("its folder was renamed from {}", backup.name()),
+                        format!("the backup's folder was renamed from {}", backup.name()),
                     );
                 }
                 Some(Err(why)) => drop(damaged.insert(name, why)),
@@ -220,7 +220,7 @@ impl Folder {
             let backup = backup.ok_or_else(|| match self.damaged.get(link) {
                 Some(why) if link == name => why.clone(),
                 Some(why) => format!("{name} rests on {link}: {why}"),
-                None => format!("{name} rests on {link}, which is not in {}", self.place),
+                None => format!("{name} depends on {link}, which is not in {}", self.place),
             })?;
             chain.push(backup);
             next = backup.parent.as_deref();
@@ -250,9 +250,9 @@ impl Folder {
     pub(super) fn last(&self, until_ms: Option<u64>) -> Result<&str, String> {
         let (first, place, mut names) = (self.first()?, &self.place, self.names());
         names.retain(|name| until_ms.is_none() || moment_of_name(name) <= until_ms);
-        let newest = names.last().ok_or_else(|| {
-            format!("{place} has no backup that is so old: the first one is {first}")
-        })?;
+        let newest = names
+            .last()
+            .ok_or_else(|| format!("{place} has no backup that old: the first one is {first}"))?;
         let counts = |name: &&&str| {
             moment_of_name(name) == until_ms
                 || !self.backups.get(**name).is_some_and(Backup::is_partial)
@@ -283,7 +283,7 @@ impl Folder {
             && self.place.list_of(parent)?.is_none_or(|list| list.is_err())
         {
             return Err(format!(
-                "{parent} was removed meanwhile. Run the command again"
+                "{parent} was removed during this backup. Run the command again"
             ));
         }
         let list = serde_json::json!(backup);

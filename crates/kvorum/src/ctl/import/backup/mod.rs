@@ -244,7 +244,7 @@ fn verify(folder: &Folder, until_ms: Option<u64>, as_json: bool) -> Result<(), S
         (Progress::new("checked", None), Vec::new(), Vec::new());
     for name in &names {
         let checked = folder.chain(name).and_then(|chain| match &chain[0].parent {
-            Some(parent) if wrong.contains(&parent) => Err(format!("it rests on {parent}")),
+            Some(parent) if wrong.contains(&parent) => Err(format!("it depends on {parent}")),
             _ => chain[0]
                 .pieces()
                 .try_for_each(|piece| check(folder, chain[0], piece, &mut progress)),
@@ -269,8 +269,8 @@ fn verify(folder: &Folder, until_ms: Option<u64>, as_json: bool) -> Result<(), S
     match wrong.len() {
         0 => Ok(()),
         count => Err(format!(
-            "{count} of {} backups cannot be restored: 'kvorum ctl backup --full' makes one that rests \
-             on none",
+            "{count} of {} backups cannot be restored: run 'kvorum ctl backup --full' to make a \
+             backup that depends on no other",
             names.len()
         )),
     }

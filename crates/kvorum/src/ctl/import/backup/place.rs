@@ -53,7 +53,7 @@ impl Place {
             }
             Some(_) => {
                 return Err(format!(
-                    "{text} is no place for backups: name a folder, s3://, gs:// or az://"
+                    "{text} cannot hold backups: name a folder, s3://, gs:// or az://"
                 ));
             }
         };

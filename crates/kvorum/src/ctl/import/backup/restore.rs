@@ -46,10 +46,10 @@ const SPREAD: Duration = Duration::from_secs(1);
 /// A cluster opens sessions less often than this, as a mean since its last restore.
 const MS_PER_SESSION: u64 = 4;
 
-const IN_USE: &str = "the cluster has keys, and nothing is restored. Restore into an empty cluster, or add \
-    keys to this one with --match";
-const CLOSED: &str = "Clients are told LOADING. The same command goes on; 'kvorum ctl restore --give-up' \
-    leaves the cluster empty";
+const IN_USE: &str = "the cluster has keys, so nothing was restored. Restore into an empty \
+     cluster, or add keys to this one with --match";
+const CLOSED: &str = "Clients get LOADING errors. Run the same command to resume, or run 'kvorum \
+     ctl restore --give-up' to leave the cluster empty";
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Deadlines {
@@ -145,7 +145,7 @@ pub(in crate::ctl) fn run(cluster: &[String], options: &Options) -> Result<(), S
     };
     let mut report = restore().map_err(|why| match is_whole {
         true => format!("{why}\n{CLOSED}"),
-        false => format!("{why}\nThe same command goes on"),
+        false => format!("{why}\nRun the same command to resume"),
     })?;
     report.seconds = began.elapsed().as_secs_f64();
     tell(backup, &report, options);
@@ -195,8 +195,8 @@ fn may_begin(
         Some(name) if is_whole && name == backup.name() => true,
         Some(name) => {
             return Err(format!(
-                "the restore of backup {name} has not ended. Go on with 'kvorum ctl restore --from FOLDER \
-                 --at {name}', or end it with --give-up"
+                "the restore of backup {name} has not ended. Resume it with 'kvorum ctl restore \
+                 --from FOLDER --at {name}', or abort it with --give-up"
             ));
         }
     };
@@ -209,8 +209,8 @@ fn may_begin(
         let needed = backup.memory_bytes / u64::from(SLOT_COUNT) * u64::from(slots);
         if (1..needed).contains(&node.memory_max_bytes) {
             return Err(format!(
-                "node {} would hold about {} and may hold {}. Raise its --max-memory, or add nodes and \
-                 shards; nothing is restored",
+                "node {} would hold about {}, but its limit is {}. Raise its --max-memory, or add \
+                 nodes and shards; nothing is restored",
                 node.node,
                 amount(needed),
                 amount(node.memory_max_bytes)

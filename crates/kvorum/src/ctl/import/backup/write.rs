@@ -89,7 +89,7 @@ impl Made {
         }
         let why = removed.as_ref().err()?;
         Some(format!(
-            "backup {} is whole, but older ones were not removed: {why}",
+            "backup {} is complete, but older backups were not removed: {why}",
             backup.name()
         ))
     }
@@ -194,7 +194,7 @@ fn back_up(
         nodes.keep(&backup.views, order.hold);
     }
     written.map_err(|why| {
-        format!("no backup was made, and the earlier ones are as they were: {why}")
+        format!("no backup was made, and the earlier backups are unchanged: {why}")
     })?;
     nodes.let_go(last.as_ref().map_or(&[], |last| &last.views));
     let took = began.elapsed();
@@ -224,8 +224,9 @@ fn check_schedule(
         return Err(unread.map_or_else(
             || {
                 format!(
-                    "the last backup in {0} is another cluster's. Restore it first if that is meant; then \
-                     run 'kvorum ctl backup --to {0}' once, or give --backup-to another place",
+                    "the last backup in {0} belongs to another cluster. If you need its data, \
+                     restore it first. Then run 'kvorum ctl backup --to {0}' once, or give \
+                     --backup-to another place",
                     folder.place
                 )
             },
@@ -238,7 +239,7 @@ fn check_schedule(
         && (now_ms() as u64) < last.moment_ms + every_ms
     {
         true => Err(format!(
-            "a shard still has no primary, and {} has the others",
+            "a shard still has no primary, and backup {} already has the other shards",
             last.name()
         )),
         false => Ok(()),

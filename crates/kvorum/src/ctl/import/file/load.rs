@@ -19,7 +19,7 @@ use crate::ctl::import::streams::Making;
 use crate::ctl::import::target::{END_TOLERANCE_MS, Put};
 use crate::ctl::import::{Import, parts};
 
-const KEY_TOO_LONG: &str = "the key is longer than kvorum takes";
+const KEY_TOO_LONG: &str = "the key exceeds kvorum's size limit";
 
 pub(in crate::ctl::import) struct Loader<'a> {
     runtime: &'a Runtime,

@@ -71,7 +71,8 @@ impl Opened {
     pub(in crate::ctl::import) fn new(path: &Path) -> Result<Self, String> {
         if !path.metadata().map_err(unread(path))?.is_file() {
             return Err(format!(
-                "{} is no regular file: save it as one, since it is read several times",
+                "{} is not a regular file: save the data to a file, because the import reads it \
+                 several times",
                 path.display()
             ));
         }

@@ -146,9 +146,7 @@ impl Moment {
                 }
                 Err(Failure::Refused(why)) => return Err(why),
                 Err(Failure::Spoiled(why)) if began.elapsed() > PATIENCE => {
-                    return Err(format!(
-                        "the shards do not stand still at one moment: {why}"
-                    ));
+                    return Err(format!("cannot pause all shards at the same moment: {why}"));
                 }
                 Err(Failure::Spoiled(_)) => sleep(pause),
             }
@@ -181,7 +179,8 @@ fn mark(
         .iter()
         .any(|stands| number(stands) != Ok(1))
     {
-        let why = format!("a shard went on before all had answered within {wait_ms} ms");
+        let why =
+            format!("a shard resumed writes before all shards had answered within {wait_ms} ms");
         return Err(Failure::Spoiled(why));
     }
     let (mut clock_ms, mut lent) = (0, Vec::new());

@@ -126,7 +126,7 @@ impl<'a, 'r> Pages<'a, 'r> {
                 None => return Err(NOT_SHOWN.into()),
                 Some(error) if began.elapsed() > PATIENCE => {
                     return Err(format!(
-                        "no node that answers has the view of a shard: {error}"
+                        "no reachable node has the view of a shard: {error}"
                     ));
                 }
                 Some(_) => sleep(PAUSE),

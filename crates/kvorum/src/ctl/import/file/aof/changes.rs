@@ -112,7 +112,7 @@ impl Reading<'_> {
         let all: Vec<&[u8]> = command.words.iter().map(Vec::as_slice).collect();
         let unusable = || {
             format!(
-                "kvorum cannot replay a command {} in it: {ADVICE}",
+                "kvorum cannot replay the command {} in this file: {ADVICE}",
                 name_of(all[0])
             )
         };
