@@ -38,14 +38,16 @@ pub(crate) fn dial(
     stream.read_exact(&mut answer)?;
     let (theirs, proof) = answer.split_at(NONCE_BYTES);
     if !secret.verify("acceptor", &[purpose.as_bytes(), &mine, theirs], proof) {
-        return Err(refused("it does not know the secret"));
+        return Err(refused("the other side does not know the secret"));
     }
     let proof = secret.mac("dialer", &[purpose.as_bytes(), &mine, theirs]);
     stream.write_all(&proof)?;
     let mut verdict = [0];
     stream.read_exact(&mut verdict)?;
     if verdict != [ACCEPTED] {
-        return Err(refused("it did not accept our proof of the secret"));
+        return Err(refused(
+            "the other side did not accept our proof of the secret",
+        ));
     }
     Ok(())
 }
@@ -63,7 +65,7 @@ pub(crate) fn accept(
     stream.read_exact(&mut hello)?;
     let (opening, theirs) = hello.split_at(MAGIC.len() + 1);
     if opening[..MAGIC.len()] != *MAGIC || opening[MAGIC.len()] != VERSION {
-        return Err(refused("it speaks something else"));
+        return Err(refused("the other side speaks another protocol or version"));
     }
     let mine: [u8; NONCE_BYTES] = random();
     let proof = secret.mac("acceptor", &[purpose.as_bytes(), theirs, &mine]);
@@ -71,7 +73,7 @@ pub(crate) fn accept(
     let mut proof = [0; MAC_LEN];
     stream.read_exact(&mut proof)?;
     if !secret.verify("dialer", &[purpose.as_bytes(), theirs, &mine], &proof) {
-        return Err(refused("it does not know the secret"));
+        return Err(refused("the other side does not know the secret"));
     }
     stream.write_all(&[ACCEPTED])
 }

@@ -28,7 +28,8 @@ pub(super) fn number_of(record: &Record<'_>) -> Result<Number> {
         let has_digits = value.iter().any(u8::is_ascii_digit);
         let advice = match separator {
             Some(separator) if value.is_empty() => &format!(
-                "if {0:?} stands between the columns: --separator {0:?}; for titles: --header N",
+                "if {0:?} separates the columns, give --separator {0:?}; to skip titles, give \
+                 --header N",
                 char::from(*separator)
             ),
             _ if value.contains(&b'\t') => {

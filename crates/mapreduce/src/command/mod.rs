@@ -163,14 +163,14 @@ fn work(options: WorkerOptions, apps: &[App], prefix: &[&str]) -> Result<ExitCod
     match (options.job, options.site.site()?) {
         (Some(job), None) => serve::run(&job, apps),
         (None, Some(site)) => roam::run(&site, &options.dir, apps, prefix),
-        _ => Err(Error::new("for what to work: --job or --cluster")),
+        _ => Err(Error::new("name the work: give either --job or --cluster")),
     }
 }
 
 fn coordinate(options: CoordinateOptions) -> Result<ExitCode> {
     let id = JobId::parse(&options.job)?;
     let site = options.site.site()?;
-    let site = site.ok_or_else(|| Error::new("where the job is: --cluster"))?;
+    let site = site.ok_or_else(|| Error::new("name the job's cluster with --cluster"))?;
     shared::take_over(&id, &site)?;
     Ok(ExitCode::SUCCESS)
 }

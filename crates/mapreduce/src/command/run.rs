@@ -199,7 +199,7 @@ fn folder_of_keys(output: &mut PathBuf) -> String {
 }
 
 fn nothing_to_run() -> Error {
-    Error::new("what to run: --app, or --map and --reduce")
+    Error::new("name the program to run: give --app, or --map and --reduce")
 }
 
 fn program(options: &Options) -> Option<Program> {
@@ -232,7 +232,7 @@ fn request(options: Options, workers: u32) -> Result<(Option<Request>, SiteOptio
         return Ok((None, options.site));
     };
     if options.input.is_empty() {
-        return Err(Error::new("what to read: --input"));
+        return Err(Error::new("name the input with --input"));
     }
     let request = Request {
         program,
@@ -306,7 +306,9 @@ fn processors() -> u32 {
 }
 
 fn parse_param(text: &str) -> Result<(String, String), String> {
-    let (name, value) = text.split_once('=').ok_or("a parameter is NAME=VALUE")?;
+    let (name, value) = text
+        .split_once('=')
+        .ok_or("give a parameter as NAME=VALUE")?;
     Ok((name.to_owned(), value.to_owned()))
 }
 
@@ -317,9 +319,11 @@ fn parse_size(text: &str) -> Result<u64, String> {
 
 /// Seconds as milliseconds, from 0.1 to a day.
 fn parse_seconds(text: &str) -> Result<u64, String> {
-    let seconds: f64 = text.parse().map_err(|_| "a number of seconds".to_owned())?;
+    let seconds: f64 = text
+        .parse()
+        .map_err(|_| "give a number of seconds".to_owned())?;
     if !(0.1..=86_400.0).contains(&seconds) {
-        return Err("from 0.1 to 86400 seconds".to_owned());
+        return Err("give a time from 0.1 to 86400 seconds".to_owned());
     }
     Ok((seconds * 1000.0) as u64)
 }

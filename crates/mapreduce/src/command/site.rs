@@ -44,7 +44,7 @@ impl SiteOptions {
         }
         let secret_file = self
             .secret_file
-            .ok_or_else(|| Error::new("with --cluster a secret is needed: --secret-file"))?;
+            .ok_or_else(|| Error::new("--cluster needs a secret: give --secret-file"))?;
         let served = kvorum_tls::of_process().serve_at(&self.listen);
         served.map_err(Error::new)?;
         Ok(Some(Site {

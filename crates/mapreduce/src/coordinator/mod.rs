@@ -457,7 +457,7 @@ impl Coordinator {
         if hopeless {
             let task = id.task;
             self.fail(
-                format!("{task} failed {failures} times, at last with: {error}"),
+                format!("{task} failed {failures} times; the last error was: {error}"),
                 effects,
             );
         }
@@ -520,7 +520,9 @@ impl Coordinator {
         if failures >= attempts_max {
             let task = id.task;
             self.fail(
-                format!("the output of {task} was lost {failures} times, at last with: {error}"),
+                format!(
+                    "the output of {task} was lost {failures} times; the last error was: {error}"
+                ),
                 effects,
             );
         }

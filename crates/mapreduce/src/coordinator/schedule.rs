@@ -30,7 +30,11 @@ impl Coordinator {
                         "its worker was silent for too long",
                     ));
                 } else if now - attempt.advanced >= rules.stall_ticks {
-                    lost.push((attempt.id, attempt.worker, "it got no further for too long"));
+                    lost.push((
+                        attempt.id,
+                        attempt.worker,
+                        "the attempt made no progress for too long",
+                    ));
                 }
             }
         }

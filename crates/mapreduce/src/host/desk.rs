@@ -169,7 +169,9 @@ impl Desk {
                 }
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => {
-                    return Err(Error::new("nobody listens for workers any more"));
+                    return Err(Error::new(
+                        "the coordinator has stopped listening for workers",
+                    ));
                 }
             }
             if Instant::now() >= next_tick {
@@ -253,7 +255,7 @@ impl Desk {
                 if let Some(event) = self.event_of(worker, message) {
                     self.events.push(event);
                 } else {
-                    self.hang_up(worker, "it said something that makes no sense");
+                    self.hang_up(worker, "the worker sent an unexpected message");
                 }
             }
         }
@@ -267,7 +269,7 @@ impl Desk {
         };
         let lost = kept
             .err()
-            .map(|error| format!("a log is not kept: {error}"));
+            .map(|error| format!("cannot save a task's log: {error}"));
         for warning in warning.into_iter().chain(lost) {
             self.logs.maybe_warn(&warning);
         }
@@ -455,7 +457,7 @@ impl Desk {
             return;
         };
         if wire::send(&mut connection.stream, message).is_err() {
-            self.hang_up(worker, "it does not take what it is sent");
+            self.hang_up(worker, "the coordinator cannot send to the worker");
         }
     }
 
@@ -554,8 +556,8 @@ impl Desk {
                 format!("{reason}\nThe job is over; remove {remains}"),
             )),
             Some(Outcome::Failed(reason)) => Err(Error::new(format!(
-                "{reason}\nWhat is done is kept: go on with run --resume --output {output}, or, if \
-                 inputs or functions have to change, remove {remains}"
+                "{reason}\nThe finished tasks are kept: resume with run --resume --output \
+                 {output}. To change inputs or functions, remove {remains}"
             ))),
             Some(Outcome::Deposed) | None => Err(Error::new("the job did not end")),
         }

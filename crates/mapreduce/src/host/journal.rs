@@ -69,13 +69,13 @@ impl Journal {
         this.file.set_len(good as u64).map_err(what())?;
         let mut lines = lines.into_iter();
         let Some(Line::Job(job)) = lines.next() else {
-            return Err(damaged("it does not begin with a job".to_owned()));
+            return Err(damaged("the journal does not begin with a job".to_owned()));
         };
         let mut records = Vec::new();
         for line in lines {
             match line {
                 Line::Record(record) => records.push(record),
-                Line::Job(_) => return Err(damaged("it holds two jobs".to_owned())),
+                Line::Job(_) => return Err(damaged("the journal holds two jobs".to_owned())),
             }
         }
         Ok((this, *job, records))

@@ -229,7 +229,9 @@ fn refuse_existing(output: &Path) -> Result<()> {
     Err(Error::new(if layout.success().exists() {
         format!("{output} holds the output of a finished job: name another output, or remove it")
     } else if layout.journal().exists() || layout.id().exists() {
-        format!("{output} holds an unfinished job: go on with it by --resume, or remove it")
+        format!(
+            "{output} holds an unfinished job: continue the job with --resume, or remove the output"
+        )
     } else {
         format!("{output} exists: name another output")
     }))

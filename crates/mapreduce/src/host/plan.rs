@@ -34,14 +34,16 @@ pub(crate) const MEMORY_BYTES_MIN: u64 = 4 << 20;
 pub(crate) fn job(request: &Request, apps: &[App]) -> Result<Job> {
     let app = app_of(request, apps)?;
     if request.memory_bytes < MEMORY_BYTES_MIN {
-        return Err(Error::new("the memory limit is at least 4M"));
+        return Err(Error::new("the memory limit must be at least 4M"));
     }
     let reducers = app
         .and_then(|app| app.reducers)
         .or(request.reducers)
         .unwrap_or(request.workers);
     if reducers == 0 || reducers > 100_000 {
-        return Err(Error::new("the number of reducers is from 1 to 100000"));
+        return Err(Error::new(
+            "the number of reducers must be from 1 to 100000",
+        ));
     }
     let mut job = Job {
         program: request.program.clone(),
@@ -83,7 +85,9 @@ pub(crate) fn job(request: &Request, apps: &[App]) -> Result<Job> {
             view::take(&input.to_string_lossy(), request.workers * TASKS_PER_WORKER)?
         }
         _ if reads_keys(request) => {
-            return Err(Error::new("keys of a store are a job's only input"));
+            return Err(Error::new(
+                "a job that reads keys of a store cannot have other inputs",
+            ));
         }
         _ => splits_of_files(request, &job)?,
     };

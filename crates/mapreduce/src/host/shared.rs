@@ -144,7 +144,7 @@ pub(crate) fn take_over(id: &JobId, site: &Site) -> Result<Option<Report>> {
     let (mut tenure, job, records) = Tenure::open(store, id.clone())?;
     if !tenure.is_sealed(&job, &site.secret)? {
         return Err(Error::new(format!(
-            "job {id} was begun with another secret, or by somebody who has none: it is left alone"
+            "skipping job {id}: the job was started with another secret or without a secret"
         )));
     }
     if tenure.is_held(&records)? {

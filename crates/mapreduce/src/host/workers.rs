@@ -78,7 +78,7 @@ impl Workers {
                 .last_status
                 .map_or(String::new(), |status| status.to_string());
             return Err(Error::new(format!(
-                "workers end before they begin: {status}"
+                "the workers exit during startup: {status}"
             )));
         }
         while self.children.len() < self.wanted as usize {

@@ -36,7 +36,7 @@ impl FromStr for Format {
             "whole" => Ok(Self::Whole),
             "kv" => Ok(Self::Kv),
             "json" => Ok(Self::Json),
-            _ => Err("a format is one of lines, whole, kv, json".to_owned()),
+            _ => Err("the format must be one of lines, whole, kv, json".to_owned()),
         }
     }
 }
@@ -98,7 +98,9 @@ fn parse_separator(text: &str) -> Result<u8, &'static str> {
     match text.as_bytes() {
         b"tab" | b"\\t" => Ok(b'\t'),
         [byte] if !b"\"\r\n".contains(byte) => Ok(*byte),
-        _ => Err("a separator is `tab` or one ASCII character, but no quote and no line end"),
+        _ => Err(
+            "the separator must be `tab` or one ASCII character other than a quote or a line end",
+        ),
     }
 }
 
@@ -108,7 +110,8 @@ fn parse_encoding(text: &str) -> Result<String, &'static str> {
         Some(encoding) => Ok(encoding.name().to_owned()),
         None if text == BYTES => Ok(BYTES.to_owned()),
         None => Err(
-            "an encoding is `bytes` or a name such as windows-1252, latin2, shift_jis, utf-16le",
+            "the encoding must be `bytes` or a name such as windows-1252, latin2, shift_jis, \
+             utf-16le",
         ),
     }
 }

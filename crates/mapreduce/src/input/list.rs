@@ -81,7 +81,8 @@ fn maybe_warn_of_hidden(pattern: &str, hidden: &BTreeSet<PathBuf>) {
         more => format!(" and {more} more"),
     };
     warn(&format!(
-        "{pattern:?} leaves out {}{more}: a name that begins with _ or . needs a pattern that begins so",
+        "{pattern:?} leaves out {}{more}: to match a name that begins with _ or ., begin the \
+         pattern with that character",
         shown(first)
     ));
 }

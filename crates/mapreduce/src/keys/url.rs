@@ -32,17 +32,17 @@ impl Url {
     pub(crate) fn parse(text: &str, names: &[&str]) -> Result<Self> {
         let wrong = |what: &str| {
             Error::new(format!(
-                "{text}: {what}; such a URL is kv://HOST:PORT/?{}=...",
+                "{text}: {what}; write the URL as kv://HOST:PORT/?{}=...",
                 names.first().unwrap_or(&"")
             ))
         };
         let rest = text
             .strip_prefix(SCHEME)
-            .ok_or_else(|| wrong("it does not begin with kv://"))?;
+            .ok_or_else(|| wrong("the URL does not begin with kv://"))?;
         let (nodes, rest) = rest.split_once('/').unwrap_or((rest, ""));
         let nodes: Vec<String> = nodes.split(',').map(str::to_owned).collect();
         if nodes.iter().any(|node| !node.contains(':')) {
-            return Err(wrong("a node is HOST:PORT"));
+            return Err(wrong("each node must be HOST:PORT"));
         }
         let mut url = Self::new(nodes);
         if rest.is_empty() {
@@ -50,13 +50,14 @@ impl Url {
         }
         let query = rest
             .strip_prefix('?')
-            .ok_or_else(|| wrong("behind the nodes comes ?"))?;
+            .ok_or_else(|| wrong("a ? must follow the nodes"))?;
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             if !names.contains(&name) || url.get(name).is_some() {
                 return Err(wrong(&format!("{name:?} is not expected")));
             }
-            let value = decode(value).ok_or_else(|| wrong("% stands before two digits"))?;
+            let value =
+                decode(value).ok_or_else(|| wrong("two hexadecimal digits must follow each %"))?;
             url.params.push((name.to_owned(), value));
         }
         Ok(url)

@@ -263,8 +263,11 @@ impl Writer {
             }
             if refusal.is_some() || batch.len() == before {
                 if began.elapsed() > PATIENCE {
-                    let why = refusal.unwrap_or_else(|| "its nodes lead to each other".to_owned());
-                    return Err(Error::new(format!("the store takes no results: {why}")));
+                    let why =
+                        refusal.unwrap_or_else(|| "the nodes redirect to each other".to_owned());
+                    return Err(Error::new(format!(
+                        "the store does not accept the results: {why}"
+                    )));
                 }
                 std::thread::sleep(PAUSE);
             }

@@ -33,7 +33,8 @@ pub(crate) fn is_url(name: &Path) -> bool {
 /// the folder of this name. In the order of their names, and without the job's own `output`.
 pub(crate) fn find(url: &str, output: Option<&Path>) -> Result<Vec<PathBuf>> {
     if url.contains("**") {
-        let text = format!("{url}: name the folder before **, it stands for all that is in it");
+        let text =
+            format!("{url}: name the folder before ** instead; a folder includes all its content");
         return Err(Error::new(text));
     }
     let (bucket, key) = open(url)?;

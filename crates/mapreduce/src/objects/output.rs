@@ -96,7 +96,8 @@ pub(crate) fn refuse_existing(url: &str) -> Result<()> {
         format!("{url} holds the output of a finished job: name another output, or remove it")
     } else if has(OWNER) {
         format!(
-            "{url} holds an unfinished job: go on with it by --resume where it was begun, or remove it"
+            "{url} holds an unfinished job: continue the job with --resume where you started it, \
+             or remove the output"
         )
     } else if !there.objects.is_empty() || !there.folders.is_empty() {
         format!("{url} exists: name another output")

@@ -109,7 +109,7 @@ impl JobId {
     pub(crate) fn parse(text: &str) -> Result<Self> {
         let good = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
         if text.is_empty() || text.len() > 64 || !text.bytes().all(good) {
-            return Err(Error::new(format!("{text:?} is no name of a job")));
+            return Err(Error::new(format!("{text:?} is not a valid job name")));
         }
         Ok(Self(text.to_owned()))
     }

@@ -278,7 +278,7 @@ fn insist(pulse: Arc<Pulse>, patience: Duration) {
         std::thread::sleep(patience);
         // The task holds another reference until it is over.
         if Arc::strong_count(&pulse) > 1 {
-            eprintln!("an abandoned task does not end; its worker does");
+            eprintln!("an abandoned task did not stop, so its worker exits");
             std::process::exit(1);
         }
     });

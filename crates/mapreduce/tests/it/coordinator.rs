@@ -159,7 +159,7 @@ fn a_task_that_fails_too_often_ends_the_job_with_its_last_error() {
             Effect::End(Outcome::Failed(reason)) => Some(reason.clone()),
             _ => None,
         });
-        let expected = "map 0 failed 3 times, at last with: error 3";
+        let expected = "map 0 failed 3 times; the last error was: error 3";
         assert_eq!(ended.as_deref(), (round == 3).then_some(expected));
     }
 }
