@@ -1,4 +1,4 @@
-# The nodes of a cluster. docs/KUBERNETES.md has the commands.
+# The nodes of a cluster. docs/operate/kubernetes.md has the commands.
 
 apiVersion: v1
 kind: Service

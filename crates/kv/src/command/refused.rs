@@ -1,5 +1,5 @@
 //! What Redis 8 or Valkey 9 has and kvorum has not, or has otherwise: for whoever sends it, and for
-//! docs/COMMANDS.md.
+//! docs/use/commands.md.
 //!
 //! A command that is in the table needs no reason any more; the table is looked at first.
 
@@ -210,7 +210,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     (&["del", "unlink", "exists", "touch", "mget", "mset"], SPLIT),
     (
         &["rename", "renamenx", "copy"],
-        "Between shards the value travels; see the limits in [CLIENTS.md](CLIENTS.md#transactions).",
+        "Between shards the value travels; see the limits in [CLIENTS.md](clients.md#transactions).",
     ),
     (&["bitcount", "bitpos"], IN_STEPS),
     (
@@ -301,7 +301,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["dump", "restore"],
-        "Payloads go to and from Redis and Valkey; see [FILES.md](FILES.md#dump-and-restore). A value has at \
+        "Payloads go to and from Redis and Valkey; see [FILES.md](../operate/import.md#dump-and-restore). A value has at \
          most 32 MiB and 2000000 elements.",
     ),
     (
@@ -390,7 +390,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
         &["config|get", "config|set"],
         "CONFIG SET changes a setting for the whole cluster. It outlives restarts and is stronger than \
          files and flags; the value `default` takes it back. Not inside MULTI. See \
-         [the settings](OPERATIONS.md#settings-that-change-while-the-cluster-runs). \
+         [the settings](../operate/metrics.md#settings-that-change-while-the-cluster-runs). \
          `notify-keyspace-events` is taken and changes nothing: see `SUBSCRIBE`.",
     ),
     (
@@ -401,7 +401,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
             "acl|save",
             "acl|log",
         ],
-        "Users belong to the whole cluster and outlive restarts; see [Who may connect](ACCESS.md#users). \
+        "Users belong to the whole cluster and outlive restarts; see [Who may connect](../operate/access.md#users). \
          Changes are refused inside MULTI. ACL LOG is of the process that answers, and has \
          only those denials of scripts that end a script outside MULTI.",
     ),
@@ -503,7 +503,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     (
         &["function|load", "function|delete", "function|flush"],
         "Changes the whole cluster, and answers when every shard has the change; see \
-         [CLIENTS.md](CLIENTS.md#functions). Not in a transaction.",
+         [CLIENTS.md](clients.md#functions). Not in a transaction.",
     ),
     (
         &["function|restore"],

@@ -1,4 +1,4 @@
-//! docs/COMMANDS.md is made of the table of commands. With `KVORUM_BLESS=1` it is written again.
+//! docs/use/commands.md is made of the table of commands. With `KVORUM_BLESS=1` it is written again.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -97,7 +97,7 @@ fn page() -> String {
 
 #[test]
 fn the_page_of_commands_is_current() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/COMMANDS.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/use/commands.md");
     let page = page();
     if std::env::var_os("KVORUM_BLESS").is_some() {
         std::fs::write(&path, &page).expect("the page is written");
@@ -107,6 +107,6 @@ fn the_page_of_commands_is_current() {
     let other = lines.find(|(made, kept)| made != kept);
     assert!(
         page == kept,
-        "docs/COMMANDS.md is not what the table says ({other:?}): run this test with KVORUM_BLESS=1"
+        "docs/use/commands.md is not what the table says ({other:?}): run this test with KVORUM_BLESS=1"
     );
 }

@@ -437,14 +437,14 @@ fn misplaced(nodes: &[String], recovered: &[Recovered]) -> Vec<String> {
         if count > 0 {
             warnings.push(format!(
                 "{name} serves {count} slots that the shard manager has elsewhere: they had just moved \
-                 away, and have two owners now. See docs/RECOVERY.md"
+                 away, and have two owners now. See docs/operate/recovery.md"
             ));
         }
         let count = should.difference(&serves).count();
         if count > 0 {
             warnings.push(format!(
                 "{name} has not got {count} slots that the shard manager has there: they had just come, and \
-                 nobody serves them. See docs/RECOVERY.md"
+                 nobody serves them. See docs/operate/recovery.md"
             ));
         }
     }

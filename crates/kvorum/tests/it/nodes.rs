@@ -68,7 +68,7 @@ impl Node {
         self.port + 150
     }
 
-    /// Writes the secret of its cluster into a file, the way that docs/ACCESS.md says.
+    /// Writes the secret of its cluster into a file, the way that docs/operate/access.md says.
     pub(crate) fn secret_file(&self) -> String {
         let manifest = fs::read_to_string(self.dir.join("MANIFEST")).expect("a manifest");
         let line = manifest.lines().find(|line| line.contains("\"secret\""));

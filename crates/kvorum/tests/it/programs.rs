@@ -1,5 +1,5 @@
 //! Programs that are written for a Redis, unchanged, through a router and a node:
-//! what docs/PROGRAMS.md says of them.
+//! what docs/use/programs.md says of them.
 //!
 //! Each script in `tests/programs` uses one as its users do, with default settings and so with keys in all
 //! shards. They are fetched in fixed versions, as in [`crate::clients`].

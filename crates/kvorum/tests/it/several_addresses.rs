@@ -1,4 +1,4 @@
-//! The examples of docs/CLIENTS.md that give a client several nodes, while the first node is dead.
+//! The examples of docs/use/clients.md that give a client several nodes, while the first node is dead.
 
 use std::process::Command;
 use std::time::Duration;
@@ -17,7 +17,7 @@ fn connect(urls: &[&str]) -> Option<redis::Connection> {
 
 /// The example in this language, with the addresses of these nodes.
 fn example(language: &str, nodes: &[Node]) -> String {
-    let blocks = include_str!("../../../../docs/CLIENTS.md").split("```");
+    let blocks = include_str!("../../../../docs/use/clients.md").split("```");
     let mut code: String = blocks
         .filter_map(|block| block.strip_prefix(language))
         .collect();

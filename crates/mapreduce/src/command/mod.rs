@@ -37,7 +37,7 @@ use crate::worker::serve;
     worker --cluster 127.0.0.1:7379 --secret-file secret --dir /scratch/worker-1\n  \
     run --cluster 127.0.0.1:7379 --secret-file secret --app wc --input /data/books --output /data/out\n  \
     list --cluster 127.0.0.1:7379\n\n\
-    What is promised, and how: docs/MAPREDUCE.md"
+    What is promised, and how: docs/reference/mapreduce.md"
 )]
 pub struct Options {
     #[command(subcommand)]

@@ -1,4 +1,5 @@
-//! What anybody may read of the cluster over HTTP, through any of its nodes. `docs/API.md` describes it.
+//! What anybody may read of the cluster over HTTP, through any of its nodes.
+//! `docs/reference/http-api.md` describes it.
 //!
 //! Nothing here changes anything, and nothing that is shown is a key, a value or a secret: so a login is
 //! asked for only with `--http-login`. Browsers keep it from pages of other origins, since no answer allows

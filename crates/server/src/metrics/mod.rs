@@ -7,7 +7,7 @@
 //!
 //! The shell's own counters are written by the lane and the disk threads and read by the control thread:
 //! relaxed atomics, each on its own. They are counted per read, turn and sync, not per request: the core
-//! counts those. `docs/OPERATIONS.md` has all names, and a test compares.
+//! counts those. `docs/operate/metrics.md` has all names, and a test compares.
 
 pub mod front;
 pub mod node;

@@ -164,7 +164,7 @@ fn the_manual_has_every_metric_and_no_other() {
         );
     }
 
-    let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/OPERATIONS.md");
+    let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operate/metrics.md");
     let manual = std::fs::read_to_string(manual).expect("the manual");
     let documented = documented(&manual);
     let missing: Vec<_> = (written.iter())
@@ -175,10 +175,10 @@ fn the_manual_has_every_metric_and_no_other() {
         .collect();
     assert!(
         missing.is_empty(),
-        "not in docs/OPERATIONS.md, or as another kind: {missing:?}"
+        "not in docs/operate/metrics.md, or as another kind: {missing:?}"
     );
     assert!(
         gone.is_empty(),
-        "in docs/OPERATIONS.md, and no metric: {gone:?}"
+        "in docs/operate/metrics.md, and no metric: {gone:?}"
     );
 }

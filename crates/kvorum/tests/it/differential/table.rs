@@ -98,9 +98,9 @@ pub(super) fn newer_differences(servers: &Servers) -> Vec<String> {
     found
 }
 
-/// The commands of the other server that docs/COMMANDS.md does not have, alone or with their container.
+/// The commands of the other server that docs/use/commands.md does not have, alone or with their container.
 pub(super) fn unlisted(servers: &Servers) -> Vec<String> {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/COMMANDS.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/use/commands.md");
     let page = std::fs::read_to_string(path).expect("the page of commands");
     let has = |name: &str| page.contains(&format!("| `{}", name.replace('|', " ").to_uppercase()));
     let is_listed = |name: &String| {
