@@ -49,6 +49,7 @@ mod s3;
 mod scripting;
 mod secrets;
 mod settings;
+mod settings_page;
 mod several_addresses;
 mod standing;
 mod stock;
