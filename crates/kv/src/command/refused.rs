@@ -210,7 +210,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     (&["del", "unlink", "exists", "touch", "mget", "mset"], SPLIT),
     (
         &["rename", "renamenx", "copy"],
-        "Between shards the value travels; see the limits in [CLIENTS.md](clients.md#transactions).",
+        "Between shards the value travels; see the limits in [Transactions](transactions.md#limits).",
     ),
     (&["bitcount", "bitpos"], IN_STEPS),
     (
@@ -301,7 +301,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["dump", "restore"],
-        "Payloads go to and from Redis and Valkey; see [FILES.md](../operate/import.md#dump-and-restore). A value has at \
+        "Payloads go to and from Redis and Valkey; see [Export](../operate/export.md#dump-and-restore). A value has at \
          most 32 MiB and 2000000 elements.",
     ),
     (
@@ -390,7 +390,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
         &["config|get", "config|set"],
         "CONFIG SET changes a setting for the whole cluster. It outlives restarts and is stronger than \
          files and flags; the value `default` takes it back. Not inside MULTI. See \
-         [the settings](../operate/metrics.md#settings-that-change-while-the-cluster-runs). \
+         [the settings](../reference/settings.md#config-set). \
          `notify-keyspace-events` is taken and changes nothing: see `SUBSCRIBE`.",
     ),
     (
@@ -503,7 +503,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     (
         &["function|load", "function|delete", "function|flush"],
         "Changes the whole cluster, and answers when every shard has the change; see \
-         [CLIENTS.md](clients.md#functions). Not in a transaction.",
+         [Functions](functions.md). Not in a transaction.",
     ),
     (
         &["function|restore"],

@@ -10,38 +10,36 @@ use kvorum_kv::command::table;
 const INTRODUCTION: &str = "\
 # Commands
 
-Every command of Redis 8.8 and Valkey 9.1, and what kvorum does with it. This page is made of the \
-table of commands
-(`crates/kv/tests/it/commands_md.rs`); the differential test sends random requests to kvorum and to Redis 7.2,
-and compares every byte that comes back. It compares the later commands with Redis 8 and Valkey 9.
+This page lists every command of Redis 8.8 and Valkey 9.1, whether kvorum has it, and how it differs.
+`crates/kv/tests/it/commands_md.rs` generates the page from the command table. A differential test sends
+random requests to kvorum and to Redis 7.2, and compares every byte of the replies. It compares the later
+commands with Redis 8 and Valkey 9.
 
-What holds for all of them:
+## Rules for all commands
 
-- **Slots.** A node is one of a cluster: it takes a command whose keys are in one slot, and says `MOVED` or
-  `CROSSSLOT` as a Redis Cluster does. What this page says of a router holds for a node's
-  `--redis-listen` port too. A router is one Redis in front of it: no `MOVED`,
-  `cluster_enabled:0`.
-- **Atomicity.** A command, a transaction or a script is one step, whatever shards its keys are in. A command
-  about all keys (`SCAN`, `FLUSHALL`) goes over the shards one after the other.
-- **Errors.** Redis's own words. Besides, `-UNKNOWN`: the write may have happened or not, and nobody retries
-  it for you. `TRYAGAIN`, `CLUSTERDOWN`, `MOVED`, `OOM` and `MISCONF` say that it has not happened.
-- **Limits.** A key has at most 64 KiB, a value 32 MiB, a request 64 MiB. A larger request of up to 512 MiB is
-  read, dropped and answered with an error. A command that would hold up all others goes on in
-  steps, or is refused with the reason. So does a transaction: what is behind a fifth of a second of work is
-  not run.
+- **Ports.** At its port for cluster clients (7001), a node takes a command whose keys are in one slot, and
+  answers `MOVED` or `CROSSSLOT` as a Redis Cluster does. A router is one Redis: it sends no `MOVED`, and
+  reports `cluster_enabled:0`. Notes about a router also hold for a node's `--redis-listen` port (7151).
+- **Atomicity.** A command, a transaction or a script is atomic, whatever shards its keys are in. A command
+  about all keys (`SCAN`, `FLUSHALL`) visits the shards one after the other.
+- **Errors** have Redis's texts. `TRYAGAIN`, `CLUSTERDOWN`, `MOVED`, `OOM` and `MISCONF` mean that the
+  command did not happen. After [`-UNKNOWN`](retries.md) a write may have happened, and kvorum does not
+  retry it.
+- **Limits.** A key has at most 64 KiB, a value 32 MiB, a request 64 MiB. The server reads a larger request
+  of up to 512 MiB, drops it and answers with an error. A command that would delay all others runs in steps,
+  or is refused with the reason. A transaction skips its remaining commands after a fifth of a second of work.
 - **Overload.** A node that is behind with its writes holds further ones until it has room, so a pipeline
   keeps its order. If the shard makes no progress until the deadline, the reply is `CLUSTERDOWN`.
 - **Pipelines.** At ports 7151 and 7379, a client's pipelined writes to one slot take one commit each. They
-  do not time out for as long as those before them get answers. Writes to different slots, those in one
-  `MULTI`, and those of a cluster client share commits.
-- **Memory.** Where a node has as much data as it may have (`maxmemory`), commands that need more are
-  refused with `OOM`, in the middle of a pipeline or a transaction too. Nothing is evicted.
-- **Time.** A key or a field of a hash ends when the clock in the log has passed its time, on all \
-replicas alike.
-  A read that names it and comes over 20 ms after that time waits for the log, until a second after that time.
-- **Upgrades.** Functions, and writes with commands or options that came after Redis 7.2, are \
-refused as long as a
-  node of the first release is in the cluster.
+  do not time out while earlier writes of the pipeline get answers. Writes to different slots, writes in one
+  `MULTI`, and a cluster client's writes share commits.
+- **Memory.** A node at its limit (`maxmemory`) refuses commands that need more memory with `OOM`, also in
+  the middle of a pipeline or a transaction. kvorum evicts nothing.
+- **Time.** A key or a hash field expires when the clock in the log has passed its deadline, on all replicas
+  alike. A read of that key over 20 ms after the deadline waits for the log, until a second after the
+  deadline.
+- **Upgrades.** While a node runs 0.1.0, the cluster refuses functions, and writes with commands or options
+  that came after Redis 7.2.
 ";
 
 /// One line of the page.
@@ -83,7 +81,10 @@ fn page() -> String {
     }
     let mut page = INTRODUCTION.to_owned();
     for (group, rows) in &groups {
-        let _ = write!(page, "\n## {group}\n\n| command | | |\n|---|---|---|\n");
+        let _ = write!(
+            page,
+            "\n## {group}\n\n| command | supported | notes |\n|---|---|---|\n"
+        );
         for (name, row) in rows {
             let name = name.replace('|', " ").to_uppercase();
             let is_there = if row.is_there { "yes" } else { "no" };

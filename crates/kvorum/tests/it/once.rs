@@ -93,7 +93,7 @@ fn counts(script: Result<Command, String>, kind: &str) {
     assert_eq!(
         value("by-default"),
         bulk("2"),
-        "what the table of settings in docs/use/clients.md is about"
+        "what the table of settings in docs/use/retries.md is about"
     );
     assert_eq!(value("as-advised"), bulk("1"));
     assert_eq!(value("by-session"), bulk("1"));
