@@ -24,8 +24,8 @@
 //! - *Whole walks.* DBSIZE, FLUSHALL and SCAN cover every slot, also those that move meanwhile.
 //! - *Waiting outlives failovers,* and no client waits for the request of another client.
 //!
-//! Split commands (MGET, MSET, DEL, UNLINK, EXISTS, TOUCH) are not one step over several slots. A front end
-//! keeps no state that another one would need.
+//! A command over several slots is one step, except for a write that `route/gather.rs` has to split. A front
+//! end keeps no state that another one would need.
 
 mod catalog;
 mod client;

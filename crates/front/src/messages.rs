@@ -10,6 +10,9 @@
 //! Noting what becomes of keys costs every write. So a node with a listener for that says so to all others,
 //! at once and then every second, and they note it for a while after that. In the first milliseconds an event
 //! may be missed, and around a failover one may be told twice.
+//!
+//! A node drops a message for another node if much waits on that link already: entries must not wait behind
+//! messages.
 
 use std::collections::BTreeMap;
 

@@ -6,6 +6,11 @@
 //! one moment whether the versions still hold.
 //!
 //! What a client sends behind WATCH waits for the answer, so the versions are older than all that it reads.
+//!
+//! A cluster client's command is queued only where its slot is served, since such clients expect the
+//! redirect there. A version is a number of the slot that each change counts up. An absent key has the
+//! version of the slot's last removal, and versions move with their slot. So equal versions prove that the
+//! key is untouched.
 
 use kvorum_base::ConnId;
 use kvorum_kv::command::table;

@@ -15,6 +15,9 @@
 //! The language is that of the Lua 5.1 reference manual without files and compiled chunks, with
 //! the libraries that scripts of Redis find: `string`, `table`, `math`, `bit`, `struct`, `cjson`,
 //! `cmsgpack` and `coroutine`. Errors have the texts of C's Lua, since programs look at them.
+//!
+//! Calls have their frames outside the thread's stack (`calls.rs`). From the keyspace's level 2 on, that
+//! allows coroutines and 16,383 open calls.
 
 #![forbid(unsafe_code)]
 

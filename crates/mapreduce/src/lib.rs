@@ -14,6 +14,10 @@
 //! - `secret`: who may take part;
 //! - [`command`]: the command line;
 //! - [`planted`]: bugs on purpose, for the coordinator's simulation.
+//!
+//! The coordinator records a task's winner, by a synced line of the journal or by a key of the store, before
+//! anything depends on it. So a coordinator that takes over can only repeat what was decided.
+//! `docs/reference/mapreduce.md` has the guarantees.
 
 mod app;
 pub mod apps;

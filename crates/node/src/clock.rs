@@ -5,6 +5,11 @@
 //! the voters' wall clocks, as carried by their frames; of an even number the lower of the two in the
 //! middle; and never less than the last one in the log. While fewer than a majority are known it
 //! stands still.
+//!
+//! A key has expired when the logged clock has passed its deadline; apply removes it later, with bounded
+//! work. A read of a time to live adds the time since the last entry. That sum never steps back at a
+//! replica, and the replica's next entry has no earlier clock. A read of a key whose deadline has just
+//! passed waits for the entry that says so (`group/answering.rs`).
 
 use std::collections::BTreeMap;
 

@@ -12,6 +12,10 @@
 //! clients) · `group` (one replica) · [`log`](mod@log) (the write-ahead log as bytes) ·
 //! [`format`](mod@format) (every layout) · [`replicas`] (made, deleted, taken in, let go) · `peers` · `clock`
 //! · [`limits`] · [`status`].
+//!
+//! `store` has all groups, and `shared` the components that they share. `manager` is the shard manager's
+//! group as every node sees it. `moves` has slots on their way to another group, and `transactions` the keys
+//! that shards lend to each other.
 
 mod backend;
 mod background;

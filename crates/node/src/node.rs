@@ -4,6 +4,16 @@
 //! take it in. Then comes the end of the turn: each group proposes, persists, sends and applies as far as
 //! it gets without new events; the log becomes one batch, the messages one frame for each peer and link,
 //! the replies one output for each connection.
+//!
+//! A turn is bounded. An entry of a few kilobytes may ask for minutes of work, such as unions of large sets.
+//! So commands count their work in units of about a nanosecond, and a turn applies and reads a fixed amount
+//! for all groups together. An entry continues in the next turn, between two commands. Until the entry is
+//! whole, the node does not compare, store or send the state under an index (`State::whole` in
+//! `group/apply.rs`).
+//!
+//! A turn that has both a batch to hand out and entries to apply hands out first. It ends with the write and
+//! the frames of the next batch, and asks to be stepped `Again`. Then it applies the last batch while the
+//! disk and the peers work. Otherwise the disk and the processor would wait for each other.
 
 use std::sync::Arc;
 

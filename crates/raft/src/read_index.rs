@@ -18,6 +18,9 @@
 //! rounds of a tick ask all voters, and later ones ask the quorum that answered first. If that stays silent,
 //! the next tick asks the others. While entries are on their way all are asked: any follower may be busy with
 //! its disk.
+//!
+//! If both followers answer every round, they take a fifth of the cluster's processor time under reads
+//! alone.
 
 use std::collections::VecDeque;
 

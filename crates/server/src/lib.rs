@@ -1,4 +1,4 @@
-//! The shell: the only place with sockets, files, threads and clocks.
+//! The shell of nodes and routers: their sockets, files, threads and clocks.
 //!
 //! The core (`kvorum_node`) is a function from events to effects. What is here brings it the events
 //! and carries out the effects, and decides nothing about the data:

@@ -10,6 +10,10 @@
 //! | end | the new one | the new one |
 //!
 //! The manifest keeps the cluster's first secret. The key of the keyspace's hash is no part of this.
+//!
+//! A link that ends leaves writes in doubt, so a front end's link proves the new secret in place. A link
+//! between peers is replaced by a new one. The core is not told of that: it would take the end of a link for
+//! the end of a node.
 
 use std::io;
 use std::path::Path;

@@ -12,6 +12,10 @@
 //! - [`checkers`]: the properties, one file each;
 //! - [`cluster`]: whole nodes judged entry by entry, and [`planted`]: is the judge any good?
 //! - [`labs`]: the scenarios of the 6.824 course.
+//!
+//! The course's scenarios are `tests/it/lab_2a.rs` to `tests/it/lab_5.rs`; 4A is in the crate `cluster`.
+//! Those about sharding run several groups on nodes of their own, under the real shard manager.
+//! `tests/it/move_crashes.rs` kills each participant of a move at each moment of it.
 
 pub mod checkers;
 pub mod cluster;

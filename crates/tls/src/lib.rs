@@ -14,6 +14,11 @@
 //! - `session`: one encrypted connection, without a socket;
 //! - [`stream`], [`blocking`]: that on a socket of tokio, and on one of the standard library;
 //! - [`authority`]: making certificates.
+//!
+//! No core knows of TLS: the shell hands in plain text, and the front end hears only the name in a client's
+//! certificate. The loop reads and writes encrypted sockets as it does plain ones, and other threads compute
+//! the handshakes. A certificate shows the dialer that it has reached the right host. The cluster's secret,
+//! proved inside, shows membership. Without TLS a process in between can relay that proof.
 
 pub mod authority;
 pub mod blocking;

@@ -9,6 +9,13 @@
 //!
 //! What is in doubt when a link breaks is told by counting bytes: a request whose last byte the socket did
 //! not take was not run.
+//!
+//! Links use the port for cluster clients and not the peers' port, because a node of the first release drops
+//! a whole peer frame for one unknown message. A front end that proves the cluster's secret gets a numbered
+//! link. A link to a node of the first release, or from a router without the secret, has only the password.
+//! Both kinds spell a typed request as the commands that clients can send (`KVORUM.ONCE`, `KVORUM.EXEC`), so
+//! there is one encoding. `crates/front/tests/it` tests both kinds through moves, failovers and broken
+//! links.
 
 pub(crate) mod ear;
 mod keys;

@@ -2,6 +2,13 @@
 //!
 //! All requests of one-Redis clients go this way. Of a cluster client only those do whose answer is not
 //! simply passed on: WATCH, waits and sweeps. Its pieces stay in this process, and it gets their redirects.
+//!
+//! A piece keeps a copy of its words, since it may have to be sent again. The reads of a client that has
+//! said READONLY go to the ports for replicas, in turn.
+//!
+//! A request over several slots goes to the shard of its first key, which borrows the other keys. The
+//! request waits until its client has nothing else in flight, and so does a script that may use undeclared
+//! keys. MGET, MSET, DEL and their like wait only for requests of their own slots.
 
 pub(crate) mod answers;
 pub(crate) mod gather;

@@ -16,6 +16,9 @@
 //!
 //! Nor does a primary say the number when a pending entry of a stream becomes idle, since no entry of the log
 //! does that. So XREADGROUP with CLAIM is also tried again by the clock.
+//!
+//! If the keys hold nothing, a try in one slot only asks a majority whether that is so, as a read does. So
+//! clients that wait for work that does not come cost no entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 

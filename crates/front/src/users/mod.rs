@@ -7,6 +7,10 @@
 //! - [`first`]: the users of that file that a cluster begins with;
 //! - [`login`]: which user a connection is, and whether it may send a request;
 //! - [`commands`]: ACL; [`denials`]: ACL LOG.
+//!
+//! The front end checks each request when it arrives, and a link has no user. Only apply knows which
+//! commands a script calls, so the caller's rights travel in front of the script's text. No log has a
+//! password.
 
 pub(crate) mod commands;
 pub(crate) mod denials;

@@ -4,6 +4,8 @@
 //! hash with such fields has a second tree, whose keys are `| deadline, 8 BE | key of the field |`. One
 //! search in it says how many fields have ended, so they are gone in every answer long before they are
 //! removed.
+//!
+//! Apply removes a few ended fields with each entry. The key ends with its last field.
 
 use kvorum_base::UnixMillis;
 

@@ -8,6 +8,9 @@
 //! collection is sorted at the moment it outgrows the listed form. One that shrinks stays as it stands, since
 //! any order is good for a listed one; so does one that was made before [`Rule::MembersInOrder`] held.
 //!
+//! A listed collection has at most 512 members and 64 KiB. A move sends a collection whole if its form has
+//! changed between two rounds.
+//!
 //! [`Rule::MembersInOrder`]: crate::level::Rule::MembersInOrder
 
 use std::cell::{Cell, OnceCell};

@@ -19,6 +19,8 @@
 //!
 //! Numbers, of which an id is two, begin with how many bytes they have: so they are in their order among
 //! others, have one form, and an id of today takes eight bytes.
+//!
+//! The ids of `*` and all times of consumers come from the logged clock.
 
 mod assembly;
 mod edit;

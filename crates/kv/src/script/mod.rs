@@ -13,6 +13,13 @@
 //!
 //! Scripts that were read are kept, for the next run of the same text. That, and everything else in
 //! [`Interpreter`], is no part of the state.
+//!
+//! The alternative is that the primary runs the script and logs its effects. Then all other writes to the
+//! script's keys would have to wait, and the values that it read would have to hold until its writes are
+//! committed. As an entry, a script needs no second kind of write, and its place in the log orders it.
+//!
+//! A script that reaches for a lent key, or for a key of another shard, is taken back and runs again when
+//! the key is there. A script that is stopped at its bound keeps its earlier writes, as in Redis.
 
 mod calls;
 mod guesses;

@@ -6,6 +6,13 @@
 //!
 //! A part of the input is told to workers as a URL of its own, so that nothing else of a job knows of it:
 //! `kv://NODE,NODE/?view=NAME&slots=FIRST-LAST&match=PATTERN`.
+//!
+//! Slots may move while the shards are asked one after the other, and the shard manager does not stop them.
+//! So the job counts slots. A request names the slots that are left, its entry pins those that the group
+//! serves at that entry, and the reply says which. A slot that is on its way is covered by its next owner.
+//!
+//! A rename cannot publish keys. So each part of the output has a fence, and a writer that takes over first
+//! raises that fence on all slots.
 
 pub(crate) mod read;
 pub(crate) mod url;

@@ -9,6 +9,8 @@
 //! A proposed batch stays pending when this replica is deposed. Only the log decides: if the entry is
 //! applied in its term the clients get their replies, if another entry is applied at its index the
 //! batch certainly did not happen, and in between nobody knows.
+//!
+//! On two cores, one batch in flight is as fast as free pipelining, with fewer messages and syncs.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,18 @@
 //! Raising a group's level ([`kvorum_kv::level`]), and keeping what follows from older programs.
+//!
+//! 1. Every frame carries the highest level that its sender can apply. Four times a second a node sends an
+//!    empty frame to each node that got no other. So all nodes know all levels, and which nodes have failed.
+//! 2. A primary proposes the next level when every node that lives or has a replica can apply it. The
+//!    group's own members are not enough, since slots and replicas move to any node. The entry goes before
+//!    waiting writes. Once any group has the level, a new shard waits only for its own members.
+//! 3. An older program cannot read that entry, later snapshots, or the manifest, which the node rewrites
+//!    before it logs the entry. A primary sends no entries to a node that has just gone back to an older
+//!    program.
+//! 4. Each piece of a move carries the source's level, and the target stages it only at that level or above.
+//!    The source seals only after the target has staged a piece of its level.
+//!
+//! Admission keeps a command or an option out of a log whose level does not know it (`backend/reach.rs`).
+//! `crates/kv/tests/it/first_level.rs` pins level 1 to checksums of the first release.
 
 use kvorum_base::NodeId;
 use kvorum_raft as raft;

@@ -4,6 +4,10 @@
 //! written. Large ones take turns: a node writes one at a time, and tells the group's other nodes, which
 //! wait. A majority then has its disks for the log. The word is only a hint, and a replica whose log has
 //! grown by another quarter or more stops waiting.
+//!
+//! A file also waits for at least 256 MiB of log. With 64 MiB, three nodes on two cores lose a fifth to a
+//! third of their pipelined writes to snapshots of a state of 170 MB. If most of the state is old, the file
+//! is a patch over the last whole one (`format/patch.rs`).
 
 use kvorum_kv::{Keyspace, LEVEL_FIRST};
 

@@ -29,6 +29,11 @@
 //! - A write that finds no room is reported, and repeated with the same bytes until there is room.
 //! - After any other failed write or any failed sync nothing is reported as synced; the process ends.
 //! - A segment is freed by renaming or removing its file, in the order of the effects.
+//!
+//! # Why segments are recycled
+//!
+//! A sync is cheap when it overwrites blocks that were written before. Each sector is stamped with the
+//! number of the segment's use, so that recovery can tell old bytes from new ones.
 
 use std::fmt;
 

@@ -7,6 +7,9 @@
 //! Two slots meet *often* if, in two windows in a row, enough requests used both, and these were a good part
 //! of all that used either. Without the second condition one busy key would draw in every key that it is used
 //! with.
+//!
+//! Once a second a home tells the shard manager's primary the pairs that met often, or between which large
+//! values travelled. Nodes count only once they see `BeginTogether` in the manager's state.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -20,6 +20,11 @@
 //! - [`plan`]: what the primary proposes by itself.
 //!
 //! Nothing that a client is promised depends on any of it. A node that hears no manager serves on.
+//!
+//! A node that hears no primary asks all other nodes, since the primary may have joined while the node was
+//! down. Only this state says which slots a group begins with. An operator's order has an issuer that the
+//! manager knows: a repeated order gets its first answer and changes nothing. So `kvorum ctl` asks again
+//! when an answer is lost.
 
 pub(crate) mod ask;
 mod catalog;

@@ -8,6 +8,13 @@
 //!
 //! The driver never decides anything: it proposes entries and sends messages, again and again, until the
 //! state says that the move is over. A new primary starts with nothing but the state and the orders.
+//!
+//! Apply checks the ownership of each command's slot again: a command that passed admission before the seal
+//! would otherwise be lost. The target refuses a move if the source asks for that first, or if it has no
+//! room.
+//!
+//! If the target was retired before the source heard its decision, the source goes by the shard manager's
+//! state. The manager retires no group with open moves, and closes a move only on the target's word.
 
 pub(crate) mod bandwidth;
 pub(crate) mod driver;

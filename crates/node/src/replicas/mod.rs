@@ -30,6 +30,19 @@
 //!
 //! A primary writes nothing about orders while a change or a word about an order is on its way: so what it
 //! knows when it writes is what is before it in the log.
+//!
+//! # From a new replica to a deleted one
+//!
+//! - A new replica knows nothing of its group, not even the members. It answers any node that writes to it,
+//!   and waits for the primary's snapshot. The founders of a new group know each other, and begin with no
+//!   slots.
+//! - A learner becomes a voter when its synced log has reached the commit index of the time of the order,
+//!   and it has shown its state's hash at a later checkpoint. Consensus alone would promote a replica
+//!   without a state, since such a replica acknowledges entries as well as any.
+//! - A node with a full disk makes no replica until it has room, but still deletes replicas. It tells the
+//!   manager, which gives the change up and chooses another node.
+//! - A replica that was let go stops standing for election as soon as the manager tells it. It stays until
+//!   the order to delete it.
 
 pub(crate) mod evidence;
 pub(crate) mod hosting;

@@ -7,6 +7,14 @@
 //!
 //! That entry is also the evidence. The group's primary tells the manager of it until the manager's state
 //! has it, whoever had asked; in the manager's own group applying the entry is the record.
+//!
+//! The manager then orders the other replicas deleted, keeps the recovery on record, and fills the group up.
+//! A recovered group 0 may have forgotten entries that nodes have acted on. So its counters skip many ids,
+//! and a state from before the recovery counts as older than any state from after it (`State::newness`).
+//!
+//! Replicas that were let go may come back as a majority of their own and elect a primary. They serve the
+//! old state until any node of the cluster tells them of the recovery. Then they step down and delete their
+//! data.
 
 use kvorum_base::{GroupId, NodeId, ReplicaId, Term};
 use kvorum_cluster::{Command, MANAGER, Refusal, State};

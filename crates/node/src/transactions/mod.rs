@@ -8,6 +8,34 @@
 //! - [`requests`]: requests that wait at their home; [`reads`]: reads that wait for a lock;
 //! - [`home`] and [`lender`]: the two ends of a loan; [`large`]: values that should not travel;
 //! - [`primary`]: steps into the log and messages to the other end, again until they have arrived.
+//!
+//! # Rules
+//!
+//! - A loan opens only in the home's term that named it, and the first entry of a new term closes all loans.
+//!   So a new primary can tell every lender what happened.
+//! - A lender never decides alone. While the home has no primary the keys stay locked, and `ctl status` says
+//!   so.
+//! - A lender does not send a value that the request does not read. A large value that must travel comes
+//!   back as a difference.
+//! - Every request that meets a lock waits, reads too. A step that finds a lock or lacks a key only while it
+//!   runs is taken back and proposed again.
+//! - Slots with locks do not seal.
+//! - KEYS, SCAN, DBSIZE and FLUSHDB inside a step lock all other shards and ask each.
+//!
+//! # Choices
+//!
+//! - **The oldest request gets its keys**, and recalls the loans of younger ones, instead of locks in the
+//!   order of shards. A script learns its keys in any order, and kept loans need a recall anyway. [`queue`]
+//!   has the proof. Ages are counters, and decide only which request waits.
+//! - **A lock is known by the entry that made it**, instead of ended loans remembered above a floor. A late
+//!   Lend makes another lock, which no old Return fits. `crates/kv/tests/it/loan_walk.rs` walks all
+//!   interleavings, with the rule and without.
+//! - **A shard keeps its last slots until its loans are forgotten**, instead of evidence for the shard
+//!   manager. Only a shard without slots is retired, and such a shard cannot borrow. So a retired home owes
+//!   nothing.
+//! - **A cluster client's request goes alone if it may meet a lock**, instead of taking back the requests
+//!   that its connection sent behind it. The log knows no connections, but the primary knows every proposed
+//!   lock.
 
 pub(crate) mod apply;
 mod home;

@@ -2,6 +2,9 @@
 //!
 //! Every backup notes how it ended in a row of the catalog, so all nodes know. The shard manager's primary
 //! keeps the schedule. Nothing rests on there being only one: two backups do not harm each other.
+//!
+//! The place is a setting of the node and not of `CONFIG SET`. So no Redis client chooses where a node
+//! writes, and no restored copy writes over the original's backups.
 
 use std::num::NonZeroUsize;
 use std::sync::Arc;

@@ -3,6 +3,10 @@
 //! They are built from `dashboard/` and kept in its `dist`, so that building the program needs nothing but a
 //! Rust compiler; CI builds them again and compares. The page talks to the node that it comes from and to
 //! nobody else, and the browser is told so: whatever got into the page could send nothing anywhere.
+//!
+//! The sources are React and TypeScript. `npm run dev` shows a cluster that `kvorum up` has started. The
+//! server's tests make the samples in `docs/api`, and the dashboard's tests read them.
+//! `crates/kvorum/tests/it/dashboard.rs` looks at every page with a real browser.
 
 use std::sync::Arc;
 

@@ -3,6 +3,10 @@
 //! Any node can show all of them: it knows their addresses from the shard manager's state and asks each over
 //! HTTP, and the routers that have links to them. It does so only while somebody looks, and then at most
 //! twice a second, however many look: whoever comes between gets what the last look has seen.
+//!
+//! `overview.rs` joins the answers with the shard manager's state, which says what there should be. A router
+//! tells its HTTP address when it opens a link (`routers.rs`). Each node keeps samples of its own counters,
+//! which are added up on request (`traffic.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

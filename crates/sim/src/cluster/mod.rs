@@ -15,6 +15,34 @@
 //! - [`manager`]: slots move, replicas, shards and nodes come and go;
 //! - [`scenario`]: one seed from its beginning to the verdict;
 //! - [`coverage`]: what came to pass.
+//!
+//! # What a seed does
+//!
+//! - Each seed draws its own schedule of faults. A sync returns at any later moment. An event that
+//!   [`coverage`] counts and that never happens is a failure.
+//! - Half of the seeds have routers, which are killed, paused and stopped too. Clients also use the nodes'
+//!   one-Redis ports. A whole scan must show every key, even while slots move.
+//! - Half of the seeds begin with nodes that know only level 1, and upgrade them among the faults.
+//!   `crates/kvorum/tests/it/upgrade.rs` does that with the released program.
+//! - Clients of [`spans`] append numbers, transfer money, rename and watch. A checker looks for one order of
+//!   their transactions that respects real time, and another checks the locks and loans of every state. With
+//!   `--loans` a seed does little else. In a third of the seeds with a group 0, a few requests are enough to
+//!   bring their slots together.
+//! - Slots move all the time. Each slot has at most one owner, and its clock never steps back. In half of
+//!   the seeds replicas, shards and nodes come and go too.
+//! - In half of the seeds with a shard manager, the manager is group 0 of the nodes, and operators give and
+//!   repeat orders through any node. The judge applies its log to a state of its own, which every replica
+//!   and every watching node must hold. An order must happen once, its issuer must learn the outcome, and
+//!   the evidence that closes a move or an order must be in its group's log. In the other half the state is
+//!   kept beside the nodes, and chance gives orders that are stranger than any plan.
+//!
+//! # What is checked
+//!
+//! - After every turn, on every replica: election safety, log matching, leader completeness, state-machine
+//!   safety, equal states, and promises kept over restarts.
+//! - In the clients' histories: linearizability by key with unknown outcomes left open, exactly once through
+//!   sessions, no acknowledged write lost, the order of a pipeline, expiry, and versions.
+//! - At the end: everything works again once the faults stop.
 
 pub mod client;
 mod collections;

@@ -2,6 +2,11 @@
 //!
 //! [`mod@write`] makes one, and [`restore`] is the way back. This module has the commands, and lists and
 //! verifies backups.
+//!
+//! Any replica tells a view in pages, or only its differences from an earlier view. `ctl` makes RDB files of
+//! the pages, and a restore imports those files. During a restore, a row of the catalog makes every front
+//! end answer `LOADING`. Another row makes the shards count sessions from a number that follows the clock,
+//! and refuse lower ones.
 
 mod folder;
 mod place;

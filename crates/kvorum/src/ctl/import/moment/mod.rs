@@ -1,6 +1,22 @@
 //! Views of all shards that show one moment: this is the client of [`kvorum_kv::mark`], which has the proof.
 //!
 //! A failover, a sealed slot or a slow reply spoils a mark. The next try asks the shards to wait longer.
+//!
+//! Failovers and late messages can never fake a mark. These are the choices behind it:
+//!
+//! - **The check is a read**, instead of an entry directly behind the first. Both prove that nothing was
+//!   committed in between. The read needs no sync, and clocks and checkpoints may go on.
+//! - **The views must cover all slots**, instead of a shard manager that stands still to say which shards
+//!   there are. A slot has one owner at any moment, and a sealed slot has none. So coverage names the shards
+//!   and rules out seals.
+//! - **Beside a shard without a primary, a mark passes all locks and names their slots**, instead of passing
+//!   only the locks that wait for that shard. Apply need not know which shard is down. The price is a few
+//!   more uncertain slots.
+//! - **A client drives the rounds, under a random name**, instead of the shard manager's primary with rising
+//!   numbers. No rule depends on which process asks, and the peers' protocol stays as it is. The price is
+//!   that writes wait for the client's round trips.
+//!
+//! `kvorum-sim --marks` takes marks among transfers, moves and failovers.
 
 pub(super) mod nodes;
 pub(super) mod pages;
