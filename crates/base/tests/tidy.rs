@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Which of the project's crates each crate may use (ARCHITECTURE.md, "The house").
+/// Which of the project's crates each crate may use (ARCHITECTURE.md, "The crates").
 const HOUSE: &[(&str, &[&str])] = &[
     ("kvorum-base", &[]),
     ("kvorum-resp", &["base"]),
@@ -349,6 +349,84 @@ fn the_documents_name_what_exists() {
         failures.extend(missing.map(|name| format!("{}: {name}", path.display())));
     }
     report("documents name files that are not there", &failures);
+}
+
+#[test]
+fn links_lead_to_a_page_and_a_heading() {
+    let mut failures = Vec::new();
+    for path in files() {
+        // The dashboard's list of licences is made of other projects' texts.
+        if path.extension().is_none_or(|kind| kind != "md") || path.starts_with("dashboard") {
+            continue;
+        }
+        let page = root().join(&path);
+        for after in prose(&page).split("](").skip(1) {
+            let link = after.split(')').next().unwrap_or_default();
+            let (file, heading) = link.split_once('#').unwrap_or((link, ""));
+            let target = match file {
+                "" => page.clone(),
+                file => page.with_file_name(file),
+            };
+            let is_there = target.exists() && (heading.is_empty() || has_heading(&target, heading));
+            if !is_there && !link.contains("://") {
+                failures.push(format!("{}: {link}", path.display()));
+            }
+        }
+    }
+    report("links that lead nowhere", &failures);
+}
+
+/// A document without its blocks of code.
+fn prose(page: &Path) -> String {
+    let text = fs::read_to_string(page).expect("a document");
+    text.split("```").step_by(2).collect()
+}
+
+/// Whether a page has the heading that links call so: in lower case, with dashes, without punctuation.
+fn has_heading(page: &Path, anchor: &str) -> bool {
+    let text = prose(page);
+    let mut headings = text.lines().filter(|line| line.starts_with('#'));
+    headings.any(|heading| {
+        let mut name = heading.trim_start_matches('#').trim().to_lowercase();
+        name.retain(|letter| letter.is_alphanumeric() || " -_".contains(letter));
+        name.replace(' ', "-") == anchor
+    })
+}
+
+#[test]
+fn every_page_is_one_click_from_the_readme() {
+    let readme = prose(&root().join("README.md"));
+    let failures: Vec<String> = files()
+        .iter()
+        .filter(|path| {
+            path.starts_with("docs") && path.extension().is_some_and(|kind| kind == "md")
+        })
+        .map(|path| path.display().to_string())
+        .filter(|path| !readme.contains(&format!("]({path})")))
+        .collect();
+    report("pages that the README does not list", &failures);
+}
+
+#[test]
+fn sources_name_pages_that_exist() {
+    let mut failures = Vec::new();
+    for path in files() {
+        if !path.starts_with("crates") && !path.starts_with("deploy") && !path.starts_with("bench")
+        {
+            continue;
+        }
+        // Some files of tests are no text.
+        let text = fs::read_to_string(root().join(&path)).unwrap_or_default();
+        for after in text.split("docs/").skip(1) {
+            let mut words =
+                after.split(|letter: char| !letter.is_alphanumeric() && !"/-_.".contains(letter));
+            let page = words.next().unwrap_or_default().trim_end_matches('.');
+            if page.ends_with(".md") && !root().join("docs").join(page).exists() {
+                failures.push(format!("{}: docs/{page}", path.display()));
+            }
+        }
+    }
+    report("pages that are not there", &failures);
 }
 
 /// Whether a path exists as written, or as the end of some tracked path.
