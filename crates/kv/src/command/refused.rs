@@ -199,11 +199,12 @@ pub const REFUSED: &[Refused] = &[
     ),
 ];
 
-const SPLIT: &str = "One step over any keys, up to 32 MiB of arguments and 16 MiB of keys. A larger one is \
-     split by slot, and so is any during an upgrade from the first release: if a part fails the reply is \
-     `-UNKNOWN` and names the keys.";
-const IN_STEPS: &str = "A long one goes on in steps while other commands run; its answer is that of its \
-     moment. In `MULTI` or a session one that needs more than a step is refused.";
+const SPLIT: &str = "Atomic over any keys, up to 32 MiB of arguments and 16 MiB of keys. A larger \
+     command is split by slot, and so is every command during an upgrade from 0.1.0. \
+     If a part fails, the reply is `-UNKNOWN` and names the keys.";
+const IN_STEPS: &str = "On a long string the command runs in steps beside other commands, and answers \
+     for the moment when it began. In `MULTI` or a session it is refused if it needs \
+     more than one step.";
 
 /// Commands that are here and differ from Redis, and how.
 pub const DIFFERENT: &[(&[&str], &str)] = &[
@@ -244,7 +245,8 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["cluster|slot-stats"],
-        "Tells `key-count` alone, which includes keys that have ended and are not removed yet. Refused by a router.",
+        "Returns only `key-count`, which includes expired keys that are not removed yet. Refused by a \
+         router.",
     ),
     (
         &[
@@ -264,8 +266,8 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["lcs"],
-        "A long one goes on in steps while other commands run, and is refused in \
-         `MULTI` or a session.",
+        "On long strings the command runs in steps beside other commands, and is refused in `MULTI` or a \
+         session.",
     ),
     (
         &["bitop"],
@@ -277,8 +279,8 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["keys"],
-        "Tells the keys of one moment for each shard, in steps while other commands run. More than 128 MiB \
-         of keys are refused: `SCAN` tells them part by part.",
+        "Returns the keys of one moment for each shard, and runs in steps beside other commands. More \
+         than 128 MiB of keys are refused: use `SCAN`.",
     ),
     (
         &["scan"],
@@ -288,7 +290,8 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["dbsize"],
-        "Keys that have ended are not counted. A node counts the shards that it is primary of, a router all.",
+        "Expired keys are not counted. A node counts the shards that it is primary of, and a router all \
+         shards.",
     ),
     (
         &["flushall"],
@@ -313,7 +316,8 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["pfcount"],
-        "Does not keep its estimate in the string, so `GET` may tell other bytes than in Redis behind it.",
+        "Does not cache its estimate in the string, so a later `GET` may return other bytes than in \
+         Redis.",
     ),
     (
         &[
@@ -336,17 +340,16 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["xadd", "xtrim"],
-        "Entries that go are one cut, however many they are. `~` takes out whole hundreds of entries, or \
-         all. With `DELREF` or `ACKED`, trimming stops behind 200000 pending entries, divided by the \
-         number of groups. \
-         `IDMP` is not taken.",
+        "Trimming is one operation, however many entries it removes. `~` removes whole hundreds of \
+         entries, or all. With `DELREF` or `ACKED`, trimming stops after 200000 pending entries, divided \
+         by the number of groups. `IDMP` is not supported.",
     ),
     (
         &["xread", "xreadgroup"],
-        "One request is told at most 10000 entries or 32 MiB; \
-         the next one is told more. Where memory is full a new consumer is refused. `CLAIM` looks at the \
-         100000 pending entries with the smallest ids, shared among the streams of a request; with `BLOCK` \
-         it finds an idle one up to a second late.",
+        "One request returns at most 10000 entries or 32 MiB; the next request returns more. If memory is \
+         full, a new consumer is refused. `CLAIM` looks at the 100000 pending entries with the smallest \
+         ids, shared among the streams of a request. With `BLOCK` it finds an idle entry up to a second \
+         late.",
     ),
     (
         &["xclaim", "xautoclaim"],
@@ -364,11 +367,11 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["object|encoding"],
-        "Tells the form that Redis would choose for a value that was set as a whole.",
+        "Returns the encoding that Redis would choose for a value that was set as a whole.",
     ),
     (
         &["object|idletime", "object|freq"],
-        "Refused for a key that is there: nothing is evicted, so nobody counts.",
+        "Refused for an existing key: kvorum evicts nothing, so it does not track the use of keys.",
     ),
     (&["object|refcount"], "Always 1."),
     (
@@ -383,8 +386,8 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     (&["swapdb"], "Refused, as in a cluster."),
     (
         &["wait"],
-        "What was acknowledged is on the disks of a majority already; this counts how many more have it. \
-         Refused by a router.",
+        "Every acknowledged write is on the disks of a majority already. The reply counts how many more \
+         replicas have it. Refused by a router.",
     ),
     (
         &["config|get", "config|set"],
@@ -411,7 +414,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["client|pause", "client|unpause"],
-        "Of the clients of this node, or of this router; what comes over links goes on.",
+        "Pauses the clients of this node or router. Requests that arrive over links continue.",
     ),
     (
         &["slowlog|get"],
@@ -429,14 +432,14 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["client|no-evict", "client|no-touch"],
-        "Nothing is evicted here, so there is nothing to keep from it.",
+        "Has no effect, since kvorum evicts nothing.",
     ),
     (
         &["multi", "exec", "watch"],
-        "A watched key that is absent counts as changed when any key of its slot is removed. Commands about \
-         all keys (`DBSIZE`, `KEYS`, `FLUSHDB`) lock all shards for it, and a cluster client cannot \
-         queue them. Commands for which a transaction has no \
-         time left, after a fifth of a second, are not run and say so.",
+        "`WATCH` on a missing key can report a false conflict if another key in its slot is deleted. \
+         Commands about all keys (`DBSIZE`, `KEYS`, `FLUSHDB`) lock all shards, and a cluster client \
+         cannot queue them. After a fifth of a second of work, the remaining commands get an error and do \
+         not run.",
     ),
     (
         &[
@@ -449,26 +452,26 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
             "bzpopmax",
             "bzmpop",
         ],
-        "Who waits is served in turn; another client that comes just when there is \
-         something may be faster. Behind a router waiting outlives failovers and moves; a node sends its \
-         clients to the next primary. What was popped for a client just when it went is gone with it: \
-         `BLMOVE` keeps it.",
+        "Blocked clients are served in order, but a new client can take an element first. At a router the \
+         wait survives failovers and moves; a node redirects its clients to the next primary. If a client \
+         disconnects during a pop, the element is lost. Use `BLMOVE`.",
     ),
     (
         &["publish"],
-        "Reaches who listens at any node and behind any router; the number is of those at the node that was \
-         asked and at the router. Behind other requests of its connection it waits until they are answered.",
+        "Reaches the subscribers of all nodes and routers. The reply counts only those of the answering \
+         node and router. The message waits until the earlier requests of its connection are answered.",
     ),
     (
         &["spublish", "ssubscribe"],
-        "Goes to all nodes, not only to those of the shard: who listens need not follow a slot that moves.",
+        "Messages go to all nodes, not only to those of the shard, so a subscriber need not follow a slot \
+         that moves.",
     ),
     (
         &["subscribe", "psubscribe"],
-        "Not in a transaction. Behind a router messages are missed while it looks for another node to \
-         listen to. What becomes of keys (`__keyspace@0__:k`, `__keyevent@0__:expired`) is told without a \
-         setting, at any node, to all who listen to names that begin with `__key`; around a failover some \
-         twice or not at all.",
+        "Not in a transaction. A router's subscribers miss messages while the router switches to another \
+         node. Keyspace events (`__keyspace@0__:k`, `__keyevent@0__:expired`) need no setting: every node \
+         sends them to the subscribers of names that begin with `__key`. Around a failover an event may \
+         come twice or not at all.",
     ),
     (
         &[
@@ -478,22 +481,21 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
             "pubsub|shardchannels",
             "pubsub|shardnumsub",
         ],
-        "Of who listens at this node, or at this router.",
+        "Covers only the subscribers of this node or router.",
     ),
     (
         &["monitor"],
-        "Of the clients of this node, or of this router; what comes through routers has their addresses.",
+        "Shows the clients of this node or router. Requests that come through a router have the router's \
+         address.",
     ),
     (
         &["eval", "eval_ro", "evalsha", "evalsha_ro"],
-        "Each replica runs the script, with the same result. It is ended after about a fifth of a second of \
-         work or 512 MiB; what it had written stays. A key that the request does not name may be used; by \
-         a cluster client only if the shard has it. `TIME` is the clock of the log, \
-         whose microseconds are there to tell scripts \
-         apart; `PUBLISH` and `WAIT` reply 0; blocking commands do not wait; \
-         what is about the node or the connection (`INFO`) is not there. \
-         An error that begins as those of nodes do (`MOVED`, `TRYAGAIN`, `NOAUTH` and the \
-         like) gets `ERR` in front.",
+        "Each replica runs the script, with the same result. A script is stopped after about a fifth of a \
+         second of work or 512 MiB, and its writes stay. It may use undeclared keys; a cluster client's \
+         script only those of its shard. `TIME` is the clock of the log, whose microseconds only tell \
+         scripts apart. `PUBLISH` and `WAIT` reply 0, blocking commands do not wait, and commands about \
+         the node or the connection (`INFO`) are missing. An error that begins like a node's (`MOVED`, \
+         `TRYAGAIN`, `NOAUTH` and the like) gets `ERR` in front.",
     ),
     (
         &["fcall", "fcall_ro"],
@@ -515,12 +517,12 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["lastsave"],
-        "A node tells cluster clients of its last snapshot. A router tells the present time: every \
-         acknowledged write is on disks.",
+        "A node gives cluster clients the time of its last snapshot. A router gives the current time, \
+         since every acknowledged write is on disks.",
     ),
     (
         &["client|unblock"],
-        "Of clients that wait for keys; at a router, of its own.",
+        "Unblocks clients that wait for keys. A router unblocks only its own clients.",
     ),
     (
         &["readonly"],
