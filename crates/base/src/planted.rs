@@ -151,6 +151,22 @@ bugs! {
     ReturnShownEarly = "return-shown-early",
     /// Shards lend keys before their level is raised.
     LendsAtFirstLevel = "lends-at-first-level",
+    /// A client's requests queue by the slot of their key's range, and not by the key.
+    QueuedByRange = "queued-by-range",
+    /// A cursor of an ordered database has the slot in it.
+    CursorHasSlot = "cursor-has-slot",
+    /// A part of KVORUM.RANGE says that it went to the end, whatever its shard has.
+    PartClaimsTheRest = "part-claims-the-rest",
+    /// A database becomes ordered though other shards have keys of it.
+    OrdersWithKeys = "orders-with-keys",
+    /// A lock is looked for in the slot of its key's hash, wherever the key has walked.
+    LockStaysBehind = "lock-stays-behind",
+    /// A walk leaves the replies of sessions in the old slot.
+    WalkLeavesReplies = "walk-leaves-replies",
+    /// A walk forgets when keys were removed.
+    WalkLeavesRemovals = "walk-leaves-removals",
+    /// A new range takes a slot that its shard does not serve.
+    RangeInForeignSlot = "range-in-foreign-slot",
 }
 
 /// Which bug one has, if any: a replica one of these, others one of their own kinds.

@@ -101,7 +101,8 @@ impl State {
 
     /// Whether a majority of a group's voters is heard. One without can change nothing, so what it was
     /// about to change must not keep others from being repaired.
-    pub(crate) fn can_decide(&self, shard: &Shard) -> bool {
+    #[must_use]
+    pub fn can_decide(&self, shard: &Shard) -> bool {
         let heard = |node: NodeId| self.nodes[&node].health == Health::Alive;
         let alive = shard.voters().filter(|(_, node)| heard(*node)).count();
         alive > shard.voters().count() / 2

@@ -211,6 +211,7 @@ impl Front {
         if self.catalog.version() > 0 {
             self.push_catalog(conn);
         }
+        self.push_ranges(conn);
     }
 
     fn push_catalog(&mut self, conn: ConnId) {

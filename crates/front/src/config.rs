@@ -27,6 +27,8 @@ pub struct Config {
     pub run_id: String,
     /// Its bug, in a build for tests.
     pub planted: Planted,
+    /// The bug of all nodes, in a build for the simulator.
+    pub planted_in_nodes: kvorum_base::Planted,
 }
 
 /// What a front end needs to prove the cluster's secret, and to check the proofs of others.

@@ -17,6 +17,7 @@ use crate::link::nodes::Nodes;
 use crate::messages::Messages;
 use crate::monitor::Monitors;
 use crate::route::gather::Gathers;
+use crate::route::in_order::InOrder;
 use crate::route::pieces::Pieces;
 use crate::route::survey::Totals;
 use crate::route::sweeps::Sweep;
@@ -26,7 +27,9 @@ use crate::statistics::Statistics;
 use crate::status::{Counters, Rates};
 use crate::users::denials::Denials;
 use crate::wait_queue::WaitQueues;
-use crate::{Config, Door, Effect, Event, FirstUsers, Groups, LinkId, Process, Tuning, Users};
+use crate::{
+    Config, Door, Effect, Event, FirstUsers, Groups, LinkId, Process, RangeTable, Tuning, Users,
+};
 
 /// All clients of a process, and their requests on the way.
 #[derive(Default, Debug)]
@@ -57,6 +60,8 @@ pub struct Front {
     pub(crate) pieces: Pieces,
     pub(crate) gathers: Gathers,
     pub(crate) sweeps: BTreeMap<ConnId, Sweep>,
+    pub(crate) in_order: BTreeMap<ConnId, InOrder>,
+    pub(crate) ranges: Arc<RangeTable>,
     pub(crate) waits: Waits,
     pub(crate) wait_queues: WaitQueues,
     pub(crate) nodes: Nodes,
@@ -212,6 +217,7 @@ impl Front {
             self.ask_for_key_events();
             self.close_idle();
             self.renew_links();
+            self.tell_routers_of_ranges();
         }
         self.wait_queues.drop_absent(self.now_tick);
         self.tick_first_users();

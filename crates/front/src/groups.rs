@@ -23,7 +23,7 @@ pub const TRY_AT: &str =
 
 /// Said of a request whose keys cannot be brought together.
 pub const TOO_LARGE: &str = "ERR this request would send more than 128 MiB of values, or too many keys, \
-    between two shards: give its keys one {tag}; nothing was done";
+    between two shards: give its keys one {tag}, or in an ordered database one range; nothing was done";
 const _: () = assert!(
     kvorum_kv::limits::LOAN_BYTES_MAX == 128 << 20,
     "the text says so"
@@ -171,6 +171,11 @@ pub struct Order {
 pub trait Groups {
     /// Whether a group that is led here serves the slot.
     fn leads(&self, slot: Slot) -> bool;
+
+    /// The slot of a key, as well as this process knows it.
+    fn slot_of(&self, name: &[u8]) -> Slot {
+        kvorum_base::slot::slot_of(name)
+    }
 
     /// Hands a request over; that of a cluster client with the order of its connection.
     fn submit(&mut self, request: &Request<'_>, order: Option<&mut Order>) -> Admission;

@@ -134,7 +134,7 @@ impl Front {
         }
         let call = Call {
             asked: held.asked,
-            door: self.clients[held.asked.conn].profile.door,
+            door: self.door_for(held.asked.conn, held.spec),
             spec: held.spec,
             args: held.args.as_args(),
             deadline_tick: held.deadline_tick,

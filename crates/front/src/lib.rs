@@ -42,6 +42,7 @@ mod local;
 mod messages;
 mod monitor;
 pub mod planted;
+mod ranges;
 mod requests;
 mod route;
 mod router;
@@ -64,6 +65,7 @@ pub use groups::{
 pub use info::{human, put_lines};
 pub use link::map::{address, parse_slots};
 pub use link::serve::proof;
+pub use ranges::{RangeNote, RangeTable, not_for_cluster_clients};
 pub use router::Router;
 pub use settings::{RESTORER, RESTORING_ROW, Setting, Tuning};
 pub use statistics::Stamp;

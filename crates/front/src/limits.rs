@@ -174,3 +174,10 @@ pub const FIRST_USERS_DEADLINE_TICKS: u64 = 200;
 
 /// Entries of ACL LOG, unless `acllog-max-len` is set. The oldest gives way.
 pub const DENIALS_MAX: usize = 128;
+
+/// A node's one-Redis port is so far above its port for cluster clients, unless an operator says otherwise.
+pub const REDIS_PORT_OFFSET: u16 = 150;
+
+/// How often a sweep begins anew because keys have walked between its parts. Then the client is told to try
+/// again.
+pub(crate) const SWEEP_TRIES_MAX: u32 = 16;

@@ -92,6 +92,10 @@ impl Front {
                 client.is_readonly = command == Is::Readonly;
                 replies.ok();
             }
+            Is::Routed => {
+                client.is_routed = true;
+                replies.integer(self.ranges.ordered().into());
+            }
             Is::Monitor => {
                 self.monitors.begin(conn);
                 replies.ok();

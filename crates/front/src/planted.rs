@@ -9,6 +9,8 @@ pub enum Bug {
     UnknownResent,
     /// A walk over the keyspace believes that a node covers what it was asked for.
     MovingSlotMissed,
+    /// A sweep over an ordered database believes the slots that it has covered, whatever the seams say.
+    SeamsIgnored,
     /// A read is passed on that was answered before an earlier one of its client and slot.
     EarlyReadBelieved,
     /// EXEC leaves out the versions of what was watched.

@@ -93,7 +93,6 @@ impl Front {
             return self.reject(asked, args, listeners::only_listens(spec).as_bytes());
         }
         client.profile.last_command = spec.name;
-        let door = client.profile.door;
         // A link carries names already.
         let named = match client.is_link() {
             true => Ok(None),
@@ -107,6 +106,13 @@ impl Front {
         }
         if self.is_restoring && self.must_await_restore(conn, spec) {
             return self.reject(asked, args, LOADING);
+        }
+        let door = self.door_for(conn, spec);
+        if door != Door::Redis
+            && self.ranges.ordered() != 0
+            && let Some(text) = self.refusal_by_order(conn, spec)
+        {
+            return self.reject(asked, args, text.as_bytes());
         }
         self.show_request(conn, spec, args);
         let named = match named {
@@ -131,7 +137,8 @@ impl Front {
     #[cold]
     fn must_await_restore(&self, conn: ConnId, spec: &Spec) -> bool {
         let client = &self.clients[conn];
-        spec.is_of_shards() && !client.is_link() && client.profile.name != RESTORER.as_bytes()
+        let is_of_keys = spec.is_of_shards() || matches!(spec.run, Run::Node(NodeCommand::Range));
+        is_of_keys && !client.is_link() && client.profile.name != RESTORER.as_bytes()
     }
 
     #[cold]
@@ -225,6 +232,10 @@ impl Front {
             Run::Node(NodeCommand::Auth | NodeCommand::Hello) if self.is_too_early(call) => {
                 return Err(Cause::Users);
             }
+            Run::Node(NodeCommand::Range) if self.clients.is_link(asked.conn) => {
+                self.reply_error(asked, b"ERR a link does not carry KVORUM.RANGE");
+            }
+            Run::Node(NodeCommand::Range) => return self.read_in_order(call),
             Run::Node(NodeCommand::Listen(_)) => return self.listen(call, groups),
             Run::Node(NodeCommand::Link) if call.door != Door::Redis => {
                 return self.serve_link(call, groups);

@@ -18,7 +18,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_base::ConnId;
-use kvorum_base::slot::slot_of;
 use kvorum_kv::{Spec, keys_of, slot_of_keys};
 use kvorum_resp::{Args, ArgsBuf};
 
@@ -263,10 +262,11 @@ impl Front {
     /// Has the waiters tried again that can be served now, and those whose shard is led elsewhere.
     pub(crate) fn wake_waiters(&mut self, groups: &dyn Groups) {
         let servable = |key: &[u8], entry: &Entry| {
-            let (args, slot) = (entry.args.as_args(), slot_of(key));
+            let args = entry.args.as_args();
+            let first = keys_of(entry.spec, args).next().unwrap_or_default();
             // A post watches that key.
             let is_elsewhere =
-                !groups.leads(slot) && slot != keys_of(entry.spec, args).first_slot();
+                !groups.leads(groups.slot_of(key)) && !self.ranges.stay_together(key, first);
             if is_elsewhere {
                 0
             } else {

@@ -187,6 +187,11 @@ impl Keyspace {
         if self.is_only(database) {
             return self.clear_in(slots);
         }
+        self.remove_database(database, slots);
+    }
+
+    /// The same, key by key.
+    pub(crate) fn remove_database(&mut self, database: u8, slots: &SlotSet) {
         let held: Vec<Slot> = (self.held_of(database, slots))
             .map(|(slot, _)| slot)
             .collect();

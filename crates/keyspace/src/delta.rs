@@ -5,9 +5,9 @@
 //! what the two views do not share. A change is the state of one thing (key, session row, counters of
 //! a slot) and never a command, so that it means the same wherever and however late it is taken.
 //!
-//! The catalog and fences come first: no write may pass a slot without them. The changes of a run of slots
-//! follow in this order: the counters of its slots, then its session rows, then its keys; rows and keys in
-//! the order of positions. Counters first, since no key may be newer than its slot.
+//! The catalog, ranges and fences come first: no write may pass a slot without them. The changes of a run of
+//! slots follow in this order: the counters of its slots, then its session rows, then its keys; rows and keys
+//! in the order of positions. Counters first, since no key may be newer than its slot.
 //!
 //! A large collection is never one change. A key says what kind it holds, and its elements follow in splices:
 //! at this place so many go, and these come. Where the round before had the collection already, only what is
@@ -37,6 +37,7 @@ use crate::entry::Entry;
 use crate::fences::Fences;
 use crate::frozen::{Frozen, Stretch};
 use crate::limits::SPLICE_REMOVED_MAX;
+use crate::ranges::{Range, Ranges};
 use crate::session::{Recorded, SessionRow};
 use crate::slots::Slots;
 use crate::tree::{Row, Splice, splices};
@@ -58,8 +59,8 @@ pub enum Change<'a> {
         /// The session.
         session: SessionId,
     },
-    /// A key that is new or changed, as it is now. It lies in the slot that its name says. A collection is
-    /// empty at first: its elements follow.
+    /// A key that is new or changed, as it is now. Its name or its range says in which slot. A collection
+    /// is empty at first: its elements follow.
     Key(KeyItem<'a>),
     /// A key whose collection is there already and changes by what follows.
     Kept {
@@ -97,6 +98,8 @@ pub enum Change<'a> {
     },
     /// A newer catalog, encoded. It belongs to each slot, too.
     Catalog(&'a [u8]),
+    /// The ordered databases, and the ranges that are new or changed, encoded.
+    Ranges(&'a [u8]),
 }
 
 /// What a slot remembers of a session, with the slot.
@@ -125,6 +128,9 @@ pub struct Delta {
     /// The one that was told last.
     fence: Bytes,
     catalog_is_due: bool,
+    /// What is to be told of ranges, and whether it is still to be.
+    ranges: Vec<u8>,
+    ranges_are_due: bool,
     /// The runs of slots that are still to be passed, the present one first.
     passages: VecDeque<Passage>,
     /// What is still to be said of the last key's collection.
@@ -162,6 +168,7 @@ impl Delta {
         let catalog_is_due =
             old.as_ref().map_or(0, |old| old.catalog.version()) < new.catalog.version();
         let fences = raised(&known, &new.fences);
+        let ranges = changed_ranges(old.as_ref(), &new);
         let (old_slots, olds) = match old {
             None => (Slots::new(), new.stretches.iter().map(|_| None).collect()),
             Some(Frozen {
@@ -169,6 +176,7 @@ impl Delta {
                 stretches,
                 fences: _,
                 catalog: _,
+                ranges: _,
             }) => {
                 let runs = |stretches: &[Stretch]| {
                     let runs = stretches.iter().map(|one| (one.first, one.last));
@@ -195,6 +203,8 @@ impl Delta {
             fences,
             fence: Bytes::new(),
             catalog_is_due,
+            ranges_are_due: ranges.is_some(),
+            ranges: ranges.unwrap_or_default(),
             looked_at: 0,
         }
     }
@@ -208,6 +218,9 @@ impl Delta {
         }
         if std::mem::take(&mut self.catalog_is_due) {
             return Some(Change::Catalog(self.new.catalog.encoded()));
+        }
+        if std::mem::take(&mut self.ranges_are_due) {
+            return Some(Change::Ranges(&self.ranges));
         }
         if let Some((end, name, number)) = self.fences.pop() {
             self.fence = name;
@@ -284,6 +297,20 @@ impl Delta {
     pub fn into_new(self) -> Frozen {
         self.new
     }
+}
+
+/// The ordered databases and the ranges of these slots that are not as they were, if anything is not.
+fn changed_ranges(old: Option<&Frozen>, new: &Frozen) -> Option<Vec<u8>> {
+    let none = Ranges::default();
+    let old = old.map_or(&none, |old| &old.ranges);
+    let moves = |slot: Slot| {
+        let mut stretches = new.stretches.iter();
+        stretches.any(|stretch| (stretch.first..=stretch.last).contains(&slot.get()))
+    };
+    let is_news = |slot: Slot, range: &Range| moves(slot) && old.by_slot.get(&slot) != Some(range);
+    let mut ranges = new.ranges.by_slot.iter();
+    (old.ordered != new.ranges.ordered || ranges.any(|(slot, range)| is_news(*slot, range)))
+        .then(|| new.ranges.encode(is_news))
 }
 
 /// The fences that are not as they were, the first one last.

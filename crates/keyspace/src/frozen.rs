@@ -19,6 +19,7 @@ use crate::entry::Entry;
 use crate::fences::Fences;
 use crate::keyspace::Keyspace;
 use crate::position::Position;
+use crate::ranges::Ranges;
 use crate::session::SessionRow;
 use crate::slots::{SlotState, Slots};
 
@@ -32,6 +33,8 @@ pub struct Frozen {
     pub(crate) fences: Arc<Fences>,
     /// So does this.
     pub(crate) catalog: Arc<Catalog>,
+    /// Those of all slots.
+    pub(crate) ranges: Arc<Ranges>,
 }
 
 /// Slots in a row, and what is in them.
@@ -63,6 +66,7 @@ impl Keyspace {
             stretches: slots.runs().map(stretch).collect(),
             fences: Arc::clone(&self.fences),
             catalog: Arc::clone(&self.catalog),
+            ranges: Arc::clone(&self.ranges),
         }
     }
 
@@ -73,14 +77,14 @@ impl Keyspace {
         self.throw_away(keys.collect(), Deadlines::default());
     }
 
-    /// The hash of these slots: keys, session rows and counters, and nothing of the group that holds
+    /// The hash of these slots: keys, session rows, ranges and counters, and nothing of the group that holds
     /// them. Two keyspaces that give the same hold the same in them, up to chance. The hash of two sets
     /// without a common slot is the wrapping sum of theirs. O(slots).
     #[must_use]
     pub fn slots_hash(&self, slots: &SlotSet) -> u64 {
         self.touched_of(slots)
             .map(|(slot, state)| state.hash(slot))
-            .fold(0, u64::wrapping_add)
+            .fold(self.ranges.hash_of(slots), u64::wrapping_add)
     }
 
     /// The logical bytes of these slots: what keys and session rows are charged with. O(slots).

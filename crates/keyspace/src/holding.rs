@@ -21,7 +21,7 @@ impl Keyspace {
         change: impl FnOnce(&mut Edit<'_>) -> R,
     ) -> R {
         self.save(at);
-        let slot = at.position.slot();
+        let slot = at.slot();
         let (keeps_order, clock) = (self.follows(Rule::MembersInOrder), self.expiry_clock());
         let order = |entry: &Entry| entry.compare(at.key);
         let Some(entry) = self.keys.find_mut(at.position, order) else {
@@ -53,7 +53,7 @@ impl Keyspace {
         entry.put_collection(collection, version);
         let (after, new) = (entry.weight(), entry.due());
         self.index_deadline(at, old, new);
-        self.weigh(slot, before, after);
+        self.weigh(at, before, after);
         self.discard(garbage);
         if is_emptied {
             self.remove(at);
@@ -108,7 +108,7 @@ impl Keyspace {
         entry.put_collection(collection, version);
         let (after, new) = (entry.weight(), entry.due());
         self.index_deadline(at, old, new);
-        self.weigh(at.position.slot(), before, after);
+        self.weigh(at, before, after);
         self.discard(garbage);
         true
     }

@@ -24,23 +24,22 @@ use crate::catalog::Catalog;
 use crate::chance::Chance;
 use crate::databases::Databases;
 use crate::deadlines::{Deadlines, Due};
-use crate::directory::{Bucket, Directory, Walk};
+use crate::directory::{Directory, Walk};
 use crate::entry::{Entry, Weight};
 use crate::events::Events;
 use crate::fences::{self, Fences};
+use crate::garbage::Garbage;
 use crate::hash;
 use crate::level::LEVEL_FIRST;
-use crate::limits::{
-    GARBAGE_BUCKETS_AT_ONCE, GARBAGE_NODES_AT_ONCE, KEYLESS_UNITS, KEYS_PER_FREED_BUCKET,
-};
+use crate::limits::{KEYLESS_UNITS, KEYS_PER_FREED_BUCKET};
 use crate::loans::Loans;
 use crate::pinned::{Pinned, PinnedItem};
 use crate::position::{Located, Locator, Position};
+use crate::ranges::{Leftover, Ranges, ServedRanges, Sorted};
 use crate::scripts::Scripts;
 use crate::session::SessionRow;
 use crate::slots::Slots;
 use crate::step::Step;
-use crate::tree::{self, Node};
 use crate::value::{Fresh, ValueRef};
 
 /// Set in the version of a key that is expired and not removed yet: neither its own version, which
@@ -84,11 +83,18 @@ pub struct Keyspace {
     pub(crate) fences: Arc<Fences>,
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) loans: Loans,
+    pub(crate) ranges: Arc<Ranges>,
+    /// Derived, both.
+    pub(crate) served_ranges: ServedRanges,
+    pub(crate) sorted: Sorted,
+    /// The slots that are on their way to another shard: no part of the state.
+    pub(crate) leaving: SlotSet,
     /// The running step: no part of the state.
     pub(crate) step: Step,
     pub(crate) key_bytes: u64,
     pub(crate) row_bytes: u64,
     pub(crate) garbage: Vec<Garbage>,
+    pub(crate) leftovers: Vec<Leftover>,
     /// From where on buckets are to get an index of their keys: no part of the state.
     pub(crate) unindexed: Cell<Option<Position>>,
     /// What commands took: no part of the state.
@@ -108,15 +114,6 @@ pub struct Keyspace {
     pub(crate) planted: Planted,
     #[cfg(feature = "planted")]
     pub(crate) local_clock: UnixMillis,
-}
-
-/// What was dropped as a whole and is freed in bounded steps.
-#[derive(Debug)]
-pub(crate) struct Garbage {
-    keys: Vec<Walk<Entry>>,
-    deadlines: Deadlines,
-    /// Of large collections.
-    nodes: Vec<Node>,
 }
 
 /// A key as a read finds it.
@@ -172,10 +169,15 @@ impl Keyspace {
             fences: Arc::default(),
             catalog: Arc::default(),
             loans: Loans::default(),
+            ranges: Arc::default(),
+            served_ranges: ServedRanges::default(),
+            sorted: Sorted::default(),
+            leaving: SlotSet::none(),
             step: Step::default(),
             key_bytes: 0,
             row_bytes: 0,
             garbage: Vec::new(),
+            leftovers: Vec::new(),
             unindexed: Cell::default(),
             meter: Meter::default(),
             ceiling: u64::MAX,
@@ -261,7 +263,7 @@ impl Keyspace {
     /// A key, unless it is absent or expired.
     #[must_use]
     pub fn get(&self, key: &[u8]) -> Option<Found<'_>> {
-        let found = self.found(self.locator.key(key));
+        let found = self.found(self.locate(key));
         let (hits, misses) = self.lookups.get();
         self.lookups.set(match found {
             Some(_) => (hits + 1, misses),
@@ -279,21 +281,21 @@ impl Keyspace {
     /// The bytes that a key and what it holds count for, unless it is absent or expired.
     #[must_use]
     pub fn bytes_of(&self, key: &[u8]) -> Option<u64> {
-        let entry = self.entry(self.locator.key(key))?;
+        let entry = self.entry(self.locate(key))?;
         (!self.is_expired(entry)).then(|| entry.weight().bytes)
     }
 
     /// Whether a key is here, expired or not.
     #[must_use]
     pub fn is_stored(&self, key: &[u8]) -> bool {
-        self.entry(self.locator.key(key)).is_some()
+        self.entry(self.locate(key)).is_some()
     }
 
     /// The version of a key: that of its last change; of an absent key, that of the last removal
-    /// from its slot.
+    /// from its slot, or from its part of a range.
     #[must_use]
     pub fn version_of(&self, key: &[u8]) -> u64 {
-        let (at, clock) = (self.locator.key(key), self.expiry_clock());
+        let (at, clock) = (self.locate(key), self.expiry_clock());
         match self.entry(at) {
             Some(entry) if self.is_expired(entry) => EXPIRED_VERSION | entry.version(),
             Some(entry) if entry.due().first_field.is_some_and(|first| first < clock) => {
@@ -302,6 +304,7 @@ impl Keyspace {
             Some(entry) => entry.version(),
             None if self.planted.has(Bug::AbsentVersionZero) => 0,
             None if let Some(lent) = self.loans.key(key) => lent.version,
+            None if let Some(version) = self.removal_in_range(at) => version,
             None => self.slots.get(at.position.slot()).last_removal,
         }
     }
@@ -332,7 +335,8 @@ impl Keyspace {
         let head = head
             .wrapping_add(fences::hash_of(&self.fences))
             .wrapping_add(self.catalog.hash())
-            .wrapping_add(self.loans.hash());
+            .wrapping_add(self.loans.hash())
+            .wrapping_add(self.ranges.hash());
         sessions
             .chain(served)
             .chain(pinned)
@@ -354,7 +358,7 @@ impl Keyspace {
     /// Where a key stands, whether it is there or not.
     #[inline]
     pub fn locate<'a>(&self, key: &'a [u8]) -> Located<'a> {
-        self.locator.key(key)
+        self.locate_in(self.slot_of(key), key)
     }
 
     /// As [`Keyspace::get`], without counting a hit or a miss.
@@ -412,7 +416,7 @@ impl Keyspace {
             entry.replace(fresh, deadline, version, &mut garbage);
             let (after, new) = (entry.weight(), entry.due());
             self.index_deadline(at, old, new);
-            self.weigh(at.position.slot(), before, after);
+            self.weigh(at, before, after);
             return self.discard(garbage);
         }
         let deadline = match lifetime {
@@ -467,30 +471,46 @@ impl Keyspace {
         self.save(at);
         let was_there = self.take_out(at);
         if was_there {
-            let state = self.slots.get_mut(at.position.slot());
-            state.version += 1;
-            state.last_removal = state.version;
+            self.next_version(at.slot());
+            self.note_removal(at);
         }
         was_there
     }
 
+    /// The last change of a key's slot has removed it.
+    pub(crate) fn note_removal(&mut self, at: Located<'_>) {
+        let state = self.slots.get_mut(at.slot());
+        let version = state.version;
+        state.last_removal = version;
+        if self.removal_in_range(at).is_some() {
+            self.set_removal_in_range(at, version);
+        }
+    }
+
     /// Takes a key out, and says whether it was there, without counting it as a change of the slot.
     pub(crate) fn take_out(&mut self, at: Located<'_>) -> bool {
-        let order = |entry: &Entry| entry.compare(at.key);
-        let Some(entry) = self.keys.remove(at.position, order) else {
+        let Some(entry) = self.take_entry(at) else {
             return false;
         };
-        let slot = at.position.slot();
-        self.index_deadline(at, entry.due(), Due::default());
-        self.hidden_keys -= u64::from(!self.served.contains(slot));
-        self.weigh(slot, entry.weight(), Weight::default());
-        self.databases
-            .removed(at.key, slot, self.served.contains(slot));
-        self.slots.get_mut(slot).keys -= 1;
         let mut garbage = Vec::new();
         entry.into_garbage(&mut garbage);
         self.discard(garbage);
         true
+    }
+
+    /// The same, for whoever keeps what it holds.
+    pub(crate) fn take_entry(&mut self, at: Located<'_>) -> Option<Entry> {
+        let order = |entry: &Entry| entry.compare(at.key);
+        let entry = self.keys.remove(at.position, order)?;
+        let slot = at.position.slot();
+        self.index_deadline(at, entry.due(), Due::default());
+        self.hidden_keys -= u64::from(!self.served.contains(slot));
+        self.weigh(at, entry.weight(), Weight::default());
+        self.databases
+            .removed(at.key, slot, self.served.contains(slot));
+        self.sorted.removed(at);
+        self.slots.get_mut(slot).keys -= 1;
+        Some(entry)
     }
 
     /// Removes all keys of served slots. O(slots); what they held is freed later, in bounded steps or
@@ -520,6 +540,9 @@ impl Keyspace {
             state.keys = 0;
             state.bytes = 0;
             state.keys_hash = 0;
+            let version = state.version;
+            self.set_removals_of(slot, version);
+            self.leftovers.extend(self.sorted.forget(slot));
         }
     }
 
@@ -527,66 +550,6 @@ impl Keyspace {
     pub(crate) fn take_keys(&mut self, slot: Slot) -> Walk<Entry> {
         let (first, last) = Position::range_of(slot);
         self.keys.take_range(first, last)
-    }
-
-    /// Leaves these as garbage.
-    pub(crate) fn throw_away(&mut self, keys: Vec<Walk<Entry>>, deadlines: Deadlines) {
-        if !keys.is_empty() {
-            self.garbage.push(Garbage {
-                keys,
-                deadlines,
-                nodes: Vec::new(),
-            });
-        }
-    }
-
-    /// Leaves what was let go of a large collection as garbage.
-    pub(crate) fn discard(&mut self, nodes: Vec<Node>) {
-        if nodes.is_empty() {
-            return;
-        }
-        if let Some(garbage) = self.garbage.last_mut() {
-            return garbage.nodes.extend(nodes);
-        }
-        self.garbage.push(Garbage {
-            keys: Vec::new(),
-            deadlines: Deadlines::default(),
-            nodes,
-        });
-    }
-
-    /// Frees so many inner nodes of large collections: as many as were just made, which took longer. So a key
-    /// that is made anew again and again, perhaps a hundred times in one entry, leaves one old value behind.
-    pub(crate) fn free_nodes(&mut self, nodes: usize) {
-        if let Some(garbage) = self.garbage.last_mut() {
-            tree::free(&mut garbage.nodes, nodes);
-        }
-    }
-
-    /// Frees some of what was dropped as a whole.
-    pub fn free_garbage(&mut self) {
-        self.free_buckets(GARBAGE_BUCKETS_AT_ONCE);
-    }
-
-    /// The same for so many buckets, beside some nodes of large collections.
-    pub(crate) fn free_buckets(&mut self, buckets: usize) {
-        let mut nodes = Vec::new();
-        for entry in self.keys.take_replaced() {
-            entry.into_garbage(&mut nodes);
-        }
-        self.discard(nodes);
-        drop(self.rows.take_replaced());
-        if let Some(garbage) = self.garbage.last_mut()
-            && !garbage.free(buckets)
-        {
-            self.garbage.pop();
-        }
-    }
-
-    /// Whether something that was dropped waits to be freed.
-    #[must_use]
-    pub fn has_garbage(&self) -> bool {
-        !self.garbage.is_empty()
     }
 
     /// Puts in a key that is not there; false, and nothing done, if it is.
@@ -599,9 +562,10 @@ impl Keyspace {
         let slot = at.position.slot();
         self.index_deadline(at, Due::default(), due);
         self.hidden_keys += u64::from(!self.served.contains(slot));
-        self.weigh(slot, Weight::default(), weight);
+        self.weigh(at, Weight::default(), weight);
         self.databases
             .added(at.key, slot, self.served.contains(slot));
+        self.sorted.added(at);
         self.slots.get_mut(slot).keys += 1;
         // New keys take the memory of old ones, however little time the background gets.
         if self.has_garbage() && self.keys.len().is_multiple_of(KEYS_PER_FREED_BUCKET) {
@@ -629,7 +593,7 @@ impl Keyspace {
         let result = change(entry);
         entry.set_version(version);
         let after = entry.weight();
-        self.weigh(at.position.slot(), before, after);
+        self.weigh(at, before, after);
         result
     }
 
@@ -639,8 +603,9 @@ impl Keyspace {
         state.version
     }
 
-    pub(crate) fn weigh(&mut self, slot: Slot, before: Weight, after: Weight) {
-        let state = self.slots.get_mut(slot);
+    pub(crate) fn weigh(&mut self, at: Located<'_>, before: Weight, after: Weight) {
+        self.sorted.weighed(at, before.bytes, after.bytes);
+        let state = self.slots.get_mut(at.slot());
         state.keys_hash = state
             .keys_hash
             .wrapping_sub(before.hash)
@@ -657,14 +622,16 @@ impl Keyspace {
         self.keys.check();
         self.rows.check();
         self.check_loans();
+        self.check_ranges();
         let mut again = Slots::new();
         let (mut deadlines, mut databases) = (Deadlines::default(), Databases::default());
         let mut hidden_keys = 0;
         for item in self.keys.range(Position(0)) {
             let entry = &item.value;
-            assert_eq!(self.locator.key(entry.key()).position, item.position);
-            self.check_collection(item);
             let slot = item.position.slot();
+            assert_eq!(self.locate_in(slot, entry.key()).position, item.position);
+            assert!(self.may_lie_in(slot, entry.key()), "a key in slot {slot}");
+            self.check_collection(item);
             databases.added(entry.key(), slot, self.served.contains(slot));
             let weight = entry.weight();
             let state = again.get_mut(item.position.slot());
@@ -709,30 +676,5 @@ impl Keyspace {
         }
         let key_bytes: u64 = self.slots.touched_from(0).map(|(_, s)| s.bytes).sum();
         assert_eq!((self.key_bytes, self.row_bytes), (key_bytes, row_bytes));
-    }
-}
-
-impl Garbage {
-    /// Frees some of it; false once nothing is left.
-    pub(crate) fn free(&mut self, buckets: usize) -> bool {
-        tree::free(&mut self.nodes, GARBAGE_NODES_AT_ONCE);
-        let mut left = buckets;
-        // What large collections there were among the keys of a bucket goes first.
-        while left > 0
-            && self.nodes.is_empty()
-            && let Some(walk) = self.keys.last_mut()
-        {
-            match walk.next_bucket() {
-                None => drop(self.keys.pop()),
-                Some(bucket) => {
-                    for entry in Bucket::into_values(bucket) {
-                        entry.into_garbage(&mut self.nodes);
-                    }
-                }
-            }
-            left -= 1;
-        }
-        self.deadlines.discard(buckets * 256);
-        !self.keys.is_empty() || !self.deadlines.is_empty() || !self.nodes.is_empty()
     }
 }

@@ -49,6 +49,8 @@ pub enum Rule {
     PayloadsOfRedis,
     /// Shards take views of one moment together.
     Marks,
+    /// A database can keep its keys in order, in ranges.
+    Ranges,
 }
 
 impl Rule {
@@ -68,7 +70,8 @@ impl Rule {
             | Self::Users
             | Self::Bundles
             | Self::PayloadsOfRedis
-            | Self::Marks => 2,
+            | Self::Marks
+            | Self::Ranges => 2,
         };
         level >= since
     }

@@ -12,6 +12,7 @@
 //!   Only an applied command may write, or replicas would differ;
 //! - work on a [`collection`]: a hash, list, set, sorted set or stream;
 //! - run a request once ([`Once`]), pin a view ([`Keyspace::pin`]), keep replaced writers out ([`fences`]);
+//! - keep the keys of a database in order ([`ranges`]);
 //! - find what belongs to the whole cluster ([`catalog`]);
 //! - count their work ([`Meter`]), draw chance, and ask which [`Rule`] holds at the keyspace's level;
 //! - leave a [`KeyEvent`], a [`ScriptCall`] or an [`Aftermath`] for the node.
@@ -41,6 +42,7 @@ mod entry;
 mod events;
 pub mod fences;
 mod frozen;
+mod garbage;
 pub mod hash;
 mod holding;
 mod keyspace;
@@ -50,6 +52,7 @@ mod load;
 pub mod loans;
 mod pinned;
 mod position;
+pub mod ranges;
 mod rows;
 mod scripts;
 mod serving;

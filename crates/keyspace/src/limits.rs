@@ -157,3 +157,7 @@ const _: () = assert!(SESSION_LIFE_MS_DEFAULT <= SESSION_LIFE_MS_MAX);
 
 /// The low bits of a session's number count the sessions of one shard; the others name the shard.
 pub const SESSION_COUNT_BITS: u32 = 40;
+
+/// Into how many parts a range divides its keys to remember removals. A removal breaks the WATCH of every
+/// absent key in its part.
+pub(crate) const REMOVAL_PARTS: usize = 256;

@@ -74,6 +74,7 @@ impl Loader {
             Item::Meta(meta) => self.load_meta(meta),
             Item::Catalog(bytes) if self.keyspace.take_catalog(bytes) => Ok(()),
             Item::Catalog(_) => refuse("the catalog"),
+            Item::Ranges(bytes) => self.load_ranges(bytes),
             Item::Slot(slot) => self.load_slot(slot),
             Item::Session(session) => self.load_session(session),
             Item::Key(key) => self.load_key(key),
@@ -148,6 +149,14 @@ impl Loader {
         Ok(())
     }
 
+    fn load_ranges(&mut self, bytes: &[u8]) -> Result<(), LoadError> {
+        let is_due = self.has_meta && self.slot.is_none() && self.keyspace.ordered() == 0;
+        match is_due && self.keyspace.take_ranges(bytes, |_, _| true) {
+            true => Ok(()),
+            false => refuse("the ranges"),
+        }
+    }
+
     fn load_slot(&mut self, item: SlotItem) -> Result<(), LoadError> {
         self.close_slot()?;
         let in_order = self
@@ -192,9 +201,10 @@ impl Loader {
 
     fn load_key(&mut self, item: KeyItem<'_>) -> Result<(), LoadError> {
         let slot = self.open_slot()?;
-        let at = self.keyspace.locate(item.key);
-        let fits =
-            item.is_holdable() && item.version <= slot.version && at.position.slot() == slot.slot;
+        let at = self.keyspace.locate_in(slot.slot, item.key);
+        let fits = item.is_holdable()
+            && item.version <= slot.version
+            && self.keyspace.may_lie_in(slot.slot, item.key);
         if !fits {
             return refuse(format!("a key in slot {}", slot.slot));
         }
@@ -211,7 +221,7 @@ impl Loader {
         let Some(key) = &self.collection else {
             return refuse("elements of no collection");
         };
-        let at = self.keyspace.locate(key);
+        let at = self.keyspace.locate_in(self.open_slot()?.slot, key);
         let len = self.keyspace.collection_len(at);
         if elements.is_empty() || !self.keyspace.splice_as_is(at, len, 0, elements) {
             return refuse("elements that do not fit their collection");
@@ -224,7 +234,7 @@ impl Loader {
         let Some(key) = self.collection.take() else {
             return Ok(());
         };
-        let at = self.keyspace.locate(&key);
+        let at = self.keyspace.locate_in(self.open_slot()?.slot, &key);
         let is_served = self.keyspace.served().contains(at.position.slot());
         if is_served && !self.keyspace.is_whole(at) {
             return refuse("a collection without elements, or a stream without a head");

@@ -27,7 +27,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_base::name::DATABASES;
-use kvorum_base::slot::slot_of;
 use kvorum_base::{Bug, GroupId, Index, SlotSet, Term, UnixMillis};
 
 use crate::deadlines::Due;
@@ -148,11 +147,6 @@ impl Loans {
         }
     }
 
-    /// Whether a key of these slots is locked.
-    pub fn locks_any_of(&self, slots: &SlotSet) -> bool {
-        self.locks.values().any(|lock| lock.wants.meets(slots))
-    }
-
     /// About how many bytes the borrowed keys have.
     pub fn borrowed_bytes(&self) -> u64 {
         self.borrowed
@@ -205,9 +199,24 @@ impl Keyspace {
         &self.loans
     }
 
+    /// Whether a request needs a key of these served slots.
+    pub fn wants_any_of(&self, wants: &Wants, slots: &SlotSet) -> bool {
+        let slot_of = |name: &Name| match self.planted.has(Bug::LockStaysBehind) {
+            true => kvorum_base::slot::slot_of(name),
+            false => self.slot_of(name),
+        };
+        wants.is_all() || wants.keys.keys().any(|name| slots.contains(slot_of(name)))
+    }
+
+    /// Whether a key of these slots is locked.
+    pub fn locks_any_of(&self, slots: &SlotSet) -> bool {
+        let mut locks = self.loans.locks.values();
+        locks.any(|lock| self.wants_any_of(&lock.wants, slots))
+    }
+
     /// Whether this shard serves all of these keys.
     pub fn can_lend(&self, wants: &Wants) -> bool {
-        let is_served = |name: &Name| self.served.contains(slot_of(name));
+        let is_served = |name: &Name| self.serves(name);
         wants.keys.keys().all(is_served) && !(wants.is_all() && self.served.is_empty())
     }
 
@@ -250,7 +259,7 @@ impl Keyspace {
         let valued = wants
             .keys
             .iter()
-            .filter(|(name, needs_value)| **needs_value && self.served.contains(slot_of(name)));
+            .filter(|(name, needs_value)| **needs_value && self.serves(name));
         valued.filter_map(|(name, _)| Some((name, self.bytes_of(name)?)))
     }
 
@@ -365,34 +374,27 @@ impl Keyspace {
 
     /// Takes in a piece of a home's parcel; the last one shows all changes and unlocks. Only in apply.
     pub fn take_back(&mut self, id: LoanId, since: LockedAt, piece: &ParcelPiece, run: RunTrial) {
-        let Some(lock) = self
-            .loans
-            .locks
-            .get_mut(&id)
-            .filter(|lock| lock.since == since)
-        else {
+        let lock = self.loans.locks.get_mut(&id);
+        let Some(lock) = lock.filter(|lock| lock.since == since) else {
             return;
         };
+        let mut returning = std::mem::take(&mut lock.returning);
         let as_lent = |name: &[u8]| {
-            let position = self.locator.key(name).position;
+            let position = self.locate(name).position;
             self.keys
                 .find(position, |entry| entry.compare(name))
                 .cloned()
         };
-        if !lock
-            .returning
-            .receive(piece, (&self.locator, &self.meter), as_lent)
+        if !returning.receive(piece, (&self.locator, &self.meter), as_lent)
             && !self.planted.has(Bug::ReturnShownEarly)
         {
+            self.loans
+                .locks
+                .entry(id)
+                .and_modify(|lock| lock.returning = returning);
             return;
         }
-        let Some(Lock {
-            wants,
-            returning,
-            tried,
-            ..
-        }) = self.loans.locks.remove(&id)
-        else {
+        let Some(Lock { wants, tried, .. }) = self.loans.locks.remove(&id) else {
             return;
         };
         for name in wants.keys.keys() {
@@ -413,6 +415,9 @@ impl Keyspace {
         }
         for (name, key) in returning.keys {
             self.put_returned(&name, key);
+        }
+        for founding in returning.foundings {
+            self.found_ranges(founding);
         }
     }
 
@@ -438,7 +443,7 @@ impl Keyspace {
         let state = self.slots.get_mut(at.slot());
         state.version = key.version.max(state.version + 1);
         match key.entry {
-            None => state.last_removal = state.version,
+            None => self.note_removal(at),
             Some(mut entry) => {
                 entry.set_version(kept.flatten().unwrap_or(state.version));
                 self.put_new(at, entry);

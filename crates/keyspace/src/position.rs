@@ -7,7 +7,6 @@
 //! bucket that cannot be split, and an unbounded copy under every view.
 
 use kvorum_base::Slot;
-use kvorum_base::slot::slot_of;
 use siphasher::sip::SipHasher13;
 
 use crate::collection::HASH_BYTES;
@@ -105,13 +104,6 @@ impl Locator {
         }
     }
 
-    pub(crate) fn key<'a>(&self, key: &'a [u8]) -> Located<'a> {
-        Located {
-            key,
-            position: self.within(slot_of(key), key),
-        }
-    }
-
     /// A member of a collection as it stands there: its hash, then itself.
     pub fn member(&self, member: &[u8]) -> Vec<u8> {
         let hash = (self.hasher.hash(member) >> (u64::BITS - u32::BITS)) as u32;
@@ -126,7 +118,7 @@ impl Locator {
         self.hasher.hash(seed)
     }
 
-    /// The position of something that is not a key and belongs to a slot, such as a session's row.
+    /// The position of a key or of a session's row in a slot.
     pub(crate) fn within(&self, slot: Slot, name: &[u8]) -> Position {
         let hash = self.hasher.hash(name) >> (u64::BITS - HASH_BITS);
         Position(Position::first_of(slot).0 | hash)
@@ -137,20 +129,21 @@ impl Locator {
 mod tests {
     use super::*;
 
+    fn position(locator: &Locator, key: &[u8]) -> Position {
+        locator.within(kvorum_base::slot::slot_of(key), key)
+    }
+
     #[test]
     fn a_slot_is_one_range() {
         let locator = Locator::new([7; 16]);
-        let at = locator.key(b"foo").position;
+        let at = position(&locator, b"foo");
         assert_eq!(at.slot(), Slot(12182));
         assert!(at >= Position::first_of(Slot(12182)) && at < Position::first_of(Slot(12183)));
         assert_eq!(
-            locator.key(b"{foo}a").position.slot(),
-            locator.key(b"{foo}b").position.slot()
+            position(&locator, b"{foo}a").slot(),
+            position(&locator, b"{foo}b").slot()
         );
-        assert_ne!(
-            locator.key(b"{foo}a").position,
-            locator.key(b"{foo}b").position
-        );
+        assert_ne!(position(&locator, b"{foo}a"), position(&locator, b"{foo}b"));
     }
 
     #[test]
@@ -170,13 +163,13 @@ mod tests {
     #[test]
     fn another_secret_is_another_order() {
         let (a, b) = (Locator::new([1; 16]), Locator::new([2; 16]));
-        assert_ne!(a.key(b"foo").position, b.key(b"foo").position);
+        assert_ne!(position(&a, b"foo"), position(&b, b"foo"));
     }
 
     #[test]
     fn the_order_is_fixed_for_ever() {
         // Cursors and snapshots of other versions rely on it.
-        let at = Locator::new(*b"0123456789abcdef").key(b"foo").position;
+        let at = position(&Locator::new(*b"0123456789abcdef"), b"foo");
         assert_eq!(at.0, GOLDEN);
     }
 

@@ -41,6 +41,9 @@ impl Keyspace {
         }
         self.databases.serve(slot, served);
         self.index_ends(slot, served);
+        if self.ranges.by_slot.contains_key(&slot) || self.moves_stray_slot(slot) {
+            self.find_served_ranges();
+        }
     }
 
     /// Puts what ends in a slot into the indexes, or takes it out.
@@ -91,6 +94,7 @@ impl Keyspace {
         self.row_bytes -= state.row_bytes;
         let (first, last) = Position::range_of(slot);
         drop(self.rows.take_range(first, last));
+        self.drop_range(slot);
         self.slots.reset(slot);
     }
 

@@ -124,6 +124,20 @@ impl SessionRow {
         self.replies.drain(..kept_from).collect()
     }
 
+    /// The row with the replies of another row of its session, if that has any news.
+    pub(crate) fn with_replies_of(&self, other: &Self) -> Option<Self> {
+        let mut merged: Option<Self> = None;
+        for reply in other.replies.iter().filter(|_| other.end == self.end) {
+            let row = merged.as_ref().unwrap_or(self);
+            if matches!(row.judge(reply.sequence, reply.command_hash), Verdict::New) {
+                merged
+                    .get_or_insert_with(|| self.clone())
+                    .record(reply.clone());
+            }
+        }
+        merged
+    }
+
     pub(crate) fn weight(&self, slot: Slot) -> Weight {
         self.replies
             .iter()

@@ -10,64 +10,57 @@
 //! repeated out of turn or wrong leaves a keyspace that is sound (a snapshot of it can be loaded), and
 //! a hash that is not the source's.
 //!
-//! Fences and the catalog are the exception: they are the group's at once, and count for all of its slots.
-//! That is no harm, since they were raised for all slots of all groups.
+//! Fences, the catalog and the order of a database are the exception: they are the group's at once, and count
+//! for all of its slots. That is no harm, since they were decided for all slots of all groups.
 
 use std::sync::Arc;
 
 use kvorum_base::slot::SLOT_COUNT;
-use kvorum_base::{SessionId, Slot, UnixMillis};
+use kvorum_base::{SessionId, Slot, SlotSet, UnixMillis};
 
 use crate::delta::{Change, SessionChange};
 use crate::entry::Entry;
 use crate::keyspace::Keyspace;
+use crate::position::Located;
 use crate::session::SessionRow;
 use crate::view::{KeyItem, SlotItem};
 
 impl Keyspace {
-    /// Takes in a change of a hidden slot: puts in or replaces what is said to be there, takes out what
+    /// Takes in a change of one of these slots: puts in or replaces what is said to be there, takes out what
     /// is said to be gone (nothing, if it is not here). Its counts and hash are this keyspace's own sums,
     /// whatever a slot's change says of them. Only in apply.
     ///
-    /// False, and nothing changed, if the slot is not hidden or does not exist; if no keyspace can hold
-    /// this; if a key is newer than its slot, or a slot older than it was here.
-    pub fn stage(&mut self, change: Change<'_>) -> bool {
+    /// False, and nothing changed, if the slot is not among them, not hidden or does not exist; if no
+    /// keyspace can hold this; if a key is newer than its slot, or a slot older than it was here.
+    pub fn stage(&mut self, slots: &SlotSet, change: Change<'_>) -> bool {
+        let takes = |keyspace: &Self, slot: Slot| {
+            slot.get() < SLOT_COUNT && slots.contains(slot) && !keyspace.served.contains(slot)
+        };
+        let place = |keyspace: &Self, name| {
+            Some(keyspace.locate_among(slots, name)).filter(|at| takes(keyspace, at.slot()))
+        };
         match change {
-            Change::Slot(item) => self.stage_slot(item),
-            Change::Session(session) => self.stage_row(session),
+            Change::Slot(item) => takes(self, item.slot) && self.stage_slot(item),
+            Change::Session(session) => takes(self, session.slot) && self.stage_row(session),
             Change::SessionGone { slot, session } => {
-                let hidden = self.is_hidden(slot);
-                if hidden {
-                    self.take_row(slot, session);
-                }
-                hidden
+                (takes(self, slot).then(|| self.take_row(slot, session))).is_some()
             }
-            Change::Key(item) => self.stage_key(item),
+            Change::Key(item) => place(self, item.key).is_some_and(|at| self.stage_key(at, item)),
             Change::Kept {
                 key,
                 deadline,
                 version,
-            } => self.stage_kept(key, deadline, version),
+            } => place(self, key).is_some_and(|at| self.stage_kept(at, deadline, version)),
             Change::Splice {
                 key,
-                place,
+                place: first,
                 removed,
                 elements,
-            } => {
-                let at = self.locate(key);
-                self.is_hidden(at.position.slot())
-                    && self.splice_as_is(at, place, removed, elements)
-            }
-            Change::KeyGone { key } => {
-                let at = self.locate(key);
-                let hidden = self.is_hidden(at.position.slot());
-                if hidden {
-                    self.take_out(at);
-                }
-                hidden
-            }
+            } => place(self, key).is_some_and(|at| self.splice_as_is(at, first, removed, elements)),
+            Change::KeyGone { key } => place(self, key).map(|at| self.take_out(at)).is_some(),
             Change::Fence { end, name, number } => self.stage_fence(end, name, number),
             Change::Catalog(bytes) => self.take_catalog(bytes),
+            Change::Ranges(bytes) => self.take_ranges(bytes, takes),
         }
     }
 
@@ -83,14 +76,8 @@ impl Keyspace {
         state.last_removal = 0;
     }
 
-    fn is_hidden(&self, slot: Slot) -> bool {
-        slot.get() < SLOT_COUNT && !self.served.contains(slot)
-    }
-
     fn stage_slot(&mut self, item: SlotItem) -> bool {
-        let fits = item.is_holdable()
-            && self.is_hidden(item.slot)
-            && item.version >= self.slots.get(item.slot).version;
+        let fits = item.is_holdable() && item.version >= self.slots.get(item.slot).version;
         if fits {
             let state = self.slots.get_mut(item.slot);
             state.version = item.version;
@@ -99,12 +86,8 @@ impl Keyspace {
         fits
     }
 
-    fn stage_key(&mut self, item: KeyItem<'_>) -> bool {
-        let at = self.locate(item.key);
-        let slot = at.position.slot();
-        let fits = self.is_hidden(slot)
-            && item.is_holdable()
-            && item.version <= self.slots.get(slot).version;
+    fn stage_key(&mut self, at: Located<'_>, item: KeyItem<'_>) -> bool {
+        let fits = item.is_holdable() && item.version <= self.slots.get(at.slot()).version;
         if !fits {
             return false;
         }
@@ -114,7 +97,7 @@ impl Keyspace {
             let (before, after) = (old.weight(), entry.weight());
             let mut garbage = Vec::new();
             std::mem::replace(old, entry).into_garbage(&mut garbage);
-            self.weigh(slot, before, after);
+            self.weigh(at, before, after);
             self.discard(garbage);
         } else {
             self.put_new(at, entry);
@@ -122,18 +105,16 @@ impl Keyspace {
         true
     }
 
-    fn stage_kept(&mut self, key: &[u8], deadline: Option<UnixMillis>, version: u64) -> bool {
-        let at = self.locate(key);
-        let slot = at.position.slot();
+    fn stage_kept(&mut self, at: Located<'_>, deadline: Option<UnixMillis>, version: u64) -> bool {
         let order = |entry: &Entry| entry.compare(at.key);
-        let fits = self.is_hidden(slot) && version <= self.slots.get(slot).version;
+        let fits = version <= self.slots.get(at.slot()).version;
         let entry = self.keys.find_mut(at.position, order).filter(|_| fits);
         let Some(entry) = entry else { return false };
         let before = entry.weight();
         entry.set_deadline(deadline);
         entry.set_version(version);
         let after = entry.weight();
-        self.weigh(slot, before, after);
+        self.weigh(at, before, after);
         true
     }
 
@@ -151,7 +132,7 @@ impl Keyspace {
             last_sequence,
             replies: replies.into_owned(),
         };
-        let fits = self.is_hidden(slot) && row.is_holdable();
+        let fits = row.is_holdable();
         if fits {
             self.replace_row(slot, session, row);
         }

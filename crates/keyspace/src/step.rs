@@ -14,7 +14,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
 use kvorum_base::name::database_of;
-use kvorum_base::slot::{SLOT_COUNT, slot_of};
+use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{Bug, UnixMillis};
 
 use crate::entry::Entry;
@@ -190,12 +190,17 @@ impl Keyspace {
         self.step.lacks.get()
     }
 
+    /// Whether the running step will be taken back.
+    pub(crate) fn has_wants(&self) -> bool {
+        !self.step.wants.borrow().is_empty()
+    }
+
     /// The running step is about to use a key.
     pub fn need(&self, name: &[u8], needs_value: bool) {
         if self.reach().is_none() {
             return;
         }
-        let is_usable = match self.served.contains(slot_of(name)) {
+        let is_usable = match self.serves(name) {
             true => self.loans.lock_on(name).is_none() || self.planted.has(Bug::LockIgnored),
             false => self
                 .loans

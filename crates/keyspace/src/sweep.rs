@@ -49,7 +49,7 @@ impl Keyspace {
             .collect();
         self.meter.on_places(self.slots.get(slot).keys);
         for key in keys {
-            self.remove(self.locate(&key));
+            self.remove(self.locate_in(slot, &key));
         }
     }
 

@@ -24,19 +24,22 @@ use crate::fences::Fences;
 use crate::keyspace::Keyspace;
 use crate::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::pinned::PinnedItem;
+use crate::ranges::Ranges;
 use crate::session::{Recorded, SessionRow};
 use crate::slots::{SlotState, Slots};
 use crate::value::ValueRef;
 
-/// One piece of the state. The order is: the meta item; the catalog, if there is one; then for each slot that
-/// ever changed, in order, its slot item, its sessions, its keys; behind a key that holds a collection, its
-/// elements.
+/// One piece of the state. The order is: the meta item; the catalog and the ranges, if there are any; then
+/// for each slot that ever changed, in order, its slot item, its sessions, its keys; behind a key that holds
+/// a collection, its elements.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Item<'a> {
     /// What belongs to the whole.
     Meta(&'a MetaItem),
     /// The catalog, encoded.
     Catalog(&'a [u8]),
+    /// The ordered databases and the ranges, encoded.
+    Ranges(&'a [u8]),
     /// A slot.
     Slot(SlotItem),
     /// A session's row in the last slot.
@@ -139,6 +142,8 @@ pub struct View {
     meta_is_due: bool,
     catalog: Arc<Catalog>,
     catalog_is_due: bool,
+    /// Until they are handed out.
+    ranges: Option<Arc<Ranges>>,
     slots: Slots,
     /// The next slot to look for.
     next_slot: u32,
@@ -227,6 +232,11 @@ impl Keyspace {
             fences,
             catalog,
             loans,
+            ranges,
+            served_ranges: _,
+            sorted: _,
+            leaving: _,
+            leftovers: _,
             step: _,
             key_bytes: _,
             row_bytes: _,
@@ -258,6 +268,7 @@ impl Keyspace {
             meta_is_due: true,
             catalog: Arc::clone(catalog),
             catalog_is_due: catalog.version() > 0,
+            ranges: (ranges.ordered != 0).then(|| Arc::clone(ranges)),
             slots: slots.clone(),
             next_slot: 0,
             sessions_due: 0,
@@ -287,6 +298,10 @@ impl View {
         }
         if std::mem::take(&mut self.catalog_is_due) {
             return Some(Item::Catalog(self.catalog.encoded()));
+        }
+        if let Some(ranges) = self.ranges.take() {
+            self.packed = ranges.encode(|_, _| true);
+            return Some(Item::Ranges(&self.packed));
         }
         if self.sessions_due > 0 {
             self.sessions_due -= 1;

@@ -28,7 +28,7 @@ impl Keyspace {
         }
         let mut guesses = [const { None }; WARM_KEYS_MAX];
         for (guess, key) in guesses.iter_mut().zip(keys) {
-            *guess = Some(self.keys.guess(self.locator.key(key).position));
+            *guess = Some(self.keys.guess(self.locate(key).position));
         }
         let mut seen = 0;
         for guess in guesses.iter().flatten() {

@@ -316,7 +316,7 @@ fn differences(keyspace: &mut Keyspace, value: &[u8]) {
     let mut all = Delta::new(None, frozen.clone());
     let start = processor_time();
     while let Some(change) = all.next_change() {
-        assert!(target.stage(change));
+        assert!(target.stage(&SlotSet::all(), change));
     }
     let nanos = (processor_time() - start).as_nanos() as f64 / keys;
     println!("{:<40} {nanos:8.0} ns a key", "the same, and taken in");

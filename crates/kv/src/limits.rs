@@ -181,3 +181,18 @@ pub(crate) const CATALOG_AHEAD_MS_MAX: u64 = 24 * 3_600_000;
 /// Bytes of rights that all scripts of one transaction carry together. Beyond it the front end refuses the
 /// transaction: a small request would become gigabytes.
 pub const CARRIED_RIGHTS_BYTES_MAX: usize = 16 << 20;
+
+/// How many keys KVORUM.RANGE gives if the client does not say.
+pub const RANGE_KEYS_DEFAULT: u64 = 1000;
+
+/// How many keys one part of it looks at: about a millisecond. The front end asks for the next part.
+pub(crate) const RANGE_PART_KEYS: u64 = 2048;
+
+/// The bytes of keys and values from which on a part is full.
+pub(crate) const RANGE_PART_BYTES: u64 = 1 << 20;
+
+/// Up to so many keys with the beginning of SCAN's pattern, a shard of an ordered database gives all at once.
+pub(crate) const PREFIX_KEYS_FEW: usize = 1024;
+
+/// If it has more, a page looks at so many keys at least: a million matches then take some hundred pages.
+pub(crate) const PREFIX_PAGE_KEYS: u64 = 4096;

@@ -80,6 +80,8 @@ pub struct Config {
     pub meeting_ticks: u64,
     /// Replaces [`crate::limits::MEETINGS_MIN`].
     pub meetings_min: u32,
+    /// When ranges are split and joined.
+    pub ranges: crate::RangeLimits,
     /// The highest level that this node says it can apply: that of the program, or lower to stand for an
     /// older one.
     pub level_max: u16,
@@ -102,6 +104,7 @@ impl Config {
             port: own.port,
             http_port: own.http_port,
             run_id: node_name(self.cluster, self.node),
+            planted_in_nodes: self.planted,
             ..kvorum_front::Config::default()
         }
     }

@@ -33,6 +33,7 @@ pub mod moves;
 mod node;
 mod pace;
 mod peers;
+mod ranges;
 pub mod replay;
 pub mod replicas;
 mod shared;
@@ -49,6 +50,7 @@ pub use effect::{Discarded, Effect, Level, Link, Note, StopReason};
 pub use event::{Control, Event};
 pub use log::{BatchSeq, SegmentId};
 pub use node::Node;
+pub use ranges::RangeLimits;
 pub use status::Status;
 
 /// Whether this build can have planted bugs; no release may.

@@ -296,3 +296,32 @@ pub const CATALOG_TICKS: u64 = 25;
 /// Ticks without the shard manager's primary after which the log says that users may be outdated. An election
 /// takes fewer.
 pub const CUT_OFF_TICKS: u64 = 500;
+
+/// The logical bytes above which a range is split. A slot moves whole, and so many bytes take about a second.
+pub const RANGE_BYTES_MAX: u64 = 64 << 20;
+
+/// The requests a second from which on a range is busy: about a tenth of what a primary can do.
+pub const RANGE_BUSY_PER_SECOND: u64 = 5_000;
+
+/// For how many seconds a range is busy before it is split: a burst is over before the split would help.
+pub const RANGE_BUSY_SECONDS: u32 = 3;
+
+/// A range is small and quiet below this part of both limits. Two such ranges together are far from either.
+pub const RANGE_SMALL_DIVISOR: u64 = 8;
+
+/// For how many seconds a small range is quiet before it is joined.
+pub const RANGE_QUIET_SECONDS: u32 = 30;
+
+/// Of how many requests a primary keeps the keys, for each range.
+pub const RANGE_SAMPLES: usize = 32;
+
+/// How many keys walk with one entry: a millisecond or two.
+pub const WALK_KEYS: u64 = 2048;
+
+/// The longest bound that a primary chooses, in bytes: all nodes hear of it every second. A range whose
+/// middle keys share more is not split.
+pub const BOUND_BYTES_MAX: usize = 1024;
+
+/// Ticks between two looks at the balance of ranges, so that each sees sizes and loads of after the last
+/// move.
+pub const RANGE_BALANCE_TICKS: u64 = 300;

@@ -85,6 +85,7 @@ impl Node {
                 }
                 store.tick(effects);
                 store.share_catalog(front);
+                front.take_ranges(&store.shared.ranges);
                 self.go_on_stopping(effects);
             }
             Event::Wall(wall) => {

@@ -406,7 +406,8 @@ fn level_of(message: &PeerMessage) -> u32 {
             ManagerMessage::Meetings(_)
             | ManagerMessage::HasCatalog(_)
             | ManagerMessage::WantsCatalog
-            | ManagerMessage::Catalog(_),
+            | ManagerMessage::Catalog(_)
+            | ManagerMessage::Ranges(_),
         ) => Some(LEVEL_FIRST + 1),
         PeerMessage::Move(message) => match message.note {
             MoveNote::Piece { level, .. } => Some(level),

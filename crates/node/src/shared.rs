@@ -31,6 +31,8 @@ pub(crate) struct Shared {
     pub(crate) peers: Peers,
     pub(crate) clocks: Clocks,
     pub(crate) topology: Topology,
+    /// The ranges of all shards, as their primaries have told them.
+    pub(crate) ranges: Arc<kvorum_front::RangeTable>,
     /// Its dealings with the shard manager.
     pub(crate) manager: Manager,
     pub(crate) moving: Moving,
@@ -55,6 +57,7 @@ impl Shared {
             peers: Peers::new(&config, log.incarnation()),
             clocks: Clocks::new(config.tick_ms, clock_keep_ticks),
             topology: Topology::new(&config),
+            ranges: Arc::default(),
             manager: Manager::default(),
             moving: Moving::default(),
             budget: Budget::default(),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use kvorum_base::{GroupId, MoveId, NodeId, ReplicaId};
 
+pub use kvorum_front::RangeNote;
 pub use kvorum_front::status::{Class, CommandStatus, Powers};
 
 /// A picture of a node at one moment.
@@ -51,6 +52,8 @@ pub struct Status {
     pub manager: Option<GroupStatus>,
     /// The shards that have a replica here.
     pub groups: Vec<GroupStatus>,
+    /// The ranges of all shards, as far as it has heard.
+    pub ranges: Vec<RangeNote>,
     /// Its clients.
     pub front: kvorum_front::Status,
 }

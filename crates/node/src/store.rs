@@ -198,6 +198,7 @@ impl Store {
             for group in &mut self.groups {
                 group.tick(&mut self.shared, effects);
             }
+            self.tend_ranges();
             self.tick_manager();
             self.greet_peers();
         }
@@ -514,6 +515,7 @@ impl Store {
                 .find(|group| group.id == MANAGER)
                 .map(status_of),
             groups: self.shards().map(status_of).collect(),
+            ranges: self.shared.ranges.notes().cloned().collect(),
         }
     }
 

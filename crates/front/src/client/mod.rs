@@ -64,6 +64,8 @@ pub(crate) struct Client {
     pub(crate) router_http: Option<u16>,
     /// It has sent READONLY: replicas may answer its reads.
     pub(crate) is_readonly: bool,
+    /// It has sent KVORUM.ROUTED.
+    pub(crate) is_routed: bool,
     /// The names of the keys that it watches, with the version that each had.
     pub(crate) watched: Vec<(Vec<u8>, i64)>,
     pub(crate) order: Order,

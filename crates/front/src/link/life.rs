@@ -7,6 +7,7 @@ use super::serve::{CALLED, READY, proof};
 use super::{Awaited, State};
 use crate::catalog::CATALOG;
 use crate::limits::{LINK_DOUBT_TICKS, LINK_SILENCE_TICKS, REPLY_BYTES_MAX};
+use crate::ranges::RANGES;
 use crate::route::pieces::{Class, Owner, Via};
 use crate::{Effect, Front, LinkId};
 
@@ -214,6 +215,7 @@ impl Front {
         match elements.text()? {
             READY => self.woken(Via::Link(id), elements.integer()? as u64),
             CATALOG => self.hear_catalog(elements.text()?),
+            RANGES => self.hear_ranges(elements.text()?),
             CALLED => self.show(None, &String::from_utf8_lossy(elements.text()?)),
             word => self.heard(word, elements)?,
         }

@@ -142,7 +142,7 @@ pub(crate) struct Link {
     sent: Numbered<(Awaited, u64)>,
     /// What waits for the link to be up or to have room.
     pub(crate) backlog: VecDeque<Ticket>,
-    is_numbered: bool,
+    pub(crate) is_numbered: bool,
     /// Why the node did not take the password. The secret may open the link all the same.
     login_error: Option<String>,
     /// What the node wants proofs of, the key that it has had one by, and the last key that was offered.

@@ -263,6 +263,7 @@ impl Front {
             Owner::Watch => self.watch_answered(asked, piece.args.as_args(), answer),
             Owner::Part(part) => self.part_answered(&piece, part, answer),
             Owner::Sweep => self.sweep_answered(&piece, answer),
+            Owner::InOrder => self.range_answered(&piece, answer),
             Owner::Manager(_) => self.manager_answered(&piece, answer),
             Owner::Survey(_) => self.survey_answered(&piece, answer),
             Owner::Wait(number) => self.wait_answered(&piece, number, answer),

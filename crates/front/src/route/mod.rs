@@ -12,6 +12,7 @@
 
 pub(crate) mod answers;
 pub(crate) mod gather;
+pub(crate) mod in_order;
 pub(crate) mod pieces;
 pub(crate) mod posts;
 mod sending;
@@ -20,7 +21,7 @@ pub(crate) mod sweeps;
 pub(crate) mod waits;
 
 use kvorum_base::slot::slot_of;
-use kvorum_base::{Slot, SlotSet};
+use kvorum_base::{Bug, Slot, SlotSet};
 use kvorum_kv::{Operation, keys_of, names_all_keys, slot_of_keys};
 
 use crate::client::Asked;
@@ -119,11 +120,14 @@ impl Front {
 
     /// Puts a piece at the end of the queue of its client and slot.
     pub(crate) fn send(&mut self, call: &Call<'_>, slot: Slot, owner: Owner) {
-        let mut piece = Piece::new(call, slot, owner);
+        let is_by_range = self.config.planted_in_nodes.has(Bug::QueuedByRange);
+        let range = is_by_range.then(|| self.ranges.range_of(call.spec, call.args));
+        let mut piece = Piece::new(call, range.flatten().unwrap_or(slot), owner);
+        self.nodes.are_needed |= call.door == Door::Redis;
         if let Some(client) = self.clients.get_mut(call.asked.conn) {
             client.request_bytes += piece.args.memory_bytes();
             // The others are read here, in version 2.
-            if !matches!(owner, Owner::Sweep | Owner::Survey(_)) {
+            if !matches!(owner, Owner::Sweep | Owner::InOrder | Owner::Survey(_)) {
                 piece.version = client.connection.version(call.asked.seq);
             }
             let is_passed_on = matches!(owner, Owner::Client | Owner::Part(_));

@@ -17,6 +17,9 @@
 //! behind pieces that are being answered is therefore not a piece's own time: its deadline counts from the
 //! last answer in its queue. A queue that stands still is given up whole, after one deadline.
 //!
+//! The slot of a queue is always that of the key's hash, also in an ordered database. There a key changes the
+//! slot that it lies in, and its second write would stand in another queue than its first.
+//!
 //! Invariant: the pieces of a queue that are sent are its first ones; if there are several, all are quick
 //! reads at one back end.
 
@@ -67,6 +70,8 @@ pub(crate) enum Owner {
     /// A request that was split, as its part of this number.
     Part(u32),
     Sweep,
+    /// A request for keys in order.
+    InOrder,
     /// A change of the catalog, and the node that was named as the shard manager's primary.
     Manager(Option<NodeAt>),
     /// A question to all nodes, as its part for this one.
@@ -105,6 +110,8 @@ pub(crate) struct Piece {
     pub(crate) slot: Slot,
     /// Where it is sent instead: see [`crate::TRY_AT`].
     pub(crate) home: Option<Slot>,
+    /// The slot of its key's range, by the table at its last sending.
+    pub(crate) range: Option<Slot>,
     pub(crate) owner: Owner,
     pub(crate) spec: &'static Spec,
     pub(crate) args: ArgsBuf,
@@ -150,6 +157,7 @@ impl Piece {
             version: Version::Resp2,
             class,
             home: None,
+            range: None,
             at_replica: false,
             deadline_tick: call.deadline_tick,
             stage: Stage::Queued,
@@ -178,7 +186,7 @@ impl Piece {
 
     /// The slot whose owner gets it.
     pub(crate) fn target(&self) -> Slot {
-        self.home.unwrap_or(self.slot)
+        self.home.or(self.range).unwrap_or(self.slot)
     }
 
     fn queue(&self) -> QueueKey {

@@ -1,4 +1,5 @@
-//! A client that waits for keys of several slots has a *post* at each key outside the slot of the first.
+//! A client that waits for keys of several slots has a *post* at each key outside the slot of the first. In
+//! an ordered database any two keys may come apart, so it has one at each further key.
 //!
 //! A post is a place in the wait queue of that key, at its primary. It is never tried. The primary says its
 //! number when the key has something, also if that came before the post, and then the whole request is tried
@@ -6,7 +7,8 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_base::{ConnId, Slot};
+use kvorum_base::ConnId;
+use kvorum_base::slot::slot_of;
 use kvorum_kv::command::table;
 use kvorum_kv::{Spec, keys_of, waits_by_key};
 use kvorum_resp::ArgsBuf;
@@ -20,7 +22,8 @@ use crate::{Door, Front, Groups, NO_PRIMARY, ReplyTo};
 pub(super) struct Post {
     spec: &'static Spec,
     args: ArgsBuf,
-    pub(super) slot: Slot,
+    /// Whether its key is always in the shard of the first.
+    is_with_first: bool,
     /// Where it is queued.
     pub(super) at: Option<Via>,
     /// It is to be set after the next try.
@@ -31,6 +34,14 @@ pub(super) struct Post {
 /// The posts of one client, by their numbers.
 pub(super) type Posts = BTreeMap<u64, Post>;
 
+impl Post {
+    pub(super) fn key(&self) -> &[u8] {
+        keys_of(self.spec, self.args.as_args())
+            .next()
+            .unwrap_or_default()
+    }
+}
+
 impl Front {
     /// A try of a client's request has found nothing.
     pub(super) fn set_posts(&mut self, tried: &Piece) {
@@ -38,23 +49,20 @@ impl Front {
         let Some(wait) = waits.clients.get_mut(&conn) else {
             return;
         };
-        let has_others = wait.posts.values().any(|post| post.slot != wait.slot);
-        let has_first = wait.at.is_some() || wait.posts.values().any(|post| post.slot == wait.slot);
+        let has_others = wait.posts.values().any(|post| !post.is_with_first);
+        let has_first = wait.at.is_some() || wait.posts.values().any(|post| post.is_with_first);
         if !(has_others && has_first) && keys_of(wait.spec, wait.args.as_args()).nth(1).is_some() {
             for args in waits_by_key(wait.spec, wait.args.as_args()) {
                 let spec = table::of_request(args.as_args()).expect("a command of the table");
-                let slot = keys_of(spec, args.as_args()).first_slot();
-                if !(if slot == wait.slot {
-                    has_first
-                } else {
-                    has_others
-                }) {
+                let key = keys_of(spec, args.as_args()).next().unwrap_or_default();
+                let is_with_first = self.ranges.stay_together(key, wait.first_key());
+                if !(if is_with_first { has_first } else { has_others }) {
                     waits.last_number += 1;
                     waits.numbers.insert(waits.last_number, conn);
                     let post = Post {
                         spec,
                         args,
-                        slot,
+                        is_with_first,
                         at: None,
                         is_due: true,
                         is_on_its_way: false,
@@ -66,7 +74,7 @@ impl Front {
         let mut due = Vec::new();
         for (number, post) in wait.posts.iter_mut().filter(|(_, post)| post.is_due) {
             (post.is_due, post.is_on_its_way) = (false, true);
-            due.push((*number, post.spec, post.args.clone(), post.slot));
+            due.push((*number, post.spec, post.args.clone(), slot_of(post.key())));
         }
         for (number, spec, args, slot) in due {
             let deadline_tick = self.now_tick + self.config.deadline_ticks;
@@ -90,7 +98,7 @@ impl Front {
         call: &Call<'_>,
         groups: &mut dyn Groups,
     ) {
-        let slot = keys_of(call.spec, call.args).first_slot();
+        let slot = groups.slot_of(keys_of(call.spec, call.args).next().unwrap_or_default());
         if groups.leads(slot) {
             self.wait_queues
                 .enter((to.conn, number), to.seq, call.spec, call.args);

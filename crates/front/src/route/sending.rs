@@ -1,7 +1,7 @@
 //! Which back end a piece goes to, and how it gets there.
 
 use super::answers::Answer;
-use super::pieces::{Owner, PieceId, Stage, Via};
+use super::pieces::{Owner, Piece, PieceId, Stage, Via};
 use crate::client::Asked;
 use crate::link::{Awaited, Way};
 use crate::planted::Bug;
@@ -26,7 +26,7 @@ impl Front {
             _ if piece.stage != Stage::Queued => return None,
             None => None,
             Some(before) if overtakes && matches!(before.stage, Stage::Parked(_)) => None,
-            Some(before) if before.is_quick_read() && piece.is_quick_read() => Some(before.via()?),
+            Some(before) if self.may_follow(before, piece) => Some(before.via()?),
             Some(_) => return None,
         };
         let (is_first, behind, owner) = (piece.before.is_none(), piece.behind, piece.owner);
@@ -54,6 +54,19 @@ impl Front {
         behind
     }
 
+    /// Whether a piece may go while the one before it has no answer. A group runs reads in order, and an
+    /// early answer is not believed. But the ordered keys of one queue may lie in several groups, and a link
+    /// without numbers hides that an answer was early.
+    fn may_follow(&self, before: &Piece, piece: &Piece) -> bool {
+        let hides_order = || match before.via() {
+            Some(Via::Link(link)) => !self.nodes[link.index].is_numbered,
+            _ => false,
+        };
+        before.is_quick_read()
+            && piece.is_quick_read()
+            && (before.range.is_none() || !hides_order())
+    }
+
     /// `Err`: why there is none now.
     fn back_end_for(
         &mut self,
@@ -61,7 +74,8 @@ impl Front {
         ahead: Option<Via>,
         groups: &dyn Groups,
     ) -> Result<Via, String> {
-        let (piece, now_tick) = (&self.pieces[id], self.now_tick);
+        let (piece, now_tick) = (&mut self.pieces[id], self.now_tick);
+        piece.range = self.ranges.range_of(piece.spec, piece.args.as_args());
         let kind = (Way::of(piece.spec), piece.version);
         if let Owner::Survey(node) = piece.owner {
             return self.nodes.link_to(node, kind, now_tick).map(Via::Link);
@@ -76,7 +90,9 @@ impl Front {
             return Ok(Via::Groups);
         }
         if piece.at_replica
-            && let Some(link) = self.nodes.replica_link(piece.slot, kind, ahead, now_tick)
+            && let Some(link) = self
+                .nodes
+                .replica_link(piece.target(), kind, ahead, now_tick)
         {
             self.counters.at_replicas += u64::from(ahead.is_none());
             return Ok(Via::Link(link));

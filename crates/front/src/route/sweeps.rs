@@ -8,7 +8,11 @@
 //! A one-Redis client's sweep is about all slots. A cluster client's is about those of the shards that its
 //! port stands for; a read begins anew if one of them leaves.
 //!
-//! A cursor is a slot and a position in it, the same on every owner. A sweep begins when the client's earlier
+//! The keys of an ordered database walk from slot to slot. Each reply about one has a seam, and the sweep
+//! begins anew unless the seams say that every key was covered once ([`kvorum_kv::Keyspace::seam`]).
+//!
+//! A cursor is a slot and a position in it, the same on every owner; in an ordered database it is a hash, and
+//! each page asks all shards. A sweep begins when the client's earlier
 //! requests are answered, and its later ones wait.
 
 use std::collections::BTreeMap;
@@ -16,6 +20,7 @@ use std::collections::BTreeMap;
 use kvorum_base::name::{by_sign, sign_of};
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{Prng, Slot, SlotSet};
+use kvorum_kv::ranges::{ORDERED, is_among, scan_of_ranges};
 use kvorum_kv::{KEYS_REPLY_BYTES_MAX, Spec, TOO_MANY_KEYS, cursor_of, slot_of_cursor};
 use kvorum_resp::answer::Elements;
 use kvorum_resp::number::parse_integer;
@@ -25,13 +30,15 @@ use super::FULL;
 use super::answers::Answer;
 use super::pieces::{Owner, Piece};
 use crate::held::{Cause, Ran};
-use crate::limits::KEYS_BYTES_MAX;
+use crate::limits::{KEYS_BYTES_MAX, SWEEP_TRIES_MAX};
 use crate::link::map::slot_number;
 use crate::planted::Bug;
 use crate::requests::Call;
 use crate::{Door, Front};
 
 const MALFORMED: &[u8] = b"ERR a node does not say which slots it covered, or how to go on";
+const WALKING: &[u8] =
+    b"TRYAGAIN ranges were split and moved each time that their keys were counted";
 
 /// What is done with the keys.
 #[derive(Debug)]
@@ -48,6 +55,13 @@ enum Kind {
     },
     Scan {
         cursor: u64,
+    },
+    /// SCAN in an ordered database: the words before the slots, the keys with their cursors, and the lowest
+    /// next cursor of any shard.
+    Page {
+        words: ArgsBuf,
+        keys: Vec<(i64, Vec<u8>)>,
+        next: Option<i64>,
     },
     /// The shards get a catalog, and then the client its reply.
     Install {
@@ -67,10 +81,13 @@ pub(crate) struct Sweep {
     /// How many keys were counted or found, and those that were found as the client gets them.
     count: u64,
     found: Vec<u8>,
+    /// The sum of the replies' seams, and how often it has begun.
+    seam: i64,
+    tries: u32,
 }
 
 /// Whether a command is one of these.
-pub(super) fn is_sweep(spec: &Spec) -> bool {
+pub(crate) fn is_sweep(spec: &Spec) -> bool {
     matches!(
         spec.name,
         "dbsize" | "flushall" | "flushdb" | "scan" | "keys" | "randomkey"
@@ -83,11 +100,22 @@ fn parse_cursor(text: &[u8]) -> Option<u64> {
 
 impl Kind {
     /// What a request wants; `Err` is the reply to a wrong one. The shards look at the options of SCAN.
-    fn of(spec: &Spec, args: Args<'_>) -> Result<Self, Vec<u8>> {
+    fn of(spec: &Spec, args: Args<'_>, ordered: u16) -> Result<Self, Vec<u8>> {
         Ok(match spec.name {
             "dbsize" => Self::Count,
             "keys" => Self::Keys,
             "randomkey" => Self::Random { drawn: None },
+            "scan"
+                if ordered != 0
+                    && let Some((database, words)) = scan_of_ranges(args)
+                    && is_among(ordered, database) =>
+            {
+                Self::Page {
+                    words,
+                    keys: Vec::new(),
+                    next: None,
+                }
+            }
             "scan" => Self::Scan {
                 cursor: parse_cursor(args.get(1)).ok_or("ERR invalid cursor")?,
             },
@@ -115,8 +143,10 @@ impl Sweep {
             Kind::Keys => &[b"KEYS", args.get(1)],
             Kind::Random { .. } => &[b"RANDOM", chance.as_bytes(), &database],
             Kind::Scan { .. } => &[b"SCAN"],
+            Kind::Page { words, .. } => &words.as_args().iter().collect::<Vec<_>>(),
         };
-        let name = (!matches!(self.kind, Kind::Install { .. })).then_some(&b"KVORUM.SLOTS"[..]);
+        let name = (!matches!(self.kind, Kind::Install { .. } | Kind::Page { .. }))
+            .then_some(&b"KVORUM.SLOTS"[..]);
         let mut words: ArgsBuf = name.iter().chain(head).collect();
         if let Kind::Scan { cursor } = self.kind {
             let slot = slot_of_cursor(cursor);
@@ -135,7 +165,7 @@ impl Sweep {
     /// Adds a shard's reply: the runs of slots that it covered, and its result. `None` if it is malformed.
     fn add(&mut self, reply: &[u8], chance: &mut Prng, has_time: bool) -> Option<()> {
         let (mut result, mut last) = (Elements::new(reply), 0);
-        result.array().filter(|len| *len == 2)?;
+        let has_seam = result.array().filter(|len| matches!(len, 2 | 3))? == 3;
         for _ in 0..result.array().filter(|runs| *runs > 0)? {
             result.array().filter(|len| *len == 2)?;
             let first = slot_number(&mut result)?;
@@ -144,7 +174,18 @@ impl Sweep {
                 self.left.remove(Slot(slot));
             }
         }
+        if has_seam {
+            self.seam = self.seam.wrapping_add(result.integer()?);
+        }
         match &mut self.kind {
+            Kind::Page { keys, next, .. } => {
+                result.array()?;
+                let theirs = Some(result.integer()?).filter(|cursor| *cursor != 0);
+                *next = next.iter().copied().chain(theirs).min();
+                for _ in 0..result.array()? / 2 {
+                    keys.push((result.integer()?, result.text()?.to_vec()));
+                }
+            }
             Kind::Count => self.count += u64::try_from(result.integer()?).ok()?,
             Kind::Databases(keys) => {
                 for _ in 0..result.array()? / 2 {
@@ -187,6 +228,18 @@ impl Sweep {
         Some(())
     }
 
+    /// Forgets what it has found, to cover all slots once more.
+    fn begin_anew(&mut self) {
+        (self.left, self.count, self.found) = (SlotSet::all(), 0, Vec::new());
+        (self.seam, self.tries) = (0, self.tries + 1);
+        match &mut self.kind {
+            Kind::Databases(keys) => keys.clear(),
+            Kind::Random { drawn } => *drawn = None,
+            Kind::Page { keys, next, .. } => (*keys, *next) = (Vec::new(), None),
+            _ => {}
+        }
+    }
+
     fn reply(&self, replies: &mut Replies<'_>) {
         let keys = || [format!("*{}\r\n", self.count).as_bytes(), &self.found].concat();
         match &self.kind {
@@ -199,6 +252,14 @@ impl Sweep {
                 replies.array(2);
                 replies.bulk(cursor.to_string().as_bytes());
                 replies.encoded(&keys());
+            }
+            Kind::Page { keys, next, .. } => {
+                let keys =
+                    (keys.iter()).filter(|(cursor, _)| next.is_none_or(|next| *cursor < next));
+                replies.array(2);
+                replies.bulk(next.unwrap_or(0).to_string().as_bytes());
+                replies.array(keys.clone().count());
+                keys.for_each(|(_, key)| replies.bulk(key));
             }
         }
     }
@@ -216,7 +277,7 @@ fn wanted(args: Args<'_>) -> u64 {
 impl Front {
     /// Takes in a request about all keys of these slots.
     pub(crate) fn sweep(&mut self, call: &Call<'_>, slots: SlotSet) -> Ran {
-        match Kind::of(call.spec, call.args) {
+        match Kind::of(call.spec, call.args, self.ranges.ordered()) {
             Ok(kind) => {
                 self.go_alone(call)?;
                 self.begin_sweep(call, kind, slots);
@@ -251,6 +312,8 @@ impl Front {
             left,
             count: 0,
             found: Vec::new(),
+            seam: 0,
+            tries: 1,
         };
         self.ask_next(call, sweep);
     }
@@ -288,6 +351,14 @@ impl Front {
                 sweep.left.remove(slot);
             }
         }
+        // A cluster client's sweep is about some shards only.
+        let has_gap = sweep.seam != 0 && !self.config.planted.has(Bug::SeamsIgnored);
+        if sweep.left.is_empty() && has_gap && call.door == Door::Redis {
+            sweep.begin_anew();
+            if sweep.tries > SWEEP_TRIES_MAX {
+                return self.sweep_failed(&call, &sweep, WALKING);
+            }
+        }
         // One database among others is removed in as many steps as it takes.
         if matches!(sweep.kind, Kind::Flush { .. } | Kind::Install { .. })
             || call.door != Door::Redis
@@ -314,7 +385,10 @@ impl Front {
                 );
                 self.reply_error(call.asked, text);
             }
-            _ if text.starts_with(b"MOVED") && self.now_tick < call.deadline_tick => {
+            // The table of ranges is on its way here.
+            _ if (text.starts_with(b"MOVED") || text.starts_with(ORDERED.as_bytes()))
+                && self.now_tick < call.deadline_tick =>
+            {
                 self.hold_call(&call.with(sweep.spec, &sweep.args), Cause::Group(0));
             }
             _ => self.reply_error(call.asked, text),

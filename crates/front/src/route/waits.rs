@@ -23,7 +23,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_base::{ConnId, Slot};
-use kvorum_kv::{Spec, keys_of, slot_of_keys};
+use kvorum_kv::{Spec, keys_of};
 use kvorum_resp::{Args, ArgsBuf, Replies};
 
 use super::answers::Answer;
@@ -63,9 +63,10 @@ pub(super) struct Wait {
     /// Names it at the primary.
     number: u64,
     asked: Asked,
+    door: Door,
     pub(super) spec: &'static Spec,
     pub(super) args: ArgsBuf,
-    pub(super) slot: Slot,
+    slot: Slot,
     pub(super) posts: Posts,
     until_tick: u64,
     /// How long after a try that found nothing it is tried again though nobody has woken it.
@@ -80,13 +81,16 @@ pub(super) struct Wait {
 }
 
 impl Wait {
-    /// Its place in a wait queue and those of its posts: number, slot, and where.
-    fn places(&self) -> impl Iterator<Item = (u64, Slot, Option<Via>)> {
-        let posts = self
-            .posts
-            .iter()
-            .map(|(number, post)| (*number, post.slot, post.at));
-        std::iter::once((self.number, self.slot, self.at)).chain(posts)
+    pub(super) fn first_key(&self) -> &[u8] {
+        keys_of(self.spec, self.args.as_args())
+            .next()
+            .unwrap_or_default()
+    }
+
+    /// Its place in a wait queue and those of its posts: number, key, and where.
+    fn places(&self) -> impl Iterator<Item = (u64, &[u8], Option<Via>)> {
+        let posts = (self.posts.iter()).map(|(number, post)| (*number, post.key(), post.at));
+        std::iter::once((self.number, self.first_key(), self.at)).chain(posts)
     }
 }
 
@@ -155,6 +159,7 @@ impl Front {
         let wait = Wait {
             number: waits.last_number,
             asked: call.asked,
+            door: call.door,
             spec: call.spec,
             args: kvorum_kv::begin_waiting(call.args).unwrap_or_else(|| call.args.into()),
             slot,
@@ -187,7 +192,7 @@ impl Front {
         let (args, slot, owner) = (wait.args.clone(), wait.slot, Owner::Wait(wait.number));
         let call = Call {
             asked: wait.asked,
-            door: self.clients[conn].profile.door,
+            door: wait.door,
             spec: wait.spec,
             args: args.as_args(),
             deadline_tick: until_tick.min(self.now_tick + self.config.deadline_ticks),
@@ -207,9 +212,12 @@ impl Front {
         let Some(wait) = self.waits.clients.get_mut(&conn) else {
             return self.leave_queue(at, conn, number);
         };
-        if matches!(answer, Answer::Unknown(_))
-            && slot_of_keys(keys_of(wait.spec, wait.args.as_args())).is_err()
-        {
+        let may_span_shards = || {
+            let mut keys = keys_of(wait.spec, wait.args.as_args());
+            let first = keys.next().unwrap_or_default();
+            !keys.all(|key| self.ranges.stay_together(first, key))
+        };
+        if matches!(answer, Answer::Unknown(_)) && may_span_shards() {
             self.clients[conn].connection.close_before(wait.asked.seq);
         }
         let is_nothing = matches!(answer, Answer::Reply(reply) if waits_on(&mut wait.args, reply));
@@ -287,8 +295,10 @@ impl Front {
     /// Tries those again that are queued over a link that is gone, or at a node that has not their slot.
     pub(crate) fn move_waits(&mut self) {
         let places = self.waits.clients.values().flat_map(Wait::places);
-        let lost = places.filter_map(|(number, slot, at)| match at? {
-            via @ Via::Link(link) if !self.nodes.serves(link, slot) => Some((via, number)),
+        let lost = places.filter_map(|(number, key, at)| match at? {
+            via @ Via::Link(link) if !self.nodes.serves(link, self.ranges.slot_of(key)) => {
+                Some((via, number))
+            }
             _ => None,
         });
         for (via, number) in lost.collect::<Vec<_>>() {

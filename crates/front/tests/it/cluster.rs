@@ -161,7 +161,10 @@ impl Cluster {
         target.set_served(slot, false);
         target.drop_slot(slot);
         while let Some(change) = all.next_change() {
-            assert!(target.stage(change), "what another shard held");
+            assert!(
+                target.stage(&SlotSet::all(), change),
+                "what another shard held"
+            );
         }
         target.set_served(slot, true);
         let source = &mut self.shards[from];

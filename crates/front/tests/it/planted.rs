@@ -5,7 +5,8 @@
 use kvorum_front::planted::{Bug, Planted};
 
 use crate::histories::storm;
-use crate::scenes::flush_while_slots_move;
+use crate::scenes::{count_while_keys_walk, flush_while_slots_move};
+use crate::world::Reply;
 
 #[test]
 fn planted_a_write_that_overtakes_is_found() {
@@ -45,4 +46,10 @@ fn planted_a_watch_that_is_forgotten_is_found() {
 fn planted_a_read_that_is_answered_early_is_found() {
     let bug = Planted::with(Bug::EarlyReadBelieved);
     assert!(!crate::scenes::pipelined_reads_rise(bug), "nobody noticed");
+}
+
+#[test]
+fn planted_a_key_that_walks_and_is_counted_twice_is_found() {
+    let count = count_while_keys_walk(Planted::with(Bug::SeamsIgnored));
+    assert!(matches!(count, Reply::Integer(27..)), "{count:?}");
 }

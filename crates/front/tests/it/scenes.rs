@@ -87,6 +87,50 @@ fn flushall_leaves_nothing_behind_while_slots_move() {
     }
 }
 
+/// What DBSIZE says of 26 ordered keys, if some of them walk from a slot that it has counted into one that it
+/// has not.
+pub(crate) fn count_while_keys_walk(planted: Planted) -> Reply {
+    let mut world = World::with_bug(1, 3, 3, planted);
+    let change = |world: &mut World, line: &str| {
+        let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+        world.cluster.change(&words);
+    };
+    let walk = |world: &mut World, verb: &str| {
+        change(world, &format!("KVORUM.RANGES {verb} 0 m"));
+        change(world, "KVORUM.RANGES WALK 0 a");
+    };
+    world.cluster.truth.owner.fill(0);
+    change(&mut world, "KVORUM.RANGES ORDER 0");
+    for key in 'a'..='z' {
+        change(&mut world, &format!("SET {key} 1"));
+    }
+    walk(&mut world, "SPLIT");
+    let upper = world.cluster.shards[0].slot_of(b"m").get();
+    world.cluster.begin_move(run_of(upper, upper), 2);
+    world.cluster.end_move(true);
+    world.cluster.tell_all();
+    let conn = world.open(0);
+    assert_eq!(ask(&mut world, conn, "DBSIZE"), Reply::Integer(26));
+
+    // The count has the lower range, and waits for the upper one to arrive beside it.
+    world.cluster.begin_move(run_of(upper, upper), 0);
+    world.send(conn, &[words("DBSIZE")]);
+    for _ in 0..500 {
+        world.network();
+    }
+    assert_eq!(world.replies(conn).len(), 1);
+    world.cluster.end_move(true);
+    world.cluster.tell_all();
+    walk(&mut world, "JOIN");
+    world.calm();
+    world.replies(conn)[1].clone()
+}
+
+fn keys_that_walk_are_counted_once() {
+    let count = count_while_keys_walk(Planted::default());
+    assert_eq!(count, Reply::Integer(26));
+}
+
 fn a_quiet_cluster_is_counted_and_walked_whole() {
     let mut world = World::new(1, 4, 9);
     let conn = world.open(0);
@@ -597,6 +641,7 @@ fn a_read_that_finds_no_room_waits_for_those_before_it() {
 
 in_each_setup! {
     flushall_leaves_nothing_behind_while_slots_move,
+    keys_that_walk_are_counted_once,
     a_quiet_cluster_is_counted_and_walked_whole,
     keys_of_several_slots_are_in_one_step_where_one_shard_has_all,
     a_read_over_slots_does_not_show_half_of_a_write,

@@ -12,6 +12,7 @@
 //! | 4 | key | name block, flags 1 (hollow 1, changed 2), version, deadline plus 1 or 0, form 1, string |
 //! | 5 | splice of a collection | name block, place, removed, elements to the end |
 //! | 6 | the trial is confirmed | - |
+//! | 7 | a database becomes ordered | the founding, as in [`ranges`](crate::ranges) |
 //!
 //! The form is 0 for a string, a collection's type, 254 for the collection as it was lent, or 255 for no key.
 //! So one push to a long list comes back as one element.
@@ -35,6 +36,7 @@ use crate::hash;
 use crate::keyspace::Lifetime;
 use crate::limits::LOAN_BYTES_MAX;
 use crate::position::Locator;
+use crate::ranges::Founding;
 use crate::tree::Node;
 use crate::value::{Fresh, ValueRef};
 
@@ -44,6 +46,7 @@ const ANSWER: u8 = 3;
 const KEY: u8 = 4;
 const SPLICE: u8 = 5;
 const CONFIRMED: u8 = 6;
+const FOUNDING: u8 = 7;
 
 const STRING: u8 = 0;
 const AS_LENT: u8 = 254;
@@ -86,6 +89,8 @@ pub(crate) struct Parcel {
     pub(crate) growth: u64,
     /// The databases that a command has emptied, as bits.
     pub(crate) flushed: u16,
+    /// The lender's parts of the databases that a command has ordered.
+    pub(crate) foundings: Vec<Founding>,
     /// The lender is to run its trial for good.
     pub(super) is_confirmed: bool,
     /// The lender's slots, if all of their keys are locked.
@@ -299,6 +304,7 @@ impl Parcel {
                 self.flushed = reader.varint("flushed databases")? as u16;
             }
             CONFIRMED => self.is_confirmed = true,
+            FOUNDING => self.foundings.push(Founding::read(reader)?),
             SLOTS => {
                 let mut runs = Vec::new();
                 while !reader.is_empty() {
@@ -363,6 +369,7 @@ impl Parcel {
             room,
             growth,
             flushed,
+            foundings,
             is_confirmed,
             slots,
             answers,
@@ -374,6 +381,9 @@ impl Parcel {
         put_head(&mut out, clock, (*room, *growth), *flushed);
         if *is_confirmed {
             put_record(&mut out, CONFIRMED, |_| {});
+        }
+        for founding in foundings {
+            put_record(&mut out, FOUNDING, |out| founding.put(out));
         }
         slots.iter().for_each(|slots| put_slots(&mut out, slots));
         answers
@@ -394,6 +404,7 @@ impl Parcel {
             self.growth,
             self.flushed.into(),
             self.is_confirmed.into(),
+            self.foundings.len() as u64,
             stream.get(),
             bytes,
         ]);

@@ -7,8 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kvorum_base::cursor::{put_block, put_varint};
-use kvorum_base::slot::slot_of;
-use kvorum_base::{Malformed, Reader, SlotSet};
+use kvorum_base::{Malformed, Reader};
 
 /// The name of a key.
 pub type Name = Arc<[u8]>;
@@ -35,11 +34,6 @@ impl Wants {
     /// Whether it needs all keys of a shard.
     pub fn is_all(&self) -> bool {
         self.all_here || !self.questions.is_empty()
-    }
-
-    /// Whether it needs a key of these slots.
-    pub fn meets(&self, slots: &SlotSet) -> bool {
-        self.is_all() || self.keys.keys().any(|name| slots.contains(slot_of(name)))
     }
 
     /// Adds a key.

@@ -17,6 +17,7 @@ use crate::keyspace::Keyspace;
 use crate::limits::INLINE_BYTES_MAX;
 use crate::loans::Name;
 use crate::position::{Located, Position};
+use crate::ranges::{Ranges, Sorted};
 use crate::session::SessionRow;
 use crate::slots::Slots;
 use crate::value::ValueRef;
@@ -33,8 +34,8 @@ pub(super) struct Undo {
 
 #[derive(Debug)]
 enum Record {
-    /// With the slot's version and last removal.
-    Key(Name, Position, (u64, u64), Before),
+    /// With the slot's version, its last removal, and that in the key's part of a range.
+    Key(Name, Position, (u64, u64, Option<u64>), Before),
     Row(Slot, SessionId, Option<SessionRow>),
     All(Box<AllKeys>),
 }
@@ -56,6 +57,8 @@ struct AllKeys {
     keys: Directory<Entry>,
     slots: Slots,
     databases: Databases,
+    ranges: Arc<Ranges>,
+    sorted: Sorted,
     deadlines: Deadlines,
     hidden_keys: u64,
     key_bytes: u64,
@@ -120,7 +123,7 @@ impl Keyspace {
 
     fn note_before(&mut self, at: Located<'_>, before: Before) -> Name {
         let (name, state) = (Name::from(at.key), self.slots.get(at.slot()));
-        let counters = (state.version, state.last_removal);
+        let counters = (state.version, state.last_removal, self.removal_in_range(at));
         self.step.undo.records.push(Record::Key(
             Arc::clone(&name),
             at.position,
@@ -145,6 +148,8 @@ impl Keyspace {
                 keys: self.keys.share(),
                 slots: self.slots.clone(),
                 databases: self.databases.clone(),
+                ranges: Arc::clone(&self.ranges),
+                sorted: self.sorted.clone(),
                 deadlines: std::mem::take(&mut self.deadlines),
                 hidden_keys: self.hidden_keys,
                 key_bytes: self.key_bytes,
@@ -164,7 +169,10 @@ impl Keyspace {
                     self.restore(record);
                 }
                 Record::Key(.., Before::Entry(Some(entry))) => entry.into_garbage(&mut garbage),
-                Record::All(all) => self.throw_away(vec![all.keys.into_walk()], all.deadlines),
+                Record::All(all) => {
+                    self.leftovers.extend(all.sorted.into_leftovers());
+                    self.throw_away(vec![all.keys.into_walk()], all.deadlines);
+                }
                 Record::Key(..) | Record::Row(..) => {}
             }
         }
@@ -182,16 +190,17 @@ impl Keyspace {
 
     fn restore(&mut self, record: Record) {
         match record {
-            Record::Key(name, position, counters, before) => {
-                self.restore_key(
-                    Located {
-                        key: &name,
-                        position,
-                    },
-                    before,
-                );
+            Record::Key(name, position, (version, last_removal, in_range), before) => {
+                let at = Located {
+                    key: &name,
+                    position,
+                };
+                self.restore_key(at, before);
                 let state = self.slots.get_mut(position.slot());
-                (state.version, state.last_removal) = counters;
+                (state.version, state.last_removal) = (version, last_removal);
+                if let Some(version) = in_range {
+                    self.set_removal_in_range(at, version);
+                }
             }
             Record::Row(slot, session, row) => {
                 self.take_row(slot, session);
@@ -201,6 +210,7 @@ impl Keyspace {
                 self.keys.go_back_to(all.keys);
                 (self.slots, self.databases, self.deadlines) =
                     (all.slots, all.databases, all.deadlines);
+                (self.ranges, self.sorted) = (all.ranges, all.sorted);
                 (self.hidden_keys, self.key_bytes) = (all.hidden_keys, all.key_bytes);
             }
         }

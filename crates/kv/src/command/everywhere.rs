@@ -9,12 +9,13 @@
 //! | count | 1, database | a varint |
 //! | flush | 2, database or 255 for all | 1 if one step can do it, else 0 |
 //! | list | 3, database, cursor, most keys, pattern | next cursor; per key: cursor, type block, key block |
+//! | order | 4, database | as in the `keyspace` crate's `ranges` |
 
 use kvorum_base::cursor::{put_block, put_varint};
 use kvorum_base::name::{database_of, key_of, parts_of};
 use kvorum_base::{Malformed, Reader, Slot};
 use kvorum_keyspace::loans::Wants;
-use kvorum_keyspace::{Keyspace, Position};
+use kvorum_keyspace::{Keyspace, Position, StoredKey};
 use kvorum_resp::Replies;
 
 use crate::command::scan::Request;
@@ -26,6 +27,7 @@ use crate::limits::{
 const COUNT: u8 = 1;
 const FLUSH: u8 = 2;
 const LIST: u8 = 3;
+const ORDER: u8 = 4;
 
 /// The cursor behind all keys.
 const END: u64 = u64::MAX;
@@ -60,6 +62,21 @@ impl Listing<'_> {
         question
     }
 
+    /// The stored keys among which it looks, with their cursors.
+    fn stored<'k>(
+        self,
+        keyspace: &'k Keyspace,
+    ) -> Box<dyn Iterator<Item = (u64, StoredKey<'k>)> + 'k> {
+        let Self { database, from, .. } = self;
+        if !keyspace.is_ordered(database) {
+            let stored = keyspace.keys_from(Position::of_cursor(from));
+            return Box::new(stored.map(|stored| (stored.position().cursor(), stored)));
+        }
+        let ranges =
+            (keyspace.ranges()).filter(move |(_, range)| range.bounds.database == database);
+        Box::new(keyspace.keys_by_cursor(database, ranges.map(|(slot, _)| slot), from))
+    }
+
     /// The keys of this shard, but for those that are lent by name.
     fn here<'k>(self, keyspace: &'k Keyspace, lent: &Wants) -> Page<'k> {
         let mut page = Page {
@@ -67,8 +84,8 @@ impl Listing<'_> {
             next: END,
         };
         let (mut units, mut bytes, mut last) = (LISTING_UNITS_MAX, 0, END);
-        for stored in keyspace.keys_from(Position::of_cursor(self.from)) {
-            let (cursor, (database, key)) = (stored.position().cursor(), parts_of(stored.name()));
+        for (cursor, stored) in self.stored(keyspace) {
+            let (database, key) = parts_of(stored.name());
             let is_full = page.keys.len() as u64 >= self.most || bytes >= LISTED_BYTES_MAX;
             units = units.saturating_sub(3 * ELEMENT_UNITS);
             let is_match =
@@ -126,7 +143,10 @@ impl Listing<'_> {
         page.next = page.next.min(own.next);
         let mut units = LISTING_UNITS_MAX;
         for at in keyspace.borrowed_keys(self.database) {
-            let (cursor, key) = (at.position().cursor(), key_of(at.key()));
+            let (cursor, key) = (
+                keyspace.cursor_at(self.database, at.position()),
+                key_of(at.key()),
+            );
             match (
                 glob::matches_within(self.pattern, key, &mut units),
                 keyspace.found(at),
@@ -168,6 +188,7 @@ fn answer(
             let lent = lent.keys.keys().filter(|name| is_counted(name)).count();
             put_varint(&mut out, keyspace.len_of(database, served) - lent as u64);
         }
+        (ORDER, database) => return Ok(keyspace.answer_for_order(database)),
         (FLUSH, u8::MAX) => out.push(1),
         (FLUSH, database) => {
             out.push((keyspace.removed_at_once(Some(database), served) == **served).into());
@@ -190,6 +211,11 @@ fn answer(
         }
     }
     Ok(out)
+}
+
+/// The question of a step that orders a database.
+pub(super) fn asking_for_order(database: u8) -> [u8; 2] {
+    [ORDER, database]
 }
 
 /// How many keys a database has in the other shards.

@@ -75,8 +75,8 @@ pub(super) struct Matching {
     trial: Trial,
     /// The slots to look at; of those that were served when it began.
     slots: Arc<SlotSet>,
-    /// Which were named, if some were: the reply says that it covers them.
-    named: Option<SlotSet>,
+    /// Which were named, if some were: the reply says that it covers them, and with which seam.
+    named: Option<(SlotSet, Option<u64>)>,
     /// What had ended by then is not there.
     clock: UnixMillis,
     database: u8,
@@ -116,7 +116,10 @@ impl Matching {
             bucket: None,
             trial: Trial::default(),
             slots,
-            named,
+            named: named.map(|named| {
+                let seam = keyspace.seam(Some(database), &named);
+                (named, seam)
+            }),
             clock: keyspace.expiry_clock(),
             database,
             prefix,
@@ -221,8 +224,8 @@ impl Work for Matching {
         if let Some(text) = self.refusal {
             return replies.error(text);
         }
-        if let Some(named) = &self.named {
-            super::sweep::covers(named, replies);
+        if let Some((named, seam)) = &self.named {
+            super::sweep::covers_ranges(named, *seam, replies);
         }
         // A list of bulks is the same in every version of the protocol.
         let head = format!("*{}\r\n", self.count);

@@ -27,7 +27,6 @@
 //! them, and names their slots: 3 holds for all other slots.
 
 use kvorum_base::SlotSet;
-use kvorum_base::slot::slot_of;
 use kvorum_keyspace::{Keyspace, Rule};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
@@ -197,7 +196,7 @@ fn lent(keyspace: &Keyspace) -> SlotSet {
             return SlotSet::all();
         }
         for name in lock.wants.keys.keys() {
-            slots.insert(slot_of(name));
+            slots.insert(keyspace.slot_of(name));
         }
     }
     slots

@@ -37,6 +37,7 @@ mod object;
 mod operation;
 pub mod page;
 mod pubsub;
+pub mod ranges;
 pub(crate) mod reach;
 pub(crate) mod refusal;
 pub mod refused;
@@ -335,7 +336,7 @@ impl<'a> Command<'a> {
     #[must_use]
     pub fn slot_not_served(&self, keyspace: &Keyspace) -> Option<Slot> {
         let is_elsewhere = |slot: &Slot| !keyspace.served().contains(*slot);
-        let mut slots = self.keys().map(slot_of);
+        let mut slots = self.keys().map(|name| keyspace.slot_of(name));
         slots.find(is_elsewhere).or_else(|| {
             let swept = self.swept_slots()?;
             swept.iter().find(is_elsewhere)

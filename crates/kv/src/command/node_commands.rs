@@ -57,6 +57,8 @@ pub enum NodeCommand {
     Link,
     ViewRead,
     Await,
+    Range,
+    Routed,
     Multi,
     Exec,
     Discard,
@@ -215,6 +217,8 @@ impl NodeCommand {
             | Self::Link
             | Self::ViewRead
             | Self::Await
+            | Self::Range
+            | Self::Routed
             | Self::Multi
             | Self::Exec
             | Self::Discard

@@ -6,7 +6,8 @@ use kvorum_resp::Args;
 
 use crate::command::spec::{Group, Keys, ONE_KEY, Spec, Spread};
 use crate::command::{
-    Command, Operation, Transaction, keys_of_applied, session, strings, sweep, table, transaction,
+    Command, Operation, Transaction, keys_of_applied, ranges, session, strings, sweep, table,
+    transaction,
 };
 use crate::without_rights;
 
@@ -20,7 +21,7 @@ pub static REFUSAL: Spec = Spec::read(0, "refusal", 1, |_, words, replies| {
 pub fn is_about_all(spec: &Spec) -> bool {
     spec.keys == Keys::None
         && spec.is_of_shards()
-        && (spec.spread() != Spread::One || sweep::is_sweep(spec))
+        && (spec.spread() != Spread::One || sweep::is_sweep(spec) || ranges::is_part(spec))
 }
 
 /// Whether a command waits while any key of its shard is lent.
@@ -35,6 +36,7 @@ pub fn meets_all_locks(spec: &Spec) -> bool {
 pub fn finds_keys(spec: &Spec) -> bool {
     spec.group == Group::Scripting && spec.keys != Keys::None
         || spec.group == Group::Generic && spec.name.starts_with("sort")
+        || ranges::is_order(spec)
 }
 
 fn finds_keys_in_transaction(spec: &Spec) -> bool {

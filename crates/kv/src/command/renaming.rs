@@ -153,6 +153,11 @@ pub(super) fn is_copy(spec: &Spec, args: Args<'_>) -> bool {
 
 fn apply_rename(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let (from, to) = (keyspace.locate(args.get(0)), keyspace.locate(args.get(1)));
+    if keyspace.ordered() != 0 && keyspace.reach().is_none() && !keyspace.serves(to.key()) {
+        // Only a cluster client's script gets so far: its words do not show the key of another database.
+        return replies
+            .error("ERR the other key is in another shard: send this script to a one-Redis port");
+    }
     let mode = args.get(2)[0];
     let (is_copy, if_absent) = (mode & mode::COPY != 0, mode & mode::IF_ABSENT != 0);
     let Some(found) = keyspace.settled(from) else {

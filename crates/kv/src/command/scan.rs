@@ -16,7 +16,7 @@ use kvorum_resp::{Args, ArgsBuf, Replies};
 
 use crate::command::refusal::{INVALID_CURSOR, NOT_AN_INTEGER, Refusal, SLOW_PATTERN, SYNTAX};
 use crate::command::spec::{Categories, Group, Spec};
-use crate::command::{everywhere, sweep};
+use crate::command::{everywhere, ranges, sweep};
 use crate::glob;
 use crate::limits::{SCAN_COUNT_MAX, SCAN_SKIPPED_MAX, SKIPPED_KEY_UNITS};
 
@@ -54,7 +54,22 @@ pub(super) struct Request<'a> {
     /// The last slot to look at.
     pub(super) last_slot: Slot,
     /// The cursor for what comes after it.
-    beyond: u64,
+    pub(super) beyond: u64,
+}
+
+impl From<Position> for Request<'_> {
+    /// All keys of database 0 from there on.
+    fn from(from: Position) -> Self {
+        Self {
+            from,
+            database: 0,
+            pattern: None,
+            count: COUNT_DEFAULT,
+            type_name: None,
+            last_slot: Slot(SLOT_COUNT - 1),
+            beyond: 0,
+        }
+    }
 }
 
 /// The name of the option that bounds a walk.
@@ -88,15 +103,7 @@ impl<'a> Request<'a> {
         let from = cursor
             .and_then(|digits| digits.parse().ok())
             .ok_or(INVALID_CURSOR)?;
-        let mut request = Self {
-            from: Position::of_cursor(from),
-            database: 0,
-            pattern: None,
-            count: COUNT_DEFAULT,
-            type_name: None,
-            last_slot: Slot(SLOT_COUNT - 1),
-            beyond: 0,
-        };
+        let mut request = Self::from(Position::of_cursor(from));
         let mut rest = args.iter().skip(1);
         while let Some(word) = rest.next() {
             let value = rest.next().ok_or(SYNTAX)?;
@@ -131,6 +138,23 @@ impl<'a> Request<'a> {
         (database == self.database).then_some(key)
     }
 
+    /// The key, if the walk is to show it; `None` if the pattern has used up its steps.
+    pub(super) fn shown<'k>(
+        &self,
+        keyspace: &Keyspace,
+        stored: StoredKey<'k>,
+        steps: &mut u64,
+    ) -> Option<Option<&'k [u8]>> {
+        let is_wanted = keyspace.served().contains(stored.position().slot())
+            && !stored.is_expired_at(keyspace.expiry_clock())
+            && self.is_of_type(stored.value());
+        let key = self.key_of(stored.name()).filter(|_| is_wanted);
+        match key.zip(self.pattern) {
+            Some((key, pattern)) => Some(glob::matches_within(pattern, key, steps)?.then_some(key)),
+            None => Some(key),
+        }
+    }
+
     /// Whether a value is of the type that was asked for, if one was.
     pub(super) fn is_of_type(&self, value: ValueRef<'_>) -> bool {
         let is_it = |name: &[u8]| value.type_name().as_bytes().eq_ignore_ascii_case(name);
@@ -141,6 +165,9 @@ impl<'a> Request<'a> {
 fn scan(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     match Request::parse(args.skip(1)) {
         Ok(request) if keyspace.reaches_others() => everywhere::scan(keyspace, &request, replies),
+        Ok(request) if keyspace.is_ordered(request.database) => {
+            ranges::scan_here(keyspace, &request, replies);
+        }
         Ok(request) => walk(keyspace, &request, replies),
         Err(refusal) => refusal.reply(replies),
     }
@@ -170,20 +197,8 @@ impl<'a> Page<'a> {
                 return Ok(Some(stored.position()));
             }
             (self.looked_at, last) = (self.looked_at + 1, cursor);
-            let is_wanted = keyspace.served().contains(stored.position().slot())
-                && !stored.is_expired_at(keyspace.expiry_clock())
-                && request.is_of_type(stored.value());
-            let Some(key) = request.key_of(stored.name()).filter(|_| is_wanted) else {
-                continue;
-            };
-            let matches = |pattern| glob::matches_within(pattern, key, &mut self.steps);
-            if request
-                .pattern
-                .map_or(Some(true), matches)
-                .ok_or(SLOW_PATTERN)?
-            {
-                self.keys.push(key);
-            }
+            let shown = request.shown(keyspace, stored, &mut self.steps);
+            self.keys.extend(shown.ok_or(SLOW_PATTERN)?);
         }
         Ok(None)
     }

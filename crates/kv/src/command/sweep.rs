@@ -22,6 +22,9 @@
 //! A node narrows the request to what the shard of the first named slot owns, before anything else
 //! ([`narrow_sweep`]); here they are all covered. A cursor is that of SCAN; 0 says that the covered slots
 //! are at their end.
+//!
+//! The keys of an ordered database walk from slot to slot. So a reply about one has a *seam* between the runs
+//! and the result, and a sweep counts only if its seams add up to zero ([`Keyspace::seam`]).
 
 use kvorum_base::name::by_sign;
 use kvorum_base::slot::SLOT_COUNT;
@@ -34,7 +37,7 @@ use crate::command::encode::Encoder;
 use crate::command::listing::{Matching, chance_of};
 use crate::command::refusal::Refusal;
 use crate::command::spec::{Categories, Flags, Group, Spec};
-use crate::command::{catalog, fence, mark, scan, view};
+use crate::command::{catalog, fence, mark, ranges, scan, view};
 use crate::work::Work;
 
 const COUNT: u16 = 168;
@@ -80,6 +83,7 @@ const SWEEPING: &[Sweeping] = &[
     mark::FORCING,
     mark::CHECKING,
     mark::ENDING,
+    ranges::PAGING,
 ];
 
 /// Where the runs begin in a request of KVORUM.SLOTS; KEYS and RANDOM have an argument before them.
@@ -228,12 +232,20 @@ pub(super) fn slot_number(text: &[u8]) -> Option<u16> {
 
 /// Opens a reply: the runs that are covered. The result follows.
 pub(super) fn covers(slots: &SlotSet, replies: &mut Replies<'_>) {
-    replies.array(2);
+    covers_ranges(slots, None, replies);
+}
+
+/// The same with a seam, if there is one.
+pub(super) fn covers_ranges(slots: &SlotSet, seam: Option<u64>, replies: &mut Replies<'_>) {
+    replies.array(2 + usize::from(seam.is_some()));
     replies.array(slots.runs().count());
     for (first, last) in slots.runs() {
         replies.array(2);
         replies.integer(i64::from(first));
         replies.integer(i64::from(last));
+    }
+    if let Some(seam) = seam {
+        replies.integer(seam as i64);
     }
 }
 
@@ -246,7 +258,7 @@ fn count(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
         Some(database) => keyspace.len_of(database, &slots),
         None => keyspace.len_in(&slots),
     };
-    covers(&slots, replies);
+    covers_ranges(&slots, keyspace.seam(database, &slots), replies);
     replies.integer(i64::try_from(keys).unwrap_or(i64::MAX));
 }
 
@@ -255,7 +267,7 @@ fn count_databases(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_
         return replies.error(WRONG_RUNS);
     };
     let counted = keyspace.len_by_database(&slots);
-    covers(&slots, replies);
+    covers_ranges(&slots, keyspace.seam(None, &slots), replies);
     replies.array(2 * counted.len());
     for (database, keys) in counted {
         replies.integer(i64::from(database));
@@ -325,7 +337,7 @@ fn apply_flush(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_
         Some(database) => keyspace.clear_database(database, &slots),
         None => keyspace.clear_in(&slots),
     }
-    covers(&slots, replies);
+    covers_ranges(&slots, keyspace.seam(database, &slots), replies);
     replies.ok();
 }
 
@@ -339,6 +351,11 @@ fn scan_slots(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     };
     match scan::Request::parse(args.skip(SCAN_AT)) {
         Err(refusal) => refusal.reply(replies),
+        Ok(request) if keyspace.is_ordered(request.database) => replies.error(&format!(
+            "{} the keys of database {} walk from slot to slot: send SCAN to a one-Redis port",
+            ranges::ORDERED,
+            request.database
+        )),
         Ok(mut request) => {
             covers(&slots, replies);
             request.last_slot = Slot(last);
@@ -366,7 +383,7 @@ fn random(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     };
     let key = keyspace.some_key(database, &slots, chance);
     let keys = keyspace.len_of(database, &slots);
-    covers(&slots, replies);
+    covers_ranges(&slots, keyspace.seam(Some(database), &slots), replies);
     replies.array(2);
     replies.integer(i64::try_from(keys).unwrap_or(i64::MAX));
     match key {

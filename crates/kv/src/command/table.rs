@@ -7,9 +7,9 @@ use kvorum_resp::Args;
 use crate::command::spec::Spec;
 use crate::command::{
     bitfield, bits, catalog, conditional, connection, counting, dump, expiry, fence, functions,
-    geo, hashes, hyperloglog, introspect, keys, listing, lists, mark, object, pubsub, renaming,
-    scan, scripts, server, session, sets, sort, sorted, streams, strings, subsequence, sweep,
-    transaction, view,
+    geo, hashes, hyperloglog, introspect, keys, listing, lists, mark, object, pubsub, ranges,
+    renaming, scan, scripts, server, session, sets, sort, sorted, streams, strings, subsequence,
+    sweep, transaction, view,
 };
 
 /// The families.
@@ -57,6 +57,7 @@ const FAMILIES: &[&[Spec]] = &[
     view::SPECS,
     mark::SPECS,
     fence::SPECS,
+    ranges::SPECS,
     introspect::SPECS,
     connection::SPECS,
     server::SPECS,

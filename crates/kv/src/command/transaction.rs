@@ -28,7 +28,6 @@
 
 use kvorum_base::Bug;
 use kvorum_base::name::{by_sign, is_its_own_name};
-use kvorum_base::slot::slot_of;
 use kvorum_keyspace::Keyspace;
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, ArgsBuf, Replies, is_one_reply, replay};
@@ -438,8 +437,7 @@ fn apply_exec(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
     let watched = number(args.get(0)) as usize;
     let is_untouched = |pair: usize| {
         let (key, version) = (args.get(1 + 2 * pair), args.get(2 + 2 * pair));
-        if keyspace.has_planted(Bug::WatchedKeyNotLent) && !keyspace.served().contains(slot_of(key))
-        {
+        if keyspace.has_planted(Bug::WatchedKeyNotLent) && !keyspace.serves(key) {
             return true;
         }
         keyspace.need(key, false);

@@ -12,7 +12,8 @@
 //! PIN names slots as the commands of [`sweep`](super::sweep) do: whoever owns the first of them takes a view
 //! of those that it owns, and says which they are. The rest is asked of others, under other names, until no
 //! slot is left. So every slot is in exactly one view, whatever moves meanwhile: it is never named again once
-//! it was covered, and one that is on its way is covered by whoever has it next.
+//! it was covered, and one that is on its way is covered by whoever has it next. With an ordered
+//! database the replies have seams, and the views count only if these add up to zero.
 //!
 //! DUMP tells everything that a backup needs, as a [`page`](super::page).
 //!
@@ -158,7 +159,7 @@ fn apply_pin(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>)
     let slots = sweep::logged_slots(args);
     match keyspace.pin(args.get(1), slots.clone(), number(args.get(2))) {
         Ok(()) => {
-            sweep::covers(&slots, replies);
+            sweep::covers_ranges(&slots, keyspace.seam(None, &slots), replies);
             replies.ok();
         }
         Err(why) => tell_not_pinned(why, replies),

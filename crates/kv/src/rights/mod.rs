@@ -219,10 +219,16 @@ fn each_command<'a, E>(
     }
 }
 
-/// Whether a command reaches keys or users without naming them, as tools and front ends do. No category
-/// grants it, and it needs the right to all keys.
+/// Whether a command reaches keys or users without naming them. It needs the right to all keys.
+fn reaches_all_keys(spec: &Spec) -> bool {
+    spec.group == Group::Kvorum
+        && spec.keys == Keys::None
+        && !matches!(spec.name, "kvorum.session" | "kvorum.routed")
+}
+
+/// Whether it is one of those that only tools and front ends send. No category grants it.
 fn is_of_tools(spec: &Spec) -> bool {
-    spec.group == Group::Kvorum && spec.keys == Keys::None && spec.name != "kvorum.session"
+    reaches_all_keys(spec) && spec.name != "kvorum.range"
 }
 
 impl Selector {
@@ -279,7 +285,7 @@ impl Selector {
         (spec.flags.has(Flags::NO_AUTH)
             || self.commands.has(number)
             || self.first_arguments.iter().any(is_named))
-            && (self.keys.is_none() || !is_of_tools(spec))
+            && (self.keys.is_none() || !reaches_all_keys(spec))
     }
 
     fn allows_key(&self, key: &[u8], needed: u8, steps: &mut u64) -> bool {

@@ -7,7 +7,6 @@
 use std::collections::BTreeSet;
 
 use kvorum_base::name::{DATABASES, key_of};
-use kvorum_base::slot::slot_of;
 use kvorum_base::{Slot, SlotSet};
 use kvorum_keyspace::{Keyspace, Reach, Rule};
 use kvorum_lua::{Heap, HostCall, Native, Value, number};
@@ -350,7 +349,7 @@ impl<'a> Calls<'a> {
             );
             return Err(text.into_bytes());
         }
-        match keys_of(spec, words).all(|key| served.contains(slot_of(key))) {
+        match keys_of(spec, words).all(|key| self.keyspace().serves(key)) {
             true => Ok(()),
             false => {
                 let text = b"ERR Script attempted to access a non local key in a cluster node";

@@ -30,7 +30,6 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
 use kvorum_base::Slot;
-use kvorum_base::slot::slot_of;
 use kvorum_keyspace::{Keyspace, Rule};
 use kvorum_lua::{Dialect, Ended, Failure, Heap, HostCall, Limits, Machine, Script, Value};
 use kvorum_resp::{Replies, replay_stored};
@@ -243,7 +242,7 @@ pub(crate) fn run(mut access: Access<'_>, asked: &Asked<'_>, replies: &mut Repli
     let slot = asked
         .names
         .first()
-        .map_or(Slot::default(), |name| slot_of(name));
+        .map_or(Slot::default(), |name| access.keyspace().slot_of(name));
     let mut seed = match &mut access {
         Access::Everything(keyspace) => keyspace.chance_of_script(slot),
         Access::Reads(keyspace) => keyspace.chance(slot),

@@ -38,7 +38,11 @@ fn load(
         match item {
             Item::Slot(item) => slot = Some(item),
             Item::Session(item) => command_hash = item.replies[0].command_hash,
-            Item::Meta(_) | Item::Catalog(_) | Item::Key(_) | Item::Elements(_) => {}
+            Item::Meta(_)
+            | Item::Catalog(_)
+            | Item::Ranges(_)
+            | Item::Key(_)
+            | Item::Elements(_) => {}
         }
     }
     let recorded = recorded.map(|one| Recorded {

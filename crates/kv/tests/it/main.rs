@@ -21,6 +21,7 @@ mod noted_calls;
 mod order;
 #[cfg(feature = "planted")]
 mod planted;
+mod ranges;
 mod scripting;
 mod scripts;
 mod serving;

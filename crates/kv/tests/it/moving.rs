@@ -29,7 +29,7 @@ fn disturbed_round(
     let mut delta = Delta::new(old, source.freeze(slots));
     let mut changes = 0;
     while let Some(change) = delta.next_change() {
-        assert!(target.stage(change.clone()), "{change:?}");
+        assert!(target.stage(&SlotSet::all(), change.clone()), "{change:?}");
         changes += 1;
         disturb(changes, target);
     }
@@ -62,7 +62,7 @@ fn items(keyspace: &Keyspace, slots: &SlotSet) -> Vec<String> {
                 format!("{:?}", (item.key, value, item.deadline, item.version))
             }
             // With their key; how they are cut is each keyspace's own matter.
-            Item::Catalog(_) | Item::Elements(_) => continue,
+            Item::Catalog(_) | Item::Ranges(_) | Item::Elements(_) => continue,
             other => format!("{other:?}"),
         });
     }
@@ -245,7 +245,7 @@ fn what_a_round_looks_at_is_what_was_written() {
     let mut first = Delta::new(None, source.freeze(&slots));
     let mut changes = 0;
     while let Some(change) = first.next_change() {
-        assert!(target.stage(change));
+        assert!(target.stage(&SlotSet::all(), change));
         changes += 1;
     }
     let held: u64 = slots.iter().map(|slot| source.slot_len(slot)).sum();
@@ -264,7 +264,7 @@ fn what_a_round_looks_at_is_what_was_written() {
     let mut delta = Delta::new(old.take(), source.freeze(&slots));
     let mut changes = 0;
     while let Some(change) = delta.next_change() {
-        assert!(target.stage(change));
+        assert!(target.stage(&SlotSet::all(), change));
         changes += 1;
     }
     assert!(changes > 0 && changes < 100, "{changes} changes");
@@ -313,7 +313,7 @@ fn one_change_that_is_lost_shows_in_the_hash() {
         for number in 0..changes {
             let change = delta.next_change().expect("as many as before");
             if number != left_out {
-                target.stage(change);
+                target.stage(&SlotSet::all(), change);
                 continue;
             }
             lost[match change {
@@ -324,7 +324,9 @@ fn one_change_that_is_lost_shows_in_the_hash() {
                 Change::KeyGone { .. } => 4,
                 Change::Kept { .. } => 5,
                 Change::Splice { .. } => 6,
-                Change::Fence { .. } | Change::Catalog(_) => panic!("nobody has made one"),
+                Change::Fence { .. } | Change::Catalog(_) | Change::Ranges(_) => {
+                    panic!("nobody has made one")
+                }
             }] += 1;
         }
         target.check();
@@ -474,7 +476,7 @@ fn what_is_not_for_a_hidden_slot_changes_nothing() {
         row_gone(none),
         Change::Slot(kvorum_kv::SlotItem { slot: none, ..item }),
     ] {
-        assert!(!source.stage(change.clone()), "{change:?}");
+        assert!(!source.stage(&SlotSet::all(), change.clone()), "{change:?}");
         assert_eq!(source.state_hash(), hash);
     }
 
@@ -487,9 +489,9 @@ fn what_is_not_for_a_hidden_slot_changes_nothing() {
             ..item
         })
     };
-    assert!(target.stage(slot_as(5, 2)));
+    assert!(target.stage(&SlotSet::all(), slot_as(5, 2)));
     for taken in [key(5), key(4), row(slot), row(slot)] {
-        assert!(target.stage(taken.clone()), "{taken:?}");
+        assert!(target.stage(&SlotSet::all(), taken.clone()), "{taken:?}");
         target.check();
     }
     let hash = target.state_hash();
@@ -509,13 +511,16 @@ fn what_is_not_for_a_hidden_slot_changes_nothing() {
         Change::Session(no_reply),
         Change::Session(no_number),
     ] {
-        assert!(!target.stage(refused.clone()), "{refused:?}");
+        assert!(
+            !target.stage(&SlotSet::all(), refused.clone()),
+            "{refused:?}"
+        );
         assert_eq!(target.state_hash(), hash, "{refused:?}");
     }
     target.check();
     for _ in 0..2 {
-        assert!(target.stage(gone.clone()));
-        assert!(target.stage(row_gone(slot)));
+        assert!(target.stage(&SlotSet::all(), gone.clone()));
+        assert!(target.stage(&SlotSet::all(), row_gone(slot)));
         target.check();
     }
     assert_eq!((target.slot_len(slot), target.session_rows()), (0, 0));

@@ -101,7 +101,7 @@ fn moves_and_snapshots_keep_the_order_through_changes_of_form() {
             assert!(
                 delta
                     .next_change()
-                    .is_none_or(|change| receiver.stage(change))
+                    .is_none_or(|change| receiver.stage(&SlotSet::all(), change))
             );
         }
         receiver = view_and_load(&receiver);
@@ -119,9 +119,9 @@ fn a_member_is_not_staged_twice() {
     let mut receiver = target(&slots);
     let mut delta = Delta::new(None, source.freeze(&slots));
     while let Some(change) = delta.next_change() {
-        assert!(receiver.stage(change.clone()));
+        assert!(receiver.stage(&SlotSet::all(), change.clone()));
         assert_eq!(
-            receiver.stage(change.clone()),
+            receiver.stage(&SlotSet::all(), change.clone()),
             !matches!(change, Change::Splice { .. })
         );
     }

@@ -83,7 +83,7 @@ pub(crate) fn send(delta: &mut Delta, target: &mut Keyspace) -> (usize, usize) {
             assert!(len <= 4096, "a change of {len} bytes");
             bytes += len;
         }
-        assert!(target.stage(change));
+        assert!(target.stage(&SlotSet::all(), change));
         changes += 1;
     }
     (bytes, changes)

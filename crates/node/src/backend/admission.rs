@@ -3,9 +3,11 @@
 //! What admission decides about ownership only saves work: a group checks again when it applies. A request
 //! that is refused here was never proposed, so texts that clients retry on are in place.
 
+use kvorum_base::name::database_of;
 use kvorum_base::{Bug, GroupId, MoveId, NodeId, Slot};
 use kvorum_front::{Admission, Door, OVER_AN_ENTRY, Order, Origin, ReplyTo, Request};
-use kvorum_kv::{CrossSlot, Keys, Operation, finds_nothing, slot_of_keys};
+use kvorum_kv::ranges::NOT_IN_RANGES;
+use kvorum_kv::{CrossSlot, Keys, Operation, finds_nothing};
 
 use super::cluster_commands;
 use super::reach::{Way, must_go_alone};
@@ -51,12 +53,21 @@ impl Store {
         if !self.serving() {
             return NO_PRIMARY_YET;
         }
-        let (slot, has_many_slots) = match slot_of_keys(request.operation.names()) {
-            _ if let Some(home) = request.home => (home, true),
-            Ok(Some(slot)) => (slot, false),
-            Ok(None) => return self.admit_keyless(request, order),
-            Err(CrossSlot) if request.is_routed => (request.operation.names().first_slot(), true),
-            Err(CrossSlot) => return Admission::Refused(CrossSlot::TEXT.into()),
+        let mut slots = request.operation.names().map(|name| self.slot_of_key(name));
+        let first = slots.next();
+        let has_many_slots = slots.any(|slot| Some(slot) != first);
+        let (slot, has_many_slots) = match (request.home, first) {
+            (Some(home), _) => (home, true),
+            (None, None) => return self.admit_keyless(request, order),
+            _ if !request.is_routed
+                && let Some(refusal) = self.refusal_by_order(request) =>
+            {
+                return refusal;
+            }
+            _ if has_many_slots && !request.is_routed => {
+                return Admission::Refused(CrossSlot::TEXT.into());
+            }
+            (None, Some(slot)) => (slot, has_many_slots),
         };
         self.admit_to_slot(request, order, (slot, has_many_slots))
     }
@@ -114,6 +125,20 @@ impl Store {
         if let Some(admission) = self.turn_away(group, request, way) {
             return admission;
         }
+        if let Some(keyspace) = group.keyspace().filter(|keyspace| keyspace.ordered() != 0)
+            && request.home.is_none()
+            && let Some(name) = request.operation.names().next()
+            && keyspace.is_ordered(database_of(name))
+        {
+            // The table is older than a walk and a move. The next report mends it.
+            if !keyspace.serves(name) {
+                return Admission::Later(NOT_IN_RANGES, 0);
+            }
+            self.groups[at]
+                .tending
+                .count(slot, name, &self.shared.config.ranges);
+        }
+        let group = &self.groups[at];
         let has_reads = order
             .as_ref()
             .is_some_and(|order| order.reads.contains(&group.id));

@@ -1,5 +1,5 @@
-//! Admission of requests that name no key: a pinned view, some slots, all keys, or the shard manager's
-//! catalog.
+//! Admission of requests that name no key: a range, a pinned view, some slots, all keys, or the shard
+//! manager's catalog.
 //!
 //! For a cluster client "all keys" are those of the shards that its port stands for: the port for primaries
 //! for what is led here, that for replicas for what is followed.
@@ -9,6 +9,7 @@ use std::sync::Arc;
 use kvorum_base::{Slot, SlotSet};
 use kvorum_front::{Admission, Door, Order, Request};
 use kvorum_kv::mark::{self, Wish};
+use kvorum_kv::ranges::place_of;
 use kvorum_kv::{NO_VIEW, Operation, Spread, cursor_of};
 use kvorum_resp::{Args, ArgsBuf};
 
@@ -33,6 +34,9 @@ impl Store {
         let Operation { spec, args, .. } = *request.operation;
         if kvorum_kv::is_of_manager(spec) {
             return self.admit_to_manager(request, order);
+        }
+        if let Some(slot) = place_of(spec, args).and_then(|place| self.slot_at(place)) {
+            return self.admit_to_slot(request, order, (slot, false));
         }
         if let Some(view) = kvorum_kv::named_view(spec, args) {
             let Some((at, keyspace)) = self.holder_of(view) else {

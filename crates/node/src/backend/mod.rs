@@ -16,7 +16,6 @@ mod slot_stats;
 pub(crate) mod wait_command;
 
 use kvorum_base::Slot;
-use kvorum_base::slot::slot_of;
 use kvorum_front::{Admission, Door, Front, Groups, Order, Process, ReplyTo, Request};
 use kvorum_kv::{Keyspace, NO_VIEW, NodeCommand, Run, Spec};
 use kvorum_resp::limits::REPLY_TOO_LONG;
@@ -143,6 +142,10 @@ impl Groups for Store {
         self.led_keyspace(slot).is_some()
     }
 
+    fn slot_of(&self, name: &[u8]) -> Slot {
+        self.slot_of_key(name)
+    }
+
     fn submit(&mut self, request: &Request<'_>, order: Option<&mut Order>) -> Admission {
         match request.operation.spec.run {
             Run::Node(_) => self.begin_wait(request, order.as_deref()),
@@ -155,7 +158,8 @@ impl Groups for Store {
             spec.waits
                 .and_then(|waits| (waits.served)(keyspace, args, key))
         };
-        self.led_keyspace(slot_of(key))
+        self.led_keyspace(self.slot_of_key(key))
+            .filter(|keyspace| keyspace.serves(key))
             .map_or(u64::MAX, |keyspace| served(keyspace).unwrap_or(0))
     }
 

@@ -6,10 +6,12 @@
 //! 1. The client pipelines `INCR k` and `SET k 5` while `k` is lent. The first is taken back.
 //! 2. The return of `k` stands between the two in the log. The second runs, then the first, and `k` is 6.
 
-use kvorum_base::slot::slot_of;
+use kvorum_base::name::database_of;
 use kvorum_base::{Bug, SlotSet};
-use kvorum_front::{Admission, Origin, ReplyTo, Request};
-use kvorum_kv::{CrossSlot, Keyspace, Operation, REFUSAL, Rule, meets_all_locks, names_all_keys};
+use kvorum_front::{Admission, Origin, ReplyTo, Request, not_for_cluster_clients};
+use kvorum_kv::{
+    CrossSlot, Keyspace, Operation, REFUSAL, Rule, keys_of_encoded, meets_all_locks, names_all_keys,
+};
 use kvorum_resp::ArgsBuf;
 
 use crate::group::Group;
@@ -47,15 +49,27 @@ impl Store {
             self.keep_out_of_log(group, request)?;
         }
         if request.is_routed && group.lends() {
-            let is_here = |name| group.served().contains(slot_of(name));
+            let is_here = |name| {
+                group
+                    .keyspace()
+                    .is_some_and(|keyspace| keyspace.serves(name))
+            };
+            // Then a key and its namesake in another database may lie in two shards.
+            let has_ranges = group
+                .keyspace()
+                .is_some_and(|keyspace| keyspace.ordered() != 0);
             let is_guarded =
                 || operation.is_write() && group.transactions.requests.guards(operation);
             // A script that stays with its keys saves every replica the undo.
             let may_leave = || {
-                operation.transaction.is_some() || !names_all_keys(operation.spec, operation.args)
+                has_ranges
+                    || operation.transaction.is_some()
+                    || !names_all_keys(operation.spec, operation.args)
             };
             return Ok(match () {
-                () if request.home.is_some() => Way::Gathering,
+                () if request.home.is_some() || has_ranges && hides_key(operation) => {
+                    Way::Gathering
+                }
                 () if has_many_slots && !operation.names().all(is_here) || is_guarded() => {
                     Way::Gathering
                 }
@@ -109,6 +123,26 @@ impl Store {
         Admission::Taken
     }
 
+    /// A cluster client cannot use the keys of an ordered database, also not as the target of COPY or MOVE.
+    #[inline]
+    pub(super) fn refusal_by_order(&self, request: &Request<'_>) -> Option<Admission> {
+        let (table, operation) = (&self.shared.ranges, request.operation);
+        if table.ordered() == 0 {
+            return None;
+        }
+        let mut logged = Vec::new();
+        let is_resolved = hides_key(operation) && operation.resolve(&mut logged).is_ok();
+        let hidden = is_resolved.then(|| keys_of_encoded(&logged));
+        let mut names = operation
+            .names()
+            .chain(hidden.iter().flatten().map(Vec::as_slice));
+        let database = database_of(names.find(|name| table.is_ordered(name))?);
+        let port = self.shared.config.members[&self.shared.config.node].port;
+        Some(Admission::Refused(
+            not_for_cluster_clients(database, port).into(),
+        ))
+    }
+
     /// Whether a group's level is being raised, or may be as soon as the other nodes are heard.
     fn is_about_to_lend(&self, group: &Group) -> bool {
         let shared = &self.shared;
@@ -118,6 +152,16 @@ impl Store {
         let level = level.map(u32::from).max(group.level_ahead());
         level.is_some_and(|level| Rule::Loans.holds_at(level))
     }
+}
+
+/// The words of COPY and MOVE do not have the name of a key in another database.
+fn hides_key(operation: &Operation<'_>) -> bool {
+    let is_one = |words: kvorum_resp::Args<'_>| {
+        let mut names = [b"copy", b"move"].iter();
+        names.any(|name| words.get(0).eq_ignore_ascii_case(*name))
+    };
+    let queued = (operation.transaction.iter()).flat_map(|transaction| transaction.commands());
+    queued.chain([operation.args]).any(is_one)
 }
 
 /// Whether a request that goes into the log must be the only one of its connection. `has_reads`: unanswered
@@ -132,20 +176,10 @@ pub(super) fn must_go_alone(group: &Group, request: &Request<'_>, has_reads: boo
         return false;
     }
     let may_meet_lock = |operation: &Operation<'_>| {
-        // The words of COPY and MOVE do not have the name of a key in another database.
-        let hides_key = |words: kvorum_resp::Args<'_>| {
-            [b"copy", b"move"]
-                .iter()
-                .any(|name| words.get(0).eq_ignore_ascii_case(*name))
-        };
-        let queued = operation
-            .transaction
-            .iter()
-            .flat_map(|transaction| transaction.commands());
         operation.finds_keys()
             || meets_all_locks(operation.spec)
             || operation.names().any(|name| group.may_be_locked(name))
-            || queued.chain([operation.args]).any(hides_key)
+            || hides_key(operation)
     };
     may_meet_lock(request.operation)
         || has_reads

@@ -20,6 +20,7 @@
 //! | 11 | collection with a deadline | the same with the deadline (varint) behind the version |
 //! | 12 | elements | block: some of the last collection's, as below |
 //! | 17 | catalog | block, as in the `keyspace` crate; behind the meta item, if there is one |
+//! | 18 | ranges | block, as in the `keyspace` crate; behind those two, if a database is ordered |
 //!
 //! Kinds 8, 9 and 13 to 16 are those of changes ([`delta`](super::delta)) and of a [`patch`](super::patch).
 //! An element is the deadline of a field, if it has one, the lengths of its key and its value (varints), its
@@ -135,7 +136,7 @@ impl ItemWriter {
                     }
                 }
                 Item::Elements(_) => self.subject = Subject::Elements,
-                Item::Meta(_) | Item::Catalog(_) | Item::Session(_) => {}
+                Item::Meta(_) | Item::Catalog(_) | Item::Ranges(_) | Item::Session(_) => {}
             }
             put_item(&mut self.item, item);
         } else {
@@ -253,6 +254,10 @@ pub(super) fn put_item(out: &mut Vec<u8>, item: Item<'_>) {
         Item::Catalog(catalog) => {
             out.push(17);
             put_block(out, catalog);
+        }
+        Item::Ranges(ranges) => {
+            out.push(18);
+            put_block(out, ranges);
         }
         Item::Elements(elements) => {
             out.push(12);
@@ -461,6 +466,7 @@ impl Building {
             5 | 6 => self.take(Item::Key(read_string(&mut reader, kind == 6)?))?,
             10 | 11 => self.take(Item::Key(read_collection(&mut reader, kind == 11)?))?,
             17 => self.take(Item::Catalog(reader.block("catalog")?))?,
+            18 => self.take(Item::Ranges(reader.block("ranges")?))?,
             12 => self.take(Item::Elements(reader.block("elements")?))?,
             7 => {
                 let items = reader.varint("item count")?;

@@ -21,6 +21,7 @@
 //! | 15 | splice of a collection | key block, place, removed (varints), block: elements |
 //! | 16 | fence | end varint, name block, number varint |
 //! | 17 | catalog | block |
+//! | 18 | ranges | block |
 //!
 //! Kinds 1, 2, 7 and 12 stand for what belongs to a snapshot as a whole, and are refused here. Slots are
 //! within the slots that there are; whether a keyspace can hold the rest, and where the slot is
@@ -90,6 +91,7 @@ pub fn put_change(out: &mut Vec<u8>, change: &Change<'_>) {
             out.push(17);
             put_block(out, catalog);
         }
+        Change::Ranges(ranges) => put_item(out, Item::Ranges(ranges)),
         Change::Fence { end, name, number } => {
             out.push(16);
             put_varint(out, end.get());
@@ -156,6 +158,7 @@ pub fn read_change<'a>(reader: &mut Reader<'a>) -> Result<Change<'a>, Malformed>
             number: reader.varint("number of a fence")?,
         }),
         17 => Ok(Change::Catalog(reader.block("catalog")?)),
+        18 => Ok(Change::Ranges(reader.block("ranges")?)),
         _ => Err(kind.malformed("kind of change")),
     }
 }

@@ -14,6 +14,7 @@
 //! | 6 | has catalog | from level 2 on, between any nodes: its version, varint |
 //! | 7 | wants catalog | the same: nothing |
 //! | 8 | catalog | the same: block, as in the `keyspace` crate |
+//! | 9 | ranges | the same: block, a report as in the `front` crate |
 
 use bytes::Bytes;
 use kvorum_base::cursor::{put_block, put_varint};
@@ -93,6 +94,8 @@ pub enum ManagerMessage {
     WantsCatalog,
     /// A catalog, encoded.
     Catalog(Bytes),
+    /// The ranges of the groups that the sender leads, encoded.
+    Ranges(Bytes),
 }
 
 /// How many bytes a message takes, about.
@@ -100,9 +103,9 @@ pub enum ManagerMessage {
 pub fn message_bytes(message: &ManagerMessage) -> usize {
     const NUMBERS_BYTES: usize = 32;
     match message {
-        ManagerMessage::State(bytes) | ManagerMessage::Catalog(bytes) => {
-            NUMBERS_BYTES + bytes.len()
-        }
+        ManagerMessage::State(bytes)
+        | ManagerMessage::Catalog(bytes)
+        | ManagerMessage::Ranges(bytes) => NUMBERS_BYTES + bytes.len(),
         ManagerMessage::Report(report) => {
             let pairs = report.silent.len() + report.slots.len();
             NUMBERS_BYTES + 30 * report.led.len() + 20 * pairs + 10 * report.lost.len()
@@ -153,6 +156,10 @@ pub fn put_message(out: &mut Vec<u8>, message: &ManagerMessage) {
         ManagerMessage::WantsCatalog => out.push(7),
         ManagerMessage::Catalog(bytes) => {
             out.push(8);
+            put_block(out, bytes);
+        }
+        ManagerMessage::Ranges(bytes) => {
+            out.push(9);
             put_block(out, bytes);
         }
     }
@@ -231,6 +238,7 @@ pub fn read_message(reader: &mut Reader<'_>) -> Result<ManagerMessage, Malformed
         6 => ManagerMessage::HasCatalog(reader.varint("version of a catalog")?),
         7 => ManagerMessage::WantsCatalog,
         8 => ManagerMessage::Catalog(Bytes::copy_from_slice(reader.block("catalog")?)),
+        9 => ManagerMessage::Ranges(Bytes::copy_from_slice(reader.block("ranges")?)),
         _ => return Err(reader.malformed("kind of a manager's message")),
     })
 }

@@ -8,7 +8,6 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use kvorum_base::crc::crc32c;
-use kvorum_base::slot::slot_of;
 use kvorum_base::{Bug, Index, ReplicaId, Slot, Term};
 use kvorum_cluster::Request;
 use kvorum_front::Front;
@@ -68,13 +67,13 @@ pub(crate) struct Whole<'a>(&'a State);
 impl State {
     /// The slot of a request's keys, if it is not served here (any more): then it must not be run.
     pub(crate) fn slot_not_served(&self, spec: &Spec, args: Args<'_>) -> Option<Slot> {
-        if !self.moves.has_sealed {
+        if !self.moves.has_sealed && self.keyspace.ordered() == 0 {
             return None;
         }
         let is_elsewhere = |slot: &Slot| !self.keyspace.served().contains(*slot);
         let swept = kvorum_kv::swept_slots(spec, args).and_then(Result::ok);
         let swept = swept.and_then(|slots| slots.iter().find(is_elsewhere));
-        let mut slots = kvorum_kv::keys_of(spec, args).map(slot_of);
+        let mut slots = kvorum_kv::keys_of(spec, args).map(|name| self.keyspace.slot_of(name));
         swept.or_else(|| slots.find(is_elsewhere))
     }
 

@@ -1,10 +1,11 @@
 //! The commands of one entry, one after the other: is the slot still served, may it meet a lock, who gets the
 //! reply.
 
-use kvorum_base::slot::slot_of;
+use kvorum_base::name::database_of;
 use kvorum_base::{Bug, Slot};
 use kvorum_front::{Origin, ReplyTo};
 use kvorum_kv::loans::LockedAt;
+use kvorum_kv::ranges::moves_boundary;
 use kvorum_kv::{Command, Keys, Keyspace, Reach, WARM_KEYS_MAX};
 use kvorum_resp::Replies;
 
@@ -57,12 +58,14 @@ pub(crate) fn run_commands<'a>(
             }
             count += 1;
             keyspace.leave_mark();
-            let to = waiting.next();
+            let to = waiting.next().filter(|to| to.is_awaited());
             let Some(command) = command else {
                 apply_step(keyspace, step_of(logged), entry);
                 continue;
             };
-            if command.spec().is_write() {
+            if moves_boundary(command.spec()) {
+                keyspace.set_leaving(moves.leaving());
+            } else if command.spec().is_write() {
                 clients.front.stir(|| command.keys());
             }
             run_command(
@@ -164,7 +167,7 @@ fn refusal_of(
     command: &Command<'_>,
     reach: Reach,
 ) -> Option<NotServed> {
-    if !moves.has_sealed {
+    if !moves.has_sealed && keyspace.ordered() == 0 {
         return None;
     }
     let gone = match reach {
@@ -174,11 +177,18 @@ fn refusal_of(
         Reach::Cluster => command
             .keys()
             .next()
-            .map(slot_of)
+            .map(|name| keyspace.slot_of(name))
             .filter(|slot| !keyspace.served().contains(*slot)),
     };
     if let Some(slot) = gone {
-        let whose = moves.whereabouts(slot).map(|(_, whose)| whose);
+        // The slot of another shard's range says nothing: admission looks into the table.
+        let is_ordered = command
+            .keys()
+            .any(|name| keyspace.is_ordered(database_of(name)));
+        let whose = moves
+            .whereabouts(slot)
+            .filter(|_| !is_ordered)
+            .map(|(_, whose)| whose);
         return Some(NotServed { slot, whose });
     }
     // A command about all keys would miss those that are sealed.

@@ -42,6 +42,7 @@ use crate::format::entry;
 use crate::limits::{HOME_ENTRIES_BEHIND_MAX, UPKEEP_STEPS_PER_TICK};
 use crate::log::Log;
 use crate::moves::driver::Driver;
+use crate::ranges::tending::Tending;
 use crate::replicas::members::Changing;
 use crate::shared::Shared;
 use crate::status::Counters;
@@ -80,6 +81,8 @@ pub(crate) struct Group {
     pub(crate) driver: Driver,
     /// What it does for requests over shards.
     pub(crate) transactions: Transactions,
+    /// As primary: the loads of its ranges.
+    pub(crate) tending: Tending,
     /// What it does for orders to change its members while it leads.
     pub(crate) changing: Changing,
     /// Where replicas live that wrote to this one and are no members as far as its log knows: its log may
@@ -171,6 +174,7 @@ impl Group {
             timing: snapshot_timing::Timing::default(),
             driver: Driver::default(),
             transactions: Transactions::default(),
+            tending: Tending::default(),
             changing: Changing::default(),
             strangers: BTreeMap::new(),
             is_wanted: true,

@@ -14,9 +14,11 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use kvorum_base::name::database_of;
 use kvorum_base::slot::{SLOT_COUNT, slot_of};
 use kvorum_base::{NodeId, Slot};
 use kvorum_cluster::{Hearsay, Mode, Reason, State};
+use kvorum_kv::ranges::is_among;
 
 use super::MANAGER;
 use crate::format::manager::{ManagerMessage, Meeting};
@@ -32,6 +34,8 @@ type Pair = (Slot, Slot);
 #[derive(Debug, Default)]
 pub(crate) struct Meetings {
     is_on: bool,
+    /// The ordered databases, whose keys do not count: they walk, and a few ranges would all come together.
+    ordered: u16,
     /// By slot: the requests of this window. Empty until there is one.
     uses: Vec<u32>,
     /// By slot: the bits that its count had in the last window, if it is busy. So coarse that slots which are
@@ -64,7 +68,7 @@ impl Meetings {
         for slot in &self.slots {
             self.uses[usize::from(slot.get())] += 1;
         }
-        if let Some(slot) = hauled {
+        if let Some(slot) = hauled.filter(|slot| self.slots.contains(slot)) {
             self.haul(slot, 1);
         }
         let rank = |slot: &Slot| self.ranks.get(usize::from(slot.get())).copied();
@@ -90,6 +94,7 @@ impl Meetings {
     /// Notes the slots of a request; says whether it counts.
     fn take_slots<'a>(&mut self, names: impl Iterator<Item = &'a [u8]>) -> bool {
         self.slots.clear();
+        let names = names.filter(|name| !is_among(self.ordered, database_of(name)));
         for slot in names.take_while(|_| self.is_on).map(slot_of) {
             if !self.slots.contains(&slot) {
                 if self.slots.len() == MEETING_SLOTS_MAX {
@@ -175,6 +180,7 @@ impl Store {
         if !meetings.is_on {
             *meetings = Meetings::default();
         }
+        meetings.ordered = shared.ranges.ordered();
         if !meetings.is_on || !shared.now_tick.is_multiple_of(config.meeting_ticks) {
             return;
         }

@@ -122,6 +122,7 @@ impl Store {
             ManagerMessage::HasCatalog(version) => self.peer_has_catalog(from, version),
             ManagerMessage::WantsCatalog => self.peer_wants_catalog(from),
             ManagerMessage::Catalog(encoded) => self.peer_sent_catalog(&encoded),
+            ManagerMessage::Ranges(report) => self.hear_ranges(&report),
             ManagerMessage::State(bytes) => {
                 // Of a newer version than this program can read: the old state has to do.
                 if let Ok(state) = kvorum_cluster::State::decode(&bytes) {

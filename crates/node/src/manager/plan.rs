@@ -10,7 +10,10 @@ use kvorum_kv::Rule;
 use super::MANAGER;
 use super::ask::Who;
 use crate::format::manager::Answer;
-use crate::limits::{MANAGER_LOOK_TICKS, PLAN_COMMANDS_MAX, PLAN_PAUSE_TICKS_MAX, REPORT_TICKS};
+use crate::limits::{
+    MANAGER_LOOK_TICKS, PLAN_COMMANDS_MAX, PLAN_PAUSE_TICKS_MAX, RANGE_BALANCE_TICKS, REPORT_TICKS,
+};
+use crate::ranges::balance;
 use crate::store::Store;
 
 /// How planning goes.
@@ -26,6 +29,8 @@ pub(super) struct Planner {
     was_done: bool,
     /// A plan was made whose answers are not judged yet.
     is_open: bool,
+    /// When there was last something to do, or the balance of ranges was looked at.
+    busy_tick: u64,
 }
 
 impl Planner {
@@ -75,6 +80,14 @@ impl Store {
         let mut commands = self.health_commands(&cluster, since);
         let hearsay = self.hearsay(&cluster);
         commands.extend(next_commands(&cluster, &hearsay));
+        let planner = &mut self.shared.manager.planner;
+        if !commands.is_empty() || !cluster.moves().is_empty() {
+            planner.busy_tick = now;
+        } else if now >= planner.busy_tick.max(since) + RANGE_BALANCE_TICKS {
+            planner.busy_tick = now;
+            let (table, limits) = (&self.shared.ranges, &self.shared.config.ranges);
+            commands.extend(balance::command(&cluster, table, limits));
+        }
         commands.truncate(PLAN_COMMANDS_MAX);
         self.shared.manager.planner.is_open = !commands.is_empty();
         for command in commands {

@@ -29,9 +29,8 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_base::slot::slot_of;
 use kvorum_base::{Bug, GroupId, MoveId, Planted, Reader, Slot, SlotSet, UnixMillis};
-use kvorum_kv::{Change, Keyspace, SessionChange};
+use kvorum_kv::Keyspace;
 
 use crate::format::delta::read_change;
 use crate::format::moves::{MoveEntry, Piece, StreamSummary};
@@ -125,6 +124,11 @@ impl Moves {
     #[must_use]
     pub fn is_sealing(&self) -> bool {
         self.outgoing.values().any(|out| out.sealed.is_some())
+    }
+
+    /// The slots that are on their way to another group.
+    pub(crate) fn leaving(&self) -> SlotSet {
+        SlotSet::of_runs(self.outgoing.values().flat_map(|out| out.slots.runs()))
     }
 
     /// Where to look for a slot that is not served here, and the move that says so.
@@ -273,10 +277,8 @@ impl Moves {
         while let Some(change) = whole_block(&mut reader) {
             let mut change = Reader::new(change);
             // A slot that is not of the move is left alone. Either shows in the hash, in the end.
-            if let Ok(change) = read_change(&mut change)
-                && slot_of_change(&change).is_none_or(|slot| into.slots.contains(slot))
-            {
-                keyspace.stage(change);
+            if let Ok(change) = read_change(&mut change) {
+                keyspace.stage(&into.slots, change);
             }
         }
         into.partial = reader.rest().to_vec();
@@ -417,19 +419,6 @@ fn whole_block<'a>(reader: &mut Reader<'a>) -> Option<&'a [u8]> {
     let block = ahead.block("change").ok()?;
     *reader = ahead;
     Some(block)
-}
-
-/// The slot that a change is about; a fence and the catalog are about all.
-fn slot_of_change(change: &Change<'_>) -> Option<Slot> {
-    Some(match change {
-        Change::Key(item) => slot_of(item.key),
-        Change::KeyGone { key } | Change::Kept { key, .. } | Change::Splice { key, .. } => {
-            slot_of(key)
-        }
-        Change::Session(SessionChange { slot, .. }) | Change::SessionGone { slot, .. } => *slot,
-        Change::Slot(item) => item.slot,
-        Change::Fence { .. } | Change::Catalog(_) => return None,
-    })
 }
 
 fn drop_all(keyspace: &mut Keyspace, slots: &SlotSet) {

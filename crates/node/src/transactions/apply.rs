@@ -34,7 +34,7 @@ pub(crate) fn apply_step(keyspace: &mut Keyspace, step: LoanStep<'_>, entry: Loc
 /// lenders have everything back, so a retired home owes nothing.
 pub(crate) fn may_seal(keyspace: &Keyspace, slots: &SlotSet) -> bool {
     let loans = keyspace.loans();
-    let is_free = !loans.locks_any_of(slots) || keyspace.has_planted(Bug::LockedSlotSealed);
+    let is_free = !keyspace.locks_any_of(slots) || keyspace.has_planted(Bug::LockedSlotSealed);
     let owes_nothing =
         loans.borrowed().is_empty() || keyspace.has_planted(Bug::HomeLeavesWithLoans);
     is_free && (owes_nothing || **keyspace.served() != *slots)

@@ -8,7 +8,6 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_base::slot::slot_of;
 use kvorum_base::{Reader, SlotSet};
 use kvorum_front::{Origin, TRY_AT};
 use kvorum_kv::loans::{LoanId, Name, Phase, Wants};
@@ -36,7 +35,7 @@ impl Primary<'_> {
         let may_move = matches!(request.to.origin, Origin::Piece | Origin::NumberedLink)
             && !matches!(command.spec().keys, Keys::Wrapped { .. });
         if may_move && *bytes > 2 * self.bytes_at_home(request) {
-            return Some(format!("{TRY_AT}{}", slot_of(largest)));
+            return Some(format!("{TRY_AT}{}", self.shared.ranges.slot_of(largest)));
         }
         if request.large.is_empty() {
             // Time for the journey, also for the short try of a blocked client.
@@ -50,7 +49,7 @@ impl Primary<'_> {
             let fits = |trial: &Vec<u8>| trial.len() + name.len() <= self.step_bytes_max() / 2;
             let known = request.large.entry(name.clone());
             if known.or_insert(trial.filter(fits)).is_none() && is_for_trial {
-                request.hauled = Some(slot_of(name));
+                request.hauled = Some(self.shared.ranges.slot_of(name));
             }
         }
         None
@@ -91,7 +90,7 @@ impl Primary<'_> {
             ..Wants::default()
         };
         wants.add(name, false);
-        Some(self.new_loan(self.owner_of(slot_of(name))?, wants, (age, true)))
+        Some(self.new_loan(self.owner_of(name)?, wants, (age, true)))
     }
 
     /// The loans of a request that have a trial.

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kvorum_base::{SlotSet, Term};
-use kvorum_kv::answer_question;
 use kvorum_kv::loans::{LoanId, LockedAt, Name, ParcelPiece, Wants};
+use kvorum_kv::{Keyspace, answer_question};
 
 use super::primary::{Primary, Proposed};
 use super::queue::Reserved;
@@ -56,8 +56,10 @@ impl Lender {
         }
     }
 
-    pub(super) fn is_lending_any_of(&self, slots: &SlotSet) -> bool {
-        self.lending.values().any(|wants| wants.meets(slots))
+    pub(super) fn is_lending_any_of(&self, keyspace: &Keyspace, slots: &SlotSet) -> bool {
+        self.lending
+            .values()
+            .any(|wants| keyspace.wants_any_of(wants, slots))
     }
 }
 
@@ -96,7 +98,7 @@ impl Primary<'_> {
             .work
             .sealing
             .iter()
-            .any(|(slots, _)| ask.wants.meets(slots));
+            .any(|(slots, _)| self.keyspace.wants_any_of(&ask.wants, slots));
         if is_sealing || reserved.meets(&ask.wants) || !locks.is_empty() {
             if !is_sealing && locks.iter().all(|lock| self.is_reachable(lock.home)) {
                 self.recall(locks, ask.age);

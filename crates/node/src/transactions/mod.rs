@@ -260,7 +260,9 @@ impl Group {
 
     /// Whether a lock on keys of these slots is proposed and not applied yet.
     pub(crate) fn is_lending(&self, slots: &SlotSet) -> bool {
-        self.transactions.lender.is_lending_any_of(slots)
+        let lender = &self.transactions.lender;
+        self.keyspace()
+            .is_some_and(|keyspace| lender.is_lending_any_of(keyspace, slots))
     }
 
     /// For so many ticks no loan of these slots begins, and those under way are recalled. With all of its

@@ -8,7 +8,7 @@
 use std::convert::Infallible;
 
 use bytes::Bytes;
-use kvorum_base::{GroupId, Index, NodeId, Slot, Term};
+use kvorum_base::{GroupId, Index, NodeId, Term};
 use kvorum_front::ReplyTo;
 use kvorum_kv::Keyspace;
 use kvorum_kv::loans::{LoanId, LockedAt, ParcelPiece};
@@ -282,9 +282,9 @@ impl<'a> Primary<'a> {
             .is_some_and(|cluster| cluster.is_retired(group))
     }
 
-    /// The other shard that has a slot, as far as known here.
-    pub(super) fn owner_of(&self, slot: Slot) -> Option<GroupId> {
-        let topology = &self.shared.topology;
+    /// The other shard that has a key, as far as known here.
+    pub(super) fn owner_of(&self, name: &[u8]) -> Option<GroupId> {
+        let (topology, slot) = (&self.shared.topology, self.shared.ranges.slot_of(name));
         let is_news = |id| {
             topology
                 .cluster

@@ -50,7 +50,9 @@ impl Primary<'_> {
     pub(super) fn serve_queue(&mut self) {
         let locks = self.keyspace.loans().locks();
         for (slots, _) in self.work.sealing.clone() {
-            let sealed = locks.iter().filter(|(_, lock)| lock.wants.meets(&slots));
+            let sealed = locks
+                .iter()
+                .filter(|(_, lock)| self.keyspace.wants_any_of(&lock.wants, &slots));
             self.recall(sealed.map(|(id, _)| *id), Age::default());
         }
         let (reads, mut requests) = (

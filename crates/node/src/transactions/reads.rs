@@ -8,7 +8,6 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_base::slot::slot_of;
 use kvorum_base::{Bug, GroupId, Index};
 use kvorum_front::{Origin, ReplyTo, RequestKey};
 use kvorum_kv::loans::{LoanId, Wants};
@@ -153,9 +152,8 @@ impl Transactions {
             let Err(wants) = look(keyspace, to, (spec, args), clients) else {
                 return Checked::Gone;
             };
-            let is_here = |name: &[u8]| keyspace.served().contains(slot_of(name));
             needs_others =
-                !wants.questions.is_empty() || !wants.keys.keys().all(|name| is_here(name));
+                !wants.questions.is_empty() || !wants.keys.keys().all(|name| keyspace.serves(name));
             is_news |= read.wants.merge(wants);
         }
         let waited_ticks = shared.now_tick - since_tick;

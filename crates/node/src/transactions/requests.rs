@@ -13,7 +13,6 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use kvorum_base::slot::slot_of;
 use kvorum_base::{GroupId, Slot};
 use kvorum_front::{Origin, ReplyTo, TOO_LARGE};
 use kvorum_kv::loans::{LoanId, Wants};
@@ -409,8 +408,7 @@ impl Primary<'_> {
         } = &request.wants;
         let (mut loans, mut missing) = (Vec::new(), BTreeMap::<GroupId, Wants>::new());
         for (name, needs_value) in keys {
-            let slot = slot_of(name);
-            if self.keyspace.served().contains(slot) {
+            if self.keyspace.serves(name) {
                 continue;
             }
             match self.work.home.loan_with(name, *needs_value).filter(|id| {
@@ -430,7 +428,7 @@ impl Primary<'_> {
                 }
                 None => {
                     let wants = missing
-                        .entry(self.owner_of(slot).ok_or(Obstacle::Move)?)
+                        .entry(self.owner_of(name).ok_or(Obstacle::Move)?)
                         .or_default();
                     wants.keys.insert(name.clone(), *needs_value);
                 }

@@ -193,7 +193,7 @@ fn round(source: &Keyspace, slots: &SlotSet, old: Option<Frozen>, target: &mut K
     let mut reader = Reader::new(&bytes);
     while !reader.is_empty() {
         let change = read_change(&mut reader).expect("what was just written");
-        assert!(target.stage(change));
+        assert!(target.stage(&SlotSet::all(), change));
     }
     delta.into_new()
 }

@@ -106,6 +106,7 @@ pub(crate) fn config(node: NodeId, nodes: u64, snapshot_after: u64, cache: u64) 
         node_dead_ticks: 1000,
         meeting_ticks: kvorum_node::limits::MEETING_TICKS,
         meetings_min: kvorum_node::limits::MEETINGS_MIN,
+        ranges: kvorum_node::RangeLimits::default(),
         move_bytes_per_tick: None,
         // So the log has what a script puts there, and nothing else.
         level_max: 1,

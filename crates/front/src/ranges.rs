@@ -1,0 +1,355 @@
+//! The table of ranges: in which slot a key of an ordered database lies, as far as known.
+//!
+//! Soft, like the map of slots: only a shard knows its ranges, and it refuses a key that it does not have.
+//! Each primary tells all nodes its ranges, and nodes pass their table on to routers. A walk stays within a
+//! shard, so an old entry still leads to the right one until a slot moves.
+//!
+//! Of two reports about a key the one with the later logged clock counts: a slot takes its clock along when
+//! it moves. A report that is dropped or comes late does no harm, since all are repeated.
+//!
+//! A report is a row of notes. Each has the bounds, then varints: slot, shard, clock, keys, bytes, requests a
+//! second, and flags (fixed 1, may be joined 2, walks 4).
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kvorum_base::cursor::put_varint;
+use kvorum_base::name::{DATABASES, database_of};
+use kvorum_base::slot::{SLOT_COUNT, slot_of};
+use kvorum_base::{ConnId, GroupId, Malformed, Reader, Slot, UnixMillis};
+use kvorum_kv::ranges::{self, Bounds, ORDERED, Place, is_among};
+use kvorum_kv::{Keys, NodeCommand, Run, Spec, keys_of};
+use kvorum_resp::Args;
+
+use crate::limits::REDIS_PORT_OFFSET;
+use crate::route::sweeps::is_sweep;
+use crate::{Door, Front};
+
+/// The word of the push that has a table.
+pub(crate) const RANGES: &[u8] = b"kvorum.ranges";
+
+/// What a primary says of one of its ranges.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct RangeNote {
+    /// Its keys.
+    pub bounds: Bounds,
+    /// Its slot.
+    pub slot: Slot,
+    /// The shard that served it.
+    pub group: GroupId,
+    /// That shard's logged clock.
+    pub clock: UnixMillis,
+    /// How many keys it has.
+    pub keys: u64,
+    /// Their logical bytes.
+    pub bytes: u64,
+    /// Requests in the last second.
+    pub load: u64,
+    /// Whether only an operator may join it with the range below.
+    pub is_fixed: bool,
+    /// Whether it is small, and has been quiet for long.
+    pub may_join: bool,
+    /// Whether its end is walking.
+    pub walks: bool,
+}
+
+/// The ranges of all shards.
+///
+/// Invariant: no two notes overlap.
+#[derive(Clone, Default, Debug)]
+pub struct RangeTable {
+    ordered: u16,
+    /// By database, then by the first key.
+    notes: [BTreeMap<Bytes, RangeNote>; DATABASES as usize],
+    /// How often a key has got another slot.
+    changes: u64,
+}
+
+impl RangeNote {
+    /// Appends it.
+    pub fn put(&self, out: &mut Vec<u8>) {
+        let flags =
+            u64::from(self.is_fixed) | u64::from(self.may_join) << 1 | u64::from(self.walks) << 2;
+        self.bounds.put(out);
+        let (slot, group, clock) = (self.slot.get().into(), self.group.get(), self.clock.get());
+        for number in [slot, group, clock, self.keys, self.bytes, self.load, flags] {
+            put_varint(out, number);
+        }
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let bounds = Bounds::read(reader)?;
+        let mut numbers = [0; 7];
+        for number in &mut numbers {
+            *number = reader.varint("a number of a range")?;
+        }
+        let [slot, group, clock, keys, bytes, load, flags] = numbers;
+        Ok(Self {
+            bounds,
+            slot: Slot(slot as u16 % SLOT_COUNT),
+            group: GroupId(group),
+            clock: UnixMillis(clock),
+            keys,
+            bytes,
+            load,
+            is_fixed: flags & 1 != 0,
+            may_join: flags & 2 != 0,
+            walks: flags & 4 != 0,
+        })
+    }
+}
+
+impl RangeTable {
+    /// The databases that are known to be ordered, as bits.
+    #[inline]
+    #[must_use]
+    pub fn ordered(&self) -> u16 {
+        self.ordered
+    }
+
+    /// Whether a key is known to be of an ordered database.
+    #[inline]
+    #[must_use]
+    pub fn is_ordered(&self, name: &[u8]) -> bool {
+        self.ordered != 0 && is_among(self.ordered, database_of(name))
+    }
+
+    /// The slot of the range at a place, if one is known.
+    #[inline]
+    #[must_use]
+    pub fn slot_at(&self, place: Place<'_>) -> Option<Slot> {
+        let last = match place {
+            Place {
+                is_below: false,
+                key,
+                ..
+            } => Bound::Included(key),
+            Place { key: [], .. } => Bound::Unbounded,
+            Place { key, .. } => Bound::Excluded(key),
+        };
+        let notes = &self.notes[usize::from(place.database)];
+        let (_, note) = notes
+            .range::<[u8], _>((Bound::Unbounded, last))
+            .next_back()?;
+        note.bounds.has(place).then_some(note.slot)
+    }
+
+    /// The slot of a key: that of its range, or without one that of its hash.
+    #[inline]
+    #[must_use]
+    pub fn slot_of(&self, name: &[u8]) -> Slot {
+        let in_range = self
+            .is_ordered(name)
+            .then(|| self.slot_at(Place::of_name(name)));
+        in_range.flatten().unwrap_or_else(|| slot_of(name))
+    }
+
+    /// The slot of the range that a request is for, if it is for one.
+    #[inline]
+    pub(crate) fn range_of(&self, spec: &Spec, args: Args<'_>) -> Option<Slot> {
+        if self.ordered == 0 {
+            return None;
+        }
+        let first = keys_of(spec, args).next().map(Place::of_name);
+        self.slot_at(first.or_else(|| ranges::place_of(spec, args))?)
+    }
+
+    /// Whether two keys are in one shard wherever slots go.
+    pub(crate) fn stay_together(&self, one: &[u8], other: &[u8]) -> bool {
+        match self.is_ordered(one) {
+            true => one == other,
+            false => slot_of(one) == slot_of(other),
+        }
+    }
+
+    /// All ranges in order.
+    pub fn notes(&self) -> impl Iterator<Item = &RangeNote> + Clone {
+        self.notes.iter().flat_map(BTreeMap::values)
+    }
+
+    /// Takes in a report, as far as it reads.
+    pub fn learn(&mut self, report: &[u8]) {
+        let mut reader = Reader::new(report);
+        while let Ok(note) = RangeNote::read(&mut reader) {
+            self.take(note);
+        }
+    }
+
+    fn take(&mut self, note: RangeNote) {
+        let (bounds, notes) = (
+            &note.bounds,
+            &mut self.notes[usize::from(note.bounds.database)],
+        );
+        let end = match bounds.to.is_empty() {
+            true => Bound::Unbounded,
+            false => Bound::Excluded(&bounds.to[..]),
+        };
+        let before_end = notes.range::<[u8], _>((Bound::Unbounded, end)).rev();
+        let met = before_end
+            .map(|(_, known)| known)
+            .take_while(|known| known.bounds.meets(bounds));
+        let met: Vec<RangeNote> = met.cloned().collect();
+        if met.iter().any(|known| known.clock > note.clock) {
+            return;
+        }
+        let is_known =
+            matches!(&met[..], [known] if (&known.bounds, known.slot) == (bounds, note.slot));
+        self.changes += u64::from(!is_known);
+        for known in met {
+            notes.remove(&known.bounds.from);
+            let (database, from, to) = (bounds.database, &known.bounds.from, &known.bounds.to);
+            let below =
+                Bounds::new(database, from, &bounds.from).filter(|_| !bounds.from.is_empty());
+            let above = Bounds::new(database, &bounds.to, to).filter(|_| !bounds.to.is_empty());
+            for bounds in below.into_iter().chain(above) {
+                notes.insert(
+                    bounds.from.clone(),
+                    RangeNote {
+                        bounds,
+                        ..known.clone()
+                    },
+                );
+            }
+        }
+        self.ordered |= 1 << bounds.database;
+        notes.insert(bounds.from.clone(), note);
+    }
+}
+
+impl Front {
+    /// Takes the table of its node.
+    pub fn take_ranges(&mut self, table: &Arc<RangeTable>) {
+        if !Arc::ptr_eq(table, &self.ranges)
+            && std::mem::replace(&mut self.ranges, Arc::clone(table)).changes != table.changes
+        {
+            self.ranges_changed();
+            self.tell_routers_of_ranges();
+        }
+    }
+
+    /// A router hears the table of a node.
+    pub(crate) fn hear_ranges(&mut self, report: &[u8]) {
+        let before = self.ranges.changes;
+        Arc::make_mut(&mut self.ranges).learn(report);
+        if self.ranges.changes != before {
+            self.ranges_changed();
+        }
+    }
+
+    fn ranges_changed(&mut self) {
+        self.pieces.wake(u64::MAX);
+        self.wait_queues.stir_all();
+        self.move_waits();
+    }
+
+    pub(crate) fn tell_routers_of_ranges(&mut self) {
+        let routers = self.clients.iter().take_while(|_| self.ranges.ordered != 0);
+        let routers = routers.filter(|client| client.takes_catalogs());
+        for conn in routers
+            .map(|client| client.profile.conn)
+            .collect::<Vec<_>>()
+        {
+            self.push_ranges(conn);
+        }
+    }
+
+    pub(crate) fn push_ranges(&mut self, conn: ConnId) {
+        let mut report = Vec::new();
+        self.ranges.notes().for_each(|note| note.put(&mut report));
+        if !report.is_empty() {
+            self.push_on_link(conn, RANGES, |replies| replies.bulk(&report));
+        }
+    }
+
+    /// The door by which a client's command is served. A tool at a node may have asked for one Redis.
+    #[inline]
+    pub(crate) fn door_for(&self, conn: ConnId, spec: &Spec) -> Door {
+        let client = &self.clients[conn];
+        let is_of_keys = || {
+            let is_of_transactions =
+                matches!(spec.run, Run::Node(command) if command.is_of_transactions());
+            spec.keys != Keys::None || is_sweep(spec) || is_of_transactions
+        };
+        match client.profile.door {
+            door if client.is_link() => door,
+            _ if ranges::is_routed(spec) => Door::Redis,
+            _ if client.is_routed && self.ranges.ordered != 0 && is_of_keys() => Door::Redis,
+            door => door,
+        }
+    }
+
+    /// What a cluster client is told that would look for the keys of an ordered database by their slots.
+    #[cold]
+    pub(crate) fn refusal_by_order(&self, conn: ConnId, spec: &Spec) -> Option<String> {
+        let client = &self.clients[conn];
+        let database = client.profile.database;
+        let goes_by_slots = spec.is_of_shards() && (spec.keys != Keys::None || spec.name == "scan")
+            || matches!(spec.run, Run::Node(NodeCommand::Watch));
+        (goes_by_slots && !client.is_link() && is_among(self.ranges.ordered, database))
+            .then(|| not_for_cluster_clients(database, self.config.port))
+    }
+}
+
+/// The same for a node with this port.
+#[must_use]
+pub fn not_for_cluster_clients(database: u8, port: u16) -> String {
+    format!(
+        "{ORDERED} database {database} keeps its keys in ranges, which cluster clients cannot find: connect \
+         to a router, or to this node's one-Redis port ({} unless --redis-listen says otherwise)",
+        port.saturating_add(REDIS_PORT_OFFSET)
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn tell(table: &mut RangeTable, (from, to): (&str, &str), slot: u16, clock: u64) {
+        let note = RangeNote {
+            bounds: Bounds::new(0, from.as_bytes(), to.as_bytes()).expect("keys"),
+            slot: Slot(slot),
+            group: GroupId(1),
+            clock: UnixMillis(clock),
+            keys: 0,
+            bytes: 0,
+            load: 0,
+            is_fixed: false,
+            may_join: false,
+            walks: false,
+        };
+        let mut report = Vec::new();
+        note.put(&mut report);
+        table.learn(&report);
+    }
+
+    fn slots(table: &RangeTable) -> [u16; 4] {
+        ["", "f", "m", "z"].map(|key| table.slot_of(key.as_bytes()).get())
+    }
+
+    #[test]
+    fn a_later_report_replaces_what_it_overlaps_and_no_more() {
+        let mut table = RangeTable::default();
+        tell(&mut table, ("", ""), 1, 10);
+        tell(&mut table, ("f", "m"), 2, 11);
+        assert_eq!(slots(&table), [1, 2, 1, 1]);
+        tell(&mut table, ("", ""), 1, 10);
+        assert_eq!(slots(&table), [1, 2, 1, 1], "an old report");
+        tell(&mut table, ("g", ""), 3, 12);
+        assert_eq!(slots(&table), [1, 2, 3, 3]);
+        assert_eq!(table.slot_at(Place::below(0, b"g")), Some(Slot(2)));
+        assert_eq!(table.slot_at(Place::below(0, b"")), Some(Slot(3)));
+        tell(&mut table, ("", ""), 4, 12);
+        assert_eq!(table.notes().count(), 1);
+    }
+
+    #[test]
+    fn a_repeated_report_is_no_change() {
+        let mut table = RangeTable::default();
+        tell(&mut table, ("a", "i"), 1, 10);
+        tell(&mut table, ("a", "i"), 1, 11);
+        assert_eq!(table.changes, 1);
+        assert_eq!(table.slot_at(Place::at(0, b"i")), None);
+    }
+}

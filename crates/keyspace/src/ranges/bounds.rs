@@ -1,0 +1,171 @@
+//! The keys of one database from one key to another, in the order of their bytes.
+//!
+//! As bytes: the database (1), then both ends as blocks.
+
+use bytes::Bytes;
+use kvorum_base::cursor::put_block;
+use kvorum_base::name::{DATABASES, parts_of};
+use kvorum_base::{Malformed, Reader};
+
+/// Invariant: `from` is below `to`, so there is such a key.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Bounds {
+    /// The database.
+    pub database: u8,
+    /// The first key.
+    pub from: Bytes,
+    /// The first key behind them; empty if there is none.
+    pub to: Bytes,
+}
+
+/// A key, or the place just below one. Below the empty key means below the end.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Place<'a> {
+    /// The database.
+    pub database: u8,
+    /// The key.
+    pub key: &'a [u8],
+    /// Whether the place just below it is meant.
+    pub is_below: bool,
+}
+
+impl<'a> Place<'a> {
+    /// That of a key.
+    #[inline]
+    #[must_use]
+    pub fn at(database: u8, key: &'a [u8]) -> Self {
+        Self {
+            database,
+            key,
+            is_below: false,
+        }
+    }
+
+    /// That of a key with this name.
+    #[inline]
+    #[must_use]
+    pub fn of_name(name: &'a [u8]) -> Self {
+        let (database, key) = parts_of(name);
+        Self::at(database, key)
+    }
+
+    /// The one just below a key.
+    #[must_use]
+    pub fn below(database: u8, key: &'a [u8]) -> Self {
+        Self {
+            is_below: true,
+            ..Self::at(database, key)
+        }
+    }
+}
+
+impl Bounds {
+    /// The keys between these two, if there can be any.
+    #[must_use]
+    pub fn new(database: u8, from: &[u8], to: &[u8]) -> Option<Self> {
+        (to.is_empty() || from < to).then(|| Self {
+            database,
+            from: Bytes::copy_from_slice(from),
+            to: Bytes::copy_from_slice(to),
+        })
+    }
+
+    /// The keys that begin so.
+    #[must_use]
+    pub fn of_prefix(database: u8, prefix: &[u8]) -> Self {
+        let mut to = prefix.to_vec();
+        while to.pop_if(|byte| *byte == u8::MAX).is_some() {}
+        to.last_mut().into_iter().for_each(|byte| *byte += 1);
+        Self {
+            database,
+            from: Bytes::copy_from_slice(prefix),
+            to: to.into(),
+        }
+    }
+
+    /// Whether all of its keys come behind a place.
+    #[inline]
+    #[must_use]
+    pub fn begins_above(&self, place: Place<'_>) -> bool {
+        match place.is_below {
+            _ if self.database != place.database => self.database > place.database,
+            true => !place.key.is_empty() && *self.from >= *place.key,
+            false => *self.from > *place.key,
+        }
+    }
+
+    /// Whether its end is behind a key.
+    #[inline]
+    #[must_use]
+    pub fn ends_above(&self, key: &[u8]) -> bool {
+        self.to.is_empty() || *self.to > *key
+    }
+
+    /// Whether a place lies in it.
+    #[inline]
+    #[must_use]
+    pub fn has(&self, place: Place<'_>) -> bool {
+        let reaches = match place.is_below {
+            true => self.to.is_empty() || !place.key.is_empty() && *self.to >= *place.key,
+            false => self.ends_above(place.key),
+        };
+        self.database == place.database && !self.begins_above(place) && reaches
+    }
+
+    /// Whether both have a key in common.
+    #[must_use]
+    pub fn meets(&self, other: &Self) -> bool {
+        self.database == other.database
+            && self.ends_above(&other.from)
+            && other.ends_above(&self.from)
+    }
+
+    /// Whether the other one begins where this one ends.
+    #[must_use]
+    pub fn adjoins(&self, other: &Self) -> bool {
+        self.database == other.database && !self.to.is_empty() && self.to == other.from
+    }
+
+    /// Appends it.
+    pub fn put(&self, out: &mut Vec<u8>) {
+        out.push(self.database);
+        put_block(out, &self.from);
+        put_block(out, &self.to);
+    }
+
+    /// Reads it.
+    ///
+    /// # Errors
+    /// If [`Bounds::put`] does not write such bytes.
+    pub fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let database = reader.u8("database")?;
+        let bounds = Self::new(database, reader.block("from")?, reader.block("to")?);
+        (bounds.filter(|_| database < DATABASES)).ok_or_else(|| reader.malformed("bounds"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_beginning_is_included_and_an_end_is_not() {
+        let bounds = Bounds::new(1, b"i", b"q").expect("keys");
+        let has = |key: &[u8]| [Place::at(1, key), Place::below(1, key)].map(|at| bounds.has(at));
+        assert_eq!(has(b"i"), [true, false]);
+        assert_eq!(has(b"pz"), [true, true]);
+        assert_eq!(has(b"q"), [false, true]);
+        assert_eq!(has(b""), [false, false]);
+        assert!(!bounds.has(Place::at(0, b"k")));
+        assert!(Bounds::new(1, b"q", b"").is_some_and(|last| last.has(Place::below(1, b""))));
+        assert_eq!(Bounds::new(1, b"q", b"q"), None);
+    }
+
+    #[test]
+    fn a_prefix_ends_at_the_next_one() {
+        let end = |prefix: &[u8]| Bounds::of_prefix(0, prefix).to;
+        assert_eq!(end(b"user:"), b"user;"[..]);
+        assert_eq!(end(b"a\xff\xff"), b"b"[..]);
+        assert_eq!(end(b"\xff"), b""[..]);
+    }
+}
