@@ -31,6 +31,7 @@ kvorum-sim [--seeds N] [--first-seed S] [--jobs J]          N seeds, from S on o
 kvorum-sim --seed S [--trace]                               one seed, told as it goes
 kvorum-sim --loans ...                                      either, with nearly all requests over shards
 kvorum-sim --marks ...                                      either, with marks for backups among transfers
+kvorum-sim --ranges ...                                     either, with ordered databases
 kvorum-sim --seed S --dangers-of NAME [--trace]             one seed as that bug is hunted, without the bug
 kvorum-sim --planted NAME|all [--first-seed S] [--jobs J]   is the judge any good? (feature `planted`)
 
@@ -41,22 +42,13 @@ struct Args {
     first: u64,
     jobs: u64,
     is_traced: bool,
-    is_about_loans: bool,
-    is_about_marks: bool,
+    /// The flag that says what the seeds are about, with a space before it; empty for everything.
+    about: &'static str,
     planted: Option<String>,
     dangers_of: Option<Bug>,
 }
 
 impl Args {
-    /// The flag that a seed needs to run as it does here.
-    fn about(&self) -> &'static str {
-        match (self.is_about_marks, self.is_about_loans) {
-            (true, _) => " --marks",
-            (_, true) => " --loans",
-            _ => "",
-        }
-    }
-
     /// Whether such a run fails if this never came to pass.
     fn demands(&self, mark: Mark) -> bool {
         let from = if RARE.contains(&mark) {
@@ -65,7 +57,7 @@ impl Args {
             COVERED_FROM
         };
         let is_of_marks = matches!(mark, Mark::MarksCounted | Mark::MarksSpoiled);
-        self.seeds >= from && !self.is_about_loans && is_of_marks == self.is_about_marks
+        self.seeds >= from && self.about == if is_of_marks { " --marks" } else { "" }
     }
 }
 
@@ -75,8 +67,7 @@ fn parse() -> Result<Args, String> {
         first: fresh_seed(),
         jobs: 2,
         is_traced: false,
-        is_about_loans: false,
-        is_about_marks: false,
+        about: "",
         planted: None,
         dangers_of: None,
     };
@@ -86,12 +77,11 @@ fn parse() -> Result<Args, String> {
             parsed.is_traced = true;
             continue;
         }
-        if arg == "--marks" {
-            parsed.is_about_marks = true;
-            continue;
-        }
-        if arg == "--loans" {
-            parsed.is_about_loans = true;
+        if let Some(about) = [" --loans", " --marks", " --ranges"]
+            .into_iter()
+            .find(|flag| flag[1..] == arg)
+        {
+            parsed.about = about;
             continue;
         }
         let value = args.next().ok_or(format!("{arg}: a value is missing"))?;
@@ -158,11 +148,12 @@ fn judge(args: &Args) -> ExitCode {
                     if seed > last {
                         return;
                     }
-                    let options = match args.dangers_of {
-                        Some(bug) => planted::options(seed, bug),
-                        None if args.is_about_marks => Options::draw(seed).about_marks(),
-                        None if args.is_about_loans => Options::draw(seed).about_loans(),
-                        None => Options::draw(seed),
+                    let options = match (args.dangers_of, args.about) {
+                        (Some(bug), _) => planted::options(seed, bug),
+                        (_, " --loans") => Options::draw(seed).about_loans(),
+                        (_, " --marks") => Options::draw(seed).about_marks(),
+                        (_, " --ranges") => Options::draw(seed).about_ranges(),
+                        _ => Options::draw(seed),
                     };
                     let report = scenario::run(options, args.is_traced);
                     if reports.send((seed, report)).is_err() {
@@ -198,7 +189,7 @@ fn judge(args: &Args) -> ExitCode {
         args.seeds as f64 * 60.0 / seconds,
     );
     // Said last: of a long output the end is what is kept.
-    let about = args.about();
+    let about = args.about;
     for seed in &failures {
         println!("  cargo run --release -p kvorum-sim -- --seed {seed}{about} --trace");
     }

@@ -82,7 +82,7 @@ pub fn meant_for(bug: Bug) -> &'static [&'static str] {
     }
 }
 
-/// The same for the bugs of loans. A bug without a checker is never caught, and its hunt says so.
+/// The same for the bugs of loans and ranges. A bug without a checker is never caught, and its hunt says so.
 fn meant_for_loans(bug: Bug) -> &'static [&'static str] {
     match bug {
         Bug::LockIgnored | Bug::ReturnShownEarly => &["conservation"],
@@ -98,6 +98,12 @@ fn meant_for_loans(bug: Bug) -> &'static [&'static str] {
         | Bug::HomeLeavesWithLoans
         | Bug::LockedSlotSealed
         | Bug::LendsAtFirstLevel => &["loans"],
+        Bug::LockStaysBehind => &["loans", "assertion"],
+        Bug::QueuedByRange => &["pipeline-order"],
+        Bug::WalkLeavesReplies => &["exactly-once"],
+        Bug::WalkLeavesRemovals => &["transactions"],
+        Bug::RangeInForeignSlot => &["ranges", "liveness"],
+        Bug::CursorHasSlot | Bug::PartClaimsTheRest | Bug::OrdersWithKeys => &["ranges"],
         _ => &[],
     }
 }
@@ -139,7 +145,7 @@ pub fn needs(bug: Bug) -> &'static [Danger] {
     }
 }
 
-/// What clients do over shards while the bug is hunted: nothing, unless it is a bug of loans.
+/// What clients do over shards while the bug is hunted: nothing, unless it is a bug of loans or ranges.
 fn themes(bug: Bug) -> &'static [Theme] {
     match bug {
         Bug::LockedKeyRead
@@ -151,11 +157,19 @@ fn themes(bug: Bug) -> &'static [Theme] {
         Bug::LockIgnored
         | Bug::HomeLeavesWithLoans
         | Bug::LockedSlotSealed
+        | Bug::LockStaysBehind
         | Bug::LendsAtFirstLevel => &[Theme::Transfers],
         Bug::ReturnShownEarly => &[Theme::Chains],
         Bug::MarkSurvivesWrites | Bug::MarkPassesLocks => &[Theme::Marks],
         Bug::LockedKeyExpires | Bug::LoanWithoutClock => &[Theme::Deadlines],
         Bug::ReturnKeepsVersion | Bug::ScanPassesLocks => &[Theme::OwnKeys],
+        Bug::QueuedByRange
+        | Bug::CursorHasSlot
+        | Bug::PartClaimsTheRest
+        | Bug::OrdersWithKeys
+        | Bug::WalkLeavesReplies
+        | Bug::WalkLeavesRemovals
+        | Bug::RangeInForeignSlot => &[Theme::Ranges],
         _ => &[],
     }
 }
@@ -188,6 +202,7 @@ pub fn options(seed: u64, bug: Bug) -> Options {
     (options.changes, options.spares) = (false, 0);
     (options.is_seated, options.routers) = (false, 0);
     options.themes = themes(bug);
+    options.is_ordered = options.themes == [Theme::Ranges] || bug == Bug::LockStaysBehind;
     if !options.themes.is_empty() {
         // Loans meet each other most where the shards are well, and other clients are few.
         (options.nodes, options.shards, options.clients) = (3, 3, 1);

@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kvorum_base::slot::slot_of;
 use kvorum_base::{GroupId, Index, Term, UnixMillis};
 use kvorum_kv::loans::{LoanId, LockedAt, Phase};
 use kvorum_kv::{Keyspace, LEVEL_FIRST};
@@ -131,7 +130,7 @@ impl Loans {
 fn look_at_locks(group: &mut Group, term: Term, keyspace: &Keyspace) -> Result<(), String> {
     for (id, lock) in keyspace.loans().locks() {
         let names = || lock.wants.keys.keys();
-        if !names().all(|name| keyspace.served().contains(slot_of(name))) {
+        if !names().all(|name| keyspace.serves(name)) {
             return Err(format!("a slot has left with a locked key: {id:?}"));
         }
         let stored: Vec<bool> = names().map(|name| keyspace.is_stored(name)).collect();

@@ -5,6 +5,7 @@
 //! When it breaks, what was sent and not answered has an unknown outcome, and only what goes through
 //! a session is sent again.
 
+use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 use std::time::Duration;
@@ -54,6 +55,8 @@ pub struct Connection {
     listener: Option<Listener>,
     is_broken: Cell<bool>,
     exchanges: Cell<u64>,
+    /// The time between two requests of a pipeline.
+    pace: Cell<Duration>,
 }
 
 impl Connection {
@@ -78,6 +81,7 @@ impl Connection {
             listener,
             is_broken: Cell::new(false),
             exchanges: Cell::new(0),
+            pace: Cell::default(),
         }
     }
 
@@ -169,6 +173,10 @@ impl Connection {
         let mut bytes = Vec::new();
         for request in requests {
             encode(request, &mut bytes);
+            if !self.pace.get().is_zero() {
+                self.send(&std::mem::take(&mut bytes));
+                self.to_node.set(self.to_node.get() + self.pace.get());
+            }
         }
         let (promise, joining) = promise();
         *self.waiting.borrow_mut() = Some(Waiting {
@@ -275,6 +283,10 @@ pub struct Client {
     target: Cell<usize>,
     /// To which port of the target.
     door: Cell<Door>,
+    /// The database that each of its connections selects.
+    database: Cell<u8>,
+    /// How long it pauses behind each request of a pipeline.
+    pub(super) pace: Cell<Duration>,
 }
 
 impl Client {
@@ -292,6 +304,8 @@ impl Client {
             prng: RefCell::new(cluster.world.fork_prng()),
             connection: RefCell::default(),
             target: Cell::new(target),
+            database: Cell::new(0),
+            pace: Cell::default(),
             door: Cell::new(if options.routers > 0 && number % 4 == 1 {
                 Door::Redis
             } else {
@@ -331,7 +345,16 @@ impl Client {
         };
         let is_routed = self.is_routed();
         self.cluster.neighbours.borrow_mut().note(requests);
-        let replies = connection.exchange(requests, patience).await;
+        let database = self.database.get();
+        let selects = database != 0 && connection.exchanges.get() == 0;
+        let select = selects.then(|| vec![b"SELECT".to_vec(), database.to_string().into_bytes()]);
+        let sent: Cow<'_, [Request]> = match select {
+            Some(select) => [&[select], requests].concat().into(),
+            None => requests.into(),
+        };
+        connection.pace.set(self.pace.get());
+        let mut replies = connection.exchange(&sent, patience).await;
+        replies.drain(..replies.len().min(selects.into()));
         if is_routed {
             self.judge_router(&replies);
         }
@@ -385,6 +408,13 @@ impl Client {
     pub fn disconnect(&self) {
         if let Some(connection) = self.connection.borrow_mut().take() {
             connection.close();
+        }
+    }
+
+    /// Goes on in this database.
+    pub fn select(&self, database: u8) {
+        if self.database.replace(database) != database {
+            self.disconnect();
         }
     }
 

@@ -210,6 +210,16 @@ marks! {
     MarksCounted = "marks that counted",
     /// A shard said that it had gone on since its view.
     MarksSpoiled = "marks spoiled",
+    /// A database became ordered.
+    DatabasesOrdered = "databases ordered",
+    /// A client had a range split.
+    RangesSplit = "ranges split",
+    /// A client had two ranges joined.
+    RangesJoined = "ranges joined",
+    /// The slot of a range was told to move.
+    RangesMoved = "ranges moved",
+    /// The keys of an ordered database were read, and compared with a sorted set.
+    ReadsInOrder = "reads of ordered databases",
     /// The write of a writer that was replaced was refused.
     WritesFenced = "writes kept out by a fence",
     /// An older program was replaced by the newer one.

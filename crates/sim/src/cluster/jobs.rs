@@ -31,7 +31,8 @@ pub(super) fn covered(reply: &Reply) -> Option<(SlotSet, &Reply)> {
     let Reply::Array(parts) = reply else {
         return None;
     };
-    let [Reply::Array(runs), result] = &parts[..] else {
+    let ([Reply::Array(runs), result] | [Reply::Array(runs), Reply::Int(_), result]) = &parts[..]
+    else {
         return None;
     };
     let run = |run: &Reply| match run {

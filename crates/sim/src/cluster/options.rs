@@ -12,7 +12,7 @@ use kvorum_cluster::{Address, Addresses};
 use kvorum_front::{Door, LinkKeys};
 use kvorum_node::limits::{LARGE_STATE_BYTES, MEETING_TICKS, MEETINGS_MIN};
 use kvorum_node::log::LogOptions;
-use kvorum_node::{Config, Member};
+use kvorum_node::{Config, Member, RangeLimits};
 
 use super::founding::CLUSTER;
 use super::spans::{ROUND_MS, Theme};
@@ -29,6 +29,14 @@ pub const WALL_START_MS: u64 = 1_700_000_000_000;
 
 /// How long a node may be silent before its replicas are put elsewhere: not so long that it never happens.
 const NODE_DEAD_MS: u64 = 3_000;
+
+/// So low that ranges split, join and move by themselves, and a walk takes many entries.
+const RANGE_LIMITS: RangeLimits = RangeLimits {
+    bytes_max: 48 << 10,
+    busy_per_second: 32,
+    quiet_seconds: 3,
+    walk_keys: 2,
+};
 
 /// A kind of misfortune.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -138,6 +146,8 @@ pub struct Options {
     pub upgrades: bool,
     /// Whether a few requests are enough for slots to be brought together.
     pub is_eager: bool,
+    /// Whether the clients whose requests span shards use ordered databases, whose boundaries walk.
+    pub is_ordered: bool,
     /// How many routers there are.
     pub routers: usize,
     /// The dangers that it meets.
@@ -198,6 +208,7 @@ impl Options {
             .filter(|_| prng.chance(per_mille, 1000))
             .collect();
         let changes = nodes > 1 && draw_changes(seed);
+        let is_ordered = seed % 4 == 2;
         let segment_bytes = *prng.pick(&[32 << 10, 64 << 10, 256 << 10]).expect("one");
         Self {
             seed,
@@ -208,12 +219,17 @@ impl Options {
             is_seated: draw_seated(seed),
             upgrades: draw_upgrades(seed),
             is_eager: draw_eager(seed),
+            is_ordered,
             routers: draw_routers(seed),
             dangers,
             storm: Duration::from_secs(60),
             operations_min: 2_000,
             clients: prng.range(4, 8) as usize,
-            themes: Theme::MIXED,
+            themes: if is_ordered {
+                Theme::ORDERED
+            } else {
+                Theme::MIXED
+            },
             round_activities: 8,
             think_max: ms(prng.range(40, 120)),
             calm_max: ms(*prng.pick(&[500, 2_000, 5_000]).expect("one")),
@@ -277,6 +293,8 @@ impl Options {
         Self {
             shards: 2 + self.seed % 3,
             upgrades: false,
+            is_ordered: false,
+            themes: Theme::MIXED,
             storm: Duration::from_secs(20),
             clients: 1,
             round_activities: 30,
@@ -290,6 +308,17 @@ impl Options {
     pub fn about_marks(self) -> Self {
         Self {
             themes: &[Theme::Marks],
+            ..self.about_loans()
+        }
+    }
+
+    /// The same seed with a short storm in which clients use ordered databases.
+    #[must_use]
+    pub fn about_ranges(self) -> Self {
+        Self {
+            is_ordered: true,
+            themes: Theme::ORDERED,
+            round_activities: 15,
             ..self.about_loans()
         }
     }
@@ -326,6 +355,7 @@ impl Options {
             move_bytes_per_tick: None,
             meeting_ticks,
             meetings_min,
+            ranges: RANGE_LIMITS,
             level_max: kvorum_node::LEVEL_MAX,
             password: None,
             links: LINK_KEYS,

@@ -1,7 +1,7 @@
 //! Whole clusters on a few seeds; thousands are the command line's business.
 
 use kvorum_base::Bug;
-use kvorum_sim::cluster::coverage::Mark;
+use kvorum_sim::cluster::coverage::{Coverage, Mark};
 use kvorum_sim::cluster::options::{Danger, Options};
 use kvorum_sim::cluster::scenario::run;
 use kvorum_sim::world::ms;
@@ -48,6 +48,24 @@ fn many_things_go_wrong() {
 #[test]
 fn misfortunes_meet_loans() {
     on_seeds(6, |seed| passes(Options::draw(1 + seed).about_loans()));
+}
+
+#[test]
+fn ranges_walk_and_move_while_things_go_wrong() {
+    let mut coverage = Coverage::default();
+    for seed in 1..=4 {
+        let report = run(Options::draw(seed).about_ranges(), false);
+        assert_eq!(report.failure, None, "seed {seed}");
+        coverage.merge(&report.coverage);
+    }
+    for mark in [
+        Mark::RangesSplit,
+        Mark::RangesJoined,
+        Mark::RangesMoved,
+        Mark::ReadsInOrder,
+    ] {
+        assert!(coverage.count(mark) > 0, "no {}", mark.name());
+    }
 }
 
 #[test]

@@ -116,6 +116,20 @@ impl Manager {
         });
     }
 
+    /// The slots in which some replica of a group has ranges.
+    fn slots_of_ranges(&self, group: GroupId) -> BTreeSet<Slot> {
+        let look = |node: &kvorum_node::Node| {
+            let ranges = node.inspect(group)?.state?.1.ranges();
+            Some(ranges.map(|(slot, _)| slot).collect::<Vec<_>>())
+        };
+        let hosts = self.cluster.hosts();
+        hosts
+            .iter()
+            .filter_map(|host| host.with_node(look)?)
+            .flatten()
+            .collect()
+    }
+
     /// Some slots of a group that are in no move: those that hold something, and others.
     fn choose(&self, from: GroupId, prng: &mut Prng) -> SlotRuns {
         let state = self.state.borrow();
@@ -153,6 +167,17 @@ impl Manager {
                 return SlotRuns::of_slots(all.slots().filter(is_free));
             }
             lent.extend(spans::slots().filter(is_free).filter(|_| prng.chance(1, 4)));
+        }
+        if self.cluster.options.is_ordered {
+            let ranges = self.slots_of_ranges(from).into_iter().filter(is_free);
+            let ranges: Vec<Slot> = ranges
+                .filter(|_| prng.chance(1, 4))
+                .take(SLOTS_MAX / 2)
+                .collect();
+            ranges
+                .iter()
+                .for_each(|_| self.cluster.hit(Mark::RangesMoved));
+            lent.extend(ranges);
         }
         lent.extend(chosen.into_iter().take(SLOTS_MAX - lent.len()));
         SlotRuns::of_slots(lent)

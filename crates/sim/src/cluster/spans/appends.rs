@@ -241,7 +241,7 @@ impl Spanner {
             .push(transaction);
     }
 
-    async fn next_of_session(&mut self) -> Option<(String, u64)> {
+    pub(super) async fn next_of_session(&mut self) -> Option<(String, u64)> {
         if self.session.is_none()
             && self.is_promised()
             && let Reply::Bulk(Some(token)) = &self.reply_to(&["KVORUM.SESSION", "86400"]).await?

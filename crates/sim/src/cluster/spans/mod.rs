@@ -8,10 +8,12 @@
 //! - [`appends`]: lists of numbers, from which the order of all transactions follows;
 //! - [`stocks`]: money, elements and values go from key to key, and none is made or lost;
 //! - [`marks`]: views of all shards are taken while money is transferred, and have all of it;
-//! - [`strings`]: deadlines, versions and scans.
+//! - [`strings`]: deadlines, versions and scans;
+//! - [`ranges`]: in some seeds the keys are in an ordered database, whose boundaries walk all the time.
 
 mod appends;
 mod marks;
+mod ranges;
 mod stocks;
 mod strings;
 
@@ -58,6 +60,8 @@ pub enum Theme {
     OwnKeys,
     /// One takes marks while the others transfer money.
     Marks,
+    /// Each has an ordered database of its own, and compares it with a sorted set.
+    Ranges,
 }
 
 impl Theme {
@@ -69,6 +73,18 @@ impl Theme {
         Self::Chains,
         Self::Deadlines,
         Self::Appends,
+        Self::OwnKeys,
+    ];
+
+    /// Those for ordered databases. The histories of keys with deadlines are of database 0.
+    pub const ORDERED: &[Self] = &[
+        Self::Appends,
+        Self::Ranges,
+        Self::Transfers,
+        Self::Ranges,
+        Self::Appends,
+        Self::Chains,
+        Self::Ranges,
         Self::OwnKeys,
     ];
 }
@@ -83,6 +99,8 @@ pub(super) struct Records {
     banks: BTreeSet<u64>,
     /// The rounds whose chains are known to be filled.
     chains: BTreeSet<u64>,
+    /// The databases that are known to be ordered.
+    ordered: BTreeSet<u8>,
 }
 
 /// How several commands become one step.
@@ -165,14 +183,21 @@ struct Spanner {
     round: u64,
     /// The token of its session, and the last number that it used there.
     session: Option<(String, u64)>,
+    /// What its own ordered database holds.
+    own: ranges::Own,
 }
 
 /// Starts the clients, if the seed has any. Each ends when the cluster closes.
 pub(super) fn start(cluster: &Rc<Cluster>) -> Vec<Joining<()>> {
     let spanners = (0..cluster.options.spanners()).map(|index| Spanner::new(cluster, index));
-    spanners
+    let mut clients: Vec<_> = spanners
         .map(|spanner| cluster.world.spawn(spanner.run()))
-        .collect()
+        .collect();
+    if cluster.options.is_ordered && !clients.is_empty() {
+        let operator = Spanner::new(cluster, clients.len() + 1);
+        clients.push(cluster.world.spawn(operator.move_boundaries()));
+    }
+    clients
 }
 
 /// Reads what the clients have left, when all is calm, and judges it.
@@ -181,6 +206,7 @@ pub(super) async fn judge(cluster: &Rc<Cluster>) {
     let records = cluster.spans.take();
     spanner.judge_appends(&records.transactions).await;
     spanner.judge_stocks(&records).await;
+    spanner.judge_ranges(&records).await;
 }
 
 /// The slots of their keys.
@@ -194,18 +220,27 @@ fn tagged(tag: u64, name: &str) -> String {
 
 impl Spanner {
     fn new(cluster: &Rc<Cluster>, index: usize) -> Self {
-        Self {
+        let spanner = Self {
             cluster: Rc::clone(cluster),
             worker: Worker::new(cluster, NUMBER_FIRST + 2 * index),
             direct: Client::new(cluster, NUMBER_FIRST + 2 * index + 1),
             round: 0,
             session: None,
+            own: ranges::Own::new(index),
+        };
+        if cluster.options.is_ordered {
+            spanner.worker.client.select(ranges::SHARED);
+            spanner.direct.select(ranges::SHARED);
         }
+        spanner
     }
 
     async fn run(mut self) {
         let cluster = Rc::clone(&self.cluster);
         let (world, options) = (&cluster.world, &cluster.options);
+        if options.is_ordered && !self.await_order().await {
+            return;
+        }
         loop {
             self.round = world.now().as_millis() / ROUND_MS + 1;
             world
@@ -228,6 +263,7 @@ impl Spanner {
                     Theme::OwnKeys => self.own_keys().await,
                     Theme::Marks if self.direct.number == NUMBER_FIRST + 1 => self.mark().await,
                     Theme::Marks => self.transfers().await,
+                    Theme::Ranges => self.own_ranges().await,
                 }
             }
         }
@@ -285,8 +321,15 @@ impl Spanner {
     }
 
     /// The cluster client, at a node that has this key: at its primary or at another replica, as the door
-    /// says.
+    /// says. An ordered database has no cluster clients.
     fn direct(&self, key: &str, door: Door) -> &Client {
+        if self.cluster.options.is_ordered {
+            self.direct.go_to(
+                self.below(self.cluster.options.nodes as u64) as usize,
+                Door::Redis,
+            );
+            return &self.direct;
+        }
         self.direct_to(slot_of(key.as_bytes()), door)
     }
 

@@ -12,7 +12,7 @@ use crate::cluster::workload::{Call, request};
 /// Keys live about as long as a few loans take, so that many deadlines pass during one.
 const LIFE_MS_MAX: u64 = 60;
 
-fn names(keys: &[Reply]) -> impl Iterator<Item = String> {
+pub(super) fn names(keys: &[Reply]) -> impl Iterator<Item = String> {
     keys.iter().map(|key| match key {
         Reply::Bulk(Some(name)) => String::from_utf8_lossy(name).into_owned(),
         other => format!("{other:?}"),
