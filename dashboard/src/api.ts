@@ -14,6 +14,8 @@ export interface Overview {
   shards: Shard[];
   nodes: Node[];
   slots: Slots[];
+  /** Only with an ordered database. */
+  ranges?: Range[];
   moves: Move[];
   together: Together;
   orders: string[];
@@ -67,6 +69,20 @@ export interface Shard extends Group {
   slots_wanted: number;
   keys: number;
   bytes: number;
+}
+
+export interface Range {
+  database: number;
+  label: string;
+  from: string;
+  to: string;
+  from_hex: string;
+  slot: number;
+  shard: number;
+  keys: number;
+  bytes: number;
+  requests_per_second: number;
+  walks: boolean;
 }
 
 export interface Slots {

@@ -4,6 +4,7 @@ import type { Group, Node, Overview, Replica, Router, Shard } from "./api";
 import { Edges, type Edge } from "./edges";
 import { bytes, compact, count, duration, list, some } from "./format";
 import { movesOf } from "./moves";
+import { rangesOf } from "./ranges";
 import { headline, isHeard, standing, troubles } from "./words";
 
 export function ClusterPage({ overview }: { overview: Overview }) {
@@ -68,7 +69,12 @@ function Picture({ overview }: { overview: Overview }) {
         </div>
         <ul className="shards">
           {shards.map((shard) => (
-            <ShardCard key={shard.shard} shard={shard} moves={movesOf(overview, shard.shard)} />
+            <ShardCard
+              key={shard.shard}
+              shard={shard}
+              ranges={rangesOf(overview, shard.shard)}
+              moves={movesOf(overview, shard.shard)}
+            />
           ))}
         </ul>
       </div>
@@ -120,7 +126,7 @@ function colour(replica: Replica): string {
   return replica.role === "primary" ? "orange" : "blue";
 }
 
-function ShardCard({ shard, moves }: { shard: Shard; moves: string }) {
+function ShardCard({ shard, ranges, moves }: { shard: Shard; ranges: string; moves: string }) {
   const primary = shard.replicas.filter((replica) => replica.role === "primary");
   const others = shard.replicas.filter((replica) => replica.role !== "primary");
   return (
@@ -128,7 +134,7 @@ function ShardCard({ shard, moves }: { shard: Shard; moves: string }) {
       <Edges edges={heartbeatsOf(shard)} />
       <header>
         <h3>{shard.name}</h3>
-        <p>{shard.state === "serving" ? some(shard.slots, "slot") : shard.state}</p>
+        <p>{shard.state === "serving" ? ranges || some(shard.slots, "slot") : shard.state}</p>
       </header>
       <div className="tier">
         {primary.map((replica) => (

@@ -3,6 +3,7 @@ import { useId, useState } from "react";
 import type { Bundle, Move, Overview, Shard, Slots } from "./api";
 import { bytes, count, duration, list, some } from "./format";
 import { movesOf, nameOf } from "./moves";
+import { Ranges, rangeOf } from "./ranges";
 import { SLOTS, slotOf } from "./slot";
 
 /** The map has so many slots in a row. */
@@ -12,13 +13,16 @@ const COLOURS = 10;
 
 export function SlotsPage({ overview }: { overview: Overview }) {
   const [key, setKey] = useState("");
-  const wanted = key === "" ? null : slotOf(key);
+  const wanted = key === "" ? null : (rangeOf(overview, key)?.slot ?? slotOf(key));
   return (
     <>
       <section className="lead">
         <h1>{some(SLOTS, "slot")}</h1>
         <p className="quiet">
-          A key is in the same slot for ever. A slot is in one shard, and can move to another while it is used.
+          {overview.ranges
+            ? "The keys of a range share one slot; any other key has the slot of its hash."
+            : "A key is in the same slot for ever."}{" "}
+          A slot is in one shard, and can move to another while it is used.
         </p>
       </section>
       <section aria-labelledby="map-title">
@@ -26,9 +30,10 @@ export function SlotsPage({ overview }: { overview: Overview }) {
           Who has which slots
         </h2>
         <SlotMap slots={overview.slots} wanted={wanted} />
-        <Finder shards={overview.shards} slots={overview.slots} value={key} onChange={setKey} />
+        <Finder shards={overview.shards} slots={overview.slots} value={key} slot={wanted} onChange={setKey} />
       </section>
       <Shards overview={overview} />
+      <Ranges overview={overview} />
       <Moves overview={overview} />
       <Bundles overview={overview} />
     </>
@@ -90,13 +95,14 @@ interface FinderProps {
   shards: Shard[];
   slots: Slots[];
   value: string;
+  /** That of the key, if there is one. */
+  slot: number | null;
   onChange: (key: string) => void;
 }
 
-function Finder({ shards, slots, value, onChange }: FinderProps) {
+function Finder({ shards, slots, value, slot, onChange }: FinderProps) {
   const field = useId();
-  const slot = slotOf(value);
-  const run = slots.find(({ first, last }) => first <= slot && slot <= last);
+  const run = slots.find(({ first, last }) => slot !== null && first <= slot && slot <= last);
   const shard = shards.find((shard) => shard.shard === run?.shard);
   return (
     <p className="finder">

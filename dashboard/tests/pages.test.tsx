@@ -5,6 +5,7 @@ import { ClusterPage } from "../src/cluster";
 import { drawAll, type Box } from "../src/edges";
 import { bytes, duration, latency } from "../src/format";
 import { Logs, NoJobs } from "../src/jobs";
+import { rangeOf } from "../src/ranges";
 import { SlotsPage, pieces } from "../src/slots";
 import { Latencies, join, minutes } from "../src/traffic";
 import { sampleBenchmarks, sampleJob, sampleJobs, sampleOverview, sampleTraffic } from "./samples";
@@ -32,6 +33,20 @@ test("the slots' page says what was brought together and why, or that it is off"
   expect(page).toMatch(/Slots 3300 and 15495.*240 requests a second used them together.*on their way to shard-3/);
   const off = { ...sampleOverview, together: { on: false, bundles: [] } };
   expect(renderToStaticMarkup(<SlotsPage overview={off} />)).toContain("switched this off");
+});
+
+test("shards are shown by their ranges, and a key is found in its range", () => {
+  const range = { database: 0, slot: 7, keys: 3, bytes: 300, requests_per_second: 12, walks: false };
+  const ranges = [
+    { ...range, label: "a-h", from: "", to: "i", from_hex: "", shard: 1 },
+    { ...range, label: "<i>", from: "i", to: "", from_hex: "69", shard: 2, slot: 9 },
+  ];
+  const overview = { ...sampleOverview, ranges };
+  for (const Page of [ClusterPage, SlotsPage]) {
+    expect(renderToStaticMarkup(<Page overview={overview} />)).toMatch(/a-h.*&lt;i&gt;/);
+  }
+  expect(["hz", "i", "é"].map((key) => rangeOf(overview, key)?.slot)).toEqual([7, 9, 9]);
+  expect(rangeOf(sampleOverview, "i")).toBeUndefined();
 });
 
 test("both shards of a move are marked, and none without a move", () => {

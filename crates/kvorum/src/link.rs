@@ -48,6 +48,18 @@ impl Login {
         }
     }
 
+    /// For an order of `ctl`: by the cluster's secret if this process has it, else as the environment says.
+    pub(crate) fn of_operator() -> Self {
+        if credentials::secrets().is_some() {
+            return Self::by_secret();
+        }
+        Self {
+            user: std::env::var("KVORUM_USER").ok(),
+            password: std::env::var("KVORUM_PASSWORD").ok(),
+            proves_secret: false,
+        }
+    }
+
     /// Has this process log in so at HTTP ports too.
     pub(crate) fn use_for_http(&self) {
         if let Some(password) = &self.password {

@@ -19,6 +19,7 @@ use kvorum_server::config::{
 };
 use kvorum_server::control::client::get;
 use kvorum_server::control::status::ProcessStatus;
+use kvorum_server::credentials;
 use kvorum_server::identity::{Manifest, Plan, Shape, split_address};
 use kvorum_server::secrets::SECRET_FILE;
 use tokio::signal::unix::{SignalKind, signal};
@@ -28,6 +29,8 @@ use self::readiness::Ready;
 use self::router::RouterProcess;
 use crate::ctl::init::make_cluster;
 use crate::ctl::picture::one_redis_line;
+use crate::ctl::ranges::{self, Keys};
+use crate::ctl::survey::Survey;
 
 /// Shards of a new cluster: with three nodes each is primary of one.
 pub(crate) const SHARDS_DEFAULT: u16 = 3;
@@ -60,6 +63,9 @@ pub(crate) struct Options {
     /// nodes if that is smaller]
     #[arg(long, value_name = "N")]
     replicas: Option<u16>,
+    /// How database 0 spreads its keys over the shards [default: hashed, or as the cluster has it]
+    #[arg(long, value_name = "HOW")]
+    keys: Option<Keys>,
     /// Base directory. Node i keeps its data in DIR/node-<i> and logs to DIR/node-<i>.log
     #[arg(long, value_name = "DIR", default_value = "./kvorum-data")]
     dir: PathBuf,
@@ -102,6 +108,7 @@ impl Options {
             nodes,
             shards: Some(nodes),
             replicas: None,
+            keys: None,
             dir,
             port,
             router_port: 0,
@@ -262,6 +269,22 @@ pub(crate) fn check(options: &Options) -> Result<(), String> {
     Ok(())
 }
 
+/// Has database 0 keep its keys as the operator says.
+fn spread_keys(keys: Keys, http: &[String], dirs: &[PathBuf]) -> Result<(), String> {
+    let is_ordered = ranges::of(&Survey::take(http), 0).next().is_some();
+    match (keys, is_ordered) {
+        (Keys::Hashed, true) => {
+            Err("database 0 of this cluster is ordered: start it without --keys".to_owned())
+        }
+        (Keys::Ordered, false) => {
+            credentials::set_secrets(router::newest_secrets(dirs.iter().map(|dir| &**dir))?);
+            ranges::order(http, 0)
+                .map_err(|why| format!("{why}. Start without --keys, or with another --dir"))
+        }
+        _ => Ok(()),
+    }
+}
+
 fn node_dir(dir: &Path, number: u16) -> PathBuf {
     dir.join(format!("node-{number}"))
 }
@@ -353,7 +376,13 @@ impl Cluster {
             router.copy_secret(self.nodes.iter().map(|node| &*node.dir))?;
             router.start(&self.program, &self.options.dir)?;
         }
-        self.wait_until_ready(&http).await
+        let ready = self.wait_until_ready(&http).await?;
+        if let Some(keys) = self.options.keys {
+            let dirs: Vec<PathBuf> = self.nodes.iter().map(|node| node.dir.clone()).collect();
+            let spread = tokio::task::spawn_blocking(move || spread_keys(keys, &http, &dirs)).await;
+            spread.map_err(|error| error.to_string())??;
+        }
+        Ok(ready)
     }
 
     /// The processes of the nodes that run, with their addresses for clients and for HTTP.

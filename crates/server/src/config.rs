@@ -25,8 +25,7 @@ pub use values::{Interval, Listen, LogFormat, LogLevel, RedisListen, Size, SyncM
 pub const REPLICA_PORT_OFFSET: u16 = 50;
 /// Distance from a node's client port to its peer port, where not said otherwise.
 pub const PEER_PORT_OFFSET: u16 = 100;
-/// Distance from a node's client port to its one-Redis port, where not said otherwise.
-pub const REDIS_PORT_OFFSET: u16 = 150;
+pub use kvorum_front::limits::REDIS_PORT_OFFSET;
 /// Distance from a node's client port to its HTTP port, where not said otherwise.
 pub const HTTP_PORT_OFFSET: u16 = 200;
 

@@ -32,7 +32,8 @@ pub fn set_secrets(secrets: Secrets) {
     *lock(&SECRETS) = Some(Arc::new(secrets));
 }
 
-pub(crate) fn secrets() -> Option<Arc<Secrets>> {
+/// The secrets of this process, if it has any.
+pub fn secrets() -> Option<Arc<Secrets>> {
     lock(&SECRETS).clone()
 }
 

@@ -6,6 +6,7 @@ mod import;
 pub(crate) mod init;
 mod nodes;
 pub(crate) mod picture;
+pub(crate) mod ranges;
 mod recover;
 mod secret;
 mod status;
@@ -85,6 +86,13 @@ enum Command {
         #[command(flatten)]
         access: cluster::Access,
     },
+    /// Make a database ordered; list, split, join and move its ranges
+    Ranges {
+        #[command(flatten)]
+        options: ranges::Options,
+        #[command(flatten)]
+        access: cluster::Access,
+    },
     /// Change the cluster's secret
     Secret {
         #[command(subcommand)]
@@ -160,6 +168,9 @@ struct InitOptions {
     /// nodes if that is smaller]
     #[arg(long, value_name = "N")]
     replicas: Option<u16>,
+    /// How database 0 spreads its keys over the shards
+    #[arg(long, value_name = "HOW", default_value = "hashed")]
+    keys: ranges::Keys,
     /// File with the secret that all nodes were started with (required beyond loopback)
     #[arg(long, env = "KVORUM_SECRET_FILE", value_name = "FILE")]
     secret_file: Option<PathBuf>,
@@ -206,6 +217,7 @@ pub(crate) fn run(options: Options) -> Result<(), String> {
         Command::Together { command, access } => {
             together::run(&entrances(&named)?, &command, &access)
         }
+        Command::Ranges { options, access } => ranges::run(&named, &options, &access),
         Command::Secret { command, access } => secret::run(&entrances(&named)?, &command, &access),
         Command::Primary { command, access } => {
             cluster::primary(&entrances(&named)?, command, &access)
@@ -239,6 +251,9 @@ fn init(options: &InitOptions) -> Result<(), String> {
         .map(|node| http_address(node))
         .collect();
     let made = init::make_cluster(&http, shape, secret.as_ref())?;
+    if options.keys == ranges::Keys::Ordered {
+        ranges::order_when_ready(&http)?;
+    }
     if options.json {
         println!(
             "{}",
@@ -266,6 +281,7 @@ fn take_credentials(command: &Command) -> Result<(), String> {
         | Command::Nodes { access, .. }
         | Command::Moves { access, .. }
         | Command::Together { access, .. }
+        | Command::Ranges { access, .. }
         | Command::Secret { access, .. }
         | Command::Primary { access, .. }
         | Command::Config { access, .. }

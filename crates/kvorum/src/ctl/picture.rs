@@ -6,12 +6,15 @@ use kvorum_server::control::status::{FollowerStatus, GroupStatus, ProcessStatus}
 use super::MANAGER;
 use super::headline::SILENT_MS;
 use super::survey::{Answer, Group, Survey};
-use super::together;
+use super::{ranges, together};
 
 /// Prints a line for each group and each node.
 pub(super) fn print(survey: &Survey) {
     for (id, group) in &survey.groups() {
         println!("  {}", line_of(*id, group, survey.picture.as_ref()));
+        for line in ranges::summary(survey, *id) {
+            println!("    {line}");
+        }
     }
     if let Some(line) = survey.picture.as_ref().and_then(together::summary) {
         println!("  {line}");

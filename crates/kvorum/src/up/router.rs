@@ -50,11 +50,7 @@ impl RouterProcess {
         &self,
         dirs: impl DoubleEndedIterator<Item = &'a Path>,
     ) -> Result<(), String> {
-        let load = |dir| Secrets::load(dir, &Manifest::load(dir).ok()??).ok();
-        let newest = dirs.rev().filter_map(load).max_by_key(Secrets::changes);
-        let secret = newest
-            .ok_or("no node's directory has the cluster's secret")?
-            .current;
+        let secret = newest_secrets(dirs)?.current;
         if Secret::read(&self.secret_file).as_ref() == Ok(&secret) {
             return Ok(());
         }
@@ -135,4 +131,13 @@ impl RouterProcess {
             let _ = child.kill();
         }
     }
+}
+
+/// The cluster's secrets, from the directory of the node that has heard of the most changes.
+pub(super) fn newest_secrets<'a>(
+    dirs: impl DoubleEndedIterator<Item = &'a Path>,
+) -> Result<Secrets, String> {
+    let load = |dir| Secrets::load(dir, &Manifest::load(dir).ok()??).ok();
+    let newest = dirs.rev().filter_map(load).max_by_key(Secrets::changes);
+    newest.ok_or_else(|| "no node's directory has the cluster's secret".to_owned())
 }

@@ -163,7 +163,7 @@ impl Browser {
 
     /// Waits until the page says this somewhere.
     pub(crate) fn wait_for_text(&mut self, text: &str) {
-        let expression = format!("document.body.innerText.includes({})", json!(text));
+        let expression = format!("document.body?.innerText.includes({})", json!(text));
         let begin = Instant::now();
         while self.evaluate(&expression) != true {
             if begin.elapsed() > PATIENCE {

@@ -98,6 +98,14 @@ fn programs_over_three_shards_are_answered_as_redis_answers_them() {
 }
 
 #[test]
+fn an_ordered_database_answers_as_redis_does() {
+    compare((REDIS_72, Entrance::Ordered), &SEEDS[..1], |run, count| {
+        run.requests(count / 2);
+        run.programs(count / 10);
+    });
+}
+
+#[test]
 fn users_have_the_rights_that_they_have_in_redis() {
     let _turn = my_turn();
     let dir = TempDir::new();

@@ -38,6 +38,7 @@ mod pauses;
 mod ports;
 mod process;
 mod programs;
+mod ranges;
 mod recovery;
 mod refusals;
 mod relay;

@@ -175,7 +175,8 @@ impl From<Uncovered> for Error {
 /// nobody knows the outcome can be told from the next. `done` hears who covered what.
 ///
 /// Slots may move meanwhile. One that was covered is never named again, and one that is on its way is waited
-/// for: so each is covered once, whoever has it then.
+/// for: so each is covered once, whoever has it then. Gives the sum of the replies' seams: unless that is
+/// zero, keys of an ordered database have walked between the slots of two replies.
 ///
 /// # Errors
 /// If a node refuses, or slots are not covered in time.
@@ -184,10 +185,10 @@ fn cover(
     seeds: &[String],
     words: impl Fn(u32) -> Vec<String>,
     mut done: impl FnMut(u32, SlotSet),
-) -> Result<(), Uncovered> {
+) -> Result<i64, Uncovered> {
     let began = Instant::now();
     let (mut left, mut at, mut next_seed) = (SlotSet::all(), seeds[0].clone(), 0);
-    let (mut number, mut redirects) = (0, 0);
+    let (mut number, mut redirects, mut seams) = (0, 0, 0i64);
     loop {
         let mut request = words(number);
         let ends = left.runs().flat_map(|(first, last)| [first, last]);
@@ -202,11 +203,16 @@ fn cover(
                     };
                     return Err(Uncovered::Refused(at, text));
                 };
+                if let Reply::Array(parts) = &reply
+                    && let [_, Reply::Integer(seam), _] = parts[..]
+                {
+                    seams = seams.wrapping_add(seam);
+                }
                 left.remove_all(&slots);
                 done(number, slots);
                 redirects = 0;
                 if left.is_empty() {
-                    return Ok(());
+                    return Ok(seams);
                 }
                 String::new()
             }

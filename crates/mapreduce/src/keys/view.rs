@@ -26,6 +26,8 @@ use crate::store::client::{Reply, Store, Try};
 const LIFE: Duration = Duration::from_secs(600);
 /// How often somebody says that views are needed.
 const RENEWAL: Duration = Duration::from_secs(60);
+/// How often views are taken while keys walk between them.
+const TRIES_MAX: u32 = 16;
 /// What the size of a part is said to be: as much as is looked at to learn how keys are spread.
 const SAMPLE_BYTES: u64 = 16 << 10;
 
@@ -37,24 +39,7 @@ pub(crate) fn take(input: &str, tasks: u32) -> Result<Vec<Split>> {
     let url = Url::parse(input, &["match"])?;
     let mut store = open(&url.nodes);
     let nodes = look(&mut store, &url.nodes, BRIEFLY)?.nodes;
-    let tag = to_hex(&random::<8>());
-    let name = |number: u32| format!("mr:{tag}:{number}");
-    let life = LIFE.as_secs().to_string();
-    let pin = |number| {
-        let words = ["KVORUM.VIEW", "PIN", &name(number), &life];
-        words.map(str::to_owned).to_vec()
-    };
-    let mut views = Vec::new();
-    let covered = cover(&mut store, &nodes, pin, |number, slots| {
-        views.push((name(number), slots));
-    });
-    if let Err(why) = covered {
-        // Whoever tries again and again would leave no room for others.
-        for (view, _) in &views {
-            tell_holder(&mut store, &nodes, view, &["DROP"]);
-        }
-        return Err(why.into());
-    }
+    let views = pin_all(&mut store, &nodes)?;
     let per_task = kvorum_base::slot::SLOT_COUNT.div_ceil(tasks.clamp(1, 4096) as u16);
     let mut splits = Vec::new();
     for (view, slots) in views {
@@ -77,6 +62,34 @@ pub(crate) fn take(input: &str, tasks: u32) -> Result<Vec<Split>> {
         return Err(error);
     }
     Ok(splits)
+}
+
+/// Views with every key once, and their slots.
+fn pin_all(store: &mut Store, nodes: &[String]) -> Result<Vec<(String, SlotSet)>> {
+    let life = LIFE.as_secs().to_string();
+    for _ in 0..TRIES_MAX {
+        let tag = to_hex(&random::<8>());
+        let name = |number: u32| format!("mr:{tag}:{number}");
+        let pin = |number| {
+            let words = ["KVORUM.VIEW", "PIN", &name(number), &life];
+            words.map(str::to_owned).to_vec()
+        };
+        let mut views = Vec::new();
+        let seams = cover(store, nodes, pin, |number, slots| {
+            views.push((name(number), slots));
+        });
+        if matches!(seams, Ok(0)) {
+            return Ok(views);
+        }
+        // Whoever tries again and again would leave no room for others.
+        for (view, _) in &views {
+            tell_holder(store, nodes, view, &["DROP"]);
+        }
+        seams?;
+    }
+    Err(Error::new(
+        "ranges were split and moved each time that the job took its views: start it again",
+    ))
 }
 
 /// Reads up to the first key. A pattern without one is mistyped more often than meant.

@@ -221,7 +221,7 @@ impl Writer {
             number.to_string(),
         ];
         match cover(&mut self.store, &self.nodes, |_| words.to_vec(), |_, _| {}) {
-            Ok(()) => Ok(true),
+            Ok(_) => Ok(true),
             Err(Uncovered::Refused(_, text)) if fenced(&text).is_some() => Ok(false),
             Err(why) => Err(why.into()),
         }

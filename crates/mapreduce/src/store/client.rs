@@ -264,6 +264,9 @@ fn connect(at: &str, address: &Address) -> io::Result<BufReader<Stream>> {
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, text));
         }
     }
+    // With an ordered database the node then finds the shards of keys. A node that refuses it has none.
+    link.get_mut().write_all(&request(&[b"KVORUM.ROUTED"]))?;
+    read_reply(&mut link, 0)?;
     Ok(link)
 }
 

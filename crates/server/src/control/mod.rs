@@ -21,6 +21,7 @@ pub mod join;
 mod lookout;
 pub mod overview;
 pub mod ports;
+pub mod ranges;
 pub mod recover;
 pub mod remembered;
 mod routers;

@@ -13,6 +13,7 @@ use kvorum_cluster::{MANAGER, MoveId, State};
 use serde::{Deserialize, Serialize};
 
 use super::cluster::{Picture, ShardPicture};
+use super::ranges::RangePicture;
 use super::status::{GroupStatus, MoveStatus, ProcessStatus, last_heard};
 use super::together::TogetherPicture;
 use crate::router::http::RouterReport;
@@ -48,6 +49,9 @@ pub struct Overview {
     pub nodes: Vec<NodeView>,
     /// All slots in order, by runs that are alike.
     pub slots: Vec<SlotsView>,
+    /// The ranges of all ordered databases, in order.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ranges: Vec<RangePicture>,
     /// Moves of slots that are open.
     pub moves: Vec<MoveView>,
     /// The slots that are kept together.
@@ -252,6 +256,11 @@ impl Sources<'_> {
             shards: shards.collect(),
             nodes: self.nodes(&picture, &said),
             slots: slots(state),
+            ranges: own
+                .status
+                .iter()
+                .flat_map(|status| status.ranges.clone())
+                .collect(),
             moves: moves.map(|(id, open)| said.moving(*id, open)).collect(),
             together: picture.together,
             orders: picture.orders,

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::Advertised;
 use crate::control::backups::Backups;
+use crate::control::ranges::RangePicture;
 use crate::control::routing::Routing;
 use crate::control::statistics::{Spread, Statistics};
 use crate::identity::level_first;
@@ -70,6 +71,9 @@ pub struct NodeStatus {
     pub manager: Option<GroupStatus>,
     /// The shards that have a replica here.
     pub groups: Vec<GroupStatus>,
+    /// The ranges of all ordered databases in order, as far as it has heard of them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ranges: Vec<RangePicture>,
     /// What only ever grows, by name.
     pub counters: BTreeMap<String, u64>,
 }
@@ -322,6 +326,7 @@ impl From<&Status> for NodeStatus {
             moves: status.moves.iter().map(MoveStatus::from).collect(),
             manager: status.manager.as_ref().map(GroupStatus::from),
             groups: status.groups.iter().map(GroupStatus::from).collect(),
+            ranges: status.ranges.iter().map(RangePicture::from).collect(),
             counters: counters(&status.counters),
         }
     }

@@ -291,6 +291,7 @@ fn node_config(
         level_max: kvorum_node::LEVEL_MAX,
         meeting_ticks: kvorum_node::limits::MEETING_TICKS,
         meetings_min: kvorum_node::limits::MEETINGS_MIN,
+        ranges: kvorum_node::RangeLimits::default(),
         move_bytes_per_tick: settings
             .move_bandwidth
             .map(|bytes| (bytes * tick_ms / 1000).max(1)),

@@ -13,7 +13,6 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use kvorum_front::planted::Planted;
 use kvorum_front::{Config, Router};
 use kvorum_secret::Secret;
 
@@ -68,7 +67,7 @@ fn start(settings: &RouterSettings, logs: &Logs) -> Result<(), String> {
         port: clients.address.port(),
         http_port: http.address.port(),
         run_id: run_id(),
-        planted: Planted::default(),
+        ..Config::default()
     });
     let shared = Arc::new(http::Shared::new(settings.stop_with_stdin));
     http::start(shared.clone(), http, logs.clone(), settings.http_login)

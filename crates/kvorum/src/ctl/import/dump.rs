@@ -17,7 +17,7 @@ use super::report::{Named, Progress, name_in};
 use super::source::{NO_END, NO_KEY, now_ms};
 use super::store::{Store, each_page, number};
 use super::streams::Words;
-use super::target::{Request, UNFINISHED_PREFIX, said};
+use super::target::{Request, is_unfinished, said};
 
 /// A collection of up to this size is read by one command, and so at one moment. About as much is asked for
 /// at once.
@@ -106,7 +106,7 @@ impl<'a> Dump<'a> {
     ) -> Result<(), String> {
         self.database = database;
         each_page(store, pattern, |store, mut keys| {
-            keys.retain(|key| !key.starts_with(UNFINISHED_PREFIX));
+            keys.retain(|key| !is_unfinished(key));
             for time in 0..=TIMES_AGAIN {
                 self.page(store, &keys, time)?;
                 keys = std::mem::take(&mut self.again);
@@ -125,7 +125,7 @@ impl<'a> Dump<'a> {
     pub(super) fn add_pages(&mut self, mut pages: Pages<'_, '_>) -> Result<(), String> {
         while let Some(head) = pages.key()? {
             let (database, key) = parts_of(&head.name);
-            if key.starts_with(UNFINISHED_PREFIX) {
+            if is_unfinished(key) {
                 continue;
             }
             self.database = database.into();

@@ -16,7 +16,7 @@ mod fields;
 mod file;
 mod kind;
 mod libraries;
-mod moment;
+pub(super) mod moment;
 mod parts;
 mod report;
 mod source;
@@ -157,7 +157,7 @@ fn addresses(cluster: &[String], named: &[String], flag: &str) -> Result<Vec<Str
         .collect())
 }
 
-fn runtime() -> Result<Runtime, String> {
+pub(super) fn runtime() -> Result<Runtime, String> {
     tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

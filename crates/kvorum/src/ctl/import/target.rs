@@ -11,6 +11,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use kvorum_base::slot::{SLOT_COUNT, slot_of_key};
+use kvorum_kv::limits::KEY_BYTES_MAX;
+use kvorum_kv::ranges::is_among;
 use kvorum_resp::InputLimits;
 use kvorum_resp::answer::{Element, Elements};
 use kvorum_resp::request::put_words;
@@ -31,10 +33,25 @@ pub(super) const END_TOLERANCE_MS: u64 = 1000;
 /// How long an unfinished collection stays without another part.
 const UNFINISHED_MS: &[u8] = b"3600000";
 /// How its name begins.
-pub(super) const UNFINISHED_PREFIX: &[u8] = b"kvorum-import:{";
+const UNFINISHED_PREFIX: &[u8] = b"kvorum-import:{";
+/// How it ends in an ordered database, where it begins with the key.
+const UNFINISHED_SUFFIX: &[u8] = b"\0kvorum-import";
 /// How long a session is used, and for how long it is opened.
 const SESSION_USE: Duration = Duration::from_secs(3600);
 const SESSION_SECONDS: &[u8] = b"86400";
+
+/// Has a node find the shards of keys, if a database is ordered. A server that refuses it has none.
+const ROUTED: &[&[u8]] = &[b"KVORUM.ROUTED"];
+
+/// Whether this is the name of an unfinished collection.
+pub(super) fn is_unfinished(name: &[u8]) -> bool {
+    name.starts_with(UNFINISHED_PREFIX) || name.ends_with(UNFINISHED_SUFFIX)
+}
+
+/// The patterns that match those names.
+pub(super) fn unfinished_patterns() -> [Vec<u8>; 2] {
+    [[UNFINISHED_PREFIX, b"*"], [b"*", UNFINISHED_SUFFIX]].map(|parts| parts.concat())
+}
 
 /// A request that may be sent again.
 pub(super) struct Request {
@@ -99,6 +116,8 @@ pub(super) struct Target {
     links: BTreeMap<u16, (Link, u8)>,
     /// A node, which counts and serves only its own part.
     pub(super) is_node: bool,
+    /// The ordered databases, as bits.
+    pub(super) ordered: u16,
     /// For each slot a text that lies in it.
     tags: Vec<String>,
     session: Option<Session>,
@@ -134,11 +153,15 @@ impl Target {
                 "{address} is not a kvorum server: name a router or a node of the cluster"
             ));
         }
+        let ordered = Elements::new(&link.ask(ROUTED).await?)
+            .integer()
+            .unwrap_or(0) as u16;
         Ok(Self {
             login: login.clone(),
             places: Places::new(addresses),
             links: BTreeMap::from([(at as u16, (link, 0))]),
-            is_node: info.contains("cluster_enabled:1"),
+            is_node: info.contains("cluster_enabled:1") && ordered == 0,
+            ordered,
             tags: tags(),
             session: None,
             database: 0,
@@ -354,8 +377,12 @@ impl Target {
             .map(drop)
     }
 
-    /// A name in the slot of a key.
+    /// A name in the slot of a key. In an ordered database a boundary can separate the two, but rarely does.
     fn name_beside(&self, key: &[u8], more: &[u8]) -> Vec<u8> {
+        if is_among(self.ordered, self.database) {
+            let key = &key[..key.len().min(KEY_BYTES_MAX / 2)];
+            return [key, b"\0", more, UNFINISHED_SUFFIX].concat();
+        }
         let tag = &self.tags[usize::from(slot_of_key(key).get())];
         command(&[UNFINISHED_PREFIX, tag.as_bytes(), b"}", more]).concat()
     }
@@ -426,7 +453,8 @@ impl Target {
     ) -> Result<Vec<Vec<u8>>, String> {
         if !self.links.contains_key(&server) {
             let address = self.places.address(server);
-            let link = connect_as(address, &self.login, self.name).await?;
+            let mut link = connect_as(address, &self.login, self.name).await?;
+            link.ask(ROUTED).await?;
             self.links.insert(server, (link, 0));
         }
         let (link, selected) = self.links.get_mut(&server).ok_or("no connection")?;
@@ -450,7 +478,8 @@ impl Target {
         let text = String::from_utf8_lossy(error).trim_end().to_owned();
         match text.split(' ').next() {
             Some("MOVED") => self.places.moved(&text).map(|_| text),
-            Some("LOADING") => Some(text),
+            // A node may not know yet of a database that has just become ordered.
+            Some("LOADING" | "ORDERED") => Some(text),
             _ => is_passing(&text).then_some(text),
         }
     }

@@ -18,6 +18,8 @@ pub(super) enum Entrance {
     Node,
     /// The router of the cluster that `kvorum up` starts by default.
     Default,
+    /// A router before three shards, with an ordered database 0.
+    Ordered,
 }
 
 /// The programs to compare with, as the PATH has them.
@@ -59,6 +61,10 @@ impl Servers {
                 port + 151,
                 "--replicas=1 --nodes=2 --router-port=0".to_owned(),
             ),
+            Entrance::Ordered => (
+                router_port,
+                format!("--replicas=1 --nodes=1 --router-port={router_port} --keys=ordered"),
+            ),
             Entrance::Default => (router_port, format!("--router-port={router_port}")),
         };
         let kvorum = start_kvorum(dir, port, &shape);
@@ -85,6 +91,9 @@ impl Servers {
             // The few keys are to stay in several shards.
             let node = format!("127.0.0.1:{}", port + 201);
             succeeds(&["ctl", "--cluster", &node, "together", "off"]);
+            if entrance == Entrance::Ordered {
+                spread_ranges(&node);
+            }
             link.ask(&["SCRIPT", "FLUSH"]);
             return Some(servers);
         }
@@ -98,6 +107,14 @@ impl Servers {
             });
         }
         Some(servers)
+    }
+}
+
+/// Gives every shard some of the keys, which all begin with a tag. One boundary is within a tag.
+fn spread_ranges(node: &str) {
+    for (key, shard) in [("{a}2", "1"), ("{b}", "2")] {
+        succeeds(&["ctl", "--cluster", node, "ranges", "split", key]);
+        succeeds(&["ctl", "--cluster", node, "ranges", "move", key, shard]);
     }
 }
 

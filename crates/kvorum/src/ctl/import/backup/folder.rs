@@ -38,6 +38,10 @@ pub(super) struct Backup {
     /// The slots with keys that were lent: a transaction may lack its part there.
     #[serde(default)]
     pub(super) uncertain: Vec<(u16, u16)>,
+    /// The ordered databases. With one the slots of its files say nothing about keys, so it is always whole,
+    /// and no backup rests on it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) ordered: Vec<u8>,
     /// The backup that its differences rest on.
     pub(super) parent: Option<String>,
     /// About how many keys the cluster had, and how many bytes `--max-memory` counted for them.

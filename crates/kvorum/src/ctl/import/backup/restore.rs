@@ -34,7 +34,7 @@ use crate::ctl::import::moment::nodes::Nodes;
 use crate::ctl::import::report::{Progress, Report};
 use crate::ctl::import::source::now_ms;
 use crate::ctl::import::store::{Cluster, each_page, number};
-use crate::ctl::import::target::{Target, UNFINISHED_PREFIX};
+use crate::ctl::import::target::{PATIENCE, Target, unfinished_patterns};
 use crate::ctl::import::{Import, runtime};
 use crate::ctl::picture::amount;
 use crate::ctl::survey::Survey;
@@ -111,8 +111,16 @@ pub(in crate::ctl) fn run(cluster: &[String], options: &Options) -> Result<(), S
         close(&mut nodes, backup)?;
     }
     let mut restore = || {
+        for database in backup.ordered.iter().filter(|_| is_whole) {
+            let database = database.to_string();
+            nodes.ask_primary(&[b"KVORUM.RANGES", b"ORDER", database.as_bytes()], PATIENCE)?;
+        }
         let mut target = runtime.block_on(Target::connect(&nodes.addresses, &options.login))?;
         target.call(RESTORER);
+        for database in backup.ordered.iter().filter(|_| is_whole) {
+            // The node that was asked may not know it yet.
+            (target.ordered, target.is_node) = (target.ordered | 1 << database, false);
+        }
         let mut import = Import::new(target, is_whole || options.replace, Report::default(), None);
         import.compares_first = goes_on || !is_whole;
         if is_whole {
@@ -279,16 +287,15 @@ fn install(nodes: &mut Nodes<'_>, catalog: &Catalog) -> Result<(), String> {
 fn remove_unfinished(cluster: &mut Cluster<'_>) -> Result<(), String> {
     for database in 0..DATABASES {
         cluster.target.select(database);
-        if cluster.count()? > 0 {
-            each_page(
-                cluster,
-                &[UNFINISHED_PREFIX, b"*"].concat(),
-                |cluster, names| {
-                    names
-                        .iter()
-                        .try_for_each(|name| cluster.runtime.block_on(cluster.target.abandon(name)))
-                },
-            )?;
+        if cluster.count()? == 0 {
+            continue;
+        }
+        for pattern in unfinished_patterns() {
+            each_page(cluster, &pattern, |cluster, names| {
+                names
+                    .iter()
+                    .try_for_each(|name| cluster.runtime.block_on(cluster.target.abandon(name)))
+            })?;
         }
     }
     Ok(())
@@ -354,7 +361,7 @@ fn load(
                     .database
                     .is_none_or(|database| key.database == u64::from(database))
                     && matches(pattern, &name)
-                    && open.contains(slot_of_key(&name));
+                    && (!backup.ordered.is_empty() || open.contains(slot_of_key(&name)));
                 let is_first = || match piece.is_difference {
                     true => met.insert((key.database, name)),
                     false => !met.contains(&(key.database, name)),

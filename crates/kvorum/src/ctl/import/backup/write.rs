@@ -27,6 +27,7 @@ use crate::ctl::import::report::Progress;
 use crate::ctl::import::runtime;
 use crate::ctl::import::source::now_ms;
 use crate::ctl::picture::{amount, time};
+use crate::ctl::ranges;
 use crate::ctl::survey::Survey;
 use crate::link::Login;
 
@@ -170,9 +171,16 @@ fn back_up(
         false => Moment::take(nodes),
     };
     let mut backup = list_of(moment.map_err(not_made)?, survey, last.as_ref(), order);
+    // Asked after the moment: a database may have become ordered just before it.
+    backup.ordered = ranges::all(&Survey::take(cluster))
+        .iter()
+        .map(|range| range.database)
+        .collect();
+    backup.ordered.dedup();
+    let is_full = order.full || !backup.ordered.is_empty();
     let parent = last
         .as_ref()
-        .filter(|last| !order.full && is_fit_parent(&folder, last));
+        .filter(|last| !is_full && last.ordered.is_empty() && is_fit_parent(&folder, last));
     // A shard without a primary would hold up the renewal of the other views.
     let missing = SlotSet::of_runs(backup.missing.iter().copied());
     let earlier = parent
@@ -188,7 +196,7 @@ fn back_up(
         filled.inspect_err(|_| drop(folder.place.remove(&name)))?;
         folder.publish(backup.clone(), &order.scratch)
     });
-    if written.is_err() || order.hold.as_secs() == 0 {
+    if written.is_err() || order.hold.as_secs() == 0 || !backup.ordered.is_empty() {
         nodes.let_go(&backup.views);
     } else {
         nodes.keep(&backup.views, order.hold);
@@ -265,6 +273,7 @@ fn list_of(moment: Moment, survey: &Survey, last: Option<&Backup>, order: &Order
         every_ms: order.every_ms,
         missing: missing.runs().collect(),
         uncertain: moment.uncertain.runs().collect(),
+        ordered: Vec::new(),
         parent: None,
         keys: moment.keys,
         memory_bytes: sizes.sum(),

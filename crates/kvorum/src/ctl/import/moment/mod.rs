@@ -18,7 +18,7 @@
 //!
 //! `kvorum-sim --marks` takes marks among transfers, moves and failovers.
 
-pub(super) mod nodes;
+pub(in crate::ctl) mod nodes;
 pub(super) mod pages;
 
 use std::thread::sleep;

@@ -29,7 +29,7 @@ pub(in crate::ctl::import) struct Covered {
 }
 
 /// Client ports of nodes, with a connection to those that were asked.
-pub(in crate::ctl::import) struct Nodes<'a> {
+pub(in crate::ctl) struct Nodes<'a> {
     runtime: &'a Runtime,
     login: Login,
     pub(in crate::ctl::import) addresses: Vec<String>,
@@ -40,7 +40,7 @@ pub(in crate::ctl::import) struct Nodes<'a> {
 
 impl<'a> Nodes<'a> {
     /// The running nodes of the cluster that has these nodes or routers, and what they say of themselves.
-    pub(in crate::ctl::import) fn find(
+    pub(in crate::ctl) fn find(
         runtime: &'a Runtime,
         named: &[String],
         login: &Login,
@@ -134,7 +134,7 @@ impl<'a> Nodes<'a> {
 
     /// Asks the nodes in turn and follows redirects, until a primary answers. Gives its address and its
     /// reply. The request must bear being sent twice.
-    fn ask_primary(
+    pub(in crate::ctl) fn ask_primary(
         &mut self,
         words: &[&[u8]],
         patience: Duration,
@@ -300,7 +300,7 @@ pub(super) fn ends_of(slots: &SlotSet) -> Vec<Vec<u8>> {
 /// The slots that a reply covers, and its result.
 pub(super) fn covered(reply: &[u8]) -> Option<(SlotSet, &[u8])> {
     let (mut elements, mut slots) = (Elements::new(reply), SlotSet::none());
-    elements.array()?;
+    let has_seam = elements.array()? == 3;
     for _ in 0..elements.array()? {
         elements.array()?;
         let mut slot = || {
@@ -309,6 +309,10 @@ pub(super) fn covered(reply: &[u8]) -> Option<(SlotSet, &[u8])> {
                 .filter(|slot| *slot < SLOT_COUNT)
         };
         slots.insert_run(slot()?, slot()?);
+    }
+    if has_seam {
+        // Marks have their own proof, and a restore counts and empties a cluster that no client uses.
+        elements.integer()?;
     }
     Some((slots, elements.rest()))
 }

@@ -1,0 +1,245 @@
+//! `kvorum ctl ranges`: ordered databases, and their ranges by hand.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStrExt;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use clap::{Args, Subcommand, ValueEnum};
+use kvorum_base::name::DATABASES;
+use kvorum_secret::to_hex;
+use kvorum_server::control::cluster::Order;
+use kvorum_server::control::ranges::{RangePicture, text_of};
+
+use super::cluster::{Access, give, print_json};
+use super::import::moment::nodes::Nodes;
+use super::import::runtime;
+use super::picture::amount;
+use super::survey::Survey;
+use crate::link::Login;
+
+/// How long a new cluster may take to serve, and a boundary to walk.
+const PATIENCE: Duration = Duration::from_secs(120);
+/// Between two looks.
+const LOOK: Duration = Duration::from_millis(100);
+/// `kvorum ctl status` names so many ranges of a shard at most.
+const LABELS_MAX: usize = 8;
+
+/// How a database spreads its keys over the shards.
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Keys {
+    /// By the hash of each key, as in Redis Cluster
+    Hashed,
+    /// In ranges, so that KVORUM.RANGE reads them in order; cluster clients cannot use such a database
+    Ordered,
+}
+
+#[derive(Args)]
+pub(super) struct Options {
+    /// Number of the database [default: 0; all for list]
+    #[arg(long, global = true, value_name = "N")]
+    #[arg(value_parser = clap::value_parser!(u8).range(..i64::from(DATABASES)))]
+    database: Option<u8>,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// List the ranges with their shards, sizes and loads
+    List,
+    /// Make an empty database ordered; you cannot undo this
+    Order,
+    /// Make a key the beginning of a range; the cluster never removes this boundary by itself
+    Split {
+        /// First key of the new range
+        key: OsString,
+    },
+    /// Join the two ranges that meet at a key; both must be in one shard
+    Join {
+        /// First key of the upper range
+        key: OsString,
+    },
+    /// Move a range to a shard
+    Move {
+        /// Any key of the range
+        key: OsString,
+        /// Name or number of the shard
+        shard: String,
+    },
+}
+
+pub(super) fn run(named: &[String], options: &Options, access: &Access) -> Result<(), String> {
+    let database = options.database.unwrap_or(0);
+    match &options.command {
+        Command::List => return list(named, options.database, access),
+        Command::Order => order(named, database)?,
+        Command::Split { key } => change(named, (database, key.as_bytes()), "SPLIT")?,
+        Command::Join { key } => change(named, (database, key.as_bytes()), "JOIN")?,
+        Command::Move { key, shard } => {
+            let (survey, key) = (Survey::take(named), to_hex(key.as_bytes()));
+            let entrances = survey.entrances()?;
+            let range = of(&survey, database).rfind(|range| range.from_hex <= key);
+            let slot = range.ok_or_else(|| not_ordered(database))?.slot;
+            let (slots, shard) = (vec![(slot, slot)], shard.clone());
+            return give(&entrances, &Order::MoveSlots { slots, shard }, access);
+        }
+    }
+    list(named, Some(database), access)
+}
+
+fn not_ordered(database: u8) -> String {
+    format!(
+        "database {database} is not ordered: 'kvorum ctl ranges order --database {database}' orders an empty one"
+    )
+}
+
+/// The ranges that the best informed node knows of.
+pub(super) fn all(survey: &Survey) -> &[RangePicture] {
+    let statuses = survey
+        .running()
+        .filter(|process| process.ready)
+        .chain(survey.running());
+    let tables = statuses.filter_map(|process| Some(&process.status.as_ref()?.ranges[..]));
+    tables
+        .into_iter()
+        .find(|table| !table.is_empty())
+        .unwrap_or_default()
+}
+
+/// Those of one database.
+pub(crate) fn of(survey: &Survey, database: u8) -> impl DoubleEndedIterator<Item = &RangePicture> {
+    all(survey)
+        .iter()
+        .filter(move |range| range.database == database)
+}
+
+/// Has a database ordered, and waits until the nodes know all of its ranges.
+pub(crate) fn order(named: &[String], database: u8) -> Result<(), String> {
+    ask(named, &[b"ORDER", database.to_string().as_bytes()])?;
+    wait(named, "the nodes do not know the ranges yet", |survey| {
+        let ranges: Vec<_> = of(survey, database).collect();
+        let ends = std::iter::once("").chain(ranges.iter().map(|range| &range.to[..]));
+        !ranges.is_empty() && ends.eq(ranges.iter().map(|range| &range.from[..]).chain([""]))
+    })
+}
+
+/// The same for database 0 of a cluster that may just have been made.
+pub(super) fn order_when_ready(http: &[String]) -> Result<(), String> {
+    wait(http, "the cluster is not ready", |survey| {
+        let groups = survey.needed_groups();
+        let is_raised = |level| kvorum_kv::Rule::Ranges.holds_at(level);
+        !groups.is_empty()
+            && groups.values().all(|group| {
+                group
+                    .primary()
+                    .is_some_and(|primary| is_raised(primary.level))
+            })
+    })?;
+    order(http, 0)
+}
+
+/// Splits or joins, and waits until the boundary has arrived.
+fn change(named: &[String], (database, key): (u8, &[u8]), verb: &str) -> Result<(), String> {
+    ask(
+        named,
+        &[verb.as_bytes(), database.to_string().as_bytes(), key],
+    )?;
+    let (hex, what) = (
+        to_hex(key),
+        format!("the boundary at {} still walks", text_of(key)),
+    );
+    wait(named, &what, |survey| {
+        let below = of(survey, database).rfind(|range| range.from_hex < hex);
+        let is_boundary = of(survey, database).any(|range| range.from_hex == hex);
+        is_boundary == (verb == "SPLIT") && below.is_none_or(|range| !range.walks)
+    })
+}
+
+fn ask(named: &[String], words: &[&[u8]]) -> Result<(), String> {
+    let runtime = runtime()?;
+    let (mut nodes, _) = Nodes::find(&runtime, named, &Login::of_operator())?;
+    let words = [&[&b"KVORUM.RANGES"[..]], words].concat();
+    let asked = nodes.ask_primary(&words, PATIENCE).map(drop);
+    asked.map_err(|text| text.strip_prefix("ERR ").unwrap_or(&text).to_owned())
+}
+
+fn wait(named: &[String], what: &str, is_so: impl Fn(&Survey) -> bool) -> Result<(), String> {
+    let began = Instant::now();
+    while !is_so(&Survey::take(named)) {
+        if began.elapsed() > PATIENCE {
+            return Err(format!(
+                "{what}: see 'kvorum ctl status', then run this command again"
+            ));
+        }
+        sleep(LOOK);
+    }
+    Ok(())
+}
+
+fn list(named: &[String], database: Option<u8>, access: &Access) -> Result<(), String> {
+    let survey = Survey::take(named);
+    survey.entrances()?;
+    let is_meant =
+        |range: &&RangePicture| database.is_none_or(|database| range.database == database);
+    let ranges: Vec<_> = all(&survey).iter().filter(is_meant).collect();
+    if access.json {
+        return print_json(&ranges);
+    }
+    if ranges.is_empty() {
+        println!("{}", not_ordered(database.unwrap_or(0)));
+    }
+    for ranges in ranges.chunk_by(|one, next| one.database == next.database) {
+        println!("database {}", ranges[0].database);
+        for range in ranges {
+            let to = if range.to.is_empty() {
+                "the end".to_owned()
+            } else {
+                format!("\"{}\"", range.to)
+            };
+            println!(
+                "  \"{}\" to before {to}  shard {}  slot {}  {} keys  {}  {} requests/s{}",
+                range.from,
+                range.shard,
+                range.slot,
+                range.keys,
+                amount(range.bytes),
+                range.requests_per_second,
+                if range.walks {
+                    "  being split or joined"
+                } else {
+                    ""
+                }
+            );
+        }
+    }
+    Ok(())
+}
+
+/// The lines of `kvorum ctl status` below a shard: one for each database of which it has ranges.
+pub(super) fn summary(survey: &Survey, shard: u64) -> Vec<String> {
+    let ranges: Vec<_> = all(survey)
+        .iter()
+        .filter(|range| range.shard == shard)
+        .collect();
+    let line = |ranges: &[&RangePicture]| {
+        let labels = ranges.iter().take(LABELS_MAX).map(|range| &range.label[..]);
+        let more = ranges
+            .len()
+            .checked_sub(LABELS_MAX + 1)
+            .map(|more| format!(" and {} more", more + 1));
+        let sum = |of: fn(&RangePicture) -> u64| ranges.iter().map(|range| of(range)).sum::<u64>();
+        format!(
+            "ranges of database {}: {}{}  {}  {} requests/s",
+            ranges[0].database,
+            labels.collect::<Vec<_>>().join(", "),
+            more.unwrap_or_default(),
+            amount(sum(|range| range.bytes)),
+            sum(|range| range.requests_per_second)
+        )
+    };
+    ranges
+        .chunk_by(|one, next| one.database == next.database)
+        .map(line)
+        .collect()
+}

@@ -1,0 +1,64 @@
+// The ranges of ordered databases: which keys each has, where it is, and how large and busy.
+import type { Overview, Range } from "./api";
+import { bytes, count } from "./format";
+import { nameOf } from "./moves";
+
+/** A shard's card names so many ranges at most. */
+const LABELS_MAX = 4;
+
+/** The ranges of a shard in a few words; empty if it has none. */
+export function rangesOf(overview: Overview, shard: number): string {
+  const own = (overview.ranges ?? []).filter((range) => range.shard === shard);
+  const labels = own.map((range) => (range.database === 0 ? range.label : `${range.label} (db ${range.database})`));
+  const more = labels.length > LABELS_MAX ? ` and ${labels.length - LABELS_MAX} more` : "";
+  return labels.slice(0, LABELS_MAX).join(", ") + more;
+}
+
+/** The range of database 0 that has a key, if that database is ordered. */
+export function rangeOf(overview: Overview, key: string): Range | undefined {
+  const hex = Array.from(new TextEncoder().encode(key), (byte) => byte.toString(16).padStart(2, "0")).join("");
+  return (overview.ranges ?? []).filter((range) => range.database === 0 && range.from_hex <= hex).pop();
+}
+
+export function Ranges({ overview }: { overview: Overview }) {
+  if (!overview.ranges) {
+    return null;
+  }
+  return (
+    <section aria-labelledby="ranges-title">
+      <h2 id="ranges-title">Ranges</h2>
+      <table>
+        <thead>
+          <tr>
+            <th scope="col">Range</th>
+            <th scope="col">Shard</th>
+            <th scope="col" className="number">
+              Keys
+            </th>
+            <th scope="col" className="number">
+              Size
+            </th>
+            <th scope="col" className="number wide">
+              Requests a second
+            </th>
+          </tr>
+        </thead>
+        <tbody>
+          {overview.ranges.map((range) => (
+            <tr key={`${range.database} ${range.from_hex}`}>
+              <th scope="row" title={`"${range.from}" to before ${range.to ? `"${range.to}"` : "the end"}`}>
+                {range.label}
+                {range.database !== 0 && ` (db ${range.database})`}
+                {range.walks && <span className="moves">being split or joined</span>}
+              </th>
+              <td>{nameOf(overview, range.shard)}</td>
+              <td className="number">{count(range.keys)}</td>
+              <td className="number">{bytes(range.bytes)}</td>
+              <td className="number wide">{count(range.requests_per_second)}</td>
+            </tr>
+          ))}
+        </tbody>
+      </table>
+    </section>
+  );
+}
