@@ -4,8 +4,8 @@
 //! 2. One goes from the fullest to the emptiest, if that makes their bytes more even.
 //! 3. A small, quiet range goes to such a neighbour, whose primary then joins them.
 //!
-//! Each rule takes at most two thirds of a difference, so no range swings. The second rule never makes a
-//! shard the busiest, or it would undo the first; and it leaves the ranges of the third alone.
+//! Each rule takes at most two thirds of a difference, so no range swings. The second rule takes no busy
+//! range to a busier shard, or it would undo the first; and it leaves the ranges of the third alone.
 
 use std::collections::BTreeMap;
 
@@ -14,6 +14,7 @@ use kvorum_cluster::{Command, MANAGER, ShardRef, SlotRuns, Stage, State};
 use kvorum_front::{RangeNote, RangeTable};
 
 use super::RangeLimits;
+use crate::limits::RANGE_SMALL_DIVISOR;
 
 /// What the shard manager's primary is to propose for the ranges, if anything.
 pub(crate) fn command(
@@ -49,7 +50,9 @@ fn choose(
 ) -> Option<(Slot, GroupId)> {
     let loads = sums(notes, shards, |note| note.load);
     let keeps_loads = |note: &RangeNote, to: GroupId| {
-        !note.may_join && loads[&to] + note.load < loads[&note.group].max(limits.busy_per_second)
+        let is_quiet = note.load < limits.busy_per_second / RANGE_SMALL_DIVISOR;
+        let has_room = loads[&to] + note.load < loads[&note.group].max(limits.busy_per_second);
+        !note.may_join && (is_quiet || has_room)
     };
     even_out(
         notes,
@@ -94,7 +97,7 @@ fn even_out(
             Some(sum - lowest).filter(|difference| *difference >= least.max(sum / 4))?;
         let helps = |note: &&&RangeNote| {
             note.group == *from
-                && (least / 8..=difference / 3 * 2).contains(&measure(note))
+                && (least / RANGE_SMALL_DIVISOR..=difference / 3 * 2).contains(&measure(note))
                 && may_go(note, *to)
         };
         let best = notes.iter().filter(helps);
