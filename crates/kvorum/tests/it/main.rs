@@ -24,6 +24,7 @@ mod kubernetes;
 mod links;
 mod listening;
 mod load;
+mod manual;
 mod mapreduce;
 mod mapreduce_cluster;
 mod mapreduce_keys;
