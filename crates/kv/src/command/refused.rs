@@ -36,7 +36,7 @@ pub const REFUSED: &[Refused] = &[
     refused(
         Group::Generic.name(),
         &["migrate"],
-        "slots move with 'kvorum ctl moves', while they are used",
+        "move slots with 'kvorum ctl shards move', while clients use them",
     ),
     refused(
         Group::Generic.name(),
@@ -46,12 +46,12 @@ pub const REFUSED: &[Refused] = &[
     refused(
         Group::Hyperloglog.name(),
         &["pfdebug", "pfselftest"],
-        "it is for those who build Redis",
+        "this command serves only the development of Redis",
     ),
     refused(
         "scripting",
         &["script|debug"],
-        "a script runs on all replicas at once, where nobody can stop it",
+        "a script runs on all replicas at once, so a client cannot stop it",
     ),
     refused(
         Group::Server.name(),
@@ -74,12 +74,12 @@ pub const REFUSED: &[Refused] = &[
     refused(
         Group::Server.name(),
         &["debug"],
-        "it stops or damages a server on purpose; kill the process or pause it instead",
+        "this command stops or damages a server on purpose; kill or pause the process instead",
     ),
     refused(
         Group::Server.name(),
         &["shutdown"],
-        "a node ends by SIGTERM, and hands over before; 'kvorum ctl nodes drain' empties it for good",
+        "stop a node with SIGTERM, and it first hands its primaries over; 'kvorum ctl nodes drain' empties it",
     ),
     refused(
         Group::Server.name(),
@@ -113,7 +113,7 @@ pub const REFUSED: &[Refused] = &[
             "arseek",
             "arset",
         ],
-        "there is no type of arrays; a hash takes numbers as fields",
+        "kvorum has no arrays; use a hash with numbers as fields",
     ),
     refused(
         "vector-set",
@@ -132,7 +132,7 @@ pub const REFUSED: &[Refused] = &[
             "vsetattr",
             "vsim",
         ],
-        "there is no type of vector sets",
+        "kvorum has no vector sets",
     ),
     refused(
         Group::String.name(),
@@ -160,7 +160,7 @@ pub const REFUSED: &[Refused] = &[
             "cluster|syncslots",
             "trimslots",
         ],
-        "slots move with 'kvorum ctl moves', while they are used",
+        "move slots with 'kvorum ctl shards move', while clients use them",
     ),
     refused(
         Group::Cluster.name(),
@@ -170,7 +170,7 @@ pub const REFUSED: &[Refused] = &[
     refused(
         Group::Cluster.name(),
         &["cluster|slaves"],
-        "its name is CLUSTER REPLICAS",
+        "use CLUSTER REPLICAS",
     ),
     refused(
         Group::Cluster.name(),
@@ -185,17 +185,17 @@ pub const REFUSED: &[Refused] = &[
     refused(
         Group::Server.name(),
         &["commandlog"],
-        "SLOWLOG tells the slow commands",
+        "SLOWLOG lists the slow commands",
     ),
     refused(
         Group::Server.name(),
         &["hotkeys"],
-        "nobody counts how often a key is used",
+        "kvorum does not count how often clients use a key",
     ),
     refused(
         "scripting",
         &["script|show"],
-        "a script's text may be forgotten at any time, so its client keeps it",
+        "kvorum may forget a script's text at any time, so the client must keep it",
     ),
 ];
 

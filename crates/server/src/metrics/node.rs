@@ -64,7 +64,7 @@ const TOTALS: &[Figure<NodeStatus>] = &[
     ),
     (
         "kvorum_messages_published_total",
-        "Messages to whoever listens (PUBLISH) that clients sent.",
+        "Messages that clients published (PUBLISH).",
         |node| node.counted("published"),
     ),
     (
