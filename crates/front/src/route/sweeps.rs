@@ -39,6 +39,7 @@ use crate::{Door, Front};
 const MALFORMED: &[u8] = b"ERR a node does not say which slots it covered, or how to go on";
 const WALKING: &[u8] =
     b"TRYAGAIN ranges were split and moved each time that their keys were counted";
+const NO_RANGES: &str = "TRYAGAIN the ranges of this database are not known here yet";
 
 /// What is done with the keys.
 #[derive(Debug)]
@@ -390,6 +391,9 @@ impl Front {
                 && self.now_tick < call.deadline_tick =>
             {
                 self.hold_call(&call.with(sweep.spec, &sweep.args), Cause::Group(0));
+            }
+            _ if text.starts_with(ORDERED.as_bytes()) && call.door == Door::Redis => {
+                self.reply_error(call.asked, NO_RANGES);
             }
             _ => self.reply_error(call.asked, text),
         }
