@@ -281,7 +281,7 @@ fn a_backup_has_the_other_shards(node: &Node, dir: &TempDir) {
         &folder,
     ]);
     assert!(
-        said.contains("-16383; transactions may be incomplete in slots 3300\n"),
+        said.contains("-16383 are missing; transactions may be incomplete in slots 3300\n"),
         "{said}"
     );
     let other_dir = TempDir::new();
