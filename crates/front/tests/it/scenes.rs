@@ -97,7 +97,9 @@ pub(crate) fn count_while_keys_walk(planted: Planted) -> Reply {
     };
     let walk = |world: &mut World, verb: &str| {
         change(world, &format!("KVORUM.RANGES {verb} 0 m"));
-        change(world, "KVORUM.RANGES WALK 0 a");
+        for _ in 'a'..='z' {
+            change(world, "KVORUM.RANGES WALK 0 a");
+        }
     };
     world.cluster.truth.owner.fill(0);
     change(&mut world, "KVORUM.RANGES ORDER 0");
