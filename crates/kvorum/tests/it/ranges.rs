@@ -11,7 +11,7 @@ use kvorum_server::control::ranges::RangePicture;
 use crate::browser::Browser;
 use crate::clients::ignored;
 use crate::cluster::Up;
-use crate::process::{TempDir, free_port, my_turn, refused, succeeds, wait_for};
+use crate::process::{TempDir, free_port, kvorum, my_turn, refused, succeeds, wait_for};
 use crate::resp::{Client, Reply, bulk, ok};
 use crate::transactions::{connect, say};
 
@@ -290,7 +290,7 @@ fn backups_files_and_jobs_have_all_keys_of_an_ordered_database() {
         format!("{nodes}?match=*:doc"),
         format!("{nodes}?prefix=count:"),
     );
-    succeeds(&[
+    let mut job = kvorum(&[
         "mr",
         "run",
         "--map",
@@ -303,6 +303,9 @@ fn backups_files_and_jobs_have_all_keys_of_an_ordered_database() {
         &output,
         "--quiet",
     ]);
+    // A job whose output is keys leaves its result files where it runs.
+    let job = job.current_dir(dir.path()).output().expect("run");
+    assert!(job.status.success(), "{job:?}");
     assert_eq!(
         say(&mut client, "KVORUM.RANGE count: count; WITHVALUES"),
         "count:word 26"
