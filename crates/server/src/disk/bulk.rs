@@ -25,6 +25,7 @@ use kvorum_node::format::pieces::ChunkError;
 use kvorum_node::group::snapshot::SnapshotWriter;
 
 use super::faults::Faults;
+use super::removal::Remover;
 use super::{make_dir, spawn, sync_dir};
 use crate::mail::{DiskReport, Mail, Mailbox};
 use crate::metrics::{Counter, Metrics};
@@ -68,11 +69,9 @@ pub struct Bulk {
 
 impl Bulk {
     /// Starts the thread; removes what an earlier one left half written.
-    ///
-    /// # Errors
-    /// As the system says.
-    pub fn start(
+    pub(super) fn start(
         dir: &Path,
+        remover: Remover,
         bandwidth: u64,
         faults: Faults,
         metrics: Arc<Metrics>,
@@ -96,6 +95,7 @@ impl Bulk {
         let worker = Worker {
             granted: granted.clone(),
             dir: dir.to_owned(),
+            remover,
             bandwidth: bandwidth.clone(),
             faults,
             metrics,
@@ -217,6 +217,7 @@ impl SnapshotFile {
 
 struct Worker {
     dir: PathBuf,
+    remover: Remover,
     bandwidth: Arc<AtomicU64>,
     faults: Faults,
     metrics: Arc<Metrics>,
@@ -255,7 +256,7 @@ impl Worker {
                 Job::Remove { group, number } => {
                     let path = path_of(&self.dir, group, number);
                     let bytes = path.metadata().map_or(0, |metadata| metadata.len());
-                    match std::fs::remove_file(&path) {
+                    match self.remover.remove(&path) {
                         Ok(()) => self.faults.give_room(bytes),
                         Err(error) => tracing::warn!("cannot remove {}: {error}", path.display()),
                     }
@@ -426,6 +427,7 @@ mod tests {
         let worker = Worker {
             granted: Arc::new(u64::MAX.into()),
             dir: dir.path().to_owned(),
+            remover: Remover::start().expect("started"),
             bandwidth: Arc::new(u64::MAX.into()),
             faults,
             metrics: Arc::new(Metrics::default()),

@@ -1,10 +1,11 @@
-//! The disk, behind three threads.
+//! The disk, behind four threads.
 //!
 //! - The **log thread** writes a batch to its segment and syncs it. The lane may do the same itself
 //!   where waiting costs nobody ([`sync_policy`]).
 //! - The **segments thread** makes the files of segments ahead of need, and takes them back
 //!   ([`segments`]).
 //! - The **bulk thread** writes snapshot files, slowly ([`bulk`]).
+//! - The **removal thread** frees the blocks of removed files, slowly too (`removal`).
 //!
 //! A write that finds no room is repeated until there is some (`writer`). Any other failed write of the log,
 //! and every failed sync of it, is the last thing these threads do: [`DiskReport::Failed`] goes to the lane,
@@ -12,6 +13,7 @@
 
 pub mod bulk;
 pub mod faults;
+mod removal;
 pub mod segments;
 pub mod startup;
 pub mod sync_policy;
@@ -32,7 +34,7 @@ use kvorum_node::{BatchSeq, SegmentId};
 use crate::config::SyncMode;
 use crate::identity::KeptManifest;
 use crate::mail::{DiskReport, Mail, Mailbox};
-use crate::metrics::Metrics;
+use crate::metrics::{Counter, Metrics};
 use faults::Faults;
 use segments::SegmentFiles;
 use sync_policy::{SyncPolicy, Turn, Where};
@@ -100,12 +102,15 @@ impl Disk {
         spawn("kvorum-log", move || {
             log_writer.run(&log_jobs, &log_mailbox);
         })?;
-        let (segment_files, segment_mailbox) = (files, mailbox.clone());
+        let remover = files.remover().clone();
+        let (segment_metrics, segment_mailbox) = (metrics.clone(), mailbox.clone());
         spawn("kvorum-segments", move || {
-            run_segments(&segment_files, &segment_jobs, &segment_mailbox);
+            let log_bytes = &segment_metrics.log_bytes;
+            run_segments(&files, log_bytes, &segment_jobs, &segment_mailbox);
         })?;
         let bulk = bulk::Bulk::start(
             snapshots,
+            remover,
             options.snapshot_bandwidth,
             options.faults,
             metrics,
@@ -239,10 +244,15 @@ fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> io::Result<()> {
         .map(drop)
 }
 
-fn run_segments(files: &SegmentFiles, jobs: &Receiver<SegmentJob>, mailbox: &Mailbox) {
+fn run_segments(
+    files: &SegmentFiles,
+    log_bytes: &Counter,
+    jobs: &Receiver<SegmentJob>,
+    mailbox: &Mailbox,
+) {
     while let Ok(job) = jobs.recv() {
         let report = match job {
-            SegmentJob::Make(segment) => match files.make(segment) {
+            SegmentJob::Make(segment) => match files.make(segment, log_bytes) {
                 Ok(()) => DiskReport::SegmentReady(segment),
                 Err(error) if segments::is_full(&error) => DiskReport::SegmentRefused(segment),
                 Err(error) => {

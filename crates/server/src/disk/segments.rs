@@ -19,17 +19,24 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use kvorum_node::SegmentId;
 use rustix::io::Errno;
 
 use super::faults::Faults;
+use super::removal::Remover;
 use super::{ROOM_PAUSE, make_dir, sync_dir};
+use crate::metrics::Counter;
 
 /// Files that are kept for another use; more are removed.
 const FREE_FILES_MAX: usize = 4;
 /// Written and synced at once while a file is made.
 const FILL_BYTES: usize = 1 << 20;
+/// Beside a growing log a file is made with pauses, while it stays so many times ahead of that growth.
+const FILL_LEAD: u64 = 8;
+/// The pause after a piece, in milliseconds.
+const FILL_PAUSE_MS_MAX: u32 = 30;
 
 /// The segment files of one lane.
 #[derive(Debug)]
@@ -37,6 +44,7 @@ pub struct SegmentFiles {
     dir: PathBuf,
     segment_bytes: u64,
     faults: Faults,
+    remover: Remover,
     state: Mutex<State>,
 }
 
@@ -93,8 +101,13 @@ impl SegmentFiles {
             dir,
             segment_bytes,
             faults,
+            remover: Remover::start()?,
             state: Mutex::new(state),
         })
+    }
+
+    pub(super) fn remover(&self) -> &Remover {
+        &self.remover
     }
 
     /// The segments in use, oldest first.
@@ -135,12 +148,12 @@ impl SegmentFiles {
     }
 
     /// Makes the file of a segment; durable, also its name, when this returns. One that an earlier
-    /// process made is taken as it is.
+    /// process made is taken as it is. `log_bytes` counts what the log writes meanwhile.
     ///
     /// # Errors
     /// As the system says; nothing is left behind then. [`is_full`] tells a full disk from a broken
     /// one.
-    pub fn make(&self, segment: SegmentId) -> io::Result<()> {
+    pub fn make(&self, segment: SegmentId, log_bytes: &Counter) -> io::Result<()> {
         if let Ok(file) = self.file(segment) {
             if file.metadata()?.len() == self.segment_bytes {
                 return Ok(());
@@ -155,7 +168,7 @@ impl SegmentFiles {
         match reused {
             Some(old) => std::fs::rename(self.path("free", old), &path)
                 .inspect_err(|_| self.lock().free.push(old))?,
-            None => self.fill(segment, &path)?,
+            None => self.fill(segment, &path, log_bytes)?,
         }
         sync_dir(&self.dir)?;
         let file = OpenOptions::new().read(true).write(true).open(&path)?;
@@ -163,28 +176,29 @@ impl SegmentFiles {
         Ok(())
     }
 
-    fn fill(&self, segment: SegmentId, path: &Path) -> io::Result<()> {
+    fn fill(&self, segment: SegmentId, path: &Path, log_bytes: &Counter) -> io::Result<()> {
         self.faults.take_room(self.segment_bytes)?;
         let temporary = self.path("new", segment);
-        let filled = (|| {
+        let made = (|| {
             let mut file = File::create(&temporary)?;
             let zeros = vec![0; FILL_BYTES];
-            let mut left = self.segment_bytes;
-            while left > 0 {
-                let piece = left.min(FILL_BYTES as u64);
+            let (mut filled, mut seen, logged_before) = (0, 0, log_bytes.get());
+            while filled < self.segment_bytes {
+                give_way(filled, &mut seen, || log_bytes.get() - logged_before);
+                let piece = (self.segment_bytes - filled).min(FILL_BYTES as u64);
                 file.write_all(&zeros[..piece as usize])?;
                 // All at once would hold up every other sync of the disk until all of it is written.
                 file.sync_data()?;
-                left -= piece;
+                filled += piece;
             }
             file.sync_all()?;
             std::fs::rename(&temporary, path)
         })();
-        if filled.is_err() {
+        if made.is_err() {
             let _ = std::fs::remove_file(&temporary);
             self.faults.give_room(self.segment_bytes);
         }
-        filled
+        made
     }
 
     /// Takes a segment's file back, for another use or for good. Waits where even that needs room.
@@ -203,19 +217,18 @@ impl SegmentFiles {
     }
 
     fn keep_or_remove(&self, segment: SegmentId) -> io::Result<()> {
-        let mut state = self.lock();
-        // The log thread may hold the file a moment longer: it never writes there any more.
-        state.open.remove(&segment);
+        // The log thread may hold the file a moment longer: it never writes there any more. It needs the lock
+        // for each batch, so no call of the system is made under it.
+        self.lock().open.remove(&segment);
         let path = self.path("wal", segment);
-        if state.free.len() < FREE_FILES_MAX
-            && std::fs::metadata(&path)?.len() == self.segment_bytes
-        {
+        let is_wanted = self.lock().free.len() < FREE_FILES_MAX;
+        if is_wanted && std::fs::metadata(&path)?.len() == self.segment_bytes {
             match std::fs::rename(&path, self.path("free", segment)) {
                 Err(error) if is_full(&error) => {}
-                renamed => return renamed.map(|()| state.free.push(segment)),
+                renamed => return renamed.map(|()| self.lock().free.push(segment)),
             }
         }
-        std::fs::remove_file(path)?;
+        self.remover.remove(&path)?;
         self.faults.give_room(self.segment_bytes);
         Ok(())
     }
@@ -235,6 +248,20 @@ impl SegmentFiles {
 
     fn lock(&self) -> std::sync::MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Pauses between two pieces of a new file. `seen` is what was logged before the last piece: a log that has
+/// written nothing since may be waiting for the file, and one that writes fast soon will.
+fn give_way(filled: u64, seen: &mut u64, logged: impl Fn() -> u64) {
+    if std::mem::replace(seen, logged()) == *seen {
+        return;
+    }
+    for _ in 0..FILL_PAUSE_MS_MAX {
+        if logged() >= filled / FILL_LEAD {
+            return;
+        }
+        std::thread::sleep(Duration::from_millis(1));
     }
 }
 
@@ -311,12 +338,12 @@ mod tests {
     fn files_are_used_again_with_their_old_bytes() {
         let dir = TempDir::new("segments");
         let files = SegmentFiles::open(dir.path(), 0, BYTES, Faults::default()).expect("open");
-        files.make(SegmentId(1)).expect("made");
+        files.make(SegmentId(1), &Counter::default()).expect("made");
         let file = files.file(SegmentId(1)).expect("file");
         file.write_all_at(b"old", 512).expect("written");
         files.free(SegmentId(1)).expect("freed");
         assert_eq!(names(&dir), ["free-0000000001"]);
-        files.make(SegmentId(2)).expect("made");
+        files.make(SegmentId(2), &Counter::default()).expect("made");
         assert_eq!(names(&dir), ["wal-0000000002"]);
         let mut bytes = Vec::new();
         files.read_into(SegmentId(2), &mut bytes).expect("bytes");
@@ -329,7 +356,9 @@ mod tests {
         let dir = TempDir::new("segments");
         let files = SegmentFiles::open(dir.path(), 0, BYTES, Faults::default()).expect("open");
         for number in [10, 9, 11] {
-            files.make(SegmentId(number)).expect("made");
+            files
+                .make(SegmentId(number), &Counter::default())
+                .expect("made");
         }
         files.free(SegmentId(9)).expect("freed");
         drop(files);
@@ -354,10 +383,16 @@ mod tests {
         let dir = TempDir::new("segments");
         let open =
             |bytes| SegmentFiles::open(dir.path(), 0, bytes, Faults::default()).expect("open");
-        open(BYTES).make(SegmentId(1)).expect("made");
-        open(BYTES).make(SegmentId(1)).expect("there");
+        open(BYTES)
+            .make(SegmentId(1), &Counter::default())
+            .expect("made");
+        open(BYTES)
+            .make(SegmentId(1), &Counter::default())
+            .expect("there");
         let larger = open(2 * BYTES);
-        larger.make(SegmentId(1)).expect("made anew");
+        larger
+            .make(SegmentId(1), &Counter::default())
+            .expect("made anew");
         assert_eq!(
             larger
                 .file(SegmentId(1))
@@ -370,18 +405,38 @@ mod tests {
     }
 
     #[test]
+    fn a_new_file_pauses_only_well_ahead_of_a_growing_log() {
+        let pauses = |logged: u64| {
+            let looks = std::cell::Cell::new(0);
+            give_way(8000, &mut 500, || {
+                looks.set(looks.get() + 1);
+                logged
+            });
+            looks.get() > 2
+        };
+        assert_eq!(
+            [500, 501, 999, 1000].map(pauses),
+            [false, true, true, false]
+        );
+    }
+
+    #[test]
     fn few_free_files_are_kept() {
         let dir = TempDir::new("segments");
         let files = SegmentFiles::open(dir.path(), 0, BYTES, Faults::default()).expect("open");
         for number in 1..=7 {
-            files.make(SegmentId(number)).expect("made");
+            files
+                .make(SegmentId(number), &Counter::default())
+                .expect("made");
         }
         for number in 1..=7 {
             files.free(SegmentId(number)).expect("freed");
         }
         assert_eq!(names(&dir).len(), FREE_FILES_MAX);
         files.remove_a_free_file();
-        files.make(SegmentId(8)).expect("made of another one");
+        files
+            .make(SegmentId(8), &Counter::default())
+            .expect("made of another one");
         assert_eq!(names(&dir).len(), FREE_FILES_MAX - 1);
     }
 
@@ -390,12 +445,16 @@ mod tests {
         let dir = TempDir::new("segments");
         let faults = Faults::with_room(2 * BYTES);
         let files = SegmentFiles::open(dir.path(), 0, BYTES, faults).expect("open");
-        files.make(SegmentId(1)).expect("room");
-        files.make(SegmentId(2)).expect("room");
-        let error = files.make(SegmentId(3)).expect_err("full");
+        files.make(SegmentId(1), &Counter::default()).expect("room");
+        files.make(SegmentId(2), &Counter::default()).expect("room");
+        let error = files
+            .make(SegmentId(3), &Counter::default())
+            .expect_err("full");
         assert!(is_full(&error), "{error}");
         assert_eq!(names(&dir).len(), 2);
         files.free(SegmentId(1)).expect("freed");
-        files.make(SegmentId(3)).expect("used again");
+        files
+            .make(SegmentId(3), &Counter::default())
+            .expect("used again");
     }
 }

@@ -8,7 +8,8 @@
 //! A *sync* of the log that fails is never repeated, whatever its reason. A kernel reports a lost write once
 //! and then forgets it: the next sync would "succeed" for both.
 
-use std::io;
+use std::fs::File;
+use std::io::{self, IoSlice};
 use std::os::unix::fs::FileExt;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::mpsc::Receiver;
@@ -16,6 +17,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
 use kvorum_node::LEVEL_FIRST;
+use rustix::io::{pwritev, retry_on_intr};
 
 use super::faults::Faults;
 use super::segments::{SegmentFiles, is_full};
@@ -23,6 +25,9 @@ use super::{Append, ROOM_PAUSE};
 use crate::identity::KeptManifest;
 use crate::mail::{DiskReport, Mail, Mailbox};
 use crate::metrics::Metrics;
+
+/// One page of the system's cache.
+static ZEROS: [u8; 4096] = [0; _];
 
 /// Why a batch is not durable, with a sentence for the operator.
 #[derive(Debug)]
@@ -130,7 +135,9 @@ impl LogWriter {
             append.upto
         );
         self.faults.before_write().map_err(of_write)?;
-        file.write_all_at(&append.frame, offset).map_err(of_write)?;
+        let page_end = end.next_multiple_of(ZEROS.len() as u64);
+        let padding = (page_end.min(self.files.segment_bytes()) - end) as usize;
+        write_padded(&file, &append.frame, padding, offset).map_err(of_write)?;
         self.faults.before_sync().map_err(of_sync)?;
         file.sync_data().map_err(of_sync)
     }
@@ -147,5 +154,15 @@ impl LogWriter {
     fn fail(&self, text: String) -> Unwritten {
         self.failed.store(true, Ordering::Release);
         Unwritten::Failed(text)
+    }
+}
+
+/// Writes a batch, and zeros up to the end of its page. Otherwise the system would first read a page that has
+/// left its cache. To a reader of the log, zeros and the bytes of an earlier use are the same.
+fn write_padded(file: &File, frame: &[u8], padding: usize, offset: u64) -> io::Result<()> {
+    let parts = [frame, &ZEROS[..padding]];
+    match retry_on_intr(|| pwritev(file, &parts.map(IoSlice::new), offset))? {
+        written if written == frame.len() + padding => Ok(()),
+        written => file.write_all_at(&parts.concat()[written..], offset + written as u64),
     }
 }
