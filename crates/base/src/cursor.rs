@@ -130,13 +130,22 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// If it does not end, is longer than needed, or does not fit 64 bits.
+    #[inline]
     pub fn varint(&mut self, what: &'static str) -> Result<u64, Malformed> {
-        let mut value = 0u64;
-        for shift in (0..64).step_by(7) {
+        let first = self.u8(what)?;
+        match first & 0x80 {
+            0 => Ok(first.into()),
+            _ => self.rest_of_varint(first, what),
+        }
+    }
+
+    fn rest_of_varint(&mut self, first: u8, what: &'static str) -> Result<u64, Malformed> {
+        let mut value = u64::from(first & 0x7f);
+        for shift in (7..64).step_by(7) {
             let byte = self.u8(what)?;
             let part = u64::from(byte & 0x7f);
             let overflows = shift == 63 && part > 1;
-            let padded = shift > 0 && byte == 0;
+            let padded = byte == 0;
             if overflows || padded {
                 return Err(self.malformed(what));
             }

@@ -40,6 +40,9 @@ use crate::position::Position;
 const NODE_BITS: u32 = 8;
 const NODE_PLACES: usize = 1 << NODE_BITS;
 
+/// Places around a guess, about a cache line apart. Most guesses are off by less.
+const NEAR_PLACES: [isize; 5] = [-5, -2, 0, 2, 5];
+
 /// Something at a position.
 #[derive(Clone, Debug)]
 pub(crate) struct Item<T> {
@@ -133,8 +136,7 @@ impl<T: Clone> Directory<T> {
     /// The bucket of a position, and where the next one begins.
     pub(crate) fn bucket_at(&self, at: Position) -> (&Bucket<T>, Option<Position>) {
         let (bucket, depth) = self.bucket(at);
-        let last = at.0 | u64::MAX.checked_shr(depth.into()).unwrap_or(0);
-        (bucket, last.checked_add(1).map(Position))
+        (bucket, last_in_bucket(at, depth).next())
     }
 
     /// The item at a position that the order calls equal. `order` compares an item with the one
@@ -175,43 +177,30 @@ impl<T: Clone> Directory<T> {
         value: T,
         order: impl Fn(&T) -> Ordering,
     ) -> bool {
-        let mut node = Arc::make_mut(&mut self.root);
-        let mut shift = u64::BITS - NODE_BITS;
-        loop {
-            let child = node.child_at(at, shift);
-            // A full bucket is split until the one that the item belongs to has room.
-            let full = match &node.children[child] {
-                Child::Node(_) => None,
-                Child::Bucket { depth, bucket } => (bucket.len() >= BUCKET_ITEMS_MAX
-                    && u32::from(*depth) < u64::BITS)
-                    .then(|| u32::from(*depth) == u64::BITS - shift),
-            };
-            match full {
-                Some(true) => node.deepen(child),
-                Some(false) => node.split(child, &mut self.copies),
-                None => {}
-            }
-            if full.is_some() {
-                continue;
-            }
-            match &mut node.children[child] {
-                Child::Node(next) => node = Arc::make_mut(next),
-                Child::Bucket { depth, bucket } => {
-                    let bucket = own(bucket, &mut self.copies);
-                    let is_new = bucket.insert(
-                        *depth,
-                        Item {
-                            position: at,
-                            value,
-                        },
-                        order,
-                        &mut self.copies,
-                    );
-                    self.len += u64::from(is_new);
-                    return is_new;
-                }
-            }
-            shift -= NODE_BITS;
+        let (bucket, depth) = with_room(&mut self.root, at, &mut self.copies);
+        let item = Item {
+            position: at,
+            value,
+        };
+        let is_new = bucket.insert(depth, item, order, &mut self.copies);
+        self.len += u64::from(is_new);
+        is_new
+    }
+
+    /// Takes over items whose positions rise and lie behind all here. A bucket gets its share at once.
+    pub(crate) fn append(&mut self, items: &mut Vec<Item<T>>) {
+        self.len += items.len() as u64;
+        let mut items = items.drain(..);
+        while let Some(first) = items.as_slice().first() {
+            let (bucket, depth) = with_room(&mut self.root, first.position, &mut self.copies);
+            let last = last_in_bucket(first.position, depth);
+            let share = items
+                .as_slice()
+                .partition_point(|item| item.position <= last);
+            let share = share.min(BUCKET_ITEMS_MAX - bucket.len());
+            let own = bucket.rearrange(&mut self.copies);
+            own.reserve_exact(share);
+            own.extend(items.by_ref().take(share));
         }
     }
 
@@ -322,6 +311,38 @@ impl<T: Clone> Directory<T> {
     }
 }
 
+/// The last position of the bucket that has this one.
+fn last_in_bucket(at: Position, depth: u8) -> Position {
+    Position(at.0 | u64::MAX.checked_shr(depth.into()).unwrap_or(0))
+}
+
+/// The bucket of a position, to be changed, and its depth. A full one is split until that part has room.
+fn with_room<'a, T: Clone>(
+    root: &'a mut Arc<Node<T>>,
+    at: Position,
+    copies: &mut Copies<T>,
+) -> (&'a mut Bucket<T>, u8) {
+    let (mut node, mut shift) = (Arc::make_mut(root), u64::BITS - NODE_BITS);
+    loop {
+        let child = node.child_at(at, shift);
+        if let Child::Bucket { depth, bucket } = &node.children[child]
+            && bucket.len() >= BUCKET_ITEMS_MAX
+            && u32::from(*depth) < u64::BITS
+        {
+            match u32::from(*depth) == u64::BITS - shift {
+                true => node.deepen(child),
+                false => node.split(child, copies),
+            }
+            continue;
+        }
+        match &mut node.children[child] {
+            Child::Node(next) => node = Arc::make_mut(next),
+            Child::Bucket { depth, bucket } => return (own(bucket, copies), *depth),
+        }
+        shift -= NODE_BITS;
+    }
+}
+
 /// The bucket of a position, unless a view holds it or a node above it.
 fn unshared<T: Clone>(root: &mut Arc<Node<T>>, at: Position) -> Option<&mut Bucket<T>> {
     let (mut node, mut shift) = (Arc::get_mut(root)?, u64::BITS - NODE_BITS);
@@ -341,16 +362,21 @@ impl<T> Guess<'_, T> {
         self.at
     }
 
-    /// Looks at the position of some item near it.
-    pub(crate) fn near(&self) -> Position {
+    /// Looks at the items among which a search is likely to step, and makes nothing of it.
+    pub(crate) fn look_near(&self) -> u64 {
         let place = self.bucket.interpolated(self.depth, self.at);
-        self.bucket.get(place).map_or(self.at, |item| item.position)
+        let near = NEAR_PLACES
+            .iter()
+            .map(|off| place.wrapping_add_signed(*off));
+        near.filter_map(|place| self.bucket.get(place))
+            .fold(0, |seen, item| seen ^ item.position.0)
     }
 
-    /// The item there, or the one behind where it would be.
+    /// The first item at that position.
     pub(crate) fn item(&self) -> Option<&T> {
         let place = self.bucket.first_at_least(self.depth, self.at);
-        Some(&self.bucket.get(place)?.value)
+        let item = self.bucket.get(place)?;
+        (item.position == self.at).then_some(&item.value)
     }
 }
 

@@ -559,19 +559,34 @@ impl Keyspace {
         if !self.keys.insert(at.position, entry, order) {
             return false;
         }
-        let slot = at.position.slot();
-        self.index_deadline(at, Due::default(), due);
-        self.hidden_keys += u64::from(!self.served.contains(slot));
-        self.weigh(at, Weight::default(), weight);
-        self.databases
-            .added(at.key, slot, self.served.contains(slot));
-        self.sorted.added(at);
-        self.slots.get_mut(slot).keys += 1;
+        self.index_new(at, due, weight);
+        self.count_new(at.slot(), 1, weight);
         // New keys take the memory of old ones, however little time the background gets.
         if self.has_garbage() && self.keys.len().is_multiple_of(KEYS_PER_FREED_BUCKET) {
             self.free_buckets(1);
         }
         true
+    }
+
+    /// Enters a new key into all that is derived from single keys.
+    #[inline]
+    pub(crate) fn index_new(&mut self, at: Located<'_>, due: Due, weight: Weight) {
+        self.index_deadline(at, Due::default(), due);
+        let is_served = self.served.contains(at.slot());
+        self.databases.added(at.key, at.slot(), is_served);
+        self.sorted.added(at);
+        self.sorted.weighed(at, 0, weight.bytes);
+    }
+
+    /// Adds new keys of one slot to the sums.
+    #[inline]
+    pub(crate) fn count_new(&mut self, slot: Slot, keys: u64, weight: Weight) {
+        self.hidden_keys += keys * u64::from(!self.served.contains(slot));
+        self.key_bytes += weight.bytes;
+        let state = self.slots.get_mut(slot);
+        state.keys += keys;
+        state.bytes += weight.bytes;
+        state.keys_hash = state.keys_hash.wrapping_add(weight.hash);
     }
 
     /// Keeps the index of deadlines in step with a key.

@@ -8,11 +8,14 @@ use std::sync::Arc;
 
 use kvorum_base::Reader;
 
-use crate::entry::Entry;
+use crate::directory;
+use crate::entry::{Entry, Weight};
 use crate::fences;
 use crate::keyspace::Keyspace;
 use crate::level::{LEVEL_FIRST, LEVEL_MAX};
+use crate::limits::BUCKET_ITEMS_MAX;
 use crate::pinned::Pinned;
+use crate::position::Position;
 use crate::session::SessionRow;
 use crate::value::ValueRef;
 use crate::view::{Item, KeyItem, MetaItem, SessionItem, SlotItem};
@@ -44,6 +47,12 @@ pub struct Loader {
     slot: Option<SlotItem>,
     /// The last key, if it holds a collection: elements follow.
     collection: Option<Vec<u8>>,
+    /// The last keys, which the directory and the slot's sums do not have yet: they take many keys at the
+    /// cost of one. Invariant: their positions rise, in the open slot.
+    run: Vec<directory::Item<Entry>>,
+    run_weight: Weight,
+    /// The highest position so far.
+    highest: Option<Position>,
     /// They are taken in last: a lock needs its keys.
     loans: Vec<u8>,
 }
@@ -57,6 +66,9 @@ impl Loader {
             has_meta: false,
             slot: None,
             collection: None,
+            run: Vec::new(),
+            run_weight: Weight::default(),
+            highest: None,
             loans: Vec::new(),
         }
     }
@@ -209,12 +221,38 @@ impl Loader {
             return refuse(format!("a key in slot {}", slot.slot));
         }
         let entry = Entry::of_item(item);
-        if !self.keyspace.put_new(at, entry) {
-            return refuse(format!("a key twice in slot {}", slot.slot));
-        }
         let is_collection = matches!(item.value, ValueRef::Collection(_));
         self.collection = is_collection.then(|| item.key.to_vec());
+        let is_last = self.highest < Some(at.position);
+        self.highest = self.highest.max(Some(at.position));
+        if is_collection || !is_last {
+            self.end_run();
+            return match self.keyspace.put_new(at, entry) {
+                true => Ok(()),
+                false => refuse(format!("a key twice in slot {}", slot.slot)),
+            };
+        }
+        let (position, weight) = (at.position, entry.weight());
+        self.keyspace.index_new(at, entry.due(), weight);
+        self.run_weight = self.run_weight.plus(weight);
+        self.run.push(directory::Item {
+            position,
+            value: entry,
+        });
+        if self.run.len() == BUCKET_ITEMS_MAX {
+            self.end_run();
+        }
         Ok(())
+    }
+
+    fn end_run(&mut self) {
+        let Some(first) = self.run.first() else {
+            return;
+        };
+        let weight = std::mem::take(&mut self.run_weight);
+        self.keyspace
+            .count_new(first.position.slot(), self.run.len() as u64, weight);
+        self.keyspace.keys.append(&mut self.run);
     }
 
     fn load_elements(&mut self, elements: &[u8]) -> Result<(), LoadError> {
@@ -251,6 +289,7 @@ impl Loader {
 
     /// Compares what came in for the last slot with what was announced.
     fn close_slot(&mut self) -> Result<(), LoadError> {
+        self.end_run();
         let Some(SlotItem {
             slot,
             version: _,

@@ -32,7 +32,7 @@ impl Keyspace {
         }
         let mut seen = 0;
         for guess in guesses.iter().flatten() {
-            seen ^= guess.near().0 ^ self.slots.get(guess.at().slot()).version;
+            seen ^= guess.look_near() ^ self.slots.get(guess.at().slot()).version;
         }
         for guess in guesses.iter().flatten() {
             seen ^= guess.item().map_or(0, Entry::look);

@@ -254,7 +254,7 @@ impl<T: Clone> Bucket<T> {
         copies: &mut Copies<T>,
     ) -> bool {
         let len = self.len();
-        // Snapshots and moves bring their items in order.
+        // Moves bring their items in order.
         let is_last = len > 0 && self.item(len - 1).position < item.position;
         let found = if is_last {
             Err(len)

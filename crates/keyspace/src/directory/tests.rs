@@ -61,6 +61,27 @@ fn it_is_an_ordered_set() {
 }
 
 #[test]
+fn appended_runs_of_any_length_are_found() {
+    let mut prng = Prng::new(2);
+    let positions: BTreeSet<u64> = (0..30_000).map(|_| draw(&mut prng)).collect();
+    let item = |position: &u64| Item {
+        position: Position(*position),
+        value: *position,
+    };
+    let (mut directory, mut left) = (Directory::default(), positions.iter().peekable());
+    while left.peek().is_some() {
+        let run = left.by_ref().take(prng.below(700) as usize);
+        directory.append(&mut run.map(item).collect());
+    }
+    directory.check();
+    assert_eq!(directory.len(), positions.len() as u64);
+    for position in &positions {
+        let found = directory.find(Position(*position), |item| item.cmp(position));
+        assert_eq!(found, Some(position));
+    }
+}
+
+#[test]
 fn a_view_stays_as_it_was_and_a_write_copies_one_bucket() {
     let mut prng = Prng::new(1);
     let mut directory = Directory::default();
