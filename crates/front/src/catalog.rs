@@ -20,10 +20,11 @@ use kvorum_resp::{ArgsBuf, Replies, replay};
 
 use crate::client::Asked;
 use crate::held::Ran;
+use crate::limits::MAX_MEMORY_TICKS;
 use crate::requests::Call;
 use crate::route::answers::Answer;
 use crate::route::pieces::{Owner, Piece};
-use crate::settings::{RESTORING_ROW, Tuning};
+use crate::settings::{MAX_MEMORY_ROW, RESTORING_ROW, Tuning};
 use crate::users::first::NO_CLIENT;
 use crate::{Door, Effect, Front, Users};
 
@@ -149,11 +150,22 @@ impl Front {
                     ),
                 }
             }
+            Some((_, change)) if change.rows.iter().any(|[row, ..]| row == MAX_MEMORY_ROW) => {
+                let tick = self.now_tick + MAX_MEMORY_TICKS;
+                self.spreading.push_back((tick, asked, change));
+            }
             Some((_, change)) => self.reply(asked, |replies| replay(&change.reply, replies)),
             None if catalog.is_empty() || piece.spec.name.ends_with("put") => {
                 self.reply(asked, |replies| Answer::Reply(reply).tell(replies));
             }
             None => self.install(&piece.call(&piece.args), catalog, reply),
+        }
+    }
+
+    /// Answers the changes that have had their time to spread by this tick.
+    pub(crate) fn answer_spread(&mut self, tick: u64) {
+        while let Some((_, asked, change)) = self.spreading.pop_front_if(|(due, ..)| *due <= tick) {
+            self.reply(asked, |replies| replay(&change.reply, replies));
         }
     }
 

@@ -1,6 +1,6 @@
 //! The front end: dispatch, ticks, and the end of a turn.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use kvorum_base::crc::crc32c;
@@ -8,8 +8,9 @@ use kvorum_base::{ConnId, Prng, UnixMillis};
 use kvorum_kv::Catalog;
 use kvorum_resp::{OutBuf, Scratch};
 
-use crate::client::Clients;
+use crate::catalog::Change;
 use crate::client::profile::Profile;
+use crate::client::{Asked, Clients};
 use crate::held::Pause;
 use crate::limits::{DEADLINE_LOOK_TICKS, STOP_GRACE_TICKS};
 use crate::link::ear::Ear;
@@ -50,6 +51,8 @@ pub struct Front {
     /// Those of this node's file, while the cluster may still take them.
     pub(crate) first_users: Option<FirstUsers>,
     pub(crate) tuning: Tuning,
+    /// Changes that are made, and the ticks at which their clients are told.
+    pub(crate) spreading: VecDeque<(u64, Asked, Change)>,
     pub(crate) is_restoring: bool,
     pub(crate) denials: Denials,
     pub(crate) passwords_drawn: u64,
@@ -220,6 +223,7 @@ impl Front {
             self.tell_routers_of_ranges();
         }
         self.wait_queues.drop_absent(self.now_tick);
+        self.answer_spread(self.now_tick);
         self.tick_first_users();
         self.tick_waits();
         self.tick_links();

@@ -176,6 +176,7 @@ impl Front {
 
     /// Answers everything that is held or on its way: the node ends.
     pub fn give_up_all(&mut self) {
+        self.answer_spread(u64::MAX);
         for conn in std::mem::take(&mut self.holding) {
             while let Some(client) = self.clients.get_mut(conn)
                 && let Some(held) = client.held.pop_front()

@@ -172,6 +172,10 @@ pub const FIRST_USERS_TICKS: u64 = 10;
 /// Ticks that one such try may take. A node that is to end waits for it.
 pub const FIRST_USERS_DEADLINE_TICKS: u64 = 200;
 
+/// Ticks for which the reply to a change of `maxmemory` waits, so that the client's next write meets the new
+/// limit. Each node must hear of the change, and tell the primaries with its next heartbeat.
+pub const MAX_MEMORY_TICKS: u64 = 20;
+
 /// Entries of ACL LOG, unless `acllog-max-len` is set. The oldest gives way.
 pub const DENIALS_MAX: usize = 128;
 

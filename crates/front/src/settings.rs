@@ -23,6 +23,8 @@ use crate::{Door, Effect, Front, Groups, SYNTAX, slow};
 const NOTIFICATIONS: &str = "notify-keyspace-events";
 /// The password of `default`.
 const PASSWORD: &str = "requirepass";
+/// The row of the catalog for `maxmemory`.
+pub(crate) const MAX_MEMORY_ROW: &[u8] = b"smaxmemory";
 /// The row of the catalog that is there while a backup is being restored. Its value names the backup.
 pub const RESTORING_ROW: &[u8] = b"srestoring";
 /// Only connections of this name may use keys meanwhile.

@@ -48,6 +48,8 @@ CONFIG SET maxmemory default
 The command needs the shard manager, and works once no node runs 0.1.0. It reads sizes as Redis does: `1kb`
 is 1,024 bytes and `1k` is 1,000. The cluster places new replicas by `--max-memory`, not by `maxmemory`.
 
+Other processes follow a change within a second. The reply to a change of `maxmemory` waits 0.2 s for them.
+
 | setting | values | without it | meaning |
 |---|---|---|---|
 ";

@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::time::{Duration, Instant};
 
 use crate::moves::ctl;
 use crate::nodes::{Node, cluster_of, signal};
@@ -431,7 +432,12 @@ fn config_set_is_for_the_whole_cluster_and_stronger_than_flags() {
         });
     }
     until(client, "SET a 1", "OOM");
+    let begin = Instant::now();
     until(client, "CONFIG SET maxmemory default", "OK");
+    assert!(
+        begin.elapsed() >= Duration::from_millis(100),
+        "the reply waits for the nodes' next heartbeats"
+    );
     until(client, "SET a 1", "OK");
     until(
         &mut connect(nodes[1].port),
