@@ -357,9 +357,9 @@ fn unshared<T: Clone>(root: &mut Arc<Node<T>>, at: Position) -> Option<&mut Buck
 }
 
 impl<T> Guess<'_, T> {
-    /// Its position.
-    pub(crate) fn at(&self) -> Position {
-        self.at
+    /// Looks at the bucket itself, and makes nothing of it.
+    pub(crate) fn look(&self) -> u64 {
+        self.bucket.len() as u64
     }
 
     /// Looks at the items among which a search is likely to step, and makes nothing of it.

@@ -22,10 +22,19 @@ fn fold(a: u64, b: u64) -> u64 {
     (product >> 64) as u64 ^ product as u64
 }
 
+/// Up to eight bytes, filled up with zeros. Loads that overlap are quicker than a copy of unknown length.
+#[inline]
 fn word(bytes: &[u8]) -> u64 {
-    let mut word = [0; 8];
-    word[..bytes.len()].copy_from_slice(bytes);
-    u64::from_le_bytes(word)
+    let len = bytes.len();
+    match (bytes.first_chunk(), bytes.last_chunk()) {
+        (Some(low), Some(high)) => {
+            u64::from(u32::from_le_bytes(*low))
+                | u64::from(u32::from_le_bytes(*high)) << (8 * (len - 4))
+        }
+        _ => bytes
+            .iter()
+            .rfold(0, |word, byte| word << 8 | u64::from(*byte)),
+    }
 }
 
 fn whole_word(bytes: &[u8]) -> u64 {
@@ -63,7 +72,10 @@ pub(crate) const BLOCK_BYTES: usize = 4096;
 /// The hash of a value: the sum over its blocks, so that a change of a long value costs as much as
 /// what it touches.
 pub(crate) fn value(data: &[u8]) -> u64 {
-    blocks(data, 0..usize::MAX)
+    match data.len() {
+        1..=BLOCK_BYTES => bytes(data),
+        _ => blocks(data, 0..usize::MAX),
+    }
 }
 
 /// The part of [`value`] that some blocks have in it. Blocks that are not there have none.
@@ -106,6 +118,16 @@ mod tests {
             let mut changed = base.clone();
             changed[bit / 8] ^= 1 << (bit % 8);
             assert!(seen.insert(bytes(&changed)), "bit {bit}");
+        }
+    }
+
+    #[test]
+    fn a_short_word_is_filled_up_with_zeros() {
+        let all = [1, 2, 3, 4, 5, 6, 7, 0xff];
+        for len in 0..=all.len() {
+            let mut filled = [0; 8];
+            filled[..len].copy_from_slice(&all[..len]);
+            assert_eq!(word(&all[..len]), u64::from_le_bytes(filled));
         }
     }
 

@@ -49,6 +49,11 @@ const UNTOUCHED: SlotState = SlotState {
 };
 
 impl SlotState {
+    /// Reads both ends, which lie in two cache lines, and makes nothing of it.
+    pub(crate) fn look(&self) -> u64 {
+        self.version ^ self.rows_hash
+    }
+
     /// The hash of the slot: its counters, keys and session rows.
     pub(crate) fn hash(&self, slot: Slot) -> u64 {
         hash::numbers([

@@ -10,8 +10,8 @@
 
 use std::hint::black_box;
 
-use crate::entry::Entry;
 use crate::keyspace::Keyspace;
+use crate::position::Position;
 
 /// How many keys are looked at together: more than a processor fetches at a time, few enough to be
 /// still in its caches when they are used.
@@ -26,17 +26,34 @@ impl Keyspace {
         if self.keys.len() < WORTHWHILE_KEYS {
             return;
         }
-        let mut guesses = [const { None }; WARM_KEYS_MAX];
-        for (guess, key) in guesses.iter_mut().zip(keys) {
-            *guess = Some(self.keys.guess(self.locate(key).position));
+        let (mut positions, mut len) = ([Position(0); WARM_KEYS_MAX], 0);
+        for key in keys.into_iter().take(WARM_KEYS_MAX) {
+            positions[len] = self.locate(key).position;
+            len += 1;
         }
+        // A loop that also computes or searches has too few waits in flight, so each does one thing.
+        let (mut guesses, mut entries) = ([const { None }; WARM_KEYS_MAX], [None; WARM_KEYS_MAX]);
         let mut seen = 0;
-        for guess in guesses.iter().flatten() {
-            seen ^= guess.look_near() ^ self.slots.get(guess.at().slot()).version;
+        for at in &positions[..len] {
+            seen ^= self.slots.get(at.slot()).look();
         }
-        for guess in guesses.iter().flatten() {
-            seen ^= guess.item().map_or(0, Entry::look);
+        for (guess, at) in guesses.iter_mut().zip(&positions[..len]) {
+            *guess = Some(self.keys.guess(*at));
         }
+        let guesses = guesses[..len].iter().flatten();
+        seen = guesses
+            .clone()
+            .fold(seen, |seen, guess| seen ^ guess.look());
+        seen = guesses
+            .clone()
+            .fold(seen, |seen, guess| seen ^ guess.look_near());
+        for (entry, guess) in entries.iter_mut().zip(guesses) {
+            *entry = guess.item();
+        }
+        seen = entries[..len]
+            .iter()
+            .flatten()
+            .fold(seen, |seen, entry| seen ^ entry.look());
         black_box(seen);
     }
 }
