@@ -8,6 +8,7 @@ use kvorum_base::{GroupId, NodeId, Term, UnixMillis};
 
 use kvorum_cluster::Request;
 
+use crate::format::chunk::Loaded;
 use crate::log::{BatchSeq, SegmentId};
 
 /// One event. Borrowed bytes are read during the call and not kept.
@@ -58,6 +59,13 @@ pub enum Event<'a> {
         number: u64,
         /// Its size in bytes, or why it failed (full disk: the node goes on without).
         result: Result<u64, String>,
+    },
+    /// A state that was left for later at the start ([`crate::replay`]) is loaded, or cannot be.
+    StateLoaded {
+        /// The group.
+        group: GroupId,
+        /// The state, or why not.
+        result: Box<Result<Loaded, String>>,
     },
     /// One tick of protocol time has passed. After a pause the missed ticks are one tick, and frames
     /// that waited come before it: else every pause would be an election.

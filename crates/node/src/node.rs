@@ -22,7 +22,7 @@ use kvorum_front::{self as front, Front};
 use crate::backend::Clients;
 use crate::backend::cluster_commands::EncodedMaps;
 use crate::background::{Chore, Foreground, WINDOW_TICKS};
-use crate::effect::{Effect, StopReason};
+use crate::effect::{Discarded, Effect, StopReason};
 use crate::event::{Control, Event};
 use crate::group::Group;
 use crate::limits::{FAREWELL_TICKS, ROUNDS_PER_TURN};
@@ -72,6 +72,7 @@ impl Node {
                 number,
                 result,
             } => store.snapshot_stored(group, number, result, effects),
+            Event::StateLoaded { group, result } => store.state_loaded(group, *result, effects),
             Event::Tick => {
                 front.step(front::Event::Tick, store);
                 if store.shared.now_tick.is_multiple_of(WINDOW_TICKS) {
@@ -266,6 +267,12 @@ impl Node {
         let now_tick = self.store.shared.now_tick;
         let since = *self.farewell_since.get_or_insert(now_tick);
         self.clients.front.held() > 0 || now_tick - since < FAREWELL_TICKS
+    }
+
+    /// Gives up all states after its last turn. Freeing them takes seconds, which nobody should wait for.
+    pub fn take_states(&mut self) -> Discarded {
+        let groups = self.store.groups.iter_mut();
+        Discarded::new(groups.map(|group| group.state.take()).collect::<Vec<_>>())
     }
 
     /// The shard manager's state, the newest that was heard of.

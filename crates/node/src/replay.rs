@@ -3,11 +3,16 @@
 //! The log is read twice. The first reading judges it, and keeps only index and term of old committed entries
 //! ([`crate::log::Recovery::shed`]). That names the snapshots and the entries that count. The second reading
 //! applies exactly those. The node then starts as if it had applied them and let them go from memory.
+//!
+//! Clients wait only for primaries. So a node starts without the large states of shards that another node
+//! should lead, and loads them while it runs ([`leave_for_later`]). Such a replica is *loading*
+//! (`group/loading.rs`). Its snapshot and its entries stay on the disk meanwhile, since only a state can make
+//! a newer snapshot. If a state from the primary comes first, the loaded one is thrown away.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use kvorum_base::GroupId;
+use kvorum_base::{GroupId, NodeId};
 
 use crate::backend::Clients;
 use crate::config::Config;
@@ -15,6 +20,7 @@ use crate::format::chunk::Loaded;
 use crate::group::Group;
 use crate::group::snapshot::header_of;
 use crate::log::{Log, Recovered, RecoveredGroup, SegmentId, entries_in};
+use crate::manager::MANAGER;
 use crate::shared::Shared;
 use crate::start::{Hosted, Snapshots, start_group};
 
@@ -22,6 +28,62 @@ use crate::start::{Hosted, Snapshots, start_group};
 #[must_use]
 pub fn kept_bytes(config: &Config) -> u64 {
     config.log_cache_bytes / 8
+}
+
+/// Marks the replicas whose states are loaded after the start, and gives what a [`Replay`] needs of them.
+/// `file_bytes` says how large the largest snapshot file of a group is.
+#[must_use]
+pub fn leave_for_later(
+    config: &Config,
+    recovered: &mut Recovered,
+    file_bytes: impl Fn(GroupId) -> u64,
+) -> Recovered {
+    let mut later = Recovered::nothing();
+    let is_large = |id: &GroupId| {
+        file_bytes(*id) + recovered.bytes_since_snapshot(*id) >= config.large_state_bytes
+    };
+    let large: Vec<GroupId> = recovered.groups.keys().copied().filter(is_large).collect();
+    for (id, found) in &mut recovered.groups {
+        let has_work = found.snapshot.number > 0 || found.shed_len() > 0;
+        let is_led_elsewhere = preferred_node(config, *id).is_some_and(|node| node != config.node);
+        if *id != MANAGER && large.contains(id) && has_work && is_led_elsewhere {
+            let shed = RecoveredGroup {
+                entries: found.entries[..found.shed_len()].to_vec(),
+                membership: found.membership.clone(),
+                ..*found
+            };
+            later.groups.insert(*id, shed);
+            found.late_bytes = Some(file_bytes(*id));
+        }
+    }
+    later
+}
+
+/// Where the primary of a shard should be, as far as this node remembers.
+pub(crate) fn preferred_node(config: &Config, id: GroupId) -> Option<NodeId> {
+    match &config.known {
+        Some(cluster) => {
+            let shard = cluster.shards().get(&id)?;
+            Some(shard.replicas.get(&shard.preferred?)?.node)
+        }
+        None => {
+            config
+                .groups
+                .iter()
+                .find(|spec| spec.group == id)?
+                .preferred
+        }
+    }
+}
+
+/// The snapshot files that a [`Replay`] of these groups needs.
+#[must_use]
+pub fn needed_snapshots(recovered: &Recovered) -> BTreeMap<GroupId, u64> {
+    let groups = recovered.groups.iter();
+    groups
+        .filter(|(_, found)| found.snapshot.number > 0 && found.late_bytes.is_none())
+        .map(|(id, found)| (*id, found.snapshot.number))
+        .collect()
 }
 
 /// The second reading.
@@ -51,7 +113,7 @@ impl Replay {
         for (id, found) in recovered
             .groups
             .iter()
-            .filter(|(_, found)| found.shed_len() > 0)
+            .filter(|(_, found)| found.shed_len() > 0 && found.late_bytes.is_none())
         {
             let bare = RecoveredGroup {
                 entries: Vec::new(),
@@ -82,7 +144,8 @@ impl Replay {
 
     /// Reads a segment again, in the order of the first reading.
     pub fn feed(&mut self, segment: SegmentId, bytes: &[u8]) {
-        for (id, entries) in entries_in(self.shared.config.log.salt, segment, bytes) {
+        let wanted = self.groups.keys().copied().collect();
+        for (id, entries) in entries_in(self.shared.config.log.salt, segment, bytes, wanted) {
             let (Some((group, needed)), Some(found)) =
                 (self.groups.get_mut(&id), self.recovered.groups.get_mut(&id))
             else {
@@ -135,5 +198,20 @@ impl Replay {
             }
         }
         Some((self.recovered, self.snapshots))
+    }
+
+    /// For groups that were left for later: what [`crate::Event::StateLoaded`] says of each. The node may
+    /// have freed the entries of one that it does not need any more, which must not fail the others.
+    #[must_use]
+    pub fn finish_late(mut self) -> Snapshots {
+        self.groups.retain(|id, (_, needed)| {
+            if needed.start < needed.end {
+                let lacking = "the entries behind it could not be read again".to_owned();
+                self.snapshots.entry(*id).or_insert(Err(lacking));
+            }
+            needed.start == needed.end
+        });
+        let (_, states) = self.finish().expect("all that are left are done");
+        states
     }
 }

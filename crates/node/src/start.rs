@@ -10,7 +10,7 @@ use std::sync::Arc;
 use kvorum_base::{Bug, GroupId, Index, NodeId, ReplicaId, SessionId, SlotSet, Term};
 use kvorum_cluster::OrderNumber;
 use kvorum_kv::Keyspace;
-use kvorum_raft::{Membership, Raft, Restored};
+use kvorum_raft::{Membership, Payload, Raft, Restored};
 
 use crate::backend::Clients;
 use crate::config::{Config, GroupSpec};
@@ -20,10 +20,12 @@ use crate::format::entry::{self, Content, encode_raft};
 use crate::group::Group;
 use crate::group::apply::State;
 use crate::group::commands::run_commands;
+use crate::group::loading::Loading;
 use crate::limits;
 use crate::log::{Log, Recovered, RecoveredGroup};
 use crate::manager::MANAGER;
 use crate::node::Node;
+use crate::replay::preferred_node;
 use crate::replicas::Taken;
 use crate::shared::Shared;
 use crate::store::{Store, batch_bytes};
@@ -193,8 +195,10 @@ pub(crate) fn start_group(
     let file = recovered
         .map(|group| group.snapshot)
         .filter(|snapshot| snapshot.number > 0);
+    let late_bytes = recovered.and_then(|found| found.late_bytes);
     let mut read = (0, None);
     let state = match (&file, snapshot) {
+        _ if late_bytes.is_some() => None,
         (_, Some(Ok(loaded))) if is_of(&loaded, index, term) => {
             read = (loaded.bytes, loaded.base);
             let mut state = State::from(loaded);
@@ -210,16 +214,7 @@ pub(crate) fn start_group(
                 Some(Ok(_)) => "its index differs from the index in the log".to_owned(),
                 None => "the file is missing".to_owned(),
             };
-            let way_on = if alone {
-                "no other replica has the state: restore the snapshot's files from a copy"
-            } else {
-                "this replica asks the primary for its state"
-            };
-            let text = format!(
-                "snapshot {} cannot be read ({reason}); {way_on}",
-                file.number
-            );
-            shared.outbox.note(Level::Error, Some(id), text);
+            note_unreadable(id, file.number, &reason, alone, shared);
             None
         }
     };
@@ -227,11 +222,33 @@ pub(crate) fn start_group(
     if let Some(file) = file {
         group.snapshot_found(file.number, file.index, read);
     }
+    group.loading = late_bytes.map(|bytes| Loading { file, bytes });
     group.started(shared);
-    if alone {
+    // After a restart of all nodes it may be the only one with a state. If there is a primary, the pre-vote
+    // fails and disturbs nobody.
+    let is_awaited =
+        recovered.is_some() && preferred_node(&shared.config, id) == Some(shared.config.node);
+    if alone || is_awaited {
         group.raft.campaign();
     }
     group
+}
+
+/// Tells the operator that a replica has no state, and what comes of it.
+pub(crate) fn note_unreadable(
+    id: GroupId,
+    number: u64,
+    reason: &str,
+    alone: bool,
+    shared: &mut Shared,
+) {
+    let way_on = if alone {
+        "no other replica has the state: restore the snapshot's files from a copy"
+    } else {
+        "this replica asks the primary for its state"
+    };
+    let text = format!("snapshot {number} cannot be read ({reason}); {way_on}");
+    shared.outbox.note(Level::Error, Some(id), text);
 }
 
 fn raft_of(
@@ -257,13 +274,20 @@ fn raft_of(
     Raft::new(raft_config, restored, prng)
 }
 
-/// Entries that were shed are in the loaded state ([`crate::replay`]).
+/// Entries that were shed are in the loaded state, or will be ([`crate::replay`]).
 fn restored_of(group: &RecoveredGroup, loaded: Option<&Result<Loaded, String>>) -> Restored {
     let (shed, entries) = group.entries.split_at(group.shed_len());
     let (base_index, base_term, membership) = match (shed.last(), loaded) {
         (None, _) => (group.snapshot.index, group.snapshot.term, &group.membership),
         (Some(last), Some(Ok(loaded))) if is_of(loaded, last.index, last.term) => {
             (last.index, last.term, &loaded.header.membership)
+        }
+        (Some(last), _) if group.late_bytes.is_some() => {
+            let changed = shed.iter().rev().find_map(|entry| match &entry.payload {
+                Payload::Membership(membership) => Some(membership),
+                _ => None,
+            });
+            (last.index, last.term, changed.unwrap_or(&group.membership))
         }
         (Some(last), _) => panic!("entries up to {} were shed and not replayed", last.index),
     };
@@ -308,7 +332,7 @@ fn first_session_of(group: GroupId) -> SessionId {
     SessionId((group.get().saturating_sub(1) << kvorum_kv::limits::SESSION_COUNT_BITS) + 1)
 }
 
-fn is_of(loaded: &Loaded, index: Index, term: Term) -> bool {
+pub(crate) fn is_of(loaded: &Loaded, index: Index, term: Term) -> bool {
     (loaded.header.index, loaded.header.term) == (index, term)
 }
 
@@ -316,7 +340,9 @@ impl Group {
     /// What is known to be committed is applied in the first turns.
     fn started(&mut self, shared: &mut Shared) {
         if self.state.is_none() {
-            self.raft.state_lost();
+            if self.loading.is_none() {
+                self.raft.state_lost();
+            }
             self.update_can_campaign();
             return;
         }

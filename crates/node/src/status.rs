@@ -208,6 +208,8 @@ pub struct GroupStatus {
     pub replica: ReplicaId,
     /// Its role: leader, follower, candidate, learner, or waiting for a snapshot.
     pub role: &'static str,
+    /// Whether it waits for the state on its own disk.
+    pub is_loading: bool,
     /// Whether it leads.
     pub leading: bool,
     /// The node of the leader, as far as known.

@@ -10,8 +10,9 @@ use kvorum_kv::Keyspace;
 use crate::backend::cluster_commands::{EncodedMaps, ShardFacts};
 use crate::backend::wait_command::Wait;
 use crate::config::Config;
-use crate::effect::{Effect, Level};
+use crate::effect::{Discarded, Effect, Level};
 use crate::event::Control;
+use crate::format::chunk::Loaded;
 use crate::group::Group;
 use crate::limits::{ENTRY_BYTES_MAX, ENTRY_BYTES_TARGET, ENTRY_OVERHEAD_BYTES};
 use crate::log::{BatchSeq, Durable};
@@ -169,6 +170,19 @@ impl Store {
             // Its replica was deleted meanwhile.
             effects.push(Effect::DropSnapshot { group: id, number });
         }
+    }
+
+    pub(crate) fn state_loaded(
+        &mut self,
+        id: GroupId,
+        result: Result<Loaded, String>,
+        effects: &mut Vec<Effect>,
+    ) {
+        match self.groups.iter_mut().find(|group| group.id == id) {
+            Some(group) => group.state_loaded(result, &mut self.shared, effects),
+            None => effects.push(Effect::Discard(Discarded::new(result))),
+        }
+        self.slot_table.update(&self.groups);
     }
 
     pub(crate) fn wall(&mut self, wall: UnixMillis) {
@@ -410,7 +424,7 @@ impl Store {
 
     /// The bytes that the limit on memory is judged by.
     pub(crate) fn logical_bytes(&self) -> u64 {
-        self.keyspaces().map(Keyspace::logical_bytes).sum()
+        self.groups.iter().map(Group::logical_bytes).sum()
     }
 
     /// The replica of a group here: there is one at most.

@@ -124,11 +124,16 @@ pub fn run(parts: Parts) -> io::Result<End> {
     let runtime = runtime()?;
     let end = runtime.block_on(async {
         let lane = Lane::start(parts)?;
-        run_driver(async move { lane.drive().await }).await
+        let driven = lane.clone();
+        let end = run_driver(async move { driven.drive().await }).await?;
+        io::Result::Ok((end, lane))
     });
     // Tasks hold sockets; whoever waits on them is told by their closing, not before the end is known.
     runtime.shutdown_background();
-    end
+    let (end, lane) = end?;
+    let core = &mut *lane.core();
+    core.disk.discard(core.sockets.host.take_states());
+    Ok(end)
 }
 
 impl Lane {
@@ -327,6 +332,15 @@ impl Core {
                 number,
                 result,
             },
+            Mail::Disk(DiskReport::StateLoaded {
+                group,
+                result,
+                stale_snapshots,
+            }) => {
+                self.stale_snapshots.extend(stale_snapshots);
+                self.maybe_drop_stale_snapshots();
+                Event::StateLoaded { group, result }
+            }
             Mail::Disk(DiskReport::Failed(error)) => {
                 self.end = Some(End::Broken(error));
                 return;
@@ -347,6 +361,10 @@ impl Core {
     fn synced(&mut self, upto: BatchSeq) {
         self.synced_in_turn = true;
         self.hand_in(Event::Synced { upto });
+        self.maybe_drop_stale_snapshots();
+    }
+
+    fn maybe_drop_stale_snapshots(&mut self) {
         if !self.stale_snapshots.is_empty() && self.sockets.host.wal().is_started() {
             for (group, number) in std::mem::take(&mut self.stale_snapshots) {
                 self.disk.drop_snapshot(group, number);

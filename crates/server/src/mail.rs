@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use kvorum_base::GroupId;
+use kvorum_node::format::chunk::Loaded;
 use kvorum_node::{BatchSeq, Control, SegmentId};
 use tokio::sync::Notify;
 
@@ -41,6 +42,15 @@ pub enum DiskReport {
         number: u64,
         /// The file's size in bytes.
         result: Result<u64, String>,
+    },
+    /// A state that the start has left for later is loaded, or cannot be.
+    StateLoaded {
+        /// The group.
+        group: GroupId,
+        /// The state, or why not.
+        result: Box<Result<Loaded, String>>,
+        /// Files that are of no use once the log has started.
+        stale_snapshots: Vec<(GroupId, u64)>,
     },
     /// A write or a sync of the log failed: nothing after it can be believed.
     Failed(String),

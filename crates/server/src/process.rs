@@ -9,7 +9,6 @@ mod redis_port;
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::time::Duration;
 
 use kvorum_front::{FirstUsers, Users};
 use kvorum_kv::Catalog;
@@ -28,7 +27,7 @@ use crate::credentials;
 use crate::disk::bulk::SNAPSHOT_DIR;
 use crate::disk::faults::Faults;
 use crate::disk::segments::SegmentFiles;
-use crate::disk::{Disk, DiskOptions, startup};
+use crate::disk::{Disk, DiskOptions, late, startup};
 use crate::identity::{KeptManifest, MANIFEST_FILE, Manifest, State};
 use crate::lane::{End, Parts, run};
 use crate::lock::{DirectoryLock, LOCK_FILE};
@@ -365,8 +364,8 @@ fn recover(
     )
     .map_err(|error| format!("cannot open the log: {error}"))?;
     let snapshots = settings.dir.join(SNAPSHOT_DIR);
-    let started = startup::start(settings, manifest, secrets, log, &files, &snapshots)?;
-    give_memory_back();
+    let mut started = startup::start(settings, manifest, secrets, log, &files, &snapshots)?;
+    late::give_memory_back();
     let options = DiskOptions {
         sync: settings.sync,
         snapshot_bandwidth: settings.snapshot_bandwidth,
@@ -382,6 +381,10 @@ fn recover(
         mailbox,
     )
     .map_err(|error| format!("cannot start the disk threads: {error}"))?;
+    if let Some(late) = started.late.take() {
+        late.start(mailbox.clone())
+            .map_err(|error| format!("cannot start a thread: {error}"))?;
+    }
     Ok((started, disk))
 }
 
@@ -402,15 +405,4 @@ fn take_redis_port(
     };
     let _ = shared.redis.set(settings.redis_address(bound.address));
     Some(bound)
-}
-
-/// Has the allocator look at what loading has freed: whole segments and snapshots. It keeps freed memory for
-/// a while, in case it is needed again, and then looks only when something else of that size is freed; in a
-/// node that idles from its start on, never.
-fn give_memory_back() {
-    let nudge = || {
-        std::thread::sleep(Duration::from_secs(1));
-        drop(std::hint::black_box(Vec::<u8>::with_capacity(8 << 20)));
-    };
-    let _ = std::thread::Builder::new().spawn(nudge);
 }

@@ -148,6 +148,17 @@ pub(super) fn run(nodes: &[String], options: &Options) -> Result<(), String> {
                 .to_owned(),
         });
     }
+    // It may have more of the log than any other, and its shard may only lack a primary until it has loaded.
+    if let Some(left) = lost
+        .iter()
+        .flat_map(|group| &group.left)
+        .find(|left| left.replica.loading)
+    {
+        return Err(format!(
+            "nothing was done. Node {} still loads shard {}: try again when it has finished",
+            left.node, left.replica.group
+        ));
+    }
     if !options.access.json {
         lost.iter().for_each(print);
     }

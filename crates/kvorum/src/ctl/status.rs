@@ -112,7 +112,11 @@ fn print_group(group: &GroupStatus) {
         "    shard {}  {}  primary {primary}  term {}  applied {}  commit {}  last {}  keys {}  bytes {}  \
          hash {}  level {}{recovered}",
         group.group,
-        group.role,
+        if group.loading {
+            "loading"
+        } else {
+            &group.role
+        },
         group.term,
         group.applied,
         group.commit,

@@ -2,7 +2,7 @@
 //!
 //! The operator may have changed the cluster since it was made. A node that is drained, removed or damaged
 //! never serves, and is not waited for. A node that joined later is not started here, and matters only if a
-//! shard has no primary without it.
+//! shard has no primary without it. Nor is a replica waited for that loads while its shard has a primary.
 
 use kvorum_node::LEVEL_MAX;
 
@@ -15,7 +15,7 @@ pub(crate) struct Ready {
     pub(super) http: String,
     /// Its address for clients.
     pub(super) client: String,
-    /// A line for each node that does not serve.
+    /// A line for each node that does not serve, or still loads.
     pub(super) notes: Vec<String>,
 }
 
@@ -71,7 +71,8 @@ fn is_level_rising(survey: &Survey) -> bool {
     levels.is_some_and(|levels| levels.iter().any(|level| *level < u32::from(LEVEL_MAX)))
 }
 
-/// Nothing for a node that serves, a line for one that never will, and an error for one that is waited for.
+/// Nothing for a node that is ready, a line for one that only loads or will never serve, and an error for one
+/// that is waited for.
 fn note_on(survey: &Survey, node: u64) -> Result<Option<String>, String> {
     let Some(member) = survey.member(node) else {
         return Ok(Some(format!("node {node} was removed from the cluster")));
@@ -85,6 +86,12 @@ fn note_on(survey: &Survey, node: u64) -> Result<Option<String>, String> {
         .and_then(|status| status.lost.as_ref())
     {
         return Ok(Some(format!("node {node} is out of service: {reason}")));
+    }
+    let own = status.status.as_ref().filter(|_| !status.removed);
+    if own.is_some_and(|own| own.serves().is_ok() && own.ready().is_err()) {
+        return Ok(Some(format!(
+            "node {node} serves clients, and still loads its replicas of other nodes' shards"
+        )));
     }
     match (survey.is_spare(node), survey.is_drained(node)) {
         (true, true) => Ok(Some(format!("node {node} is drained and holds no data"))),

@@ -9,7 +9,7 @@ use kvorum_server::control::status::ProcessStatus;
 
 use crate::nodes::signal;
 use crate::process::{Running, TempDir, free_port, kvorum, my_turn, wait_for};
-use crate::resp::{Reply, ask, bulk};
+use crate::resp::{Reply, ask, bulk, ok};
 
 /// A running `kvorum up`.
 pub(crate) struct Up {
@@ -293,4 +293,52 @@ fn a_supervised_node_is_started_again() {
     let first = wait_for("a node", pid);
     signal("-KILL", first);
     wait_for("another process", || pid().filter(|pid| *pid != first));
+}
+
+/// Each shard has more than counts as large, so each node starts with the one that it leads.
+#[test]
+fn a_restart_with_much_data_serves_first_and_loads_the_other_replicas_then() {
+    const KEYS: i64 = 600;
+    let _turn = my_turn();
+    let dir = TempDir::new();
+    let port = free_port(3);
+    let (redis_port, value) = (port + 151, "v".repeat(250_000));
+    let launch = || Up::launch(&dir, port, 3, &["--router-port", "0"]);
+    let up = launch();
+    for number in 0..KEYS {
+        assert_eq!(
+            eventually(redis_port, &["SET", &number.to_string(), &value]),
+            ok()
+        );
+    }
+    up.interrupt();
+
+    let up = launch();
+    let ask = |words: &[&str]| ask(redis_port, words).expect("a reply");
+    assert_eq!(ask(&["DBSIZE"]), Reply::Integer(KEYS));
+    assert_eq!(ask(&["APPEND", "0", "w"]), Reply::Integer(250_001));
+    wait_for("one state of each shard on all nodes", || {
+        let states = |node| {
+            let groups = up
+                .status(node)
+                .filter(|status| status.ready)?
+                .status?
+                .groups;
+            Some(Vec::from_iter(
+                groups
+                    .into_iter()
+                    .map(|group| (group.keys, group.state_hash)),
+            ))
+        };
+        let first = states(1)?;
+        (first == states(2)? && first == states(3)?).then_some(())
+    });
+    for node in 1..=3 {
+        let log = dir.path().join(format!("data/node-{node}.log"));
+        wait_for("two states that were loaded late", || {
+            let said = fs::read_to_string(&log).expect("its log");
+            assert!(!said.contains("installed a snapshot"), "{said}");
+            (said.matches("loaded its state").count() == 2).then_some(())
+        });
+    }
 }

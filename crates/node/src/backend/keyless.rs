@@ -25,7 +25,22 @@ fn first_slot(slots: &SlotSet) -> Slot {
     slots.next_from(0).unwrap_or_default()
 }
 
+/// The groups whose keys are "all keys" for the clients of a door.
+fn covered(groups: &[Group], door: Door) -> Vec<&Group> {
+    let is_covered = |group: &&Group| {
+        group.state.is_some()
+            && !group.served().is_empty()
+            && group.leading() == (door != Door::Replica)
+    };
+    groups.iter().filter(is_covered).collect()
+}
+
 impl Store {
+    /// Whether a group that would be [`covered`] is still loading.
+    fn misses(&self, door: Door) -> bool {
+        door == Door::Replica && self.groups.iter().any(|group| group.loading.is_some())
+    }
+
     pub(super) fn admit_keyless(
         &mut self,
         request: &Request<'_>,
@@ -44,12 +59,7 @@ impl Store {
             };
             return self.admit_to_group(request, order, at, (first_slot(keyspace.served()), false));
         }
-        let is_covered = |group: &&Group| {
-            group.state.is_some()
-                && !group.served().is_empty()
-                && group.leading() == (request.door != Door::Replica)
-        };
-        let groups: Vec<&Group> = self.groups.iter().filter(is_covered).collect();
+        let groups = covered(&self.groups, request.door);
         let (slot, words) = match (
             kvorum_kv::swept_slots(spec, args),
             spec.spread(),
@@ -62,6 +72,9 @@ impl Store {
             }
             // One Redis runs it in the same shard, whichever node it comes through.
             (_, Spread::One, _) if request.is_routed => (Slot::default(), None),
+            (_, Spread::Sum | Spread::Join | Spread::Walk, _) if self.misses(request.door) => {
+                return NO_PRIMARY_YET;
+            }
             (.., []) => (Slot::default(), None),
             (_, Spread::Walk, _) => match walk(&groups, args) {
                 Some(stretch) => stretch,

@@ -409,6 +409,19 @@ pub fn decode(content: &Bytes, at: usize, seed: u32) -> Result<(Placed, usize), 
     Ok((placed, end))
 }
 
+/// The group and the length of a record, from its header alone and unchecked. It may take `room` bytes.
+pub(crate) fn peek(header: &[u8], room: usize) -> Result<(GroupId, usize), Malformed> {
+    let mut reader = Reader::new(header);
+    let counted = reader.u32("record length")? as usize;
+    reader.u32("record checksum")?;
+    let len = reader.position() + counted;
+    if counted < COUNTED_HEADER_BYTES || len > room {
+        return Err(reader.malformed("record length"));
+    }
+    reader.u8("record kind")?;
+    Ok((GroupId(reader.u64("group")?), len))
+}
+
 fn read_payload(kind: u8, reader: &mut Reader<'_>, content: &Bytes) -> Result<Record, Malformed> {
     Ok(match kind {
         1 => Record::Head {

@@ -97,6 +97,9 @@ impl Group {
         config: &Config,
     ) {
         if !self.leading() {
+            if matches!(wish, Wish::Home) {
+                self.pass_on(Some(ask.replica));
+            }
             return;
         }
         match wish {

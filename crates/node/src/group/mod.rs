@@ -9,6 +9,7 @@
 //! - [`checkpoint`]: whether the replicas agree;
 //! - [`snapshot`]: storing, sending and installing whole states; [`snapshot_timing`]: when to store;
 //!   [`snapshot_files`]: in what form;
+//! - [`loading`]: a state that comes from the own disk after the start;
 //! - [`answering`]: how requests end other than at apply.
 //!
 //! Everything a group decides, it decides at the end of a turn: events only change consensus or
@@ -21,6 +22,7 @@ pub(crate) mod batch;
 pub(crate) mod checkpoint;
 pub(crate) mod commands;
 mod level;
+pub(crate) mod loading;
 mod propose;
 pub(crate) mod reads;
 pub mod snapshot;
@@ -58,8 +60,8 @@ use snapshot::Snapshots;
 
 /// A replica of one group.
 ///
-/// Invariants: `state` is absent exactly while the replica waits for a snapshot, and then it neither
-/// campaigns nor leads; its applied index is the one that consensus was told.
+/// Invariants: `state` is absent exactly while the replica loads it or waits for a snapshot, and then it
+/// serves nothing; its applied index is the one that consensus was told.
 #[derive(Debug)]
 pub(crate) struct Group {
     pub(crate) id: GroupId,
@@ -70,6 +72,7 @@ pub(crate) struct Group {
     preferred: Option<NodeId>,
     pub(crate) raft: Raft,
     pub(crate) state: Option<State>,
+    pub(crate) loading: Option<loading::Loading>,
     pub(crate) batches: Batches,
     pub(crate) reads: Reads,
     /// What it asks its primary while it follows.
@@ -166,6 +169,7 @@ impl Group {
             preferred,
             raft,
             state,
+            loading: None,
             batches: Batches::new(batch_bytes),
             reads: Reads::default(),
             asking: Asking::default(),
@@ -314,7 +318,8 @@ impl Group {
             None => self.leaderless_since_tick.or(Some(now_tick)),
         };
         let fit = self.fit_to_lead(now_tick, 5 * election_ticks);
-        self.raft.set_can_campaign(fit);
+        self.raft.set_can_campaign(fit || self.stands_in());
+        self.pass_on(None);
         let should_go =
             self.raft.is_leader() && !(self.clock_fit && self.disk_fit && !self.is_ending);
         if should_go && !self.raft.transferring() && now_tick >= self.next_hand_over_tick {
@@ -562,6 +567,10 @@ impl Group {
             }
             None => drop(shared.topology.primaries.remove(&self.id)),
         }
+        if self.loading.is_some() {
+            // At once, or two that load could hand over to each other.
+            self.raft.set_can_campaign(self.stands_in());
+        }
         if term > self.last_term {
             self.last_term = term;
             shared.counters.elections += 1;
@@ -613,6 +622,7 @@ impl Group {
             } else {
                 role_text(raft.role)
             },
+            is_loading: self.loading.is_some(),
             leading: self.leading(),
             primary: self.primary(),
             slots: self.served().runs().collect(),

@@ -317,6 +317,7 @@ impl Group {
             self.answer_unknown(&jumped.replies, &mut shared.notices, &mut shared.counters);
         }
         let old = self.state.replace(state);
+        self.loading = None;
         shared.outbox.later(Effect::Discard(Discarded::new(old)));
         self.forget_unapplied();
         self.state_wanted_tick = None;
@@ -618,7 +619,8 @@ impl Group {
     ) {
         let asked = self.state_wanted_tick;
         let pause = u64::from(config.election_ticks_max);
-        if self.state.is_some() || asked.is_some_and(|tick| now_tick < tick + pause) {
+        let has_one = self.state.is_some() || self.loading.is_some();
+        if has_one || asked.is_some_and(|tick| now_tick < tick + pause) {
             return;
         }
         if let Some(primary) = self.primary()

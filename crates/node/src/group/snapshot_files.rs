@@ -161,7 +161,7 @@ impl Files {
 
     /// A restart has found a file, and perhaps its base.
     pub(super) fn found(&mut self, number: u64, base: Option<u64>) {
-        self.numbers.extend(base.map(|base| (base, None)));
+        self.numbers = Vec::from_iter(base.map(|base| (base, None)));
         self.numbers.push((number, base));
     }
 

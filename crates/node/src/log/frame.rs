@@ -49,6 +49,7 @@
 //! content, from making something that looks like a batch.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use bytes::Bytes;
 use kvorum_base::crc::crc32c_from;
@@ -331,6 +332,8 @@ pub(crate) struct SegmentReader<'a> {
     bytes: &'a [u8],
     place: BatchAddress,
     pub(crate) proofs: Proofs,
+    /// For a second reading: only the records of these groups are read, and only their checksums count.
+    pub(crate) only: Option<Vec<GroupId>>,
     stop: Option<Stop>,
 }
 
@@ -345,6 +348,7 @@ impl<'a> SegmentReader<'a> {
                 sector: SECTOR_BYTES_MIN,
             },
             proofs: Proofs::default(),
+            only: None,
             stop: None,
         }
     }
@@ -391,23 +395,40 @@ impl<'a> SegmentReader<'a> {
             .map_err(|malformed| (true, Some(malformed.to_string())))?;
         self.proofs.note(&header);
         let end = at + frame_len(header.length, header.sector);
+        let frame = bytes.get(at..end).ok_or((true, None))?;
+        let content = Content {
+            frame,
+            sector: header.sector,
+        };
+        // The records first: they are read in order, which brings the stamps into the processor's cache.
+        let records = read_records(content, &self.place, &header, self.only.as_deref());
+        if self.only.is_none() {
+            self.check_stamps(at..end, header.sector)?;
+        }
+        let records = records.map_err(|malformed| (true, Some(malformed.to_string())))?;
+        Ok(Batch {
+            header,
+            offset: self.place.offset,
+            records,
+        })
+    }
+
+    /// A sector that is lacking makes a batch torn, whatever else is wrong with it.
+    fn check_stamps(
+        &self,
+        frame: Range<usize>,
+        sector: usize,
+    ) -> Result<(), (bool, Option<String>)> {
         let mut wrong = None;
-        for start in (at..end).step_by(header.sector) {
-            match sector_at(bytes, start, header.sector, self.place.segment) {
+        for start in frame.step_by(sector) {
+            match sector_at(self.bytes, start, sector, self.place.segment) {
                 Sector::Written => {}
                 Sector::Lacking => return Err((true, None)),
                 Sector::Wrong => wrong = wrong.or(Some(start)),
             }
         }
-        if let Some(start) = wrong {
-            return Err((true, Some(format!("the stamp at byte {start} is wrong"))));
-        }
-        let records = read_records(&bytes[at..end], &self.place, &header)
-            .map_err(|malformed| (true, Some(malformed.to_string())))?;
-        Ok(Batch {
-            header,
-            offset: self.place.offset,
-            records,
+        wrong.map_or(Ok(()), |start| {
+            Err((true, Some(format!("the stamp at byte {start} is wrong"))))
         })
     }
 
@@ -441,33 +462,79 @@ impl<'a> SegmentReader<'a> {
     }
 }
 
+/// The bytes of a batch, between the stamps of its sectors.
+#[derive(Clone, Copy)]
+struct Content<'a> {
+    frame: &'a [u8],
+    sector: usize,
+}
+
+impl<'a> Content<'a> {
+    fn len(self) -> usize {
+        self.frame.len() / self.sector * (self.sector - STAMP_BYTES)
+    }
+
+    /// Some of the bytes, sector by sector.
+    fn parts(self, mut range: Range<usize>) -> impl Iterator<Item = &'a [u8]> {
+        let room = self.sector - STAMP_BYTES;
+        let mut start = range.start / room * self.sector + STAMP_BYTES + range.start % room;
+        let mut left_in_sector = room - range.start % room;
+        std::iter::from_fn(move || {
+            let len = range.len().min(left_in_sector);
+            let part = self.frame.get(start..start + len).filter(|_| len > 0)?;
+            (range.start, start, left_in_sector) =
+                (range.start + len, start + len + STAMP_BYTES, room);
+            Some(part)
+        })
+    }
+
+    fn copy(self, range: Range<usize>, to: &mut Vec<u8>) {
+        to.reserve_exact(range.len());
+        self.parts(range)
+            .for_each(|part| to.extend_from_slice(part));
+    }
+}
+
+/// Each record gets bytes of its own: its entries stay in memory, and must not keep other groups' there.
 fn read_records(
-    frame: &[u8],
+    content: Content<'_>,
     place: &BatchAddress,
     header: &BatchHeader,
+    only: Option<&[GroupId]>,
 ) -> Result<Vec<Placed>, Malformed> {
-    let mut content = Vec::with_capacity(frame.len());
-    for sector in frame.chunks_exact(header.sector) {
-        content.extend_from_slice(&sector[STAMP_BYTES..]);
+    let (seed, end) = (place.seed(), BATCH_HEADER_BYTES + header.length);
+    let (mut records, mut head) = (Vec::new(), Vec::new());
+    let (mut at, mut count) = (BATCH_HEADER_BYTES, 0);
+    while at < end {
+        let in_batch = |malformed: Malformed| Malformed {
+            at: at + malformed.at,
+            ..malformed
+        };
+        head.clear();
+        content.copy(at..end.min(at + wal::RECORD_HEADER_BYTES), &mut head);
+        let (group, len) = wal::peek(&head, end - at).map_err(in_batch)?;
+        if only.is_none_or(|only| only.contains(&group)) {
+            let mut bytes = Vec::new();
+            content.copy(at..at + len, &mut bytes);
+            records.push(
+                wal::decode(&bytes.into(), 0, seed_at(seed, at))
+                    .map_err(in_batch)?
+                    .0,
+            );
+        }
+        (at, count) = (at + len, count + 1);
     }
-    let end = BATCH_HEADER_BYTES + header.length;
-    let padding = content.split_off(end);
-    if let Some(at) = padding.iter().position(|&byte| byte != 0) {
+    if let Some(within) = content
+        .parts(end..content.len())
+        .flatten()
+        .position(|&byte| byte != 0)
+    {
         return Err(Malformed {
             what: "batch padding",
-            at: end + at,
+            at: end + within,
         });
     }
-    let content = Bytes::from(content);
-    let seed = place.seed();
-    let mut records = Vec::new();
-    let mut at = BATCH_HEADER_BYTES;
-    while at < end {
-        let (placed, next) = wal::decode(&content, at, seed_at(seed, at))?;
-        records.push(placed);
-        at = next;
-    }
-    if records.len() != header.count as usize {
+    if count != header.count {
         return Err(Malformed {
             what: "record count",
             at,

@@ -94,6 +94,8 @@ pub struct RecoveredGroup {
     pub entries: Vec<Entry>,
     /// Everything up to here is committed, at least; never above the last entry.
     pub commit: Index,
+    /// If its state is loaded after the node has started: the bytes of its largest snapshot file.
+    pub late_bytes: Option<u64>,
 }
 
 impl RecoveredGroup {
@@ -103,14 +105,16 @@ impl RecoveredGroup {
     }
 }
 
-/// All entries in a segment, whether they still count or not.
+/// All entries of some groups in a segment, whether they still count or not.
 pub(crate) fn entries_in(
     salt: u64,
     segment: SegmentId,
     bytes: &[u8],
+    groups: Vec<GroupId>,
 ) -> impl Iterator<Item = (GroupId, Vec<Entry>)> {
     let mut reader =
         SegmentReader::new(salt, segment, &bytes[..bytes.len().min(u32::MAX as usize)]);
+    reader.only = Some(groups);
     let records = std::iter::from_fn(move || reader.next_batch()).flat_map(|batch| batch.records);
     records.filter_map(|placed| match placed.record {
         Record::Append(entries) | Record::Carry { entries, .. } => Some((placed.group, entries)),
@@ -154,7 +158,7 @@ pub(super) struct Resume {
 
 impl Recovered {
     /// A directory without a log.
-    pub(super) fn nothing() -> Self {
+    pub(crate) fn nothing() -> Self {
         Self {
             groups: BTreeMap::new(),
             orders: OrderNumber::default(),
@@ -171,6 +175,12 @@ impl Recovered {
                 next_segment: SegmentId(1),
             },
         }
+    }
+
+    /// About how many bytes of entries follow a group's snapshot.
+    pub(crate) fn bytes_since_snapshot(&self, group: GroupId) -> u64 {
+        let mirror = self.resume.mirror.groups.get(&group);
+        mirror.map_or(0, |mirror| mirror.bytes_since_snapshot())
     }
 }
 
@@ -253,6 +263,7 @@ impl Image {
                 membership: state.membership,
                 commit: state.commit.min(state.last),
                 entries,
+                late_bytes: None,
             };
             groups.insert(*group, recovered);
         }

@@ -45,6 +45,12 @@ impl Store {
             if writes && !self.shared.log.writable() {
                 return;
             }
+            let is_loading = |group: &crate::group::Group| group.loading.is_some();
+            if matches!(order.task, Task::Recover { .. })
+                && self.group(order.group).is_some_and(is_loading)
+            {
+                return;
+            }
             // A replica is there before its order is over: it is told to be there when that is durable.
             let makes = matches!(order.task, Task::CreateReplica { .. });
             if makes {

@@ -1,12 +1,13 @@
 //! A few nodes on a bench: every message, sync and tick by hand, for scenario scripts.
 
+mod loading;
+mod scripts;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write as _;
-use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kvorum_base::script::{Command, Runner, run_folder};
 use kvorum_base::{
     ClusterId, ConnId, GroupId, Index, NodeId, Planted, ReplicaId, SlotSet, Term, UnixMillis,
 };
@@ -17,6 +18,7 @@ use kvorum_node::format::entry::{self, EntryBuilder};
 use kvorum_node::format::patch::Progress;
 use kvorum_node::format::peer::{self, Ask, PeerHeader, PeerMessage};
 use kvorum_node::log::{LogOptions, Recovery};
+use kvorum_node::replay::leave_for_later;
 use kvorum_node::start::Snapshots;
 use kvorum_node::{
     BatchSeq, Config, Control, Effect, Event, GroupSpec, Link, Member, Node, SegmentId,
@@ -44,6 +46,8 @@ struct Host {
     /// The connection of each client name on this node.
     clients: BTreeMap<String, ConnId>,
     next_conn: u32,
+    /// What its start has left for later.
+    late: Snapshots,
 }
 
 /// The bench.
@@ -63,6 +67,8 @@ pub(crate) struct Bench {
     /// The highest level that nodes know which start from now on.
     program: u16,
     cache: u64,
+    /// Where the primary should be.
+    preferred: Option<NodeId>,
     /// The most logical bytes of each node.
     pub(crate) memory: Option<u64>,
     pub(crate) turn_units: u64,
@@ -158,6 +164,7 @@ impl Bench {
             program: 1,
             snapshot_after: 1 << 20,
             cache: 1 << 20,
+            preferred: None,
             memory: None,
             turn_units: kvorum_node::limits::TURN_UNITS,
             is_patient: false,
@@ -183,6 +190,7 @@ impl Bench {
                 lives: 0,
                 clients: BTreeMap::new(),
                 next_conn: 0,
+                late: Snapshots::new(),
             };
             self.hosts.insert(NodeId(id), host);
         }
@@ -195,12 +203,13 @@ impl Bench {
     /// Starts a node from what its disk holds.
     pub(crate) fn start(&mut self, id: NodeId) {
         let nodes = self.hosts.len() as u64;
-        let config = Config {
+        let mut config = Config {
             memory_bytes_max: self.memory,
             turn_units: self.turn_units,
             level_max: self.program,
             ..config(id, nodes, self.snapshot_after, self.cache)
         };
+        config.groups[0].preferred = self.preferred;
         let host = self.hosts.get_mut(&id).expect("a host");
         let mut effects = Vec::new();
         let started = host.lives > 0;
@@ -210,8 +219,13 @@ impl Bench {
             recovery.feed(*segment, bytes);
         }
         let node = match recovery.finish() {
-            Ok(recovered) => {
-                let snapshots = read_snapshots(&host.disk, &config);
+            Ok(mut recovered) => {
+                let mut snapshots = read_snapshots(&host.disk, &config);
+                let file_bytes = host.disk.snapshots.values().map(Vec::len).sum::<usize>() as u64;
+                let later = leave_for_later(&config, &mut recovered, |_| file_bytes);
+                host.late = snapshots
+                    .extract_if(.., |group, _| later.groups.contains_key(group))
+                    .collect();
                 Node::start(config, Some(recovered), snapshots, 1, &mut effects)
             }
             Err(damage) => Node::start_lost(config, &damage.to_string()),
@@ -496,133 +510,6 @@ fn read_snapshots(disk: &Disk, config: &Config) -> Snapshots {
         snapshots.insert(*group, read());
     }
     snapshots
-}
-
-fn node_id(text: &str) -> Result<NodeId, String> {
-    text.parse()
-        .map(NodeId)
-        .map_err(|_| format!("{text} is no node"))
-}
-
-impl Runner for Bench {
-    fn run(&mut self, command: &Command) -> Result<String, String> {
-        match command.name.as_str() {
-            "nodes" => self.make(command.number(0)?),
-            "snapshot-after" => self.snapshot_after = command.number(0)?,
-            "program" => self.program = command.number(0)? as u16,
-            "cache" => self.cache = command.number(0)?,
-            "tick" => self.tick(command.number(0)?),
-            // NAME NODE LINE ...: inline requests, all in one read. A client called `replica-` and more
-            // comes to the port for replicas, one called `redis-` to the one-Redis port.
-            "send" => {
-                let id = node_id(command.arg(1)?)?;
-                self.send(command.arg(0)?, id, &command.args[2..]);
-            }
-            // NAME NODE: the client is gone, or sends no more and still listens.
-            name @ ("hang-up" | "end") => {
-                let id = node_id(command.arg(1)?)?;
-                let host = self.hosts.get_mut(&id).expect("a host");
-                let conn = host.clients.get(command.arg(0)?).copied();
-                let conn = conn.ok_or("no such client")?;
-                let event = match name {
-                    "end" => Event::Front(front::Event::Ended { conn }),
-                    _ => Event::Front(front::Event::Closed { conn }),
-                };
-                self.event(id, event);
-                self.turn(id);
-            }
-            // NAME NODE BYTES: SET k to a value of this length.
-            "big" => {
-                let id = node_id(command.arg(1)?)?;
-                let value = "x".repeat(command.number(2)? as usize);
-                self.send(command.arg(0)?, id, &[format!("SET k {value}")]);
-                self.settle();
-            }
-            "settle" => self.settle(),
-            "deliver" => {
-                self.deliver_one();
-            }
-            "sync" => {
-                self.sync(node_id(command.arg(0)?)?);
-            }
-            "stall" => self.stalled.push(node_id(command.arg(0)?)?),
-            "behind" => {
-                let id = node_id(command.arg(0)?)?;
-                self.behind.insert(id, command.number(1)?);
-            }
-            "no-segments" => self.unready.push(node_id(command.arg(0)?)?),
-            "unstall" => {
-                let id = node_id(command.arg(0)?)?;
-                self.stalled.retain(|stalled| *stalled != id);
-            }
-            "cut" => {
-                let (one, other) = (node_id(command.arg(0)?)?, node_id(command.arg(1)?)?);
-                self.cut.extend([(one, other), (other, one)]);
-            }
-            "heal" => self.cut.clear(),
-            "kill" => self.stop(node_id(command.arg(0)?)?, true),
-            "power-cut" => self.stop(node_id(command.arg(0)?)?, false),
-            "start" => self.start(node_id(command.arg(0)?)?),
-            "flip" => {
-                let id = node_id(command.arg(0)?)?;
-                let host = self.hosts.get_mut(&id).expect("a host");
-                let file = host.disk.segments.values_mut().next().ok_or("no segment")?;
-                file[command.number(1)? as usize] ^= 1;
-            }
-            "flip-snapshot" => {
-                let id = node_id(command.arg(0)?)?;
-                let host = self.hosts.get_mut(&id).expect("a host");
-                let file = host
-                    .disk
-                    .snapshots
-                    .values_mut()
-                    .next()
-                    .ok_or("no snapshot")?;
-                let middle = file.len() / 2;
-                file[middle] ^= 1;
-            }
-            "snapshot" => {
-                let id = node_id(command.arg(0)?)?;
-                self.event(id, Event::Control(Control::Snapshot { group: GROUP }));
-            }
-            "transfer" => {
-                let (id, to) = (node_id(command.arg(0)?)?, node_id(command.arg(1)?)?);
-                let control = Control::Transfer {
-                    group: GROUP,
-                    to: Some(to),
-                };
-                self.event(id, Event::Control(control));
-                self.turn(id);
-                self.settle();
-            }
-            "shutdown" => {
-                let id = node_id(command.arg(0)?)?;
-                self.event(id, Event::Control(Control::Shutdown));
-                self.turn(id);
-            }
-            "files" => {
-                for (id, host) in &self.hosts {
-                    let segments: Vec<_> = host.disk.segments.keys().collect();
-                    let snapshots: Vec<_> = host.disk.snapshots.keys().map(|(_, n)| n).collect();
-                    let _ = writeln!(
-                        self.trace,
-                        "node {id}: segments {segments:?}, snapshots {snapshots:?}"
-                    );
-                }
-            }
-            "status" => self.status(),
-            other => return Err(format!("no such command: {other}")),
-        }
-        Ok(std::mem::take(&mut self.trace))
-    }
-}
-
-#[test]
-fn scripts() {
-    run_folder(
-        &Path::new(env!("CARGO_MANIFEST_DIR")).join("testscripts"),
-        |_| Bench::new(),
-    );
 }
 
 /// Nothing is proposed while another one is asked to take over.

@@ -393,7 +393,15 @@ impl<'a> Said<'a> {
                 .max_by_key(|(_, group)| (group.term, group.primary));
             last.and_then(|(_, group)| group.primary)
         };
-        let primary = leader.map(|(node, _)| node).or_else(followed);
+        // One that is loading leads only to hand over.
+        let serves = |node: &u64| {
+            !reports
+                .iter()
+                .any(|(at, group)| at == node && group.loading)
+        };
+        let primary = leader
+            .map(|(node, _)| node)
+            .or_else(|| followed().filter(serves));
         let newest = leader.or_else(|| {
             reports
                 .iter()

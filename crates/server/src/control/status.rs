@@ -217,6 +217,9 @@ pub struct GroupStatus {
     pub replica: u64,
     /// Its role.
     pub role: String,
+    /// Whether the node still loads this replica's state from its disk.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub loading: bool,
     /// The node of the primary, as far as known here.
     pub primary: Option<u64>,
     /// The slots that it serves: first and last of each run.
@@ -395,6 +398,7 @@ impl From<&kvorum_node::status::GroupStatus> for GroupStatus {
             group: group.group.get(),
             replica: group.replica.get(),
             role: group.role.to_owned(),
+            loading: group.is_loading,
             primary: group.primary.map(kvorum_base::NodeId::get),
             slots: group.slots.clone(),
             level: group.level,
@@ -426,11 +430,23 @@ impl From<&kvorum_node::status::GroupStatus> for GroupStatus {
 }
 
 impl NodeStatus {
-    /// Whether clients get answers here: directly, or a redirect to a primary.
+    /// Whether it serves, and has loaded all its replicas. Only then may the next node stop.
     ///
     /// # Errors
     /// With the reason why not.
     pub fn ready(&self) -> Result<(), String> {
+        self.serves()?;
+        match self.groups.iter().find(|group| group.loading) {
+            Some(group) => Err(format!("shard {} is still loading", group.group)),
+            None => Ok(()),
+        }
+    }
+
+    /// Whether clients get answers here: directly, or a redirect to a primary.
+    ///
+    /// # Errors
+    /// With the reason why not.
+    pub fn serves(&self) -> Result<(), String> {
         if let Some(reason) = &self.lost {
             return Err(format!("out of service: {reason}"));
         }
@@ -440,7 +456,12 @@ impl NodeStatus {
         if self.groups.is_empty() {
             return Err(HOLDS_NO_DATA.to_owned());
         }
-        match self.groups.iter().find(|group| group.primary.is_none()) {
+        let is_unled = |group: &&GroupStatus| {
+            group
+                .primary
+                .is_none_or(|primary| group.loading && primary == self.node)
+        };
+        match self.groups.iter().find(is_unled) {
             // A start writes what it found once more before it promises anything.
             Some(_) if self.disk_full => Err("the disk is full".to_owned()),
             Some(group) => Err(format!("shard {} has no primary", group.group)),
@@ -467,7 +488,7 @@ pub struct ProcessStatus {
     /// The address of its one-Redis port, if it has one.
     #[serde(default)]
     pub redis: Option<String>,
-    /// Whether clients get answers here.
+    /// Whether clients get answers here, and all its replicas are loaded.
     pub ready: bool,
     /// If not, why.
     pub reason: Option<String>,

@@ -175,6 +175,16 @@ pub fn list(dir: &Path) -> io::Result<Vec<(GroupId, u64)>> {
     Ok(found)
 }
 
+/// The size of a group's largest snapshot file: of the base, if the newest is a patch.
+pub(super) fn bytes_of(dir: &Path, group: GroupId) -> u64 {
+    let all = list(dir).unwrap_or_default().into_iter();
+    all.filter(|(of, _)| *of == group)
+        .filter_map(|(_, number)| path_of(dir, group, number).metadata().ok())
+        .map(|metadata| metadata.len())
+        .max()
+        .unwrap_or(0)
+}
+
 /// A snapshot file that is read from its beginning. Errors name it.
 #[derive(Debug)]
 pub(super) struct SnapshotFile {

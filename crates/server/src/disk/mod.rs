@@ -13,6 +13,7 @@
 
 pub mod bulk;
 pub mod faults;
+pub mod late;
 mod removal;
 pub mod segments;
 pub mod startup;

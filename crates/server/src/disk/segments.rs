@@ -33,6 +33,9 @@ use crate::metrics::Counter;
 const FREE_FILES_MAX: usize = 4;
 /// Written and synced at once while a file is made.
 const FILL_BYTES: usize = 1 << 20;
+/// Given to the system in one call. Its cache holds them as one unit, and each small batch costs as much as
+/// its unit is large: with 1 MiB half as much again.
+const FILL_CALL_BYTES: usize = 32 << 10;
 /// Beside a growing log a file is made with pauses, while it stays so many times ahead of that growth.
 const FILL_LEAD: u64 = 8;
 /// The pause after a piece, in milliseconds.
@@ -134,6 +137,11 @@ impl SegmentFiles {
             .map(drop)
     }
 
+    /// Where a segment in use is.
+    pub(super) fn path_in_use(&self, segment: SegmentId) -> PathBuf {
+        self.path("wal", segment)
+    }
+
     /// The open file of a segment in use.
     ///
     /// # Errors
@@ -186,7 +194,9 @@ impl SegmentFiles {
             while filled < self.segment_bytes {
                 give_way(filled, &mut seen, || log_bytes.get() - logged_before);
                 let piece = (self.segment_bytes - filled).min(FILL_BYTES as u64);
-                file.write_all(&zeros[..piece as usize])?;
+                for part in zeros[..piece as usize].chunks(FILL_CALL_BYTES) {
+                    file.write_all(part)?;
+                }
                 // All at once would hold up every other sync of the disk until all of it is written.
                 file.sync_data()?;
                 filled += piece;

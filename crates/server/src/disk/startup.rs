@@ -21,11 +21,12 @@ use std::sync::{Arc, Mutex};
 use kvorum_base::{GroupId, NodeId};
 use kvorum_node::format::chunk::{ChunkReader, Loaded};
 use kvorum_node::log::{LogOptions, Recovered, Recovery, SegmentId};
-use kvorum_node::replay::{Replay, kept_bytes};
+use kvorum_node::replay::{Replay, kept_bytes, needed_snapshots};
 use kvorum_node::start::Snapshots;
 use kvorum_node::{Config, Effect, Member, Node};
 
 use super::bulk::{self, SnapshotFile};
+use super::late::LateLoad;
 use super::segments::SegmentFiles;
 use crate::config::Settings;
 use crate::control::remembered::recall;
@@ -53,6 +54,8 @@ pub struct Started {
     pub effects: Vec<Effect>,
     /// Snapshots that are of no use once the log has started, and must stay until then.
     pub stale_snapshots: Vec<(GroupId, u64)>,
+    /// States that are loaded while the core runs.
+    pub late: Option<LateLoad>,
 }
 
 /// How this directory's log is laid out.
@@ -82,26 +85,23 @@ pub fn start(
     let begin = std::time::Instant::now();
     let mut config = node_config(settings, manifest, secrets, log)?;
     let mut bytes = Vec::new();
-    let recovered = match recover(manifest, &config, files, &mut bytes)? {
+    let mut recovered = match recover(manifest, &config, files, &mut bytes)? {
         Ok(recovered) => recovered,
         Err(damage) => return Ok(lost(settings, config, &damage)),
     };
-    let wanted = snapshots_of(recovered.as_ref());
-    let snapshots = load_snapshots(manifest, &wanted, snapshot_dir);
-    let mut stale_snapshots = stale_snapshots(&wanted, snapshot_dir)?;
-    // A file that does not read may be a patch, and an operator may still bring it back.
-    stale_snapshots.retain(|(group, number)| {
-        let is_unneeded = |read: &Result<Loaded, _>| {
-            read.as_ref()
-                .is_ok_and(|loaded| loaded.base != Some(*number))
-        };
-        snapshots.get(group).is_none_or(is_unneeded)
-    });
-    let incarnation = recovered
-        .as_ref()
-        .map_or(0, |recovered| recovered.incarnation)
-        + 1;
+    let incarnation = recovered.as_ref().map_or(0, |found| found.incarnation) + 1;
     config.incarnation = incarnation;
+    let mut stale_snapshots = stale_snapshots(&snapshots_of(recovered.as_ref()), snapshot_dir)?;
+    let late = recovered.as_mut().and_then(|found| {
+        LateLoad::take(&config, found, files, snapshot_dir, &mut stale_snapshots)
+    });
+    let wanted = recovered.as_ref().map(needed_snapshots).unwrap_or_default();
+    let snapshots = load_snapshots(config.hash_key, &wanted, snapshot_dir);
+    stale_snapshots.retain(|(group, number)| {
+        snapshots
+            .get(group)
+            .is_none_or(|read| is_unneeded(read, *number))
+    });
     let replayed =
         recovered.map(|found| replay(Replay::new(&config, found, snapshots), files, bytes));
     let (recovered, snapshots) = replayed.transpose()?.unzip();
@@ -125,7 +125,16 @@ pub fn start(
         node,
         effects,
         stale_snapshots,
+        late,
     })
+}
+
+/// Whether an older file can go. A newest one that does not read may be a patch, and an operator may still
+/// bring it back.
+pub(super) fn is_unneeded(newest: &Result<Loaded, String>, older: u64) -> bool {
+    newest
+        .as_ref()
+        .is_ok_and(|loaded| loaded.base != Some(older))
 }
 
 /// A node that answers for itself and for nothing that it ever promised.
@@ -146,6 +155,7 @@ fn lost(settings: &Settings, config: Config, damage: &str) -> Started {
         effects: Vec::new(),
         // Whoever looks into the directory may want them.
         stale_snapshots: Vec::new(),
+        late: None,
     }
 }
 
@@ -228,8 +238,12 @@ fn stale_snapshots(
     Ok(stale)
 }
 
-fn load_snapshots(manifest: &Manifest, wanted: &BTreeMap<GroupId, u64>, dir: &Path) -> Snapshots {
-    let load = |(group, number): (&GroupId, &u64)| (*group, load(manifest, dir, *group, *number));
+pub(super) fn load_snapshots(
+    hash_key: [u8; 16],
+    wanted: &BTreeMap<GroupId, u64>,
+    dir: &Path,
+) -> Snapshots {
+    let load = |(group, number): (&GroupId, &u64)| (*group, load(hash_key, dir, *group, *number));
     let left = Mutex::new(wanted.iter());
     let work = || {
         std::iter::from_fn(|| left.lock().ok()?.next())
@@ -248,8 +262,8 @@ fn load_snapshots(manifest: &Manifest, wanted: &BTreeMap<GroupId, u64>, dir: &Pa
     })
 }
 
-fn load(manifest: &Manifest, dir: &Path, group: GroupId, number: u64) -> Result<Loaded, String> {
-    let mut reader = ChunkReader::new(group, hash_key(manifest));
+fn load(hash_key: [u8; 16], dir: &Path, group: GroupId, number: u64) -> Result<Loaded, String> {
+    let mut reader = ChunkReader::new(group, hash_key);
     let (mut file, mut base) = (SnapshotFile::new(dir, group, number), None);
     loop {
         if let Some(number) = reader.wanted_base() {

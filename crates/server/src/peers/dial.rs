@@ -23,6 +23,10 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// wait long for its peers.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// The longest pause before the first link, for half a minute: nodes that start together finish loading one
+/// by one.
+const EARLY_PAUSE_MAX: Duration = Duration::from_millis(80);
+const EARLY: Duration = Duration::from_secs(30);
 /// A link that ends sooner counts as a failed attempt: two processes with one id would otherwise take the
 /// link from each other as fast as they can.
 const LIFE_MIN: Duration = Duration::from_secs(1);
@@ -48,9 +52,11 @@ pub struct PeerAddress {
 pub(crate) async fn dial_for_ever(lane: Rc<Lane>, peer: PeerAddress, link: Link) {
     let mut pause = PAUSE_MIN;
     let mut last_error = String::new();
+    let mut early_until = Instant::now() + EARLY;
     loop {
         match dial(&lane, &peer, (link, false)).await {
             Ok(made) => {
+                early_until = Instant::now();
                 last_error.clear();
                 let began = Instant::now();
                 keep(&lane, &peer, link, made).await;
@@ -70,7 +76,8 @@ pub(crate) async fn dial_for_ever(lane: Rc<Lane>, peer: PeerAddress, link: Link)
             }
         }
         sleep(pause).await;
-        pause = (pause * 2).min(PAUSE_MAX);
+        let is_early = Instant::now() < early_until;
+        pause = (pause * 2).min(if is_early { EARLY_PAUSE_MAX } else { PAUSE_MAX });
     }
 }
 

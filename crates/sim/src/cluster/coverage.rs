@@ -42,6 +42,8 @@ marks! {
     PatchesRead = "patches read",
     /// A start applied entries while it read them.
     Replays = "logs applied while read",
+    /// A replica got its state from its own disk while its node ran.
+    LateLoads = "states loaded after the start",
     /// A start cut a torn batch off.
     TornTails = "torn tails",
     /// A read came to a leader while another led in a newer term.

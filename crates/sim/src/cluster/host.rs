@@ -22,6 +22,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvorum_base::{Bug, Epoch, GroupId, NodeId, Prng};
 use kvorum_front::Door;
+use kvorum_node::format::chunk::Loaded;
 use kvorum_node::log::Recovery;
 use kvorum_node::replay::kept_bytes;
 use kvorum_node::start::Snapshots;
@@ -59,6 +60,7 @@ pub(super) enum Incoming {
     SegmentReady(SegmentId),
     SegmentRefused(SegmentId),
     SnapshotStored(GroupId, u64, Result<u64, String>),
+    StateLoaded(GroupId, Box<Result<Loaded, String>>),
     Tick,
     Wall,
     Control(Control),
@@ -283,7 +285,7 @@ impl Host {
 
     /// A node from the bytes of its directory, as the real shell does it.
     fn load(
-        &self,
+        self: &Rc<Self>,
         state: &mut State,
         config: Config,
         seed: u64,
@@ -297,7 +299,7 @@ impl Host {
             recovery.feed(SegmentId(segment), bytes.expect("a listed segment"));
             recovery.shed(kept_bytes(&config));
         }
-        let recovered = match recovery.finish() {
+        let mut recovered = match recovery.finish() {
             Ok(recovered) => recovered,
             Err(damage) => {
                 let text = damage.to_string();
@@ -341,7 +343,9 @@ impl Host {
         // The last frames may be superseded by this life's first ones: a flip there would be no damage.
         let kept = state.synced.len().saturating_sub(2);
         state.synced.truncate(kept);
-        let (recovered, snapshots) = self.replay(&state.disk, &config, recovered);
+        self.load_later(state, &config, &mut recovered);
+        let replayed = self.replay(&state.disk, &config, recovered).finish();
+        let (recovered, snapshots) = replayed.expect("the log is what it was a moment ago");
         Node::start(config, Some(recovered), snapshots, seed, effects)
     }
 

@@ -9,15 +9,17 @@ use kvorum_node::format::chunk::{ChunkReader, Loaded};
 use kvorum_node::format::patch::Progress;
 use kvorum_node::group::snapshot::SnapshotWriter;
 use kvorum_node::log::Recovered;
-use kvorum_node::replay::Replay;
-use kvorum_node::start::Snapshots;
+use kvorum_node::replay::{Replay, leave_for_later, needed_snapshots};
 use kvorum_node::{BatchSeq, Config, SegmentId};
 
 use super::{End, Host, Incoming, State, SyncedFrame};
 use crate::cluster::coverage::Mark;
 use crate::cluster::options::node_id;
 use crate::disk::{Disk, FileName};
-use crate::world::Time;
+use crate::world::{Time, ms};
+
+/// The longest time that a state takes to load after the start.
+const LATE_LOAD_MS_MAX: u64 = 1_500;
 
 impl Host {
     /// Writes a frame of the log, as far as the page cache; its sync comes back later.
@@ -234,25 +236,45 @@ impl Host {
         }
     }
 
-    /// The states of a directory, with the entries applied that the first reading has shed.
-    pub(super) fn replay(
-        &self,
-        disk: &Disk,
+    /// Loads the states that a start can do without, from the disk as it is some time after the start.
+    pub(super) fn load_later(
+        self: &Rc<Self>,
+        state: &mut State,
         config: &Config,
-        recovered: Recovered,
-    ) -> (Recovered, Snapshots) {
-        let named = recovered
-            .groups
-            .iter()
-            .filter(|(_, found)| found.snapshot.number > 0);
-        let snapshots = named
-            .map(|(group, found)| {
-                (
-                    *group,
-                    self.read_snapshot(disk, config, *group, found.snapshot.number),
-                )
-            })
-            .collect();
+        recovered: &mut Recovered,
+    ) {
+        let named = needed_snapshots(recovered);
+        let file_bytes = |group| {
+            let file = named
+                .get(&group)
+                .and_then(|number| snapshot_file(&state.disk, group, *number));
+            file.map_or(0, |bytes| bytes.len() as u64)
+        };
+        let later = leave_for_later(config, recovered, file_bytes);
+        if later.groups.is_empty() {
+            return;
+        }
+        let most_ms = *state.prng.pick(&[5, 100, LATE_LOAD_MS_MAX]).expect("one");
+        let delay = ms(state.prng.below(most_ms));
+        let (host, life, config) = (Rc::clone(self), state.lives, config.clone());
+        self.cluster().world.after(delay, move || {
+            if !host.is_in_life(life) {
+                return;
+            }
+            let states = host
+                .replay(&host.state.borrow().disk, &config, later)
+                .finish_late();
+            for (group, result) in states {
+                host.cluster().hit(Mark::LateLoads);
+                host.deliver(life, Incoming::StateLoaded(group, Box::new(result)));
+            }
+        });
+    }
+
+    /// The states of a directory, with the entries applied that the first reading has shed.
+    pub(super) fn replay(&self, disk: &Disk, config: &Config, recovered: Recovered) -> Replay {
+        let read = |(group, number)| (group, self.read_snapshot(disk, config, group, number));
+        let snapshots = needed_snapshots(&recovered).into_iter().map(read).collect();
         let mut replay = Replay::new(config, recovered, snapshots);
         if !replay.is_done() {
             self.cluster().hit(Mark::Replays);
@@ -267,8 +289,6 @@ impl Host {
             }
         }
         replay
-            .finish()
-            .expect("the log is what it was a moment ago")
     }
 
     fn read_snapshot(

@@ -303,6 +303,7 @@ impl Process {
                 number,
                 result,
             },
+            Incoming::StateLoaded(group, result) => Event::StateLoaded { group, result },
             Incoming::Tick => Event::Tick,
             Incoming::Wall => Event::Wall(wall),
             Incoming::Control(control) => Event::Control(control),

@@ -1,0 +1,93 @@
+//! A replica whose state is still on its way from the own disk ([`crate::replay`]).
+//!
+//! It votes and acknowledges entries, and serves nothing. If no primary appears it also stands for election,
+//! only to pass its log on:
+//!
+//! 1. All nodes stop. B and C have an entry that A, the preferred replica, lacks.
+//! 2. All start. Only A has its state, and neither B nor C votes for it.
+//! 3. B is elected, sends A the entry, and hands over. Otherwise clients would wait until B has loaded.
+
+use kvorum_base::ReplicaId;
+
+use super::Group;
+use super::apply::State;
+use crate::effect::{Discarded, Effect, Level};
+use crate::format::chunk::Loaded;
+use crate::format::wal::SnapshotRef;
+use crate::shared::Shared;
+use crate::start::{is_of, note_unreadable};
+
+/// What is known of that state.
+#[derive(Debug)]
+pub(crate) struct Loading {
+    /// Its snapshot, if it has one.
+    pub(crate) file: Option<SnapshotRef>,
+    /// The size of its largest file. The node counts it as memory in use, or clients could take that room.
+    pub(crate) bytes: u64,
+}
+
+impl Group {
+    /// The shell has loaded the state, or cannot. Without it the replica asks the primary.
+    pub(crate) fn state_loaded(
+        &mut self,
+        result: Result<Loaded, String>,
+        shared: &mut Shared,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Some(Loading { file, .. }) = self.loading.take() else {
+            return effects.push(Effect::Discard(Discarded::new(result)));
+        };
+        let index = self.raft.applied();
+        let term = self.raft.term_at(index).unwrap_or_default();
+        let loaded = match result {
+            Ok(loaded) if is_of(&loaded, index, term) => loaded,
+            other => {
+                let differs = "its index differs from the index in the log";
+                let reason = other.as_ref().err().map_or(differs, String::as_str);
+                let alone = self.raft.membership().voters.len() == 1;
+                let number = file.map_or(0, |file| file.number);
+                note_unreadable(self.id, number, reason, alone, shared);
+                self.raft.state_lost();
+                return effects.push(Effect::Discard(Discarded::new(other)));
+            }
+        };
+        let read = (loaded.bytes, loaded.base);
+        let mut state = State::from(loaded);
+        state.keyspace.set_planted(shared.config.planted);
+        self.raise_level(state.keyspace.level(), effects);
+        self.state = Some(state);
+        if let Some(file) = file {
+            self.snapshot_found(file.number, file.index, read);
+        }
+        self.update_can_campaign();
+        shared.notices.groups_changed = true;
+        let text = format!("loaded its state at {index}");
+        shared.outbox.note(Level::Info, Some(self.id), text);
+        if self.leading() {
+            // It has proposed nothing in its term, so it begins as if it was just elected.
+            self.role_changed(self.raft.term(), Some(self.replica), true, shared);
+        }
+    }
+
+    /// Whether it should stand for election in order to pass its log on.
+    pub(super) fn stands_in(&self) -> bool {
+        let is_able = self.disk_fit && self.is_wanted && !self.is_ending;
+        self.loading.is_some() && self.raft.leader().is_none() && is_able
+    }
+
+    /// If it was elected for that, it hands over: to this replica, or to one after the other.
+    pub(super) fn pass_on(&mut self, to: Option<ReplicaId>) {
+        if self.loading.is_some() && (to.is_some() || !self.raft.transferring()) {
+            // Only a leader is not refused.
+            let _ = self.raft.transfer(to);
+        }
+    }
+
+    /// The bytes that its state counts for, or about will.
+    pub(crate) fn logical_bytes(&self) -> u64 {
+        match (&self.state, &self.loading) {
+            (Some(state), _) => state.keyspace.logical_bytes(),
+            (None, loading) => loading.as_ref().map_or(0, |loading| loading.bytes),
+        }
+    }
+}

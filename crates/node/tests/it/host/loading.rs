@@ -1,0 +1,154 @@
+//! Replicas that load their states after their node has started.
+
+use kvorum_base::NodeId;
+use kvorum_node::status::GroupStatus;
+use kvorum_node::{Control, Event};
+
+use super::{Bench, GROUP};
+
+const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+const PREFERRED: NodeId = NODES[0];
+
+fn group(bench: &Bench, id: NodeId) -> GroupStatus {
+    bench.node(id).status().groups.remove(0)
+}
+
+fn ask(bench: &mut Bench, id: NodeId, line: &str) -> String {
+    bench.trace.clear();
+    bench.send("c", id, &[line.to_owned()]);
+    bench.settle();
+    let told = bench
+        .trace
+        .lines()
+        .find_map(|line| line.strip_prefix("c: "));
+    told.unwrap_or("no reply").to_owned()
+}
+
+fn leading(bench: &Bench, among: &[NodeId]) -> NodeId {
+    let mut among = among.iter().copied();
+    among
+        .find(|id| group(bench, *id).leading)
+        .expect("a primary")
+}
+
+/// Three nodes whose snapshots count as large.
+fn with_snapshots() -> Bench {
+    let mut bench = Bench::new();
+    (bench.preferred, bench.snapshot_after) = (Some(PREFERRED), 16_000);
+    bench.make(3);
+    bench.tick(300);
+    let line = format!("SET large {}", "v".repeat(4000));
+    assert_eq!(ask(&mut bench, PREFERRED, &line), "+OK");
+    bench.tick(20);
+    for id in NODES {
+        bench.event(id, Event::Control(Control::Snapshot { group: GROUP }));
+    }
+    bench.tick(20);
+    bench
+}
+
+fn restart(bench: &mut Bench, started: &[NodeId]) {
+    NODES.into_iter().for_each(|id| bench.stop(id, true));
+    started.iter().for_each(|id| bench.start(*id));
+}
+
+fn finish_loading(bench: &mut Bench, id: NodeId) {
+    let host = bench.hosts.get_mut(&id).expect("a host");
+    let (group, result) = host.late.pop_first().expect("a state was left for later");
+    let result = Box::new(result);
+    bench.event(id, Event::StateLoaded { group, result });
+    bench.tick(1);
+}
+
+fn assert_one_state(bench: &Bench) {
+    let hashes = NODES.map(|id| group(bench, id).state_hash);
+    assert_ne!(hashes[0], 0);
+    assert_eq!(hashes, [hashes[0]; 3]);
+}
+
+#[test]
+fn the_preferred_replica_serves_while_the_others_load() {
+    let bench = &mut with_snapshots();
+    restart(bench, &NODES);
+    // Sooner than any election timeout.
+    bench.tick(20);
+    assert_eq!(
+        NODES.map(|id| group(bench, id).is_loading),
+        [false, true, true]
+    );
+    assert_eq!(ask(bench, PREFERRED, "APPEND large w"), ":4001");
+    bench.trace.clear();
+    bench.send("replica-c", NODES[1], &["DBSIZE".to_owned()]);
+    bench.tick(300);
+    assert!(!bench.trace.contains("replica-c"), "{}", bench.trace);
+    assert_eq!(bench.node(NODES[1]).counters().snapshots_installed, 0);
+    finish_loading(bench, NODES[1]);
+    finish_loading(bench, NODES[2]);
+    assert_one_state(bench);
+    assert!(bench.trace.contains("replica-c: :1"), "{}", bench.trace);
+}
+
+#[test]
+fn a_loading_replica_passes_on_the_log_that_the_preferred_one_lacks() {
+    let bench = &mut with_snapshots();
+    bench.stop(PREFERRED, true);
+    bench.tick(300);
+    let other = leading(bench, &NODES[1..]);
+    assert_eq!(ask(bench, other, "SET missed 1"), "+OK");
+    restart(bench, &NODES);
+    bench.tick(130);
+    assert_eq!(
+        NODES.map(|id| group(bench, id).is_loading),
+        [false, true, true]
+    );
+    assert_eq!(ask(bench, PREFERRED, "GET missed"), "$1 1");
+}
+
+#[test]
+fn without_the_preferred_replica_the_first_loaded_one_serves() {
+    for loaded in [NODES[1], NODES[2]] {
+        let bench = &mut with_snapshots();
+        restart(bench, &NODES[1..]);
+        bench.tick(300);
+        assert!(NODES[1..].iter().all(|id| !group(bench, *id).leading));
+        finish_loading(bench, loaded);
+        bench.tick(110);
+        assert_eq!(ask(bench, loaded, "APPEND large w"), ":4001");
+    }
+}
+
+#[test]
+fn a_state_that_does_not_load_comes_from_the_primary() {
+    let bench = &mut with_snapshots();
+    let disk = &mut bench.hosts.get_mut(&NODES[1]).expect("a host").disk;
+    disk.snapshots.values_mut().for_each(|file| file[2000] ^= 1);
+    restart(bench, &NODES);
+    bench.tick(20);
+    finish_loading(bench, NODES[1]);
+    finish_loading(bench, NODES[2]);
+    bench.tick(200);
+    assert!(
+        bench.trace.contains("asks the primary for its state"),
+        "{}",
+        bench.trace
+    );
+    assert_one_state(bench);
+}
+
+#[test]
+fn a_state_from_the_primary_is_not_replaced_by_the_older_loaded_one() {
+    let bench = &mut with_snapshots();
+    bench.cache = 512;
+    restart(bench, &NODES[..2]);
+    bench.tick(20);
+    for _ in 0..5 {
+        let line = format!("APPEND large {}", "w".repeat(500));
+        assert!(ask(bench, PREFERRED, &line).starts_with(':'));
+    }
+    finish_loading(bench, NODES[1]);
+    bench.start(NODES[2]);
+    bench.tick(200);
+    assert_eq!(bench.node(NODES[2]).counters().snapshots_installed, 1);
+    finish_loading(bench, NODES[2]);
+    assert_one_state(bench);
+}

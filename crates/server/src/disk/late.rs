@@ -1,0 +1,109 @@
+//! Loading states while the node runs: those that no client waits for ([`kvorum_node::replay`]).
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use kvorum_base::GroupId;
+use kvorum_node::Config;
+use kvorum_node::log::{Recovered, SegmentId};
+use kvorum_node::replay::{Replay, leave_for_later, needed_snapshots};
+
+use super::bulk::bytes_of;
+use super::segments::SegmentFiles;
+use super::spawn;
+use super::startup::{is_unneeded, load_snapshots};
+use crate::mail::{DiskReport, Mail, Mailbox};
+
+/// Beside a busy thread of usual priority the loading gets a quarter of a processor. With less, the entries
+/// that arrive meanwhile would fill the memory.
+const NICENESS: i32 = 5;
+
+/// What a start has left for later.
+#[derive(Debug)]
+pub struct LateLoad {
+    config: Config,
+    recovered: Recovered,
+    /// The log as it was at the start.
+    segments: Vec<(SegmentId, PathBuf)>,
+    snapshot_dir: PathBuf,
+    /// Older files of these groups. Only loading shows which of them a patch rests on.
+    stale_snapshots: Vec<(GroupId, u64)>,
+}
+
+impl LateLoad {
+    /// Takes the groups that the node can start without, if there are any, with their stale snapshots.
+    pub(super) fn take(
+        config: &Config,
+        recovered: &mut Recovered,
+        files: &SegmentFiles,
+        snapshot_dir: &Path,
+        stale_snapshots: &mut Vec<(GroupId, u64)>,
+    ) -> Option<Self> {
+        let later = leave_for_later(config, recovered, |group| bytes_of(snapshot_dir, group));
+        let segments = files.in_use().into_iter();
+        let stale = stale_snapshots.extract_if(.., |(group, _)| later.groups.contains_key(group));
+        let late = Self {
+            config: config.clone(),
+            segments: segments.map(|id| (id, files.path_in_use(id))).collect(),
+            snapshot_dir: snapshot_dir.to_owned(),
+            stale_snapshots: stale.collect(),
+            recovered: later,
+        };
+        (!late.recovered.groups.is_empty()).then_some(late)
+    }
+
+    /// Loads on a thread of its own, and reports each state.
+    ///
+    /// # Errors
+    /// If the thread cannot be started.
+    pub fn start(self, mailbox: Mailbox) -> io::Result<()> {
+        spawn("kvorum-load", move || {
+            // Elsewhere it would lower the whole process.
+            if cfg!(target_os = "linux") {
+                let _ = rustix::process::nice(NICENESS);
+            }
+            self.run(&mailbox);
+            give_memory_back();
+        })
+    }
+
+    fn run(self, mailbox: &Mailbox) {
+        let wanted = needed_snapshots(&self.recovered);
+        let snapshots = load_snapshots(self.config.hash_key, &wanted, &self.snapshot_dir);
+        let mut replay = Replay::new(&self.config, self.recovered, snapshots);
+        let mut bytes = Vec::new();
+        for (segment, path) in &self.segments {
+            bytes.clear();
+            // The node may have freed a segment by now, but none with entries that it still waits for.
+            if !replay.is_done()
+                && File::open(path)
+                    .and_then(|mut file| file.read_to_end(&mut bytes))
+                    .is_ok()
+            {
+                replay.feed(*segment, &bytes);
+            }
+        }
+        for (group, result) in replay.finish_late() {
+            let stale = self.stale_snapshots.iter().copied();
+            let stale = stale.filter(|(of, number)| *of == group && is_unneeded(&result, *number));
+            mailbox.send(Mail::Disk(DiskReport::StateLoaded {
+                group,
+                stale_snapshots: stale.collect(),
+                result: Box::new(result),
+            }));
+        }
+    }
+}
+
+/// Has the allocator look, a second from now, at what loading has freed: whole segments and snapshots. It
+/// keeps freed memory for a while, in case it is needed again, and then looks only when something else of
+/// that size is freed; in a node that idles from its start on, never.
+pub fn give_memory_back() {
+    let nudge = || {
+        std::thread::sleep(Duration::from_secs(1));
+        drop(std::hint::black_box(Vec::<u8>::with_capacity(8 << 20)));
+    };
+    let _ = std::thread::Builder::new().spawn(nudge);
+}
