@@ -113,6 +113,9 @@ pub const UPKEEP_STEPS_PER_TICK: u32 = 8;
 /// sent while nobody can write to them.
 pub const MOVE_SEAL_BYTES: usize = 256 << 10;
 
+/// The second round of a move yields to clients while it is so many times smaller than the first.
+pub const MOVE_SHRINKING: u64 = 8;
+
 /// Rounds after which writes to the moving slots wait at admission: the stream does not catch up with them.
 pub const MOVE_ROUNDS_FREE: u32 = 6;
 

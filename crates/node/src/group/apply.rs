@@ -330,6 +330,9 @@ impl Group {
             return;
         }
         shared.counters.move_steps += 1;
+        if is_piece {
+            shared.moving.staged_tick = Some(shared.now_tick);
+        }
         // Whoever waits for the end of a move is tried again.
         shared.notices.groups_changed |= !is_piece;
         if let Some(id) = ends {

@@ -5,11 +5,14 @@
 //! wait. A majority then has its disks for the log. The word is only a hint, and a replica whose log has
 //! grown by another quarter or more stops waiting.
 //!
+//! While slots arrive at the node, large files wait for half as much log again. A snapshot must keep pace
+//! with the log, which the move fills, so beside a move it could not yield to clients.
+//!
 //! A file also waits for at least 256 MiB of log. With 64 MiB, three nodes on two cores lose a fifth to a
 //! third of their pipelined writes to snapshots of a state of 170 MB. If most of the state is old, the file
 //! is a patch over the last whole one (`format/patch.rs`).
 
-use kvorum_kv::{Keyspace, LEVEL_FIRST};
+use kvorum_kv::LEVEL_FIRST;
 
 use super::Group;
 use crate::background::Chore;
@@ -20,6 +23,9 @@ const DUE: u64 = 100;
 const OVERDUE: u64 = 125;
 /// What each later rank adds to that.
 const OVERDUE_PER_RANK: u64 = 15;
+/// What a file's being due counts for, in percent, until so many ticks after a piece of a move.
+const BESIDE_MOVE: u64 = 66;
+const MOVE_TICKS: u64 = 500;
 /// Ticks between two words that a file is being written, and between the starts of two ranks.
 const WORD_TICKS: u64 = 20;
 /// After so many ticks without writes a part of the usual log is enough: the next restart is quicker.
@@ -49,7 +55,8 @@ impl Group {
 
     /// The size of its newest file.
     pub(crate) fn snapshot_bytes(&self) -> u64 {
-        self.snapshots.stored_bytes()
+        let loading = self.loading.as_ref();
+        loading.map_or(self.snapshots.stored_bytes(), |loading| loading.bytes)
     }
 
     /// It keeps the oldest segment of a log that is above its target. The log may grow to the size of all
@@ -86,7 +93,11 @@ impl Group {
         let rank = (replicas.range(..self.replica).count() as u64 + self.id.get())
             % replicas.len().max(1) as u64;
         let (now, timing) = (shared.now_tick, &mut self.timing);
-        let may = due.max(due_at(enough)) >= DUE && now >= shared.storing_until_tick;
+        let (due, due_at_rest) = match shared.moving.staged_tick {
+            Some(tick) if now < tick + MOVE_TICKS => (due * BESIDE_MOVE / DUE, 0),
+            _ => (due, due_at(enough)),
+        };
+        let may = due.max(due_at_rest) >= DUE && now >= shared.storing_until_tick;
         let is_free = may && now >= timing.others_until_tick;
         timing.free_since_tick = timing.free_since_tick.or(Some(now)).filter(|_| is_free);
         timing
@@ -111,6 +122,6 @@ impl Group {
     }
 
     pub(super) fn is_small(&self, shared: &Shared) -> bool {
-        self.keyspace().map_or(0, Keyspace::logical_bytes) < shared.config.large_state_bytes
+        self.loading.is_none() && self.logical_bytes() < shared.config.large_state_bytes
     }
 }

@@ -22,7 +22,7 @@ use crate::format::moves::{MoveEntry, MoveNote, Piece, Progress, StreamSummary, 
 use crate::group::Group;
 use crate::limits::{
     MOVE_ASK_TICKS, MOVE_HEARD_TICKS, MOVE_PIECE_BYTES, MOVE_RETRY_TICKS, MOVE_ROUNDS_FREE,
-    MOVE_SEAL_BYTES, MOVE_SEAL_TICKS, MOVE_WINDOW,
+    MOVE_SEAL_BYTES, MOVE_SEAL_TICKS, MOVE_SHRINKING, MOVE_WINDOW,
 };
 use crate::log::Log;
 use crate::moves::Moving;
@@ -103,10 +103,14 @@ impl Source {
         is_late && self.is_heard(now_tick) && self.slots.contains(slot)
     }
 
-    /// Later rounds do not wait for the budget: they send what clients have written meanwhile, and would not
-    /// get smaller.
+    /// The first round waits for the budget. So does the second while it is far smaller: after a long first
+    /// round it would be a burst. Otherwise rounds would not get smaller, and so they hurry.
     fn fits(&self, background: &Background) -> bool {
-        self.rounds > 0 || background.has_room(Chore::Move)
+        let before = self.sent_bytes.saturating_sub(self.round_bytes as u64);
+        let has_time = MOVE_SEAL_BYTES as u64..before / MOVE_SHRINKING;
+        let is_second = self.rounds == 1 && self.round.is_some();
+        let yields = self.rounds == 0 || is_second && has_time.contains(&(self.round_bytes as u64));
+        !yields || background.has_room(Chore::Move)
     }
 
     fn is_heard(&self, now_tick: u64) -> bool {
