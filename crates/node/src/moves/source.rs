@@ -496,3 +496,37 @@ impl Group {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use kvorum_kv::Keyspace;
+
+    use super::*;
+    use crate::background::Foreground;
+
+    #[test]
+    fn a_later_round_yields_only_while_rounds_shrink() {
+        let mut spent = Background::default();
+        spent.follow(Foreground {
+            requests: 100,
+            took_us: 100_000,
+            applied: 0,
+        });
+        spent.spend(Chore::Move, 1);
+        let hurries = |rounds, round_bytes: usize| {
+            let mut source = Source::new(1, SlotSet::all(), 0);
+            source.round = Some(Delta::new(
+                None,
+                Keyspace::new([0; 16]).freeze(&SlotSet::all()),
+            ));
+            (source.rounds, source.round_bytes) = (rounds, round_bytes);
+            source.sent_bytes = (80 << 20) + round_bytes as u64;
+            source.fits(&spent)
+        };
+        assert!(!hurries(0, 0));
+        assert!(hurries(1, 1000), "it may be small enough to seal");
+        assert!(!hurries(1, 1 << 20));
+        assert!(hurries(1, 10 << 20), "writers would outrun it");
+        assert!(hurries(2, 1 << 20));
+    }
+}

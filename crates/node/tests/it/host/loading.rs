@@ -1,10 +1,12 @@
 //! Replicas that load their states after their node has started.
 
-use kvorum_base::NodeId;
+use kvorum_base::{GroupId, NodeId};
+use kvorum_node::log::Recovery;
+use kvorum_node::replay::Replay;
 use kvorum_node::status::GroupStatus;
 use kvorum_node::{Control, Event};
 
-use super::{Bench, GROUP};
+use super::{Bench, GROUP, config, read_snapshots};
 
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 const PREFERRED: NodeId = NODES[0];
@@ -151,4 +153,34 @@ fn a_state_from_the_primary_is_not_replaced_by_the_older_loaded_one() {
     assert_eq!(bench.node(NODES[2]).counters().snapshots_installed, 1);
     finish_loading(bench, NODES[2]);
     assert_one_state(bench);
+}
+
+#[test]
+fn a_group_whose_entries_were_freed_does_not_fail_the_others() {
+    let bench = &mut with_snapshots();
+    let line = format!("APPEND large {}", "w".repeat(500));
+    for _ in 0..5 {
+        assert!(ask(bench, PREFERRED, &line).starts_with(':'));
+    }
+    let (disk, config) = (
+        &bench.hosts[&NODES[1]].disk,
+        config(NODES[1], 3, 16_000, 512),
+    );
+    let mut recovery = Recovery::new(&config.log, true);
+    for (segment, bytes) in &disk.segments {
+        recovery.feed(*segment, bytes);
+    }
+    recovery.shed(0);
+    let mut recovered = recovery.finish().expect("an intact log");
+    // No segment has the entries of this one.
+    let (freed, mut twin) = (GroupId(2), recovered.groups[&GROUP].clone());
+    twin.snapshot.number = 0;
+    recovered.groups.insert(freed, twin);
+    let mut replay = Replay::new(&config, recovered, read_snapshots(disk, &config));
+    for (segment, bytes) in &disk.segments {
+        replay.feed(*segment, bytes);
+    }
+    let states = replay.finish_late();
+    assert!(states[&GROUP].is_ok());
+    assert!(states[&freed].is_err());
 }
