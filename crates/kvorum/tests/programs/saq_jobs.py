@@ -12,6 +12,9 @@ async def double(_, *, number):
 
 async def main():
     queue = Queue.from_url(f"redis://127.0.0.1:{sys.argv[1]}")
+    # A worker sweeps at its start, and aborts a job that is taken but not yet marked active. After this sweep
+    # there is none for a minute.
+    assert await queue.sweep() == []
     worker = Worker(queue, functions=[double])
     working = asyncio.create_task(worker.start())
     results = await queue.map("double", [{"number": number} for number in range(10)], timeout=60)

@@ -194,7 +194,7 @@ impl<'a> Run<'a> {
         }
         bytes.extend(encoded(&["CLIENT", "REPLY", "ON"]));
         self.connect_anew();
-        self.send_and_compare(b"(replies off)", &bytes);
+        self.send_and_compare(b"(replies off)", &bytes, PATIENCE);
     }
 
     /// Transactions of every kind, one after the other on one connection.
@@ -213,7 +213,7 @@ impl<'a> Run<'a> {
         // What is still being queued would take in the mark.
         bytes.extend(encoded(&["RESET"]));
         self.connect_anew();
-        self.send_and_compare(b"(transactions)", &bytes);
+        self.send_and_compare(b"(transactions)", &bytes, PATIENCE);
     }
 
     /// Bytes of any kind on connections of their own.
@@ -221,19 +221,18 @@ impl<'a> Run<'a> {
         self.connect_anew();
         let bytes = self.maker.raw();
         self.sent += 1;
-        self.send_and_compare(b"(bytes)", &bytes);
+        self.send_and_compare(b"(bytes)", &bytes, QUIET);
         self.connect_anew();
     }
 
     /// Sends bytes, and a mark behind them; what comes up to the mark, the end or a silence must be the
-    /// same.
-    fn send_and_compare(&mut self, name: &[u8], bytes: &[u8]) {
+    /// same. Where the connection is used on, a short `patience` would leave late replies to later requests.
+    fn send_and_compare(&mut self, name: &[u8], bytes: &[u8], mut patience: Duration) {
         const MARK: &[u8] = b"$8\r\nthe-mark\r\n";
         let marked = [bytes, &encoded(&["ECHO", "the-mark"])].concat();
         for link in &mut self.links {
             link.send(&marked);
         }
-        let mut patience = QUIET;
         let mut came = [Vec::new(), Vec::new()];
         let read = |link: &mut Link, came: &mut Vec<Came>, patience| loop {
             let next = link.next(patience);
