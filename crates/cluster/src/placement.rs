@@ -35,9 +35,8 @@ pub fn place(state: &State, shards: usize, replicas: usize) -> Vec<Vec<NodeId>> 
         .iter()
         .filter(|(group, _)| **group != MANAGER)
     {
-        let replica = shard.preferred.and_then(|id| shard.replicas.get(&id));
-        if let Some(replica) = replica {
-            *leading.entry(replica.node).or_default() += 1;
+        if let Some(node) = shard.preferred_node() {
+            *leading.entry(node).or_default() += 1;
         }
     }
     let mut placed = Vec::new();

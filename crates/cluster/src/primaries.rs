@@ -71,9 +71,8 @@ pub fn preferred_primaries(state: &State, hearsay: &Hearsay) -> BTreeMap<GroupId
         if able.is_empty() {
             continue;
         }
-        let preferred = shard.preferred.and_then(|id| shard.replicas.get(&id));
-        let place = preferred
-            .map(|replica| replica.node)
+        let place = shard
+            .preferred_node()
             .filter(|node| able.contains_key(node))
             .or(hearsay
                 .primary(*group)

@@ -108,6 +108,12 @@ pub struct Shard {
 }
 
 impl Shard {
+    /// The node of the replica that should lead.
+    #[must_use]
+    pub fn preferred_node(&self) -> Option<NodeId> {
+        Some(self.replicas.get(&self.preferred?)?.node)
+    }
+
     /// The replica on a node.
     #[must_use]
     pub fn replica_on(&self, node: NodeId) -> Option<ReplicaId> {

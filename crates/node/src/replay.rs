@@ -62,10 +62,7 @@ pub fn leave_for_later(
 /// Where the primary of a shard should be, as far as this node remembers.
 pub(crate) fn preferred_node(config: &Config, id: GroupId) -> Option<NodeId> {
     match &config.known {
-        Some(cluster) => {
-            let shard = cluster.shards().get(&id)?;
-            Some(shard.replicas.get(&shard.preferred?)?.node)
-        }
+        Some(cluster) => cluster.shards().get(&id)?.preferred_node(),
         None => {
             config
                 .groups

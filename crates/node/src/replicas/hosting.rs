@@ -171,12 +171,8 @@ impl Store {
     fn follow(&mut self, cluster: &State) {
         for group in &mut self.groups {
             let shard = cluster.shards().get(&group.id);
-            let preferred = shard.and_then(|shard| {
-                let replica = shard.replicas.get(&shard.preferred?)?;
-                Some(replica.node)
-            });
-            if shard.is_some() {
-                group.set_preferred(preferred);
+            if let Some(shard) = shard {
+                group.set_preferred(shard.preferred_node());
             }
             let is_wanted = match shard {
                 Some(shard) => {
