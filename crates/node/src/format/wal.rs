@@ -372,14 +372,13 @@ pub struct Placed {
     pub record: Record,
 }
 
-/// Reads the record that starts at `at`, and says where the next one starts. Entries are slices of
-/// `content` (or copies, where a slice would pin too much).
+/// Reads the record that `content` begins with, and says how long it is. Entries are slices of `content` (or
+/// copies, where a slice would pin too much).
 ///
 /// # Errors
 /// If the bytes there are not a record with this seed.
-pub fn decode(content: &Bytes, at: usize, seed: u32) -> Result<(Placed, usize), Malformed> {
+pub fn decode(content: &Bytes, seed: u32) -> Result<(Placed, usize), Malformed> {
     let mut reader = Reader::new(content);
-    reader.take(at, "record")?;
     let length_bytes = reader.rest();
     let counted = reader.u32("record length")? as usize;
     let checksum = reader.u32("record checksum")?;
@@ -504,7 +503,7 @@ pub fn fuzz(bytes: &[u8]) {
     }
     for input in [bytes, &mended] {
         let content = Bytes::copy_from_slice(input);
-        if let Ok((placed, end)) = decode(&content, 0, SEED) {
+        if let Ok((placed, end)) = decode(&content, SEED) {
             let mut again = Vec::new();
             let (group, sequence) = (placed.group, placed.sequence);
             encode(

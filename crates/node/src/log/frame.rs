@@ -517,7 +517,7 @@ fn read_records(
             let mut bytes = Vec::new();
             content.copy(at..at + len, &mut bytes);
             records.push(
-                wal::decode(&bytes.into(), 0, seed_at(seed, at))
+                wal::decode(&bytes.into(), seed_at(seed, at))
                     .map_err(in_batch)?
                     .0,
             );

@@ -296,16 +296,16 @@ fn wal_records_are_golden() {
         );
         assert_eq!(out[..4], (out.len() as u32 - 8).to_le_bytes());
         let content = Bytes::from(out);
-        let (placed, end) = wal::decode(&content, 0, SEED).expect("a valid record");
+        let (placed, end) = wal::decode(&content, SEED).expect("a valid record");
         assert_eq!((placed.record, end), (record, content.len()));
         assert!(
-            wal::decode(&content, 0, SEED + 1).is_err(),
+            wal::decode(&content, SEED + 1).is_err(),
             "a record of another place"
         );
         for bit in 0..content.len() * 8 {
             let mut bad = content.to_vec();
             bad[bit / 8] ^= 1 << (bit % 8);
-            assert!(wal::decode(&Bytes::from(bad), 0, SEED).is_err(), "{bit}");
+            assert!(wal::decode(&Bytes::from(bad), SEED).is_err(), "{bit}");
         }
     }
 }
