@@ -2,8 +2,8 @@
 //! write that never finished from bytes that went bad.
 //!
 //! A batch is what one sync makes durable, so it is the unit in which a power cut tears the log. It
-//! begins on a sector boundary and fills whole sectors, so a sector that was synced is never written
-//! again. Every sector opens with a stamp:
+//! begins on a sector boundary and fills whole sectors, so no later write changes a sector that
+//! was synced. Every sector opens with a stamp:
 //!
 //! | offset | size | field |
 //! |---|---|---|

@@ -1,7 +1,6 @@
 //! Loading states while the node runs: those that no client waits for ([`kvorum_node::replay`]).
 
-use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -11,7 +10,7 @@ use kvorum_node::log::{Recovered, SegmentId};
 use kvorum_node::replay::{Replay, leave_for_later, needed_snapshots};
 
 use super::bulk::bytes_of;
-use super::segments::SegmentFiles;
+use super::segments::{SegmentFiles, read_into};
 use super::spawn;
 use super::startup::{is_unneeded, load_snapshots};
 use crate::mail::{DiskReport, Mail, Mailbox};
@@ -75,13 +74,8 @@ impl LateLoad {
         let mut replay = Replay::new(&self.config, self.recovered, snapshots);
         let mut bytes = Vec::new();
         for (segment, path) in &self.segments {
-            bytes.clear();
             // The node may have freed a segment by now, but none with entries that it still waits for.
-            if !replay.is_done()
-                && File::open(path)
-                    .and_then(|mut file| file.read_to_end(&mut bytes))
-                    .is_ok()
-            {
+            if !replay.is_done() && read_into(path, &mut bytes).is_ok() {
                 replay.feed(*segment, &bytes);
             }
         }

@@ -14,6 +14,7 @@
 pub mod bulk;
 pub mod faults;
 pub mod late;
+mod pages;
 mod removal;
 pub mod segments;
 pub mod startup;

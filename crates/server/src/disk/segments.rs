@@ -16,7 +16,8 @@
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -25,6 +26,7 @@ use kvorum_node::SegmentId;
 use rustix::io::Errno;
 
 use super::faults::Faults;
+use super::pages::{Aligned, Direct};
 use super::removal::Remover;
 use super::{ROOM_PAUSE, make_dir, sync_dir};
 use crate::metrics::Counter;
@@ -33,8 +35,8 @@ use crate::metrics::Counter;
 const FREE_FILES_MAX: usize = 4;
 /// Written and synced at once while a file is made.
 const FILL_BYTES: usize = 1 << 20;
-/// Given to the system in one call. Its cache holds them as one unit, and each small batch costs as much as
-/// its unit is large: with 1 MiB half as much again.
+/// Given to the system in one call, where it takes no direct writes. Its cache holds them as one unit, and
+/// each small batch costs as much as its unit is large: with 1 MiB half as much again.
 const FILL_CALL_BYTES: usize = 32 << 10;
 /// Beside a growing log a file is made with pauses, while it stays so many times ahead of that growth.
 const FILL_LEAD: u64 = 8;
@@ -125,18 +127,6 @@ impl SegmentFiles {
         self.segment_bytes
     }
 
-    /// All bytes of a segment's file, in place of what the buffer held: reading many into one is twice as
-    /// fast as into new ones.
-    ///
-    /// # Errors
-    /// As the system says.
-    pub fn read_into(&self, segment: SegmentId, bytes: &mut Vec<u8>) -> io::Result<()> {
-        bytes.clear();
-        File::open(self.path("wal", segment))?
-            .read_to_end(bytes)
-            .map(drop)
-    }
-
     /// Where a segment in use is.
     pub(super) fn path_in_use(&self, segment: SegmentId) -> PathBuf {
         self.path("wal", segment)
@@ -188,14 +178,18 @@ impl SegmentFiles {
         self.faults.take_room(self.segment_bytes)?;
         let temporary = self.path("new", segment);
         let made = (|| {
-            let mut file = File::create(&temporary)?;
-            let zeros = vec![0; FILL_BYTES];
+            let file = File::create(&temporary)?;
+            let (mut direct, mut zeros) = (Direct::open(&temporary), Aligned::zeros(FILL_BYTES));
             let (mut filled, mut seen, logged_before) = (0, 0, log_bytes.get());
             while filled < self.segment_bytes {
                 give_way(filled, &mut seen, || log_bytes.get() - logged_before);
                 let piece = (self.segment_bytes - filled).min(FILL_BYTES as u64);
-                for part in zeros[..piece as usize].chunks(FILL_CALL_BYTES) {
-                    file.write_all(part)?;
+                let zeros = &zeros.bytes()[..piece as usize];
+                if !direct.write(zeros, filled)? {
+                    let offsets = (filled..).step_by(FILL_CALL_BYTES);
+                    for (part, offset) in zeros.chunks(FILL_CALL_BYTES).zip(offsets) {
+                        file.write_all_at(part, offset)?;
+                    }
                 }
                 // All at once would hold up every other sync of the disk until all of it is written.
                 file.sync_data()?;
@@ -292,6 +286,16 @@ pub fn list(dir: &Path, lane: u32) -> io::Result<Vec<SegmentId>> {
     Ok(found)
 }
 
+/// All bytes of a segment's file, in place of what the buffer held: reading many into one is twice as fast as
+/// into new ones.
+///
+/// # Errors
+/// As the system says.
+pub fn read_into(path: &Path, bytes: &mut Vec<u8>) -> io::Result<()> {
+    bytes.clear();
+    File::open(path)?.read_to_end(bytes).map(drop)
+}
+
 /// Where a segment in use is.
 #[must_use]
 pub fn path_of(dir: &Path, lane: u32, segment: SegmentId) -> PathBuf {
@@ -325,7 +329,6 @@ pub fn is_full(error: &io::Error) -> bool {
 mod tests {
     use super::*;
     use crate::testing::TempDir;
-    use std::os::unix::fs::FileExt;
 
     const BYTES: u64 = 4096;
 
@@ -356,7 +359,7 @@ mod tests {
         files.make(SegmentId(2), &Counter::default()).expect("made");
         assert_eq!(names(&dir), ["wal-0000000002"]);
         let mut bytes = Vec::new();
-        files.read_into(SegmentId(2), &mut bytes).expect("bytes");
+        read_into(&files.path_in_use(SegmentId(2)), &mut bytes).expect("bytes");
         assert_eq!((bytes.len() as u64, &bytes[512..515]), (BYTES, &b"old"[..]));
         assert!(files.file(SegmentId(1)).is_err());
     }

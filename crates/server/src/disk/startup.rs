@@ -27,7 +27,7 @@ use kvorum_node::{Config, Effect, Member, Node};
 
 use super::bulk::{self, SnapshotFile};
 use super::late::LateLoad;
-use super::segments::SegmentFiles;
+use super::segments::{SegmentFiles, read_into};
 use crate::config::Settings;
 use crate::control::remembered::recall;
 use crate::identity::Manifest;
@@ -205,8 +205,7 @@ fn read_segment(
     segment: SegmentId,
     bytes: &mut Vec<u8>,
 ) -> Result<(), String> {
-    files
-        .read_into(segment, bytes)
+    read_into(&files.path_in_use(segment), bytes)
         .map_err(|error| format!("cannot read segment {segment} of the log: {error}"))
 }
 

@@ -8,26 +8,21 @@
 //! A *sync* of the log that fails is never repeated, whatever its reason. A kernel reports a lost write once
 //! and then forgets it: the next sync would "succeed" for both.
 
-use std::fs::File;
-use std::io::{self, IoSlice};
-use std::os::unix::fs::FileExt;
+use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
 use kvorum_node::LEVEL_FIRST;
-use rustix::io::{pwritev, retry_on_intr};
 
 use super::faults::Faults;
+use super::pages::Pages;
 use super::segments::{SegmentFiles, is_full};
 use super::{Append, ROOM_PAUSE};
 use crate::identity::KeptManifest;
 use crate::mail::{DiskReport, Mail, Mailbox};
 use crate::metrics::Metrics;
-
-/// One page of the system's cache.
-static ZEROS: [u8; 4096] = [0; _];
 
 /// Why a batch is not durable, with a sentence for the operator.
 #[derive(Debug)]
@@ -43,6 +38,8 @@ pub(super) enum Unwritten {
 pub(super) struct LogWriter {
     files: Arc<SegmentFiles>,
     manifest: Mutex<KeptManifest>,
+    /// Of the segment of the last batch.
+    pages: Mutex<Option<Pages>>,
     /// The level that the manifest must have before the next batch is written. It stands outside the mutex:
     /// the lane must not wait for a sync that hangs.
     level: AtomicU32,
@@ -62,6 +59,7 @@ impl LogWriter {
         Self {
             files,
             manifest: Mutex::new(manifest),
+            pages: Mutex::new(None),
             level: AtomicU32::new(LEVEL_FIRST),
             faults,
             metrics,
@@ -126,7 +124,11 @@ impl LogWriter {
         let batch = || format!("batch {} to log segment {}", append.upto, append.segment);
         let of_write = |error| self.write_error(&batch(), &error);
         let of_sync = |error| self.fail(format!("syncing {} failed: {error}", batch()));
-        let file = self.files.file(append.segment).map_err(of_write)?;
+        let mut kept = self.pages.lock().unwrap_or_else(PoisonError::into_inner);
+        let pages = match &mut *kept {
+            Some(pages) if pages.segment == append.segment => pages,
+            other => other.insert(Pages::open(&self.files, append.segment).map_err(of_write)?),
+        };
         let offset = u64::from(append.offset);
         let end = offset + append.frame.len() as u64;
         assert!(
@@ -135,11 +137,9 @@ impl LogWriter {
             append.upto
         );
         self.faults.before_write().map_err(of_write)?;
-        let page_end = end.next_multiple_of(ZEROS.len() as u64);
-        let padding = (page_end.min(self.files.segment_bytes()) - end) as usize;
-        write_padded(&file, &append.frame, padding, offset).map_err(of_write)?;
+        pages.write(&append.frame, offset).map_err(of_write)?;
         self.faults.before_sync().map_err(of_sync)?;
-        file.sync_data().map_err(of_sync)
+        pages.sync().map_err(of_sync)
     }
 
     fn write_error(&self, what: &str, error: &io::Error) -> Unwritten {
@@ -154,15 +154,5 @@ impl LogWriter {
     fn fail(&self, text: String) -> Unwritten {
         self.failed.store(true, Ordering::Release);
         Unwritten::Failed(text)
-    }
-}
-
-/// Writes a batch, and zeros up to the end of its page. Otherwise the system would first read a page that has
-/// left its cache. To a reader of the log, zeros and the bytes of an earlier use are the same.
-fn write_padded(file: &File, frame: &[u8], padding: usize, offset: u64) -> io::Result<()> {
-    let parts = [frame, &ZEROS[..padding]];
-    match retry_on_intr(|| pwritev(file, &parts.map(IoSlice::new), offset))? {
-        written if written == frame.len() + padding => Ok(()),
-        written => file.write_all_at(&parts.concat()[written..], offset + written as u64),
     }
 }
