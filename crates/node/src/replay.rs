@@ -201,12 +201,14 @@ impl Replay {
     /// have freed the entries of one that it does not need any more, which must not fail the others.
     #[must_use]
     pub fn finish_late(mut self) -> Snapshots {
-        self.groups.retain(|id, (_, needed)| {
-            if needed.start < needed.end {
-                let lacking = "the entries behind it could not be read again".to_owned();
-                self.snapshots.entry(*id).or_insert(Err(lacking));
-            }
-            needed.start == needed.end
+        self.groups.retain(|id, (group, needed)| {
+            let reason = match group.state {
+                Some(_) if needed.start == needed.end => return true,
+                Some(_) => "the entries behind it could not be read again",
+                None => "its index differs from the index in the log",
+            };
+            self.snapshots.entry(*id).or_insert(Err(reason.to_owned()));
+            false
         });
         let (_, states) = self.finish().expect("all that are left are done");
         states

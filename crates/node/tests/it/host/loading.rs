@@ -1,7 +1,7 @@
 //! Replicas that load their states after their node has started.
 
-use kvorum_base::{GroupId, NodeId};
-use kvorum_node::log::Recovery;
+use kvorum_base::{GroupId, NodeId, Term};
+use kvorum_node::log::{Recovered, Recovery};
 use kvorum_node::replay::Replay;
 use kvorum_node::status::GroupStatus;
 use kvorum_node::{Control, Event};
@@ -156,7 +156,7 @@ fn a_state_from_the_primary_is_not_replaced_by_the_older_loaded_one() {
 }
 
 #[test]
-fn a_group_whose_entries_were_freed_does_not_fail_the_others() {
+fn a_group_that_cannot_load_is_reported_and_does_not_fail_the_others() {
     let bench = &mut with_snapshots();
     let line = format!("APPEND large {}", "w".repeat(500));
     for _ in 0..5 {
@@ -166,21 +166,33 @@ fn a_group_whose_entries_were_freed_does_not_fail_the_others() {
         &bench.hosts[&NODES[1]].disk,
         config(NODES[1], 3, 16_000, 512),
     );
-    let mut recovery = Recovery::new(&config.log, true);
-    for (segment, bytes) in &disk.segments {
-        recovery.feed(*segment, bytes);
-    }
-    recovery.shed(0);
-    let mut recovered = recovery.finish().expect("an intact log");
+    let load = |change: &dyn Fn(&mut Recovered)| {
+        let mut recovery = Recovery::new(&config.log, true);
+        for (segment, bytes) in &disk.segments {
+            recovery.feed(*segment, bytes);
+        }
+        recovery.shed(0);
+        let mut recovered = recovery.finish().expect("an intact log");
+        change(&mut recovered);
+        let mut replay = Replay::new(&config, recovered, read_snapshots(disk, &config));
+        for (segment, bytes) in &disk.segments {
+            replay.feed(*segment, bytes);
+        }
+        replay.finish_late()
+    };
+    // The file is of another moment than the log says.
+    let states = load(&|recovered| {
+        let group = recovered.groups.get_mut(&GROUP).expect("the group");
+        group.snapshot.term = Term::ZERO;
+    });
+    assert!(states[&GROUP].is_err());
     // No segment has the entries of this one.
-    let (freed, mut twin) = (GroupId(2), recovered.groups[&GROUP].clone());
-    twin.snapshot.number = 0;
-    recovered.groups.insert(freed, twin);
-    let mut replay = Replay::new(&config, recovered, read_snapshots(disk, &config));
-    for (segment, bytes) in &disk.segments {
-        replay.feed(*segment, bytes);
-    }
-    let states = replay.finish_late();
+    let freed = GroupId(2);
+    let states = load(&|recovered| {
+        let mut twin = recovered.groups[&GROUP].clone();
+        twin.snapshot.number = 0;
+        recovered.groups.insert(freed, twin);
+    });
     assert!(states[&GROUP].is_ok());
     assert!(states[&freed].is_err());
 }
