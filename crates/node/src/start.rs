@@ -14,7 +14,7 @@ use kvorum_raft::{Membership, Payload, Raft, Restored};
 
 use crate::backend::Clients;
 use crate::config::{Config, GroupSpec};
-use crate::effect::{Effect, Level};
+use crate::effect::Effect;
 use crate::format::chunk::Loaded;
 use crate::format::entry::{self, Content, encode_raft};
 use crate::group::Group;
@@ -186,7 +186,6 @@ pub(crate) fn start_group(
     } = hosted;
     let fresh = || Restored::fresh(Membership::clone(&membership));
     let restored = recovered.map_or_else(fresh, |found| restored_of(found, snapshot.as_ref()));
-    let (index, term) = (restored.base_index, restored.base_term);
     let alone = membership.voters.len() == 1;
 
     let raft = raft_of(id, replica, restored, shared, seed);
@@ -196,31 +195,19 @@ pub(crate) fn start_group(
         .map(|group| group.snapshot)
         .filter(|snapshot| snapshot.number > 0);
     let late_bytes = recovered.and_then(|found| found.late_bytes);
-    let mut read = (0, None);
-    let state = match (&file, snapshot) {
-        _ if late_bytes.is_some() => None,
-        (_, Some(Ok(loaded))) if is_of(&loaded, index, term) => {
-            read = (loaded.bytes, loaded.base);
-            let mut state = State::from(loaded);
-            state.keyspace.set_planted(shared.config.planted);
-            Some(state)
-        }
-        // It knows nothing of its group yet: the primary sends the state.
-        (None, _) if membership.voters.is_empty() => None,
-        (None, _) => Some(empty_state(id, &slots, &shared.config, membership)),
-        (Some(file), other) => {
-            let reason = match other {
-                Some(Err(reason)) => reason,
-                Some(Ok(_)) => "its index differs from the index in the log".to_owned(),
-                None => "the file is missing".to_owned(),
-            };
-            note_unreadable(id, file.number, &reason, alone, shared);
-            None
-        }
-    };
+    let missing = || file.map(|_| Err("the file is missing".to_owned()));
+    let read = snapshot
+        .filter(|read| file.is_some() || read.is_ok())
+        .or_else(missing);
+    // One without members knows nothing of its group yet: the primary sends the state.
+    let is_empty = read.is_none() && late_bytes.is_none() && !membership.voters.is_empty();
+    let state = is_empty.then(|| empty_state(id, &slots, &shared.config, membership));
     let mut group = Group::new(id, slots, preferred, raft, state, batch_bytes);
     if let Some(file) = file {
-        group.snapshot_found(file.number, file.index, read);
+        group.snapshot_found(file.number, file.index, (0, None));
+    }
+    if let Some(read) = read.filter(|_| late_bytes.is_none()) {
+        group.adopt(file, read, shared);
     }
     group.loading = late_bytes.map(|bytes| Loading { file, bytes });
     group.started(shared);
@@ -232,23 +219,6 @@ pub(crate) fn start_group(
         group.raft.campaign();
     }
     group
-}
-
-/// Tells the operator that a replica has no state, and what comes of it.
-pub(crate) fn note_unreadable(
-    id: GroupId,
-    number: u64,
-    reason: &str,
-    alone: bool,
-    shared: &mut Shared,
-) {
-    let way_on = if alone {
-        "no other replica has the state: restore the snapshot's files from a copy"
-    } else {
-        "this replica asks the primary for its state"
-    };
-    let text = format!("snapshot {number} cannot be read ({reason}); {way_on}");
-    shared.outbox.note(Level::Error, Some(id), text);
 }
 
 fn raft_of(

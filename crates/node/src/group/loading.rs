@@ -15,7 +15,7 @@ use crate::effect::{Discarded, Effect, Level};
 use crate::format::chunk::Loaded;
 use crate::format::wal::SnapshotRef;
 use crate::shared::Shared;
-use crate::start::{is_of, note_unreadable};
+use crate::start::is_of;
 
 /// What is known of that state.
 #[derive(Debug)]
@@ -37,36 +37,55 @@ impl Group {
         let Some(Loading { file, .. }) = self.loading.take() else {
             return effects.push(Effect::Discard(Discarded::new(result)));
         };
-        let index = self.raft.applied();
-        let term = self.raft.term_at(index).unwrap_or_default();
-        let loaded = match result {
-            Ok(loaded) if is_of(&loaded, index, term) => loaded,
-            other => {
-                let differs = "its index differs from the index in the log";
-                let reason = other.as_ref().err().map_or(differs, String::as_str);
-                let alone = self.raft.membership().voters.len() == 1;
-                let number = file.map_or(0, |file| file.number);
-                note_unreadable(self.id, number, reason, alone, shared);
-                self.raft.state_lost();
-                return effects.push(Effect::Discard(Discarded::new(other)));
-            }
-        };
-        let read = (loaded.bytes, loaded.base);
-        let mut state = State::from(loaded);
-        state.keyspace.set_planted(shared.config.planted);
-        self.raise_level(state.keyspace.level(), effects);
-        self.state = Some(state);
-        if let Some(file) = file {
-            self.snapshot_found(file.number, file.index, read);
+        let level = self.level;
+        if !self.adopt(file, result, shared) {
+            return self.raft.state_lost();
         }
+        effects.extend((self.level > level).then_some(Effect::RaiseLevel(self.level)));
         self.update_can_campaign();
         shared.notices.groups_changed = true;
-        let text = format!("loaded its state at {index}");
+        let text = format!("loaded its state at {}", self.raft.applied());
         shared.outbox.note(Level::Info, Some(self.id), text);
         if self.leading() {
             // It has proposed nothing in its term, so it begins as if it was just elected.
             self.role_changed(self.raft.term(), Some(self.replica), true, shared);
         }
+    }
+
+    /// Takes what was read from the own disk as its state, at the start or later. If it cannot, it tells the
+    /// operator why, and what comes of it.
+    pub(crate) fn adopt(
+        &mut self,
+        file: Option<SnapshotRef>,
+        result: Result<Loaded, String>,
+        shared: &mut Shared,
+    ) -> bool {
+        let index = self.raft.applied();
+        let term = self.raft.term_at(index).unwrap_or_default();
+        let reason = match result {
+            Ok(loaded) if is_of(&loaded, index, term) => {
+                let read = (loaded.bytes, loaded.base);
+                self.level = self.level.max(loaded.keyspace.level());
+                self.state = Some(State::of(loaded, &shared.config));
+                if let Some(file) = file {
+                    self.snapshot_found(file.number, file.index, read);
+                }
+                return true;
+            }
+            Ok(other) => {
+                shared.outbox.later(Effect::Discard(Discarded::new(other)));
+                "its index differs from the index in the log".to_owned()
+            }
+            Err(reason) => reason,
+        };
+        let way_on = match self.raft.membership().voters.len() {
+            1 => "no other replica has the state: restore the snapshot's files from a copy",
+            _ => "this replica asks the primary for its state",
+        };
+        let number = file.map_or(0, |file| file.number);
+        let text = format!("snapshot {number} cannot be read ({reason}); {way_on}");
+        shared.outbox.note(Level::Error, Some(self.id), text);
+        false
     }
 
     /// Whether it should stand for election in order to pass its log on.

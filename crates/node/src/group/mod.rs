@@ -7,8 +7,9 @@
 //! - [`propose`]: what a primary appends, and when;
 //! - [`apply`]: what every replica does with a committed entry; [`commands`]: with its commands;
 //! - [`checkpoint`]: whether the replicas agree;
-//! - [`snapshot`]: storing, sending and installing whole states; [`snapshot_timing`]: when to store;
-//!   [`snapshot_files`]: in what form;
+//! - [`snapshot`]: storing whole states; [`snapshot_timing`]: when; [`snapshot_files`]: in what form;
+//! - [`snapshot_sending`], [`snapshot_receiving`]: whole states from a primary to a follower;
+//! - [`cache`]: which entries stay in memory;
 //! - [`loading`]: a state that comes from the own disk after the start;
 //! - [`answering`]: how requests end other than at apply.
 //!
@@ -19,6 +20,7 @@ mod answering;
 pub(crate) mod apply;
 mod asking;
 pub(crate) mod batch;
+mod cache;
 pub(crate) mod checkpoint;
 pub(crate) mod commands;
 mod level;
@@ -27,6 +29,8 @@ mod propose;
 pub(crate) mod reads;
 pub mod snapshot;
 mod snapshot_files;
+mod snapshot_receiving;
+mod snapshot_sending;
 mod snapshot_timing;
 
 use std::collections::BTreeMap;

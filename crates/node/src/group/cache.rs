@@ -1,0 +1,59 @@
+//! The entries that a replica keeps in memory: for followers that lag, or to be carried to a new segment.
+
+use kvorum_base::Index;
+use kvorum_raft::Entry;
+
+use super::Group;
+use crate::config::Config;
+use crate::effect::{Discarded, Effect};
+use crate::limits::{CARRY_BYTES_MAX, SNAPSHOT_CACHE_FACTOR};
+use crate::turn::Outbox;
+
+impl Group {
+    /// The entries of a range, if all are in memory and small enough to be carried.
+    pub(crate) fn live_entries(&self, first: Index, last: Index) -> Option<Vec<Entry>> {
+        let entries: Vec<Entry> = self.raft.entries(first..=last).cloned().collect();
+        let bytes: u64 = entries.iter().map(|entry| entry.data.len() as u64).sum();
+        let whole = entries.len() as u64 == last - first + 1;
+        (whole && bytes <= CARRY_BYTES_MAX).then_some(entries)
+    }
+
+    /// Lets old entries go from memory once there are more than the configured bytes.
+    pub(super) fn trim_log(&mut self, config: &Config, outbox: &mut Outbox) {
+        let limit = config.log_cache_bytes;
+        let may_trim = self.cached_bytes > self.trim_above || self.applied_bytes > limit / 8;
+        if self.cached_bytes <= limit || !may_trim {
+            return;
+        }
+        self.applied_bytes = 0;
+        let (base, applied) = (self.raft.base_index(), self.raft.applied());
+        let durable = applied.min(self.raft.persisted_index());
+        let all = self.raft.entries(base.next()..=self.raft.last_index());
+        let mut bytes: u64 = all.map(|entry| entry.data.len() as u64).sum();
+        // A quarter less than allowed, so that this is not done for every entry.
+        let wanted = limit / 4 * 3;
+        let mut upto = base;
+        let floor = self.raft.snapshot_floor().unwrap_or(applied);
+        for entry in self.raft.entries(base.next()..=durable.min(floor)) {
+            if bytes <= wanted {
+                break;
+            }
+            bytes -= entry.data.len() as u64;
+            upto = entry.index;
+        }
+        self.cached_bytes = bytes;
+        if bytes > limit * SNAPSHOT_CACHE_FACTOR {
+            // What is kept for the receivers of snapshots is too much by now.
+            let sending = std::mem::take(&mut self.snapshots.sending);
+            for to in sending.keys() {
+                self.raft.snapshot_refused(*to);
+            }
+            outbox.later(Effect::Discard(Discarded::new(sending)));
+        }
+        // Where little could go there is no use in counting all over at each entry.
+        self.trim_above = bytes + limit / 8;
+        if upto > base {
+            self.raft.compact(upto);
+        }
+    }
+}
