@@ -4,7 +4,8 @@
 //! A batch is sealed at the end of a turn if no other batch of the group is unacknowledged, or if
 //! enough waits in it, or if it has waited for a tick. So an idle group answers a lone write at once,
 //! a busy one makes few large entries, and a slow link is kept full. (Sealing at every turn makes
-//! tiny entries under load: each costs a message, a record and a wake-up on every replica.)
+//! tiny entries under load: each costs a message, a record and a wake-up on every replica.) A small
+//! batch may wait one turn longer (`gathering.rs`).
 //!
 //! A proposed batch stays pending when this replica is deposed. Only the log decides: if the entry is
 //! applied in its term the clients get their replies, if another entry is applied at its index the
@@ -17,6 +18,7 @@ use std::collections::VecDeque;
 use kvorum_base::{Index, Term};
 use kvorum_front::ReplyTo;
 
+use super::gathering::Gathering;
 use crate::format::entry::EntryBuilder;
 use crate::limits::BATCH_BYTES_EAGER;
 
@@ -69,6 +71,7 @@ pub(crate) struct Batches {
     full_bytes: usize,
     /// For a mark: batches behind this one are not proposed before this tick.
     held: (BatchNumber, u64),
+    gathering: Gathering,
     /// Emptied reply lists, to be used again.
     spare: Vec<Vec<ReplyTo>>,
 }
@@ -97,6 +100,7 @@ impl Batches {
             orphans: Vec::new(),
             full_bytes,
             held: (0, 0),
+            gathering: Gathering::default(),
             spare: Vec::new(),
         }
     }
@@ -134,6 +138,7 @@ impl Batches {
     }
 
     fn take_open(&mut self) -> OpenBatch {
+        self.gathering.closed(self.open.replies.len());
         let next = OpenBatch::new(self.open.number + 1, self.spare.pop().unwrap_or_default());
         std::mem::replace(&mut self.open, next)
     }
@@ -177,7 +182,12 @@ impl Batches {
 
     /// The next batch to propose at the end of a turn, by the sealing rule. What is committed is
     /// acknowledged, also before it is applied.
-    pub(crate) fn take_due(&mut self, commit: Index, now_tick: u64) -> Option<OpenBatch> {
+    pub(crate) fn take_due(
+        &mut self,
+        commit: Index,
+        turn: u64,
+        now_tick: u64,
+    ) -> Option<OpenBatch> {
         if now_tick < self.held.1 && self.closed.front().unwrap_or(&self.open).number > self.held.0
         {
             return None;
@@ -185,13 +195,24 @@ impl Batches {
         if let Some(full) = self.closed.pop_front() {
             return Some(full);
         }
-        let due = (self.pending.back().is_none_or(|last| last.index <= commit))
-            || self.open.builder.bytes() >= BATCH_BYTES_EAGER
-            || self.open.since_tick < now_tick;
-        if self.open.is_empty() || !due {
+        if self.open.is_empty() {
             return None;
         }
-        Some(self.take_open())
+        let last = self.pending.back();
+        let (open, unanswered) = (
+            self.open.replies.len(),
+            last.map_or(0, |last| last.replies.len()),
+        );
+        let due = self.open.builder.bytes() >= BATCH_BYTES_EAGER
+            || self.open.since_tick < now_tick
+            || last.is_none_or(|last| last.index <= commit)
+                && !self.gathering.waits(turn, open, unanswered);
+        due.then(|| self.take_open())
+    }
+
+    /// Whether the open batch waits for the turn after this one, which must come without any event.
+    pub(crate) fn waits_in(&self, turn: u64) -> bool {
+        self.gathering.waits_in(turn)
     }
 
     /// The batch that [`Self::take_due`] gave is in the log.

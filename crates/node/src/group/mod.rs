@@ -1,7 +1,7 @@
 //! One group on one node: consensus, keyspace, and the single place where an entry becomes a
 //! command.
 //!
-//! - [`batch`]: writes on their way into the log;
+//! - [`batch`]: writes on their way into the log; [`gathering`]: whether they wait for more;
 //! - [`reads`]: reads on their way to a linearizable answer;
 //! - [`asking`]: what a follower asks its primary, so that it may answer reads;
 //! - [`propose`]: what a primary appends, and when;
@@ -23,6 +23,7 @@ pub(crate) mod batch;
 mod cache;
 pub(crate) mod checkpoint;
 pub(crate) mod commands;
+mod gathering;
 mod level;
 pub(crate) mod loading;
 mod propose;

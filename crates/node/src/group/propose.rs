@@ -29,12 +29,15 @@ impl Group {
             }
             return;
         }
+        let turn = shared.counters.turns;
         // While the leadership is handed over they wait as well: soon it is clear who leads.
         // So they do at a primary that removes itself: it would never hear what became of later entries.
         while !self.raft.transferring()
             && self.raft.membership().is_voter(self.replica)
             && (self.raft.uncommitted_bytes() as u64) < UNCOMMITTED_BYTES_MAX
-            && let Some(batch) = self.batches.take_due(self.raft.commit(), shared.now_tick)
+            && let Some(batch) = self
+                .batches
+                .take_due(self.raft.commit(), turn, shared.now_tick)
         {
             let number = batch.number;
             let (commands, bytes) = (batch.replies.len(), batch.builder.bytes());
@@ -54,6 +57,7 @@ impl Group {
                 ),
             }
         }
+        shared.budget.more_to_do |= self.batches.waits_in(turn);
     }
 
     fn propose(&mut self, builder: EntryBuilder, shared: &Shared) -> Result<Index, ProposeRefused> {

@@ -1,5 +1,6 @@
 //! A few nodes on a bench: every message, sync and tick by hand, for scenario scripts.
 
+mod batches;
 mod loading;
 mod scripts;
 

@@ -1,0 +1,110 @@
+//! Whether a small batch waits one turn for the clients that are being answered.
+//!
+//! Clients that each wait for a reply fall into two halves, whose batches alternate. Every batch costs each
+//! replica a wake-up and a sync, however few commands it has. If the next batch is sealed only after the
+//! replies to the last one are written, the quickest of those clients are in it again, and batches grow.
+//!
+//! That delays the batch by the time of those writes, and gains nothing if the clients are far away. So the
+//! primary counts the commands that waiting brings, and stops for a while when they are too few. It never
+//! waits for a timer.
+
+/// With more commands in both batches, the cost of a batch is small beside that of its commands.
+const COMMANDS_MAX: usize = 128;
+/// Waiting pays if it brings one command for so many replies.
+const REPLIES_PER_COMMAND: usize = 8;
+/// What earlier waits have brought beyond that excuses so many replies: one turn says little.
+const CREDIT_MAX: usize = 512;
+/// So many batches do not wait after a wait that has not paid.
+const PAUSE_BATCHES: u32 = 15;
+
+/// One batch's wait.
+#[derive(Clone, Copy, Debug)]
+struct Wait {
+    turn: u64,
+    /// The commands of the batch that is answered in that turn.
+    answered: usize,
+    /// The commands that the waiting batch had then.
+    open: usize,
+}
+
+/// What a primary has seen of its clients.
+#[derive(Default, Debug)]
+pub(super) struct Gathering {
+    wait: Option<Wait>,
+    credit: usize,
+    paused_batches: u32,
+}
+
+impl Gathering {
+    /// Whether a batch of `open` commands that is due waits for the next turn. The batch before it has
+    /// `unanswered` commands that are committed and not applied yet.
+    pub(super) fn waits(&mut self, turn: u64, open: usize, unanswered: usize) -> bool {
+        let is_small = unanswered > 0 && open + unanswered <= COMMANDS_MAX;
+        if self.wait.is_none() && self.paused_batches == 0 && is_small {
+            let answered = unanswered;
+            self.wait = Some(Wait {
+                turn,
+                answered,
+                open,
+            });
+        }
+        self.waits_in(turn)
+    }
+
+    /// Whether a batch waits for the turn after this one.
+    pub(super) fn waits_in(&self, turn: u64) -> bool {
+        self.wait.is_some_and(|wait| wait.turn == turn)
+    }
+
+    /// The open batch is sealed or given up with so many commands.
+    pub(super) fn closed(&mut self, commands: usize) {
+        let Some(wait) = self.wait.take() else {
+            self.paused_batches = self.paused_batches.saturating_sub(1);
+            return;
+        };
+        let earned = self.credit + (commands - wait.open) * REPLIES_PER_COMMAND;
+        self.credit = earned.saturating_sub(wait.answered).min(CREDIT_MAX);
+        if earned < wait.answered {
+            self.paused_batches = PAUSE_BATCHES;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// How many of 160 batches wait, each behind one of 24 commands, if a wait brings these commands in turn.
+    fn waits_of(open: usize, brought: &[usize]) -> usize {
+        let (mut gathering, mut waits) = (Gathering::default(), 0);
+        for turn in (0..320).step_by(2) {
+            let mut commands = open;
+            if gathering.waits(turn, open, 24) {
+                assert!(gathering.waits(turn, open, 0), "for all of the turn");
+                commands += brought[waits % brought.len()];
+                waits += 1;
+                assert!(!gathering.waits(turn + 1, commands, 24), "for one turn");
+            }
+            gathering.closed(commands);
+        }
+        waits
+    }
+
+    #[test]
+    fn batches_wait_while_that_brings_commands() {
+        assert_eq!(waits_of(24, &[3]), 160);
+        assert_eq!(waits_of(24, &[12, 0, 0]), 160);
+    }
+
+    #[test]
+    fn for_distant_clients_few_batches_wait() {
+        assert_eq!(waits_of(24, &[0]), 10);
+        assert_eq!(waits_of(24, &[2]), 10);
+    }
+
+    #[test]
+    fn large_batches_and_those_of_an_idle_group_do_not_wait() {
+        assert_eq!(waits_of(COMMANDS_MAX, &[24]), 0);
+        assert!(!Gathering::default().waits(0, 1, 0));
+    }
+}
