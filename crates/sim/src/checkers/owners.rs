@@ -4,7 +4,7 @@
 //! What counts is what a group has decided as far as anybody has applied it: a replica that is behind may
 //! still believe that it serves a slot, and nothing comes of it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kvorum_base::slot::{SLOT_COUNT, slot_of};
@@ -20,6 +20,8 @@ pub struct Owners {
     levels: BTreeMap<Slot, u32>,
     /// The clock at which a slot was sealed by the group that gives it away.
     given: BTreeMap<Slot, UnixMillis>,
+    /// The slots that have had a range of an ordered database.
+    ranged: BTreeSet<Slot>,
     have_loans: bool,
 }
 
@@ -35,6 +37,12 @@ impl Owners {
     pub fn of_slot(&self, slot: Slot) -> Option<GroupId> {
         let mut groups = self.groups.iter();
         groups.find_map(|(group, (_, served, _))| served.contains(slot).then_some(*group))
+    }
+
+    /// Whether the slot of a hashed key has had a range, whose keys lie there whatever their names are.
+    #[must_use]
+    pub fn has_met_range(&self, key: &[u8]) -> bool {
+        self.ranged.contains(&slot_of(key))
     }
 
     /// Whether all slots have reached a level at which keys are lent.
@@ -68,6 +76,7 @@ impl Owners {
             return Ok(());
         }
         *newest = applied;
+        self.ranged.extend(keyspace.ranges().map(|(slot, _)| slot));
         let level_before = std::mem::replace(known_level, level);
         for out in moves.outgoing.values() {
             if let Some(sealed) = out.sealed {

@@ -241,7 +241,8 @@ impl Worker {
             Exec::NotRun => false,
             Exec::Refused | Exec::Unknown => return,
         };
-        let is_alone = cluster.neighbours.borrow().is_alone(name.as_bytes());
+        let is_alone = cluster.neighbours.borrow().is_alone(name.as_bytes())
+            && !(cluster.judge.borrow().owners()).has_met_range(name.as_bytes());
         if !is_run && !is_there && !is_alone {
             return;
         }
