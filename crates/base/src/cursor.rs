@@ -70,6 +70,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// If fewer are left.
+    #[inline]
     pub fn take(&mut self, len: usize, what: &'static str) -> Result<&'a [u8], Malformed> {
         if len > self.remaining() {
             return Err(self.malformed(what));
@@ -89,6 +90,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// At the end of the input.
+    #[inline]
     pub fn u8(&mut self, what: &'static str) -> Result<u8, Malformed> {
         Ok(self.array::<1>(what)?[0])
     }
@@ -97,6 +99,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// If fewer are left.
+    #[inline]
     pub fn u16(&mut self, what: &'static str) -> Result<u16, Malformed> {
         Ok(u16::from_le_bytes(self.array(what)?))
     }
@@ -161,6 +164,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// If the length is malformed or more than what is left.
+    #[inline]
     pub fn block(&mut self, what: &'static str) -> Result<&'a [u8], Malformed> {
         let len = self.varint(what)?;
         let len = usize::try_from(len).map_err(|_| self.malformed(what))?;
@@ -171,6 +175,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// If something is.
+    #[inline]
     pub fn end(&self, what: &'static str) -> Result<(), Malformed> {
         if self.is_empty() {
             Ok(())

@@ -22,10 +22,20 @@ pub fn slot_of_key(key: &[u8]) -> Slot {
 }
 
 fn hash_tag(key: &[u8]) -> Option<&[u8]> {
+    if !has_brace(key) {
+        return None;
+    }
     let open = key.iter().position(|&byte| byte == b'{')?;
     let rest = &key[open + 1..];
     let len = rest.iter().position(|&byte| byte == b'}')?;
     (len > 0).then(|| &rest[..len])
+}
+
+/// Whether there is a `{`. Most keys have none, and eight bytes are compared at once.
+fn has_brace(key: &[u8]) -> bool {
+    let (words, rest) = key.as_chunks::<8>();
+    let is_in = |bytes: &[u8]| bytes.iter().fold(false, |is, &byte| is | (byte == b'{'));
+    words.iter().any(|word| is_in(word)) || is_in(rest)
 }
 
 /// CRC16-XMODEM: polynomial 0x1021, initial value 0.
@@ -92,6 +102,14 @@ mod tests {
             slot_of_key(b"\xff\x01foo"),
             Slot(crc16(b"\xff\x01foo") % SLOT_COUNT)
         );
+    }
+
+    #[test]
+    fn a_tag_is_found_wherever_it_starts() {
+        for (before, after) in (0..20).flat_map(|before| (0..9).map(move |after| (before, after))) {
+            let key = format!("{}{{tag}}{}", "a".repeat(before), "z".repeat(after));
+            assert_eq!(slot_of(key.as_bytes()), slot_of(b"tag"), "{key}");
+        }
     }
 
     #[test]
