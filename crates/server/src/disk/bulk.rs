@@ -9,9 +9,13 @@
 //! in pieces of about 1 MiB, each synced, with pauses that keep to a [`Pace`]. Then the file gets its
 //! name, the directory is synced, and the file is read back from the disk, in the same way: the log behind a
 //! snapshot is freed on its word, so the word must be good.
+//!
+//! No piece stays in the system's cache. Only a restart reads the file again, and a virtual machine may stall
+//! its disk while it gets memory for that cache from its host, or gives it back.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
+use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -23,6 +27,7 @@ use kvorum_base::crc::{crc32c, crc32c_from};
 use kvorum_node::format::patch::Progress;
 use kvorum_node::format::pieces::ChunkError;
 use kvorum_node::group::snapshot::SnapshotWriter;
+use rustix::fs::{Advice, fadvise};
 
 use super::faults::Faults;
 use super::removal::Remover;
@@ -191,6 +196,7 @@ pub(super) struct SnapshotFile {
     path: PathBuf,
     file: Option<File>,
     bytes: Vec<u8>,
+    read: u64,
 }
 
 impl SnapshotFile {
@@ -199,6 +205,7 @@ impl SnapshotFile {
             path: path_of(dir, group, number),
             file: None,
             bytes: vec![0; READ_BYTES],
+            read: 0,
         }
     }
 
@@ -217,7 +224,11 @@ impl SnapshotFile {
             .file
             .take()
             .map_or_else(|| File::open(&self.path), Ok)?;
-        self.file.insert(file).read(&mut self.bytes)
+        let file = self.file.insert(file);
+        let len = file.read(&mut self.bytes)?;
+        self.read += len as u64;
+        uncache(file, self.read);
+        Ok(len)
     }
 
     pub(super) fn failed(&self, error: &dyn std::fmt::Display) -> String {
@@ -341,6 +352,7 @@ impl Worker {
             file.write_all(&piece)?;
             file.sync_data()?;
             bytes += piece.len() as u64;
+            uncache(&file, bytes);
             crc = crc32c_from(crc, &piece);
             pace.give_way(piece.len() as u64, begin.elapsed());
         }
@@ -399,11 +411,16 @@ fn time_for(bytes: u64, bandwidth: u64) -> Duration {
     Duration::from_secs_f64(bytes as f64 / bandwidth as f64)
 }
 
+/// Advises the system to drop the first bytes of a file from its cache.
+fn uncache(file: &File, bytes: u64) {
+    let _ = fadvise(file, 0, NonZeroU64::new(bytes), Advice::DontNeed);
+}
+
 /// Reads the file from the disk, not from memory, and compares.
 fn read_back(path: &Path, bytes: u64, crc: u32, mut pace: Pace<'_>) -> io::Result<()> {
     let mut file = File::open(path)?;
-    // Only advice: a file system that ignores it makes this check weaker, not wrong.
-    let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
+    // A file system that ignores this makes the check weaker, not wrong.
+    uncache(&file, bytes);
     let mut piece = vec![0; READ_BYTES];
     let (mut read, mut read_crc) = (0, crc32c(b""));
     loop {
@@ -413,6 +430,7 @@ fn read_back(path: &Path, bytes: u64, crc: u32, mut pace: Pace<'_>) -> io::Resul
             break;
         }
         read += len as u64;
+        uncache(&file, read);
         read_crc = crc32c_from(read_crc, &piece[..len]);
         pace.give_way(len as u64 / READ_PER_WRITTEN, begin.elapsed());
     }

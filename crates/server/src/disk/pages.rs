@@ -4,9 +4,10 @@
 //! the same bytes. Zeros follow up to the end of the batch's last page: to a reader of the log, zeros and the
 //! bytes of an earlier use are the same. So the system never has to read a page in order to change it.
 //!
-//! The cache's work on a small batch takes more processor time than the disk's, so a run of small batches
-//! goes *directly* to the disk. Large ones, and the small ones among them, go through the cache: they are
-//! what makes a log long, and a restart finds them there. Either way a batch is durable only after a sync.
+//! The cache's work on a batch takes more processor time than the disk's, so a run of small batches goes
+//! *directly* to the disk. Those of clients are small, also with pipelines. Large ones, as of a bulk load or
+//! a move, and the small ones among them, go through the cache: they are what makes a log long, and a restart
+//! finds them there. Either way a batch is durable only after a sync.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, IoSlice};
@@ -23,7 +24,7 @@ use super::segments::SegmentFiles;
 /// The unit of the system's cache, and a multiple of every disk's sector.
 const PAGE_BYTES: usize = 4096;
 /// The most bytes of a batch's pages that are written directly.
-const DIRECT_BYTES_MAX: usize = 16 << 10;
+const DIRECT_BYTES_MAX: usize = 256 << 10;
 /// So many small batches after a large one still go through the cache. A direct write takes its neighbours
 /// out of there.
 const CACHED_AFTER_LARGE: u32 = 64;
@@ -188,8 +189,8 @@ mod tests {
     #[test]
     fn batches_of_any_size_change_nothing_before_them() {
         // The second size ends within a page.
-        for (sectors, is_direct) in [(1024, true), (1021, true), (1021, false)] {
-            let bytes = sectors * SECTOR;
+        for (fewer_sectors, is_direct) in [(0, true), (3, true), (3, false)] {
+            let bytes = 6 * DIRECT_BYTES_MAX - fewer_sectors * SECTOR;
             let dir = TempDir::new("pages");
             let files = used_segment(&dir, bytes);
             let mut pages = Pages::open(&files, SEGMENT).expect("open");
@@ -199,6 +200,7 @@ mod tests {
                 // Runs of small batches, and a large one between them.
                 let len = match prng.below(80) {
                     0 => DIRECT_BYTES_MAX + SECTOR,
+                    1 => DIRECT_BYTES_MAX - PAGE_BYTES,
                     _ => SECTOR * (1 + prng.index(10)),
                 };
                 let len = len.min(bytes - expected.len());
@@ -220,7 +222,7 @@ mod tests {
     #[test]
     fn small_batches_among_large_ones_go_through_the_cache() {
         let dir = TempDir::new("pages");
-        let files = used_segment(&dir, 128 * SECTOR);
+        let files = used_segment(&dir, 2 * DIRECT_BYTES_MAX);
         let mut pages = Pages::open(&files, SEGMENT).expect("open");
         let mut is_direct = |len: usize| {
             pages.write(&vec![1; len], pages.end).expect("written");
