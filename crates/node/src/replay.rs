@@ -18,6 +18,7 @@ use crate::backend::Clients;
 use crate::config::Config;
 use crate::format::chunk::Loaded;
 use crate::group::Group;
+use crate::group::loading::WRONG_INDEX;
 use crate::group::snapshot::header_of;
 use crate::log::{Log, Recovered, RecoveredGroup, SegmentId, entries_in};
 use crate::manager::MANAGER;
@@ -205,7 +206,7 @@ impl Replay {
             let reason = match group.state {
                 Some(_) if needed.start == needed.end => return true,
                 Some(_) => "the entries behind it could not be read again",
-                None => "its index differs from the index in the log",
+                None => WRONG_INDEX,
             };
             self.snapshots.entry(*id).or_insert(Err(reason.to_owned()));
             false

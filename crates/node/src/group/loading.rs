@@ -17,6 +17,9 @@ use crate::format::wal::SnapshotRef;
 use crate::shared::Shared;
 use crate::start::is_of;
 
+/// Why a snapshot file that reads well is of no use.
+pub(crate) const WRONG_INDEX: &str = "its index differs from the index in the log";
+
 /// What is known of that state.
 #[derive(Debug)]
 pub(crate) struct Loading {
@@ -37,11 +40,9 @@ impl Group {
         let Some(Loading { file, .. }) = self.loading.take() else {
             return effects.push(Effect::Discard(Discarded::new(result)));
         };
-        let level = self.level;
         if !self.adopt(file, result, shared) {
             return self.raft.state_lost();
         }
-        effects.extend((self.level > level).then_some(Effect::RaiseLevel(self.level)));
         self.update_can_campaign();
         shared.notices.groups_changed = true;
         let text = format!("loaded its state at {}", self.raft.applied());
@@ -65,6 +66,7 @@ impl Group {
         let reason = match result {
             Ok(loaded) if is_of(&loaded, index, term) => {
                 let read = (loaded.bytes, loaded.base);
+                // The manifest has this level already: it was raised before the log named the file.
                 self.level = self.level.max(loaded.keyspace.level());
                 self.state = Some(State::of(loaded, &shared.config));
                 if let Some(file) = file {
@@ -74,7 +76,7 @@ impl Group {
             }
             Ok(other) => {
                 shared.outbox.later(Effect::Discard(Discarded::new(other)));
-                "its index differs from the index in the log".to_owned()
+                WRONG_INDEX.to_owned()
             }
             Err(reason) => reason,
         };
