@@ -3,6 +3,9 @@
 //! A key that is watched and not there counts as changed when any key of its slot is removed: versions are
 //! those of the slot. So where clients have named another key of that slot, a transaction may be given up
 //! though nobody touched what it watches. That is rare, and no defect; elsewhere it is one.
+//!
+//! The keys of an ordered database lie in the slot of their range, whatever their names are. The checker of
+//! owners knows those slots.
 
 use std::collections::{BTreeMap, BTreeSet};
 
