@@ -13,10 +13,11 @@ use crate::hash;
 const PAGE_SLOTS: usize = 64;
 const PAGES: usize = SLOT_COUNT as usize / PAGE_SLOTS;
 
-/// One slot's counters.
+/// One slot's counters, in one cache line.
 ///
 /// Invariants: `last_removal <= version`; every version of a key in the slot is at most `version`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[repr(align(64))]
 pub(crate) struct SlotState {
     /// How many changes were applied to the slot. A changed key takes it as its version.
     pub(crate) version: u64,
@@ -49,11 +50,6 @@ const UNTOUCHED: SlotState = SlotState {
 };
 
 impl SlotState {
-    /// Reads both ends, which lie in two cache lines, and makes nothing of it.
-    pub(crate) fn look(&self) -> u64 {
-        self.version ^ self.rows_hash
-    }
-
     /// The hash of the slot: its counters, keys and session rows.
     pub(crate) fn hash(&self, slot: Slot) -> u64 {
         hash::numbers([
@@ -87,6 +83,13 @@ impl Slots {
             Some(page) => &page[place],
             None => &UNTOUCHED,
         }
+    }
+
+    /// Reads what a change of a slot will need, the count of its page too, and makes nothing of it.
+    pub(crate) fn look(&self, slot: Slot) -> u64 {
+        let (page, place) = place_of(slot);
+        let look = |page: &Arc<Page>| Arc::strong_count(page) as u64 ^ page[place].version;
+        self.pages[page].as_ref().map_or(0, look)
     }
 
     pub(crate) fn get_mut(&mut self, slot: Slot) -> &mut SlotState {

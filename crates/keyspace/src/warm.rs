@@ -35,7 +35,7 @@ impl Keyspace {
         let (mut guesses, mut entries) = ([const { None }; WARM_KEYS_MAX], [None; WARM_KEYS_MAX]);
         let mut seen = 0;
         for at in &positions[..len] {
-            seen ^= self.slots.get(at.slot()).look();
+            seen ^= self.slots.look(at.slot());
         }
         for (guess, at) in guesses.iter_mut().zip(&positions[..len]) {
             *guess = Some(self.keys.guess(*at));
