@@ -23,6 +23,7 @@ use kvorum_node::{BatchSeq, Control, Effect, Event, Level, Link, Node, Note, Sto
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
+use crate::courtesy::Courtesy;
 use crate::disk::startup::Started;
 use crate::disk::sync_policy::Turn;
 use crate::disk::{Append, Disk};
@@ -34,7 +35,7 @@ use crate::peers::frames::Frames;
 use crate::peers::handshake::Identity;
 use crate::peers::mesh::Mesh;
 use crate::sockets::accept::{Bound, accept_clients};
-use crate::sockets::{Bell, Host, Keeper, Sockets, run_driver, runtime, tick};
+use crate::sockets::{Bell, Host, Keeper, Sockets, TICK, run_driver, runtime, tick};
 
 /// How often the status is published.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
@@ -109,8 +110,13 @@ pub(crate) struct Core {
     ends_again: bool,
     /// The core has more to do than fits one turn.
     goes_on: bool,
+    /// No client waits for that.
+    gives_way: bool,
+    courtesy: Courtesy,
     synced_in_turn: bool,
     published: Instant,
+    /// Since when the status is to be published.
+    status_wanted: Option<Instant>,
     publish_to: Box<dyn Fn(&Node)>,
     managed: Box<dyn Fn(u64, Answer)>,
     end: Option<End>,
@@ -160,8 +166,11 @@ impl Lane {
             mail: parts.mail,
             ends_again: false,
             goes_on: false,
+            gives_way: false,
+            courtesy: Courtesy::default(),
             synced_in_turn: false,
             published: Instant::now(),
+            status_wanted: None,
             publish_to: parts.publish,
             managed: parts.managed,
             end: None,
@@ -298,7 +307,7 @@ impl Core {
                 .grant(self.sockets.host.snapshot_rate(), bandwidth);
             self.follow_secrets();
             if self.published.elapsed() >= PUBLISH_INTERVAL {
-                self.publish();
+                self.want_status();
             }
         }
         loop {
@@ -308,6 +317,10 @@ impl Core {
             }
         }
         self.sockets.finish_turn();
+        self.maybe_publish();
+        if std::mem::take(&mut self.gives_way) {
+            self.courtesy.maybe_give_way();
+        }
         self.end.take()
     }
 
@@ -352,7 +365,7 @@ impl Core {
                 }
                 Event::Control(control)
             }
-            Mail::Publish => return self.publish(),
+            Mail::Publish => return self.want_status(),
         };
         self.hand_in(event);
     }
@@ -454,6 +467,7 @@ impl Core {
             Effect::Peers(peers) => self.follow_peers(lane, addresses(&peers)),
             Effect::Again => self.ends_again = true,
             Effect::Continue => self.goes_on = true,
+            Effect::GiveWay => self.gives_way = true,
             Effect::Managed { token, answer } => (self.managed)(token, *answer),
             Effect::Note(note) => log_note(&note),
             Effect::Stop(reason) => {
@@ -462,6 +476,19 @@ impl Core {
                     StopReason::Broken(text) => End::Broken(text),
                 });
             }
+        }
+    }
+
+    fn want_status(&mut self) {
+        self.status_wanted.get_or_insert_with(Instant::now);
+    }
+
+    /// Waits up to a tick for the end of an entry, so that the status has the hashes of the states.
+    fn maybe_publish(&mut self) {
+        let node = &self.sockets.host;
+        let is_due = |since: &mut Instant| !node.is_within_entry() || since.elapsed() >= TICK;
+        if self.status_wanted.take_if(is_due).is_some() {
+            self.publish();
         }
     }
 

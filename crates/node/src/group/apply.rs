@@ -150,6 +150,22 @@ impl Group {
         true
     }
 
+    /// Whether anybody may wait for what it applies next.
+    pub(crate) fn is_apply_awaited(&self) -> bool {
+        self.is_busy() || self.raft.is_leader() && self.has_to_apply()
+    }
+
+    /// How far apply is behind the commit, by the clocks of their entries.
+    pub(crate) fn apply_lag_ms(&self) -> u64 {
+        let clock = |index| Some(entry::clock(self.raft.entry(index)?).get());
+        let next = self
+            .state
+            .as_ref()
+            .and_then(|state| clock(state.applied.next()));
+        let lag = |(next, last): (u64, u64)| last.saturating_sub(next);
+        next.zip(clock(self.raft.commit())).map_or(0, lag)
+    }
+
     /// Counts the entries that were committed since it was last asked.
     fn count_unapplied(&mut self, applied: Index, commit: Index) {
         let from = self.counted_commit.max(applied);

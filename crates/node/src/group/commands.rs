@@ -37,6 +37,7 @@ pub(crate) fn run_commands<'a>(
     } = state;
     let spent_before = clients.spent(keyspace);
     let spent_max = spent_before.saturating_add(shared.budget.apply_units);
+    let is_over = |count: usize, spent: u64| count > 0 && spent >= spent_max;
     let mut commands = commands.map(|logged| (logged, command_in(logged).map(Command::decode)));
     let mut group = Vec::with_capacity(WARM_KEYS_MAX);
     let mut count = 0;
@@ -46,6 +47,9 @@ pub(crate) fn run_commands<'a>(
         if group.is_empty() {
             break true;
         }
+        if is_over(count, clients.spent(keyspace)) {
+            break false;
+        }
         keyspace.warm(
             group
                 .iter()
@@ -53,7 +57,7 @@ pub(crate) fn run_commands<'a>(
                 .flat_map(Command::keys),
         );
         for (logged, command) in &group {
-            if count > 0 && clients.spent(keyspace) >= spent_max {
+            if is_over(count, clients.spent(keyspace)) {
                 break 'all false;
             }
             count += 1;

@@ -148,6 +148,89 @@ fn an_entry_is_applied_in_parts() {
     );
 }
 
+/// Sends two entries of many commands within one tick: followers hear with the second that the first is
+/// committed. Gives how many commands each node has applied then.
+fn two_long_entries(bench: &mut Bench, primary: NodeId) -> [u64; 3] {
+    let applied = |bench: &Bench| NODES.map(|id| bench.node(id).status().counters.commands_applied);
+    let before = applied(bench);
+    for _ in 0..2 {
+        bench.send("c", primary, &pushes(1000));
+        bench.settle();
+    }
+    let after = applied(bench);
+    [0, 1, 2].map(|at| after[at] - before[at])
+}
+
+#[test]
+fn a_follower_applies_in_small_parts_and_gives_way() {
+    let mut bench = Bench::new();
+    bench.is_patient = true;
+    bench.make(3);
+    let primary = primary(&mut bench);
+    let applied = two_long_entries(&mut bench, primary);
+    for (id, applied) in NODES.into_iter().zip(applied) {
+        assert_eq!(bench.gave_way.contains(&id), id != primary);
+        assert_eq!(bench.node(id).is_within_entry(), id != primary);
+        match id == primary {
+            true => assert_eq!(applied, 2000),
+            false => assert!((1..500).contains(&applied), "{applied}"),
+        }
+    }
+    come_together(&mut bench);
+}
+
+/// Followers get only the few turns that events bring, as beside a program that keeps the processor.
+#[test]
+fn a_follower_with_few_turns_keeps_up() {
+    let mut bench = Bench::new();
+    bench.is_patient = true;
+    bench.make(3);
+    let primary = primary(&mut bench);
+    let writes = vec!["SET key value".to_owned(); 1000];
+    let mut behind_max = 0;
+    for _ in 0..200 {
+        bench.send("c", primary, &writes);
+        bench.tick(1);
+        let behind = NODES
+            .map(|id| group(&bench, id))
+            .map(|group| group.commit - group.applied);
+        behind_max = behind.into_iter().fold(behind_max, u64::max);
+    }
+    assert!((2..30).contains(&behind_max), "{behind_max} entries");
+    come_together(&mut bench);
+}
+
+#[test]
+fn a_read_at_a_follower_does_not_wait_for_small_parts() {
+    let mut bench = Bench::new();
+    bench.is_patient = true;
+    bench.make(3);
+    let primary = primary(&mut bench);
+    let follower = NODES.into_iter().find(|id| *id != primary).unwrap();
+    two_long_entries(&mut bench, primary);
+    bench.trace.clear();
+    bench.send("replica-c", follower, &["LLEN list".to_owned()]);
+    bench.settle();
+    assert!(bench.trace.contains("replica-c: :2000"), "{}", bench.trace);
+}
+
+#[test]
+fn a_follower_with_clients_takes_whole_turns() {
+    let mut bench = Bench::new();
+    bench.make(3);
+    let primary = primary(&mut bench);
+    let others: Vec<_> = NODES.into_iter().filter(|id| *id != primary).collect();
+    for _ in 0..20 {
+        bench.send("replica-c", others[0], &vec!["GET k".to_owned(); 5]);
+        bench.tick(1);
+        // Requests are counted when the shell says how late it is.
+        bench.event(others[0], Event::Front(kvorum_front::Event::Moment(0)));
+    }
+    two_long_entries(&mut bench, primary);
+    assert!(!bench.gave_way.contains(&others[0]));
+    assert!(bench.gave_way.contains(&others[1]));
+}
+
 /// Those who were told before are not told again when the deadline comes in the middle of an entry.
 #[test]
 fn everybody_is_answered_once() {

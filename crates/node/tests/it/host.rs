@@ -73,6 +73,8 @@ pub(crate) struct Bench {
     /// The most logical bytes of each node.
     pub(crate) memory: Option<u64>,
     pub(crate) turn_units: u64,
+    /// The node of each turn that let others go first.
+    pub(crate) gave_way: Vec<NodeId>,
     /// A turn that leaves work for the next one has to wait for it until something happens.
     pub(crate) is_patient: bool,
     pub(crate) trace: String,
@@ -168,6 +170,7 @@ impl Bench {
             preferred: None,
             memory: None,
             turn_units: kvorum_node::limits::TURN_UNITS,
+            gave_way: Vec::new(),
             is_patient: false,
             trace: String::new(),
         }
@@ -329,6 +332,7 @@ impl Bench {
                     let _ = writeln!(self.trace, "node {id} ends: {reason:?}");
                     host.node = None;
                 }
+                Effect::GiveWay => self.gave_way.push(id),
                 Effect::Continue if self.is_patient => {}
                 Effect::Again | Effect::Continue => self.turn(id),
                 Effect::Front(_) | Effect::Peers(_) | Effect::RaiseLevel(_) => {}
