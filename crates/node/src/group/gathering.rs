@@ -9,7 +9,7 @@
 //! waits for a timer.
 
 /// With more commands in both batches, the cost of a batch is small beside that of its commands.
-const COMMANDS_MAX: usize = 128;
+const COMMANDS_MAX: usize = 320;
 /// Waiting pays if it brings one command for so many replies.
 const REPLIES_PER_COMMAND: usize = 8;
 /// What earlier waits have brought beyond that excuses so many replies: one turn says little.
