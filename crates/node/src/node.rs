@@ -15,9 +15,9 @@
 //! the frames of the next batch, and asks to be stepped `Again`. Then it applies the last batch while the
 //! disk and the peers work. Otherwise the disk and the processor would wait for each other.
 //!
-//! On a node that only follows, no client waits for apply. So its turns are short, and it *gives way* after
-//! each: it acknowledges what has come meanwhile, and other threads may have the processor. The turns grow
-//! while apply falls behind, and are whole again as soon as a request waits at one of its groups.
+//! On a node that only follows, no client waits for apply. So it applies large batches in short turns, and
+//! *gives way* after each: it acknowledges what has come, and other threads may have the processor. The turns
+//! grow while apply falls behind, and are whole again as soon as a request waits at one of its groups.
 
 use std::sync::Arc;
 

@@ -352,10 +352,11 @@ impl Store {
             self.loan_message(self.shared.config.node, message);
         }
         self.shared.budget.begin_turn(self.shared.config.turn_units);
-        if !self.shared.background.has_clients() && !self.groups.iter().any(Group::is_apply_awaited)
+        if !self.shared.background.has_clients()
+            && !self.groups.iter().any(Group::is_apply_awaited)
+            && let Some(lag_ms) = self.groups.iter().filter_map(Group::apply_lag_ms).max()
         {
-            let lag_ms = self.groups.iter().map(Group::apply_lag_ms).max();
-            self.shared.budget.give_way(lag_ms.unwrap_or(0));
+            self.shared.budget.give_way(lag_ms);
         }
     }
 

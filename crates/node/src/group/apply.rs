@@ -22,7 +22,9 @@ use crate::backend::Clients;
 use crate::effect::Level;
 use crate::format::entry::{self, Content, put_taken};
 use crate::format::moves::{MoveEntry, put_moves};
-use crate::limits::{ENTRY_UNITS, ENTRY_UNITS_PER_BYTE, EXPIRED_PER_ENTRY, EXPIRED_UNITS};
+use crate::limits::{
+    ENTRY_UNITS, ENTRY_UNITS_PER_BYTE, EXPIRED_PER_ENTRY, EXPIRED_UNITS, FOLLOWER_BYTES_AT_ONCE,
+};
 use crate::manager::MANAGER;
 use crate::moves::state::Moves;
 use crate::peers::Peers;
@@ -155,15 +157,16 @@ impl Group {
         self.is_busy() || self.raft.is_leader() && self.has_to_apply()
     }
 
-    /// How far apply is behind the commit, by the clocks of their entries.
-    pub(crate) fn apply_lag_ms(&self) -> u64 {
+    /// How far apply is behind the commit, by the clocks of their entries; `None` if little is to be applied.
+    pub(crate) fn apply_lag_ms(&self) -> Option<u64> {
+        let (next, commit) = (self.state.as_ref()?.applied.next(), self.raft.commit());
+        let mut bytes = 0;
+        self.raft.entries(next..=commit).find(|entry| {
+            bytes += entry.data.len();
+            bytes > FOLLOWER_BYTES_AT_ONCE
+        })?;
         let clock = |index| Some(entry::clock(self.raft.entry(index)?).get());
-        let next = self
-            .state
-            .as_ref()
-            .and_then(|state| clock(state.applied.next()));
-        let lag = |(next, last): (u64, u64)| last.saturating_sub(next);
-        next.zip(clock(self.raft.commit())).map_or(0, lag)
+        Some(clock(commit)?.saturating_sub(clock(next)?))
     }
 
     /// Counts the entries that were committed since it was last asked.

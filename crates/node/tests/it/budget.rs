@@ -115,7 +115,7 @@ fn an_entry_is_applied_in_parts() {
     bench.tick(15);
     let is_between = |bench: &Bench, id: NodeId| {
         let group = group(bench, id);
-        group.applied < group.commit && group.state_hash == 0
+        group.applied < group.commit && group.state_hash == 0 && bench.node(id).is_within_entry()
     };
     assert!(is_between(&bench, primary) && is_between(&bench, follower));
     for id in [primary, follower] {
@@ -148,13 +148,13 @@ fn an_entry_is_applied_in_parts() {
     );
 }
 
-/// Sends two entries of many commands within one tick: followers hear with the second that the first is
+/// Sends two long pipelines within one tick: followers hear with later entries that the earlier ones are
 /// committed. Gives how many commands each node has applied then.
-fn two_long_entries(bench: &mut Bench, primary: NodeId) -> [u64; 3] {
+fn two_long_pipelines(bench: &mut Bench, primary: NodeId) -> [u64; 3] {
     let applied = |bench: &Bench| NODES.map(|id| bench.node(id).status().counters.commands_applied);
     let before = applied(bench);
     for _ in 0..2 {
-        bench.send("c", primary, &pushes(1000));
+        bench.send("c", primary, &vec![format!("RPUSH list {:060}", 0); 1000]);
         bench.settle();
     }
     let after = applied(bench);
@@ -167,10 +167,12 @@ fn a_follower_applies_in_small_parts_and_gives_way() {
     bench.is_patient = true;
     bench.make(3);
     let primary = primary(&mut bench);
-    let applied = two_long_entries(&mut bench, primary);
+    bench.send("c", primary, &pushes(200));
+    come_together(&mut bench);
+    assert_eq!(bench.gave_way, [], "a small batch takes one turn");
+    let applied = two_long_pipelines(&mut bench, primary);
     for (id, applied) in NODES.into_iter().zip(applied) {
         assert_eq!(bench.gave_way.contains(&id), id != primary);
-        assert_eq!(bench.node(id).is_within_entry(), id != primary);
         match id == primary {
             true => assert_eq!(applied, 2000),
             false => assert!((1..500).contains(&applied), "{applied}"),
@@ -186,7 +188,7 @@ fn a_follower_with_few_turns_keeps_up() {
     bench.is_patient = true;
     bench.make(3);
     let primary = primary(&mut bench);
-    let writes = vec!["SET key value".to_owned(); 1000];
+    let writes = vec![format!("SET key {:060}", 0); 1000];
     let mut behind_max = 0;
     for _ in 0..200 {
         bench.send("c", primary, &writes);
@@ -207,7 +209,7 @@ fn a_read_at_a_follower_does_not_wait_for_small_parts() {
     bench.make(3);
     let primary = primary(&mut bench);
     let follower = NODES.into_iter().find(|id| *id != primary).unwrap();
-    two_long_entries(&mut bench, primary);
+    two_long_pipelines(&mut bench, primary);
     bench.trace.clear();
     bench.send("replica-c", follower, &["LLEN list".to_owned()]);
     bench.settle();
@@ -226,7 +228,7 @@ fn a_follower_with_clients_takes_whole_turns() {
         // Requests are counted when the shell says how late it is.
         bench.event(others[0], Event::Front(kvorum_front::Event::Moment(0)));
     }
-    two_long_entries(&mut bench, primary);
+    two_long_pipelines(&mut bench, primary);
     assert!(!bench.gave_way.contains(&others[0]));
     assert!(bench.gave_way.contains(&others[1]));
 }
