@@ -28,6 +28,10 @@ const COUNT_DEFAULT: u64 = 10;
 /// The keys of the first stretch in which a call looks for the beginning of its pattern: about a bucket.
 const SKIPPED_FIRST: u64 = 256;
 
+/// A page may have one key above COUNT for so many keys that it passes over. With ten rare keys to a page, the
+/// round trips would take longer than the search.
+const SKIPPED_PER_EXTRA_KEY: u64 = 512;
+
 /// The commands.
 pub(super) const SPECS: &[Spec] = &[Spec::read(SCAN, "scan", -2, scan)
     .categories(Categories::KEYSPACE)
@@ -213,6 +217,7 @@ impl<'a> Page<'a> {
             .take_while(|stored| is_within(&stored.position()));
         let mut next = self.look_at(all, request.count)?;
         let count = self.looked_at + request.count.saturating_sub(self.keys.len() as u64);
+        let most = |skipped: u64| count + skipped / SKIPPED_PER_EXTRA_KEY;
         let fixed = glob::prefix_of(request.pattern.unwrap_or_default());
         let prefix = name_of(request.database, &fixed);
         let skips = keyspace.follows(Rule::ScanSkips) && !prefix.is_empty();
@@ -220,13 +225,14 @@ impl<'a> Page<'a> {
         let mut skipped = 0;
         while skips
             && skipped < SCAN_SKIPPED_MAX
-            && self.looked_at < count
+            && self.looked_at < most(skipped)
             && let Some(from) = next
         {
             let (to, keys) =
                 keyspace.stretch_of(skipped.max(SKIPPED_FIRST), from, request.last_slot);
-            let left = self.look_at(keyspace.keys_with(&prefix, (from, to)), count)?;
-            (next, skipped) = (left.or(to.next().filter(is_within)), skipped + keys);
+            skipped += keys;
+            let left = self.look_at(keyspace.keys_with(&prefix, (from, to)), most(skipped))?;
+            next = left.or(to.next().filter(is_within));
         }
         keyspace.meter().add(skipped * SKIPPED_KEY_UNITS);
         Ok(next)

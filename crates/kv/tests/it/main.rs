@@ -22,6 +22,7 @@ mod order;
 #[cfg(feature = "planted")]
 mod planted;
 mod ranges;
+mod scan_pages;
 mod scripting;
 mod scripts;
 mod serving;
