@@ -12,10 +12,8 @@ use crate::turn::Outbox;
 impl Group {
     /// The entries of a range, if all are in memory and small enough to be carried.
     pub(crate) fn live_entries(&self, first: Index, last: Index) -> Option<Vec<Entry>> {
-        let entries: Vec<Entry> = self.raft.entries(first..=last).cloned().collect();
-        let bytes: u64 = entries.iter().map(|entry| entry.data.len() as u64).sum();
-        let whole = entries.len() as u64 == last - first + 1;
-        (whole && bytes <= CARRY_BYTES_MAX).then_some(entries)
+        let entries = || self.raft.entries(first..=last);
+        (count_to_carry(entries())? == last - first + 1).then(|| entries().cloned().collect())
     }
 
     /// Lets old entries go from memory once there are more than the configured bytes.
@@ -55,5 +53,37 @@ impl Group {
         if upto > base {
             self.raft.compact(upto);
         }
+    }
+}
+
+/// How many entries these are; `None` as soon as they have too many bytes for a carry. A busy group has a
+/// hundred thousand and is asked every second, while all clients of the node wait.
+fn count_to_carry<'a>(mut entries: impl Iterator<Item = &'a Entry>) -> Option<u64> {
+    let mut bytes = 0;
+    entries.try_fold(0, |count, entry| {
+        bytes += entry.data.len() as u64;
+        (bytes <= CARRY_BYTES_MAX).then_some(count + 1)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use kvorum_base::Term;
+    use kvorum_raft::Payload;
+
+    use super::*;
+
+    #[test]
+    fn a_long_log_is_read_only_up_to_the_size_of_a_carry() {
+        let entry = Entry {
+            index: Index(1),
+            term: Term(1),
+            payload: Payload::Command,
+            data: vec![0; CARRY_BYTES_MAX as usize / 4].into(),
+        };
+        assert_eq!(count_to_carry(std::iter::repeat_n(&entry, 4)), Some(4));
+        let mut long = std::iter::repeat_n(&entry, 1000);
+        assert_eq!(count_to_carry(&mut long), None);
+        assert_eq!(long.len(), 995);
     }
 }
