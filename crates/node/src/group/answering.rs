@@ -27,6 +27,10 @@ impl Group {
         if self.follows(shared.config.node) {
             return self.ask_for_read_index(shared);
         }
+        if self.leading() && self.reads.round_waits(shared.counters.turns) {
+            shared.budget.more_to_do = true;
+            return;
+        }
         match self.leading().then(|| self.raft.read()) {
             Some(Ok(number)) => self.reads.asked(By::Majority, number),
             Some(Err(_)) | None => self.void_reads(&mut shared.notices),

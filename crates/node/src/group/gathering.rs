@@ -7,6 +7,9 @@
 //! That delays the batch by the time of those writes, and gains nothing if the clients are far away. So the
 //! primary counts the commands that waiting brings, and stops for a while when they are too few. It never
 //! waits for a timer.
+//!
+//! A round of reads waits in the same way, since it costs a follower a wake-up. Its reads count as a batch's
+//! commands here. Waiting changes no promise: the round still begins after all of its reads have come.
 
 /// With more commands in both batches, the cost of a batch is small beside that of its commands.
 const COMMANDS_MAX: usize = 320;
@@ -56,13 +59,13 @@ impl Gathering {
         self.wait.is_some_and(|wait| wait.turn == turn)
     }
 
-    /// The open batch is sealed or given up with so many commands.
+    /// The open batch is sealed or given up with so many commands. Some may have left it while it waited.
     pub(super) fn closed(&mut self, commands: usize) {
         let Some(wait) = self.wait.take() else {
             self.paused_batches = self.paused_batches.saturating_sub(1);
             return;
         };
-        let earned = self.credit + (commands - wait.open) * REPLIES_PER_COMMAND;
+        let earned = self.credit + commands.saturating_sub(wait.open) * REPLIES_PER_COMMAND;
         self.credit = earned.saturating_sub(wait.answered).min(CREDIT_MAX);
         if earned < wait.answered {
             self.paused_batches = PAUSE_BATCHES;

@@ -21,6 +21,7 @@ use kvorum_front::ReplyTo;
 use kvorum_kv::{Keyspace, Spec, WARM_KEYS_MAX, keys_of};
 use kvorum_resp::Args;
 
+use super::gathering::Gathering;
 use crate::backend::long::Pipeline;
 use crate::format::peer::Ask;
 
@@ -61,7 +62,8 @@ pub(crate) struct Round {
 /// All reads of a group that are not answered.
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
-    gathering: Round,
+    open: Round,
+    gathering: Gathering,
     /// Asked for, by number; not confirmed. Numbers of the two kinds have nothing to do with each other.
     asked: VecDeque<(By, u64, Round)>,
     /// Confirmed: may run once this index is applied.
@@ -163,11 +165,11 @@ impl Reads {
         args: Args<'_>,
         (since_tick, now_tick): (u64, u64),
     ) {
-        if self.gathering.is_empty() {
-            self.gathering.begin(now_tick);
+        if self.open.is_empty() {
+            self.open.begin(now_tick);
         }
         self.bytes += args.payload_bytes();
-        self.gathering.push(reply_to, spec, args, since_tick);
+        self.open.push(reply_to, spec, args, since_tick);
     }
 
     /// Bytes of the arguments of all that are not answered, and of some that are.
@@ -177,25 +179,32 @@ impl Reads {
 
     /// Adds a follower's question to that round.
     pub(crate) fn push_ask(&mut self, node: NodeId, ask: Ask, now_tick: u64) {
-        if self.gathering.is_empty() {
-            self.gathering.begin(now_tick);
+        if self.open.is_empty() {
+            self.open.begin(now_tick);
         }
-        self.gathering.asks.push((node, ask));
+        self.open.asks.push((node, ask));
     }
 
     /// Whether the gathered reads should be numbered now: no other round is unconfirmed, or they have
     /// waited for a tick. While the primary is being asked they wait for its answer: it may be one that is
     /// not heard, and a question for every tick would be kept.
     pub(crate) fn round_due(&self, now_tick: u64) -> bool {
-        !self.gathering.is_empty()
-            && (self.asked.is_empty()
-                || !self.awaits_primary() && self.gathering.since_tick < now_tick)
+        !self.open.is_empty()
+            && (self.asked.is_empty() || !self.awaits_primary() && self.open.since_tick < now_tick)
+    }
+
+    /// Whether a round that is due waits for the next turn, and so for the clients that this one answers.
+    pub(crate) fn round_waits(&mut self, turn: u64) -> bool {
+        let answered = self.confirmed.back();
+        let answered = answered.map_or(0, |(_, round)| round.reads.len());
+        self.gathering.waits(turn, self.open.reads.len(), answered)
     }
 
     /// The gathered reads have this number now.
     pub(crate) fn asked(&mut self, by: By, number: u64) {
+        self.gathering.closed(self.open.reads.len());
         let next = self.spare.pop().unwrap_or_default();
-        let round = std::mem::replace(&mut self.gathering, next);
+        let round = std::mem::replace(&mut self.open, next);
         self.asked.push_back((by, number, round));
     }
 
@@ -267,7 +276,7 @@ impl Reads {
     fn rounds(&self) -> impl Iterator<Item = &Round> {
         let asked = self.asked.iter().map(|(_, _, round)| round);
         let confirmed = self.confirmed.iter().map(|(_, round)| round);
-        asked.chain(confirmed).chain([&self.gathering])
+        asked.chain(confirmed).chain([&self.open])
     }
 
     /// Takes the unanswered reads of one connection out, in their order.
@@ -278,7 +287,7 @@ impl Reads {
     ) {
         let confirmed = self.confirmed.iter_mut().map(|(_, round)| round);
         let asked = self.asked.iter_mut().map(|(_, _, round)| round);
-        for round in confirmed.chain(asked).chain([&mut self.gathering]) {
+        for round in confirmed.chain(asked).chain([&mut self.open]) {
             let mut reads = std::mem::take(&mut round.reads);
             for read in reads.extract_if(.., |read| read.reply_to.conn == conn) {
                 take(read.reply_to, read.spec, round.args(&read));
@@ -292,7 +301,7 @@ impl Reads {
         let asked = std::mem::take(&mut self.asked)
             .into_iter()
             .map(|(_, _, round)| round);
-        for round in asked.chain([std::mem::take(&mut self.gathering)]) {
+        for round in asked.chain([std::mem::take(&mut self.open)]) {
             for read in &round.reads {
                 refuse(read.reply_to, read.spec, round.args(read), read.since_tick);
             }
@@ -304,7 +313,7 @@ impl Reads {
     pub(crate) fn take_overdue(&mut self, tick: u64) -> Vec<ReplyTo> {
         let rounds = (self.asked.iter_mut().map(|(_, _, round)| round))
             .chain(self.confirmed.iter_mut().map(|(_, round)| round))
-            .chain([&mut self.gathering]);
+            .chain([&mut self.open]);
         let late = |read: &mut Read| read.since_tick <= tick;
         rounds
             .filter(|round| round.oldest_tick <= tick)
@@ -323,7 +332,7 @@ impl Reads {
     }
 
     pub(crate) fn is_idle(&self) -> bool {
-        self.gathering.is_empty() && self.asked.is_empty() && self.confirmed.is_empty()
+        self.open.is_empty() && self.asked.is_empty() && self.confirmed.is_empty()
     }
 
     fn recycle(&mut self, mut round: Round) {
@@ -343,6 +352,40 @@ mod tests {
 
     use super::*;
 
+    /// A read of a client, which comes in tick 5.
+    fn push(reads: &mut Reads, (index, seq): (u32, u32), text: &str) {
+        let reply_to = ReplyTo {
+            conn: ConnId {
+                index,
+                generation: 0,
+            },
+            seq,
+            ..ReplyTo::default()
+        };
+        let request: ArgsBuf = text.split(' ').collect();
+        let spec = kvorum_kv::find(request.as_args()).expect("a command");
+        reads.push(reply_to, spec, request.as_args(), (5, 5));
+    }
+
+    #[test]
+    fn a_round_waits_one_turn_for_clients_that_are_being_answered() {
+        let mut reads = Reads::default();
+        push(&mut reads, (1, 0), "GET k");
+        assert!(!reads.round_waits(1), "nobody is being answered");
+        reads.asked(By::Majority, 1);
+        push(&mut reads, (2, 0), "GET k");
+        push(&mut reads, (3, 0), "GET k");
+        reads.confirmed((By::Majority, 1), Index(1), |_, _| {});
+        assert!(reads.round_due(5) && reads.round_waits(2));
+        // A client's write takes its read away, so the round is smaller after the wait.
+        let conn = reads.open.reads[0].reply_to.conn;
+        reads.take_of(conn, |_, _, _| {});
+        assert!(reads.round_due(5) && !reads.round_waits(3));
+        reads.asked(By::Majority, 2);
+        push(&mut reads, (4, 0), "GET k");
+        assert!(!reads.round_waits(4), "the last wait has brought nothing");
+    }
+
     /// 1. A client sends BITCOUNT and GET of a key. The first has to wait.
     /// 2. Another client writes to the key.
     /// 3. The first is run. Had the second been run before, it would have told an older state.
@@ -350,17 +393,7 @@ mod tests {
     fn what_stands_behind_a_read_that_waits_waits_too() {
         let (mut reads, keyspace) = (Reads::default(), Keyspace::new([7; 16]));
         for (index, seq, text) in [(1, 0, "BITCOUNT k"), (1, 1, "GET k"), (2, 0, "GET k")] {
-            let reply_to = ReplyTo {
-                conn: ConnId {
-                    index,
-                    generation: 0,
-                },
-                seq,
-                ..ReplyTo::default()
-            };
-            let request: ArgsBuf = text.split(' ').collect();
-            let spec = kvorum_kv::find(request.as_args()).expect("a command");
-            reads.push(reply_to, spec, request.as_args(), (5, 5));
+            push(&mut reads, (index, seq), text);
         }
         reads.asked(By::Majority, 1);
         reads.confirmed((By::Majority, 1), Index(1), |_, _| {});
