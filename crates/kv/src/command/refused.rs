@@ -286,7 +286,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
         &["scan"],
         "The cursor has 53 bits and outlives failovers and moves of slots; no key comes twice. `COUNT` is \
          at most 10000. A pattern that starts with fixed text, such as `user:17:*`, passes over other keys \
-         quickly. If few keys have that text, a page holds up to 256 keys more than `COUNT`.",
+         quickly. If few keys have that text, a page holds up to 128 keys more than `COUNT`.",
     ),
     (
         &["dbsize"],

@@ -28,8 +28,8 @@ const COUNT_DEFAULT: u64 = 10;
 /// The keys of the first stretch in which a call looks for the beginning of its pattern: about a bucket.
 const SKIPPED_FIRST: u64 = 256;
 
-/// A page may have one key above COUNT for so many keys that it passes over. With ten rare keys to a page, the
-/// round trips would take longer than the search.
+/// A page may have one key above COUNT for so many keys that it passes over. With ten rare keys to a page,
+/// the round trips would take longer than the search.
 const SKIPPED_PER_EXTRA_KEY: u64 = 512;
 
 /// The commands.
