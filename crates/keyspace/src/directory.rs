@@ -23,6 +23,7 @@
 
 mod bucket;
 mod difference;
+mod fetch;
 mod index;
 mod node;
 
@@ -32,6 +33,7 @@ use std::sync::Arc;
 pub(crate) use bucket::Bucket;
 use bucket::{Copies, own};
 pub(crate) use difference::{Compared, Difference, Side, Span};
+pub(crate) use fetch::fetch;
 
 use crate::limits::BUCKET_ITEMS_MAX;
 use crate::position::Position;
@@ -40,22 +42,11 @@ use crate::position::Position;
 const NODE_BITS: u32 = 8;
 const NODE_PLACES: usize = 1 << NODE_BITS;
 
-/// Places around a guess, about a cache line apart. Most guesses are off by less.
-const NEAR_PLACES: [isize; 5] = [-5, -2, 0, 2, 5];
-
 /// Something at a position.
 #[derive(Clone, Debug)]
 pub(crate) struct Item<T> {
     pub(crate) position: Position,
     pub(crate) value: T,
-}
-
-/// Where an item lies, if it is there.
-#[derive(Debug)]
-pub(crate) struct Guess<'a, T> {
-    bucket: &'a Bucket<T>,
-    depth: u8,
-    at: Position,
 }
 
 /// Invariant: `depth` is how many leading bits all positions of the bucket's range share.
@@ -286,12 +277,6 @@ impl<T: Clone> Directory<T> {
         }
     }
 
-    /// Where the item at a position would lie, without looking at any item.
-    pub(crate) fn guess(&self, at: Position) -> Guess<'_, T> {
-        let (bucket, depth) = self.bucket(at);
-        Guess { bucket, depth, at }
-    }
-
     fn bucket(&self, at: Position) -> (&Bucket<T>, u8) {
         let mut node = &*self.root;
         let mut shift = u64::BITS - NODE_BITS;
@@ -353,30 +338,6 @@ fn unshared<T: Clone>(root: &mut Arc<Node<T>>, at: Position) -> Option<&mut Buck
             Child::Bucket { bucket, .. } => return Arc::get_mut(bucket),
         }
         shift -= NODE_BITS;
-    }
-}
-
-impl<T> Guess<'_, T> {
-    /// Looks at the bucket itself, and makes nothing of it.
-    pub(crate) fn look(&self) -> u64 {
-        self.bucket.len() as u64
-    }
-
-    /// Looks at the items among which a search is likely to step, and makes nothing of it.
-    pub(crate) fn look_near(&self) -> u64 {
-        let place = self.bucket.interpolated(self.depth, self.at);
-        let near = NEAR_PLACES
-            .iter()
-            .map(|off| place.wrapping_add_signed(*off));
-        near.filter_map(|place| self.bucket.get(place))
-            .fold(0, |seen, item| seen ^ item.position.0)
-    }
-
-    /// The first item at that position.
-    pub(crate) fn item(&self) -> Option<&T> {
-        let place = self.bucket.first_at_least(self.depth, self.at);
-        let item = self.bucket.get(place)?;
-        (item.position == self.at).then_some(&item.value)
     }
 }
 

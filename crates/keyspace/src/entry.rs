@@ -228,6 +228,24 @@ impl Entry {
         }
     }
 
+    /// Reads its first and its last byte, and makes nothing of them.
+    #[inline]
+    pub(crate) fn look_at_ends(&self) -> u64 {
+        match self {
+            Self::Inline(bytes) => (bytes[0] ^ bytes[bytes.len() - 1]).into(),
+            Self::Large(large) => large.version,
+        }
+    }
+
+    /// Where a short one begins, without reading there.
+    #[inline]
+    pub(crate) fn first_byte(&self) -> Option<&u8> {
+        match self {
+            Self::Inline(bytes) => bytes.first(),
+            Self::Large(_) => None,
+        }
+    }
+
     /// Reads a little everywhere where a command will read or write, and makes nothing of it.
     pub(crate) fn look(&self) -> u64 {
         let Self::Inline(bytes) = self else { return 0 };

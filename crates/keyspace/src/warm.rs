@@ -10,6 +10,7 @@
 
 use std::hint::black_box;
 
+use crate::directory::fetch;
 use crate::keyspace::Keyspace;
 use crate::position::Position;
 
@@ -31,30 +32,11 @@ impl Keyspace {
             positions[len] = self.locate(key).position;
             len += 1;
         }
-        // A loop that also computes or searches has too few waits in flight, so each does one thing.
-        let (mut guesses, mut entries) = ([const { None }; WARM_KEYS_MAX], [None; WARM_KEYS_MAX]);
-        let mut seen = 0;
-        for at in &positions[..len] {
-            seen ^= self.slots.look(at.slot());
-        }
-        for (guess, at) in guesses.iter_mut().zip(&positions[..len]) {
-            *guess = Some(self.keys.guess(*at));
-        }
-        let guesses = guesses[..len].iter().flatten();
-        seen = guesses
-            .clone()
-            .fold(seen, |seen, guess| seen ^ guess.look());
-        seen = guesses
-            .clone()
-            .fold(seen, |seen, guess| seen ^ guess.look_near());
-        for (entry, guess) in entries.iter_mut().zip(guesses) {
-            *entry = guess.item();
-        }
-        seen = entries[..len]
-            .iter()
-            .flatten()
-            .fold(seen, |seen, entry| seen ^ entry.look());
-        black_box(seen);
+        let slots = positions[..len].iter().map(|at| at.slot());
+        black_box(slots.fold(0, |seen, slot| seen ^ self.slots.look(slot)));
+        let entries = self.keys.find_all(&positions[..len]);
+        fetch(&entries[..len], |entry| entry.look_at_ends());
+        fetch(&entries[..len], |entry| entry.look());
     }
 }
 

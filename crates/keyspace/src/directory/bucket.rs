@@ -204,11 +204,28 @@ impl<T> Bucket<T> {
         ((u128::from(fraction) * self.len() as u128) >> u64::BITS) as usize
     }
 
+    /// A better guess than this place, by how far the position there is from the wanted one.
+    #[inline]
+    pub(super) fn corrected(&self, depth: u8, at: Position, place: usize) -> usize {
+        let Some(there) = self.get(place) else {
+            return place;
+        };
+        (place + self.interpolated(depth, at))
+            .saturating_sub(self.interpolated(depth, there.position))
+            .min(self.len() - 1)
+    }
+
     /// The first place whose position is not below this one. Positions within the bucket's range
-    /// are about uniform, so the guess is off by half the root of the length.
+    /// are about uniform, so the guess is off by half the root of the length, and the corrected one by the
+    /// root of that.
     pub(super) fn first_at_least(&self, depth: u8, at: Position) -> usize {
+        self.step_to(at, self.corrected(depth, at, self.interpolated(depth, at)))
+    }
+
+    /// The same, from a guess.
+    #[inline]
+    pub(super) fn step_to(&self, at: Position, mut place: usize) -> usize {
         let len = self.len();
-        let mut place = self.interpolated(depth, at);
         if place < len && self.item(place).position < at {
             for _ in 0..STEPS_MAX {
                 place += 1;

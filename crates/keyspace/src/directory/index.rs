@@ -5,7 +5,7 @@
 //! in the background after a scan has missed it, and writes keep it right from then on. A replica that
 //! nobody scans pays nothing, and no reply depends on whether a bucket has one.
 
-use super::Bucket;
+use super::{Bucket, fetch};
 use crate::entry::Entry;
 use crate::limits::BUCKET_ITEMS_MAX;
 
@@ -71,8 +71,10 @@ impl Bucket<Entry> {
         found
     }
 
-    /// In a loop of its own, so that the processor waits for many of them at a time.
+    /// They are fetched first, so that the processor waits for many of them at a time.
     fn names(&self) -> Vec<&[u8]> {
+        let firsts: Vec<_> = self.items().map(|item| item.value.first_byte()).collect();
+        fetch(&firsts, |byte| u64::from(**byte));
         self.items().map(|item| item.value.key()).collect()
     }
 }
