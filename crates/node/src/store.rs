@@ -209,6 +209,7 @@ impl Store {
         self.watch_disk();
         if self.serving() {
             self.carry_out_orders();
+            self.update_can_spare();
             for group in &mut self.groups {
                 group.tick(&mut self.shared, effects);
             }

@@ -16,6 +16,7 @@ use crate::progress::Progress;
 use crate::quorum::{self, Ballot};
 use crate::raft::{Candidacy, Leader, Raft, Role};
 use crate::read_index::Reads;
+use crate::sparing::Sparing;
 use crate::types::Payload;
 
 /// Timers and transitions.
@@ -229,6 +230,7 @@ impl Raft {
             first_index: next,
             heartbeat_elapsed: 0,
             reads: Reads::default(),
+            sparing: Sparing::default(),
             transfer: None,
         }));
         self.leader = Some(self.config.id);
@@ -344,6 +346,14 @@ impl Raft {
         let term = if granted { term } else { self.hard_state.term };
         let body = Body::PreVoteReply { granted };
         self.out.send(from, Message { term, body });
+        // The sender may have refused because it still heard the leader. Now it does not, and cannot win itself.
+        if !self.log.is_up_to_date(last_index, last_term)
+            && let Role::PreCandidate(candidacy) = &mut self.role
+            && candidacy.votes.get(&from) == Some(&false)
+        {
+            candidacy.votes.remove(&from);
+            self.ask_voters();
+        }
     }
 
     pub(crate) fn on_pre_vote_reply(&mut self, from: ReplicaId, term: Term, granted: bool) {

@@ -100,6 +100,7 @@ mod read_index;
 mod recovery;
 mod replication;
 mod snapshot;
+mod sparing;
 mod transfer;
 mod types;
 

@@ -15,6 +15,7 @@ impl Raft {
     pub(crate) fn tick_leader(&mut self) {
         self.tick_transfer();
         self.tick_reads();
+        self.tick_sparing();
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
@@ -109,7 +110,7 @@ impl Raft {
         let Some(peer) = leader.peers.get_mut(&to) else {
             return false;
         };
-        if peer.next > last {
+        if peer.next > last || leader.sparing.spared.contains(&to) {
             return false;
         }
         let room = match &peer.flow {

@@ -44,6 +44,7 @@ impl Store {
             least: None,
             until_tick,
         });
+        self.update_can_spare();
         Admission::Taken
     }
 

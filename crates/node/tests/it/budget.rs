@@ -6,14 +6,14 @@ use kvorum_node::{Control, Event};
 
 use crate::host::{Bench, GROUP};
 
-const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+pub(crate) const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 
-fn group(bench: &Bench, id: NodeId) -> GroupStatus {
+pub(crate) fn group(bench: &Bench, id: NodeId) -> GroupStatus {
     bench.node(id).status().groups.remove(0)
 }
 
 /// The node that leads, once it has applied all that was there before.
-fn primary(bench: &mut Bench) -> NodeId {
+pub(crate) fn primary(bench: &mut Bench) -> NodeId {
     for _ in 0..50 {
         bench.tick(10);
         let leads = |id: &NodeId| {

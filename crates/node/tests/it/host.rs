@@ -77,6 +77,8 @@ pub(crate) struct Bench {
     pub(crate) gave_way: Vec<NodeId>,
     /// A turn that leaves work for the next one has to wait for it until something happens.
     pub(crate) is_patient: bool,
+    /// Each node has a machine of its own.
+    pub(crate) has_many_hosts: bool,
     pub(crate) trace: String,
 }
 
@@ -87,6 +89,7 @@ fn member(node: u64) -> Member {
         port,
         replica_host: "127.0.0.1".to_owned(),
         replica_port: port + 50,
+        peer_host: "127.0.0.1".to_owned(),
         peer_port: port + 100,
         http_port: port + 200,
     }
@@ -172,6 +175,7 @@ impl Bench {
             turn_units: kvorum_node::limits::TURN_UNITS,
             gave_way: Vec::new(),
             is_patient: false,
+            has_many_hosts: false,
             trace: String::new(),
         }
     }
@@ -214,6 +218,11 @@ impl Bench {
             ..config(id, nodes, self.snapshot_after, self.cache)
         };
         config.groups[0].preferred = self.preferred;
+        if self.has_many_hosts {
+            for (node, member) in &mut config.members {
+                member.peer_host = format!("host-{node}");
+            }
+        }
         let host = self.hosts.get_mut(&id).expect("a host");
         let mut effects = Vec::new();
         let started = host.lives > 0;

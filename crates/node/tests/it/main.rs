@@ -9,4 +9,5 @@ mod loan_format;
 mod recovery;
 mod replicas;
 mod snapshots;
+mod sparing;
 mod wal;

@@ -35,7 +35,7 @@ struct Walk {
     weights: Vec<Weighted>,
 }
 
-const ACTIONS: [Weighted; 18] = [
+const ACTIONS: [Weighted; 19] = [
     (460, Walk::deliver_one),
     (280, Walk::tick),
     (90, Walk::sync),
@@ -54,6 +54,7 @@ const ACTIONS: [Weighted; 18] = [
     (2, Walk::change_weather),
     (2, Walk::lose_or_send_state),
     (2, Walk::spoil_a_piece),
+    (1, Walk::be_busy),
 ];
 
 fn draw_config(prng: &mut Prng, planted: Planted) -> Config {
@@ -120,6 +121,27 @@ impl Walk {
         let speed = self.speeds[id.get() as usize];
         if self.prng.chance(speed, 4) {
             self.cluster.tick(id);
+        }
+    }
+
+    /// Quick commits in a row, so that the leader spares followers.
+    fn be_busy(&mut self) {
+        let Some(leader) = self.cluster.leader() else {
+            return;
+        };
+        self.cluster
+            .with(leader, |host| host.raft.set_can_spare(true));
+        let ids: Vec<ReplicaId> = self.cluster.hosts.keys().copied().collect();
+        for entry in 0..6 {
+            for _ in 0..2 {
+                ids.iter().for_each(|id| self.cluster.sync(*id, usize::MAX));
+                (0..ids.len()).for_each(|_| self.deliver_one());
+            }
+            if entry == 4 {
+                self.cluster.tick(leader);
+            }
+            self.proposals += 1;
+            self.cluster.propose(leader, &self.proposals.to_string());
         }
     }
 
