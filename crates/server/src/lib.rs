@@ -8,6 +8,7 @@
 //! - [`disk`]: the log's segments, syncs, snapshot files, on threads of their own;
 //! - [`router`]: a router in that loop;
 //! - [`process`]: a node from its settings to its end, and when it is refused;
+//! - `allocator`: when it gives freed memory back;
 //! - [`config`], [`lock`], [`identity`], `memory`: what a process is given, and who it is;
 //! - [`secrets`], [`credentials`]: what it proves to others, and what it accepts of them;
 //! - [`control`]: the making of a cluster, orders to it, and what is shown of it, on a thread of its own;
@@ -18,6 +19,7 @@
 //! another word to anybody. Nothing waits without a bound: queues drop or refuse. And a message to the
 //! operator says what to do.
 
+mod allocator;
 pub mod config;
 pub mod control;
 mod courtesy;

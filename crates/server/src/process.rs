@@ -17,6 +17,7 @@ use kvorum_tls::Tls;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::Notify;
 
+use crate::allocator::Allocator;
 use crate::config::{NodeOptions, RedisListen, Settings, warn_of_placeholder};
 use crate::control::backups::{self, BackUp, Backups};
 use crate::control::jobs::ReadJobs;
@@ -27,7 +28,7 @@ use crate::credentials;
 use crate::disk::bulk::SNAPSHOT_DIR;
 use crate::disk::faults::Faults;
 use crate::disk::segments::SegmentFiles;
-use crate::disk::{Disk, DiskOptions, late, startup};
+use crate::disk::{Disk, DiskOptions, startup};
 use crate::identity::{KeptManifest, MANIFEST_FILE, Manifest, State};
 use crate::lane::{End, Parts, run};
 use crate::lock::{DirectoryLock, LOCK_FILE};
@@ -315,6 +316,8 @@ fn run_lane(
     shared.announce_itself(manifest)?;
     let (publish_to, answer_to) = (shared.clone(), shared.clone());
     let redis = take_redis_port(shared, manifest, &started.node, ports.redis);
+    let allocator =
+        Allocator::start().map_err(|error| format!("cannot start a thread: {error}"))?;
     let parts = Parts {
         started,
         disk,
@@ -334,9 +337,11 @@ fn run_lane(
         },
         members: manifest.peers(),
         publish: Box::new(move |node: &Node| {
+            let status = node.status();
+            allocator.follow(&status);
             let status = NodeStatus {
                 backups: Backups::of(node.catalog(), &publish_to),
-                ..NodeStatus::from(&node.status())
+                ..NodeStatus::from(&status)
             };
             publish_to.publish(status, node.cluster());
             publish_to.remember(node.catalog());
@@ -365,7 +370,6 @@ fn recover(
     .map_err(|error| format!("cannot open the log: {error}"))?;
     let snapshots = settings.dir.join(SNAPSHOT_DIR);
     let mut started = startup::start(settings, manifest, secrets, log, &files, &snapshots)?;
-    late::give_memory_back();
     let options = DiskOptions {
         sync: settings.sync,
         snapshot_bandwidth: settings.snapshot_bandwidth,

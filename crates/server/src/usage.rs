@@ -1,4 +1,4 @@
-//! What the process uses, as Linux tells it in `/proc`: for people, nothing is decided by it.
+//! What the process uses, as Linux tells it in `/proc`. No state depends on it.
 //!
 //! Where a file does not read as expected the figure is 0.
 

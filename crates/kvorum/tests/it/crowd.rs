@@ -6,7 +6,7 @@ use std::net::{Shutdown, TcpStream};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::nodes::{Node, cluster, primary};
-use crate::process::{TempDir, my_turn, wait_for};
+use crate::process::{TempDir, my_turn, resident_bytes, wait_for};
 use crate::resp::{Client, Reply, bulk, ok, request};
 
 /// Connections at once.
@@ -78,14 +78,6 @@ fn connected(client: &mut Client) -> Option<usize> {
         .lines()
         .find_map(|line| line.strip_prefix("connected_clients:"))?;
     line.parse().ok()
-}
-
-/// Bytes of memory that a process holds.
-fn resident_bytes(pid: u32) -> u64 {
-    let text = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("its status");
-    let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-    let kilobytes = line.and_then(|rest| rest.trim().trim_end_matches(" kB").parse::<u64>().ok());
-    kilobytes.expect("a number") << 10
 }
 
 /// How many clients never read.

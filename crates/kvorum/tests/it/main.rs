@@ -29,6 +29,7 @@ mod mapreduce;
 mod mapreduce_cluster;
 mod mapreduce_keys;
 mod membership;
+mod memory;
 mod metrics;
 mod moves;
 mod nodes;

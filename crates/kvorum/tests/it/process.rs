@@ -159,3 +159,11 @@ impl Drop for Running {
         let _ = self.child.wait();
     }
 }
+
+/// Bytes of memory that a process holds.
+pub(crate) fn resident_bytes(pid: u32) -> u64 {
+    let text = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("its status");
+    let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+    let kilobytes = line.and_then(|rest| rest.trim().trim_end_matches(" kB").parse::<u64>().ok());
+    kilobytes.expect("a number") << 10
+}

@@ -10,12 +10,10 @@
 //! name, the directory is synced, and the file is read back from the disk, in the same way: the log behind a
 //! snapshot is freed on its word, so the word must be good.
 //!
-//! No piece stays in the system's cache. Only a restart reads the file again, and a virtual machine may stall
-//! its disk while it gets memory for that cache from its host, or gives it back.
+//! No piece stays in the system's cache (`direct.rs`).
 
 use std::fs::File;
-use std::io::{self, Read, Write};
-use std::num::NonZeroU64;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -27,9 +25,10 @@ use kvorum_base::crc::{crc32c, crc32c_from};
 use kvorum_node::format::patch::Progress;
 use kvorum_node::format::pieces::ChunkError;
 use kvorum_node::group::snapshot::SnapshotWriter;
-use rustix::fs::{Advice, fadvise};
 
+use super::direct::{Aligned, READ_BYTES, Reading, uncache};
 use super::faults::Faults;
+use super::pages::Pages;
 use super::removal::Remover;
 use super::{make_dir, spawn, sync_dir};
 use crate::mail::{DiskReport, Mail, Mailbox};
@@ -38,9 +37,6 @@ use crate::sockets::TICK;
 
 /// Name of the directory of snapshot files.
 pub const SNAPSHOT_DIR: &str = "snapshots";
-
-/// Read at once from a snapshot file.
-const READ_BYTES: usize = 1 << 20;
 
 /// Reading so many bytes back counts as writing one.
 const READ_PER_WRITTEN: u64 = 4;
@@ -194,9 +190,8 @@ pub(super) fn bytes_of(dir: &Path, group: GroupId) -> u64 {
 #[derive(Debug)]
 pub(super) struct SnapshotFile {
     path: PathBuf,
-    file: Option<File>,
-    bytes: Vec<u8>,
-    read: u64,
+    file: Option<Reading>,
+    buffer: Aligned,
 }
 
 impl SnapshotFile {
@@ -204,8 +199,7 @@ impl SnapshotFile {
         Self {
             path: path_of(dir, group, number),
             file: None,
-            bytes: vec![0; READ_BYTES],
-            read: 0,
+            buffer: Aligned::default(),
         }
     }
 
@@ -214,21 +208,17 @@ impl SnapshotFile {
         &mut self,
         to: impl FnOnce(&[u8]) -> Result<(), ChunkError>,
     ) -> Result<usize, String> {
-        let len = self.read().map_err(|error| self.failed(&error))?;
-        to(&self.bytes[..len]).map_err(|error| self.failed(&error))?;
-        Ok(len)
+        let fed = self.read().map(|bytes| to(bytes).map(|()| bytes.len()));
+        let fed = fed.map_err(|error| self.failed(&error))?;
+        fed.map_err(|error| self.failed(&error))
     }
 
-    fn read(&mut self) -> io::Result<usize> {
+    fn read(&mut self) -> io::Result<&[u8]> {
         let file = self
             .file
             .take()
-            .map_or_else(|| File::open(&self.path), Ok)?;
-        let file = self.file.insert(file);
-        let len = file.read(&mut self.bytes)?;
-        self.read += len as u64;
-        uncache(file, self.read);
-        Ok(len)
+            .map_or_else(|| Reading::open(&self.path), Ok)?;
+        self.file.insert(file).next(&mut self.buffer)
     }
 
     pub(super) fn failed(&self, error: &dyn std::fmt::Display) -> String {
@@ -337,7 +327,8 @@ impl Worker {
         room: &mut u64,
         mut pieces: impl FnMut() -> io::Result<Option<Vec<u8>>>,
     ) -> io::Result<(u64, u32)> {
-        let mut file = File::create(path)?;
+        let file = Arc::new(File::create(path)?);
+        let mut pages = Pages::of(file.clone(), path, u64::MAX);
         let mut pace = self.pace();
         let (mut bytes, mut crc) = (0, crc32c(b""));
         loop {
@@ -349,13 +340,14 @@ impl Worker {
             }
             self.faults.take_room(piece.len() as u64)?;
             *room += piece.len() as u64;
-            file.write_all(&piece)?;
-            file.sync_data()?;
+            pages.write(&piece, bytes)?;
+            pages.sync()?;
             bytes += piece.len() as u64;
             uncache(&file, bytes);
             crc = crc32c_from(crc, &piece);
             pace.give_way(piece.len() as u64, begin.elapsed());
         }
+        file.set_len(bytes)?;
         file.sync_all()?;
         Ok((bytes, crc))
     }
@@ -411,28 +403,20 @@ fn time_for(bytes: u64, bandwidth: u64) -> Duration {
     Duration::from_secs_f64(bytes as f64 / bandwidth as f64)
 }
 
-/// Advises the system to drop the first bytes of a file from its cache.
-fn uncache(file: &File, bytes: u64) {
-    let _ = fadvise(file, 0, NonZeroU64::new(bytes), Advice::DontNeed);
-}
-
 /// Reads the file from the disk, not from memory, and compares.
 fn read_back(path: &Path, bytes: u64, crc: u32, mut pace: Pace<'_>) -> io::Result<()> {
-    let mut file = File::open(path)?;
-    // A file system that ignores this makes the check weaker, not wrong.
-    uncache(&file, bytes);
-    let mut piece = vec![0; READ_BYTES];
+    // A file system that answers from memory all the same makes the check weaker, not wrong.
+    let (mut file, mut buffer) = (Reading::open(path)?, Aligned::default());
     let (mut read, mut read_crc) = (0, crc32c(b""));
     loop {
         let begin = Instant::now();
-        let len = file.read(&mut piece)?;
-        if len == 0 {
+        let piece = file.next(&mut buffer)?;
+        if piece.is_empty() {
             break;
         }
-        read += len as u64;
-        uncache(&file, read);
-        read_crc = crc32c_from(read_crc, &piece[..len]);
-        pace.give_way(len as u64 / READ_PER_WRITTEN, begin.elapsed());
+        read += piece.len() as u64;
+        read_crc = crc32c_from(read_crc, piece);
+        pace.give_way(piece.len() as u64 / READ_PER_WRITTEN, begin.elapsed());
     }
     if (read, read_crc) == (bytes, crc) {
         return Ok(());

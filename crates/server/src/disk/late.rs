@@ -2,7 +2,6 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use kvorum_base::GroupId;
 use kvorum_node::Config;
@@ -10,7 +9,8 @@ use kvorum_node::log::{Recovered, SegmentId};
 use kvorum_node::replay::{Replay, leave_for_later, needed_snapshots};
 
 use super::bulk::bytes_of;
-use super::segments::{SegmentFiles, read_into};
+use super::direct::{Aligned, read_whole};
+use super::segments::SegmentFiles;
 use super::spawn;
 use super::startup::{is_unneeded, load_snapshots};
 use crate::mail::{DiskReport, Mail, Mailbox};
@@ -64,7 +64,6 @@ impl LateLoad {
                 let _ = rustix::process::nice(NICENESS);
             }
             self.run(&mailbox);
-            give_memory_back();
         })
     }
 
@@ -72,11 +71,13 @@ impl LateLoad {
         let wanted = needed_snapshots(&self.recovered);
         let snapshots = load_snapshots(self.config.hash_key, &wanted, &self.snapshot_dir);
         let mut replay = Replay::new(&self.config, self.recovered, snapshots);
-        let mut bytes = Vec::new();
+        let mut buffer = Aligned::default();
         for (segment, path) in &self.segments {
             // The node may have freed a segment by now, but none with entries that it still waits for.
-            if !replay.is_done() && read_into(path, &mut bytes).is_ok() {
-                replay.feed(*segment, &bytes);
+            if !replay.is_done()
+                && let Ok(bytes) = read_whole(path, &mut buffer)
+            {
+                replay.feed(*segment, bytes);
             }
         }
         for (group, result) in replay.finish_late() {
@@ -89,15 +90,4 @@ impl LateLoad {
             }));
         }
     }
-}
-
-/// Has the allocator look, a second from now, at what loading has freed: whole segments and snapshots. It
-/// keeps freed memory for a while, in case it is needed again, and then looks only when something else of
-/// that size is freed; in a node that idles from its start on, never.
-pub fn give_memory_back() {
-    let nudge = || {
-        std::thread::sleep(Duration::from_secs(1));
-        drop(std::hint::black_box(Vec::<u8>::with_capacity(8 << 20)));
-    };
-    let _ = std::thread::Builder::new().spawn(nudge);
 }

@@ -12,6 +12,7 @@
 //! and the process ends without another reply.
 
 pub mod bulk;
+mod direct;
 pub mod faults;
 pub mod late;
 mod pages;

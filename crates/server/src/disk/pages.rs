@@ -1,99 +1,31 @@
-//! Writing the log's files in whole pages, past the system's cache where that is cheaper.
+//! Writing segments and snapshots in whole pages, past the system's cache (`direct.rs`).
 //!
 //! A batch begins in the page in which the one before it ended, so that page is kept and written again with
 //! the same bytes. Zeros follow up to the end of the batch's last page: to a reader of the log, zeros and the
-//! bytes of an earlier use are the same. So the system never has to read a page in order to change it.
-//!
-//! The cache's work on a batch takes more processor time than the disk's, so a run of small batches goes
-//! *directly* to the disk. Those of clients are small, also with pipelines. Large ones, as of a bulk load or
-//! a move, and the small ones among them, go through the cache: they are what makes a log long, and a restart
-//! finds them there. Either way a batch is durable only after a sync.
+//! bytes of an earlier use are the same. So the system never has to read a page in order to change it. The pieces
+//! of a snapshot are written like batches, and its file is cut to its length at the end.
 
-use std::fs::{File, OpenOptions};
-use std::io::{self, IoSlice};
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::fs::File;
+use std::io::{self, Read};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
 use kvorum_node::SegmentId;
-use rustix::fs::OFlags;
-use rustix::io::{pwritev, retry_on_intr};
 
+use super::direct::{Aligned, Direct, PAGE_BYTES};
 use super::segments::SegmentFiles;
 
-/// The unit of the system's cache, and a multiple of every disk's sector.
-const PAGE_BYTES: usize = 4096;
-/// The most bytes of a batch's pages that are written directly.
-const DIRECT_BYTES_MAX: usize = 256 << 10;
-/// So many small batches after a large one still go through the cache. A direct write takes its neighbours
-/// out of there.
-const CACHED_AFTER_LARGE: u32 = 64;
+/// Written in one call.
+const WRITE_BYTES: usize = 2 << 20;
 
-static ZEROS: [u8; PAGE_BYTES] = [0; _];
-
-/// The pages of a batch: what the first one has before it, the batch, and zeros.
-type Parts<'a> = [&'a [u8]; 3];
-
-/// Memory that begins with a page, as a direct write asks.
-#[derive(Debug)]
-pub(super) struct Aligned(Vec<u8>);
-
-impl Aligned {
-    pub(super) fn zeros(len: usize) -> Self {
-        Self(vec![0; len + PAGE_BYTES])
-    }
-
-    pub(super) fn bytes(&mut self) -> &mut [u8] {
-        let start = self.0.as_ptr().addr().wrapping_neg() % PAGE_BYTES;
-        let len = self.0.len() - PAGE_BYTES;
-        &mut self.0[start..start + len]
-    }
-
-    /// A copy of these parts, one behind the other.
-    fn join(&mut self, parts: Parts<'_>) -> &[u8] {
-        let (joined, mut len) = (self.bytes(), 0);
-        for part in parts {
-            joined[len..len + part.len()].copy_from_slice(part);
-            len += part.len();
-        }
-        &joined[..len]
-    }
-}
-
-/// A second way into an open file, past the cache, for as long as the file system takes that.
-#[derive(Debug)]
-pub(super) struct Direct(Option<File>);
-
-impl Direct {
-    pub(super) fn open(path: &Path) -> Self {
-        let mut options = OpenOptions::new();
-        options
-            .write(true)
-            .custom_flags(OFlags::DIRECT.bits().cast_signed());
-        Self(options.open(path).ok())
-    }
-
-    /// Writes [`Aligned`] pages; says whether it did. Otherwise they have to go through the cache.
-    pub(super) fn write(&mut self, pages: &[u8], offset: u64) -> io::Result<bool> {
-        match self.0.as_ref().map(|file| file.write_all_at(pages, offset)) {
-            Some(Err(error)) if error.kind() == io::ErrorKind::InvalidInput => self.0 = None,
-            Some(written) => written?,
-            None => {}
-        }
-        Ok(self.0.is_some())
-    }
-}
-
-/// The segment that batches are written to.
+/// The file that batches are written to.
 #[derive(Debug)]
 pub(super) struct Pages {
-    pub(super) segment: SegmentId,
     file: Arc<File>,
     file_bytes: u64,
     direct: Direct,
     buffer: Aligned,
-    /// How many more small batches go through the cache.
-    cached_batches: u32,
     /// Where the last batch ended.
     end: u64,
     /// What the file has from the start of that page up to there.
@@ -102,16 +34,20 @@ pub(super) struct Pages {
 
 impl Pages {
     pub(super) fn open(files: &SegmentFiles, segment: SegmentId) -> io::Result<Self> {
-        Ok(Self {
-            segment,
-            file: files.file(segment)?,
-            file_bytes: files.segment_bytes(),
-            direct: Direct::open(&files.path_in_use(segment)),
-            buffer: Aligned::zeros(DIRECT_BYTES_MAX),
-            cached_batches: 0,
+        let path = files.path_in_use(segment);
+        Ok(Self::of(files.file(segment)?, &path, files.segment_bytes()))
+    }
+
+    /// Of an open file that may have so many bytes.
+    pub(super) fn of(file: Arc<File>, path: &Path, file_bytes: u64) -> Self {
+        Self {
+            file,
+            file_bytes,
+            direct: Direct::open(path),
+            buffer: Aligned::default(),
             end: 0,
             tail: Vec::new(),
-        })
+        }
     }
 
     /// Writes a batch. After an error it may be written again.
@@ -123,14 +59,16 @@ impl Pages {
             (self.tail, self.end) = (tail, offset);
         }
         let end = offset + frame.len() as u64;
-        let padding = end.next_multiple_of(PAGE_BYTES as u64).min(self.file_bytes) - end;
-        let parts = [&self.tail, frame, &ZEROS[..padding as usize]];
-        self.cached_batches = match len_of(parts) {
-            ..=DIRECT_BYTES_MAX => self.cached_batches.saturating_sub(1),
-            _ => CACHED_AFTER_LARGE + 1,
-        };
-        if self.cached_batches > 0 || !self.direct.write(self.buffer.join(parts), start)? {
-            write_cached(&self.file, parts, start)?;
+        let pages_end = end.next_multiple_of(PAGE_BYTES as u64).min(self.file_bytes);
+        let mut bytes = self.tail.chain(frame).chain(io::repeat(0));
+        for at in (start..pages_end).step_by(WRITE_BYTES) {
+            let pages = self
+                .buffer
+                .bytes(WRITE_BYTES.min((pages_end - at) as usize));
+            bytes.read_exact(pages)?;
+            if !self.direct.write(pages, at)? {
+                self.file.write_all_at(pages, at)?;
+            }
         }
         let kept = (end % PAGE_BYTES as u64) as usize;
         if kept <= frame.len() {
@@ -146,22 +84,11 @@ impl Pages {
     }
 }
 
-fn len_of(parts: Parts<'_>) -> usize {
-    parts.iter().map(|part| part.len()).sum()
-}
-
-fn write_cached(file: &File, parts: Parts<'_>, offset: u64) -> io::Result<()> {
-    match retry_on_intr(|| pwritev(file, &parts.map(IoSlice::new), offset))? {
-        written if written == len_of(parts) => Ok(()),
-        written => file.write_all_at(&parts.concat()[written..], offset + written as u64),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::disk::direct::{read_whole, uncache};
     use crate::disk::faults::Faults;
-    use crate::disk::segments::read_into;
     use crate::metrics::Counter;
     use crate::testing::TempDir;
     use kvorum_base::Prng;
@@ -181,26 +108,26 @@ mod tests {
     }
 
     fn read(files: &SegmentFiles) -> Vec<u8> {
-        let mut bytes = Vec::new();
-        read_into(&files.path_in_use(SEGMENT), &mut bytes).expect("bytes");
-        bytes
+        std::fs::read(files.path_in_use(SEGMENT)).expect("bytes")
     }
 
     #[test]
     fn batches_of_any_size_change_nothing_before_them() {
         // The second size ends within a page.
         for (fewer_sectors, is_direct) in [(0, true), (3, true), (3, false)] {
-            let bytes = 6 * DIRECT_BYTES_MAX - fewer_sectors * SECTOR;
+            let bytes = 4 * WRITE_BYTES - fewer_sectors * SECTOR;
             let dir = TempDir::new("pages");
             let files = used_segment(&dir, bytes);
             let mut pages = Pages::open(&files, SEGMENT).expect("open");
-            pages.direct.0.take_if(|_| !is_direct);
+            if !is_direct {
+                pages.direct = Direct::default();
+            }
             let (mut prng, mut expected) = (Prng::new(1), Vec::new());
             while expected.len() < bytes {
                 // Runs of small batches, and a large one between them.
                 let len = match prng.below(80) {
-                    0 => DIRECT_BYTES_MAX + SECTOR,
-                    1 => DIRECT_BYTES_MAX - PAGE_BYTES,
+                    0 => WRITE_BYTES + SECTOR,
+                    1 => WRITE_BYTES - PAGE_BYTES,
                     _ => SECTOR * (1 + prng.index(10)),
                 };
                 let len = len.min(bytes - expected.len());
@@ -219,18 +146,35 @@ mod tests {
         }
     }
 
-    #[test]
-    fn small_batches_among_large_ones_go_through_the_cache() {
-        let dir = TempDir::new("pages");
-        let files = used_segment(&dir, 2 * DIRECT_BYTES_MAX);
-        let mut pages = Pages::open(&files, SEGMENT).expect("open");
-        let mut is_direct = |len: usize| {
-            pages.write(&vec![1; len], pages.end).expect("written");
-            pages.cached_batches == 0
+    /// Whether reading a file takes most of it from a disk. Never where the system does not count that.
+    fn is_uncached(files: &SegmentFiles) -> bool {
+        let from_disk = || -> Option<u64> {
+            let text = std::fs::read_to_string("/proc/thread-self/io").ok()?;
+            text.lines()
+                .find_map(|line| line.strip_prefix("read_bytes: "))?
+                .parse()
+                .ok()
         };
-        assert!(is_direct(SECTOR) && !is_direct(DIRECT_BYTES_MAX));
-        assert!((0..CACHED_AFTER_LARGE).all(|_| !is_direct(SECTOR)));
-        assert!(is_direct(SECTOR));
+        let (before, len) = (from_disk(), read(files).len() as u64);
+        from_disk() > before.map(|before| before + len / 2)
+    }
+
+    #[test]
+    fn neither_a_large_batch_nor_a_restart_leaves_the_log_in_the_cache() {
+        let dir = TempDir::new("pages");
+        let files = used_segment(&dir, 2 * WRITE_BYTES);
+        let mut pages = Pages::open(&files, SEGMENT).expect("open");
+        pages.write(&vec![1; 2 * WRITE_BYTES], 0).expect("written");
+        pages.sync().expect("synced");
+        let after_write = is_uncached(&files);
+        read_whole(&files.path_in_use(SEGMENT), &mut Aligned::default()).expect("read");
+        let after_read = is_uncached(&files);
+        uncache(&pages.file, files.segment_bytes());
+        let is_possible = is_uncached(&files) && pages.direct.write(&[], 0).expect("no failure");
+        assert!(
+            after_write && after_read || !is_possible,
+            "{after_write}, {after_read}"
+        );
     }
 
     #[test]
@@ -241,7 +185,11 @@ mod tests {
         // No disk has sectors of seven bytes, but a file system may take them all the same.
         let is_taken = pages.direct.write(&[1; 7], 0).expect("no failure");
         assert_eq!(is_taken, read(&files)[0] == 1);
-        assert_eq!(is_taken, pages.direct.0.is_some());
+        assert_eq!(
+            is_taken,
+            pages.direct.write(&[], 0).expect("no failure"),
+            "a refusal is remembered"
+        );
         pages.write(&[2; SECTOR], 0).expect("written");
         assert_eq!(read(&files)[..SECTOR], [2; SECTOR]);
     }

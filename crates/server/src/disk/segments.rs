@@ -16,7 +16,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
-use std::io::{self, Read};
+use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -25,14 +25,15 @@ use std::time::Duration;
 use kvorum_node::SegmentId;
 use rustix::io::Errno;
 
+use super::direct::{Aligned, Direct};
 use super::faults::Faults;
-use super::pages::{Aligned, Direct};
 use super::removal::Remover;
 use super::{ROOM_PAUSE, make_dir, sync_dir};
 use crate::metrics::Counter;
 
-/// Files that are kept for another use; more are removed.
-const FREE_FILES_MAX: usize = 4;
+/// Files that are kept for another use; more are removed. A busy shard's snapshot frees five or six at once, and
+/// pipelined writes lose a third of their rate while a new file is made.
+const FREE_FILES_MAX: usize = 8;
 /// Written and synced at once while a file is made.
 const FILL_BYTES: usize = 1 << 20;
 /// Given to the system in one call, where it takes no direct writes. Its cache holds them as one unit, and
@@ -179,12 +180,12 @@ impl SegmentFiles {
         let temporary = self.path("new", segment);
         let made = (|| {
             let file = File::create(&temporary)?;
-            let (mut direct, mut zeros) = (Direct::open(&temporary), Aligned::zeros(FILL_BYTES));
+            let (mut direct, mut zeros) = (Direct::open(&temporary), Aligned::default());
             let (mut filled, mut seen, logged_before) = (0, 0, log_bytes.get());
             while filled < self.segment_bytes {
                 give_way(filled, &mut seen, || log_bytes.get() - logged_before);
                 let piece = (self.segment_bytes - filled).min(FILL_BYTES as u64);
-                let zeros = &zeros.bytes()[..piece as usize];
+                let zeros = &*zeros.bytes(piece as usize);
                 if !direct.write(zeros, filled)? {
                     let offsets = (filled..).step_by(FILL_CALL_BYTES);
                     for (part, offset) in zeros.chunks(FILL_CALL_BYTES).zip(offsets) {
@@ -286,16 +287,6 @@ pub fn list(dir: &Path, lane: u32) -> io::Result<Vec<SegmentId>> {
     Ok(found)
 }
 
-/// All bytes of a segment's file, in place of what the buffer held: reading many into one is twice as fast as
-/// into new ones.
-///
-/// # Errors
-/// As the system says.
-pub fn read_into(path: &Path, bytes: &mut Vec<u8>) -> io::Result<()> {
-    bytes.clear();
-    File::open(path)?.read_to_end(bytes).map(drop)
-}
-
 /// Where a segment in use is.
 #[must_use]
 pub fn path_of(dir: &Path, lane: u32, segment: SegmentId) -> PathBuf {
@@ -358,8 +349,7 @@ mod tests {
         assert_eq!(names(&dir), ["free-0000000001"]);
         files.make(SegmentId(2), &Counter::default()).expect("made");
         assert_eq!(names(&dir), ["wal-0000000002"]);
-        let mut bytes = Vec::new();
-        read_into(&files.path_in_use(SegmentId(2)), &mut bytes).expect("bytes");
+        let bytes = std::fs::read(files.path_in_use(SegmentId(2))).expect("bytes");
         assert_eq!((bytes.len() as u64, &bytes[512..515]), (BYTES, &b"old"[..]));
         assert!(files.file(SegmentId(1)).is_err());
     }
@@ -437,18 +427,18 @@ mod tests {
     fn few_free_files_are_kept() {
         let dir = TempDir::new("segments");
         let files = SegmentFiles::open(dir.path(), 0, BYTES, Faults::default()).expect("open");
-        for number in 1..=7 {
+        for number in 1..=11 {
             files
                 .make(SegmentId(number), &Counter::default())
                 .expect("made");
         }
-        for number in 1..=7 {
+        for number in 1..=11 {
             files.free(SegmentId(number)).expect("freed");
         }
         assert_eq!(names(&dir).len(), FREE_FILES_MAX);
         files.remove_a_free_file();
         files
-            .make(SegmentId(8), &Counter::default())
+            .make(SegmentId(12), &Counter::default())
             .expect("made of another one");
         assert_eq!(names(&dir).len(), FREE_FILES_MAX - 1);
     }

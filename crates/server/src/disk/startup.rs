@@ -26,8 +26,9 @@ use kvorum_node::start::Snapshots;
 use kvorum_node::{Config, Effect, Member, Node};
 
 use super::bulk::{self, SnapshotFile};
+use super::direct::{Aligned, read_whole};
 use super::late::LateLoad;
-use super::segments::{SegmentFiles, read_into};
+use super::segments::SegmentFiles;
 use crate::config::Settings;
 use crate::control::remembered::recall;
 use crate::identity::Manifest;
@@ -84,8 +85,8 @@ pub fn start(
 ) -> Result<Started, String> {
     let begin = std::time::Instant::now();
     let mut config = node_config(settings, manifest, secrets, log)?;
-    let mut bytes = Vec::new();
-    let mut recovered = match recover(manifest, &config, files, &mut bytes)? {
+    let mut buffer = Aligned::default();
+    let mut recovered = match recover(manifest, &config, files, &mut buffer)? {
         Ok(recovered) => recovered,
         Err(damage) => return Ok(lost(settings, config, &damage)),
     };
@@ -103,7 +104,7 @@ pub fn start(
             .is_none_or(|read| is_unneeded(read, *number))
     });
     let replayed =
-        recovered.map(|found| replay(Replay::new(&config, found, snapshots), files, bytes));
+        recovered.map(|found| replay(Replay::new(&config, found, snapshots), files, buffer));
     let (recovered, snapshots) = replayed.transpose()?.unzip();
     let mut effects = Vec::new();
     if let Some(cut) = recovered.as_ref().and_then(|recovered| recovered.cut) {
@@ -167,7 +168,7 @@ fn recover(
     manifest: &Manifest,
     config: &Config,
     files: &SegmentFiles,
-    bytes: &mut Vec<u8>,
+    buffer: &mut Aligned,
 ) -> Result<Result<Option<Recovered>, String>, String> {
     let segments = files.in_use();
     if segments.is_empty() && !manifest.log_begun {
@@ -175,8 +176,7 @@ fn recover(
     }
     let mut recovery = Recovery::new(&config.log, manifest.log_begun);
     for segment in segments {
-        read_segment(files, segment, bytes)?;
-        recovery.feed(segment, bytes);
+        recovery.feed(segment, read_segment(files, segment, buffer)?);
         recovery.shed(kept_bytes(config));
     }
     let recovered = recovery.finish().map(Some);
@@ -187,12 +187,11 @@ fn recover(
 fn replay(
     mut replay: Replay,
     files: &SegmentFiles,
-    mut bytes: Vec<u8>,
+    mut buffer: Aligned,
 ) -> Result<(Recovered, Snapshots), String> {
     for segment in files.in_use() {
         if !replay.is_done() {
-            read_segment(files, segment, &mut bytes)?;
-            replay.feed(segment, &bytes);
+            replay.feed(segment, read_segment(files, segment, &mut buffer)?);
         }
     }
     replay.finish().ok_or_else(|| {
@@ -200,12 +199,12 @@ fn replay(
     })
 }
 
-fn read_segment(
+fn read_segment<'a>(
     files: &SegmentFiles,
     segment: SegmentId,
-    bytes: &mut Vec<u8>,
-) -> Result<(), String> {
-    read_into(&files.path_in_use(segment), bytes)
+    buffer: &'a mut Aligned,
+) -> Result<&'a [u8], String> {
+    read_whole(&files.path_in_use(segment), buffer)
         .map_err(|error| format!("cannot read segment {segment} of the log: {error}"))
 }
 

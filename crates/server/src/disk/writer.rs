@@ -14,7 +14,7 @@ use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
-use kvorum_node::LEVEL_FIRST;
+use kvorum_node::{LEVEL_FIRST, SegmentId};
 
 use super::faults::Faults;
 use super::pages::Pages;
@@ -39,7 +39,7 @@ pub(super) struct LogWriter {
     files: Arc<SegmentFiles>,
     manifest: Mutex<KeptManifest>,
     /// Of the segment of the last batch.
-    pages: Mutex<Option<Pages>>,
+    pages: Mutex<Option<(SegmentId, Pages)>>,
     /// The level that the manifest must have before the next batch is written. It stands outside the mutex:
     /// the lane must not wait for a sync that hangs.
     level: AtomicU32,
@@ -125,9 +125,12 @@ impl LogWriter {
         let of_write = |error| self.write_error(&batch(), &error);
         let of_sync = |error| self.fail(format!("syncing {} failed: {error}", batch()));
         let mut kept = self.pages.lock().unwrap_or_else(PoisonError::into_inner);
-        let pages = match &mut *kept {
-            Some(pages) if pages.segment == append.segment => pages,
-            other => other.insert(Pages::open(&self.files, append.segment).map_err(of_write)?),
+        let (_, pages) = match &mut *kept {
+            Some(open) if open.0 == append.segment => open,
+            other => {
+                let pages = Pages::open(&self.files, append.segment).map_err(of_write)?;
+                other.insert((append.segment, pages))
+            }
         };
         let offset = u64::from(append.offset);
         let end = offset + append.frame.len() as u64;

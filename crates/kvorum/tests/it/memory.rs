@@ -1,0 +1,25 @@
+//! A node keeps freed memory only within a bound.
+
+use crate::nodes::cluster;
+use crate::process::{TempDir, my_turn, resident_bytes, wait_for};
+use crate::resp::{Client, ok};
+
+#[test]
+fn a_busy_node_gives_the_memory_of_removed_keys_back() {
+    let _turn = my_turn();
+    let dir = TempDir::new();
+    let nodes = cluster(&dir, 1);
+    let mut client = Client::connect(nodes[0].port).expect("connected");
+    for key in 0..80 {
+        let words = ["SETRANGE", &key.to_string(), "8000000", "x"];
+        client.ask(&words).expect("a reply");
+    }
+    assert!(resident_bytes(nodes[0].pid()) > 600 << 20);
+    assert_eq!(client.ask(&["FLUSHALL"]).expect("a reply"), ok());
+    wait_for("the memory to be given back", || {
+        for _ in 0..200 {
+            client.ask(&["PING"]).expect("a reply");
+        }
+        (resident_bytes(nodes[0].pid()) < 300 << 20).then_some(())
+    });
+}

@@ -1,0 +1,142 @@
+//! When a node gives freed memory back to the system.
+//!
+//! Left alone, mimalloc does that a second after each free, on the thread that frees next. A busy node frees
+//! old entries and views all the time, and needs as much again at once. Each return breaks up huge pages that
+//! also hold keys, so lookups get slower. And the lane waits for each new page: in a virtual machine, for
+//! up to tens of milliseconds.
+//!
+//! So a node keeps what it frees while clients use it, within a bound. A thread of its own gives the memory
+//! back beyond that bound, and when the node rests.
+
+use std::ffi::c_long;
+use std::io;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use kvorum_node::Status;
+use kvorum_node::limits::LOG_CACHE_BYTES;
+use libmimalloc_sys::{mi_collect, mi_option_set_default, mi_option_t};
+
+use crate::usage;
+
+/// `mi_option_purge_delay` of `mimalloc.h`, which the bindings do not name.
+const PURGE_DELAY: mi_option_t = 15;
+/// A day. With "never", mimalloc would also refuse to give memory back when it is asked to.
+const PURGE_DELAY_MS: c_long = 86_400_000;
+/// A busy process may have half as much again as its states, their recent entries, and this for views and buffers.
+const SLACK_BYTES: u64 = 192 << 20;
+/// A second with fewer commands is a quiet one: monitoring and health checks never end.
+const BUSY_COMMANDS: u64 = 100;
+/// A node rests after so many quiet seconds.
+const REST_SECONDS: u32 = 30;
+
+/// What the lane has told last.
+#[derive(Clone, Copy, Default, Debug)]
+struct Demand {
+    /// Received or applied, since the start.
+    commands: u64,
+    replicas: u64,
+    state_bytes: u64,
+    state_bytes_max: Option<u64>,
+}
+
+#[derive(Default, Debug)]
+struct Policy {
+    commands_before: u64,
+    seconds_until_rest: u32,
+}
+
+/// The lane's handle on the thread, which ends with it.
+#[derive(Debug)]
+pub(crate) struct Allocator(Arc<Mutex<Demand>>);
+
+impl Allocator {
+    #[allow(unsafe_code, reason = "mimalloc has only C functions for this")]
+    pub(crate) fn start() -> io::Result<Self> {
+        // SAFETY: The option exists, and nothing else sets one. Other threads read the word as it was or is.
+        unsafe { mi_option_set_default(PURGE_DELAY, PURGE_DELAY_MS) };
+        let demand = Arc::new(Mutex::new(Demand::default()));
+        let (told, mut policy) = (Arc::downgrade(&demand), Policy::default());
+        let thread = std::thread::Builder::new().name("kvorum-memory".to_owned());
+        thread.spawn(move || {
+            while let Some(told) = told.upgrade() {
+                let demand = *told.lock().unwrap_or_else(PoisonError::into_inner);
+                // Asking for the usage allocates. mimalloc ignores a thread that never has.
+                if policy.gives_back(demand, usage::now().memory_bytes) {
+                    // SAFETY: Any thread may call it at any time. It touches only memory that is free.
+                    unsafe { mi_collect(true) };
+                }
+                std::thread::sleep(Duration::from_secs(1));
+            }
+        })?;
+        Ok(Self(demand))
+    }
+
+    pub(crate) fn follow(&self, status: &Status) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Demand {
+            commands: status.counters.commands + status.counters.commands_applied,
+            replicas: status.groups.len() as u64,
+            state_bytes: status.groups.iter().map(|group| group.logical_bytes).sum(),
+            state_bytes_max: status.memory_bytes_max,
+        };
+    }
+}
+
+impl Policy {
+    /// To be asked once a second.
+    fn gives_back(&mut self, demand: Demand, resident_bytes: u64) -> bool {
+        let before = std::mem::replace(&mut self.commands_before, demand.commands);
+        self.seconds_until_rest = match demand.commands.saturating_sub(before) {
+            BUSY_COMMANDS.. => REST_SECONDS,
+            _ => self.seconds_until_rest.saturating_sub(1),
+        };
+        // A small machine has only twice the limit for the whole process (`memory.rs`).
+        let slack = SLACK_BYTES.min(demand.state_bytes_max.unwrap_or(u64::MAX) / 4);
+        let bound = demand.state_bytes / 2 * 3 + demand.replicas * LOG_CACHE_BYTES + slack;
+        self.seconds_until_rest == 0 || resident_bytes > bound
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    #[test]
+    fn a_busy_node_keeps_memory_within_its_bound() {
+        let gives_back = |state: u64, limit: Option<u64>, resident: u64| {
+            let demand = Demand {
+                commands: BUSY_COMMANDS,
+                replicas: 1,
+                state_bytes: state * MIB,
+                state_bytes_max: limit.map(|limit| limit * MIB),
+            };
+            Policy::default().gives_back(demand, resident * MIB)
+        };
+        assert!(!gives_back(1000, None, 1756));
+        assert!(gives_back(1000, None, 1757));
+        assert!(!gives_back(128, Some(128), 288));
+        assert!(gives_back(128, Some(128), 289));
+    }
+
+    #[test]
+    fn a_node_rests_until_clients_come_and_after_they_have_gone() {
+        let (mut policy, mut demand) = (Policy::default(), Demand::default());
+        let mut second = |commands| {
+            demand.commands += commands;
+            policy.gives_back(demand, MIB)
+        };
+        assert!(second(5));
+        assert!(!second(BUSY_COMMANDS));
+        assert!((1..REST_SECONDS).all(|_| !second(5)));
+        assert!(second(5));
+    }
+
+    #[test]
+    #[allow(unsafe_code, reason = "mimalloc has only C functions for this")]
+    fn the_option_has_the_default_of_the_delay() {
+        // SAFETY: The option exists, and no test here sets one.
+        assert_eq!(unsafe { libmimalloc_sys::mi_option_get(PURGE_DELAY) }, 1000);
+    }
+}

@@ -1,0 +1,144 @@
+//! Reading and writing files past the system's cache.
+//!
+//! Only a restart reads the log and the snapshots, so in the cache they would only take memory: as much as
+//! the state itself. The cache's work on a page takes more processor time than the disk's. And a virtual
+//! machine that returns unused cache to its host may stall its disk meanwhile, for a tenth of a second with
+//! each 150 MB.
+//!
+//! Where a file system refuses direct access, the same bytes go through the cache. Either way they are
+//! durable only after a sync.
+
+use std::fs::{File, OpenOptions};
+use std::io;
+use std::num::NonZeroU64;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::Path;
+
+use rustix::fs::{Advice, OFlags, fadvise};
+use rustix::io::{Errno, pread, retry_on_intr};
+
+/// The unit of the system's cache, and a multiple of every disk's sector.
+pub(super) const PAGE_BYTES: usize = 4096;
+/// Read in one call. The log's syncs may wait behind it.
+pub(super) const READ_BYTES: usize = 1 << 20;
+
+/// Memory that begins with a page, as direct access asks.
+#[derive(Default, Debug)]
+pub(super) struct Aligned(Vec<u8>);
+
+impl Aligned {
+    /// So many bytes: as they were left, or all zero if it had fewer.
+    pub(super) fn bytes(&mut self, len: usize) -> &mut [u8] {
+        if self.0.len() < len + PAGE_BYTES {
+            self.0 = vec![0; len + PAGE_BYTES];
+        }
+        let start = self.0.as_ptr().addr().wrapping_neg() % PAGE_BYTES;
+        &mut self.0[start..start + len]
+    }
+}
+
+/// A second way into an open file, past the cache, for as long as the file system takes that.
+#[derive(Default, Debug)]
+pub(super) struct Direct(Option<File>);
+
+impl Direct {
+    pub(super) fn open(path: &Path) -> Self {
+        Self(open_direct(OpenOptions::new().write(true), path))
+    }
+
+    /// Writes [`Aligned`] pages; says whether it did. Otherwise they have to go through the cache.
+    pub(super) fn write(&mut self, pages: &[u8], offset: u64) -> io::Result<bool> {
+        match self.0.as_ref().map(|file| file.write_all_at(pages, offset)) {
+            Some(Err(error)) if error.kind() == io::ErrorKind::InvalidInput => self.0 = None,
+            Some(written) => written?,
+            None => {}
+        }
+        Ok(self.0.is_some())
+    }
+}
+
+/// A file that is read once from its beginning, and does not stay in the cache.
+#[derive(Debug)]
+pub(super) struct Reading {
+    file: File,
+    direct: Option<File>,
+    offset: u64,
+}
+
+impl Reading {
+    pub(super) fn open(path: &Path) -> io::Result<Self> {
+        Ok(Self {
+            file: File::open(path)?,
+            direct: open_direct(OpenOptions::new().read(true), path),
+            offset: 0,
+        })
+    }
+
+    /// The next bytes; none at the end.
+    pub(super) fn next<'a>(&mut self, buffer: &'a mut Aligned) -> io::Result<&'a [u8]> {
+        let pages = buffer.bytes(READ_BYTES);
+        let len = self.read(pages)?;
+        Ok(&pages[..len])
+    }
+
+    fn read(&mut self, pages: &mut [u8]) -> io::Result<usize> {
+        let mut read = |file| retry_on_intr(|| pread(file, &mut *pages, self.offset));
+        let len = match self.direct.as_ref().map(&mut read) {
+            // Also behind a read that ended within a page.
+            None | Some(Err(Errno::INVAL)) => read(&self.file)?,
+            Some(len) => len?,
+        };
+        self.offset += len as u64;
+        uncache(&self.file, self.offset);
+        Ok(len)
+    }
+}
+
+/// All bytes of a file. Reading many into one buffer is twice as fast as into new ones.
+pub(super) fn read_whole<'a>(path: &Path, buffer: &'a mut Aligned) -> io::Result<&'a [u8]> {
+    let mut reading = Reading::open(path)?;
+    let room = (reading.file.metadata()?.len() as usize).next_multiple_of(PAGE_BYTES);
+    let (pages, mut len) = (buffer.bytes(room), 0);
+    while let read @ 1.. = reading.read(&mut pages[len..room.min(len + READ_BYTES)])? {
+        len += read;
+    }
+    Ok(&pages[..len])
+}
+
+/// Advises the system to drop the first bytes of a file from its cache.
+pub(super) fn uncache(file: &File, bytes: u64) {
+    let _ = fadvise(file, 0, NonZeroU64::new(bytes), Advice::DontNeed);
+}
+
+fn open_direct(options: &mut OpenOptions, path: &Path) -> Option<File> {
+    let direct = OFlags::DIRECT.bits().cast_signed();
+    options.custom_flags(direct).open(path).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use kvorum_base::Prng;
+
+    use super::*;
+    use crate::testing::TempDir;
+
+    #[test]
+    fn files_of_any_length_are_read_whole_also_before_a_sync() {
+        let dir = TempDir::new("direct");
+        let (path, mut prng) = (dir.path().join("file"), Prng::new(1));
+        let buffer = &mut Aligned::default();
+        for len in [0, 7, 2 * READ_BYTES + 513, PAGE_BYTES, READ_BYTES, 512] {
+            let bytes: Vec<u8> = (0..len).map(|_| prng.next_u64() as u8).collect();
+            std::fs::write(&path, &bytes).expect("written");
+            assert!(read_whole(&path, buffer).expect("read") == bytes, "{len}");
+            for is_direct in [true, false] {
+                let (mut reading, mut read) = (Reading::open(&path).expect("open"), Vec::new());
+                reading.direct.take_if(|_| !is_direct);
+                while let piece @ [_, ..] = reading.next(buffer).expect("read") {
+                    read.extend_from_slice(piece);
+                }
+                assert!(read == bytes, "{len}, {is_direct}");
+            }
+        }
+    }
+}
