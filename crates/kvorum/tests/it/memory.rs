@@ -10,9 +10,12 @@ fn a_busy_node_gives_the_memory_of_removed_keys_back() {
     let dir = TempDir::new();
     let nodes = cluster(&dir, 1);
     let mut client = Client::connect(nodes[0].port).expect("connected");
-    for key in 0..80 {
-        let words = ["SETRANGE", &key.to_string(), "8000000", "x"];
-        client.ask(&words).expect("a reply");
+    let zeros = ["SETRANGE", "{a}", "1000000", "x"];
+    client.ask(&zeros).expect("a reply");
+    // Zeros alone would take no memory.
+    for key in 0..640 {
+        let ones = ["BITOP", "NOT", &format!("{{a}}{key}"), "{a}"];
+        client.ask(&ones).expect("a reply");
     }
     assert!(resident_bytes(nodes[0].pid()) > 600 << 20);
     assert_eq!(client.ask(&["FLUSHALL"]).expect("a reply"), ok());
