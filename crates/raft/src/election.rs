@@ -346,7 +346,8 @@ impl Raft {
         let term = if granted { term } else { self.hard_state.term };
         let body = Body::PreVoteReply { granted };
         self.out.send(from, Message { term, body });
-        // The sender may have refused because it still heard the leader. Now it does not, and cannot win itself.
+        // The sender may have refused because it still heard the leader. Now it does not, and cannot win
+        // itself.
         if !self.log.is_up_to_date(last_index, last_term)
             && let Role::PreCandidate(candidacy) = &mut self.role
             && candidacy.votes.get(&from) == Some(&false)

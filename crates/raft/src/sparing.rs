@@ -1,12 +1,12 @@
 //! A busy leader may send small entries at once only to the followers that a majority needs.
 //!
-//! Each append costs a follower a wake-up and a sync, however small it is. Where the replicas share processors
-//! and a disk, that work delays the majority's. So the other voters are *spared*: they get what has gathered
-//! at the next tick, in one append. To the protocol that is a slow link, and nothing else.
+//! Each append costs a follower a wake-up and a sync, however small it is. Where the replicas share
+//! processors and a disk, that work delays the majority's. So the other voters are *spared*: they get what
+//! has gathered at the next tick, in one append. To the protocol that is a slow link, and nothing else.
 //!
-//! If a needed replica stalls, the commit waits for that tick. So the caller has to allow sparing, and an entry
-//! goes to all unless the needed replicas have synced every entry before it. The needed followers are those
-//! with the lowest ids, since they stand first when the leader's process ends ([`Raft::link_reset`]).
+//! If a needed replica stalls, the commit waits for that tick. So the caller has to allow sparing, and an
+//! entry goes to all unless the needed replicas have synced every entry before it. The needed followers are
+//! those with the lowest ids, since they stand first when the leader's process ends ([`Raft::link_reset`]).
 
 use kvorum_base::ReplicaId;
 

@@ -23,7 +23,8 @@ use crate::usage;
 const PURGE_DELAY: mi_option_t = 15;
 /// A day. With "never", mimalloc would also refuse to give memory back when it is asked to.
 const PURGE_DELAY_MS: c_long = 86_400_000;
-/// A busy process may have half as much again as its states, their recent entries, and this for views and buffers.
+/// A busy process may have half as much again as its states, their recent entries, and this for views and
+/// buffers.
 const SLACK_BYTES: u64 = 192 << 20;
 /// A second with fewer commands is a quiet one: monitoring and health checks never end.
 const BUSY_COMMANDS: u64 = 100;

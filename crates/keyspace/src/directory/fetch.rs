@@ -1,7 +1,7 @@
 //! Many lookups side by side, so that their waits for memory overlap ([`crate::warm`]).
 //!
-//! The processor runs only a few hundred instructions ahead, and drops them at a branch that it guessed wrong.
-//! So one loop computes where each lookup reads next, and another one does nothing but read there.
+//! The processor runs only a few hundred instructions ahead, and drops them at a branch that it guessed
+//! wrong. So one loop computes where each lookup reads next, and another one does nothing but read there.
 
 use std::hint::black_box;
 

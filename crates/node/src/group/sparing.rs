@@ -1,8 +1,8 @@
 //! When a primary lets consensus spare the followers that a majority does not need.
 //!
 //! Only if all replicas share a machine, as those of `kvorum up` do: there a spared follower leaves the
-//! processors and the disk to the others, and a slow sync of one is slow for all. A follower on a machine of its
-//! own takes nothing from the others, and hides their slow syncs. And only while one group writes: a node
+//! processors and the disk to the others, and a slow sync of one is slow for all. A follower on a machine of
+//! its own takes nothing from the others, and hides their slow syncs. And only while one group writes: a node
 //! that syncs for another group anyway saves nothing.
 //!
 //! A spared follower is up to a tick behind. So none is spared while a client or a hand-over waits for one.

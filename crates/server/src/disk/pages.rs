@@ -2,8 +2,8 @@
 //!
 //! A batch begins in the page in which the one before it ended, so that page is kept and written again with
 //! the same bytes. Zeros follow up to the end of the batch's last page: to a reader of the log, zeros and the
-//! bytes of an earlier use are the same. So the system never has to read a page in order to change it. The pieces
-//! of a snapshot are written like batches, and its file is cut to its length at the end.
+//! bytes of an earlier use are the same. So the system never has to read a page in order to change it. The
+//! pieces of a snapshot are written like batches, and its file is cut to its length at the end.
 
 use std::fs::File;
 use std::io::{self, Read};

@@ -31,8 +31,8 @@ use super::removal::Remover;
 use super::{ROOM_PAUSE, make_dir, sync_dir};
 use crate::metrics::Counter;
 
-/// Files that are kept for another use; more are removed. A busy shard's snapshot frees five or six at once, and
-/// pipelined writes lose a third of their rate while a new file is made.
+/// Files that are kept for another use; more are removed. A busy shard's snapshot frees five or six at once,
+/// and pipelined writes lose a third of their rate while a new file is made.
 const FREE_FILES_MAX: usize = 8;
 /// Written and synced at once while a file is made.
 const FILL_BYTES: usize = 1 << 20;
