@@ -26,7 +26,7 @@ use kvorum_node::format::patch::Progress;
 use kvorum_node::format::pieces::ChunkError;
 use kvorum_node::group::snapshot::SnapshotWriter;
 
-use super::direct::{Aligned, READ_BYTES, Reading, uncache};
+use super::direct::{Aligned, PAGE_BYTES, READ_BYTES, Reading, uncache};
 use super::faults::Faults;
 use super::pages::Pages;
 use super::removal::Remover;
@@ -349,6 +349,8 @@ impl Worker {
         }
         file.set_len(bytes)?;
         file.sync_all()?;
+        // Or the read-back could find the last page in the cache, and not check it on the disk.
+        uncache(&file, bytes.next_multiple_of(PAGE_BYTES as u64));
         Ok((bytes, crc))
     }
 
