@@ -28,8 +28,9 @@ const PURGE_DELAY_MS: c_long = 86_400_000;
 const SLACK_BYTES: u64 = 192 << 20;
 /// A second with fewer commands is a quiet one: monitoring and health checks never end.
 const BUSY_COMMANDS: u64 = 100;
-/// A node rests after so many quiet seconds.
-const REST_SECONDS: u32 = 30;
+/// A node rests after so many quiet seconds. The system takes minutes to join the huge pages again, so a
+/// shorter pause between two bursts of writes must not count.
+const REST_SECONDS: u32 = 300;
 
 /// What the lane has told last.
 #[derive(Clone, Copy, Default, Debug)]
