@@ -28,7 +28,8 @@ mod index;
 mod node;
 
 use std::cmp::Ordering;
-use std::sync::Arc;
+
+use triomphe::Arc;
 
 pub(crate) use bucket::Bucket;
 use bucket::{Copies, own};

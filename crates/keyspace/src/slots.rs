@@ -3,10 +3,9 @@
 //! Counters lie in pages of 64 slots, copied on write, so that a view takes them by one count and a
 //! write under it copies one page. A page exists once something in it was ever changed.
 
-use std::sync::Arc;
-
 use kvorum_base::Slot;
 use kvorum_base::slot::SLOT_COUNT;
+use triomphe::Arc;
 
 use crate::hash;
 
@@ -92,11 +91,11 @@ impl Slots {
         self.pages[page].as_ref().map_or(0, look)
     }
 
+    #[inline]
     pub(crate) fn get_mut(&mut self, slot: Slot) -> &mut SlotState {
         let (page, place) = place_of(slot);
-        let page = Arc::make_mut(&mut self.pages)[page]
-            .get_or_insert_with(|| Arc::new([UNTOUCHED; PAGE_SLOTS]));
-        &mut Arc::make_mut(page)[place]
+        let page = own(&mut self.pages)[page].get_or_insert_with(new_page);
+        &mut own(page)[place]
     }
 
     /// Forgets a slot: as if it had never changed.
@@ -122,6 +121,24 @@ impl Slots {
             .filter(move |(slot, state)| *slot >= from && **state != UNTOUCHED)
             .map(|(slot, state)| (Slot(slot), state))
     }
+}
+
+/// What no view holds. The rare copy is out of line, or each caller would have room for a page on its stack.
+#[inline]
+fn own<T: Clone>(counted: &mut Arc<T>) -> &mut T {
+    #[cold]
+    fn copy<T: Clone>(counted: &mut Arc<T>) {
+        Arc::make_mut(counted);
+    }
+    if !counted.is_unique() {
+        copy(counted);
+    }
+    Arc::get_mut(counted).expect("nobody else holds a copy")
+}
+
+#[cold]
+fn new_page() -> Arc<Page> {
+    Arc::new([UNTOUCHED; PAGE_SLOTS])
 }
 
 fn place_of(slot: Slot) -> (usize, usize) {

@@ -164,7 +164,7 @@ pub struct View {
 #[derive(Debug)]
 struct Passage<T> {
     walk: Walk<T>,
-    bucket: Option<Arc<Bucket<T>>>,
+    bucket: Option<triomphe::Arc<Bucket<T>>>,
     next: usize,
 }
 

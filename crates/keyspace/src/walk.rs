@@ -3,10 +3,9 @@
 //! A walk shows every stored key, hidden and expired ones too: passing over them is work that the command
 //! has to count and bound.
 
-use std::sync::Arc;
-
 use kvorum_base::name::{database_of, key_of};
 use kvorum_base::{Slot, SlotSet, UnixMillis};
+use triomphe::Arc;
 
 use crate::directory::{Bucket, Item, Walk};
 use crate::entry::Entry;

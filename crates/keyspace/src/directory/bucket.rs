@@ -7,7 +7,9 @@
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
+
+use triomphe::{Arc, UniqueArc};
 
 use super::Item;
 use super::index::Index;
@@ -117,10 +119,9 @@ impl<T> Bucket<T> {
 
     /// What is in it that nobody else holds.
     pub(crate) fn into_values(bucket: Arc<Self>) -> impl Iterator<Item = T> {
-        let mut own = Arc::into_inner(bucket);
-        let base = own
-            .as_mut()
-            .and_then(|own| Arc::into_inner(own.layer.take()?.base));
+        let if_last = |bucket| Arc::into_unique(bucket).map(UniqueArc::into_inner);
+        let mut own = if_last(bucket);
+        let base = own.as_mut().and_then(|own| if_last(own.layer.take()?.base));
         own.into_iter()
             .chain(base)
             .flat_map(|bucket| bucket.items)

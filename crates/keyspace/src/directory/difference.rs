@@ -18,7 +18,8 @@
 //! both states being held: memory that is held is neither changed in place nor given to another.
 
 use std::cmp::Ordering;
-use std::sync::Arc;
+
+use triomphe::Arc;
 
 use super::{Bucket, Child, Directory, Item, NODE_BITS, Walk, children_of};
 use crate::position::Position;

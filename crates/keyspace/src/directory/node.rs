@@ -1,7 +1,8 @@
 //! One node of the trie: how its buckets are split, joined and taken out.
 
 use std::cmp::Ordering;
-use std::sync::Arc;
+
+use triomphe::Arc;
 
 use super::bucket::{Copies, own};
 use super::{Bucket, Child, NODE_BITS, NODE_PLACES, Node};
