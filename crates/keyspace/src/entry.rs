@@ -221,6 +221,7 @@ impl Entry {
         }
     }
 
+    #[inline]
     pub(crate) fn key(&self) -> &[u8] {
         match self {
             Self::Inline(bytes) => &bytes[key_start(bytes)..][..usize::from(bytes[KEY_LENGTH])],
@@ -258,10 +259,12 @@ impl Entry {
     }
 
     /// How this entry's key compares with another.
+    #[inline]
     pub(crate) fn compare(&self, key: &[u8]) -> Ordering {
         self.key().cmp(key)
     }
 
+    #[inline]
     pub(crate) fn version(&self) -> u64 {
         match self {
             Self::Inline(bytes) => {
@@ -273,6 +276,7 @@ impl Entry {
         }
     }
 
+    #[inline]
     pub(crate) fn deadline(&self) -> Option<UnixMillis> {
         match self {
             Self::Inline(bytes) if bytes[FLAGS] & HAS_DEADLINE != 0 => {
@@ -307,6 +311,7 @@ impl Entry {
         self.due().end().is_some_and(|end| end < clock)
     }
 
+    #[inline]
     pub(crate) fn value(&self) -> ValueRef<'_> {
         match self {
             Self::Inline(bytes) => {
@@ -348,7 +353,14 @@ impl Entry {
     }
 
     pub(crate) fn weight(&self) -> Weight {
-        let value = match (self, self.value()) {
+        self.weight_with(hash::bytes(self.key()))
+    }
+
+    /// The same, for a change: it weighs the entry twice, and hashes its key once.
+    #[inline]
+    pub(crate) fn weight_with(&self, key_hash: u64) -> Weight {
+        let held = self.value();
+        let value = match (self, held) {
             (Self::Large(large), ValueRef::String(text)) => Weight {
                 hash: large.value_hash,
                 bytes: text.as_bytes().len() as u64,
@@ -359,16 +371,15 @@ impl Entry {
             },
             (_, ValueRef::Collection(collection)) => collection.weight(),
         };
-        let key = self.key();
         Weight {
             hash: hash::numbers([
-                hash::bytes(key),
-                value.hash ^ self.value().type_number(),
+                key_hash,
+                value.hash ^ held.type_number(),
                 self.deadline()
                     .map_or(0, |deadline| deadline.get().wrapping_add(1)),
                 self.version(),
             ]),
-            bytes: KEY_OVERHEAD_BYTES + key.len() as u64 + value.bytes,
+            bytes: KEY_OVERHEAD_BYTES + self.key().len() as u64 + value.bytes,
         }
     }
 

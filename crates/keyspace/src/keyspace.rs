@@ -8,7 +8,7 @@
 //! ([`Keyspace::settled`]), put, edit, set a deadline, remove. Each write counts up its slot's
 //! version, moves the sums and the deadline index along, and copies at most one bucket.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
@@ -41,6 +41,7 @@ use crate::session::SessionRow;
 use crate::slots::Slots;
 use crate::step::Step;
 use crate::value::{Fresh, ValueRef};
+use crate::warm::Warmed;
 
 /// Set in the version of a key that is expired and not removed yet: neither its own version, which
 /// it had while it was there, nor that of the last removal, which it had before it was set.
@@ -97,6 +98,8 @@ pub struct Keyspace {
     pub(crate) leftovers: Vec<Leftover>,
     /// From where on buckets are to get an index of their keys: no part of the state.
     pub(crate) unindexed: Cell<Option<Position>>,
+    /// Where the keys of the next commands stand: no part of the state.
+    pub(crate) warmed: RefCell<Warmed>,
     /// What commands took: no part of the state.
     pub(crate) meter: Meter,
     /// The logical bytes from which on commands are refused that need memory: no part of the state.
@@ -179,6 +182,7 @@ impl Keyspace {
             garbage: Vec::new(),
             leftovers: Vec::new(),
             unindexed: Cell::default(),
+            warmed: RefCell::default(),
             meter: Meter::default(),
             ceiling: u64::MAX,
             events: None,
@@ -358,7 +362,10 @@ impl Keyspace {
     /// Where a key stands, whether it is there or not.
     #[inline]
     pub fn locate<'a>(&self, key: &'a [u8]) -> Located<'a> {
-        self.locate_in(self.slot_of(key), key)
+        match self.warmed_position(key) {
+            Some(position) => Located { key, position },
+            None => self.locate_in(self.slot_of(key), key),
+        }
     }
 
     /// As [`Keyspace::get`], without counting a hit or a miss.
@@ -406,15 +413,15 @@ impl Keyspace {
         let version = self.next_version(at.position.slot());
         let order = |entry: &Entry| entry.compare(at.key);
         if let Some(entry) = self.keys.find_mut(at.position, order) {
-            let mut garbage = Vec::new();
-            let (before, old) = (entry.weight(), entry.due());
+            let (mut garbage, key_hash) = (Vec::new(), hash::bytes(at.key));
+            let (before, old) = (entry.weight_with(key_hash), entry.due());
             let deadline = match lifetime {
                 Lifetime::Endless => None,
                 Lifetime::Until(deadline) => Some(deadline),
                 Lifetime::AsBefore => old.key,
             };
             entry.replace(fresh, deadline, version, &mut garbage);
-            let (after, new) = (entry.weight(), entry.due());
+            let (after, new) = (entry.weight_with(key_hash), entry.due());
             self.index_deadline(at, old, new);
             self.weigh(at, before, after);
             return self.discard(garbage);
@@ -604,10 +611,11 @@ impl Keyspace {
         let Some(entry) = self.keys.find_mut(at.position, order) else {
             panic!("the key to change at {:?} is not there", at.position);
         };
-        let before = entry.weight();
+        let key_hash = hash::bytes(at.key);
+        let before = entry.weight_with(key_hash);
         let result = change(entry);
         entry.set_version(version);
-        let after = entry.weight();
+        let after = entry.weight_with(key_hash);
         self.weigh(at, before, after);
         result
     }

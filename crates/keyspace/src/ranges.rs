@@ -204,10 +204,16 @@ impl Keyspace {
         is_among(self.ranges.ordered, database)
     }
 
+    /// Whether the slot of a key follows from its name alone.
+    #[inline]
+    pub(crate) fn is_hashed(&self, name: &[u8]) -> bool {
+        self.ranges.ordered == 0 || !self.is_ordered(database_of(name))
+    }
+
     /// The slot of a key here. That of an ordered database's key is true only if it is served.
     #[inline]
     pub fn slot_of(&self, name: &[u8]) -> Slot {
-        if self.ranges.ordered == 0 || !self.is_ordered(database_of(name)) {
+        if self.is_hashed(name) {
             return slot_of(name);
         }
         let found = self.served_ranges.at(Place::of_name(name));

@@ -242,6 +242,7 @@ impl Keyspace {
             row_bytes: _,
             garbage: _,
             unindexed: _,
+            warmed: _,
             meter: _,
             ceiling: _,
             events: _,

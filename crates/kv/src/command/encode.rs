@@ -100,6 +100,7 @@ pub(crate) struct Decoded<'a> {
 
 impl<'a> Decoded<'a> {
     /// Finds the arguments; nothing may follow them.
+    #[inline]
     pub(crate) fn new(bytes: &'a [u8]) -> Result<Self, Malformed> {
         let mut reader = Reader::new(bytes);
         let operation = reader.u16("operation")?;

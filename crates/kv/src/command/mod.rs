@@ -283,6 +283,7 @@ impl<'a> Command<'a> {
     /// is a broken invariant; and to skip the command would be to part from the other replicas
     /// silently.
     #[must_use]
+    #[inline]
     pub fn decode(bytes: &'a [u8]) -> Self {
         let decoded = match Decoded::new(bytes) {
             Ok(decoded) => decoded,
