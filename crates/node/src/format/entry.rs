@@ -454,6 +454,22 @@ impl Commands<'_> {
     pub fn ceiling(&self) -> Option<u64> {
         self.ceiling
     }
+
+    /// Where the next command begins: a number above zero.
+    pub(crate) fn place(&self) -> usize {
+        self.reader.position()
+    }
+
+    /// Goes on at a place of this entry, unless it is there or further.
+    pub(crate) fn skip_to(&mut self, place: usize) {
+        let skipped = (self.reader).take(place.saturating_sub(self.place()), "commands");
+        skipped.expect("a place of this entry");
+    }
+
+    /// The encoded commands that are left.
+    pub(crate) fn rest(&self) -> &[u8] {
+        self.reader.rest()
+    }
 }
 
 impl<'a> Iterator for Commands<'a> {

@@ -57,8 +57,8 @@ pub(crate) struct State {
     pub(crate) moves: Arc<Moves>,
     /// The shard manager, in its own group.
     pub(crate) manager: Option<Arc<kvorum_cluster::State>>,
-    /// How many commands of the next entry are in the keyspace already: there was no time for more in one
-    /// turn.
+    /// Up to which place the commands of the next entry are in the keyspace already, or zero: there was no
+    /// time for more in one turn.
     pub(crate) begun: usize,
 }
 
@@ -238,10 +238,11 @@ impl Group {
         let mut pending = self.batches.applying(entry.index, entry.term);
         let waiting = pending.as_ref().map_or(&[][..], |batch| &batch.replies);
         state.keyspace.set_ceiling(commands.ceiling());
-        let left = commands.clone().skip(state.begun);
+        let mut left = commands.clone();
+        left.skip_to(state.begun);
         let (count, is_done) = run_commands(
             state,
-            ((entry.term, entry.index), left),
+            ((entry.term, entry.index), left.clone()),
             (waiting, &mut self.transactions.requests.unfinished),
             shared,
             clients,
@@ -255,7 +256,8 @@ impl Group {
             shared.counters.replicated += count as u64;
         }
         if !is_done {
-            state.begun += count;
+            left.by_ref().take(count).for_each(drop);
+            state.begun = left.place();
             if let Some(batch) = &mut pending {
                 batch.answered(count);
             }

@@ -1,6 +1,8 @@
 //! The commands of one entry, one after the other: is the slot still served, may it meet a lock, who gets the
 //! reply.
 
+use std::hint::black_box;
+
 use kvorum_base::name::database_of;
 use kvorum_base::{Bug, Slot};
 use kvorum_front::{Origin, ReplyTo};
@@ -13,6 +15,7 @@ use super::apply::State;
 use crate::backend::admission::MOVING;
 use crate::backend::{Clients, cluster_commands};
 use crate::config::Config;
+use crate::format::entry::Commands;
 use crate::format::loans::{LoanStep, command_in, is_step, read_step};
 use crate::moves::state::{Moves, Whereabouts};
 use crate::peers::Peers;
@@ -21,11 +24,15 @@ use crate::topology::Topology;
 use crate::transactions::apply::{apply_step, may_meet_lock, run_as_step};
 use crate::transactions::requests::Unfinished;
 
+const CACHE_LINE_BYTES: usize = 64;
+/// Read ahead for a group of commands: small ones have about two lines each.
+const WARM_LINES: usize = 2 * WARM_KEYS_MAX;
+
 /// Runs commands until all are run or there is no time left in this turn; the first one is run in any case.
 /// Says how many were run, and whether those are all.
-pub(crate) fn run_commands<'a>(
+pub(crate) fn run_commands(
     state: &mut State,
-    (entry, commands): (LockedAt, impl Iterator<Item = &'a [u8]>),
+    (entry, mut commands): (LockedAt, Commands<'_>),
     (waiting, unfinished): (&[ReplyTo], &mut Vec<Unfinished>),
     shared: &mut Shared,
     clients: &mut Clients,
@@ -38,18 +45,19 @@ pub(crate) fn run_commands<'a>(
     let spent_before = clients.spent(keyspace);
     let spent_max = spent_before.saturating_add(shared.budget.apply_units);
     let is_over = |count: usize, spent: u64| count > 0 && spent >= spent_max;
-    let mut commands = commands.map(|logged| (logged, command_in(logged).map(Command::decode)));
+    let decode = |logged| (logged, command_in(logged).map(Command::decode));
     let mut group = Vec::with_capacity(WARM_KEYS_MAX);
     let mut count = 0;
     let is_done = 'all: loop {
-        group.clear();
-        group.extend(commands.by_ref().take(WARM_KEYS_MAX));
-        if group.is_empty() {
+        if commands.rest().is_empty() {
             break true;
         }
         if is_over(count, clients.spent(keyspace)) {
             break false;
         }
+        warm_bytes(commands.rest());
+        group.clear();
+        group.extend(commands.by_ref().take(WARM_KEYS_MAX).map(decode));
         keyspace.warm(
             group
                 .iter()
@@ -84,6 +92,13 @@ pub(crate) fn run_commands<'a>(
     let spent = clients.spent(keyspace) - spent_before;
     shared.budget.apply_units = shared.budget.apply_units.saturating_sub(spent);
     (count, is_done)
+}
+
+/// Reads ahead in an entry. Each length there tells where the next one is, so a decoder would wait for one
+/// cache line after the other.
+fn warm_bytes(rest: &[u8]) {
+    let lines = rest.iter().step_by(CACHE_LINE_BYTES).take(WARM_LINES);
+    black_box(lines.fold(0, |seen, byte| seen ^ byte));
 }
 
 /// Entries have a checksum, and the level keeps steps away from programs that do not know them.
