@@ -254,13 +254,12 @@ impl Keyspace {
             #[cfg(feature = "planted")]
                 local_clock: _,
         } = self;
-        let ends = open_sessions.iter().map(|(&end, &count)| (end, count));
         View {
             meta: MetaItem {
                 clock: *clock,
                 level: *level,
                 next_session: *next_session,
-                open_sessions: ends.collect(),
+                open_sessions: open_sessions.iter().map(|(&end, &n)| (end, n)).collect(),
                 served: Arc::clone(served),
                 pinned: self.pinned().cloned().collect(),
                 fences: Arc::clone(fences),
