@@ -27,7 +27,7 @@ const WORTHWHILE_KEYS: u64 = 4096;
 const REMEMBERED_KEY_BYTES_MAX: usize = 256;
 
 /// The keys that were fetched last, in order. Invariant: each position follows from the key's name alone, so
-/// no change of the state outdates it.
+/// it holds for as long as the key's database is not ordered.
 #[derive(Default, Debug)]
 pub(crate) struct Warmed {
     names: Vec<u8>,
@@ -85,7 +85,7 @@ impl Keyspace {
         fetch(&entries[..len], |entry| entry.look());
     }
 
-    /// Where a key stands, if it is the next of those that were fetched.
+    /// Where a key stands, if it was fetched and its turn is near.
     #[inline]
     pub(crate) fn warmed_position(&self, name: &[u8]) -> Option<Position> {
         // Its database may have become an ordered one since.
