@@ -37,7 +37,7 @@ use kvorum_node::{BatchSeq, SegmentId};
 use crate::config::SyncMode;
 use crate::identity::KeptManifest;
 use crate::mail::{DiskReport, Mail, Mailbox};
-use crate::metrics::{Counter, Metrics};
+use crate::metrics::Metrics;
 use faults::Faults;
 use segments::SegmentFiles;
 use sync_policy::{SyncPolicy, Turn, Where};
@@ -106,10 +106,9 @@ impl Disk {
             log_writer.run(&log_jobs, &log_mailbox);
         })?;
         let remover = files.remover().clone();
-        let (segment_metrics, segment_mailbox) = (metrics.clone(), mailbox.clone());
+        let segment_mailbox = mailbox.clone();
         spawn("kvorum-segments", move || {
-            let log_bytes = &segment_metrics.log_bytes;
-            run_segments(&files, log_bytes, &segment_jobs, &segment_mailbox);
+            run_segments(&files, &segment_jobs, &segment_mailbox);
         })?;
         let bulk = bulk::Bulk::start(
             snapshots,
@@ -247,15 +246,10 @@ fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> io::Result<()> {
         .map(drop)
 }
 
-fn run_segments(
-    files: &SegmentFiles,
-    log_bytes: &Counter,
-    jobs: &Receiver<SegmentJob>,
-    mailbox: &Mailbox,
-) {
+fn run_segments(files: &SegmentFiles, jobs: &Receiver<SegmentJob>, mailbox: &Mailbox) {
     while let Ok(job) = jobs.recv() {
         let report = match job {
-            SegmentJob::Make(segment) => match files.make(segment, log_bytes) {
+            SegmentJob::Make(segment) => match files.make(segment) {
                 Ok(()) => DiskReport::SegmentReady(segment),
                 Err(error) if segments::is_full(&error) => DiskReport::SegmentRefused(segment),
                 Err(error) => {

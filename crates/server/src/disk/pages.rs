@@ -4,6 +4,9 @@
 //! the same bytes. Zeros follow up to the end of the batch's last page: to a reader of the log, zeros and the
 //! bytes of an earlier use are the same. So the system never has to read a page in order to change it. The
 //! pieces of a snapshot are written like batches, and its file is cut to its length at the end.
+//!
+//! The first write of a reserved block changes the file system's records, and the sync has to write those too.
+//! So a small batch that reaches such blocks takes more zeros along, and the next batches only overwrite.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -12,18 +15,25 @@ use std::path::Path;
 use std::sync::Arc;
 
 use kvorum_node::SegmentId;
+use rustix::fs::{SeekFrom, seek};
 
 use super::direct::{Aligned, Direct, PAGE_BYTES};
 use super::segments::SegmentFiles;
 
 /// Written in one call.
 const WRITE_BYTES: usize = 2 << 20;
+/// The zeros that a small batch takes along into reserved blocks.
+const AHEAD_BYTES: u64 = 256 << 10;
+/// For larger batches the file system's records cost less than writing each byte twice.
+const SMALL_BYTES_MAX: usize = 16 << 10;
 
 /// The file that batches are written to.
 #[derive(Debug)]
 pub(super) struct Pages {
     file: Arc<File>,
     file_bytes: u64,
+    /// From here on the blocks are only reserved. A wrong guess costs only time.
+    reserved_from: u64,
     direct: Direct,
     buffer: Aligned,
     /// Where the last batch ended.
@@ -34,8 +44,11 @@ pub(super) struct Pages {
 
 impl Pages {
     pub(super) fn open(files: &SegmentFiles, segment: SegmentId) -> io::Result<Self> {
-        let path = files.path_in_use(segment);
-        Ok(Self::of(files.file(segment)?, &path, files.segment_bytes()))
+        let (file, bytes) = (files.file(segment)?, files.segment_bytes());
+        Ok(Self {
+            reserved_from: seek(&file, SeekFrom::Hole(0)).unwrap_or(bytes),
+            ..Self::of(file, &files.path_in_use(segment), bytes)
+        })
     }
 
     /// Of an open file that may have so many bytes.
@@ -43,6 +56,7 @@ impl Pages {
         Self {
             file,
             file_bytes,
+            reserved_from: file_bytes,
             direct: Direct::open(path),
             buffer: Aligned::default(),
             end: 0,
@@ -59,7 +73,11 @@ impl Pages {
             (self.tail, self.end) = (tail, offset);
         }
         let end = offset + frame.len() as u64;
-        let pages_end = end.next_multiple_of(PAGE_BYTES as u64).min(self.file_bytes);
+        let goes_ahead = end > self.reserved_from && frame.len() <= SMALL_BYTES_MAX;
+        let zeros_end = end + if goes_ahead { AHEAD_BYTES } else { 0 };
+        let pages_end = zeros_end
+            .next_multiple_of(PAGE_BYTES as u64)
+            .min(self.file_bytes);
         let mut bytes = self.tail.chain(frame).chain(io::repeat(0));
         for at in (start..pages_end).step_by(WRITE_BYTES) {
             let pages = self
@@ -70,6 +88,7 @@ impl Pages {
                 self.file.write_all_at(pages, at)?;
             }
         }
+        self.reserved_from = self.reserved_from.max(pages_end);
         let kept = (end % PAGE_BYTES as u64) as usize;
         if kept <= frame.len() {
             self.tail.clear();
@@ -89,7 +108,6 @@ mod tests {
     use super::*;
     use crate::disk::direct::{read_whole, uncache};
     use crate::disk::faults::Faults;
-    use crate::metrics::Counter;
     use crate::testing::TempDir;
     use kvorum_base::Prng;
 
@@ -100,7 +118,7 @@ mod tests {
     fn used_segment(dir: &TempDir, bytes: usize) -> SegmentFiles {
         let files =
             SegmentFiles::open(dir.path(), 0, bytes as u64, Faults::default()).expect("open");
-        files.make(SEGMENT, &Counter::default()).expect("made");
+        files.make(SEGMENT).expect("made");
         assert!(read(&files) == vec![0; bytes], "a new file has zeros");
         let file = files.file(SEGMENT).expect("a file");
         file.write_all_at(&vec![0xee; bytes], 0).expect("written");
@@ -143,6 +161,32 @@ mod tests {
                 whole.resize(bytes, 0xee);
                 assert!(read(&files) == whole, "after {} bytes", expected.len());
             }
+        }
+    }
+
+    #[test]
+    fn only_a_small_batch_that_reaches_reserved_blocks_takes_zeros_along() {
+        let (dir, ahead) = (TempDir::new("pages"), AHEAD_BYTES as usize);
+        let files = used_segment(&dir, 2 * ahead);
+        let mut pages = Pages::open(&files, SEGMENT).expect("open");
+        // The old bytes show how far zeros were written.
+        pages.reserved_from = PAGE_BYTES as u64;
+        let (large, mut end) = (SMALL_BYTES_MAX + PAGE_BYTES, 0);
+        let first_zeros_end = 2 * PAGE_BYTES + large + ahead;
+        for (len, zeros_end) in [
+            (PAGE_BYTES, PAGE_BYTES),
+            (large, PAGE_BYTES + large),
+            (SECTOR, first_zeros_end),
+            (PAGE_BYTES, first_zeros_end),
+            (ahead - SECTOR, first_zeros_end),
+            (SECTOR, 2 * ahead),
+        ] {
+            pages.write(&vec![1; len], end as u64).expect("written");
+            end += len;
+            let mut expected = vec![1; end];
+            expected.resize(zeros_end, 0);
+            expected.resize(2 * ahead, 0xee);
+            assert!(read(&files) == expected, "after {end} bytes");
         }
     }
 

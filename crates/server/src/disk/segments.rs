@@ -6,10 +6,12 @@
 //! DIR/lane-0/new-0000000008    being made; removed at the next start
 //! ```
 //!
-//! A file has its full size and has been written once before it becomes a segment. Overwriting blocks
-//! that were already written needs no change of the file system's own records, so a sync then writes
-//! the data and nothing else; into a growing or merely reserved file each sync pays for a journal commit
-//! as well. Files are therefore kept and used again: a new one costs writing every byte twice.
+//! A file has its full size and all its blocks before it becomes a segment. Overwriting blocks that were
+//! already written needs no change of the file system's own records, so a sync then writes the data and
+//! nothing else. Files are therefore kept and used again.
+//!
+//! The blocks of a new file are only reserved. Filling them would write every byte twice, and hold up the
+//! log's syncs. Where that pays, the log writes zeros just ahead of itself (`pages.rs`).
 //!
 //! A file used again still holds its old bytes. That is why each sector carries the segment's number:
 //! what is left of an earlier use is told apart from what was written now.
@@ -17,32 +19,23 @@
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::io;
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
 use kvorum_node::SegmentId;
-use rustix::io::Errno;
+use rustix::fs::{FallocateFlags, fallocate};
+use rustix::io::{Errno, retry_on_intr};
 
-use super::direct::{Aligned, Direct};
 use super::faults::Faults;
+use super::pages::Pages;
 use super::removal::Remover;
 use super::{ROOM_PAUSE, make_dir, sync_dir};
-use crate::metrics::Counter;
 
-/// Files that are kept for another use; more are removed. A busy shard's snapshot frees five or six at once,
-/// and pipelined writes lose a third of their rate while a new file is made.
+/// Files that are kept for another use; more are removed. A busy shard's snapshot frees five or six at once.
 const FREE_FILES_MAX: usize = 8;
-/// Written and synced at once while a file is made.
-const FILL_BYTES: usize = 1 << 20;
-/// Given to the system in one call, where it takes no direct writes. Its cache holds them as one unit, and
-/// each small batch costs as much as its unit is large: with 1 MiB half as much again.
-const FILL_CALL_BYTES: usize = 32 << 10;
-/// Beside a growing log a file is made with pauses, while it stays so many times ahead of that growth.
-const FILL_LEAD: u64 = 8;
-/// The pause after a piece, in milliseconds.
-const FILL_PAUSE_MS_MAX: u32 = 30;
+/// Written and synced at once where a file system cannot reserve blocks. All at once would hold up every
+/// other sync of the disk.
+const FILL_BYTES: usize = 256 << 10;
 
 /// The segment files of one lane.
 #[derive(Debug)]
@@ -147,12 +140,12 @@ impl SegmentFiles {
     }
 
     /// Makes the file of a segment; durable, also its name, when this returns. One that an earlier
-    /// process made is taken as it is. `log_bytes` counts what the log writes meanwhile.
+    /// process made is taken as it is.
     ///
     /// # Errors
     /// As the system says; nothing is left behind then. [`is_full`] tells a full disk from a broken
     /// one.
-    pub fn make(&self, segment: SegmentId, log_bytes: &Counter) -> io::Result<()> {
+    pub fn make(&self, segment: SegmentId) -> io::Result<()> {
         if let Ok(file) = self.file(segment) {
             if file.metadata()?.len() == self.segment_bytes {
                 return Ok(());
@@ -167,7 +160,7 @@ impl SegmentFiles {
         match reused {
             Some(old) => std::fs::rename(self.path("free", old), &path)
                 .inspect_err(|_| self.lock().free.push(old))?,
-            None => self.fill(segment, &path, log_bytes)?,
+            None => self.make_new(segment, &path)?,
         }
         sync_dir(&self.dir)?;
         let file = OpenOptions::new().read(true).write(true).open(&path)?;
@@ -175,26 +168,15 @@ impl SegmentFiles {
         Ok(())
     }
 
-    fn fill(&self, segment: SegmentId, path: &Path, log_bytes: &Counter) -> io::Result<()> {
+    fn make_new(&self, segment: SegmentId, path: &Path) -> io::Result<()> {
         self.faults.take_room(self.segment_bytes)?;
         let temporary = self.path("new", segment);
         let made = (|| {
-            let file = File::create(&temporary)?;
-            let (mut direct, mut zeros) = (Direct::open(&temporary), Aligned::default());
-            let (mut filled, mut seen, logged_before) = (0, 0, log_bytes.get());
-            while filled < self.segment_bytes {
-                give_way(filled, &mut seen, || log_bytes.get() - logged_before);
-                let piece = (self.segment_bytes - filled).min(FILL_BYTES as u64);
-                let zeros = &*zeros.bytes(piece as usize);
-                if !direct.write(zeros, filled)? {
-                    let offsets = (filled..).step_by(FILL_CALL_BYTES);
-                    for (part, offset) in zeros.chunks(FILL_CALL_BYTES).zip(offsets) {
-                        file.write_all_at(part, offset)?;
-                    }
-                }
-                // All at once would hold up every other sync of the disk until all of it is written.
-                file.sync_data()?;
-                filled += piece;
+            let (file, bytes) = (Arc::new(File::create(&temporary)?), self.segment_bytes);
+            let reserved = retry_on_intr(|| fallocate(&file, FallocateFlags::empty(), 0, bytes));
+            match reserved.map_err(io::Error::from) {
+                Err(error) if !is_full(&error) => fill(&file, &temporary, bytes)?,
+                reserved => reserved?,
             }
             file.sync_all()?;
             std::fs::rename(&temporary, path)
@@ -256,18 +238,14 @@ impl SegmentFiles {
     }
 }
 
-/// Pauses between two pieces of a new file. `seen` is what was logged before the last piece: a log that has
-/// written nothing since may be waiting for the file, and one that writes fast soon will.
-fn give_way(filled: u64, seen: &mut u64, logged: impl Fn() -> u64) {
-    if std::mem::replace(seen, logged()) == *seen {
-        return;
+/// Takes the blocks of a new file by writing zeros.
+fn fill(file: &Arc<File>, path: &Path, bytes: u64) -> io::Result<()> {
+    let (mut pages, zeros) = (Pages::of(file.clone(), path, bytes), vec![0; FILL_BYTES]);
+    for at in (0..bytes).step_by(FILL_BYTES) {
+        pages.write(&zeros[..FILL_BYTES.min((bytes - at) as usize)], at)?;
+        pages.sync()?;
     }
-    for _ in 0..FILL_PAUSE_MS_MAX {
-        if logged() >= filled / FILL_LEAD {
-            return;
-        }
-        std::thread::sleep(Duration::from_millis(1));
-    }
+    Ok(())
 }
 
 /// The segments in use in a lane's directory below `dir`, oldest first, without opening them.
@@ -318,6 +296,8 @@ pub fn is_full(error: &io::Error) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::FileExt;
+
     use super::*;
     use crate::testing::TempDir;
 
@@ -342,12 +322,12 @@ mod tests {
     fn files_are_used_again_with_their_old_bytes() {
         let dir = TempDir::new("segments");
         let files = SegmentFiles::open(dir.path(), 0, BYTES, Faults::default()).expect("open");
-        files.make(SegmentId(1), &Counter::default()).expect("made");
+        files.make(SegmentId(1)).expect("made");
         let file = files.file(SegmentId(1)).expect("file");
         file.write_all_at(b"old", 512).expect("written");
         files.free(SegmentId(1)).expect("freed");
         assert_eq!(names(&dir), ["free-0000000001"]);
-        files.make(SegmentId(2), &Counter::default()).expect("made");
+        files.make(SegmentId(2)).expect("made");
         assert_eq!(names(&dir), ["wal-0000000002"]);
         let bytes = std::fs::read(files.path_in_use(SegmentId(2))).expect("bytes");
         assert_eq!((bytes.len() as u64, &bytes[512..515]), (BYTES, &b"old"[..]));
@@ -359,9 +339,7 @@ mod tests {
         let dir = TempDir::new("segments");
         let files = SegmentFiles::open(dir.path(), 0, BYTES, Faults::default()).expect("open");
         for number in [10, 9, 11] {
-            files
-                .make(SegmentId(number), &Counter::default())
-                .expect("made");
+            files.make(SegmentId(number)).expect("made");
         }
         files.free(SegmentId(9)).expect("freed");
         drop(files);
@@ -386,16 +364,10 @@ mod tests {
         let dir = TempDir::new("segments");
         let open =
             |bytes| SegmentFiles::open(dir.path(), 0, bytes, Faults::default()).expect("open");
-        open(BYTES)
-            .make(SegmentId(1), &Counter::default())
-            .expect("made");
-        open(BYTES)
-            .make(SegmentId(1), &Counter::default())
-            .expect("there");
+        open(BYTES).make(SegmentId(1)).expect("made");
+        open(BYTES).make(SegmentId(1)).expect("there");
         let larger = open(2 * BYTES);
-        larger
-            .make(SegmentId(1), &Counter::default())
-            .expect("made anew");
+        larger.make(SegmentId(1)).expect("made anew");
         assert_eq!(
             larger
                 .file(SegmentId(1))
@@ -408,19 +380,12 @@ mod tests {
     }
 
     #[test]
-    fn a_new_file_pauses_only_well_ahead_of_a_growing_log() {
-        let pauses = |logged: u64| {
-            let looks = std::cell::Cell::new(0);
-            give_way(8000, &mut 500, || {
-                looks.set(looks.get() + 1);
-                logged
-            });
-            looks.get() > 2
-        };
-        assert_eq!(
-            [500, 501, 999, 1000].map(pauses),
-            [false, true, true, false]
-        );
+    fn a_file_is_filled_to_its_exact_length() {
+        let dir = TempDir::new("segments");
+        let (path, bytes) = (dir.path().join("new"), 2 * FILL_BYTES + 512);
+        let file = Arc::new(File::create(&path).expect("made"));
+        fill(&file, &path, bytes as u64).expect("filled");
+        assert!(std::fs::read(path).expect("bytes") == vec![0; bytes]);
     }
 
     #[test]
@@ -428,18 +393,14 @@ mod tests {
         let dir = TempDir::new("segments");
         let files = SegmentFiles::open(dir.path(), 0, BYTES, Faults::default()).expect("open");
         for number in 1..=11 {
-            files
-                .make(SegmentId(number), &Counter::default())
-                .expect("made");
+            files.make(SegmentId(number)).expect("made");
         }
         for number in 1..=11 {
             files.free(SegmentId(number)).expect("freed");
         }
         assert_eq!(names(&dir).len(), FREE_FILES_MAX);
         files.remove_a_free_file();
-        files
-            .make(SegmentId(12), &Counter::default())
-            .expect("made of another one");
+        files.make(SegmentId(12)).expect("made of another one");
         assert_eq!(names(&dir).len(), FREE_FILES_MAX - 1);
     }
 
@@ -448,16 +409,12 @@ mod tests {
         let dir = TempDir::new("segments");
         let faults = Faults::with_room(2 * BYTES);
         let files = SegmentFiles::open(dir.path(), 0, BYTES, faults).expect("open");
-        files.make(SegmentId(1), &Counter::default()).expect("room");
-        files.make(SegmentId(2), &Counter::default()).expect("room");
-        let error = files
-            .make(SegmentId(3), &Counter::default())
-            .expect_err("full");
+        files.make(SegmentId(1)).expect("room");
+        files.make(SegmentId(2)).expect("room");
+        let error = files.make(SegmentId(3)).expect_err("full");
         assert!(is_full(&error), "{error}");
         assert_eq!(names(&dir).len(), 2);
         files.free(SegmentId(1)).expect("freed");
-        files
-            .make(SegmentId(3), &Counter::default())
-            .expect("used again");
+        files.make(SegmentId(3)).expect("used again");
     }
 }

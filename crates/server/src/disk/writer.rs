@@ -1,6 +1,6 @@
 //! Making a batch of the log durable, with what the manifest must say before and after it.
 //!
-//! A segment's blocks were all written before, but a file system that copies on write (btrfs, ZFS, XFS with
+//! A segment's blocks are all reserved or written, but a file system that copies on write (btrfs, ZFS, XFS with
 //! reflinks) needs new ones to overwrite them. A *write* that finds no room has lost nothing: the batch is
 //! still in memory, and is written again, whole and at the same place. A crash in between leaves a torn
 //! batch, as any crash may. The manifest is written anew from its first byte at each attempt.
