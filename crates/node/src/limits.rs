@@ -280,9 +280,9 @@ pub const FAREWELL_TICKS: u64 = 50;
 /// The piece size of a snapshot in transfer, in bytes: small enough not to hold the lane.
 pub const CHUNK_BYTES: usize = 256 << 10;
 
-/// The piece size of a snapshot file, in bytes: each is synced by itself, so that the log's syncs do
-/// not wait behind a large one.
-pub const SNAPSHOT_PIECE_BYTES: usize = 1 << 20;
+/// The piece size of a snapshot file, in bytes: the least that is synced by itself. The log's syncs wait
+/// behind that.
+pub const SNAPSHOT_PIECE_BYTES: usize = 256 << 10;
 
 /// A new snapshot starts when this many log bytes have come since the last, or as many as the last
 /// snapshot has, whichever is more: so the bytes written are at most about twice those of the log.

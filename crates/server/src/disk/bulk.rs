@@ -6,7 +6,7 @@
 //! ```
 //!
 //! A file written at full speed holds up the log's own syncs for hundreds of milliseconds. So it goes
-//! in pieces of about 1 MiB, each synced, with pauses that keep to a [`Pace`]. Then the file gets its
+//! in steps of 256 KiB to 1 MiB, each synced, with pauses that keep to a [`Pace`]. Then the file gets its
 //! name, the directory is synced, and the file is read back from the disk, in the same way: the log behind a
 //! snapshot is freed on its word, so the word must be good.
 //!
@@ -40,6 +40,9 @@ pub const SNAPSHOT_DIR: &str = "snapshots";
 
 /// Reading so many bytes back counts as writing one.
 const READ_PER_WRITTEN: u64 = 4;
+
+/// A step takes no further piece beyond this.
+const STEP_BYTES_MAX: u64 = 1 << 20;
 
 /// What the bulk thread is asked.
 #[derive(Debug)]
@@ -331,22 +334,27 @@ impl Worker {
         let mut pages = Pages::of(file.clone(), path, u64::MAX);
         let mut pace = self.pace();
         let (mut bytes, mut crc) = (0, crc32c(b""));
-        loop {
-            let begin = Instant::now();
-            let Some(piece) = pieces()? else { break };
+        let (mut unsynced, mut begin) = (0, Instant::now());
+        while let Some(piece) = pieces()? {
             if piece.is_empty() {
                 pace.give_way(READ_BYTES as u64 / READ_PER_WRITTEN, begin.elapsed());
+                begin = Instant::now();
                 continue;
             }
             self.faults.take_room(piece.len() as u64)?;
             *room += piece.len() as u64;
             pages.write(&piece, bytes)?;
-            pages.sync()?;
             bytes += piece.len() as u64;
-            uncache(&file, bytes);
+            unsynced += piece.len() as u64;
             crc = crc32c_from(crc, &piece);
-            pace.give_way(piece.len() as u64, begin.elapsed());
+            if unsynced >= pace.step_bytes() {
+                pages.sync()?;
+                uncache(&file, bytes);
+                pace.give_way(std::mem::take(&mut unsynced), begin.elapsed());
+                begin = Instant::now();
+            }
         }
+        pace.give_way(unsynced, begin.elapsed());
         file.set_len(bytes)?;
         file.sync_all()?;
         // Or the read-back could find the last page in the cache, and not check it on the disk.
@@ -359,6 +367,7 @@ impl Worker {
             bandwidth: self.bandwidth.load(Ordering::Relaxed).max(1),
             log_bytes: &self.metrics.log_bytes,
             log_bytes_before: self.metrics.log_bytes.get(),
+            logged_in_step: 0,
             granted: &self.granted,
             awaited: &self.awaited,
         }
@@ -368,7 +377,7 @@ impl Worker {
 /// How fast a file is written or read. Three limits, and the slowest one holds:
 ///
 /// - A bandwidth.
-/// - Pauses are never shorter than the piece before took. On a busy machine pieces take longer, and so others
+/// - Pauses are never shorter than the step before took. On a busy machine steps take longer, and so others
 ///   get their turn.
 /// - Twice as fast as the log grows, and what clients leave besides. A snapshot begins when the log has as
 ///   many bytes as the last one, and must be done before as many have come again. This
@@ -378,15 +387,27 @@ struct Pace<'a> {
     bandwidth: u64,
     log_bytes: &'a Counter,
     log_bytes_before: u64,
+    logged_in_step: u64,
     granted: &'a AtomicU64,
     awaited: &'a AtomicUsize,
 }
 
 impl Pace<'_> {
-    /// Pauses after a piece that took this long.
+    /// After how many bytes to sync and pause. Clients wait less behind a short step, but on a slow disk only
+    /// long ones keep up with a fast log.
+    fn step_bytes(&self) -> u64 {
+        let is_free = self.granted.load(Ordering::Relaxed) == u64::MAX;
+        match is_free || self.awaited.load(Ordering::Relaxed) > 0 {
+            true => STEP_BYTES_MAX,
+            false => STEP_BYTES_MAX.min(2 * self.logged_in_step),
+        }
+    }
+
+    /// Pauses after a step that took this long.
     fn give_way(&mut self, len: u64, took: Duration) {
         let mut pause = time_for(len, self.bandwidth).saturating_sub(took).max(took);
         let (mut owed, mut passed) = (len, took);
+        self.logged_in_step = 0;
         while owed > 0 {
             std::thread::sleep(pause);
             if self.awaited.load(Ordering::Relaxed) > 0 {
@@ -394,6 +415,7 @@ impl Pace<'_> {
             }
             let (log_bytes, granted) = (self.log_bytes.get(), self.granted.load(Ordering::Relaxed));
             let grown = log_bytes - std::mem::replace(&mut self.log_bytes_before, log_bytes);
+            self.logged_in_step += grown;
             let earned = (std::mem::take(&mut passed) + pause).as_secs_f64() * granted as f64;
             owed = owed.saturating_sub(2 * grown).saturating_sub(earned as u64);
             pause = TICK;
@@ -495,5 +517,27 @@ mod tests {
         read_back(5, crc32c(b"hello")).expect("the same");
         assert!(read_back(5, crc32c(b"hellO")).is_err());
         assert!(read_back(4, crc32c(b"hell")).is_err());
+    }
+
+    #[test]
+    fn steps_are_short_only_beside_clients_that_write_little() {
+        let step_after = |logged, granted, awaited| {
+            let log_bytes = Counter::default();
+            let mut pace = Pace {
+                bandwidth: u64::MAX,
+                log_bytes: &log_bytes,
+                log_bytes_before: 0,
+                logged_in_step: STEP_BYTES_MAX,
+                granted: &AtomicU64::new(granted),
+                awaited: &AtomicUsize::new(awaited),
+            };
+            log_bytes.add(logged);
+            pace.give_way(1, Duration::ZERO);
+            pace.step_bytes()
+        };
+        assert_eq!(step_after(1000, 1 << 20, 0), 2000);
+        assert_eq!(step_after(1 << 30, 1 << 20, 0), STEP_BYTES_MAX);
+        assert_eq!(step_after(1000, u64::MAX, 0), STEP_BYTES_MAX);
+        assert_eq!(step_after(1000, 1 << 20, 1), STEP_BYTES_MAX);
     }
 }
