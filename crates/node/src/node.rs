@@ -298,6 +298,12 @@ impl Node {
         self.store.shared.background.rate_of(Chore::Snapshot)
     }
 
+    /// Whether it competes for the processors with busy nodes that it works with.
+    #[must_use]
+    pub fn is_crowded(&self) -> bool {
+        self.store.is_crowded
+    }
+
     /// Whether an entry is applied in part: its state has no hash then.
     #[must_use]
     pub fn is_within_entry(&self) -> bool {

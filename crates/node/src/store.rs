@@ -49,6 +49,8 @@ pub(crate) struct Store {
     /// It hands over in order to end; since when.
     pub(crate) stopping: Option<u64>,
     pub(crate) waits: Vec<Wait>,
+    /// Several groups write whose replicas all share this machine.
+    pub(crate) is_crowded: bool,
     pub(crate) maps: EncodedMaps,
     /// When the log batch that is on its way was handed out, or began to wait for a segment.
     append_since_tick: Option<u64>,
@@ -74,6 +76,7 @@ impl Store {
             lost: None,
             stopping: None,
             waits: Vec::new(),
+            is_crowded: false,
             maps: EncodedMaps::default(),
             append_since_tick: None,
             stalled: false,
@@ -209,7 +212,7 @@ impl Store {
         self.watch_disk();
         if self.serving() {
             self.carry_out_orders();
-            self.update_can_spare();
+            self.update_sparing();
             for group in &mut self.groups {
                 group.tick(&mut self.shared, effects);
             }

@@ -4,6 +4,9 @@
 //! follower's apply would so hold up its own log thread, or a primary on the same machine. With a core of its
 //! own, the lane gets the processor back at once.
 //!
+//! A crowded node also makes the offer before and after each turn. Otherwise the nodes of one machine interrupt
+//! each other for every frame, and each pays a whole turn for one or two requests.
+//!
 //! A program that computes without a pause takes each offer for milliseconds, and acknowledgements wait as
 //! long: that costs a quarter of the pipelined writes. So the lane stops for a while if many waits are long.
 
@@ -24,13 +27,15 @@ pub(crate) struct Courtesy {
 }
 
 impl Courtesy {
-    /// Lets the threads that are ready on this core run first.
-    pub(crate) fn maybe_give_way(&mut self) {
+    /// Lets the threads that are ready on this core run first; false while the offers pause.
+    pub(crate) fn maybe_give_way(&mut self) -> bool {
         let begin = Instant::now();
-        if !self.is_paused(begin) {
-            std::thread::yield_now();
-            self.waited(begin, Instant::now());
+        if self.is_paused(begin) {
+            return false;
         }
+        std::thread::yield_now();
+        self.waited(begin, Instant::now());
+        true
     }
 
     fn is_paused(&self, now: Instant) -> bool {

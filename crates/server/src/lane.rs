@@ -207,6 +207,11 @@ impl Lane {
     async fn drive(self: &Rc<Self>) -> End {
         loop {
             self.bell.wait().await;
+            if self.core().maybe_give_way_first() {
+                // What the others have sent meanwhile joins this turn.
+                tokio::task::yield_now().await;
+                self.bell.silence();
+            }
             if let Some(end) = self.core().turn(self) {
                 return end;
             }
@@ -285,6 +290,11 @@ impl Core {
         })
     }
 
+    /// Before a turn; says whether it did.
+    fn maybe_give_way_first(&mut self) -> bool {
+        self.sockets.host.is_crowded() && self.courtesy.maybe_give_way()
+    }
+
     /// One turn; `Some` if it was the last.
     fn turn(&mut self, lane: &Rc<Lane>) -> Option<End> {
         self.synced_in_turn = false;
@@ -318,7 +328,7 @@ impl Core {
         }
         self.sockets.finish_turn();
         self.maybe_publish();
-        if std::mem::take(&mut self.gives_way) {
+        if std::mem::take(&mut self.gives_way) || self.sockets.host.is_crowded() {
             self.courtesy.maybe_give_way();
         }
         self.end.take()

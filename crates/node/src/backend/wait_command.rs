@@ -44,7 +44,7 @@ impl Store {
             least: None,
             until_tick,
         });
-        self.update_can_spare();
+        self.update_sparing();
         Admission::Taken
     }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_base::{
-    ClusterId, ConnId, GroupId, Index, NodeId, Planted, ReplicaId, SlotSet, Term, UnixMillis,
+    ClusterId, ConnId, GroupId, Index, NodeId, Planted, ReplicaId, Slot, SlotSet, Term, UnixMillis,
 };
 use kvorum_cluster as cluster;
 use kvorum_front::{self as front, Door, LinkKeys};
@@ -79,6 +79,8 @@ pub(crate) struct Bench {
     pub(crate) is_patient: bool,
     /// Each node has a machine of its own.
     pub(crate) has_many_hosts: bool,
+    /// A second shard has this slot.
+    pub(crate) second_shard: Option<Slot>,
     pub(crate) trace: String,
 }
 
@@ -144,6 +146,17 @@ pub(crate) fn config(node: NodeId, nodes: u64, snapshot_after: u64, cache: u64) 
     }
 }
 
+fn split_off(config: &mut Config, slot: Slot) {
+    let mut slots = SlotSet::none();
+    slots.insert(slot);
+    Arc::make_mut(&mut config.groups[0].slots).remove(slot);
+    config.groups.push(GroupSpec {
+        group: GroupId(2),
+        slots: Arc::new(slots),
+        ..config.groups[0].clone()
+    });
+}
+
 impl Disk {
     /// Carries out the oldest append that is not synced.
     fn sync_one(&mut self) -> Option<BatchSeq> {
@@ -176,6 +189,7 @@ impl Bench {
             gave_way: Vec::new(),
             is_patient: false,
             has_many_hosts: false,
+            second_shard: None,
             trace: String::new(),
         }
     }
@@ -218,6 +232,9 @@ impl Bench {
             ..config(id, nodes, self.snapshot_after, self.cache)
         };
         config.groups[0].preferred = self.preferred;
+        if let Some(slot) = self.second_shard {
+            split_off(&mut config, slot);
+        }
         if self.has_many_hosts {
             for (node, member) in &mut config.members {
                 member.peer_host = format!("host-{node}");

@@ -1,6 +1,7 @@
 //! A busy primary spares a follower on its own machine, unless somebody waits for that one.
 
 use kvorum_base::NodeId;
+use kvorum_base::slot::slot_of;
 use kvorum_node::{Control, Event};
 
 use crate::budget::{NODES, group, primary};
@@ -46,6 +47,34 @@ fn followers_on_other_machines_are_not_spared() {
     bench.make(3);
     let primary = primary(&mut bench);
     assert_eq!(spared(&mut bench, primary), None);
+}
+
+#[test]
+fn nodes_of_one_machine_are_crowded_and_spare_nobody_while_two_shards_write() {
+    for has_many_hosts in [false, true] {
+        let mut bench = Bench::new();
+        (bench.has_many_hosts, bench.second_shard) = (has_many_hosts, Some(slot_of(b"m")));
+        bench.make(3);
+        bench.tick(300);
+        let primary = primary(&mut bench);
+        let crowded = |bench: &Bench| NODES.map(|id| bench.node(id).is_crowded());
+        for round in 0..15 {
+            if round % 5 == 0 {
+                bench.tick(1);
+            }
+            // Two of them only redirect.
+            for id in NODES {
+                bench.send("c", id, &["INCR n".to_owned(), "INCR m".to_owned()]);
+            }
+            bench.settle();
+        }
+        assert_eq!(crowded(&bench), [!has_many_hosts; 3]);
+        let lasts = NODES.map(|id| group(&bench, id).last);
+        assert_eq!(lasts, [group(&bench, primary).last; 3]);
+        bench.tick(3);
+        assert_eq!(spared(&mut bench, primary).is_some(), !has_many_hosts);
+        assert_eq!(crowded(&bench), [false; 3]);
+    }
 }
 
 #[test]
