@@ -194,9 +194,23 @@ fn caption(machine: &Machine, settings: &Settings) -> String {
     )
 }
 
+/// The mean rates and costs of a size. The machine's speed drifts, so a size may be measured several times.
+fn mean_at(points: &[Point], nodes: u16) -> Option<Point> {
+    let runs: Vec<_> = points.iter().filter(|point| point.nodes == nodes).collect();
+    let mean =
+        |of: fn(&Point) -> f64| runs.iter().copied().map(of).sum::<f64>() / runs.len() as f64;
+    (!runs.is_empty()).then(|| Point {
+        reads_per_second: mean(|point| point.reads_per_second),
+        writes_per_second: mean(|point| point.writes_per_second),
+        cpu_per_read_us: mean(|point| point.cpu_per_read_us),
+        cpu_per_write_us: mean(|point| point.cpu_per_write_us),
+        ..Point::default()
+    })
+}
+
 /// What the figures say, in words.
 fn findings(points: &[Point]) -> Vec<String> {
-    let at = |nodes| points.iter().find(|point| point.nodes == nodes);
+    let at = |nodes| mean_at(points, nodes);
     let ratio = |new: f64, old: f64| new / old.max(1e-9);
     let mut findings = Vec::new();
     if let (Some(one), Some(three)) = (at(1), at(3)) {
@@ -249,6 +263,21 @@ pub(super) mod tests {
         };
         let points = vec![point(1, 1000.0), point(3, 2000.0), point(10, 7000.0)];
         ScaleResult::new(settings, vec!["a < b & c".to_owned()], points)
+    }
+
+    #[test]
+    fn all_runs_of_a_size_count() {
+        let runs = [(3, 1000.0), (10, 2000.0), (3, 3000.0), (10, 10_000.0)];
+        let said = findings(&runs.map(|(nodes, rate)| Point {
+            nodes,
+            reads_per_second: rate,
+            writes_per_second: rate + 2000.0,
+            ..Point::default()
+        }));
+        assert!(
+            said[0].contains("3.00 times the reads and 2.00 times the writes"),
+            "{said:?}"
+        );
     }
 
     #[test]
