@@ -142,6 +142,7 @@ impl<'a> Reader<'a> {
         }
     }
 
+    #[inline(never)]
     fn rest_of_varint(&mut self, first: u8, what: &'static str) -> Result<u64, Malformed> {
         let mut value = u64::from(first & 0x7f);
         for shift in (7..64).step_by(7) {
@@ -164,7 +165,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// If the length is malformed or more than what is left.
-    #[inline]
+    #[inline(always)]
     pub fn block(&mut self, what: &'static str) -> Result<&'a [u8], Malformed> {
         let len = self.varint(what)?;
         let len = usize::try_from(len).map_err(|_| self.malformed(what))?;
@@ -186,6 +187,7 @@ impl<'a> Reader<'a> {
 }
 
 /// Appends an LEB128 number: seven bits a byte, the lowest first.
+#[inline]
 pub fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         out.push(value as u8 | 0x80);
@@ -195,6 +197,7 @@ pub fn put_varint(out: &mut Vec<u8>, mut value: u64) {
 }
 
 /// Appends a varint length and the bytes; [`Reader::block`] reads them.
+#[inline]
 pub fn put_block(out: &mut Vec<u8>, bytes: &[u8]) {
     put_varint(out, bytes.len() as u64);
     out.extend_from_slice(bytes);

@@ -264,7 +264,7 @@ impl Front {
                 }
             }
         }
-        if call.spec.keys == Keys::Transaction && self.run_with_messages(call, groups)? {
+        if matches!(call.spec.keys, Keys::Transaction) && self.run_with_messages(call, groups)? {
             return Ok(());
         }
         match call.door {

@@ -36,6 +36,7 @@ use bucket::{Copies, own};
 pub(crate) use difference::{Compared, Difference, Side, Span};
 pub(crate) use fetch::fetch;
 
+use crate::counted;
 use crate::limits::BUCKET_ITEMS_MAX;
 use crate::position::Position;
 
@@ -134,8 +135,18 @@ impl<T: Clone> Directory<T> {
     /// The item at a position that the order calls equal. `order` compares an item with the one
     /// looked for.
     pub(crate) fn find(&self, at: Position, order: impl Fn(&T) -> Ordering) -> Option<&T> {
+        self.find_guessed(at, None, order)
+    }
+
+    /// The same with a guess of its place in its bucket.
+    pub(crate) fn find_guessed(
+        &self,
+        at: Position,
+        guess: Option<usize>,
+        order: impl Fn(&T) -> Ordering,
+    ) -> Option<&T> {
         let (bucket, depth) = self.bucket(at);
-        let place = bucket.search(depth, at, order).ok()?;
+        let place = bucket.place_of(depth, (at, guess), order)?;
         Some(&bucket.item(place).value)
     }
 
@@ -146,15 +157,25 @@ impl<T: Clone> Directory<T> {
         at: Position,
         order: impl Fn(&T) -> Ordering,
     ) -> Option<&mut T> {
-        let mut node = Arc::make_mut(&mut self.root);
+        self.find_guessed_mut(at, None, order)
+    }
+
+    /// The same with a guess of its place in its bucket.
+    pub(crate) fn find_guessed_mut(
+        &mut self,
+        at: Position,
+        guess: Option<usize>,
+        order: impl Fn(&T) -> Ordering,
+    ) -> Option<&mut T> {
+        let mut node = counted::own(&mut self.root);
         let mut shift = u64::BITS - NODE_BITS;
         loop {
             let child = node.child_at(at, shift);
             match &mut node.children[child] {
-                Child::Node(next) => node = Arc::make_mut(next),
+                Child::Node(next) => node = counted::own(next),
                 Child::Bucket { depth, bucket } => {
                     let bucket = own(bucket, &mut self.copies);
-                    let place = bucket.search(*depth, at, order).ok()?;
+                    let place = bucket.place_of(*depth, (at, guess), order)?;
                     return Some(bucket.value_mut(place));
                 }
             }
@@ -322,7 +343,7 @@ fn with_room<'a, T: Clone>(
             continue;
         }
         match &mut node.children[child] {
-            Child::Node(next) => node = Arc::make_mut(next),
+            Child::Node(next) => node = counted::own(next),
             Child::Bucket { depth, bucket } => return (own(bucket, copies), *depth),
         }
         shift -= NODE_BITS;

@@ -24,6 +24,7 @@ use crate::limits::{INLINE_BYTES_MAX, INLINE_KEY_BYTES_MAX, KEY_OVERHEAD_BYTES};
 use crate::tree::Node;
 use crate::value::{Fresh, Text, Value, ValueRef};
 use crate::view::KeyItem;
+use crate::warm::look_at_lines;
 
 const VERSION_BYTES: usize = 6;
 const FLAGS: usize = VERSION_BYTES;
@@ -33,9 +34,6 @@ const DEADLINE_BYTES: usize = 8;
 const HAS_DEADLINE: u8 = 1;
 /// The flags above this one are the number of a collection's kind; zero for a string.
 const KIND_SHIFT: u32 = 1;
-
-/// What a processor fetches at once.
-const CACHE_LINE_BYTES: usize = 64;
 
 /// The largest version: six bytes. At a million changes a second to one slot, nine years away.
 pub(crate) const VERSION_MAX: u64 = (1 << (8 * VERSION_BYTES)) - 1;
@@ -249,13 +247,10 @@ impl Entry {
 
     /// Reads a little everywhere where a command will read or write, and makes nothing of it.
     pub(crate) fn look(&self) -> u64 {
-        let Self::Inline(bytes) = self else { return 0 };
-        let (mut at, mut seen) = (0, bytes[bytes.len() - 1]);
-        while at < bytes.len() {
-            seen ^= bytes[at];
-            at += CACHE_LINE_BYTES;
+        match self {
+            Self::Inline(bytes) => look_at_lines(bytes),
+            Self::Large(_) => 0,
         }
-        seen.into()
     }
 
     /// How this entry's key compares with another.
@@ -290,7 +285,7 @@ impl Entry {
     }
 
     /// When it ends, and its fields. A hash with such fields is never inline.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn due(&self) -> Due {
         let mut due = Due {
             key: self.deadline(),
@@ -372,15 +367,41 @@ impl Entry {
             (_, ValueRef::Collection(collection)) => collection.weight(),
         };
         Weight {
-            hash: hash::numbers([
+            hash: hash_of(
                 key_hash,
                 value.hash ^ held.type_number(),
-                self.deadline()
-                    .map_or(0, |deadline| deadline.get().wrapping_add(1)),
+                self.deadline(),
                 self.version(),
-            ]),
+            ),
             bytes: KEY_OVERHEAD_BYTES + self.key().len() as u64 + value.bytes,
         }
+    }
+
+    /// Writes over a short string of the same length that has no deadline. No size and no index changes then,
+    /// only the hash: it says by how much.
+    #[inline]
+    pub(crate) fn maybe_overwrite(
+        &mut self,
+        key_hash: u64,
+        text: &[u8],
+        version: u64,
+    ) -> Option<u64> {
+        let old_version = self.version();
+        let Self::Inline(bytes) = self else {
+            return None;
+        };
+        let start = value_start(bytes);
+        if bytes[FLAGS] != 0 || bytes.len() - start != text.len() {
+            return None;
+        }
+        let hash_with = |text: &[u8], version| {
+            let typed = hash::value(text) ^ ValueRef::String(Text::Inline(text)).type_number();
+            hash_of(key_hash, typed, None, version)
+        };
+        let added = hash_with(text, version).wrapping_sub(hash_with(&bytes[start..], old_version));
+        bytes[start..].copy_from_slice(text);
+        self.set_version(version);
+        Some(added)
     }
 
     /// Another value in place of this one. A string of the same length is written over the old one.
@@ -476,6 +497,17 @@ impl Entry {
             }
         }
     }
+}
+
+#[inline]
+fn hash_of(
+    key_hash: u64,
+    typed_value_hash: u64,
+    deadline: Option<UnixMillis>,
+    version: u64,
+) -> u64 {
+    let deadline = deadline.map_or(0, |deadline| deadline.get().wrapping_add(1));
+    hash::numbers([key_hash, typed_value_hash, deadline, version])
 }
 
 fn fits_inline(key: &[u8], text: &[u8]) -> bool {

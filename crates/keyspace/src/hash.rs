@@ -59,8 +59,13 @@ pub fn bytes(data: &[u8]) -> u64 {
             whole_word(&block[24..]) ^ KEYS[0],
         );
     }
-    for pair in blocks.remainder().chunks(16) {
-        let (low, high) = pair.split_at(pair.len().min(8));
+    let mut rest = blocks.remainder();
+    if let Some((pair, behind)) = rest.split_first_chunk::<16>() {
+        let (low, high) = (whole_word(&pair[..8]), whole_word(&pair[8..]));
+        (state, rest) = (fold(low ^ KEYS[0] ^ state, high ^ KEYS[1]), behind);
+    }
+    if !rest.is_empty() {
+        let (low, high) = rest.split_at(rest.len().min(8));
         state = fold(word(low) ^ KEYS[0] ^ state, word(high) ^ KEYS[1]);
     }
     fold(state ^ KEYS[2], second ^ KEYS[1])
@@ -151,6 +156,11 @@ mod tests {
         assert_eq!(bytes(b"kvorum"), GOLDEN.0);
         assert_eq!(numbers([1, 2, 3]), GOLDEN.1);
         assert_eq!(value(&[7; 5000]), GOLDEN.2);
+        let of_each_length = (0..100).map(|len| bytes(&Vec::from_iter(0..len)));
+        assert_eq!(
+            of_each_length.fold(0, u64::wrapping_add),
+            8_092_837_138_558_697_649
+        );
     }
 
     const GOLDEN: (u64, u64, u64) = (

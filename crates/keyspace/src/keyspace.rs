@@ -382,7 +382,9 @@ impl Keyspace {
         if self.is_away(at) {
             return self.loans.key(at.key)?.entry.as_ref();
         }
-        self.keys.find(at.position, |entry| entry.compare(at.key))
+        let guess = self.warmed_place(at.position);
+        self.keys
+            .find_guessed(at.position, guess, |entry| entry.compare(at.key))
     }
 
     pub(crate) fn is_expired(&self, entry: &Entry) -> bool {
@@ -410,10 +412,18 @@ impl Keyspace {
     pub fn put(&mut self, at: Located<'_>, fresh: Fresh<'_>, lifetime: Lifetime) {
         self.save(at);
         self.meter.on_bytes(fresh.string_len());
-        let version = self.next_version(at.position.slot());
-        let order = |entry: &Entry| entry.compare(at.key);
-        if let Some(entry) = self.keys.find_mut(at.position, order) {
+        let guess = self.warmed_place(at.position);
+        let slot = self.slots.get_mut(at.slot());
+        slot.version += 1;
+        let (version, order) = (slot.version, |entry: &Entry| entry.compare(at.key));
+        if let Some(entry) = self.keys.find_guessed_mut(at.position, guess, order) {
             let (mut garbage, key_hash) = (Vec::new(), hash::bytes(at.key));
+            if let (Fresh::Text(text), Lifetime::Endless | Lifetime::AsBefore) = (fresh, lifetime)
+                && let Some(added) = entry.maybe_overwrite(key_hash, text, version)
+            {
+                slot.keys_hash = slot.keys_hash.wrapping_add(added);
+                return;
+            }
             let (before, old) = (entry.weight_with(key_hash), entry.due());
             let deadline = match lifetime {
                 Lifetime::Endless => None,

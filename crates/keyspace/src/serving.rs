@@ -56,7 +56,8 @@ impl Keyspace {
             .take_while(|item| within(item.position));
         // Each key is a wait for memory, and a move hides many slots at once.
         let may_have_deadlines = served || !self.deadlines.is_empty();
-        for item in keys.take_while(|_| may_have_deadlines) {
+        let keys = keys.take_while(|_| may_have_deadlines);
+        for item in keys.filter(|item| item.value.due() != Due::default()) {
             let (old, new) = match served {
                 true => (Due::default(), item.value.due()),
                 false => (item.value.due(), Due::default()),

@@ -7,6 +7,7 @@ use kvorum_base::Slot;
 use kvorum_base::slot::SLOT_COUNT;
 use triomphe::Arc;
 
+use crate::counted::own;
 use crate::hash;
 
 const PAGE_SLOTS: usize = 64;
@@ -121,19 +122,6 @@ impl Slots {
             .filter(move |(slot, state)| *slot >= from && **state != UNTOUCHED)
             .map(|(slot, state)| (Slot(slot), state))
     }
-}
-
-/// What no view holds. The rare copy is out of line, or each caller would have room for a page on its stack.
-#[inline]
-fn own<T: Clone>(counted: &mut Arc<T>) -> &mut T {
-    #[cold]
-    fn copy<T: Clone>(counted: &mut Arc<T>) {
-        Arc::make_mut(counted);
-    }
-    if !counted.is_unique() {
-        copy(counted);
-    }
-    Arc::get_mut(counted).expect("nobody else holds a copy")
 }
 
 #[cold]

@@ -93,7 +93,9 @@ impl Keyspace {
         }
         let entry = Entry::of_item(item);
         let order = |entry: &Entry| entry.compare(at.key);
-        if let Some(old) = self.keys.find_mut(at.position, order) {
+        // The first round brings keys in order, and a search guesses badly in a bucket that is half filled.
+        let is_last = self.keys.bucket_at(at.position).0.ends_before(at.position);
+        if !is_last && let Some(old) = self.keys.find_mut(at.position, order) {
             let (before, after) = (old.weight(), entry.weight());
             let mut garbage = Vec::new();
             std::mem::replace(old, entry).into_garbage(&mut garbage);

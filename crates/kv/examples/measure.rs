@@ -148,7 +148,8 @@ fn groups(keyspace: &mut Keyspace, value: &[u8], warm: bool) {
         let group: Vec<_> = group.iter().map(|bytes| Command::decode(bytes)).collect();
         let start = Instant::now();
         if warm {
-            keyspace.warm(group.iter().flat_map(Command::keys));
+            keyspace.warm(&group, Command::keys);
+            keyspace.warm_slots();
         }
         for command in &group {
             command.apply(keyspace, &mut Replies::nobody());

@@ -64,7 +64,7 @@ pub use kvorum_keyspace::{
     Aftermath, Change, Delta, Fixed, Found, Frozen, Item, KeyEvent, KeyItem, Keyspace, LEVEL_FIRST,
     LEVEL_MAX, Lifetime, LoadError, Loader, MetaItem, PinnedItem, Reach, Recorded, Rule,
     ScriptCall, SessionChange, SessionItem, SlotItem, TakenBack, Text, Token, Value, ValueRef,
-    Versions, View, WARM_KEYS_MAX, loans, value,
+    Versions, View, WARM_KEYS_MAX, loans, value, warm_bytes,
 };
 pub use limits::{KEYS_REPLY_BYTES_MAX, OUT_OF_MEMORY, TOO_MANY_KEYS, WORK_UNITS_PER_TURN};
 pub use rights::carried::without_rights;

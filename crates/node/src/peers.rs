@@ -51,6 +51,8 @@ pub(crate) struct Peers {
     own: NodeId,
     peers: BTreeMap<NodeId, Peer>,
     header: PeerHeader,
+    /// Whether another node has ever said that its memory is full. Until then no write needs to look.
+    was_any_full: bool,
     /// Messages to whoever listens, for all of them.
     published: Vec<PeerMessage>,
     /// What one group here says to another one here about loans.
@@ -74,6 +76,7 @@ impl Peers {
                 memory_used: 0,
                 incarnation,
             },
+            was_any_full: false,
             published: Vec::new(),
             loopback: Vec::new(),
             primaries: BTreeMap::new(),
@@ -268,6 +271,7 @@ impl Peers {
             peer.memory_limit = header.memory_limit;
             peer.memory_used = header.memory_used;
             peer.level = Some(header.level);
+            self.was_any_full |= is_full(header);
         }
     }
 
@@ -296,6 +300,12 @@ impl Peers {
             None => (self.header.memory_limit, self.header.memory_used),
         };
         (limit > 0).then(|| limit.saturating_sub(used))
+    }
+
+    /// False only if all nodes have room, as far as was heard.
+    #[inline]
+    pub(crate) fn may_lack_room(&self) -> bool {
+        self.was_any_full || is_full(&self.header)
     }
 
     /// Whether a node can hold so many bytes more, as far as was heard.
@@ -381,6 +391,10 @@ impl Peers {
         let heard = self.peers.get(&node).and_then(|peer| peer.level);
         heard.is_none_or(|heard| u32::from(heard) >= level)
     }
+}
+
+fn is_full(header: &PeerHeader) -> bool {
+    (1..=header.memory_used).contains(&header.memory_limit)
 }
 
 /// How many of these messages go into the next frame: at least one.

@@ -81,6 +81,7 @@ impl<'a> Args<'a> {
 
     /// The sum of the arguments' lengths in bytes, without what the protocol puts around them.
     #[must_use]
+    #[inline]
     pub fn payload_bytes(&self) -> usize {
         self.ranges.iter().map(|range| range.len()).sum()
     }

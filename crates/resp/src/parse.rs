@@ -181,7 +181,7 @@ impl Progress {
 
     /// The number in the line at `at`, behind its first byte, and moves behind the line. `None` if
     /// the line is not whole. What is not a number counts as [`NOT_A_NUMBER`].
-    #[inline]
+    #[inline(always)]
     fn header(
         &mut self,
         bytes: &[u8],
@@ -293,7 +293,7 @@ impl Rules<'_> {
 /// The number that starts at `at` and where its line ends, if it is of the usual kind: one to eight
 /// digits in the one form allowed, with the line end behind them. Everything else takes the long
 /// way.
-#[inline]
+#[inline(always)]
 fn short_number(bytes: &[u8], at: usize) -> Option<(u32, usize)> {
     const DIGITS_MAX: usize = 8;
     let rest = bytes.get(at..)?;

@@ -251,12 +251,14 @@ impl Clients {
 impl Index<ConnId> for Clients {
     type Output = Client;
 
+    #[inline]
     fn index(&self, conn: ConnId) -> &Client {
         self.get(conn).expect("an open connection")
     }
 }
 
 impl IndexMut<ConnId> for Clients {
+    #[inline]
     fn index_mut(&mut self, conn: ConnId) -> &mut Client {
         self.get_mut(conn).expect("an open connection")
     }

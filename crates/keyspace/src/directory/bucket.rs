@@ -13,6 +13,7 @@ use triomphe::{Arc, UniqueArc};
 
 use super::Item;
 use super::index::Index;
+use crate::counted;
 use crate::limits::BUCKET_ITEMS_MAX;
 use crate::position::Position;
 
@@ -72,7 +73,7 @@ impl<T> Default for Copies<T> {
 }
 
 /// The bucket to change: a layer or a copy, if a view holds it.
-#[inline]
+#[inline(always)]
 pub(super) fn own<'a, T: Clone>(
     bucket: &'a mut Arc<Bucket<T>>,
     copies: &mut Copies<T>,
@@ -80,7 +81,7 @@ pub(super) fn own<'a, T: Clone>(
     if bucket.layer.is_some() || Arc::strong_count(bucket) > 1 {
         part_from_views(bucket, copies);
     }
-    Arc::make_mut(bucket)
+    counted::own(bucket)
 }
 
 #[cold]
@@ -199,6 +200,25 @@ impl<T> Bucket<T> {
         Err(place)
     }
 
+    /// Where the item is. A right guess saves the search.
+    #[inline]
+    pub(super) fn place_of(
+        &self,
+        depth: u8,
+        (at, guess): (Position, Option<usize>),
+        order: impl Fn(&T) -> Ordering,
+    ) -> Option<usize> {
+        let is_it = |item: &Item<T>| item.position == at && order(&item.value).is_eq();
+        let guess = guess.filter(|place| self.get(*place).is_some_and(is_it));
+        guess.or_else(|| self.search(depth, at, order).ok())
+    }
+
+    /// Whether all its items lie before a position.
+    pub(crate) fn ends_before(&self, at: Position) -> bool {
+        let last = self.len().checked_sub(1);
+        last.is_none_or(|last| self.item(last).position < at)
+    }
+
     /// Where a position would stand if all were spread evenly.
     pub(super) fn interpolated(&self, depth: u8, at: Position) -> usize {
         let fraction = at.0.checked_shl(u32::from(depth)).unwrap_or(0);
@@ -224,7 +244,7 @@ impl<T> Bucket<T> {
     }
 
     /// The same, from a guess.
-    #[inline]
+    #[inline(always)]
     pub(super) fn step_to(&self, at: Position, mut place: usize) -> usize {
         let len = self.len();
         if place < len && self.item(place).position < at {
@@ -273,7 +293,7 @@ impl<T: Clone> Bucket<T> {
     ) -> bool {
         let len = self.len();
         // Moves bring their items in order.
-        let is_last = len > 0 && self.item(len - 1).position < item.position;
+        let is_last = len > 0 && self.ends_before(item.position);
         let found = if is_last {
             Err(len)
         } else {

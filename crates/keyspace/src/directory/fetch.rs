@@ -19,8 +19,12 @@ pub(crate) fn fetch<T>(all: &[Option<T>], read: impl Fn(&T) -> u64) {
 }
 
 impl<T: Clone> Directory<T> {
-    /// The first item at each of at most [`WARM_KEYS_MAX`] positions.
-    pub(crate) fn find_all(&self, positions: &[Position]) -> [Option<&T>; WARM_KEYS_MAX] {
+    /// The first item at each of at most [`WARM_KEYS_MAX`] positions. Notes their places in their buckets.
+    pub(crate) fn find_all(
+        &self,
+        positions: &[Position],
+        places: &mut [usize; WARM_KEYS_MAX],
+    ) -> [Option<&T>; WARM_KEYS_MAX] {
         let len = positions.len();
         let mut nodes = [Some(&*self.root); WARM_KEYS_MAX];
         let mut buckets = [None; WARM_KEYS_MAX];
@@ -47,7 +51,7 @@ impl<T: Clone> Directory<T> {
         fetch(&buckets[..len], |(bucket, _)| bucket.len() as u64);
         let lookups = || buckets.iter().flatten().zip(positions).enumerate();
 
-        let (mut places, mut guessed) = ([0; WARM_KEYS_MAX], [None; WARM_KEYS_MAX]);
+        let mut guessed = [None; WARM_KEYS_MAX];
         for (n, ((bucket, depth), at)) in lookups() {
             places[n] = bucket.interpolated(*depth, *at);
             guessed[n] = bucket.get(places[n]);
@@ -69,8 +73,9 @@ impl<T: Clone> Directory<T> {
 
         let mut found = [None; WARM_KEYS_MAX];
         for (n, ((bucket, _), at)) in lookups() {
-            let item = bucket.get(bucket.step_to(*at, places[n]));
-            found[n] = item
+            places[n] = bucket.step_to(*at, places[n]);
+            found[n] = bucket
+                .get(places[n])
                 .filter(|item| item.position == *at)
                 .map(|item| &item.value);
         }
@@ -87,7 +92,8 @@ mod tests {
     #[test]
     fn lookups_of_any_depth_find_what_is_there() {
         let (mut directory, mut prng) = (Directory::default(), Prng::new(1));
-        assert_eq!(directory.find_all(&[Position(7)])[0], None);
+        let places = &mut [0; WARM_KEYS_MAX];
+        assert_eq!(directory.find_all(&[Position(7)], places)[0], None);
         // A third are spread evenly, and the others crowd as under one hash tag.
         let positions: Vec<_> = (0..9000)
             .map(|n| Position(prng.next_u64() >> (n % 3 * 14)))
@@ -96,7 +102,7 @@ mod tests {
             directory.insert(*at, at.0, |other| other.cmp(&at.0));
         }
         for some in positions.chunks(WARM_KEYS_MAX) {
-            for (found, at) in directory.find_all(some).into_iter().zip(some) {
+            for (found, at) in directory.find_all(some, places).into_iter().zip(some) {
                 assert_eq!(found, (at.0 % 2 == 0).then_some(&at.0));
             }
         }

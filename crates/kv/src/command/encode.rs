@@ -75,6 +75,7 @@ impl<'a> Encoder<'a> {
         self
     }
 
+    #[inline]
     pub(super) fn argument(&mut self, bytes: &[u8]) -> &mut Self {
         put_block(self.out, bytes);
         self
@@ -99,39 +100,45 @@ pub(crate) struct Decoded<'a> {
 }
 
 impl<'a> Decoded<'a> {
+    /// No command yet.
+    pub(crate) const BLANK: Self = Self {
+        operation: 0,
+        bytes: &[],
+        few: [const { 0..0 }; FEW],
+        many: Vec::new(),
+        count: 0,
+    };
+
     /// Finds the arguments; nothing may follow them.
     #[inline]
     pub(crate) fn new(bytes: &'a [u8]) -> Result<Self, Malformed> {
+        let mut decoded = Self::BLANK;
+        decoded.read(bytes).map(|()| decoded)
+    }
+
+    /// The same in place of what it was.
+    #[inline]
+    pub(crate) fn read(&mut self, bytes: &'a [u8]) -> Result<(), Malformed> {
         let mut reader = Reader::new(bytes);
-        let operation = reader.u16("operation")?;
+        self.operation = reader.u16("operation")?;
         let count = reader.varint("argument count")? as usize;
         if count > reader.remaining() {
             return Err(reader.malformed("argument count"));
         }
-        let mut few = [const { 0..0 }; FEW];
-        let mut many = Vec::new();
-        if count > FEW {
-            many.reserve_exact(count);
-        }
-        for number in 0..count {
+        (self.bytes, self.count) = (bytes, count);
+        let ranges = self.few.get_mut(..count).unwrap_or_else(|| {
+            self.many.resize(count, 0..0);
+            &mut self.many
+        });
+        for range in ranges {
             let len = reader.block("argument")?.len();
             let end = reader.position();
-            let range = (end - len) as u32..end as u32;
-            match few.get_mut(number) {
-                Some(place) if count <= FEW => *place = range,
-                _ => many.push(range),
-            }
+            *range = (end - len) as u32..end as u32;
         }
-        reader.end("command")?;
-        Ok(Self {
-            operation,
-            bytes,
-            few,
-            many,
-            count,
-        })
+        reader.end("command")
     }
 
+    #[inline]
     pub(crate) fn args(&self) -> Args<'_> {
         Args::new(self.bytes, self.ranges())
     }
@@ -280,6 +287,23 @@ mod tests {
             fuzz(&out);
             out.push(0);
             assert!(Decoded::new(&out).is_err(), "a rest");
+        }
+    }
+
+    #[test]
+    fn nothing_stays_of_the_command_that_was_read_before() {
+        let commands = [3, 100, 9, 0, 20, 8, 1].map(|count: usize| {
+            let args: kvorum_resp::ArgsBuf = (0..count).map(|n| "a".repeat(n + count)).collect();
+            let mut out = Vec::new();
+            Encoder::new(&mut out)
+                .begin(2, count)
+                .arguments(args.as_args(), 0);
+            (out, args)
+        });
+        let mut decoded = Decoded::BLANK;
+        for (bytes, args) in &commands {
+            decoded.read(bytes).expect("well formed");
+            assert_eq!(decoded.args(), args.as_args());
         }
     }
 

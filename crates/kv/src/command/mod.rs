@@ -117,7 +117,8 @@ pub fn find(args: Args<'_>) -> Result<&'static Spec, Refusal> {
     if !spec.takes(args.len()) || matches!(spec.run, Run::Container) {
         return Err(refusal::wrong_arity(spec.name));
     }
-    if keys_of(spec, args).any(|name| key_of(name).len() > KEY_BYTES_MAX) {
+    let is_too_long = |name| key_of(name).len() > KEY_BYTES_MAX;
+    if args.payload_bytes() > KEY_BYTES_MAX && keys_of(spec, args).any(is_too_long) {
         return Err(refusal::key_too_long());
     }
     Ok(spec)
@@ -125,19 +126,20 @@ pub fn find(args: Args<'_>) -> Result<&'static Spec, Refusal> {
 
 /// The keys of a request, in order.
 #[must_use]
-#[inline]
+#[inline(always)]
 pub fn keys_of<'a>(spec: &Spec, args: Args<'a>) -> KeysOf<'a> {
-    match spec.keys {
-        Keys::Wrapped { at } if args.len() > at => {
-            let wrapped = args.skip(at);
-            match table::of_request(wrapped) {
-                Some(inner) if !matches!(inner.keys, Keys::Wrapped { .. }) => {
-                    KeysOf::new(inner.keys, wrapped, 0)
-                }
-                _ => KeysOf::new(Keys::None, wrapped, 0),
-            }
-        }
-        keys => KeysOf::new(keys, args, 0),
+    let (keys, args) = match spec.keys {
+        Keys::Wrapped { at } if args.len() > at => (keys_inside(args.skip(at)), args.skip(at)),
+        _ => (&spec.keys, args),
+    };
+    KeysOf::new(keys, args, 0)
+}
+
+/// Where the command in a session's request has its keys.
+fn keys_inside(wrapped: Args<'_>) -> &'static Keys {
+    match table::of_request(wrapped) {
+        Some(inner) if !matches!(inner.keys, Keys::Wrapped { .. }) => &inner.keys,
+        _ => &Keys::None,
     }
 }
 
@@ -285,17 +287,18 @@ impl<'a> Command<'a> {
     #[must_use]
     #[inline]
     pub fn decode(bytes: &'a [u8]) -> Self {
-        let decoded = match Decoded::new(bytes) {
-            Ok(decoded) => decoded,
-            Err(error) => panic!("a logged command of {} bytes: {error}", bytes.len()),
-        };
-        let Some(spec) = table::by_operation(decoded.operation) else {
-            panic!(
-                "a logged command of unknown operation {}",
-                decoded.operation
-            );
-        };
+        let mut decoded = Decoded::BLANK;
+        let spec = read_logged(bytes, &mut decoded);
         Self { spec, decoded }
+    }
+
+    /// Becomes another command. Moving a new one here would cost as much as decoding it.
+    ///
+    /// # Panics
+    /// As [`Command::decode`].
+    #[inline]
+    pub fn decode_again(&mut self, bytes: &'a [u8]) {
+        self.spec = read_logged(bytes, &mut self.decoded);
     }
 
     /// What it is.
@@ -306,15 +309,14 @@ impl<'a> Command<'a> {
 
     /// Its keys, in order: of a session's command, those of the command in it.
     #[must_use]
+    #[inline(always)]
     pub fn keys(&self) -> KeysOf<'_> {
         let args = self.decoded.args();
-        match self.spec.keys {
-            Keys::Wrapped { .. } => {
-                let inner = session::wrapped(args).1;
-                KeysOf::new(inner.keys, args.skip(1), name_of(inner))
-            }
-            keys => KeysOf::new(keys, args, name_of(self.spec)),
-        }
+        let (spec, args) = match self.spec.keys {
+            Keys::Wrapped { .. } => (session::wrapped(args).1, args.skip(1)),
+            _ => (self.spec, args),
+        };
+        KeysOf::new(&spec.keys, args, name_of(spec))
     }
 
     /// The slots that it is about as a whole, if it has them instead of keys.
@@ -361,6 +363,15 @@ impl<'a> Command<'a> {
     }
 }
 
+fn read_logged<'a>(bytes: &'a [u8], decoded: &mut Decoded<'a>) -> &'static Spec {
+    if let Err(error) = decoded.read(bytes) {
+        panic!("a logged command of {} bytes: {error}", bytes.len());
+    }
+    let operation = decoded.operation;
+    table::by_operation(operation)
+        .unwrap_or_else(|| panic!("a logged command of unknown operation {operation}"))
+}
+
 pub(crate) fn run(spec: &Spec, keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     keyspace.meter().add(units_of(spec));
     reach::announce(keyspace, spec, args);
@@ -374,7 +385,7 @@ pub(crate) fn run(spec: &Spec, keyspace: &mut Keyspace, args: Args<'_>, replies:
             if let Some(before) = before {
                 events::note_changes(keyspace, spec, args, &before);
             }
-            if spec.keys == Keys::None {
+            if matches!(spec.keys, Keys::None) {
                 keyspace.aftermath_mut().removed_unnamed |=
                     spec.spread() == Spread::All || sweep::is_logged_sweep(spec);
             }
@@ -399,7 +410,7 @@ fn name_of(spec: &Spec) -> i32 {
 
 /// The keys of a command as it is applied.
 pub(crate) fn keys_of_applied<'a>(spec: &Spec, args: Args<'a>) -> KeysOf<'a> {
-    KeysOf::new(spec.keys, args, name_of(spec))
+    KeysOf::new(&spec.keys, args, name_of(spec))
 }
 
 /// Decodes and applies one encoded command.
@@ -517,12 +528,12 @@ impl<'a> KeysOf<'a> {
         self.next().map(slot_of).unwrap_or_default()
     }
 
-    #[inline]
-    fn new(keys: Keys, args: Args<'a>, name: i32) -> Self {
-        let (next, end, step) = range_of(keys, args.len(), name);
+    #[inline(always)]
+    fn new(keys: &Keys, args: Args<'a>, name: i32) -> Self {
+        let (next, end, step) = range_of(*keys, args.len(), name);
         let listed = match keys {
             Keys::Range { .. } => Vec::new(),
-            _ => Self::listed(keys, args, name),
+            _ => Self::listed(*keys, args, name),
         };
         Self {
             args,

@@ -63,7 +63,7 @@ impl<'a> Operation<'a> {
     #[must_use]
     #[inline]
     pub fn names(&self) -> KeysOf<'a> {
-        KeysOf::new(self.spec.keys, self.args, 0)
+        KeysOf::new(&self.spec.keys, self.args, 0)
     }
 
     /// Whether it goes through the log. A read in a session does.

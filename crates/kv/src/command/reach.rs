@@ -57,9 +57,13 @@ fn reads_values(spec: &Spec, args: Args<'_>) -> bool {
 /// them.
 #[inline]
 pub(crate) fn announce(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) {
-    if keyspace.reach().is_none() {
-        return;
+    if keyspace.reach().is_some() {
+        announce_in_step(keyspace, spec, args);
     }
+}
+
+#[inline(never)]
+fn announce_in_step(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) {
     match spec.keys {
         Keys::None if is_about_all(spec) => keyspace.need_all_here(),
         Keys::Wrapped { .. } | Keys::Transaction => {}

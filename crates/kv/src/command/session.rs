@@ -215,7 +215,7 @@ const TOO_LONG_TO_KEEP: &str = "ERR it was done, and its reply was more than a s
 fn apply_once(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let (head, inner) = wrapped(args);
     let inner_args = args.skip(1);
-    let mut keys = KeysOf::new(inner.keys, inner_args, super::name_of(inner));
+    let mut keys = KeysOf::new(&inner.keys, inner_args, super::name_of(inner));
     let Some(key) = keys.next() else {
         panic!("a session's command without a key: '{}'", inner.name);
     };

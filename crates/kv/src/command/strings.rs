@@ -406,6 +406,9 @@ impl<'a> Options<'a> {
 }
 
 fn resolve_set(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    if args.len() == 3 {
+        return encode_set(out, (args.get(1), args.get(2)), (0, Ends::Never), None);
+    }
     let options = Options::parse(args, 3, Taker::Set(out.follows(Rule::NewerCommands)))?;
     let how = (options.flags, options.ends("set")?);
     encode_set(out, (args.get(1), args.get(2)), how, options.comparison)
@@ -443,6 +446,10 @@ pub(super) fn reads_old(args: Args<'_>) -> bool {
 fn apply_set(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let at = keyspace.locate(args.get(0));
     let (value, mut options) = (Fresh::Text(args.get(1)), Reader::new(args.get(2)));
+    if options.is_empty() && args.len() == 3 {
+        keyspace.put(at, value, Lifetime::Endless);
+        return replies.ok();
+    }
     let flags = options.u8("flags").unwrap_or(0);
     let ends = Ends::logged(&mut options);
     if flags == 0 && ends != Ends::AsBefore && args.len() == 3 {

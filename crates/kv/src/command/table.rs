@@ -123,7 +123,10 @@ fn place_of(name: &[u8]) -> Option<usize> {
     }
     let mut place = hash_name(name) % NAME_PLACES;
     while let Some(spec) = NAMES[place] {
-        if spec.name.as_bytes().eq_ignore_ascii_case(name) {
+        let mut letters = spec.name.bytes().zip(name);
+        if spec.name.len() == name.len()
+            && letters.all(|(own, other)| own == other.to_ascii_lowercase())
+        {
             return Some(place);
         }
         place = (place + 1) % NAME_PLACES;
@@ -256,6 +259,18 @@ const fn with_operation(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_command_is_found_in_any_case() {
+        for spec in all() {
+            for name in [spec.name.to_lowercase(), spec.name.to_uppercase()] {
+                assert_eq!(
+                    lookup(name.as_bytes()).map(|found| found.name),
+                    Some(spec.name)
+                );
+            }
+        }
+    }
 
     #[test]
     fn every_command_is_found_by_its_number() {

@@ -272,7 +272,7 @@ pub(super) fn keys_of_request(args: Args<'_>) -> Vec<&[u8]> {
     let mut keys: Vec<&[u8]> = parts.versions.iter().map(|(key, _)| *key).collect();
     for words in parts.commands() {
         if let Some(spec) = table::of_request(words).filter(|spec| is_keyed(spec)) {
-            keys.extend(KeysOf::new(spec.keys, words, 0));
+            keys.extend(KeysOf::new(&spec.keys, words, 0));
         }
     }
     keys
@@ -394,7 +394,7 @@ fn encode_part(part: Part<'_>, out: &mut Vec<u8>) -> Result<(), Refusal> {
     if let Err(refusal) = resolve(spec, words, out) {
         let mut reply = Vec::new();
         refusal.reply(&mut Replies::stored(&mut reply));
-        let keys: Vec<&[u8]> = KeysOf::new(spec.keys, words, 0).collect();
+        let keys: Vec<&[u8]> = KeysOf::new(&spec.keys, words, 0).collect();
         put_answer(&reply, &keys, out);
     }
     Ok(())

@@ -84,6 +84,7 @@ impl Store {
         let own = self.shared.config.memory_bytes_max;
         let mut members = group.raft.membership().nodes.values();
         own.is_some_and(|limit| self.logical_bytes() >= limit)
-            || members.any(|node| !self.shared.peers.has_room(*node, 0))
+            || self.shared.peers.may_lack_room()
+                && members.any(|node| !self.shared.peers.has_room(*node, 0))
     }
 }

@@ -110,7 +110,8 @@ impl EntryBuilder {
     ) -> Result<(), E> {
         let start = self.bytes.len();
         let gap = self.length_bytes;
-        self.bytes.resize(start + gap, 0);
+        self.bytes.extend_from_slice(&[0; VARINT_BYTES_MAX]);
+        self.bytes.truncate(start + gap);
         if let Err(refusal) = write(&mut self.bytes) {
             self.bytes.truncate(start);
             return Err(refusal);
@@ -169,9 +170,11 @@ impl EntryBuilder {
     }
 }
 
+const VARINT_BYTES_MAX: usize = 10;
+
 /// A varint on the stack: its bytes and how many of them count.
-fn varint(value: usize) -> ([u8; 10], usize) {
-    let mut bytes = [0; 10];
+fn varint(value: usize) -> ([u8; VARINT_BYTES_MAX], usize) {
+    let mut bytes = [0; VARINT_BYTES_MAX];
     let mut rest = value as u64;
     let mut used = 0;
     loop {
@@ -475,6 +478,7 @@ impl Commands<'_> {
 impl<'a> Iterator for Commands<'a> {
     type Item = &'a [u8];
 
+    #[inline]
     fn next(&mut self) -> Option<&'a [u8]> {
         if self.reader.is_empty() {
             return None;

@@ -228,7 +228,9 @@ pub fn bytes(message: &PeerMessage) -> usize {
 /// If the frame would have 4 GiB or more.
 #[must_use]
 pub fn encode(header: &PeerHeader, messages: &[PeerMessage]) -> Vec<Bytes> {
-    let mut head = vec![0; PREFIX_BYTES + FIXED_BYTES];
+    // Room for most frames, which would otherwise grow three times.
+    let mut head = Vec::with_capacity(192);
+    head.resize(PREFIX_BYTES + FIXED_BYTES, 0);
     let mut pieces = vec![Bytes::new()];
     let (limit, used) = (header.memory_limit, header.memory_used);
     for number in [header.wall.get(), limit, used, header.incarnation] {

@@ -1,14 +1,12 @@
 //! The commands of one entry, one after the other: is the slot still served, may it meet a lock, who gets the
 //! reply.
 
-use std::hint::black_box;
-
 use kvorum_base::name::database_of;
 use kvorum_base::{Bug, Slot};
 use kvorum_front::{Origin, ReplyTo};
 use kvorum_kv::loans::LockedAt;
 use kvorum_kv::ranges::moves_boundary;
-use kvorum_kv::{Command, Keys, Keyspace, Reach, WARM_KEYS_MAX};
+use kvorum_kv::{Command, Keys, Keyspace, Reach, WARM_KEYS_MAX, warm_bytes};
 use kvorum_resp::Replies;
 
 use super::apply::State;
@@ -24,9 +22,12 @@ use crate::topology::Topology;
 use crate::transactions::apply::{apply_step, may_meet_lock, run_as_step};
 use crate::transactions::requests::Unfinished;
 
-const CACHE_LINE_BYTES: usize = 64;
-/// Read ahead for a group of commands: small ones have about two lines each.
-const WARM_LINES: usize = 2 * WARM_KEYS_MAX;
+/// Read ahead for a group of small commands. Each length in an entry tells where the next one is, so a decoder
+/// would wait for one cache line after the other.
+const WARM_BYTES: usize = 128 * WARM_KEYS_MAX;
+
+/// Bytes of an entry, and the command that they are or carry.
+type Logged<'a> = (&'a [u8], Option<Command<'a>>);
 
 /// Runs commands until all are run or there is no time left in this turn; the first one is run in any case.
 /// Says how many were run, and whether those are all.
@@ -45,7 +46,6 @@ pub(crate) fn run_commands(
     let spent_before = clients.spent(keyspace);
     let spent_max = spent_before.saturating_add(shared.budget.apply_units);
     let is_over = |count: usize, spent: u64| count > 0 && spent >= spent_max;
-    let decode = |logged| (logged, command_in(logged).map(Command::decode));
     let mut group = Vec::with_capacity(WARM_KEYS_MAX);
     let mut count = 0;
     let is_done = 'all: loop {
@@ -55,15 +55,9 @@ pub(crate) fn run_commands(
         if is_over(count, clients.spent(keyspace)) {
             break false;
         }
-        warm_bytes(commands.rest());
-        group.clear();
-        group.extend(commands.by_ref().take(WARM_KEYS_MAX).map(decode));
-        keyspace.warm(
-            group
-                .iter()
-                .flat_map(|(_, command)| command)
-                .flat_map(Command::keys),
-        );
+        decode_group(&mut commands, &mut group);
+        keyspace.warm(group.iter().flat_map(|(_, command)| command), Command::keys);
+        keyspace.warm_slots();
         for (logged, command) in &group {
             if is_over(count, clients.spent(keyspace)) {
                 break 'all false;
@@ -94,11 +88,22 @@ pub(crate) fn run_commands(
     (count, is_done)
 }
 
-/// Reads ahead in an entry. Each length there tells where the next one is, so a decoder would wait for one
-/// cache line after the other.
-fn warm_bytes(rest: &[u8]) {
-    let lines = rest.iter().step_by(CACHE_LINE_BYTES).take(WARM_LINES);
-    black_box(lines.fold(0, |seen, byte| seen ^ byte));
+/// Decodes the next commands into the places of the last ones.
+fn decode_group<'a>(commands: &mut Commands<'a>, group: &mut Vec<Logged<'a>>) {
+    let (rest, mut len) = (commands.rest(), 0);
+    warm_bytes(&rest[..rest.len().min(WARM_BYTES)]);
+    for logged in commands.take(WARM_KEYS_MAX) {
+        match (group.get_mut(len), command_in(logged)) {
+            (Some((place, Some(command))), Some(bytes)) => {
+                *place = logged;
+                command.decode_again(bytes);
+            }
+            (Some(place), bytes) => *place = (logged, bytes.map(Command::decode)),
+            (None, bytes) => group.push((logged, bytes.map(Command::decode))),
+        }
+        len += 1;
+    }
+    group.truncate(len);
 }
 
 /// Entries have a checksum, and the level keeps steps away from programs that do not know them.

@@ -114,8 +114,7 @@ impl Round {
     ) -> bool {
         let (mut left, mut done, mut has_time) = (Vec::new(), 0, true);
         'reads: for group in self.reads.chunks(WARM_KEYS_MAX) {
-            let keys = |read: &'_ Read| keys_of(read.spec, self.args(read));
-            keyspace.warm(group.iter().flat_map(keys));
+            keyspace.warm(group, |read| keys_of(read.spec, self.args(read)));
             for read in group {
                 if !has_time {
                     break 'reads;

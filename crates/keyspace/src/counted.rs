@@ -1,0 +1,17 @@
+//! Copy on write for the counted parts of a keyspace.
+
+use triomphe::Arc;
+
+/// What no view holds. The rare copy is out of line, or each caller would have room for it on its stack.
+#[inline(always)]
+pub(crate) fn own<T: Clone>(counted: &mut Arc<T>) -> &mut T {
+    #[cold]
+    #[inline(never)]
+    fn copy<T: Clone>(counted: &mut Arc<T>) {
+        Arc::make_mut(counted);
+    }
+    if !counted.is_unique() {
+        copy(counted);
+    }
+    Arc::get_mut(counted).expect("nobody else holds a copy")
+}
