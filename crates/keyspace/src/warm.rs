@@ -6,8 +6,8 @@
 //! they will look at is looked at once for all of them, stage by stage: within a stage nothing depends
 //! on anything, and the processor waits for many lines at a time instead of one.
 //!
-//! The keyspace remembers where those keys stand, so that their commands need not hash them or search for them
-//! again. Nothing else is changed, decided or kept: without it all results are the same, and later.
+//! The keyspace remembers where those keys stand, so that their commands need not hash them or search for
+//! them again. Nothing else is changed, decided or kept: without it all results are the same, and later.
 
 use std::hint::black_box;
 use std::ops::Range;
@@ -29,8 +29,8 @@ const CACHE_LINE_BYTES: usize = 64;
 /// A longer key is hashed again.
 const REMEMBERED_KEY_BYTES_MAX: usize = 256;
 
-/// The keys that were fetched last, in order. Invariant: the position of a remembered key follows from its name
-/// alone, so it holds for as long as the key's database is not ordered.
+/// The keys that were fetched last, in order. Invariant: the position of a remembered key follows from its
+/// name alone, so it holds for as long as the key's database is not ordered.
 #[derive(Default, Debug)]
 pub(crate) struct Warmed {
     names: Vec<u8>,

@@ -4,8 +4,8 @@
 //! follower's apply would so hold up its own log thread, or a primary on the same machine. With a core of its
 //! own, the lane gets the processor back at once.
 //!
-//! A crowded node also makes the offer before and after each turn. Otherwise the nodes of one machine interrupt
-//! each other for every frame, and each pays a whole turn for one or two requests.
+//! A crowded node also makes the offer before and after each turn. Otherwise the nodes of one machine
+//! interrupt each other for every frame, and each pays a whole turn for one or two requests.
 //!
 //! A program that computes without a pause takes each offer for milliseconds, and acknowledgements wait as
 //! long: that costs a quarter of the pipelined writes. So the lane stops for a while if many waits are long.

@@ -2,7 +2,7 @@
 //!
 //! Each item is a varint length and that many bytes. All items are one stream, cut into pieces of equal size
 //! wherever the cut falls, so that one large value does not make one large piece: pieces are what is written
-//! and synced at once, and what a frame to a follower holds. A file is its pieces, one behind the other.
+//! at once, and what a frame to a follower holds. A file is its pieces, one behind the other.
 //!
 //! | offset | size | field of a piece | |
 //! |---|---|---|---|

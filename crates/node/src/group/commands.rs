@@ -22,8 +22,8 @@ use crate::topology::Topology;
 use crate::transactions::apply::{apply_step, may_meet_lock, run_as_step};
 use crate::transactions::requests::Unfinished;
 
-/// Read ahead for a group of small commands. Each length in an entry tells where the next one is, so a decoder
-/// would wait for one cache line after the other.
+/// Read ahead for a group of small commands. Each length in an entry tells where the next one is, so a
+/// decoder would wait for one cache line after the other.
 const WARM_BYTES: usize = 128 * WARM_KEYS_MAX;
 
 /// Bytes of an entry, and the command that they are or carry.

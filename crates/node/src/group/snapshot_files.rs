@@ -22,7 +22,7 @@ pub enum SnapshotWriter {
 }
 
 impl SnapshotWriter {
-    /// Does about 1 MiB of the work.
+    /// Does at most about 1 MiB of the work.
     ///
     /// # Errors
     /// If the base of a patch is damaged.

@@ -7,8 +7,8 @@
 //!
 //! A spared follower is up to a tick behind. So none is spared while a client or a hand-over waits for one.
 //!
-//! If several groups write on one machine, the nodes are *crowded* instead: each has work all the time, and they
-//! compete for the processors. The shell then gives way around each turn.
+//! If several groups write on one machine, the nodes are *crowded* instead: each has work all the time, and
+//! they compete for the processors. The shell then gives way around each turn.
 
 use kvorum_base::NodeId;
 

@@ -160,9 +160,9 @@ impl Disk {
     pub fn append_here(&mut self, append: Append) -> Result<Option<BatchSeq>, String> {
         assert_eq!(self.outstanding, 0, "batches are written in their order");
         match self.writer.append(&append) {
-            Ok(nanos) => {
+            Ok(()) => {
                 self.writer.metrics.inline_syncs.one();
-                self.policy.observe(nanos);
+                self.observe();
                 Ok(Some(append.upto))
             }
             Err(Unwritten::NoRoom(_)) => {
@@ -187,7 +187,13 @@ impl Disk {
     /// Notes that the log thread reported one batch.
     pub fn reported(&mut self) {
         self.outstanding -= 1;
-        self.policy.observe(self.writer.metrics.last_sync_nanos());
+        self.observe();
+    }
+
+    fn observe(&mut self) {
+        if let Some(nanos) = self.writer.usual_nanos() {
+            self.policy.observe(nanos);
+        }
     }
 
     /// Makes the segment's file; a report follows.

@@ -5,8 +5,9 @@
 //! bytes of an earlier use are the same. So the system never has to read a page in order to change it. The
 //! pieces of a snapshot are written like batches, and its file is cut to its length at the end.
 //!
-//! The first write of a reserved block changes the file system's records, and the sync has to write those too.
-//! So a small batch that reaches such blocks takes more zeros along, and the next batches only overwrite.
+//! The first write of a reserved block changes the file system's records, and the sync has to write those
+//! too. So a small batch that reaches such blocks takes more zeros along, and the next batches only
+//! overwrite.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -22,6 +23,9 @@ use super::segments::SegmentFiles;
 
 /// Written in one call.
 const WRITE_BYTES: usize = 2 << 20;
+/// The same through the cache. It holds them as one unit, and each later small batch costs as much as its
+/// unit is large: with 1 MiB half as much again.
+const CACHED_WRITE_BYTES: usize = 32 << 10;
 /// The zeros that a small batch takes along into reserved blocks.
 const AHEAD_BYTES: u64 = 256 << 10;
 /// For larger batches the file system's records cost less than writing each byte twice.
@@ -64,8 +68,8 @@ impl Pages {
         }
     }
 
-    /// Writes a batch. After an error it may be written again.
-    pub(super) fn write(&mut self, frame: &[u8], offset: u64) -> io::Result<()> {
+    /// Writes a batch, and says whether it took zeros along. After an error it may be written again.
+    pub(super) fn write(&mut self, frame: &[u8], offset: u64) -> io::Result<bool> {
         let start = offset - offset % PAGE_BYTES as u64;
         if offset != self.end {
             let mut tail = vec![0; (offset - start) as usize];
@@ -85,7 +89,10 @@ impl Pages {
                 .bytes(WRITE_BYTES.min((pages_end - at) as usize));
             bytes.read_exact(pages)?;
             if !self.direct.write(pages, at)? {
-                self.file.write_all_at(pages, at)?;
+                let offsets = (at..).step_by(CACHED_WRITE_BYTES);
+                for (part, offset) in pages.chunks(CACHED_WRITE_BYTES).zip(offsets) {
+                    self.file.write_all_at(part, offset)?;
+                }
             }
         }
         self.reserved_from = self.reserved_from.max(pages_end);
@@ -95,7 +102,7 @@ impl Pages {
         }
         self.tail.extend(&frame[frame.len().saturating_sub(kept)..]);
         self.end = end;
-        Ok(())
+        Ok(goes_ahead)
     }
 
     pub(super) fn sync(&self) -> io::Result<()> {
@@ -181,7 +188,8 @@ mod tests {
             (ahead - SECTOR, first_zeros_end),
             (SECTOR, 2 * ahead),
         ] {
-            pages.write(&vec![1; len], end as u64).expect("written");
+            let went_ahead = pages.write(&vec![1; len], end as u64).expect("written");
+            assert_eq!(went_ahead, len == SECTOR);
             end += len;
             let mut expected = vec![1; end];
             expected.resize(zeros_end, 0);

@@ -1,8 +1,8 @@
 //! Making a batch of the log durable, with what the manifest must say before and after it.
 //!
-//! A segment's blocks are all reserved or written, but a file system that copies on write (btrfs, ZFS, XFS with
-//! reflinks) needs new ones to overwrite them. A *write* that finds no room has lost nothing: the batch is
-//! still in memory, and is written again, whole and at the same place. A crash in between leaves a torn
+//! A segment's blocks are all reserved or written, but a file system that copies on write (btrfs, ZFS, XFS
+//! with reflinks) needs new ones to overwrite them. A *write* that finds no room has lost nothing: the batch
+//! is still in memory, and is written again, whole and at the same place. A crash in between leaves a torn
 //! batch, as any crash may. The manifest is written anew from its first byte at each attempt.
 //!
 //! A *sync* of the log that fails is never repeated, whatever its reason. A kernel reports a lost write once
@@ -45,6 +45,8 @@ pub(super) struct LogWriter {
     level: AtomicU32,
     faults: Faults,
     pub(super) metrics: Arc<Metrics>,
+    /// Whether the last batch took zeros along.
+    went_ahead: AtomicBool,
     /// Set by the first failure; asserted before each write.
     failed: AtomicBool,
 }
@@ -63,6 +65,7 @@ impl LogWriter {
             level: AtomicU32::new(LEVEL_FIRST),
             faults,
             metrics,
+            went_ahead: AtomicBool::new(false),
             failed: AtomicBool::new(false),
         }
     }
@@ -102,8 +105,13 @@ impl LogWriter {
         Ok(())
     }
 
-    /// One attempt to write and sync; the nanoseconds that it took.
-    pub(super) fn append(&self, append: &Append) -> Result<u64, Unwritten> {
+    /// How long the last batch took, if that tells how fast the disk is for a batch of its size.
+    pub(super) fn usual_nanos(&self) -> Option<u64> {
+        (!self.went_ahead.load(Ordering::Relaxed)).then(|| self.metrics.last_sync_nanos())
+    }
+
+    /// One attempt to write and sync.
+    pub(super) fn append(&self, append: &Append) -> Result<(), Unwritten> {
         assert!(
             !self.failed.load(Ordering::Acquire),
             "a write after a failed one"
@@ -117,7 +125,7 @@ impl LogWriter {
         let nanos = u64::try_from(begin.elapsed().as_nanos()).unwrap_or(u64::MAX);
         manifest.log_has_begun().map_err(of_manifest)?;
         self.metrics.synced(append.frame.len() as u64, nanos);
-        Ok(nanos)
+        Ok(())
     }
 
     fn write_and_sync(&self, append: &Append) -> Result<(), Unwritten> {
@@ -140,7 +148,8 @@ impl LogWriter {
             append.upto
         );
         self.faults.before_write().map_err(of_write)?;
-        pages.write(&append.frame, offset).map_err(of_write)?;
+        let went_ahead = pages.write(&append.frame, offset).map_err(of_write)?;
+        self.went_ahead.store(went_ahead, Ordering::Relaxed);
         self.faults.before_sync().map_err(of_sync)?;
         pages.sync().map_err(of_sync)
     }
