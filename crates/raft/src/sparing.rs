@@ -16,7 +16,7 @@ use crate::raft::{Raft, Role};
 /// A leader is busy after a tick with so many entries. With fewer, one append for all would save little.
 const BUSY_ENTRIES: u32 = 4;
 /// The content of a larger entry costs a follower more than the append.
-const ENTRY_BYTES_MAX: usize = 8 << 10;
+const ENTRY_BYTES_MAX: usize = 128 << 10;
 
 /// Whom a leader spares, and whether it may.
 #[derive(Debug, Default)]
