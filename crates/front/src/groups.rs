@@ -12,7 +12,7 @@ use crate::client::Asked;
 use crate::held::{Cause, Held, Ran};
 use crate::limits::LINK_OUTPUT_BYTES_PAUSE;
 use crate::requests::Call;
-use crate::{Door, Front, Process, Stamp};
+use crate::{Door, Front, Process, Series, Stamp};
 
 /// Said for a shard whose primary is not known. Nothing was proposed.
 pub const NO_PRIMARY: &str = "CLUSTERDOWN The cluster is down";
@@ -165,6 +165,8 @@ pub struct Order {
     pub writes: Vec<(GroupId, u64)>,
     /// The groups in which it may have reads that are not answered.
     pub reads: Vec<GroupId>,
+    /// What its last request has opened or continued. It holds only until anything else happens.
+    pub series: Option<Series>,
 }
 
 /// The groups in this process. The provided methods stand for a process without any.
@@ -179,6 +181,11 @@ pub trait Groups {
 
     /// Hands a request over; that of a cluster client with the order of its connection.
     fn submit(&mut self, request: &Request<'_>, order: Option<&mut Order>) -> Admission;
+
+    /// Takes the next request of a series; false, and nothing done, if it has to be submitted.
+    fn continue_series(&mut self, _: &Series, _: ReplyTo, _: Args<'_>, _: &mut Order) -> bool {
+        false
+    }
 
     /// How many waiters the key can serve if all want what this command does; all if it is led elsewhere.
     fn servable(&self, _key: &[u8], _spec: &Spec, _args: Args<'_>) -> u64 {

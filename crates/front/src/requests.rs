@@ -55,6 +55,7 @@ impl Front {
             return;
         };
         client.profile.active_tick = self.now_tick;
+        client.order.series = None;
         let mut scratch = std::mem::take(&mut self.scratch);
         while !data.is_empty() {
             let client = &mut self.clients[conn];
@@ -69,12 +70,15 @@ impl Front {
                 break;
             };
             self.counters.commands += 1;
-            self.permit(conn, &request, groups);
+            if !self.maybe_continue_series(conn, &request, groups) {
+                self.permit(conn, &request, groups);
+            }
         }
         self.scratch = scratch;
     }
 
-    /// Refuses a request that is wrong or not allowed, and passes any other on.
+    /// Refuses a request that is wrong or not allowed, and passes any other on. A check of its words, here or
+    /// later, also belongs into `series.rs`.
     #[inline]
     fn permit(&mut self, conn: ConnId, request: &Request<'_>, groups: &mut dyn Groups) {
         let Request { seq, args } = *request;

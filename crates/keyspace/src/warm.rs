@@ -144,7 +144,7 @@ impl Keyspace {
     }
 
     /// Where a key stands, if it was fetched and its turn is near.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn warmed_position(&self, name: &[u8]) -> Option<Position> {
         // Its database may have become an ordered one since.
         let position = self.warmed.borrow_mut().position_of(name);

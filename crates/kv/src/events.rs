@@ -100,9 +100,11 @@ fn look_at(keyspace: &Keyspace, name: &[u8]) -> Look {
 /// What the keys of a command are before it is applied, if somebody wants to know what it does. Those
 /// that consist of others are none: each of these is asked about.
 pub(crate) fn look_before(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> Option<Vec<Look>> {
-    let is_whole = !matches!(spec.keys, Keys::Wrapped { .. } | Keys::Transaction)
-        && spec.group != Group::Scripting;
-    let is_told = keyspace.notes_events() && spec.is_write() && is_whole;
+    let is_whole = || {
+        !matches!(spec.keys, Keys::Wrapped { .. } | Keys::Transaction)
+            && spec.group != Group::Scripting
+    };
+    let is_told = keyspace.notes_events() && spec.is_write() && is_whole();
     let looks = || keys_of_applied(spec, args).map(|name| look_at(keyspace, name));
     is_told.then(|| looks().collect())
 }

@@ -267,7 +267,7 @@ impl<T> Bucket<T> {
 }
 
 impl<T: Clone> Bucket<T> {
-    #[inline]
+    #[inline(always)]
     pub(super) fn value_mut(&mut self, place: usize) -> &mut T {
         let Some(layer) = &mut self.layer else {
             return &mut self.items[place].value;

@@ -521,6 +521,15 @@ impl Spec {
         self.is_read() || self.is_write()
     }
 
+    /// Whether this is its name, in any case.
+    #[must_use]
+    #[inline]
+    pub fn is_named(&self, name: &[u8]) -> bool {
+        let mut letters = self.name.bytes().zip(name);
+        self.name.len() == name.len()
+            && letters.all(|(own, other)| own == other.to_ascii_lowercase())
+    }
+
     /// Whether it reads the keyspace and does not change it.
     #[must_use]
     pub const fn is_read(&self) -> bool {

@@ -123,10 +123,7 @@ fn place_of(name: &[u8]) -> Option<usize> {
     }
     let mut place = hash_name(name) % NAME_PLACES;
     while let Some(spec) = NAMES[place] {
-        let mut letters = spec.name.bytes().zip(name);
-        if spec.name.len() == name.len()
-            && letters.all(|(own, other)| own == other.to_ascii_lowercase())
-        {
+        if spec.is_named(name) {
             return Some(place);
         }
         place = (place + 1) % NAME_PLACES;

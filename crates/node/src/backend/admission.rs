@@ -7,7 +7,8 @@ use kvorum_base::name::database_of;
 use kvorum_base::{Bug, GroupId, MoveId, NodeId, Slot};
 use kvorum_front::{Admission, Door, OVER_AN_ENTRY, Order, Origin, ReplyTo, Request};
 use kvorum_kv::ranges::NOT_IN_RANGES;
-use kvorum_kv::{CrossSlot, Keys, Operation, finds_nothing};
+use kvorum_kv::{CrossSlot, Keys, Operation, Spec, finds_nothing};
+use kvorum_resp::Args;
 
 use super::cluster_commands;
 use super::reach::{Way, must_go_alone};
@@ -153,7 +154,7 @@ impl Store {
     fn take(
         &mut self,
         request: &Request<'_>,
-        order: Option<&mut Order>,
+        mut order: Option<&mut Order>,
         (at, slot): (usize, Slot),
         (way, is_behind_write): (Way, bool),
     ) -> Admission {
@@ -188,22 +189,35 @@ impl Store {
             );
             return Admission::Taken;
         }
+        if let Some(order) = order.as_mut().filter(|_| is_write || !is_behind_write) {
+            order.series = self.series_of(request, at);
+        }
         if is_write && !only_looks || is_behind_write && !may_overtake {
             return self.log((request.operation, way), to, order, at);
         }
         if let Some(order) = order.filter(|order| !order.reads.contains(&group.id)) {
             order.reads.push(group.id);
         }
-        let since_tick = request
-            .deadline_tick
-            .saturating_sub(self.shared.config.deadline_ticks);
-        (self.groups[at].reads).push(to, spec, args, (since_tick, self.shared.now_tick));
+        self.add_read(at, to, (spec, args), request.deadline_tick);
         Admission::Taken
+    }
+
+    /// Adds a read to the next round of a group.
+    #[inline]
+    pub(super) fn add_read(
+        &mut self,
+        at: usize,
+        to: ReplyTo,
+        (spec, args): (&'static Spec, Args<'_>),
+        deadline_tick: u64,
+    ) {
+        let since_tick = deadline_tick.saturating_sub(self.shared.config.deadline_ticks);
+        (self.groups[at].reads).push(to, spec, args, (since_tick, self.shared.now_tick));
     }
 
     /// Adds a command to the open batch of a group. Unanswered reads of its connection must not see it, so
     /// they take their places before it in the log.
-    fn log(
+    pub(super) fn log(
         &mut self,
         (operation, way): (&Operation<'_>, Way),
         to: ReplyTo,
@@ -227,7 +241,9 @@ impl Store {
             })?;
             let is_read = !operation.is_write();
             let batch = batches.added(ReplyTo { is_read, ..to });
-            if let Some(order) = &mut order {
+            if let Some(order) = &mut order
+                && order.writes.last() != Some(&(*id, batch))
+            {
                 order.writes.retain(|(group, _)| group != id);
                 order.writes.push((*id, batch));
             }

@@ -1,7 +1,7 @@
 //! The groups of a node as the back end of its front end ([`kvorum_front`]).
 //!
 //! - [`admission`]: which group takes a request; [`keyless`]: if it names no key; [`room`]: if it has room;
-//! - [`reach`]: whether it needs other shards, or may meet a lock;
+//! - [`reach`]: whether it needs other shards, or may meet a lock; [`series`]: if it repeats a command;
 //! - [`long`]: reads that take long, a little in each turn;
 //! - [`cluster_commands`], [`info`], [`wait_command`]: what cluster clients ask about node and cluster.
 
@@ -12,11 +12,12 @@ mod keyless;
 pub(crate) mod long;
 mod reach;
 mod room;
+mod series;
 mod slot_stats;
 pub(crate) mod wait_command;
 
 use kvorum_base::Slot;
-use kvorum_front::{Admission, Door, Front, Groups, Order, Process, ReplyTo, Request};
+use kvorum_front::{Admission, Door, Front, Groups, Order, Process, ReplyTo, Request, Series};
 use kvorum_kv::{Keyspace, NO_VIEW, NodeCommand, Run, Spec};
 use kvorum_resp::limits::REPLY_TOO_LONG;
 use kvorum_resp::{Args, ArgsBuf, Replies, replay};
@@ -151,6 +152,16 @@ impl Groups for Store {
             Run::Node(_) => self.begin_wait(request, order.as_deref()),
             _ => self.admit(request, order),
         }
+    }
+
+    fn continue_series(
+        &mut self,
+        series: &Series,
+        to: ReplyTo,
+        args: Args<'_>,
+        order: &mut Order,
+    ) -> bool {
+        self.take_next(series, to, args, order)
     }
 
     fn servable(&self, key: &[u8], spec: &Spec, args: Args<'_>) -> u64 {

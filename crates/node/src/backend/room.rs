@@ -65,7 +65,7 @@ impl Store {
     }
 
     /// What a group's writes wait for, if too many do.
-    fn overload(&self, group: &Group) -> Option<&'static str> {
+    pub(super) fn overload(&self, group: &Group) -> Option<&'static str> {
         let uncommitted = group.batches.unproposed_bytes() + group.raft.uncommitted_bytes();
         let unsynced_bytes_max = self.shared.config.log_cache_bytes * UNSYNCED_CACHE_FACTOR;
         if uncommitted as u64 >= UNCOMMITTED_BYTES_MAX {

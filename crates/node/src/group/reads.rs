@@ -157,6 +157,7 @@ pub(crate) struct Ran {
 
 impl Reads {
     /// Adds a read, which came at `since_tick`, to the round that the end of this turn may ask for.
+    #[inline]
     pub(crate) fn push(
         &mut self,
         reply_to: ReplyTo,

@@ -66,7 +66,7 @@ pub(crate) struct Bench {
     behind: BTreeMap<NodeId, u64>,
     snapshot_after: u64,
     /// The highest level that nodes know which start from now on.
-    program: u16,
+    pub(crate) program: u16,
     cache: u64,
     /// Where the primary should be.
     preferred: Option<NodeId>,

@@ -8,6 +8,7 @@ mod links;
 mod loan_format;
 mod recovery;
 mod replicas;
+mod series;
 mod snapshots;
 mod sparing;
 mod wal;

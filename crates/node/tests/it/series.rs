@@ -1,0 +1,50 @@
+//! A pipeline that repeats a command is answered like the same requests one by one.
+
+use kvorum_base::slot::slot_of;
+use kvorum_kv::LEVEL_MAX;
+use kvorum_kv::limits::KEY_BYTES_MAX;
+
+use crate::budget::primary;
+use crate::host::Bench;
+
+/// All that the client is told, if it sends so many requests at once. The key `m` lies in a second shard.
+fn told(requests: &[String], at_once: usize) -> String {
+    let mut bench = Bench::new();
+    (bench.program, bench.second_shard) = (LEVEL_MAX as u16, Some(slot_of(b"m")));
+    bench.make(3);
+    bench.tick(300);
+    let primary = primary(&mut bench);
+    bench.trace.clear();
+    for some in requests.chunks(at_once) {
+        bench.send("c", primary, some);
+        bench.settle();
+    }
+    let lines = bench
+        .trace
+        .lines()
+        .filter_map(|line| line.strip_prefix("c: "));
+    Vec::from_iter(lines.flat_map(str::split_whitespace)).join(" ")
+}
+
+#[test]
+fn what_depends_on_the_words_is_checked_for_each_request() {
+    let long = "k".repeat(KEY_BYTES_MAX + 1);
+    let too_long = format!("GET a;*2\r\n$3\r\nGET\r\n${}\r\n{long};GET a", long.len());
+    for (pipeline, part) in [
+        ("INCR a;incr a;INCR m;INCR a;DECR a;GET m", ":3 :2"),
+        ("GET a;GET a b;GET;GET a", "wrong number"),
+        ("INCRBY a 1;INCRBY a x;INCRBY a 2;INCRBY a 3", ":3 :6"),
+        (
+            "GET a;GET a;INCR a;INCR a;GET a;GET a;INCR a",
+            "$1 2 $1 2 :3",
+        ),
+        ("INCR a;MULTI;INCR a;INCR a;EXEC;INCR a", "+QUEUED +QUEUED"),
+        (r#"INCR a;INCR "\xff\x01a";GET "\xff\x01a""#, "$1 1"),
+        (&too_long, "-ERR"),
+    ] {
+        let requests: Vec<_> = pipeline.split(';').map(str::to_owned).collect();
+        let together = told(&requests, requests.len());
+        assert_eq!(together, told(&requests, 1));
+        assert!(together.contains(part), "{together}");
+    }
+}
