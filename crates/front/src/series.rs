@@ -1,7 +1,7 @@
 //! A short way for a pipeline that repeats one command.
 //!
 //! Most checks of a request depend only on its client, its command and its group, and nothing changes those
-//! within one read of a socket. So a group that takes a cluster client's request may open a *series*. Each
+//! within one read of a socket. So a cluster client's request that is admitted may open a *series*. Each
 //! next request with the same command is checked only for what depends on its words. Any other request ends
 //! the series and goes the whole way.
 

@@ -109,6 +109,21 @@ fn assert_log_of_scripts(port: u16) {
 }
 
 #[test]
+fn each_key_of_a_pipeline_is_checked() {
+    let _turn = my_turn();
+    let dir = TempDir::new();
+    let nodes = cluster_of(&dir, 1, 1, |_| vec!["--password=first".to_owned()], &[]);
+    let admin = &mut logged_in(nodes[0].redis_port(), "first");
+    until(admin, "ACL SETUSER ann on >pass ~a* +@all", "OK");
+    let ann = &mut logged_in(nodes[0].port, "ann pass");
+    until(ann, "SET a 0", "OK");
+    ann.send_bytes(b"INCR a\r\nINCR c\r\nGET a\r\nGET c\r\n")
+        .expect("sent");
+    let refused = [(); 4].map(|()| format!("{:?}", ann.reply()).contains("NOPERM"));
+    assert_eq!(refused, [false, true, false, true]);
+}
+
+#[test]
 fn users_hold_at_every_port_and_after_a_restart() {
     let _turn = my_turn();
     let dir = TempDir::new();

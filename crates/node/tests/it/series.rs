@@ -1,5 +1,6 @@
 //! A pipeline that repeats a command is answered like the same requests one by one.
 
+use kvorum_base::NodeId;
 use kvorum_base::slot::slot_of;
 use kvorum_kv::LEVEL_MAX;
 use kvorum_kv::limits::KEY_BYTES_MAX;
@@ -7,14 +8,20 @@ use kvorum_kv::limits::KEY_BYTES_MAX;
 use crate::budget::primary;
 use crate::host::Bench;
 
-/// All that the client is told, if it sends so many requests at once. The key `m` lies in a second shard.
-fn told(requests: &[String], at_once: usize) -> String {
+/// With the primary of the first. The second has only the key `m`.
+fn two_shards() -> (Bench, NodeId) {
     let mut bench = Bench::new();
     (bench.program, bench.second_shard) = (LEVEL_MAX as u16, Some(slot_of(b"m")));
     bench.make(3);
     bench.tick(300);
     let primary = primary(&mut bench);
     bench.trace.clear();
+    (bench, primary)
+}
+
+/// All that the client is told, if it sends so many requests at once.
+fn told(requests: &[String], at_once: usize) -> String {
+    let (mut bench, primary) = two_shards();
     for some in requests.chunks(at_once) {
         bench.send("c", primary, some);
         bench.settle();
@@ -47,4 +54,25 @@ fn what_depends_on_the_words_is_checked_for_each_request() {
         assert_eq!(together, told(&requests, 1));
         assert!(together.contains(part), "{together}");
     }
+}
+
+#[test]
+fn a_monitor_sees_each_request() {
+    let (mut bench, primary) = two_shards();
+    bench.send("m", primary, &["MONITOR".to_owned()]);
+    bench.send("c", primary, &vec!["INCR a".to_owned(); 3]);
+    bench.settle();
+    assert_eq!(bench.trace.matches("INCR").count(), 3, "{}", bench.trace);
+}
+
+#[test]
+fn a_series_ends_with_the_read_of_its_socket() {
+    let (mut bench, primary) = two_shards();
+    for (client, request) in [("c", "INCR a"), ("p", "CLIENT PAUSE 1000"), ("c", "INCR a")] {
+        bench.send(client, primary, &[request.to_owned()]);
+        bench.settle();
+    }
+    assert!(!bench.trace.contains("c: :2"), "{}", bench.trace);
+    bench.tick(110);
+    assert!(bench.trace.contains("c: :2"), "{}", bench.trace);
 }
