@@ -27,6 +27,9 @@ pub(crate) const LISTED_BYTES_MAX: u64 = 64 * 1024 + 8 * LISTED_MEMBERS_MAX;
 /// How many entries a bucket holds at most: the unit of copying under a view.
 pub(crate) const BUCKET_ITEMS_MAX: usize = 256;
 
+/// The new keys that a bucket's index takes. A scan fetches so many side by side.
+pub(crate) const INDEX_UNSORTED_MAX: usize = 16;
+
 /// Two neighbouring buckets that hold together no more than this become one again. Far below the
 /// maximum, so that a few writes do not split and join for ever.
 pub(crate) const BUCKET_ITEMS_JOIN: usize = BUCKET_ITEMS_MAX / 4;

@@ -297,15 +297,16 @@ impl<T: Clone> Bucket<T> {
         let found = if is_last {
             Err(len)
         } else {
-            self.search(depth, item.position, &order)
+            self.search(depth, item.position, order)
         };
         let Err(place) = found else { return false };
         if len >= BUCKET_ITEMS_MAX {
             self.rearrange(copies);
         }
-        if let Some(mut index) = self.index.take() {
-            index.insert(len, place, |other| order(&self.item(other).value).is_lt());
-            self.index = index.into();
+        if let Some(index) = self.index.get_mut()
+            && !index.insert(len, place)
+        {
+            self.index.take();
         }
         if let Some(layer) = &mut self.layer {
             layer
