@@ -387,19 +387,13 @@ impl Entry {
         version: u64,
     ) -> Option<u64> {
         let old_version = self.version();
-        let Self::Inline(bytes) = self else {
-            return None;
-        };
-        let start = value_start(bytes);
-        if bytes[FLAGS] != 0 || bytes.len() - start != text.len() {
-            return None;
-        }
+        let old = self.room_for(text, false)?;
         let hash_with = |text: &[u8], version| {
             let typed = hash::value(text) ^ ValueRef::String(Text::Inline(text)).type_number();
             hash_of(key_hash, typed, None, version)
         };
-        let added = hash_with(text, version).wrapping_sub(hash_with(&bytes[start..], old_version));
-        bytes[start..].copy_from_slice(text);
+        let added = hash_with(text, version).wrapping_sub(hash_with(old, old_version));
+        old.copy_from_slice(text);
         self.set_version(version);
         Some(added)
     }
@@ -413,20 +407,26 @@ impl Entry {
         version: u64,
         garbage: &mut Vec<Node>,
     ) {
-        if let (Self::Inline(bytes), Fresh::Text(text)) = (&mut *self, fresh)
-            && kind_of(bytes).is_none()
+        if let Fresh::Text(text) = fresh
+            && let Some(old) = self.room_for(text, deadline.is_some())
         {
-            let start = value_start(bytes);
-            let had_deadline = bytes[FLAGS] & HAS_DEADLINE != 0;
-            if bytes.len() - start == text.len() && had_deadline == deadline.is_some() {
-                bytes[start..].copy_from_slice(text);
-                self.set_deadline(deadline);
-                self.set_version(version);
-                return;
-            }
+            old.copy_from_slice(text);
+            self.set_deadline(deadline);
+            return self.set_version(version);
         }
         let new = Self::new(self.key(), fresh, deadline, version);
         std::mem::replace(self, new).into_garbage(garbage);
+    }
+
+    /// The old string, if the new one can take its bytes and leave the rest of the entry where it is.
+    #[inline(always)]
+    fn room_for(&mut self, text: &[u8], has_deadline: bool) -> Option<&mut [u8]> {
+        let Self::Inline(bytes) = self else {
+            return None;
+        };
+        let flags = if has_deadline { HAS_DEADLINE } else { 0 };
+        let start = value_start(bytes);
+        (bytes[FLAGS] == flags && bytes.len() - start == text.len()).then(|| &mut bytes[start..])
     }
 
     pub(crate) fn set_version(&mut self, version: u64) {

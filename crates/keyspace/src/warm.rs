@@ -130,6 +130,9 @@ impl Keyspace {
 
     /// Fetches the counters of the slots of those keys, which only writes need.
     pub fn warm_slots(&self) {
+        if self.keys.len() < WORTHWHILE_KEYS {
+            return;
+        }
         let warmed = self.warmed.borrow();
         let slots = warmed.positions.iter().map(|at| at.slot());
         black_box(slots.fold(0, |seen, slot| seen ^ self.slots.look(slot)));
