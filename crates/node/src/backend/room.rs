@@ -15,8 +15,7 @@ use kvorum_kv::OUT_OF_MEMORY;
 use super::reach::Way;
 use crate::group::Group;
 use crate::limits::{
-    READS_BYTES_MAX, UNAPPLIED_BYTES_MAX, UNCOMMITTED_BYTES_MAX, UNSYNCED_CACHE_FACTOR,
-    WAITING_REQUESTS_MAX,
+    UNAPPLIED_BYTES_MAX, UNCOMMITTED_BYTES_MAX, UNSYNCED_CACHE_FACTOR, WAITING_REQUESTS_MAX,
 };
 use crate::store::Store;
 
@@ -44,7 +43,7 @@ impl Store {
         {
             Some(Admission::Later(KEYS_AWAITED, 0))
         } else if !request.operation.is_write() {
-            (group.reads.bytes() > READS_BYTES_MAX).then_some(Admission::Later(READS_BEHIND, 0))
+            (!group.reads.has_room()).then_some(Admission::Later(READS_BEHIND, 0))
         } else if !self.shared.log.writable() {
             Some(Admission::Refused(DISK_FULL.into()))
         } else if request.operation.needs_memory() && self.memory_is_full(group) {

@@ -9,7 +9,6 @@ use kvorum_kv::{Keys, LEVEL_MAX, Operation};
 use kvorum_resp::Args;
 
 use super::reach::Way;
-use crate::limits::READS_BYTES_MAX;
 use crate::store::Store;
 
 impl Store {
@@ -58,7 +57,7 @@ impl Store {
         let (at, slot, is_write) = (series.group, slot_of(args.get(1)), series.spec.is_write());
         let has_room = match is_write {
             true => self.overload(&self.groups[at]).is_none(),
-            false => self.groups[at].reads.bytes() <= READS_BYTES_MAX,
+            false => self.groups[at].reads.has_room(),
         };
         if !has_room || self.slot_table.group_of(slot) != Some(at) {
             return false;

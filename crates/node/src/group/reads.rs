@@ -24,6 +24,7 @@ use kvorum_resp::Args;
 use super::gathering::Gathering;
 use crate::backend::long::Pipeline;
 use crate::format::peer::Ask;
+use crate::limits::READS_BYTES_MAX;
 
 /// One read.
 #[derive(Clone, Debug)]
@@ -172,9 +173,9 @@ impl Reads {
         self.open.push(reply_to, spec, args, since_tick);
     }
 
-    /// Bytes of the arguments of all that are not answered, and of some that are.
-    pub(crate) fn bytes(&self) -> usize {
-        self.bytes
+    /// It counts the arguments of all that are not answered, and of some that are.
+    pub(crate) fn has_room(&self) -> bool {
+        self.bytes <= READS_BYTES_MAX
     }
 
     /// Adds a follower's question to that round.
