@@ -9,7 +9,7 @@
 //! and then forgets it: the next sync would "succeed" for both.
 
 use std::io;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
@@ -45,8 +45,8 @@ pub(super) struct LogWriter {
     level: AtomicU32,
     faults: Faults,
     pub(super) metrics: Arc<Metrics>,
-    /// Whether the last batch took zeros along.
-    went_ahead: AtomicBool,
+    /// How long the last batch took; 0 if it took zeros along.
+    usual_nanos: AtomicU64,
     /// Set by the first failure; asserted before each write.
     failed: AtomicBool,
 }
@@ -65,7 +65,7 @@ impl LogWriter {
             level: AtomicU32::new(LEVEL_FIRST),
             faults,
             metrics,
-            went_ahead: AtomicBool::new(false),
+            usual_nanos: AtomicU64::new(0),
             failed: AtomicBool::new(false),
         }
     }
@@ -107,7 +107,7 @@ impl LogWriter {
 
     /// How long the last batch took, if that tells how fast the disk is for a batch of its size.
     pub(super) fn usual_nanos(&self) -> Option<u64> {
-        (!self.went_ahead.load(Ordering::Relaxed)).then(|| self.metrics.last_sync_nanos())
+        Some(self.usual_nanos.load(Ordering::Relaxed)).filter(|nanos| *nanos > 0)
     }
 
     /// One attempt to write and sync.
@@ -121,14 +121,17 @@ impl LogWriter {
         let level = self.level.load(Ordering::Acquire);
         manifest.level_is_raised(level).map_err(of_manifest)?;
         let begin = Instant::now();
-        self.write_and_sync(append)?;
+        let went_ahead = self.write_and_sync(append)?;
         let nanos = u64::try_from(begin.elapsed().as_nanos()).unwrap_or(u64::MAX);
         manifest.log_has_begun().map_err(of_manifest)?;
         self.metrics.synced(append.frame.len() as u64, nanos);
+        let usual_nanos = if went_ahead { 0 } else { nanos };
+        self.usual_nanos.store(usual_nanos, Ordering::Relaxed);
         Ok(())
     }
 
-    fn write_and_sync(&self, append: &Append) -> Result<(), Unwritten> {
+    /// Says whether the batch took zeros along.
+    fn write_and_sync(&self, append: &Append) -> Result<bool, Unwritten> {
         let batch = || format!("batch {} to log segment {}", append.upto, append.segment);
         let of_write = |error| self.write_error(&batch(), &error);
         let of_sync = |error| self.fail(format!("syncing {} failed: {error}", batch()));
@@ -149,9 +152,9 @@ impl LogWriter {
         );
         self.faults.before_write().map_err(of_write)?;
         let went_ahead = pages.write(&append.frame, offset).map_err(of_write)?;
-        self.went_ahead.store(went_ahead, Ordering::Relaxed);
         self.faults.before_sync().map_err(of_sync)?;
-        pages.sync().map_err(of_sync)
+        pages.sync().map_err(of_sync)?;
+        Ok(went_ahead)
     }
 
     fn write_error(&self, what: &str, error: &io::Error) -> Unwritten {

@@ -31,7 +31,6 @@ macro_rules! figures {
             pub sockets: Arc<front::SocketMetrics>,
             /// How long syncs took.
             pub sync_seconds: Histogram,
-            last_sync_nanos: AtomicU64,
         }
 
         impl Metrics {
@@ -142,13 +141,6 @@ impl Metrics {
     pub fn synced(&self, bytes: u64, nanos: u64) {
         self.log_bytes.add(bytes);
         self.sync_seconds.observe(nanos);
-        self.last_sync_nanos.store(nanos, Ordering::Relaxed);
-    }
-
-    /// How long the newest sync took.
-    #[must_use]
-    pub fn last_sync_nanos(&self) -> u64 {
-        self.last_sync_nanos.load(Ordering::Relaxed)
     }
 
     /// Notes that a snapshot file became durable.
