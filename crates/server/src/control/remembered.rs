@@ -102,7 +102,7 @@ impl Memory {
         let (news, next) = channel();
         let dir = dir.to_owned();
         std::thread::Builder::new()
-            .name("kvorum-memory".to_owned())
+            .name("kvorum-remember".to_owned())
             .spawn(move || write_down(&dir, &next))?;
         let (epoch, version) = (AtomicU64::new(0), AtomicU64::new(0));
         Ok(Self {
