@@ -69,6 +69,11 @@ pub fn start(cluster: &Rc<Cluster>) -> Vec<Joining<()>> {
         .collect()
 }
 
+/// The key whose version a client follows.
+pub(super) fn versioned_key(client: usize) -> String {
+    format!("v{client}")
+}
+
 pub(super) fn request(words: &[&str]) -> Request {
     words.iter().map(|word| word.as_bytes().to_vec()).collect()
 }
@@ -522,7 +527,7 @@ impl Worker {
     /// Changes a key of this client's own, or asks for its version.
     async fn version(&mut self) {
         let cluster = Rc::clone(&self.client.cluster);
-        let key = format!("v{}", self.client.number);
+        let key = versioned_key(self.client.number);
         let value = self.unique();
         let ask = request(&["KVORUM.VERSIONS", &key]);
         let change = match self.client.chance(500) {

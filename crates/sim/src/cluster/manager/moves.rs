@@ -11,6 +11,7 @@ use kvorum_node::moves::state::Ended;
 use super::Manager;
 use crate::cluster::coverage::Mark;
 use crate::cluster::spans;
+use crate::cluster::workload::versioned_key;
 
 /// As many as one move takes along.
 const SLOTS_MAX: usize = 64;
@@ -143,7 +144,8 @@ impl Manager {
             let slots = keys.map(|operation| slot_of(&operation.input.key));
             let slots: BTreeSet<Slot> = slots.collect();
             let own = (0..self.cluster.options.clients)
-                .map(|client| slot_of(client.to_string().as_bytes()));
+                .flat_map(|client| [client.to_string(), versioned_key(client)])
+                .map(|key| slot_of(key.as_bytes()));
             slots.into_iter().chain(own).filter(is_free).collect()
         };
         let mut chosen = BTreeSet::new();
