@@ -10,7 +10,7 @@ use triomphe::Arc;
 use crate::counted::own;
 use crate::hash;
 
-const PAGE_SLOTS: usize = 64;
+const PAGE_SLOTS: usize = u64::BITS as usize;
 const PAGES: usize = SLOT_COUNT as usize / PAGE_SLOTS;
 
 /// One slot's counters, in one cache line.
@@ -62,12 +62,39 @@ impl SlotState {
     }
 }
 
-type Page = [SlotState; PAGE_SLOTS];
+type States = [SlotState; PAGE_SLOTS];
+
+#[derive(Clone, Debug)]
+struct Page {
+    states: Arc<States>,
+    /// A bit for each slot that may have changed, so that a walk over few slots does not read a megabyte.
+    touched: u64,
+}
+
+impl Page {
+    #[cold]
+    fn new() -> Self {
+        Self {
+            states: Arc::new([UNTOUCHED; PAGE_SLOTS]),
+            touched: 0,
+        }
+    }
+
+    /// The slots that may have changed, with their places, in order.
+    fn touched(&self) -> impl Iterator<Item = (usize, &SlotState)> {
+        let mut left = self.touched;
+        std::iter::from_fn(move || {
+            let place = left.trailing_zeros() as usize;
+            left &= left.checked_sub(1)?;
+            Some((place, &self.states[place]))
+        })
+    }
+}
 
 /// All slots. Cloning is one count.
 #[derive(Clone, Debug)]
 pub(crate) struct Slots {
-    pages: Arc<Vec<Option<Arc<Page>>>>,
+    pages: Arc<Vec<Option<Page>>>,
 }
 
 impl Slots {
@@ -80,7 +107,7 @@ impl Slots {
     pub(crate) fn get(&self, slot: Slot) -> &SlotState {
         let (page, place) = place_of(slot);
         match &self.pages[page] {
-            Some(page) => &page[place],
+            Some(page) => &page.states[place],
             None => &UNTOUCHED,
         }
     }
@@ -88,15 +115,17 @@ impl Slots {
     /// Reads what a change of a slot will need, the count of its page too, and makes nothing of it.
     pub(crate) fn look(&self, slot: Slot) -> u64 {
         let (page, place) = place_of(slot);
-        let look = |page: &Arc<Page>| Arc::strong_count(page) as u64 ^ page[place].version;
+        let look =
+            |page: &Page| Arc::strong_count(&page.states) as u64 ^ page.states[place].version;
         self.pages[page].as_ref().map_or(0, look)
     }
 
     #[inline]
     pub(crate) fn get_mut(&mut self, slot: Slot) -> &mut SlotState {
         let (page, place) = place_of(slot);
-        let page = own(&mut self.pages)[page].get_or_insert_with(new_page);
-        &mut own(page)[place]
+        let page = own(&mut self.pages)[page].get_or_insert_with(Page::new);
+        page.touched |= 1 << place;
+        &mut own(&mut page.states)[place]
     }
 
     /// Forgets a slot: as if it had never changed.
@@ -115,18 +144,12 @@ impl Slots {
             .skip(first_page)
             .filter_map(|(number, page)| page.as_ref().map(|page| (number, page)))
             .flat_map(|(number, page)| {
-                page.iter()
-                    .enumerate()
+                page.touched()
                     .map(move |(place, state)| ((number * PAGE_SLOTS + place) as u16, state))
             })
             .filter(move |(slot, state)| *slot >= from && **state != UNTOUCHED)
             .map(|(slot, state)| (Slot(slot), state))
     }
-}
-
-#[cold]
-fn new_page() -> Arc<Page> {
-    Arc::new([UNTOUCHED; PAGE_SLOTS])
 }
 
 fn place_of(slot: Slot) -> (usize, usize) {
@@ -155,5 +178,15 @@ mod tests {
         assert_eq!(versions(&view, 0), [(0, 1), (16383, 2)]);
         assert_eq!(versions(&slots, 1), [(100, 4), (16383, 2)]);
         assert_eq!(slots.get(Slot(5)), &UNTOUCHED);
+    }
+
+    #[test]
+    fn a_walk_finds_exactly_the_slots_that_differ_from_new_ones() {
+        let mut slots = Slots::new();
+        (63..=128).for_each(|slot| slots.get_mut(Slot(slot)).rows = 1);
+        slots.reset(Slot(100));
+        slots.get_mut(Slot(7)).rows = 0;
+        let found = slots.touched_from(0).map(|(slot, _)| slot.get());
+        assert!(found.eq((63..=128).filter(|slot| *slot != 100)));
     }
 }
