@@ -13,5 +13,9 @@ mod move_crashes;
 mod net;
 mod simulation;
 
+/// The system's allocator takes an eighth of a scenario's time.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// How many seeds each scenario is run on.
 const SEEDS: u64 = 40;
