@@ -301,7 +301,13 @@ impl Node {
     /// Whether it competes for the processors with busy nodes that it works with.
     #[must_use]
     pub fn is_crowded(&self) -> bool {
-        self.store.is_crowded
+        self.store.writers_on_one_host > 1
+    }
+
+    /// Whether it takes writes whose other replicas all run on its machine.
+    #[must_use]
+    pub fn shares_processors(&self) -> bool {
+        self.store.writers_on_one_host > 0
     }
 
     /// Whether an entry is applied in part: its state has no hash then.

@@ -49,8 +49,8 @@ pub(crate) struct Store {
     /// It hands over in order to end; since when.
     pub(crate) stopping: Option<u64>,
     pub(crate) waits: Vec<Wait>,
-    /// Several groups write whose replicas all share this machine.
-    pub(crate) is_crowded: bool,
+    /// So many groups write whose replicas all share this machine.
+    pub(crate) writers_on_one_host: usize,
     pub(crate) maps: EncodedMaps,
     /// When the log batch that is on its way was handed out, or began to wait for a segment.
     append_since_tick: Option<u64>,
@@ -76,7 +76,7 @@ impl Store {
             lost: None,
             stopping: None,
             waits: Vec::new(),
-            is_crowded: false,
+            writers_on_one_host: 0,
             maps: EncodedMaps::default(),
             append_since_tick: None,
             stalled: false,

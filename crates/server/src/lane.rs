@@ -220,6 +220,9 @@ impl Lane {
                 // and no tick come before all is done, and a primary with much to apply be voted out.
                 tokio::task::yield_now().await;
                 self.bell.ring();
+            } else if self.core().maybe_sleep() {
+                // Mail that came meanwhile would begin a turn before any socket is read.
+                tokio::task::yield_now().await;
             }
         }
     }
@@ -293,6 +296,18 @@ impl Core {
     /// Before a turn; says whether it did.
     fn maybe_give_way_first(&mut self) -> bool {
         self.sockets.host.is_crowded() && self.courtesy.maybe_give_way()
+    }
+
+    /// After a turn; says whether it did. The whole thread sleeps, or each request would wake it.
+    fn maybe_sleep(&mut self) -> bool {
+        if !self.sockets.host.shares_processors() {
+            return false;
+        }
+        let Some(sleep) = self.sockets.spacing.take_sleep(Instant::now()) else {
+            return false;
+        };
+        std::thread::sleep(sleep);
+        true
     }
 
     /// One turn; `Some` if it was the last.

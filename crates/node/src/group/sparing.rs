@@ -9,6 +9,8 @@
 //!
 //! If several groups write on one machine, the nodes are *crowded* instead: each has work all the time, and
 //! they compete for the processors. The shell then gives way around each turn.
+//!
+//! In both cases the shell may space its turns while it has hundreds of busy clients.
 
 use kvorum_base::NodeId;
 
@@ -32,7 +34,7 @@ impl Store {
         let one_writes = writers.clone().count() == 1;
         let crowds =
             |group: &&Group| group.raft.membership().nodes.len() > 1 && is_on_one_host(group);
-        self.is_crowded = writers.filter(crowds).count() > 1;
+        self.writers_on_one_host = writers.filter(crowds).count();
         for group in self
             .groups
             .iter_mut()

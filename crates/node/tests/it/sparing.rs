@@ -47,6 +47,15 @@ fn followers_on_other_machines_are_not_spared() {
     bench.make(3);
     let primary = primary(&mut bench);
     assert_eq!(spared(&mut bench, primary), None);
+    assert!(!bench.node(primary).shares_processors());
+}
+
+#[test]
+fn a_node_shares_processors_only_while_it_writes() {
+    let (mut bench, primary, _) = sparing();
+    assert!(bench.node(primary).shares_processors());
+    bench.tick(3);
+    assert!(!bench.node(primary).shares_processors());
 }
 
 #[test]

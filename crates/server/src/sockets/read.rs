@@ -67,6 +67,7 @@ impl<H: Host> Sockets<H> {
             SocketId::Client(conn) => {
                 self.metrics.client_reads.one();
                 self.metrics.client_bytes_in.add(len as u64);
+                self.spacing.hear(conn);
                 self.awake();
                 Event::Bytes {
                     conn,
