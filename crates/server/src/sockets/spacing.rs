@@ -4,8 +4,8 @@
 //! log threads. If all of these share few processors, that time is missing for requests. A loop that sleeps
 //! between its turns is woken by nobody, and finds more to do.
 //!
-//! A write takes up to three turns. So the spacing is a small part of the time from one request of a client to
-//! its next: quick clients shorten it. With few clients there is none, since all of them would wait at once.
+//! A write takes up to three turns. So the spacing is a small part of the time between two requests of a
+//! client: quick clients shorten it. With few clients there is none, since all of them would wait at once.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,7 @@ use kvorum_base::ConnId;
 
 use super::TICK;
 
-/// So many different clients must send within a tick. Spacing slows 50 clients down, and gains nothing for 128.
+/// So many different clients must send within a tick. Spacing slows 50 clients, and gains nothing for 128.
 const CLIENTS_MIN: u32 = 150;
 /// Turns from one request of the average client to its next.
 const TURNS_PER_REQUEST: u32 = 12;
