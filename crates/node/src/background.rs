@@ -77,16 +77,13 @@ pub(crate) struct Background {
     /// The same for writes.
     unwritten_windows: u64,
     applied_before: u64,
-    /// Whether the last window had more than a few requests.
-    has_clients: bool,
 }
 
 impl Background {
     /// A window is over. `applied` counts from the start of the node.
     pub(crate) fn follow(&mut self, window: Foreground) {
         let applied = window.applied - std::mem::replace(&mut self.applied_before, window.applied);
-        self.has_clients = window.requests >= WINDOW_TICKS;
-        let is_idle = !self.has_clients && applied < WINDOW_TICKS;
+        let is_idle = window.requests.max(applied) < WINDOW_TICKS;
         self.idle_windows = if is_idle { self.idle_windows + 1 } else { 0 };
         self.unwritten_windows = if applied < WINDOW_TICKS {
             self.unwritten_windows + 1
@@ -151,10 +148,6 @@ impl Background {
         let account = &mut self.accounts[chore as usize];
         account.balance -= (amount / chore.per_byte()) as i64;
         account.active_ticks = 3 * WINDOW_TICKS;
-    }
-
-    pub(crate) fn has_clients(&self) -> bool {
-        self.has_clients
     }
 
     /// For how many ticks hardly anything was written.

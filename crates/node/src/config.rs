@@ -121,8 +121,6 @@ pub struct Member {
     pub replica_host: String,
     /// The port for clients that read from replicas.
     pub replica_port: u16,
-    /// Where the other nodes reach it: host name or address.
-    pub peer_host: String,
     /// The port for the other nodes.
     pub peer_port: u16,
     /// The port of the HTTP interface.
@@ -143,7 +141,6 @@ impl From<&Addresses> for Member {
             port: client.port,
             replica_host: replica.host.clone(),
             replica_port: replica.port,
-            peer_host: peer.host.clone(),
             peer_port: peer.port,
             http_port: http.port,
         }

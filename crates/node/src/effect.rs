@@ -89,8 +89,6 @@ pub enum Effect {
     Peers(Box<[(NodeId, String)]>),
     /// More work is at hand than one turn should do: end another turn soon, whatever else happens.
     Continue,
-    /// No client waits for that work: other threads that are ready may have the processor first.
-    GiveWay,
     /// What became of `Control::Manage` or `Control::RecoverManager`.
     Managed {
         /// The request's.

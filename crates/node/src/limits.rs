@@ -63,16 +63,6 @@ pub const EXPIRED_PER_ENTRY: usize = 64;
 /// heartbeats meanwhile and is voted out.
 pub const TURN_UNITS: u64 = 20_000_000;
 
-/// How much a short turn applies on a node that only follows, in the same units: 64 small commands. No client
-/// waits for that, but the primary waits for acknowledgements, and other threads for the processor.
-pub const FOLLOWER_TURN_UNITS: u64 = 19_200;
-
-/// A follower applies up to so many bytes of entries in one turn: more turns would cost more than they give.
-pub const FOLLOWER_BYTES_AT_ONCE: usize = 32 << 10;
-
-/// A short turn applies as much again for each so many milliseconds of lag, so the follower keeps up.
-pub const FOLLOWER_LAG_STEP_MS: u64 = 20;
-
 /// How often in a turn the groups go on with requests that their answers have freed. The rest is left to the
 /// next turn, so that sockets are read in between.
 pub const ROUNDS_PER_TURN: u32 = 4;

@@ -14,10 +14,6 @@
 //! A turn that has both a batch to hand out and entries to apply hands out first. It ends with the write and
 //! the frames of the next batch, and asks to be stepped `Again`. Then it applies the last batch while the
 //! disk and the peers work. Otherwise the disk and the processor would wait for each other.
-//!
-//! On a node that only follows, no client waits for apply. So it applies large batches in short turns, and
-//! *gives way* after each: it acknowledges what has come, and other threads may have the processor. The turns
-//! grow while apply falls behind, and are whole again as soon as a request waits at one of its groups.
 
 use std::sync::Arc;
 
@@ -181,14 +177,10 @@ impl Node {
         store.answer_waits(front);
         long_reads.go_on(front);
         store.seal(front.take_published(), effects);
-        let budget = &mut store.shared.budget;
-        if front.has_work() || front.retries_held() || !long_reads.is_empty() {
-            effects.push(Effect::Continue);
-        } else if budget.more_to_do {
-            effects.extend(budget.gives_way.then_some(Effect::GiveWay));
+        let more_to_do = std::mem::take(&mut store.shared.budget.more_to_do);
+        if more_to_do || front.has_work() || front.retries_held() || !long_reads.is_empty() {
             effects.push(Effect::Continue);
         }
-        budget.more_to_do = false;
         self.flush(effects);
         self.store.shared.outbox.take_notes(effects);
     }
@@ -296,18 +288,6 @@ impl Node {
     #[must_use]
     pub fn snapshot_rate(&self) -> Option<u64> {
         self.store.shared.background.rate_of(Chore::Snapshot)
-    }
-
-    /// Whether it competes for the processors with busy nodes that it works with.
-    #[must_use]
-    pub fn is_crowded(&self) -> bool {
-        self.store.writers_on_one_host > 1
-    }
-
-    /// Whether it takes writes whose other replicas all run on its machine.
-    #[must_use]
-    pub fn shares_processors(&self) -> bool {
-        self.store.writers_on_one_host > 0
     }
 
     /// Whether an entry is applied in part: its state has no hash then.

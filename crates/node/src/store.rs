@@ -49,8 +49,6 @@ pub(crate) struct Store {
     /// It hands over in order to end; since when.
     pub(crate) stopping: Option<u64>,
     pub(crate) waits: Vec<Wait>,
-    /// So many groups write whose replicas all share this machine.
-    pub(crate) writers_on_one_host: usize,
     pub(crate) maps: EncodedMaps,
     /// When the log batch that is on its way was handed out, or began to wait for a segment.
     append_since_tick: Option<u64>,
@@ -76,7 +74,6 @@ impl Store {
             lost: None,
             stopping: None,
             waits: Vec::new(),
-            writers_on_one_host: 0,
             maps: EncodedMaps::default(),
             append_since_tick: None,
             stalled: false,
@@ -212,7 +209,6 @@ impl Store {
         self.watch_disk();
         if self.serving() {
             self.carry_out_orders();
-            self.update_sparing();
             for group in &mut self.groups {
                 group.tick(&mut self.shared, effects);
             }
@@ -356,12 +352,6 @@ impl Store {
             self.loan_message(self.shared.config.node, message);
         }
         self.shared.budget.begin_turn(self.shared.config.turn_units);
-        if !self.shared.background.has_clients()
-            && !self.groups.iter().any(Group::is_apply_awaited)
-            && let Some(lag_ms) = self.groups.iter().filter_map(Group::apply_lag_ms).max()
-        {
-            self.shared.budget.give_way(lag_ms);
-        }
     }
 
     /// What was gathered for peers and for the log is handed out.

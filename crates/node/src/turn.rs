@@ -3,7 +3,6 @@
 use kvorum_base::GroupId;
 
 use crate::effect::{Effect, Level, Note};
-use crate::limits::{FOLLOWER_LAG_STEP_MS, FOLLOWER_TURN_UNITS};
 
 /// The time that the states of all groups have together, in units of about a nanosecond.
 #[derive(Default, Debug)]
@@ -12,21 +11,11 @@ pub(crate) struct Budget {
     pub(crate) read_units: u64,
     /// The turn leaves work for the next one.
     pub(crate) more_to_do: bool,
-    /// The turn is a short one, after which others may go first.
-    pub(crate) gives_way: bool,
 }
 
 impl Budget {
     pub(crate) fn begin_turn(&mut self, units: u64) {
         (self.apply_units, self.read_units) = (units, units);
-        self.gives_way = false;
-    }
-
-    /// No client waits for this turn, so it applies only a little: the more, the further apply is behind.
-    pub(crate) fn give_way(&mut self, lag_ms: u64) {
-        let units = FOLLOWER_TURN_UNITS.saturating_mul(1 + lag_ms / FOLLOWER_LAG_STEP_MS);
-        self.gives_way = units < self.apply_units;
-        self.apply_units = self.apply_units.min(units);
     }
 
     /// Whether none of it is used up.

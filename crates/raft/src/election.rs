@@ -16,7 +16,6 @@ use crate::progress::Progress;
 use crate::quorum::{self, Ballot};
 use crate::raft::{Candidacy, Leader, Raft, Role};
 use crate::read_index::Reads;
-use crate::sparing::Sparing;
 use crate::types::Payload;
 
 /// Timers and transitions.
@@ -230,7 +229,6 @@ impl Raft {
             first_index: next,
             heartbeat_elapsed: 0,
             reads: Reads::default(),
-            sparing: Sparing::default(),
             transfer: None,
         }));
         self.leader = Some(self.config.id);

@@ -100,7 +100,6 @@ mod read_index;
 mod recovery;
 mod replication;
 mod snapshot;
-mod sparing;
 mod transfer;
 mod types;
 

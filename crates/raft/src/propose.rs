@@ -80,7 +80,6 @@ impl Raft {
     pub(crate) fn append_own(&mut self, payload: Payload, data: Option<Bytes>) -> Index {
         let (term, index) = (self.hard_state.term, self.next_index());
         let data = data.unwrap_or_else(|| (self.config.encode)(term, index, &payload));
-        let (is_command, bytes) = (matches!(payload, Payload::Command), data.len());
         let changes_members = matches!(payload, Payload::Membership(_));
         self.append(vec![Entry {
             index,
@@ -91,7 +90,6 @@ impl Raft {
         if changes_members {
             self.refresh_peers();
         }
-        self.choose_spared(is_command, bytes);
         self.broadcast_appends();
         if self.config.planted.has(Bug::ReplyBeforeSync) {
             self.maybe_commit();

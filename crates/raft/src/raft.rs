@@ -19,7 +19,6 @@ use crate::progress::Progress;
 use crate::promises::Outbox;
 use crate::read_index::Reads;
 use crate::snapshot::Incoming;
-use crate::sparing::Sparing;
 use crate::transfer::Transfer;
 use crate::types::{Entry, HardState, Membership, Payload};
 
@@ -51,7 +50,6 @@ pub(crate) struct Leader {
     pub(crate) first_index: Index,
     pub(crate) heartbeat_elapsed: u32,
     pub(crate) reads: Reads,
-    pub(crate) sparing: Sparing,
     pub(crate) transfer: Option<Transfer>,
 }
 

@@ -15,7 +15,6 @@ impl Raft {
     pub(crate) fn tick_leader(&mut self) {
         self.tick_transfer();
         self.tick_reads();
-        self.tick_sparing();
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
@@ -110,7 +109,7 @@ impl Raft {
         let Some(peer) = leader.peers.get_mut(&to) else {
             return false;
         };
-        if peer.next > last || leader.sparing.spared.contains(&to) {
+        if peer.next > last {
             return false;
         }
         let room = match &peer.flow {

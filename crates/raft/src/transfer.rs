@@ -71,7 +71,6 @@ impl Raft {
             to,
             started_at: self.now,
         });
-        self.send_to_spared();
         self.send_appends(to);
         self.maybe_hand_over();
         Ok(())

@@ -23,7 +23,6 @@ use kvorum_node::{BatchSeq, Control, Effect, Event, Level, Link, Node, Note, Sto
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
-use crate::courtesy::Courtesy;
 use crate::disk::startup::Started;
 use crate::disk::sync_policy::Turn;
 use crate::disk::{Append, Disk};
@@ -110,9 +109,6 @@ pub(crate) struct Core {
     ends_again: bool,
     /// The core has more to do than fits one turn.
     goes_on: bool,
-    /// No client waits for that.
-    gives_way: bool,
-    courtesy: Courtesy,
     synced_in_turn: bool,
     published: Instant,
     /// Since when the status is to be published.
@@ -166,8 +162,6 @@ impl Lane {
             mail: parts.mail,
             ends_again: false,
             goes_on: false,
-            gives_way: false,
-            courtesy: Courtesy::default(),
             synced_in_turn: false,
             published: Instant::now(),
             status_wanted: None,
@@ -207,11 +201,6 @@ impl Lane {
     async fn drive(self: &Rc<Self>) -> End {
         loop {
             self.bell.wait().await;
-            if self.core().maybe_give_way_first() {
-                // What the others have sent meanwhile joins this turn.
-                tokio::task::yield_now().await;
-                self.bell.silence();
-            }
             if let Some(end) = self.core().turn(self) {
                 return end;
             }
@@ -220,9 +209,6 @@ impl Lane {
                 // and no tick come before all is done, and a primary with much to apply be voted out.
                 tokio::task::yield_now().await;
                 self.bell.ring();
-            } else if self.core().maybe_sleep() {
-                // Mail that came meanwhile would begin a turn before any socket is read.
-                tokio::task::yield_now().await;
             }
         }
     }
@@ -293,23 +279,6 @@ impl Core {
         })
     }
 
-    /// Before a turn; says whether it did.
-    fn maybe_give_way_first(&mut self) -> bool {
-        self.sockets.host.is_crowded() && self.courtesy.maybe_give_way()
-    }
-
-    /// After a turn; says whether it did. The whole thread sleeps, or each request would wake it.
-    fn maybe_sleep(&mut self) -> bool {
-        if !self.sockets.host.shares_processors() {
-            return false;
-        }
-        let Some(sleep) = self.sockets.spacing.take_sleep(Instant::now()) else {
-            return false;
-        };
-        std::thread::sleep(sleep);
-        true
-    }
-
     /// One turn; `Some` if it was the last.
     fn turn(&mut self, lane: &Rc<Lane>) -> Option<End> {
         self.synced_in_turn = false;
@@ -343,9 +312,6 @@ impl Core {
         }
         self.sockets.finish_turn();
         self.maybe_publish();
-        if std::mem::take(&mut self.gives_way) || self.sockets.host.is_crowded() {
-            self.courtesy.maybe_give_way();
-        }
         self.end.take()
     }
 
@@ -492,7 +458,6 @@ impl Core {
             Effect::Peers(peers) => self.follow_peers(lane, addresses(&peers)),
             Effect::Again => self.ends_again = true,
             Effect::Continue => self.goes_on = true,
-            Effect::GiveWay => self.gives_way = true,
             Effect::Managed { token, answer } => (self.managed)(token, *answer),
             Effect::Note(note) => log_note(&note),
             Effect::Stop(reason) => {

@@ -4,7 +4,7 @@
 //! and carries out the effects, and decides nothing about the data:
 //!
 //! - [`sockets`]: the loop that serves clients and links, in a node and in a router;
-//! - [`lane`]: a node in that loop, with its [`peers`]; `courtesy`: when it lets other threads go first;
+//! - [`lane`]: a node in that loop, with its [`peers`];
 //! - [`disk`]: the log's segments, syncs, snapshot files, on threads of their own;
 //! - [`router`]: a router in that loop;
 //! - [`process`]: a node from its settings to its end, and when it is refused;
@@ -22,7 +22,6 @@
 mod allocator;
 pub mod config;
 pub mod control;
-mod courtesy;
 pub mod credentials;
 pub mod disk;
 pub mod identity;

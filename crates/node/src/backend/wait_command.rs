@@ -44,7 +44,6 @@ impl Store {
             least: None,
             until_tick,
         });
-        self.update_sparing();
         Admission::Taken
     }
 

@@ -152,23 +152,6 @@ impl Group {
         true
     }
 
-    /// Whether anybody may wait for what it applies next.
-    pub(crate) fn is_apply_awaited(&self) -> bool {
-        self.is_busy() || self.raft.is_leader() && self.has_to_apply()
-    }
-
-    /// How far apply is behind the commit, by the clocks of their entries; `None` if little is to be applied.
-    pub(crate) fn apply_lag_ms(&self) -> Option<u64> {
-        let (next, commit) = (self.state.as_ref()?.applied.next(), self.raft.commit());
-        let mut bytes = 0;
-        self.raft.entries(next..=commit).find(|entry| {
-            bytes += entry.data.len();
-            bytes > FOLLOWER_BYTES_AT_ONCE
-        })?;
-        let clock = |index| Some(entry::clock(self.raft.entry(index)?).get());
-        Some(clock(commit)?.saturating_sub(clock(next)?))
-    }
-
     /// Counts the entries that were committed since it was last asked.
     fn count_unapplied(&mut self, applied: Index, commit: Index) {
         let from = self.counted_commit.max(applied);

@@ -102,7 +102,6 @@ impl Group {
             }
             return;
         }
-        self.await_followers(now_tick);
         match wish {
             Wish::ReadIndex => self.reads.push_ask(from, ask, now_tick),
             Wish::Home => self.asked_home(ask.replica, config),

@@ -4,7 +4,7 @@
 //! - [`batch`]: writes on their way into the log; [`gathering`]: whether they wait for more;
 //! - [`reads`]: reads on their way to a linearizable answer;
 //! - [`asking`]: what a follower asks its primary, so that it may answer reads;
-//! - [`propose`]: what a primary appends, and when; [`sparing`]: whether all followers get it at once;
+//! - [`propose`]: what a primary appends, and when;
 //! - [`apply`]: what every replica does with a committed entry; [`commands`]: with its commands;
 //! - [`checkpoint`]: whether the replicas agree;
 //! - [`snapshot`]: storing whole states; [`snapshot_timing`]: when; [`snapshot_files`]: in what form;
@@ -33,7 +33,6 @@ mod snapshot_files;
 mod snapshot_receiving;
 mod snapshot_sending;
 mod snapshot_timing;
-mod sparing;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -127,8 +126,6 @@ pub(crate) struct Group {
     pub(crate) next_lost_note_tick: u64,
     /// Not before this tick is a hand-over tried again.
     next_hand_over_tick: u64,
-    /// Not before this tick is a follower spared again.
-    followers_awaited_until_tick: u64,
     /// The node is ending.
     is_ending: bool,
     /// It led when the node began to end.
@@ -204,7 +201,6 @@ impl Group {
             leaderless_since_tick: None,
             next_lost_note_tick: 0,
             next_hand_over_tick: 0,
-            followers_awaited_until_tick: 0,
             is_ending: false,
             owes_successor: false,
             unchanged: true,

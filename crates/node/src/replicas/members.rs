@@ -270,7 +270,6 @@ impl Group {
     /// Hands over once, as ordered, as soon as the other one can take it. Whoever is preferred gets the
     /// leadership later all the same.
     fn try_transfer(&mut self, number: OrderNumber, to: ReplicaId, now_tick: u64, config: &Config) {
-        self.await_followers(now_tick);
         let begun = (self.changing.transfer).filter(|transfer| transfer.order == number);
         let mut transfer = begun.unwrap_or(Handover {
             order: number,

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_base::{
-    ClusterId, ConnId, GroupId, Index, NodeId, Planted, ReplicaId, Slot, SlotSet, Term, UnixMillis,
+    ClusterId, ConnId, GroupId, Index, NodeId, Planted, ReplicaId, SlotSet, Term, UnixMillis,
 };
 use kvorum_cluster as cluster;
 use kvorum_front::{self as front, Door, LinkKeys};
@@ -73,14 +73,8 @@ pub(crate) struct Bench {
     /// The most logical bytes of each node.
     pub(crate) memory: Option<u64>,
     pub(crate) turn_units: u64,
-    /// The node of each turn that let others go first.
-    pub(crate) gave_way: Vec<NodeId>,
     /// A turn that leaves work for the next one has to wait for it until something happens.
     pub(crate) is_patient: bool,
-    /// Each node has a machine of its own.
-    pub(crate) has_many_hosts: bool,
-    /// A second shard has this slot.
-    pub(crate) second_shard: Option<Slot>,
     pub(crate) trace: String,
 }
 
@@ -91,7 +85,6 @@ fn member(node: u64) -> Member {
         port,
         replica_host: "127.0.0.1".to_owned(),
         replica_port: port + 50,
-        peer_host: "127.0.0.1".to_owned(),
         peer_port: port + 100,
         http_port: port + 200,
     }
@@ -146,17 +139,6 @@ pub(crate) fn config(node: NodeId, nodes: u64, snapshot_after: u64, cache: u64) 
     }
 }
 
-fn split_off(config: &mut Config, slot: Slot) {
-    let mut slots = SlotSet::none();
-    slots.insert(slot);
-    Arc::make_mut(&mut config.groups[0].slots).remove(slot);
-    config.groups.push(GroupSpec {
-        group: GroupId(2),
-        slots: Arc::new(slots),
-        ..config.groups[0].clone()
-    });
-}
-
 impl Disk {
     /// Carries out the oldest append that is not synced.
     fn sync_one(&mut self) -> Option<BatchSeq> {
@@ -186,10 +168,7 @@ impl Bench {
             preferred: None,
             memory: None,
             turn_units: kvorum_node::limits::TURN_UNITS,
-            gave_way: Vec::new(),
             is_patient: false,
-            has_many_hosts: false,
-            second_shard: None,
             trace: String::new(),
         }
     }
@@ -232,14 +211,6 @@ impl Bench {
             ..config(id, nodes, self.snapshot_after, self.cache)
         };
         config.groups[0].preferred = self.preferred;
-        if let Some(slot) = self.second_shard {
-            split_off(&mut config, slot);
-        }
-        if self.has_many_hosts {
-            for (node, member) in &mut config.members {
-                member.peer_host = format!("host-{node}");
-            }
-        }
         let host = self.hosts.get_mut(&id).expect("a host");
         let mut effects = Vec::new();
         let started = host.lives > 0;
@@ -358,7 +329,6 @@ impl Bench {
                     let _ = writeln!(self.trace, "node {id} ends: {reason:?}");
                     host.node = None;
                 }
-                Effect::GiveWay => self.gave_way.push(id),
                 Effect::Continue if self.is_patient => {}
                 Effect::Again | Effect::Continue => self.turn(id),
                 Effect::Front(_) | Effect::Peers(_) | Effect::RaiseLevel(_) => {}

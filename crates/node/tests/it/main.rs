@@ -10,5 +10,4 @@ mod recovery;
 mod replicas;
 mod series;
 mod snapshots;
-mod sparing;
 mod wal;

@@ -17,7 +17,6 @@
 //! compact N [upto=I] | lose-state N | send-snapshot N to=M
 //! spoil-piece N        the next snapshot piece that comes there cannot be kept
 //! votes N off|on       whether it gives votes
-//! spares N off|on      whether it may spare followers
 //! log N | status N     what it holds
 //! ```
 //! The word `quiet` at the end of any command leaves messages and writes out of its trace.
@@ -257,12 +256,9 @@ impl Scripted {
                 let to = ReplicaId(command.number_or("to", 0)?);
                 self.cluster.with(id, |host| host.raft.send_snapshot(to));
             }
-            "votes" | "spares" => {
+            "votes" => {
                 let on = self.set(id, command)?;
-                self.cluster.with(id, |host| match command.name.as_str() {
-                    "votes" => host.raft.set_can_vote(on),
-                    _ => host.raft.set_can_spare(on),
-                });
+                self.cluster.with(id, |host| host.raft.set_can_vote(on));
             }
             "log" => return Ok(self.log(id)),
             "status" => return Ok(self.status(id)),

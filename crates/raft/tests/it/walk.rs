@@ -124,13 +124,11 @@ impl Walk {
         }
     }
 
-    /// Quick commits in a row, so that the leader spares followers.
+    /// Quick commits in a row.
     fn be_busy(&mut self) {
         let Some(leader) = self.cluster.leader() else {
             return;
         };
-        self.cluster
-            .with(leader, |host| host.raft.set_can_spare(true));
         let ids: Vec<ReplicaId> = self.cluster.hosts.keys().copied().collect();
         for entry in 0..6 {
             for _ in 0..2 {

@@ -23,11 +23,6 @@ impl Bell {
         }
     }
 
-    /// Forgets that it has rung: the turn is about to begin anyway.
-    pub(crate) fn silence(&self) {
-        self.has_rung.set(false);
-    }
-
     /// Waits until it has rung since the last wait ended.
     pub(crate) fn wait(&self) -> impl Future<Output = ()> {
         poll_fn(|context| {

@@ -20,7 +20,6 @@ mod bell;
 mod dial;
 mod greet;
 mod read;
-mod spacing;
 pub(crate) mod table;
 mod time;
 mod write;
@@ -31,7 +30,6 @@ use std::io;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Instant;
 
 use kvorum_base::ConnId;
 use kvorum_front::{Effect, Event, Front, Process};
@@ -42,7 +40,6 @@ use crate::secrets::Secrets;
 use crate::usage;
 pub(crate) use access::{first_users, link_keys};
 pub(crate) use bell::Bell;
-use spacing::Spacing;
 use table::{SocketId, Table};
 use time::Clocks;
 pub use time::TICK;
@@ -82,7 +79,6 @@ pub(crate) struct Sockets<H: Host> {
     /// Wakes the driver.
     pub(crate) bell: Rc<Bell>,
     clocks: Clocks,
-    pub(crate) spacing: Spacing,
     metrics: Arc<SocketMetrics>,
     /// The limit in force: what CONFIG SET has given, or else the settings.
     max_clients: u32,
@@ -126,7 +122,6 @@ impl<H: Host> Sockets<H> {
         max_clients: u32,
         metrics: Arc<SocketMetrics>,
     ) -> Self {
-        let processors = std::thread::available_parallelism().map_or(usize::MAX, usize::from);
         let mut sockets = Self {
             host,
             effects,
@@ -134,7 +129,6 @@ impl<H: Host> Sockets<H> {
             table: Table::default(),
             bell: Rc::default(),
             clocks: Clocks::new(),
-            spacing: Spacing::new(processors, Instant::now()),
             metrics,
             max_clients,
             max_clients_set: None,

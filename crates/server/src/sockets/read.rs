@@ -67,7 +67,6 @@ impl<H: Host> Sockets<H> {
             SocketId::Client(conn) => {
                 self.metrics.client_reads.one();
                 self.metrics.client_bytes_in.add(len as u64);
-                self.spacing.hear(conn);
                 self.awake();
                 Event::Bytes {
                     conn,

@@ -68,7 +68,6 @@ impl<H: Host> Sockets<H> {
     pub(crate) fn maybe_tick(&mut self) -> bool {
         let is_due = std::mem::take(&mut self.clocks.tick_due);
         if is_due {
-            self.spacing.tick(Instant::now());
             self.tell(Event::Tick);
             self.exchange_credentials();
         }

@@ -202,8 +202,6 @@ impl Host {
                     state.level = state.level.max(level);
                 }
                 Effect::Again | Effect::Continue => self.schedule_turn(state),
-                // Each turn comes after a delay anyway.
-                Effect::GiveWay => {}
                 Effect::Managed { token, answer } => cluster.managed(token, *answer),
                 Effect::Note(note) => {
                     cluster.trace(|| format!("node {}: {}", node_id(self.index), note.text));
