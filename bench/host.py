@@ -1,8 +1,14 @@
 """What the benchmarks know of the machine that they run on."""
 
 import os
+import platform
+import re
+import resource
 import threading
 import time
+from collections.abc import Iterable
+from contextlib import suppress
+from pathlib import Path
 from typing import NamedTuple, Self
 
 LOOK_SECONDS = 0.01
@@ -17,6 +23,42 @@ def processor_ticks() -> tuple[int, int]:
     return ticks[-1], sum(ticks)
 
 
+def describe_machine() -> str:
+    processors = Path("/proc/cpuinfo").read_text()
+    model = re.search(r"model name\s*: (.+)", processors)
+    clock = re.search(r"cpu MHz\s*: (.+)", processors)
+    name = model[1] if model else platform.machine()
+    if clock and "GHz" not in name:
+        name += f" at {float(clock[1]) / 1000:.1f} GHz"
+    memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30
+    kernel = platform.release().split("-")[0]
+    return f"{len(os.sched_getaffinity(0))} cores of {name}, {memory:.0f} GiB of memory, Linux {kernel}"
+
+
+def group_members(group: int) -> list[int]:
+    """The ids of the live processes in a process group."""
+    members = []
+    for pid in filter(str.isdigit, os.listdir("/proc")):
+        with suppress(OSError):
+            if os.getpgid(int(pid)) == group:
+                state = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
+                if state != "Z":
+                    members.append(int(pid))
+    return members
+
+
+def processor_seconds(pids: Iterable[int]) -> float:
+    """User and system time of these processes, with all their threads."""
+    # The clock id is that of clock_getcpuclockid(3), which Python lacks. /proc counts only in steps of 10 ms.
+    return sum(time.clock_gettime(~pid << 3 | 2) for pid in pids)
+
+
+def own_processor_seconds() -> float:
+    """User and system time of this process and of its children that have ended."""
+    children = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return time.process_time() + children.ru_utime + children.ru_stime
+
+
 class Second(NamedTuple):
     """What the machine withheld in one second."""
 
@@ -28,7 +70,7 @@ class Second(NamedTuple):
 class Watch:
     """Watches the processors and the disk of a folder until the end of the block."""
 
-    def __init__(self, folder: str) -> None:
+    def __init__(self, folder: Path) -> None:
         device = os.stat(folder).st_dev
         path = f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat"
         self.disk = os.open(path, os.O_RDONLY) if os.path.exists(path) else None

@@ -1,0 +1,143 @@
+"""Starts a kvorum cluster or a redis-server on loopback, with empty data, for the length of a `with` block."""
+
+import json
+import urllib.request
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from processes import Daemon, daemon, require, run, temporary_directory, wait_until
+
+# Distances from `kvorum up --port`, as in a cluster with default ports. Node i adds i to all but the router's.
+CLUSTER, REPLICA, PEER, ONE_REDIS, HTTP, ROUTER = 0, 50, 100, 150, 200, 379
+PORTS_PER_CLUSTER = 500
+# An AOF rewrite would slow Redis in some runs, and go on into those of the next server.
+DURABLE = ("--appendonly", "yes", "--appendfsync", "always", "--auto-aof-rewrite-percentage", "0")
+
+_without_proxy = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+
+
+def address(port: int) -> str:
+    return f"127.0.0.1:{port}"
+
+
+def http(port: int, path: str, body: bytes | None = None) -> str:
+    with _without_proxy.open(f"http://{address(port)}{path}", body, timeout=10) as reply:
+        return str(reply.read(), "utf-8")
+
+
+class Cluster:
+    """A running `kvorum up`. Nodes and shards count from 1."""
+
+    def __init__(self, binary: str, process: Daemon, directory: Path, base_port: int, nodes: int) -> None:
+        self.binary, self.process, self.directory = binary, process, directory
+        self.one_redis_port = base_port + ONE_REDIS + 1
+        self.router_port = base_port + ROUTER
+        self._base_port, self._nodes = base_port, range(1, nodes + 1)
+
+    def wait_until_serving(self) -> None:
+        self.process.wait_for_log("\nready\n")
+
+    def wait_for_all_nodes(self) -> None:
+        def are_ready() -> bool:
+            with suppress(OSError):
+                return all(self.status(node)["ready"] for node in self._nodes)
+            return False
+
+        wait_until(are_ready, "a node does not get ready", pause=0.1)
+
+    def settle_primaries(self) -> None:
+        """Gets the primaries to the same nodes in every run: a forwarded request costs more than a local one."""
+        for shard in self.layout()["shards"]:
+            # A single shard prefers no node, so any of them may have won its election.
+            if shard["preferred"] is None:
+                self.ctl("primary", "transfer", shard["shard"], 1)
+        wait_until(
+            lambda: all(self.primary(shard["shard"]) == shard["preferred"] for shard in self.layout()["shards"]),
+            "the primaries do not reach their preferred nodes",
+        )
+
+    def cluster_client_flags(self) -> list[object]:
+        """The flags with which `kvorum bench run` sends each request to its primary."""
+        return ["--cluster", "--address", ",".join(address(self._base_port + node) for node in self._nodes)]
+
+    def ctl(self, *arguments: object) -> str:
+        return run(self.binary, "ctl", "--cluster", address(self._base_port + HTTP + 1), *arguments)
+
+    def status(self, node: int) -> Any:
+        return json.loads(self._get(node, "/api/v1/status"))
+
+    def groups(self, node: int) -> Any:
+        """The status of each shard's replica on a node; empty while the node starts."""
+        status = self.status(node)["status"]
+        return status["groups"] if status else []
+
+    def layout(self) -> Any:
+        """The shard manager's state: shards, slots and moves."""
+        return json.loads(self._get(1, "/api/v1/cluster"))
+
+    def metric(self, name: str) -> float:
+        """The sum of a metric over all nodes."""
+        lines = (line for node in self._nodes for line in self._get(node, "/metrics").splitlines())
+        return sum(float(line.split()[1]) for line in lines if line.startswith(f"{name} "))
+
+    def committed_entries(self) -> int:
+        """The Raft entries that all shards have committed. An entry counts once, however many replicas have it."""
+        commits: dict[int, int] = {}
+        for node in self._nodes:
+            for group in self.groups(node):
+                commits[group["group"]] = max(group["commit"], commits.get(group["group"], 0))
+        return sum(commits.values())
+
+    def primary(self, shard: int) -> int:
+        leaders: list[int] = []
+
+        def has_leader() -> bool:
+            for node in self._nodes:
+                with suppress(OSError):
+                    if any(group["group"] == shard and group["role"] == "leader" for group in self.groups(node)):
+                        leaders.append(node)
+            return bool(leaders)
+
+        wait_until(has_leader, f"shard {shard} has no primary")
+        return leaders[0]
+
+    def primary_port(self, shard: int) -> int:
+        return self._base_port + CLUSTER + self.primary(shard)
+
+    def _get(self, node: int, path: str) -> str:
+        return http(self._base_port + HTTP + node, path)
+
+
+@contextmanager
+def kvorum_up(
+    binary: str, port: int, parent: str | None, *flags: object, nodes: int = 3, shards: int = 3, router: bool = True
+) -> Iterator[Cluster]:
+    require(binary)
+    ports = [port + kind + node for kind in (CLUSTER, REPLICA, PEER, ONE_REDIS, HTTP) for node in range(1, nodes + 1)]
+    if router:
+        ports += [port + ROUTER, port + ROUTER + 1]
+    with temporary_directory(parent) as directory:
+        command = [binary, "up", "--dir", directory / "data", "--nodes", nodes, "--shards", shards, *flags]
+        command += ["--port", port, "--router-port", port + ROUTER if router else 0]
+        with daemon(command, directory / "up.log", ports) as process:
+            cluster = Cluster(binary, process, directory / "data", port, nodes)
+            cluster.wait_until_serving()
+            yield cluster
+
+
+class Redis(NamedTuple):
+    process: Daemon
+    directory: Path
+    port: int
+
+
+@contextmanager
+def redis_server(port: int, parent: str | None, settings: Sequence[object] = DURABLE) -> Iterator[Redis]:
+    require("redis-server")
+    with temporary_directory(parent) as directory:
+        command = ["redis-server", "--bind", "127.0.0.1", "--port", port, "--dir", directory, "--save", "", *settings]
+        with daemon(command, directory / "redis.log", [port]) as process:
+            process.wait_for_log("Ready to accept connections")
+            yield Redis(process, directory, port)

@@ -1,0 +1,52 @@
+"""Statistics of alternated rounds, and their form in Markdown tables."""
+
+import math
+from collections.abc import Sequence
+from statistics import median, quantiles
+
+
+def ratios(figures: Sequence[float], reference: Sequence[float]) -> list[float]:
+    return [own / other for own, other in zip(figures, reference, strict=True)]
+
+
+def median_interval(values: Sequence[float]) -> tuple[float, float] | None:
+    """The 95 % confidence interval of the median by the sign test. Fewer than six values have none."""
+    ordered, interval, outside = sorted(values), None, 0.0
+    for cut in range(len(ordered) // 2):
+        outside += 2 * math.comb(len(ordered), cut) / 2 ** len(ordered)
+        if outside > 0.05:
+            break
+        interval = ordered[cut], ordered[-1 - cut]
+    return interval
+
+
+def number(value: float) -> str:
+    """Three significant digits, or two below 1. The integer part is never rounded away."""
+    if value == 0:
+        return "0"
+    digits = 2 if value < 1 else 3
+    magnitude = math.floor(math.log10(float(f"{value:.{digits}g}")))
+    return f"{value:,.{max(2 if value < 1 else 0, digits - 1 - magnitude)}f}"
+
+
+def with_range(values: Sequence[float]) -> str:
+    return f"{number(median(values))} ({number(min(values))}-{number(max(values))})"
+
+
+def with_quartiles(values: Sequence[float]) -> str:
+    low, middle, high = quantiles(values, method="inclusive") if len(values) > 1 else [values[0]] * 3
+    return f"{number(middle)} ({number(low)}-{number(high)})"
+
+
+def pair_cells(first: Sequence[float], second: Sequence[float]) -> list[str]:
+    """Two median rates in thousands, and the ratio of the second to the first with its quartiles."""
+    return [f"{median(first) / 1000:.1f}", f"{median(second) / 1000:.1f}", with_quartiles(ratios(second, first))]
+
+
+def print_header(*titles: str) -> None:
+    print_row(*titles)
+    print("|---" * len(titles) + "|", flush=True)
+
+
+def print_row(*cells: str) -> None:
+    print(f"| {' | '.join(cells)} |", flush=True)
