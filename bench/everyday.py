@@ -1,0 +1,132 @@
+"""Measures 21 everyday loads on `kvorum up` beside redis-server with `appendfsync always`, in under ten minutes.
+
+Clients use the first node's one-Redis port, by default 7151 in the first cluster. Every load gets new servers.
+Prints a Markdown table:
+
+  share      kvorum's rate over that of Redis: median, lowest and highest round
+  commits    Raft entries per request
+  CPU us     microseconds of processor time per request, in all of the server's processes
+  generator  the share of a core that the load generator used with Redis; near 100 % it limits Redis's rate
+
+Needs redis-server and redis-benchmark, version 7 or later. docs/reference/benchmarks.md describes the method.
+"""
+
+import argparse
+import os
+import tempfile
+import time
+from contextlib import ExitStack
+from dataclasses import asdict
+from fnmatch import fnmatchcase
+
+from alternation import quietest, run_rounds
+from everyday_loads import LOADS, Load
+from everyday_report import REDIS, Result, overall, print_table, summarise
+from everyday_runs import Runner
+from generators import redis_version
+from host import describe_machine
+from launcher import (
+    add_seconds,
+    count,
+    counts,
+    duration,
+    new_parser,
+    progress,
+    save_json,
+)
+from processes import BenchError, require, run
+from servers import PORTS_PER_CLUSTER, Cluster, Redis, kvorum_up, redis_server
+from summary import number
+
+# A load's time limit allows each server this long to start and warm up, and this multiple of its planned runs.
+# With the default flags the limits add up to nine minutes. A load inherits the time that earlier ones left.
+SETUP_SECONDS, RUN_SLACK = 3.7, 1.2
+
+
+def main() -> None:
+    options = parse()
+    setup, clusters = describe_setup(options), name_clusters(options)
+    limit = (1 + len(clusters)) * (SETUP_SECONDS + RUN_SLACK * options.rounds * options.seconds)
+    progress(f"Measuring for up to {limit * len(options.loads):.0f} s")
+    begin, results = time.monotonic(), []
+    for position, load in enumerate(options.loads, 1):
+        try:
+            result = measure(load, clusters, options, deadline=begin + position * limit)
+        except (BenchError, OSError) as error:
+            raise BenchError(f"{load.name}: {error}") from error
+        results.append(result)
+        rates = ", ".join(f"{name} {number(figures.rate)}/s" for name, figures in result.servers.items())
+        progress(f"[{position}/{len(options.loads)}, {time.monotonic() - begin:.0f} s] {load.name}: {rates}")
+    print(f"{setup['kvorum']} beside Redis {setup['redis']}, with redis-benchmark {setup['redis_benchmark']}.")
+    print(f"{setup['machine']}, {setup['file_system']}.")
+    print(f"Rounds: {options.rounds}, with runs of about {options.seconds:g} s. Keys: {options.keys:,}.\n")
+    print_table(results, options.rounds)
+    totals = {name: asdict(total) for name, total in overall(results).items()}
+    save_json(options.json, {"setup": setup, "overall": totals, "loads": [asdict(result) for result in results]})
+
+
+def parse() -> argparse.Namespace:
+    parser = new_parser(__doc__, rounds=5, port=7000)
+    parser.epilog = "loads:\n" + "\n".join(f"  {load.name:18}{load.title}" for load in LOADS)
+    add_seconds(parser, 0.8, duration)
+    parser.add_argument("--kvorum", action="append", help="the binary; repeat to compare (default: kvorum on PATH)")
+    parser.add_argument("--loads", type=select_loads, default=LOADS, help="such as 'rpush,get-*' (default: all)")
+    parser.add_argument("--shards", type=counts, default=[3, 1], help="shards of each cluster (default 3,1)")
+    parser.add_argument("--keys", type=count, default=100_000, help="distinct random keys (default 100000)")
+    parser.add_argument("--json", metavar="FILE", help="also write the figures and every run to this file")
+    options = parser.parse_args()
+    options.kvorum = options.kvorum or ["kvorum"]
+    if options.json and not os.access(os.path.dirname(options.json) or ".", os.W_OK):
+        parser.error(f"cannot write {options.json}")
+    return options
+
+
+def select_loads(text: str) -> list[Load]:
+    patterns = text.split(",")
+    for pattern in patterns:
+        if not any(fnmatchcase(load.name, pattern) for load in LOADS):
+            raise argparse.ArgumentTypeError(f"no load matches '{pattern}'; --help lists them")
+    return [load for load in LOADS if any(fnmatchcase(load.name, pattern) for pattern in patterns)]
+
+
+def describe_setup(options: argparse.Namespace) -> dict[str, object]:
+    require(*options.kvorum, "redis-server", "redis-benchmark")
+    file_system = run("df", "-PT", options.dir or tempfile.gettempdir()).splitlines()[-1].split()[1]
+    if file_system == "tmpfs":
+        progress("warning: the data is in memory, where a sync costs nothing; name a disk with --dir")
+    return {
+        "kvorum": " and ".join(run(binary, "--version").strip() for binary in options.kvorum),
+        "redis": redis_version("redis-server"),
+        "redis_benchmark": redis_version("redis-benchmark"),
+        "machine": describe_machine(),
+        "file_system": file_system,
+        "rounds": options.rounds,
+        "seconds": options.seconds,
+        "keys": options.keys,
+    }
+
+
+def name_clusters(options: argparse.Namespace) -> dict[str, tuple[str, int]]:
+    """The binary and the number of shards of each cluster, by its name in the table."""
+    clusters = {}
+    for shards in options.shards:
+        for position, binary in enumerate(options.kvorum, 1):
+            name = "1 shard" if shards == 1 else f"{shards} shards"
+            clusters[f"{name} (binary {position})" if len(options.kvorum) > 1 else name] = binary, shards
+    return clusters
+
+
+def measure(load: Load, clusters: dict[str, tuple[str, int]], options: argparse.Namespace, deadline: float) -> Result:
+    """Measures a load on new servers, which have no keys, bundles of slots or log from an earlier load."""
+    with ExitStack() as stack:
+        servers: dict[str, Cluster | Redis] = {REDIS: stack.enter_context(redis_server(options.port, options.dir))}
+        for position, (name, (binary, shards)) in enumerate(clusters.items()):
+            port = options.port + position * PORTS_PER_CLUSTER
+            servers[name] = cluster = stack.enter_context(kvorum_up(binary, port, options.dir, shards=shards))
+            cluster.settle_primaries()
+        runners = {name: Runner(server, load, options.keys, options.seconds) for name, server in servers.items()}
+        for runner in runners.values():
+            runner.warm_up()
+        sides = {name: runner.measure for name, runner in runners.items()}
+        rounds = run_rounds(sides, options.rounds, retries=options.rounds // 2, deadline=deadline)
+    return Result(load.name, load.title, summarise(quietest(rounds, options.rounds)), rounds)

@@ -1,0 +1,90 @@
+"""Runs one load of bench/everyday on one server, and measures what it costs."""
+
+import time
+from dataclasses import dataclass
+
+from everyday_loads import Load
+from host import own_processor_seconds, processor_seconds
+from resp import call, fill
+from servers import Cluster, Redis
+
+# A tiny run says little about the rate, so the next one is at most this many times as large.
+GROWTH_MAX = 20
+# A run that takes this much longer than planned fails the benchmark.
+OVERRUN_SECONDS_MAX = 30
+BUNDLE_SECONDS = 5
+# A server is idle once it uses less than this share of a core for one interval.
+IDLE_CORES, IDLE_INTERVAL_SECONDS = 0.15, 0.025
+
+
+@dataclass(frozen=True)
+class Run:
+    requests: int
+    seconds: float
+    # Raft entries that the shards committed; 0 for Redis.
+    commits: int
+    server_processor_seconds: float
+    generator_processor_seconds: float
+
+    @property
+    def rate(self) -> float:
+        return self.requests / self.seconds
+
+
+def next_batches(batches: int, seconds_taken: float, seconds_wanted: float) -> int:
+    return max(1, round(batches * min(GROWTH_MAX, seconds_wanted / seconds_taken)))
+
+
+class Runner:
+    """Sizes each run by the rate of the previous one, so that a slow server takes no longer than a fast one."""
+
+    def __init__(self, server: Cluster | Redis, load: Load, keys: int, seconds: float) -> None:
+        self._cluster = server if isinstance(server, Cluster) else None
+        self._port = server.one_redis_port if isinstance(server, Cluster) else server.port
+        self._pids = server.process.pids()
+        self._load, self._keys, self._seconds = load, keys, seconds
+        self._batches = 1
+
+    def warm_up(self) -> None:
+        if self._load.filled:
+            fill(self._port, range(self._keys))
+        if self._load.script:
+            call(self._port, "SCRIPT", "LOAD", self._load.script)
+        # The first run pays for new connections between the nodes, so its length does not end the calibration.
+        self._send()
+        while self._send().seconds < self._seconds / 8:
+            pass
+        if self._load.forms_bundle and self._cluster and len(self._cluster.layout()["shards"]) > 1:
+            end = time.monotonic() + BUNDLE_SECONDS
+            while time.monotonic() < end:
+                self._send()
+
+    def measure(self) -> Run:
+        if self._load.grows:
+            call(self._port, "FLUSHALL", "SYNC")
+            self._wait_until_idle()
+        return self._send()
+
+    def _send(self) -> Run:
+        traffic, batches = self._load.traffic, self._batches
+        send = traffic.prepare(self._port, batches, self._keys, self._seconds + OVERRUN_SECONDS_MAX)
+        commits_before = self._commits()
+        server_before, generator_before = processor_seconds(self._pids), own_processor_seconds()
+        seconds = send()
+        generator = own_processor_seconds() - generator_before
+        self._wait_until_idle()
+        server = processor_seconds(self._pids) - server_before
+        self._batches = next_batches(batches, seconds, self._seconds)
+        return Run(batches * traffic.batch_requests, seconds, self._commits() - commits_before, server, generator)
+
+    def _commits(self) -> int:
+        return self._cluster.committed_entries() if self._cluster else 0
+
+    def _wait_until_idle(self) -> None:
+        """Lets followers and snapshots finish: their work belongs to this run, and would slow the next server."""
+        deadline = time.monotonic() + 2 * self._seconds
+        while time.monotonic() < deadline:
+            before = processor_seconds(self._pids)
+            time.sleep(IDLE_INTERVAL_SECONDS)
+            if processor_seconds(self._pids) - before < IDLE_CORES * IDLE_INTERVAL_SECONDS:
+                return
