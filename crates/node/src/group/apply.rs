@@ -22,9 +22,7 @@ use crate::backend::Clients;
 use crate::effect::Level;
 use crate::format::entry::{self, Content, put_taken};
 use crate::format::moves::{MoveEntry, put_moves};
-use crate::limits::{
-    ENTRY_UNITS, ENTRY_UNITS_PER_BYTE, EXPIRED_PER_ENTRY, EXPIRED_UNITS, FOLLOWER_BYTES_AT_ONCE,
-};
+use crate::limits::{ENTRY_UNITS, ENTRY_UNITS_PER_BYTE, EXPIRED_PER_ENTRY, EXPIRED_UNITS};
 use crate::manager::MANAGER;
 use crate::moves::state::Moves;
 use crate::peers::Peers;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_base::{
-    ClusterId, ConnId, GroupId, Index, NodeId, Planted, ReplicaId, SlotSet, Term, UnixMillis,
+    ClusterId, ConnId, GroupId, Index, NodeId, Planted, ReplicaId, Slot, SlotSet, Term, UnixMillis,
 };
 use kvorum_cluster as cluster;
 use kvorum_front::{self as front, Door, LinkKeys};
@@ -75,6 +75,8 @@ pub(crate) struct Bench {
     pub(crate) turn_units: u64,
     /// A turn that leaves work for the next one has to wait for it until something happens.
     pub(crate) is_patient: bool,
+    /// A second shard has this slot.
+    pub(crate) second_shard: Option<Slot>,
     pub(crate) trace: String,
 }
 
@@ -139,6 +141,17 @@ pub(crate) fn config(node: NodeId, nodes: u64, snapshot_after: u64, cache: u64) 
     }
 }
 
+fn split_off(config: &mut Config, slot: Slot) {
+    let mut slots = SlotSet::none();
+    slots.insert(slot);
+    Arc::make_mut(&mut config.groups[0].slots).remove(slot);
+    config.groups.push(GroupSpec {
+        group: GroupId(2),
+        slots: Arc::new(slots),
+        ..config.groups[0].clone()
+    });
+}
+
 impl Disk {
     /// Carries out the oldest append that is not synced.
     fn sync_one(&mut self) -> Option<BatchSeq> {
@@ -169,6 +182,7 @@ impl Bench {
             memory: None,
             turn_units: kvorum_node::limits::TURN_UNITS,
             is_patient: false,
+            second_shard: None,
             trace: String::new(),
         }
     }
@@ -211,6 +225,9 @@ impl Bench {
             ..config(id, nodes, self.snapshot_after, self.cache)
         };
         config.groups[0].preferred = self.preferred;
+        if let Some(slot) = self.second_shard {
+            split_off(&mut config, slot);
+        }
         let host = self.hosts.get_mut(&id).expect("a host");
         let mut effects = Vec::new();
         let started = host.lives > 0;
