@@ -31,9 +31,6 @@ use crate::{Door, Effect, Front, Users};
 /// The push that brings a catalog to a router.
 pub(crate) const CATALOG: &[u8] = b"kvorum.catalog";
 
-const PASSWORD_IGNORED: &str = "an ACL command has changed the user 'default': clients can log in \
-     with this process's configured password only if that user still has it";
-
 /// What a request wants of the catalog, and its reply if the rows were as this front end knew them.
 #[derive(Default, Debug)]
 pub(crate) struct Change {
@@ -190,13 +187,14 @@ impl Front {
         let differs = |kind| !rows_of(before.rows(), kind).eq(rows_of(catalog.rows(), kind));
         let (has_other_users, has_other_settings) = (differs(USER_ROW), differs(SETTING_ROW));
         if has_other_users {
-            let had_changed_default = self.users.has_changed_default();
+            let password_before = self.users.given_password();
             self.users = Arc::new(self.users.of(catalog));
-            if self.users.has_changed_default()
-                && !had_changed_default
-                && self.config.password.is_some()
-            {
-                self.effects.push(Effect::Note(PASSWORD_IGNORED.to_owned()));
+            let password = self.users.given_password();
+            if password != password_before && self.config.password.is_some() {
+                let note = password
+                    .conflict()
+                    .map(|text| Effect::Note(text.to_owned()));
+                self.effects.extend(note);
             }
             // A version is not below the clock of its change.
             let up_ms = self.now_tick * self.config.tick_ms;

@@ -91,7 +91,8 @@ impl Front {
         let client = &mut self.clients[conn];
         let is_for_all = || spec.flags.has(Flags::NO_AUTH) || proves_secret(spec, args);
         if !client.connection.is_authenticated() && !is_for_all() {
-            return self.reject(asked, args, b"NOAUTH Authentication required.");
+            let reply = client.login_needed(self.users.default_user());
+            return self.reject(asked, args, reply.as_bytes());
         }
         if client.profile.only_listens() && !listeners::may_send(spec) {
             return self.reject(asked, args, listeners::only_listens(spec).as_bytes());

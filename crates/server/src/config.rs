@@ -16,6 +16,7 @@ use serde::Deserialize;
 
 use crate::control::backups::Schedule;
 use crate::identity::split_address;
+use crate::sockets::access::Access;
 use kvorum_secret::Secret;
 use kvorum_tls::Tls;
 pub use options::NodeOptions;
@@ -89,21 +90,27 @@ pub struct Settings {
 }
 
 impl Settings {
+    /// Reads the users that the node starts with.
+    pub(crate) fn access(&self) -> Result<Access, String> {
+        Access::read(&self.dir, self.password.as_deref(), self.aclfile.as_deref())
+    }
+
     fn check(&self) -> Result<(), String> {
-        if self.password.is_none() {
-            for (name, address) in [
-                ("listen", Some(self.listen)),
-                ("replica-listen", Some(self.replica_listen)),
-                ("redis-listen", self.redis_listen.chosen()),
-            ] {
-                if let Some(address) = address.filter(|address| !address.ip().is_loopback()) {
-                    return Err(format!(
-                        "refusing to listen on {address} (--{name}) without authentication: any \
-                         client that reaches this address could read and change all data. Set a \
-                         password (KVORUM_PASSWORD, or password = \"...\" in the configuration \
-                         file), or listen on 127.0.0.1"
-                    ));
-                }
+        for (name, address) in [
+            ("listen", Some(self.listen)),
+            ("replica-listen", Some(self.replica_listen)),
+            ("redis-listen", self.redis_listen.chosen()),
+        ] {
+            if let Some(address) = address.filter(|address| !address.ip().is_loopback())
+                && self.password.is_none()
+                && self.access()?.is_open()
+            {
+                return Err(format!(
+                    "refusing to listen on {address} (--{name}) without authentication: any \
+                     client that reaches this address could read and change all data. Set a \
+                     password (KVORUM_PASSWORD, or password = \"...\" in the configuration \
+                     file), or listen on 127.0.0.1"
+                ));
             }
         }
         if !(50..=60_000).contains(&self.election_ms) {

@@ -10,8 +10,6 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use kvorum_front::{FirstUsers, Users};
-use kvorum_kv::Catalog;
 use kvorum_node::Node;
 use kvorum_tls::Tls;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -21,7 +19,6 @@ use crate::allocator::Allocator;
 use crate::config::{NodeOptions, RedisListen, Settings, warn_of_placeholder};
 use crate::control::backups::{self, BackUp, Backups};
 use crate::control::jobs::ReadJobs;
-use crate::control::remembered::recall_catalog;
 use crate::control::status::NodeStatus;
 use crate::control::{Shared, http, join};
 use crate::credentials;
@@ -37,7 +34,7 @@ use crate::mail::Mailbox;
 use crate::peers::handshake::Identity;
 use crate::secrets::Secrets;
 use crate::sockets::accept::{Bound, bind};
-use crate::sockets::first_users;
+use crate::sockets::access::Access;
 
 /// Descriptors that are not clients: files of the log, links, listeners, HTTP.
 pub(crate) const DESCRIPTORS_BESIDE_CLIENTS: u64 = 256;
@@ -130,7 +127,8 @@ fn start(
         // A new node asks others about their cluster before it has the secret.
         credentials::set_login("default", password);
     }
-    let access = Access::read(&settings)?;
+    let access = settings.access()?;
+    credentials::set_users(Arc::clone(&access.users));
     match &manifest {
         Some(manifest) => join::check_cluster(&settings, manifest)?,
         None => warn_of_foreign_files(&settings.dir),
@@ -164,28 +162,6 @@ fn start(
     }
     backups::start(&shared, back_up)?;
     run_lane(&shared, &member, ports, clients_max, access)
-}
-
-/// What a node knows of users before it hears its cluster.
-struct Access {
-    catalog: Arc<Catalog>,
-    first_users: Option<FirstUsers>,
-}
-
-impl Access {
-    /// The HTTP port goes by it from now on. A node that has known users starts whatever is in its
-    /// `--aclfile`.
-    fn read(settings: &Settings) -> Result<Self, String> {
-        let catalog = recall_catalog(&settings.dir).unwrap_or_default();
-        let users = Users::new(settings.password.as_deref()).of(&catalog);
-        credentials::set_users(Arc::new(users));
-        let file = (settings.aclfile.as_deref()).filter(|_| FirstUsers::are_wanted(&catalog));
-        let first_users = file.map_or(Ok(None), first_users)?;
-        Ok(Self {
-            catalog,
-            first_users,
-        })
-    }
 }
 
 /// The addresses of a lane, taken and not yet listened on.

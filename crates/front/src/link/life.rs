@@ -9,6 +9,7 @@ use crate::catalog::CATALOG;
 use crate::limits::{LINK_DOUBT_TICKS, LINK_SILENCE_TICKS, REPLY_BYTES_MAX};
 use crate::ranges::RANGES;
 use crate::route::pieces::{Class, Owner, Via};
+use crate::users::GivenPassword;
 use crate::{Effect, Front, LinkId};
 
 impl Front {
@@ -16,7 +17,8 @@ impl Front {
         if self.nodes.link(id).map(|link| link.state) != Some(State::Dialling) {
             return;
         }
-        let is_outdated = self.users.has_changed_default() && self.config.links.key.is_some();
+        let is_outdated = self.users.given_password() == GivenPassword::Replaced
+            && self.config.links.key.is_some();
         self.introduce(id.index, !is_outdated);
         let link = self.nodes.touch(id.index);
         link.state = State::Greeting;
@@ -41,7 +43,7 @@ impl Front {
             hello.extend(["AUTH", "default", password]);
         }
         link.put_text(&hello, Awaited::Hello, self.now_tick);
-        link.put_text(&["CLIENT", "SETNAME", name], Awaited::Hello, self.now_tick);
+        link.put_text(&["CLIENT", "SETNAME", name], Awaited::Nobody, self.now_tick);
     }
 
     /// Proves the secret. A node of the first release has no challenge, and takes the password alone.
@@ -159,7 +161,10 @@ impl Front {
             },
             Awaited::Opening { is_numbered } => match link.login_error.clone() {
                 // The router would let its clients in by a password that is not the cluster's.
-                Some(why) if self.is_router() && !self.users.has_changed_default() => {
+                Some(why)
+                    if self.is_router()
+                        && self.users.given_password() != GivenPassword::Replaced =>
+                {
                     return Err(self.refused(id.index, why));
                 }
                 _ => self.opened(id.index, is_numbered),

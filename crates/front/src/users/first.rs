@@ -14,7 +14,7 @@ use kvorum_base::ConnId;
 use kvorum_kv::Catalog;
 use kvorum_kv::catalog::{USER_ROW, rows_of};
 
-use super::file;
+use super::{DEFAULT, file};
 use crate::client::Asked;
 use crate::limits::{FIRST_USERS_DEADLINE_TICKS, FIRST_USERS_TICKS};
 use crate::route::answers::Answer;
@@ -35,6 +35,7 @@ pub(crate) const NO_CLIENT: ConnId = ConnId {
 pub struct FirstUsers {
     /// Name, before, after.
     rows: Vec<[Vec<u8>; 3]>,
+    closes_default: bool,
     is_on_its_way: bool,
 }
 
@@ -51,9 +52,11 @@ impl FirstUsers {
     /// # Errors
     /// The first line that is wrong.
     pub fn read(text: &[u8]) -> Result<Option<Self>, String> {
-        let users = file::read(text)?.into_iter();
-        let rows =
-            users.map(|(name, user)| [[&[USER_ROW], &name[..]].concat(), Vec::new(), user.row()]);
+        let users = file::read(text)?;
+        let closes_default = users.get(DEFAULT).is_some_and(|user| !user.is_open());
+        let rows = users
+            .into_iter()
+            .map(|(name, user)| [[&[USER_ROW], &name[..]].concat(), Vec::new(), user.row()]);
         let mut rows: Vec<_> = rows.collect();
         if rows.is_empty() {
             return Ok(None);
@@ -62,8 +65,15 @@ impl FirstUsers {
         let is_on_its_way = false;
         Ok(Some(Self {
             rows,
+            closes_default,
             is_on_its_way,
         }))
+    }
+
+    /// Whether the file gives `default` a password or switches it off.
+    #[must_use]
+    pub fn closes_default(&self) -> bool {
+        self.closes_default
     }
 
     pub(crate) fn have(&self, name: &[u8]) -> bool {

@@ -1,7 +1,11 @@
 //! Which user a connection is, and whether it may send a request.
 //!
 //! A connection of a user who may do everything has no rights to look at, so it pays one comparison.
+//!
+//! *Protected mode*: while `default` needs no password, no client of another host becomes that user. Its
+//! connection stays open, since it may still name another user or prove the cluster's secret.
 
+use core::net::SocketAddr;
 use std::sync::Arc;
 
 use kvorum_base::ConnId;
@@ -21,8 +25,31 @@ use crate::listeners::Kind;
 pub(crate) const USERS_CHANGED: &[u8] =
     b"TRYAGAIN this process has just learned of a change of users; nothing was done";
 const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
+const PROTECTED: &str = "DENIED kvorum is in protected mode: the user 'default' has no password, so only \
+    clients on the loopback interface may use it. Start this process with --password, or set one from \
+    there with ACL SETUSER default >PASSWORD";
 
 impl Client {
+    /// Whether protected mode keeps this client from being `user`.
+    fn is_barred_from(&self, user: &User) -> bool {
+        let is_external = |address: &str| {
+            (address.parse::<SocketAddr>())
+                .is_ok_and(|address| !address.ip().to_canonical().is_loopback())
+        };
+        user.name() == DEFAULT
+            && user.is_open()
+            && is_external(&self.profile.address)
+            && is_external(&self.profile.local_address)
+    }
+
+    /// The reply to a request that comes before a login.
+    pub(crate) fn login_needed(&self, default: &User) -> &'static str {
+        match self.is_barred_from(default) {
+            true => PROTECTED,
+            false => "NOAUTH Authentication required.",
+        }
+    }
+
     /// Gives the connection the name and the rights of a user.
     pub(crate) fn act_as(&mut self, user: &Arc<User>) {
         self.profile.user = user.name().to_vec();
@@ -34,7 +61,8 @@ impl Client {
     /// Makes it `default`, as a new connection is.
     pub(crate) fn log_out(&mut self, default: &Arc<User>) {
         self.act_as(default);
-        self.connection.set_authenticated(default.is_open());
+        self.connection
+            .set_authenticated(default.is_open() && !self.is_barred_from(default));
         self.password_hash = Vec::new();
     }
 }
@@ -53,6 +81,9 @@ impl Front {
             return Err(WRONG_PASSWORD);
         };
         let client = &mut self.clients[conn];
+        if client.is_barred_from(user) {
+            return Err(PROTECTED);
+        }
         client.act_as(user);
         client.connection.set_authenticated(true);
         client.password_hash = hash;
@@ -157,9 +188,10 @@ impl Front {
                 continue;
             };
             client.act_as(&user);
+            let may_enter = !client.is_barred_from(&user);
             let is_in = match is_first {
-                true => certified.is_some() || user.admits_hash(&client.password_hash),
-                false => was_in || user.name() == DEFAULT && user.is_open(),
+                true => certified.is_some() || may_enter && user.admits_hash(&client.password_hash),
+                false => was_in || may_enter && user.name() == DEFAULT && user.is_open(),
             };
             client.connection.set_authenticated(is_in);
             if is_first && (!is_in || !user.rights.are_all()) {
@@ -227,17 +259,21 @@ mod tests {
 
     /// A router that has reached no node, with one client.
     fn router() -> Router {
+        router_with(Some("old"), "127.0.0.1:1")
+    }
+
+    fn router_with(password: Option<&str>, address: &str) -> Router {
         let mut router = Router::new(Config {
             seeds: vec!["node:1".to_owned()],
-            password: Some("old".to_owned()),
+            password: password.map(str::to_owned),
             tick_ms: 10,
             deadline_ticks: 500,
             ..Config::default()
         });
         let opened = Event::Opened {
             conn: ConnId::default(),
-            address: "",
-            local_address: "",
+            address,
+            local_address: address,
             door: Door::Redis,
         };
         for event in [Event::Wall(UnixMillis(1000)), opened] {
@@ -277,11 +313,48 @@ mod tests {
         assert_eq!(send(&mut router, early), "+OK\r\n");
         tell(&mut router, 1, ("default", 0), "on >new ~* &* +@all");
         let replies = send(&mut router, "");
-        let codes: Vec<_> = replies
-            .lines()
-            .filter_map(|line| line.split(' ').next())
-            .collect();
-        assert_eq!(codes, ["+OK", "-TRYAGAIN", "-TRYAGAIN", "-NOAUTH"]);
+        assert_eq!(
+            codes(&replies),
+            ["+OK", "-TRYAGAIN", "-TRYAGAIN", "-NOAUTH"]
+        );
+    }
+
+    fn codes(replies: &str) -> Vec<&str> {
+        let lines = replies.lines();
+        lines.filter_map(|line| line.split(' ').next()).collect()
+    }
+
+    #[test]
+    fn nopass_changes_the_rights_and_keeps_the_given_password() {
+        let mut router = router();
+        router.front().nodes.was_reached = true;
+        tell(&mut router, 2000, ("default", 0), "on nopass +ping");
+        let replies = send(
+            &mut router,
+            "PING\r\nAUTH default any\r\nAUTH old\r\nPING\r\nECHO a\r\n",
+        );
+        assert_eq!(
+            codes(&replies),
+            ["-NOAUTH", "-WRONGPASS", "+OK", "+PONG", "-NOPERM"]
+        );
+    }
+
+    #[test]
+    fn only_loopback_clients_use_a_default_user_without_a_password() {
+        for (address, expected) in [
+            ("192.0.2.1:1", ["-DENIED"; 3]),
+            ("[2001:db8::1]:1", ["-DENIED"; 3]),
+            ("127.0.0.1:1", ["+PONG", "+OK", "+PONG"]),
+            ("[::ffff:127.0.0.1]:1", ["+PONG", "+OK", "+PONG"]),
+        ] {
+            let mut router = router_with(None, address);
+            router.front().nodes.was_reached = true;
+            send(&mut router, "PING\r\nAUTH default any\r\n");
+            tell(&mut router, 2000, ("default", 0), "on nopass +@all");
+            assert_eq!(codes(&send(&mut router, "PING\r\n")), expected, "{address}");
+            tell(&mut router, 2001, ("default", 0), "on >new +@all");
+            assert!(send(&mut router, "AUTH new\r\nPING\r\n").ends_with("+OK\r\n+PONG\r\n"));
+        }
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! Users: who may log in, and what each may do.
 //!
 //! A user is a row of the catalog ([`crate::catalog`]). `default` has none until an ACL command changes it:
-//! until then it has every right, and the password of this process's settings.
+//! until then it has every right, and the password of this process's settings. That password also holds
+//! while the row says `on nopass`, so no file, backup or command opens a process that was given a password.
 //!
 //! - [`user`]: one user and its rules; [`file`]: all of them as a file of Redis;
 //! - [`first`]: the users of that file that a cluster begins with;
@@ -39,15 +40,48 @@ pub struct Users {
     stored: BTreeMap<Vec<u8>, (Vec<u8>, Arc<User>)>,
     /// `default` as the settings have it.
     given: Arc<User>,
+    /// `default` as it is in force.
+    default: Arc<User>,
+}
+
+/// What the catalog makes of the password in a process's settings.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum GivenPassword {
+    /// The catalog has no row for `default`.
+    Holds,
+    /// The row would let every client in.
+    OverridesNopass,
+    /// The row has its own passwords, or is switched off.
+    Replaced,
+}
+
+impl GivenPassword {
+    /// The line for the log of a process that has a password.
+    pub(crate) fn conflict(self) -> Option<&'static str> {
+        match self {
+            Self::Holds => None,
+            Self::OverridesNopass => Some(
+                "an ACL file or command sets the user 'default' to nopass, which conflicts with \
+                 --password: clients of this process still need that password. To open the cluster, \
+                 start it without a password",
+            ),
+            Self::Replaced => Some(
+                "an ACL file or command has changed the user 'default': clients can log in with this \
+                 process's configured password only if that user still has it",
+            ),
+        }
+    }
 }
 
 impl Users {
     /// Only `default`, with this password or none.
     #[must_use]
     pub fn new(password: Option<&str>) -> Self {
+        let given = Arc::new(User::of_settings(password));
         Self {
             stored: BTreeMap::new(),
-            given: Arc::new(User::of_settings(password)),
+            default: Arc::clone(&given),
+            given,
         }
     }
 
@@ -59,19 +93,34 @@ impl Users {
             let read = || (row.to_vec(), Arc::new(User::of_row(name, row)));
             (name.to_vec(), known.cloned().unwrap_or_else(read))
         });
+        let stored: BTreeMap<_, _> = stored.collect();
+        let default = match stored.get(DEFAULT) {
+            Some((_, user)) if user.is_open() => Arc::new(user.with_passwords_of(&self.given)),
+            Some((_, user)) => Arc::clone(user),
+            None => Arc::clone(&self.given),
+        };
         Self {
-            stored: stored.collect(),
+            stored,
+            default,
             given: Arc::clone(&self.given),
         }
     }
 
     pub(crate) fn get(&self, name: &[u8]) -> Option<&Arc<User>> {
-        let stored = self.stored.get(name).map(|(_, user)| user);
-        stored.or((name == DEFAULT).then_some(&self.given))
+        match name {
+            DEFAULT => Some(&self.default),
+            _ => self.stored.get(name).map(|(_, user)| user),
+        }
     }
 
     pub(crate) fn default_user(&self) -> &Arc<User> {
-        self.get(DEFAULT).unwrap_or(&self.given)
+        &self.default
+    }
+
+    /// Whether a client is the user `default` without a login.
+    #[must_use]
+    pub fn is_default_open(&self) -> bool {
+        self.default.is_open()
     }
 
     /// The row of a user; empty if it has none.
@@ -79,9 +128,12 @@ impl Users {
         self.stored.get(name).map_or(&[], |(row, _)| row)
     }
 
-    /// Whether an ACL command has changed `default`, so that the password of the settings counts no more.
-    pub(crate) fn has_changed_default(&self) -> bool {
-        self.stored.contains_key(DEFAULT)
+    pub(crate) fn given_password(&self) -> GivenPassword {
+        match self.stored.get(DEFAULT) {
+            None => GivenPassword::Holds,
+            Some((_, user)) if user.is_open() => GivenPassword::OverridesNopass,
+            Some(_) => GivenPassword::Replaced,
+        }
     }
 
     /// Whether an ACL command has made or changed any.
@@ -92,8 +144,9 @@ impl Users {
 
     /// All of them, by name.
     pub(crate) fn all(&self) -> Vec<&User> {
-        let mut all: Vec<&User> = self.stored.values().map(|(_, user)| &**user).collect();
-        all.extend((!self.has_changed_default()).then_some(&*self.given));
+        let stored = self.stored.values().map(|(_, user)| &**user);
+        let mut all: Vec<&User> = stored.filter(|user| user.name() != DEFAULT).collect();
+        all.push(&self.default);
         all.sort_by(|one, other| one.name().cmp(other.name()));
         all
     }

@@ -91,6 +91,15 @@ impl User {
         user
     }
 
+    /// This user's rights with the passwords of `other`.
+    pub(super) fn with_passwords_of(&self, other: &Self) -> Self {
+        Self {
+            needs_no_password: other.needs_no_password,
+            hashes: other.hashes.clone(),
+            ..self.clone()
+        }
+    }
+
     /// A later version may have written rules about commands that this one lacks. They are passed over.
     pub(super) fn of_row(name: &[u8], row: &[u8]) -> Self {
         let (mut user, mut reader) = (Self::new(name), Reader::new(row));

@@ -3,12 +3,15 @@
 use std::io::Read;
 use std::path::Path;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use kvorum_base::ConnId;
-use kvorum_front::{Event, FirstUsers, LinkKeys, Setting};
+use kvorum_front::{Event, FirstUsers, LinkKeys, Setting, Users};
+use kvorum_kv::Catalog;
 use kvorum_secret::{Secret, random};
 
 use super::{Host, Keeper, Sockets};
+use crate::control::remembered::recall_catalog;
 use crate::credentials;
 use crate::disk::replace_file;
 use crate::secrets::Secrets;
@@ -85,8 +88,41 @@ impl<H: Host> Sockets<H> {
     }
 }
 
+/// What a node knows of users before it hears its cluster.
+pub(crate) struct Access {
+    pub(crate) catalog: Arc<Catalog>,
+    pub(crate) users: Arc<Users>,
+    pub(crate) first_users: Option<FirstUsers>,
+}
+
+impl Access {
+    /// A node that has known users starts whatever is in its `--aclfile`.
+    pub(crate) fn read(
+        dir: &Path,
+        password: Option<&str>,
+        aclfile: Option<&Path>,
+    ) -> Result<Self, String> {
+        let catalog = recall_catalog(dir).unwrap_or_default();
+        let aclfile = aclfile.filter(|_| FirstUsers::are_wanted(&catalog));
+        Ok(Self {
+            users: Arc::new(Users::new(password).of(&catalog)),
+            first_users: aclfile.map_or(Ok(None), first_users)?,
+            catalog,
+        })
+    }
+
+    /// Whether the user `default` needs no password, also once the cluster has taken its first users.
+    pub(crate) fn is_open(&self) -> bool {
+        self.users.is_default_open()
+            && !self
+                .first_users
+                .as_ref()
+                .is_some_and(FirstUsers::closes_default)
+    }
+}
+
 /// The users that a node offers to its cluster. The file may be missing, since ACL SAVE makes it.
-pub(crate) fn first_users(path: &Path) -> Result<Option<FirstUsers>, String> {
+fn first_users(path: &Path) -> Result<Option<FirstUsers>, String> {
     if matches!(path.try_exists(), Ok(false)) {
         tracing::warn!(
             "{} (--aclfile) does not exist: this process loads no users from it",

@@ -38,7 +38,7 @@ use tokio::runtime::{Builder, LocalOptions, LocalRuntime};
 use crate::metrics::front::SocketMetrics;
 use crate::secrets::Secrets;
 use crate::usage;
-pub(crate) use access::{first_users, link_keys};
+pub(crate) use access::link_keys;
 pub(crate) use bell::Bell;
 use table::{SocketId, Table};
 use time::Clocks;
