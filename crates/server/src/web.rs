@@ -28,7 +28,6 @@ use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use kvorum_tls::{Arrival, PLAIN_REFUSAL};
-use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinHandle;
@@ -36,7 +35,9 @@ use tokio::task::JoinHandle;
 use crate::control::lock;
 use crate::logs::Logs;
 use crate::process::DESCRIPTORS_BESIDE_CLIENTS;
-use crate::sockets::accept::{ACCEPT_PAUSE, Bound, KEEPALIVE_IDLE, KEEPALIVE_INTERVAL, tune};
+use crate::sockets::accept::{
+    ACCEPT_PAUSE, Bound, KEEPALIVE_IDLE, KEEPALIVE_INTERVAL, limit_undelivered, tune,
+};
 
 /// What strangers can take.
 #[derive(Clone, Copy, Debug)]
@@ -172,7 +173,7 @@ struct Visitor {
 
 async fn attend(stream: TcpStream, pages: Router, mut visitor: Visitor) {
     tune(&stream, KEEPALIVE_IDLE, KEEPALIVE_INTERVAL);
-    let _ = SockRef::from(&stream).set_tcp_user_timeout(Some(visitor.limits.unread));
+    limit_undelivered(&stream, visitor.limits.unread);
     let patience = visitor.limits.patience;
     let accepting = kvorum_tls::of_process().accept(stream);
     let Ok(Ok(arrival)) = tokio::time::timeout(patience, accepting).await else {

@@ -5,16 +5,14 @@
 //! machine that returns unused cache to its host may stall its disk meanwhile, for a tenth of a second with
 //! each 150 MB.
 //!
-//! Where a file system refuses direct access, the same bytes go through the cache. Either way they are
-//! durable only after a sync.
+//! Where a file system refuses direct access, and on other systems than Linux, the same bytes go through the
+//! cache. Either way they are durable only after a sync, which on macOS is `F_FULLFSYNC`.
 
 use std::fs::{File, OpenOptions};
 use std::io;
-use std::num::NonZeroU64;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use rustix::fs::{Advice, OFlags, fadvise};
 use rustix::io::{Errno, pread, retry_on_intr};
 
 /// The unit of the system's cache, and a multiple of every disk's sector.
@@ -106,13 +104,25 @@ pub(super) fn read_whole<'a>(path: &Path, buffer: &'a mut Aligned) -> io::Result
 }
 
 /// Advises the system to drop the first bytes of a file from its cache.
+#[cfg(target_os = "linux")]
 pub(super) fn uncache(file: &File, bytes: u64) {
-    let _ = fadvise(file, 0, NonZeroU64::new(bytes), Advice::DontNeed);
+    use rustix::fs::{Advice, fadvise};
+    let _ = fadvise(file, 0, std::num::NonZeroU64::new(bytes), Advice::DontNeed);
 }
 
+#[cfg(not(target_os = "linux"))]
+pub(super) fn uncache(_: &File, _: u64) {}
+
+#[cfg(target_os = "linux")]
 fn open_direct(options: &mut OpenOptions, path: &Path) -> Option<File> {
-    let direct = OFlags::DIRECT.bits().cast_signed();
+    use std::os::unix::fs::OpenOptionsExt;
+    let direct = rustix::fs::OFlags::DIRECT.bits().cast_signed();
     options.custom_flags(direct).open(path).ok()
+}
+
+#[cfg(not(target_os = "linux"))]
+fn open_direct(_: &mut OpenOptions, _: &Path) -> Option<File> {
+    None
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use super::handshake::{self, Dialer, Identity};
 use crate::lane::Lane;
-use crate::sockets::accept::tune;
+use crate::sockets::accept::{limit_undelivered, tune};
 
 /// How long connecting, and then the handshake, may take.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -36,7 +36,6 @@ const KEEPALIVE_IDLE: Duration = Duration::from_secs(5);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 /// A link ends when TCP has not delivered its bytes for so long. Keep-alive watches only idle links: without
 /// this, a node that vanished and is back at another address would not be dialled for a quarter of an hour.
-#[cfg(target_os = "linux")]
 const UNDELIVERED_MAX: Duration = Duration::from_secs(10);
 
 /// Another node and where it is.
@@ -124,8 +123,7 @@ async fn dial(
         .map_err(|_| "connecting took too long".to_owned())?
         .map_err(|error| error.to_string())?;
     tune(&stream, KEEPALIVE_IDLE, KEEPALIVE_INTERVAL);
-    #[cfg(target_os = "linux")]
-    let _ = socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(UNDELIVERED_MAX));
+    limit_undelivered(&stream, UNDELIVERED_MAX);
     let dialling = kvorum_tls::of_process().dial(stream, &peer.address, PATIENCE);
     let mut stream = dialling.await.map_err(|error| error.to_string())?;
     let secret = timeout(

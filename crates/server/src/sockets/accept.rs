@@ -147,3 +147,12 @@ pub(crate) fn tune(stream: &TcpStream, idle: Duration, interval: Duration) {
     let keepalive = TcpKeepalive::new().with_time(idle).with_interval(interval);
     let _ = SockRef::from(stream).set_tcp_keepalive(&keepalive);
 }
+
+/// Has TCP close the connection if sent bytes stay undelivered for so long. Other systems than Linux keep
+/// their own, longer limit.
+pub(crate) fn limit_undelivered(stream: &TcpStream, limit: Duration) {
+    #[cfg(target_os = "linux")]
+    let _ = SockRef::from(stream).set_tcp_user_timeout(Some(limit));
+    #[cfg(not(target_os = "linux"))]
+    let _ = (stream, limit);
+}
