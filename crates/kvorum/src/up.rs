@@ -5,10 +5,10 @@
 //! that ends: each holds the other end of a pipe as its standard input.
 
 mod certificates;
+mod protection;
 mod readiness;
 mod router;
 
-use std::fs::OpenOptions;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
@@ -20,6 +20,7 @@ use kvorum_server::config::{
 use kvorum_server::control::client::get;
 use kvorum_server::control::status::ProcessStatus;
 use kvorum_server::credentials;
+use kvorum_server::disk::{make_dir, private_file};
 use kvorum_server::identity::{Manifest, Plan, Shape, split_address};
 use kvorum_server::secrets::SECRET_FILE;
 use tokio::signal::unix::{SignalKind, signal};
@@ -303,7 +304,7 @@ impl Cluster {
         let program = std::env::current_exe().map_err(|error| {
             format!("cannot find the kvorum executable to start the nodes: {error}")
         })?;
-        kvorum_server::disk::make_dir(&options.dir)
+        make_dir(&options.dir)
             .map_err(|error| format!("cannot make {}: {error}", options.dir.display()))?;
         if let Some(certificates) = options.certificates() {
             certificates.prepare()?;
@@ -344,6 +345,7 @@ impl Cluster {
         if let Some(line) = one_redis_line(statuses.iter()) {
             println!("{line}");
         }
+        protection::check(&self.options.dir, self.options.tls, &client).await?;
         println!("ready");
         let mut client = match self.options.router_port {
             0 => format!("redis-cli -c -p {}", split_address(&client)?.1),
@@ -404,7 +406,7 @@ impl Cluster {
     fn start(&mut self, place: usize) -> Result<(), String> {
         let node = &mut self.nodes[place];
         let log_path = self.options.dir.join(format!("node-{}.log", node.number));
-        let log = OpenOptions::new().create(true).append(true).open(&log_path);
+        let log = private_file().append(true).open(&log_path);
         let log = log.map_err(|error| format!("cannot write {}: {error}", log_path.display()))?;
         let log_too = log.try_clone().map_err(|error| error.to_string())?;
         let child = process_of(&self.program)

@@ -4,11 +4,11 @@
 //! `LOCK`), so it ends with its process, however that ends; the pid in the file only serves the
 //! message.
 
-use std::fs::{File, OpenOptions, TryLockError};
+use std::fs::{File, TryLockError};
 use std::io::{Read, Seek, Write};
 use std::path::Path;
 
-use crate::disk::make_dir;
+use crate::disk::{make_dir, private_file};
 
 /// Name of the lock file in the data directory.
 pub const LOCK_FILE: &str = "LOCK";
@@ -29,11 +29,8 @@ impl DirectoryLock {
             format!("cannot use the data directory {}: {error}", dir.display())
         };
         make_dir(dir).map_err(failed)?;
-        let mut file = OpenOptions::new()
+        let mut file = private_file()
             .read(true)
-            .write(true)
-            .create(true)
-            .truncate(false)
             .open(dir.join(LOCK_FILE))
             .map_err(failed)?;
         match file.try_lock() {

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use kvorum_server::disk::replace_file;
+use kvorum_server::disk::{make_dir, replace_file};
 use kvorum_tls::authority::Authority;
 use kvorum_tls::{Settings, Tls, report_on_stderr};
 
@@ -21,9 +21,13 @@ impl Certificates {
         Self(std::path::absolute(&folder).unwrap_or(folder))
     }
 
+    pub(super) fn exist(&self) -> bool {
+        self.0.exists()
+    }
+
     /// Makes them unless the folder is there, checks them, and has this process trust them.
     pub(super) fn prepare(&self) -> Result<(), String> {
-        if !self.0.exists() {
+        if !self.exist() {
             self.make()?;
         }
         let advice = |error| format!("{error}. Remove {} to get new ones", self.0.display());
@@ -44,7 +48,7 @@ impl Certificates {
         let client = authority.issue("default", &[])?;
         let fresh = self.0.with_extension("new");
         let write = || {
-            std::fs::create_dir_all(&fresh)?;
+            make_dir(&fresh)?;
             for (name, text) in [
                 ("ca.crt", &authority.cert()),
                 ("server.crt", &server.cert),

@@ -4,7 +4,8 @@
 //! worker that sees it: a process of its own, so that neither ends with the other.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, DirBuilder, File, TryLockError};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitCode, Stdio};
 use std::time::Duration;
@@ -66,11 +67,16 @@ pub(crate) fn run(site: &Site, dir: &Path, apps: &[App], prefix: &[&str]) -> Res
     }
 }
 
+/// Map outputs may hold keys and values of the store, so only the owner may enter.
+fn make_private_dir(dir: &Path) -> std::io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(dir)
+}
+
 /// Takes a directory for this worker alone, without what an earlier one has left there: nobody knows of it at
 /// this worker's address.
 fn settle_in(dir: &Path) -> Result<File> {
     let what = || Error::io(format!("use {}", dir.display()));
-    fs::create_dir_all(dir).map_err(what())?;
+    make_private_dir(dir).map_err(what())?;
     let lock = File::create(dir.join("lock")).map_err(what())?;
     match lock.try_lock() {
         Ok(()) => {}
@@ -137,7 +143,7 @@ impl Roamer<'_> {
         let mut stream = dial(address, DIAL_PATIENCE).map_err(what())?;
         proof::dial(&self.site.secret, &mut stream, &purpose(id)).map_err(what())?;
         let folder = shelf::folder(&self.dir, id);
-        fs::create_dir_all(&folder).map_err(Error::io(format!("create {}", folder.display())))?;
+        make_private_dir(&folder).map_err(Error::io(format!("create {}", folder.display())))?;
         let own = Own {
             folder,
             place: self.place.clone(),

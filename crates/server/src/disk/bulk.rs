@@ -12,7 +12,6 @@
 //!
 //! No piece stays in the system's cache (`direct.rs`).
 
-use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -330,7 +329,7 @@ impl Worker {
         room: &mut u64,
         mut pieces: impl FnMut() -> io::Result<Option<Vec<u8>>>,
     ) -> io::Result<(u64, u32)> {
-        let file = Arc::new(File::create(path)?);
+        let file = Arc::new(super::private_file().truncate(true).open(path)?);
         let mut pages = Pages::of(file.clone(), path, u64::MAX);
         let mut pace = self.pace();
         let (mut bytes, mut crc) = (0, crc32c(b""));

@@ -22,7 +22,9 @@ pub mod startup;
 pub mod sync_policy;
 mod writer;
 
+use std::fs::{DirBuilder, OpenOptions};
 use std::io;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -287,7 +289,7 @@ pub fn sync_dir(dir: &Path) -> io::Result<()> {
 
 /// Makes a directory, and those above it that are missing, so that a power cut does not take it away with
 /// everything that is synced inside: that is durable in the directory, and the directory itself is a name in
-/// the one above.
+/// the one above. Only the owner may enter a new directory.
 ///
 /// # Errors
 /// As the system says.
@@ -297,11 +299,22 @@ pub fn make_dir(dir: &Path) -> io::Result<()> {
     }
     let above = above(dir);
     make_dir(above)?;
-    match std::fs::create_dir(dir) {
+    match DirBuilder::new().mode(0o700).create(dir) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists && dir.is_dir() => {}
         made => made?,
     }
     sync_dir(above)
+}
+
+/// The mode of data files: they hold keys, values, secrets and hashes of passwords.
+const FILE_MODE: u32 = 0o600;
+
+/// Options that open a file for writing, and create a missing one for its owner alone.
+#[must_use]
+pub fn private_file() -> OpenOptions {
+    let mut options = OpenOptions::new();
+    options.write(true).create(true).mode(FILE_MODE);
+    options
 }
 
 /// The directory that a name is in.
@@ -317,16 +330,8 @@ fn above(path: &Path) -> &Path {
 /// As the system says; the old file is then still in place.
 pub fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     use std::io::Write;
-    use std::os::unix::fs::OpenOptionsExt;
     let temporary = path.with_extension("tmp");
-    let mut options = std::fs::OpenOptions::new();
-    // It may hold a secret.
-    let mut file = options
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(&temporary)?;
+    let mut file = private_file().truncate(true).open(&temporary)?;
     file.write_all(bytes)?;
     file.sync_all()?;
     std::fs::rename(&temporary, path)?;

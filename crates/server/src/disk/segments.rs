@@ -17,8 +17,9 @@
 //! what is left of an earlier use is told apart from what was written now.
 
 use std::collections::BTreeMap;
-use std::fs::{File, OpenOptions};
+use std::fs::{File, OpenOptions, Permissions};
 use std::io;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -29,7 +30,7 @@ use rustix::io::{Errno, retry_on_intr};
 use super::faults::Faults;
 use super::pages::Pages;
 use super::removal::Remover;
-use super::{ROOM_PAUSE, make_dir, sync_dir};
+use super::{FILE_MODE, ROOM_PAUSE, make_dir, private_file, sync_dir};
 
 /// Files that are kept for another use; more are removed. A busy shard's snapshot frees five or six at once.
 const FREE_FILES_MAX: usize = 8;
@@ -164,6 +165,8 @@ impl SegmentFiles {
         }
         sync_dir(&self.dir)?;
         let file = OpenOptions::new().read(true).write(true).open(&path)?;
+        // A reused file may come from a version that let others read it. Some file systems have no modes.
+        let _ = file.set_permissions(Permissions::from_mode(FILE_MODE));
         self.lock().open.insert(segment, Arc::new(file));
         Ok(())
     }
@@ -172,7 +175,8 @@ impl SegmentFiles {
         self.faults.take_room(self.segment_bytes)?;
         let temporary = self.path("new", segment);
         let made = (|| {
-            let (file, bytes) = (Arc::new(File::create(&temporary)?), self.segment_bytes);
+            let file = Arc::new(private_file().truncate(true).open(&temporary)?);
+            let bytes = self.segment_bytes;
             let reserved = retry_on_intr(|| fallocate(&file, FallocateFlags::empty(), 0, bytes));
             match reserved.map_err(io::Error::from) {
                 Err(error) if !is_full(&error) => fill(&file, &temporary, bytes)?,

@@ -19,6 +19,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use kvorum_objects::{Bucket, Object, below};
+use kvorum_server::disk::{make_dir, private_file};
 
 use super::times::moment_of_name;
 use crate::ctl::import::dump::{temporary, unwritten};
@@ -107,8 +108,10 @@ impl Place {
         let Self::Disk(path) = self else {
             return Ok(None);
         };
-        fs::create_dir_all(path).map_err(unwritten(path))?;
-        let lock = File::create(path.join("lock")).map_err(unwritten(path))?;
+        make_dir(path).map_err(unwritten(path))?;
+        let lock = private_file()
+            .open(path.join("lock"))
+            .map_err(unwritten(path))?;
         lock.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => format!("another backup is being written to {self}"),
             TryLockError::Error(error) => unwritten(path)(error),
@@ -148,13 +151,7 @@ impl Place {
         match self {
             Self::Disk(path) => {
                 let path = &unfinished(path, name).join(file);
-                let mut options = File::options();
-                let file = options
-                    .read(true)
-                    .write(true)
-                    .create(true)
-                    .truncate(true)
-                    .open(path);
+                let file = private_file().read(true).truncate(true).open(path);
                 let file = file.map_err(unwritten(path))?;
                 let written = write(&file, path)?;
                 file.sync_all().map_err(unwritten(path))?;

@@ -1,0 +1,52 @@
+//! Warnings for a directory that starts with less protection than it once had.
+//!
+//! TLS and the password are settings of each start, not of the data, so it is easy to leave them out. The
+//! certificates show that a directory ran with TLS, and an empty file that it ran with a password.
+
+use std::path::Path;
+
+use kvorum_server::disk::replace_file;
+
+use super::certificates::Certificates;
+use crate::link::{Link, Login};
+
+const PASSWORD_MARKER: &str = "ran-with-password";
+
+/// Warns on standard error of each protection that is gone. `address` is a client port of the cluster.
+pub(super) async fn check(dir: &Path, has_tls: bool, address: &str) -> Result<(), String> {
+    let (marker, name) = (dir.join(PASSWORD_MARKER), dir.display());
+    let is_open = is_open(address).await;
+    if !has_tls && Certificates::of(dir).exist() {
+        // Directories of 0.2.0 have no marker.
+        let login = if is_open == Some(true) {
+            ", and clients need no password"
+        } else {
+            ""
+        };
+        eprintln!(
+            "kvorum: warning: {name} ran with TLS before and now runs WITHOUT TLS: connections are not \
+             encrypted{login}. Start it with --tls, or remove {} to end this warning",
+            dir.join("tls").display()
+        );
+    }
+    match (is_open, marker.exists()) {
+        (Some(true), true) => eprintln!(
+            "kvorum: warning: {name} ran with a password before and now runs WITHOUT A PASSWORD: every \
+             user of this machine can read and change all data. Set KVORUM_PASSWORD, or remove {} to end \
+             this warning",
+            marker.display()
+        ),
+        (Some(false), false) => replace_file(&marker, b"")
+            .map_err(|error| format!("cannot write {}: {error}", marker.display()))?,
+        _ => {}
+    }
+    Ok(())
+}
+
+/// Whether a client gets in without a login; `None` if the port does not answer. Only a node knows: the
+/// password may come from a variable, a file or the stored users.
+async fn is_open(address: &str) -> Option<bool> {
+    let mut link = Link::connect(address, &Login::default()).await.ok()?;
+    let reply = link.ask(&[b"PING"]).await.ok()?;
+    Some(!reply.starts_with(b"-NOAUTH"))
+}
