@@ -107,7 +107,8 @@ pub(super) fn member_line(survey: &Survey, node: u64, member: &Answer) -> String
     };
     let (client, http) = (&status.addresses.client, &status.addresses.http);
     format!(
-        "node {node}  {client}  http {http}  pid {}{state}  {health}",
+        "node {node}  {client}  http {http}  version {}  pid {}{state}  {health}",
+        status.release(),
         status.pid
     )
 }

@@ -500,6 +500,15 @@ pub struct ProcessStatus {
 }
 
 impl ProcessStatus {
+    /// The release that the process runs. 0.2.0 calls itself 0.1.0, and differs by its level.
+    #[must_use]
+    pub fn release(&self) -> &str {
+        match (self.version.as_str(), &self.status) {
+            ("0.1.0", Some(status)) if status.level_max == 2 => "0.2.0",
+            (version, _) => version,
+        }
+    }
+
     /// Which node this process is. While it loads its data, that is the newest member at its addresses.
     #[must_use]
     pub fn node(&self) -> Option<u64> {
