@@ -83,6 +83,8 @@ export interface Range {
   bytes: number;
   requests_per_second: number;
   walks: boolean;
+  /** The node withholds the bounds until the caller logs in. */
+  redacted?: boolean;
 }
 
 export interface Slots {

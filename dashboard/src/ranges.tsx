@@ -27,6 +27,11 @@ export function Ranges({ overview }: { overview: Overview }) {
   return (
     <section aria-labelledby="ranges-title">
       <h2 id="ranges-title">Ranges</h2>
+      {overview.ranges.some((range) => range.redacted) && (
+        <p className="quiet">
+          The bounds of ranges are parts of keys. <a href="login">Log in</a> to see them.
+        </p>
+      )}
       <table>
         <thead>
           <tr>
@@ -45,7 +50,7 @@ export function Ranges({ overview }: { overview: Overview }) {
         </thead>
         <tbody>
           {overview.ranges.map((range) => (
-            <tr key={`${range.database} ${range.from_hex}`}>
+            <tr key={`${range.database} ${range.slot} ${range.from_hex}`}>
               <th scope="row" title={`"${range.from}" to before ${range.to ? `"${range.to}"` : "the end"}`}>
                 {range.label}
                 {range.database !== 0 && ` (db ${range.database})`}

@@ -13,6 +13,7 @@ const COLOURS = 10;
 
 export function SlotsPage({ overview }: { overview: Overview }) {
   const [key, setKey] = useState("");
+  const canFind = !overview.ranges?.some((range) => range.database === 0 && range.redacted);
   const wanted = key === "" ? null : (rangeOf(overview, key)?.slot ?? slotOf(key));
   return (
     <>
@@ -30,7 +31,9 @@ export function SlotsPage({ overview }: { overview: Overview }) {
           Who has which slots
         </h2>
         <SlotMap slots={overview.slots} wanted={wanted} />
-        <Finder shards={overview.shards} slots={overview.slots} value={key} slot={wanted} onChange={setKey} />
+        {canFind && (
+          <Finder shards={overview.shards} slots={overview.slots} value={key} slot={wanted} onChange={setKey} />
+        )}
       </section>
       <Shards overview={overview} />
       <Ranges overview={overview} />

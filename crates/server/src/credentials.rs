@@ -3,12 +3,14 @@
 //! The control thread changes the secrets, and the loop takes them at its next tick. The loop knows the
 //! users, and the control thread checks logins by them.
 
+use std::convert::Infallible;
 use std::sync::{Arc, Mutex, OnceLock};
 
-use axum::extract::Request;
-use axum::http::{StatusCode, header};
+use axum::extract::{FromRequestParts, Request};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderName, StatusCode, header};
 use axum::middleware::Next;
-use axum::response::{IntoResponse, Response};
+use axum::response::{IntoResponse, Redirect, Response};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use kvorum_front::Users;
@@ -26,6 +28,12 @@ static LOGIN: OnceLock<String> = OnceLock::new();
 
 const NEEDS_LOGIN: &str = "this port needs a user who may call INFO (--http-login). For kvorum's tools set \
     KVORUM_USER and KVORUM_PASSWORD, or KVORUM_SECRET_FILE\n";
+
+/// With status 401 it asks for a login. With 200 it says that a login would show more.
+pub(crate) const CHALLENGE: [(HeaderName, &str); 1] = [(
+    header::WWW_AUTHENTICATE,
+    "Basic realm=\"kvorum\", charset=\"UTF-8\"",
+)];
 
 /// From now on this process proves and accepts these.
 pub fn set_secrets(secrets: Secrets) {
@@ -70,19 +78,46 @@ pub(crate) fn login_line() -> Option<String> {
 /// Lets only those read who may. Health checks stay open, and orders are checked where they are taken.
 pub(crate) async fn require_login(request: Request, next: Next) -> Response {
     let path = request.uri().path();
-    if HEALTH_CHECKS.contains(&path) || path.starts_with("/api/v1/admin/") || may_read(&request) {
+    if HEALTH_CHECKS.contains(&path)
+        || path.starts_with("/api/v1/admin/")
+        || may_read(request.headers(), path)
+    {
         return next.run(request).await;
     }
-    let ask = [(
-        header::WWW_AUTHENTICATE,
-        "Basic realm=\"kvorum\", charset=\"UTF-8\"",
-    )];
-    (StatusCode::UNAUTHORIZED, ask, NEEDS_LOGIN).into_response()
+    (StatusCode::UNAUTHORIZED, CHALLENGE, NEEDS_LOGIN).into_response()
 }
 
-fn may_read(request: &Request) -> bool {
-    let text = |name| request.headers().get(name)?.to_str().ok();
-    let (proof, path) = (text(PROOF_HEADER), request.uri().path());
+/// Whether the caller of a page may see parts of keys and values.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Caller {
+    /// The caller has logged in or proved the secret, or no password is set.
+    Trusted,
+    Anonymous,
+}
+
+impl<S: Sync> FromRequestParts<S> for Caller {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
+        Ok(match may_read(&parts.headers, parts.uri.path()) {
+            true => Self::Trusted,
+            false => Self::Anonymous,
+        })
+    }
+}
+
+/// Makes a browser ask for a login, which it then sends with the dashboard's requests.
+pub(crate) async fn login_page(caller: Caller) -> Response {
+    let advice = "log in as a user who may call INFO\n";
+    match caller {
+        Caller::Trusted => Redirect::to("./").into_response(),
+        Caller::Anonymous => (StatusCode::UNAUTHORIZED, CHALLENGE, advice).into_response(),
+    }
+}
+
+fn may_read(headers: &HeaderMap, path: &str) -> bool {
+    let text = |name| headers.get(name)?.to_str().ok();
+    let proof = text(PROOF_HEADER);
     if secrets().is_some_and(|secrets| admin::check(Some(&secrets), proof, path, b"").is_ok()) {
         return true;
     }

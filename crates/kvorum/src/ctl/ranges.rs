@@ -24,6 +24,8 @@ const PATIENCE: Duration = Duration::from_secs(120);
 const LOOK: Duration = Duration::from_millis(100);
 /// `kvorum ctl status` names so many ranges of a shard at most.
 const LABELS_MAX: usize = 8;
+const NEEDS_LOGIN: &str = "the nodes show the bounds of ranges only after a login: set KVORUM_PASSWORD \
+    (with KVORUM_USER for another user who may call INFO), or give --secret-file";
 
 /// How a database spreads its keys over the shards.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -79,6 +81,7 @@ pub(super) fn run(named: &[String], options: &Options, access: &Access) -> Resul
         Command::Move { key, shard } => {
             let (survey, key) = (Survey::take(named), to_hex(key.as_bytes()));
             let entrances = survey.entrances()?;
+            require_bounds(&survey)?;
             let range = of(&survey, database).rfind(|range| range.from_hex <= key);
             let slot = range.ok_or_else(|| not_ordered(database))?.slot;
             let (slots, shard) = (vec![(slot, slot)], shard.clone());
@@ -86,6 +89,13 @@ pub(super) fn run(named: &[String], options: &Options, access: &Access) -> Resul
         }
     }
     list(named, Some(database), access)
+}
+
+fn require_bounds(survey: &Survey) -> Result<(), &'static str> {
+    match all(survey).iter().any(|range| range.redacted) {
+        true => Err(NEEDS_LOGIN),
+        false => Ok(()),
+    }
 }
 
 fn not_ordered(database: u8) -> String {
@@ -141,6 +151,7 @@ pub(super) fn order_when_ready(http: &[String]) -> Result<(), String> {
 
 /// Splits or joins, and waits until the boundary has arrived.
 fn change(named: &[String], (database, key): (u8, &[u8]), verb: &str) -> Result<(), String> {
+    require_bounds(&Survey::take(named))?;
     ask(
         named,
         &[verb.as_bytes(), database.to_string().as_bytes(), key],
@@ -183,6 +194,9 @@ fn list(named: &[String], database: Option<u8>, access: &Access) -> Result<(), S
     let is_meant =
         |range: &&RangePicture| database.is_none_or(|database| range.database == database);
     let ranges: Vec<_> = all(&survey).iter().filter(is_meant).collect();
+    if let Err(advice) = require_bounds(&survey) {
+        eprintln!("kvorum: warning: {advice}");
+    }
     if access.json {
         return print_json(&ranges);
     }

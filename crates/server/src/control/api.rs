@@ -1,10 +1,10 @@
 //! What anybody may read of the cluster over HTTP, through any of its nodes.
 //! `docs/reference/http-api.md` describes it.
 //!
-//! Nothing here changes anything, and nothing that is shown is a key, a value or a secret: so a login is
-//! asked for only with `--http-login`. Browsers keep it from pages of other origins, since no answer allows
-//! that; but not from a page whose own name leads here. Nobody can tell such a name from those that operators
-//! and proxies have for a node.
+//! Nothing here changes anything, and an anonymous caller sees no key, value or secret: so a login is asked
+//! for only with `--http-login`. Browsers keep it from pages of other origins, since no answer allows that;
+//! but not from a page whose own name leads here. Nobody can tell such a name from those that operators and
+//! proxies have for a node.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -23,6 +23,7 @@ use super::Shared;
 use super::blocking::BUSY;
 use super::overview::{MoveView, NodeView, ShardView, SlotsView};
 use super::traffic::{self, Ages, Sample, Since, Traffic};
+use crate::credentials::Caller;
 
 /// Most event streams at a time: each has half a second's work done for it, and a connection.
 pub(super) const WATCHERS_MAX: usize = 64;
@@ -47,9 +48,9 @@ pub(super) fn routes() -> Router<Arc<Shared>> {
         .route("/api/v1/benchmarks", get(benchmarks))
 }
 
-async fn overview(State(shared): App) -> Response {
+async fn overview(State(shared): App, caller: Caller) -> Response {
     let kind = [(header::CONTENT_TYPE, "application/json")];
-    (kind, shared.look().await.json.clone()).into_response()
+    (kind, shared.look().await.json(caller).to_owned()).into_response()
 }
 
 async fn nodes(State(shared): App) -> Json<Vec<NodeView>> {
@@ -87,18 +88,21 @@ async fn benchmarks(State(shared): App) -> Response {
 }
 
 /// The overview again and again, until whoever watches goes.
-async fn events(State(shared): App) -> Response {
+async fn events(State(shared): App, caller: Caller) -> Response {
     let Ok(place) = shared.watchers.clone().try_acquire_owned() else {
         let reason = "too many watch this node: try another\n";
         return (StatusCode::SERVICE_UNAVAILABLE, reason).into_response();
     };
     let mut pace = tokio::time::interval(PACE);
     pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let events = stream::unfold((shared, pace, place), |(shared, mut pace, place)| async {
-        pace.tick().await;
-        let look = shared.look().await;
-        let event = Event::default().event("overview").data(&look.json);
-        Some((Ok::<_, Infallible>(event), (shared, pace, place)))
-    });
+    let events = stream::unfold(
+        (shared, pace, place),
+        move |(shared, mut pace, place)| async move {
+            pace.tick().await;
+            let look = shared.look().await;
+            let event = Event::default().event("overview").data(look.json(caller));
+            Some((Ok::<_, Infallible>(event), (shared, pace, place)))
+        },
+    );
     Sse::new(events).into_response()
 }

@@ -146,11 +146,18 @@ fn request(
     let mut answer = ask(&proof)?;
     // A password is sent only to a port that asks for it, and has not taken the secret.
     for line in [credentials::proof_line(path), credentials::login_line()] {
-        if let (Some(line), Some((401, _))) = (line, parse(&answer)) {
+        if let Some(line) = line.filter(|_| asks_for_login(&answer)) {
             answer = ask(&line)?;
         }
     }
     body_of(address, &answer).map(<[u8]>::to_vec)
+}
+
+/// Whether the server has refused or redacted this answer for lack of a login.
+fn asks_for_login(answer: &[u8]) -> bool {
+    let lines = answer.split(|byte| *byte == b'\n');
+    let mut head = lines.take_while(|line| *line != b"\r");
+    head.any(|line| line.to_ascii_lowercase().starts_with(b"www-authenticate:"))
 }
 
 /// What was asked for, if an answer has it.

@@ -24,6 +24,7 @@ use super::recover::{self, RecoverManager};
 use super::status::{Member, ProcessStatus};
 use super::{Asked, Phase, Shared, api, dashboard};
 use crate::config::Advertised;
+use crate::credentials::{CHALLENGE, Caller, login_page};
 use crate::identity::{Plan, split_address};
 use crate::logs::Logs;
 use crate::metrics::{self, Kind, Page};
@@ -60,6 +61,7 @@ fn router(shared: Arc<Shared>) -> Router {
     Router::new()
         .route("/healthz", get(healthz))
         .route("/readyz", get(readyz))
+        .route("/login", get(login_page))
         .route("/metrics", get(metrics))
         .route("/api/v1/status", get(status))
         .route("/api/v1/cluster", get(cluster))
@@ -155,8 +157,20 @@ async fn metrics(State(shared): App) -> Response {
     page.into_response()
 }
 
-async fn status(State(shared): App) -> Response {
-    axum::Json(process_status(&shared).await).into_response()
+async fn status(State(shared): App, caller: Caller) -> Response {
+    let mut process = process_status(&shared).await;
+    let mut challenge = None;
+    if caller == Caller::Anonymous {
+        for range in process
+            .status
+            .iter_mut()
+            .flat_map(|status| &mut status.ranges)
+        {
+            range.redact();
+            challenge = Some(CHALLENGE);
+        }
+    }
+    (challenge, axum::Json(process)).into_response()
 }
 
 /// What this process says of itself.

@@ -18,9 +18,11 @@ use super::admin::unix_ms;
 use super::ask::{Answer, Question, ask_all};
 use super::overview::{Heard, Overview, Sources};
 use super::ports::STATUS_PATH;
+use super::ranges::RangePicture;
 use super::routers::Routers;
 use super::status::ProcessStatus;
 use super::{Shared, http};
+use crate::credentials::Caller;
 use crate::router::http::RouterReport;
 
 /// What is not older is passed on.
@@ -44,8 +46,33 @@ const OF_ROUTERS: Question<'static> = Question {
 /// The cluster as it was seen, and the same as JSON: written once, for all who look.
 #[derive(Debug)]
 pub(super) struct Look {
+    /// With redacted ranges.
     pub(super) overview: Overview,
-    pub(super) json: String,
+    json: String,
+    /// The JSON without the bounds of ranges, if there are ranges.
+    redacted_json: Option<String>,
+}
+
+impl Look {
+    fn new(mut overview: Overview) -> Self {
+        // An overview is always JSON.
+        let json_of = |overview: &Overview| serde_json::to_string(overview).unwrap_or_default();
+        let json = json_of(&overview);
+        overview.ranges.iter_mut().for_each(RangePicture::redact);
+        let redacted_json = (!overview.ranges.is_empty()).then(|| json_of(&overview));
+        Self {
+            overview,
+            json,
+            redacted_json,
+        }
+    }
+
+    pub(super) fn json(&self, caller: Caller) -> &str {
+        match (caller, &self.redacted_json) {
+            (Caller::Anonymous, Some(redacted)) => redacted,
+            _ => &self.json,
+        }
+    }
 }
 
 /// What was seen last.
@@ -81,10 +108,7 @@ impl Shared {
             nodes: &nodes,
             routers: &routers,
         };
-        let overview = sources.overview();
-        // An overview is always JSON.
-        let json = serde_json::to_string(&overview).unwrap_or_default();
-        let look = Arc::new(Look { overview, json });
+        let look = Arc::new(Look::new(sources.overview()));
         // As of the end: while somebody does not answer a look takes longer than it is good for, and all who
         // wait would look again, one after the other.
         seen.last = Some((Instant::now(), look.clone()));
@@ -185,10 +209,7 @@ mod tests {
         assert!(seen.begin(now).is_none(), "the last look is too old");
         let answers = vec![("a:1".to_owned(), Err::<(), _>("silent".to_owned()))];
         let heard = seen.silent.hear(answers, now, now);
-        let look = Look {
-            overview: Overview::default(),
-            json: String::new(),
-        };
+        let look = Look::new(Overview::default());
         seen.last = Some((now, Arc::new(look)));
         heard[0].silent_ms / 1000
     }

@@ -36,6 +36,25 @@ pub struct RangePicture {
     pub fixed: bool,
     /// Whether it is being split or joined.
     pub walks: bool,
+    /// Whether the bounds are withheld, since the caller has not logged in.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub redacted: bool,
+}
+
+impl RangePicture {
+    /// Withholds the bounds, which are prefixes of keys.
+    pub(super) fn redact(&mut self) {
+        // It sorts after all hexadecimal digits, so a program that looks a key up finds no range instead of
+        // a wrong one.
+        const PLACEHOLDER: &str = "redacted";
+        self.from_hex = PLACEHOLDER.to_owned();
+        for bound in [&mut self.from, &mut self.to] {
+            if !bound.is_empty() {
+                *bound = PLACEHOLDER.to_owned();
+            }
+        }
+        (self.label, self.redacted) = (format!("slot {}", self.slot), true);
+    }
 }
 
 impl From<&RangeNote> for RangePicture {
@@ -53,6 +72,7 @@ impl From<&RangeNote> for RangePicture {
             requests_per_second: note.load,
             fixed: note.is_fixed,
             walks: note.walks,
+            redacted: false,
         }
     }
 }
