@@ -1,10 +1,10 @@
 //! Bugs on purpose, so that the judge can be judged.
 //!
-//! A checker that never spoke proves nothing. With the feature `planted` a replica can be given one
-//! [`Bug`]; the simulator must then catch it. Without the feature [`Planted`] has no size, `has` is
-//! the constant `false`, and the buggy branches are compiled away.
+//! A checker that never spoke proves nothing. In a debug build, or with the feature `planted`, a replica can
+//! be given one [`Bug`]; the simulator must then catch it. Otherwise [`Planted`] has no size, `has` is the
+//! constant `false`, and the buggy branches are compiled away.
 
-#[cfg(not(feature = "planted"))]
+#[cfg(not(any(debug_assertions, feature = "planted")))]
 use std::marker::PhantomData;
 
 macro_rules! bugs {
@@ -172,9 +172,9 @@ bugs! {
 /// Which bug one has, if any: a replica one of these, others one of their own kinds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Planted<B = Bug> {
-    #[cfg(feature = "planted")]
+    #[cfg(any(debug_assertions, feature = "planted"))]
     bug: Option<B>,
-    #[cfg(not(feature = "planted"))]
+    #[cfg(not(any(debug_assertions, feature = "planted")))]
     bug: PhantomData<B>,
 }
 
@@ -188,21 +188,21 @@ impl<B> Default for Planted<B> {
 
 impl<B: Copy + PartialEq> Planted<B> {
     /// One with this bug.
-    #[cfg(feature = "planted")]
+    #[cfg(any(debug_assertions, feature = "planted"))]
     #[must_use]
     pub const fn with(bug: B) -> Self {
         Self { bug: Some(bug) }
     }
 
     /// Whether it has this bug.
-    #[cfg(feature = "planted")]
+    #[cfg(any(debug_assertions, feature = "planted"))]
     #[must_use]
     pub fn has(self, bug: B) -> bool {
         self.bug == Some(bug)
     }
 
     /// Whether it has this bug: never, in this build.
-    #[cfg(not(feature = "planted"))]
+    #[cfg(not(any(debug_assertions, feature = "planted")))]
     #[must_use]
     pub const fn has(self, bug: B) -> bool {
         let _ = bug;

@@ -1,4 +1,4 @@
-//! Bugs on purpose: the tests must find each. Only a build with the feature `planted` can have one.
+//! Bugs on purpose: the tests must find each. A release cannot have one.
 
 /// A bug that a front end can be given.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -61,7 +61,7 @@ impl Keyspace {
     /// The clock that decides what is expired.
     #[inline]
     pub fn expiry_clock(&self) -> UnixMillis {
-        #[cfg(feature = "planted")]
+        #[cfg(any(debug_assertions, feature = "planted"))]
         if self.planted.has(Bug::ExpiryByLocalClock) {
             return self.local_clock;
         }
@@ -69,7 +69,7 @@ impl Keyspace {
     }
 
     /// This replica's own clock, which must decide nothing: for the planted bug that lets it.
-    #[cfg(feature = "planted")]
+    #[cfg(any(debug_assertions, feature = "planted"))]
     pub fn set_local_clock(&mut self, clock: UnixMillis) {
         self.local_clock = clock;
     }

@@ -115,7 +115,7 @@ pub struct Keyspace {
     /// How often reads found a key, and how often they did not: no part of the state.
     pub(crate) lookups: Cell<(u64, u64)>,
     pub(crate) planted: Planted,
-    #[cfg(feature = "planted")]
+    #[cfg(any(debug_assertions, feature = "planted"))]
     pub(crate) local_clock: UnixMillis,
 }
 
@@ -191,7 +191,7 @@ impl Keyspace {
             scripts: Scripts::default(),
             lookups: Cell::default(),
             planted: Planted::default(),
-            #[cfg(feature = "planted")]
+            #[cfg(any(debug_assertions, feature = "planted"))]
             local_clock: UnixMillis::ZERO,
         }
     }

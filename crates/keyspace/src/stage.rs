@@ -65,7 +65,7 @@ impl Keyspace {
     }
 
     /// Counts the changes of a slot by those of its keys that are left: a bug, for the simulator.
-    #[cfg(feature = "planted")]
+    #[cfg(any(debug_assertions, feature = "planted"))]
     pub fn recount_versions(&mut self, slot: Slot) {
         let first = crate::position::Position::first_of(slot);
         let keys = self.keys.range(first);

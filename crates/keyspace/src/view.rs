@@ -251,7 +251,7 @@ impl Keyspace {
             lookups: _,
             marked: _,
             planted,
-            #[cfg(feature = "planted")]
+            #[cfg(any(debug_assertions, feature = "planted"))]
                 local_clock: _,
         } = self;
         View {

@@ -54,4 +54,4 @@ pub use ranges::RangeLimits;
 pub use status::Status;
 
 /// Whether this build can have planted bugs; no release may.
-pub const PLANTED: bool = cfg!(feature = "planted");
+pub const PLANTED: bool = cfg!(any(debug_assertions, feature = "planted"));

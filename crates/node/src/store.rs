@@ -188,7 +188,7 @@ impl Store {
     pub(crate) fn wall(&mut self, wall: UnixMillis) {
         let (node, now_tick) = (self.shared.config.node, self.shared.now_tick);
         self.shared.clocks.heard(node, wall, now_tick);
-        #[cfg(feature = "planted")]
+        #[cfg(any(debug_assertions, feature = "planted"))]
         for state in self
             .groups
             .iter_mut()

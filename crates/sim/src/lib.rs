@@ -28,7 +28,8 @@ pub mod world;
 
 /// Runs a scenario on many seeds, one after the other, and names the seed of one that fails.
 ///
-/// With `KVORUM_SEED` in the environment only that seed is run; with `KVORUM_SEEDS`, that many.
+/// It runs an eighth of `count`, or all with `KVORUM_TEST_LONG` in the environment.
+/// With `KVORUM_SEED` only that seed is run; with `KVORUM_SEEDS`, that many.
 ///
 /// # Panics
 /// Whatever the scenario panics with, after the seed was printed.
@@ -40,7 +41,9 @@ pub fn on_seeds(count: u64, scenario: impl Fn(u64)) {
     };
     let seeds = match (number("KVORUM_SEED"), number("KVORUM_SEEDS")) {
         (Some(seed), _) => seed..seed + 1,
-        (None, seeds) => 0..seeds.unwrap_or(count),
+        (None, Some(seeds)) => 0..seeds,
+        (None, None) if number("KVORUM_TEST_LONG").is_some() => 0..count,
+        (None, None) => 0..count.div_ceil(8),
     };
     for seed in seeds {
         let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| scenario(seed)));

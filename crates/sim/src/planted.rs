@@ -176,7 +176,7 @@ fn themes(bug: Bug) -> &'static [Theme] {
 
 /// Whether whole nodes come to do harm by it often enough. One wants a snapshot to be sent in the very moment
 /// of a change of members: it is hunted by the walks over `kvorum-raft`, which have nothing else to do.
-#[cfg(feature = "planted")]
+#[cfg(any(debug_assertions, feature = "planted"))]
 fn can_do_harm(bug: &Bug) -> bool {
     *bug != Bug::SnapshotNewestMembership
 }
@@ -263,7 +263,7 @@ pub fn options(seed: u64, bug: Bug) -> Options {
 /// # Errors
 /// If a bug was not caught, or by a checker that is not meant for it, or a seed fails without it;
 /// or if this build has no planted bugs.
-#[cfg(feature = "planted")]
+#[cfg(any(debug_assertions, feature = "planted"))]
 pub fn hunt(name: &str, first: u64, jobs: usize, mut tell: impl FnMut(&str)) -> Result<(), String> {
     use std::sync::atomic::{AtomicUsize, Ordering};
     use std::sync::mpsc;
@@ -305,12 +305,12 @@ pub fn hunt(name: &str, first: u64, jobs: usize, mut tell: impl FnMut(&str)) -> 
 ///
 /// # Errors
 /// Always.
-#[cfg(not(feature = "planted"))]
+#[cfg(not(any(debug_assertions, feature = "planted")))]
 pub fn hunt(_: &str, _: u64, _: usize, _: impl FnMut(&str)) -> Result<(), String> {
     Err("this build has no planted bugs: build with --features planted".to_owned())
 }
 
-#[cfg(feature = "planted")]
+#[cfg(any(debug_assertions, feature = "planted"))]
 fn hunt_one(bug: Bug, first: u64) -> Result<String, String> {
     use crate::cluster::scenario::run;
     use kvorum_base::Planted;

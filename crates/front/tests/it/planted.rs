@@ -1,6 +1,6 @@
 //! Judging the judge: each bug on purpose must be found, and the same seeds pass without it.
 
-#![cfg(feature = "planted")]
+#![cfg(any(debug_assertions, feature = "planted"))]
 
 use kvorum_front::planted::{Bug, Planted};
 

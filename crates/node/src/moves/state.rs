@@ -304,7 +304,7 @@ impl Moves {
             keyspace.advance_clock(whole.clock);
         }
         for slot in into.slots.iter() {
-            #[cfg(feature = "planted")]
+            #[cfg(any(debug_assertions, feature = "planted"))]
             if planted.has(Bug::VersionsNotMoved) {
                 keyspace.recount_versions(slot);
             }

@@ -475,7 +475,7 @@ fn snapshots_are_told_apart_by_every_part_of_their_name() {
 }
 
 /// A walk that never fails proves nothing: with each bug that lives in this crate, one must.
-#[cfg(feature = "planted")]
+#[cfg(any(debug_assertions, feature = "planted"))]
 #[test]
 fn planted_bugs_are_caught() {
     use kvorum_base::Bug;

@@ -199,7 +199,7 @@ fn any_bytes_as_segments() {
 }
 
 /// Each planted bug of the log is noticed by the same lives.
-#[cfg(feature = "planted")]
+#[cfg(any(debug_assertions, feature = "planted"))]
 #[test]
 fn planted_bugs_are_noticed() {
     use kvorum_base::Bug;
