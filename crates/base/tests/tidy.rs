@@ -97,17 +97,39 @@ fn root() -> PathBuf {
         .expect("the workspace")
 }
 
-/// Every file that git tracks, or would.
+/// Every file of the project. A source archive has no git to ask, so this reads `.gitignore` itself.
 fn files() -> Vec<PathBuf> {
-    let output = Command::new("git")
-        .args(["ls-files", "--cached", "--others", "--exclude-standard"])
-        .current_dir(root())
-        .output()
-        .expect("git ls-files");
-    let text = String::from_utf8(output.stdout).expect("file names in UTF-8");
-    let mut files: Vec<PathBuf> = text.lines().map(PathBuf::from).collect();
-    files.retain(|path| root().join(path).is_file());
-    assert!(files.len() > 20, "git sees only {} files", files.len());
+    let ignored = fs::read_to_string(root().join(".gitignore")).expect(".gitignore");
+    let is_ignored = |path: &Path| {
+        let mut patterns = ignored
+            .lines()
+            .filter(|line| !line.is_empty())
+            .chain(["/.git"]);
+        patterns.any(|pattern| match pattern.split_at(1) {
+            ("/", whole) => path == Path::new(whole),
+            ("*", end) => path.to_string_lossy().ends_with(end),
+            _ => path.ends_with(pattern),
+        })
+    };
+    let (mut files, mut folders) = (Vec::new(), vec![PathBuf::new()]);
+    while let Some(folder) = folders.pop() {
+        for entry in fs::read_dir(root().join(&folder)).expect("a folder") {
+            let entry = entry.expect("an entry");
+            let (path, kind) = (
+                folder.join(entry.file_name()),
+                entry.file_type().expect("a type"),
+            );
+            // Cargo and other tools mark their output, wherever it is.
+            if is_ignored(&path) || entry.path().join("CACHEDIR.TAG").exists() {
+                continue;
+            } else if kind.is_dir() {
+                folders.push(path);
+            } else if kind.is_file() {
+                files.push(path);
+            }
+        }
+    }
+    assert!(files.len() > 20, "only {} files", files.len());
     files
 }
 
@@ -461,4 +483,20 @@ fn guests_are_on_the_list() {
     }
     let failures: Vec<String> = failures.into_iter().collect();
     report("guests that STYLE.md gives no reason for", &failures);
+}
+
+#[test]
+fn only_sources_enter_the_build_context_of_the_image() {
+    let text = fs::read_to_string(root().join("deploy/Dockerfile.dockerignore")).expect("the list");
+    let mut patterns = text.lines().filter(|line| !line.starts_with('#'));
+    assert_eq!(patterns.next(), Some("*"));
+    for admitted in patterns.filter_map(|line| line.strip_prefix('!')) {
+        assert!(root().join(admitted).exists(), "{admitted}");
+        for private in ["deploy/secret", "deploy/.env", "kvorum-data"] {
+            assert!(
+                !Path::new(private).starts_with(admitted),
+                "{admitted} has {private}"
+            );
+        }
+    }
 }

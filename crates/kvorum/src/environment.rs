@@ -39,7 +39,7 @@ fn is_read_by(command: &Command, name: &str) -> bool {
 }
 
 fn is_for_tests(name: &str) -> bool {
-    name.starts_with("KVORUM_TEST_") || name == "KVORUM_CI"
+    name.starts_with("KVORUM_TEST_")
 }
 
 /// Whether Kubernetes has set it, for a service whose name begins with `kvorum`.

@@ -202,7 +202,8 @@ fn walk(without: Without) -> Option<usize> {
 }
 
 #[test]
-fn no_interleaving_loses_or_repeats_a_write() {
+#[ignore = "a soak: see .ci/long"]
+fn soak_no_interleaving_loses_or_repeats_a_write() {
     let states = walk(Without::Nothing).expect("no wrong state");
     println!("{states} states");
     assert!(states > 10_000, "{states} states");

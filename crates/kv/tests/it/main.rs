@@ -19,7 +19,7 @@ mod model;
 mod moving;
 mod noted_calls;
 mod order;
-#[cfg(feature = "planted")]
+#[cfg(any(debug_assertions, feature = "planted"))]
 mod planted;
 mod ranges;
 mod scan_pages;

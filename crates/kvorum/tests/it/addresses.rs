@@ -6,13 +6,12 @@ use kvorum_server::control::remembered::recall;
 use crate::membership::join;
 use crate::moves::{orders, picture, wait_until_settled};
 use crate::nodes::{Node, cluster};
-use crate::process::{TempDir, free_port, my_turn, wait_for};
+use crate::process::{TempDir, free_port, wait_for};
 use crate::resp::{ask, bulk, ok};
 use crate::standing::{ALL_WELL, wait_for_ctl, wait_for_status};
 
 #[test]
 fn a_node_remembers_those_that_joined() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 3);
     let joined = join(&dir, &nodes, "four", &[]);
@@ -47,7 +46,6 @@ fn a_node_remembers_those_that_joined() {
 
 #[test]
 fn a_node_that_was_down_learns_of_a_primary_that_joined_meanwhile() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 3);
     let third = nodes[2].http();
@@ -63,7 +61,6 @@ fn a_node_that_was_down_learns_of_a_primary_that_joined_meanwhile() {
 
 #[test]
 fn nodes_move_one_after_the_other_and_take_the_cluster_along() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 3);
     for at in 0..3 {

@@ -6,13 +6,12 @@ use kvorum_base::slot::slot_of;
 
 use crate::moves::{orders, picture, wait_until_settled};
 use crate::nodes::cluster_of;
-use crate::process::{TempDir, my_turn, wait_for};
+use crate::process::{TempDir, wait_for};
 use crate::resp::{ask, bulk, ok};
 
 /// A busy machine only makes the move slower.
 #[test]
 fn a_megabyte_takes_four_seconds_at_256_kib_a_second() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let limit = |_| vec!["--move-bandwidth".to_owned(), (256 << 10).to_string()];
     let nodes = cluster_of(&dir, 1, 2, limit, &[]);

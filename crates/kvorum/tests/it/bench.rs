@@ -4,7 +4,7 @@ use kvorum_base::slot::slot_of;
 use serde_json::Value;
 
 use crate::nodes::{Node, cluster, cluster_of, primary};
-use crate::process::{TempDir, free_port, my_turn, refused, succeeds};
+use crate::process::{TempDir, free_port, refused, succeeds};
 use crate::resp::{Reply, ask};
 
 /// One run; its result.
@@ -26,7 +26,6 @@ fn nothing_went_wrong(result: &Value) {
 
 #[test]
 fn a_node_is_loaded_in_closed_and_in_open_loop() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = cluster(&dir, 1);
     let address = format!("127.0.0.1:{}", nodes[primary(&nodes)].port);
@@ -44,7 +43,6 @@ fn a_node_is_loaded_in_closed_and_in_open_loop() {
 
 #[test]
 fn the_owners_of_slots_are_found_in_a_cluster() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
     let all: Vec<String> = nodes
@@ -76,7 +74,6 @@ fn the_owners_of_slots_are_found_in_a_cluster() {
 
 #[test]
 fn clusters_of_several_sizes_are_measured_and_drawn() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let out = dir.path().display().to_string();
     // Ports below and above: 10 in a row, and the company of each.

@@ -32,14 +32,13 @@ pub(crate) struct Browser {
 
 impl Browser {
     /// Starts it.
-    pub(crate) fn start(dir: &TempDir) -> Result<Self, String> {
+    pub(crate) fn start(dir: &TempDir) -> Self {
         let has_version = |program: &&&str| {
             let asked = Command::new(program).arg("--version").output();
             asked.is_ok_and(|output| output.status.success())
         };
         let program = PROGRAMS.iter().find(has_version);
-        let program =
-            program.ok_or("Chromium is not installed (Debian: apt-get install chromium)")?;
+        let program = program.expect("Chromium on the PATH");
         // A program's standard input and output can be piped without more ado; the shell puts them where
         // the browser wants them.
         let mut child = Command::new("sh")
@@ -70,7 +69,7 @@ impl Browser {
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
             .spawn()
-            .map_err(|error| error.to_string())?;
+            .expect("started");
         let requests = child.stdin.take().expect("a pipe");
         let mut answers = BufReader::new(child.stdout.take().expect("a pipe"));
         let (send, messages) = channel();
@@ -93,7 +92,7 @@ impl Browser {
             _running: Running { child },
         };
         browser.attach();
-        Ok(browser)
+        browser
     }
 
     /// From now on everything is said to one page.

@@ -14,7 +14,7 @@ use crate::load::{Load, Manner};
 use crate::membership::join;
 use crate::moves::{ctl, picture, wait_until_settled};
 use crate::nodes::{Node, cluster_of};
-use crate::process::{TempDir, kvorum, my_turn, wait_for};
+use crate::process::{TempDir, kvorum, wait_for};
 use crate::resp::{Client, Reply, moved_to};
 use crate::routers::Router;
 
@@ -274,8 +274,8 @@ const DEEDS: [&str; 9] = [
 ];
 
 #[test]
-fn nothing_is_lost_while_shards_and_nodes_come_and_go_and_processes_are_killed() {
-    let _turn = my_turn();
+#[ignore = "a soak: see .ci/long"]
+fn soak_nothing_is_lost_while_shards_and_nodes_come_and_go_and_processes_are_killed() {
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
     let routers = vec![

@@ -2,17 +2,15 @@
 //!
 //! What a client needs of a server is in its source, not in the protocol's documents. The scripts in
 //! `tests/clients` use them as programs do. The libraries are fetched once, into the build directory.
-//! What cannot be fetched or is not installed is not tested, and the test says so, except where
-//! everything has to be there (`KVORUM_CI` in the environment).
 
-use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::thread;
 
 use crate::nodes::{Node, cluster, cluster_of, cluster_with, primary, wait_for_one_state};
-use crate::process::{Running, TempDir, my_turn, wait_for};
+use crate::packages::{installed, python_with};
+use crate::process::{Running, TempDir, wait_for};
 use crate::resp::{Client, Reply, bulk};
 
 /// The versions that are known to work, by their exact numbers: a test must not depend on the day.
@@ -22,12 +20,6 @@ const IOREDIS: &str = "ioredis@6.0.0";
 /// What a script says to have the primary killed, and what it is told then.
 const KILL: &str = "kill the primary";
 const KILLED: &str = "killed";
-
-/// Says that something is not tested, or fails where everything has to be.
-pub(crate) fn ignored(reason: &str) {
-    assert!(std::env::var_os("KVORUM_CI").is_none(), "{reason}");
-    println!("ignored: {reason}");
-}
 
 /// Runs a program to its end; what it printed.
 pub(crate) fn run(command: &mut Command) -> Result<String, String> {
@@ -44,24 +36,6 @@ pub(crate) fn run(command: &mut Command) -> Result<String, String> {
     Err(format!("{name}: {}\n{out}\n{err}", output.status))
 }
 
-/// A directory in the build directory, filled by `fetch` if an earlier run has not done it.
-pub(crate) fn fetched(name: &str, fetch: impl FnOnce(&Path) -> Command) -> Result<PathBuf, String> {
-    let dir = Path::new(env!("CARGO_TARGET_TMPDIR"))
-        .join("clients")
-        .join(name);
-    if dir.exists() {
-        return Ok(dir);
-    }
-    let partial = dir.with_extension(format!("partial-{}", std::process::id()));
-    fs::create_dir_all(&partial).map_err(|error| error.to_string())?;
-    let result = run(&mut fetch(&partial));
-    // Another process may have been faster; then its own is as good.
-    if result.is_err() || fs::rename(&partial, &dir).is_err() {
-        let _ = fs::remove_dir_all(&partial);
-    }
-    result.map(|_| dir)
-}
-
 fn with_script(mut command: Command, name: &str) -> Command {
     let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients");
     command.arg(scripts.join(name));
@@ -69,41 +43,32 @@ fn with_script(mut command: Command, name: &str) -> Command {
 }
 
 /// A script that uses redis-py.
-pub(crate) fn python(name: &str) -> Result<Command, String> {
-    python_alone().map(|python| with_script(python, name))
+pub(crate) fn python(name: &str) -> Command {
+    with_script(python_alone(), name)
 }
 
 /// A script that uses ioredis.
-pub(crate) fn node_js(name: &str) -> Result<Command, String> {
-    node_js_alone().map(|node| with_script(node, name))
+pub(crate) fn node_js(name: &str) -> Command {
+    with_script(node_js_alone(), name)
 }
 
 /// A Python with redis-py.
-pub(crate) fn python_alone() -> Result<Command, String> {
-    let library = fetched("redis-py-8.1.0", |dir| {
-        let mut pip = Command::new("python3");
-        pip.args(["-m", "pip", "install", "--quiet", "--target"]);
-        pip.arg(dir).arg(REDIS_PY);
-        pip
-    })?;
-    let mut command = Command::new("python3");
-    command.env("PYTHONPATH", library);
-    // Scripts have a module in common, and stand in the source tree.
-    command.env("PYTHONDONTWRITEBYTECODE", "1");
-    Ok(command)
+pub(crate) fn python_alone() -> Command {
+    python_with(&[REDIS_PY])
 }
 
 /// A Node.js with ioredis.
-pub(crate) fn node_js_alone() -> Result<Command, String> {
-    let library = fetched("ioredis-6.0.0", |dir| {
-        let mut npm = Command::new("npm");
-        npm.args(["install", "--silent", "--no-audit", "--no-fund", "--prefix"]);
-        npm.arg(dir).arg(IOREDIS);
-        npm
-    })?;
-    let mut command = Command::new("node");
-    command.env("NODE_PATH", library.join("node_modules"));
-    Ok(command)
+pub(crate) fn node_js_alone() -> Command {
+    node_js_with(&[IOREDIS])
+}
+
+/// A Node.js with these packages.
+pub(crate) fn node_js_with(packages: &[&str]) -> Command {
+    let mut npm = Command::new("npm");
+    npm.args(["install", "--silent", "--no-audit", "--no-fund", "--prefix"]);
+    let mut node = Command::new("node");
+    node.env("NODE_PATH", installed(npm, packages).join("node_modules"));
+    node
 }
 
 /// Runs a script to its end. Lines that it prints are answered, if there is an answer; what it said besides.
@@ -159,11 +124,7 @@ pub(crate) fn converse_and_kill(command: &mut Command, nodes: &mut [Node]) {
 }
 
 /// One script against the primary of a cluster, one against all of its nodes.
-fn sessions(alone: Result<Command, String>, clustered: Result<Command, String>) {
-    let (mut alone, mut clustered) = match (alone, clustered) {
-        (Ok(alone), Ok(clustered)) => (alone, clustered),
-        (Err(reason), _) | (_, Err(reason)) => return ignored(&reason),
-    };
+fn sessions(mut alone: Command, mut clustered: Command) {
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 3);
     let port = nodes[primary(&nodes)].port;
@@ -175,18 +136,15 @@ fn sessions(alone: Result<Command, String>, clustered: Result<Command, String>) 
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn redis_py() {
-    let _turn = my_turn();
     sessions(python("redis_py.py"), python("redis_py_cluster.py"));
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn redis_py_with_shards() {
-    let _turn = my_turn();
-    let mut script = match python("redis_py_shards.py") {
-        Ok(script) => script,
-        Err(reason) => return ignored(&reason),
-    };
+    let mut script = python("redis_py_shards.py");
     let dir = TempDir::new();
     let mut nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
     script.args(nodes.iter().map(|node| node.port.to_string()));
@@ -194,14 +152,14 @@ fn redis_py_with_shards() {
 }
 
 #[test]
+#[ignore = "needs Node.js"]
 fn ioredis() {
-    let _turn = my_turn();
     sessions(node_js("ioredis.js"), node_js("ioredis_cluster.js"));
 }
 
 #[test]
+#[ignore = "needs Python and Node.js"]
 fn clients_with_a_password() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let password = |_| vec!["--password".to_owned(), "a secret".to_owned()];
     let mut nodes = cluster_with(&dir, 1, password, &[]);
@@ -212,13 +170,8 @@ fn clients_with_a_password() {
         reply,
         Reply::Error("NOAUTH Authentication required.".to_owned())
     );
-    for command in [python("password.py"), node_js("password.js")] {
-        match command {
-            Ok(mut command) => {
-                converse_and_kill(command.args([&port.to_string(), "a secret"]), &mut nodes);
-            }
-            Err(reason) => ignored(&reason),
-        }
+    for mut command in [python("password.py"), node_js("password.js")] {
+        converse_and_kill(command.args([&port.to_string(), "a secret"]), &mut nodes);
     }
 }
 
@@ -230,11 +183,8 @@ pub(crate) fn redis_cli(port: u16, arguments: &[&str]) -> Result<String, String>
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn redis_cli_and_redis_benchmark() {
-    let _turn = my_turn();
-    if let Err(reason) = run(Command::new("redis-cli").arg("--version")) {
-        return ignored(&reason);
-    }
     let dir = TempDir::new();
     let nodes = cluster(&dir, 3);
     let leading = nodes[primary(&nodes)].port;

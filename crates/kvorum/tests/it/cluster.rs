@@ -8,7 +8,7 @@ use kvorum_server::control::client::get;
 use kvorum_server::control::status::ProcessStatus;
 
 use crate::nodes::signal;
-use crate::process::{Running, TempDir, free_port, kvorum, my_turn, wait_for};
+use crate::process::{Running, TempDir, free_port, kvorum, wait_for};
 use crate::resp::{Reply, ask, bulk, ok};
 
 /// A running `kvorum up`.
@@ -47,15 +47,32 @@ impl Up {
         nodes: u16,
         more: &[&str],
     ) -> Self {
+        Self::launch_program(
+            kvorum(&[]).envs(environment.iter().copied()),
+            dir,
+            port,
+            nodes,
+            more,
+        )
+    }
+
+    /// The same with any version of the program.
+    pub(crate) fn launch_program(
+        program: &mut Command,
+        dir: &TempDir,
+        port: u16,
+        nodes: u16,
+        more: &[&str],
+    ) -> Self {
         let output = dir.path().join("up.out");
         let file = fs::File::create(&output).expect("a file");
         let (port_text, nodes_text) = (port.to_string(), nodes.to_string());
         let data = dir.path().join("data");
         let arguments = ["up", "--port", &port_text, "--nodes", &nodes_text, "--dir"];
-        let child = kvorum(&arguments)
+        let child = program
+            .args(arguments)
             .arg(data)
             .args(more)
-            .envs(environment.iter().copied())
             .stdout(file.try_clone().expect("a file"))
             .stderr(file)
             .spawn()
@@ -137,7 +154,6 @@ pub(crate) fn eventually(port: u16, words: &[&str]) -> Reply {
 
 #[test]
 fn up_is_ready_serves_on_every_port_and_has_the_data_again() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let port = free_port(3);
     let up = Up::start(&dir, port, 3);
@@ -163,7 +179,6 @@ fn up_is_ready_serves_on_every_port_and_has_the_data_again() {
 
 #[test]
 fn one_node_alone_is_a_cluster_too() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let port = free_port(1);
     for round in 1..=3 {
@@ -175,7 +190,6 @@ fn one_node_alone_is_a_cluster_too() {
 
 #[test]
 fn a_killed_primary_is_replaced_and_comes_back() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let port = free_port(3);
     let up = Up::start(&dir, port, 3);
@@ -227,7 +241,6 @@ fn a_killed_primary_is_replaced_and_comes_back() {
 /// Whoever stops a node in good order loses no more than a redirect.
 #[test]
 fn a_primary_that_is_asked_to_stop_hands_over_first() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let port = free_port(3);
     let up = Up::start(&dir, port, 3);
@@ -253,7 +266,6 @@ fn a_primary_that_is_asked_to_stop_hands_over_first() {
 
 #[test]
 fn all_killed_at_once_come_back_with_everything() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let port = free_port(3);
     let mut up = Up::start(&dir, port, 3);
@@ -281,7 +293,6 @@ fn all_killed_at_once_come_back_with_everything() {
 
 #[test]
 fn a_supervised_node_is_started_again() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let port = free_port(1);
     let up = Up::start_with(&dir, port, 1, &["--supervise"]);
@@ -299,7 +310,6 @@ fn a_supervised_node_is_started_again() {
 #[test]
 fn a_restart_with_much_data_serves_first_and_loads_the_other_replicas_then() {
     const KEYS: i64 = 600;
-    let _turn = my_turn();
     let dir = TempDir::new();
     let port = free_port(3);
     let (redis_port, value) = (port + 151, "v".repeat(250_000));

@@ -2,11 +2,14 @@
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
+use std::process::Command;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+use crate::clients::run;
+use crate::moves::wait_until_settled;
 use crate::nodes::{Node, cluster, primary};
-use crate::process::{TempDir, my_turn, resident_bytes, wait_for};
+use crate::process::{BUILT, TempDir, resident_bytes, wait_for};
 use crate::resp::{Client, Reply, bulk, ok, request};
 
 /// Connections at once.
@@ -27,28 +30,28 @@ fn may_open(files: u64) -> bool {
     setrlimit(Resource::Nofile, wanted).is_ok()
 }
 
-/// The node is started with the low limit that shells have, and raises it by itself.
-fn with_a_low_limit(start: impl FnOnce() -> Vec<Node>) -> Vec<Node> {
-    let limit = getrlimit(Resource::Nofile);
-    let low = Rlimit {
-        current: Some(1024),
-        ..limit
-    };
-    setrlimit(Resource::Nofile, low).expect("lowered");
-    let nodes = start();
-    setrlimit(Resource::Nofile, limit).expect("as before");
-    nodes
+/// Restarts the nodes with the low limit that shells have. Each raises it by itself.
+fn restart_with_a_low_limit(dir: &TempDir, nodes: &mut [Node]) {
+    let wrapper = dir.path().join("low-limit");
+    // Another process writes it: a file that this one had open for writing could be busy when it is run.
+    let write =
+        r#"printf '#!/bin/sh\nulimit -Sn 1024\nexec "%s" "$@"\n' "$0" >"$1"; chmod +x "$1""#;
+    run(Command::new("sh").args(["-ec", write, BUILT]).arg(&wrapper)).expect("written");
+    for node in nodes {
+        node.program = wrapper.clone();
+        node.restart();
+        node.wait_until_ready();
+    }
 }
 
 #[test]
+#[ignore = "needs a hard limit of 11,000 open files"]
 fn five_thousand_clients_at_once_are_all_served() {
-    let _turn = my_turn();
     let dir = TempDir::new();
-    if !may_open(CLIENTS as u64 + BESIDE) {
-        println!("ignored: this system does not let a process open {CLIENTS} files (ulimit -Hn)");
-        return;
-    }
-    let nodes = with_a_low_limit(|| cluster(&dir, 3));
+    assert!(may_open(2 * (CLIENTS as u64 + BESIDE)), "raise ulimit -Hn");
+    let mut nodes = cluster(&dir, 3);
+    restart_with_a_low_limit(&dir, &mut nodes);
+    wait_until_settled(&nodes);
     let port = nodes[primary(&nodes)].port;
     let mut clients: Vec<Client> = (0..CLIENTS)
         .map(|_| Client::connect(port).expect("connected"))
@@ -99,7 +102,6 @@ const MEMORY_BYTES_MAX: u64 = 2 << 30;
 /// asked for too much is cut off.
 #[test]
 fn clients_that_never_read_take_little_and_nothing_from_others() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 3);
     let leading = primary(&nodes);
@@ -139,7 +141,6 @@ fn clients_that_never_read_take_little_and_nothing_from_others() {
 
 #[test]
 fn a_client_that_sends_no_more_is_answered() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = cluster(&dir, 3);
     everything_is_answered_after_the_end(nodes[primary(&nodes)].port);

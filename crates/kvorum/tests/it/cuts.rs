@@ -6,12 +6,11 @@
 
 use crate::load::{Load, Manner};
 use crate::nodes::{primary, primary_among, wait_for_one_state};
-use crate::process::{TempDir, my_turn, wait_for};
+use crate::process::{TempDir, wait_for};
 use crate::relay::{Relayed, id, others, relayed};
 
 #[test]
 fn one_way_cuts_between_two_nodes_change_nothing_for_clients() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let Relayed {
         nodes,
@@ -44,7 +43,6 @@ fn one_way_cuts_between_two_nodes_change_nothing_for_clients() {
 
 #[test]
 fn a_primary_that_is_not_heard_or_hears_nobody_is_replaced() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let Relayed {
         nodes,

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::nodes::{Node, cluster, cluster_with, primary, primary_among, wait_for_one_state};
-use crate::process::{TempDir, my_turn, wait_for};
+use crate::process::{TempDir, wait_for};
 use crate::resp::{Client, Reply, ask, bulk, ok};
 
 /// Writes `count` values of `bytes` each.
@@ -50,7 +50,6 @@ fn follower(nodes: &[Node]) -> usize {
 /// told so; whoever has intact logs goes on.
 #[test]
 fn a_node_whose_log_is_damaged_is_silent_and_says_why() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 3);
     write(&nodes[primary(&nodes)], 200, 100);
@@ -145,7 +144,6 @@ fn with_a_repaired_one() -> (TempDir, Vec<Node>, usize) {
 /// A state is no promise: the replica goes on voting and acknowledging, and asks its primary for another.
 #[test]
 fn a_damaged_snapshot_is_repaired_from_the_primary() {
-    let _turn = my_turn();
     let (_dir, mut nodes, damaged) = with_a_repaired_one();
     let leading = primary(&nodes);
 
@@ -176,7 +174,6 @@ fn a_damaged_snapshot_is_repaired_from_the_primary() {
 /// With the third one away the primary has nobody else to hand over to.
 #[test]
 fn a_repaired_replica_can_lead() {
-    let _turn = my_turn();
     let (_dir, mut nodes, damaged) = with_a_repaired_one();
     let leading = primary(&nodes);
     if leading != damaged {

@@ -10,10 +10,9 @@ use std::time::Instant;
 use serde_json::Value;
 
 use crate::browser::Browser;
-use crate::clients::ignored;
 use crate::moves::wait_until_settled;
 use crate::nodes::{Node, cluster_of};
-use crate::process::{TempDir, my_turn};
+use crate::process::TempDir;
 use crate::resp::Client;
 use crate::routers::Router;
 
@@ -59,13 +58,10 @@ fn use_it(port: u16) {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn every_page_shows_a_live_cluster_and_a_node_that_dies() {
-    let _turn = my_turn();
     let dir = TempDir::new();
-    let mut browser = match Browser::start(&dir) {
-        Ok(browser) => browser,
-        Err(reason) => return ignored(&reason),
-    };
+    let mut browser = Browser::start(&dir);
     let result = results(&dir);
     let mut nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
     wait_until_settled(&nodes);

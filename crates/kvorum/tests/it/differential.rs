@@ -13,8 +13,6 @@
 //! and Valkey 9 ([`newer`]), which are `redis-server-8` and `valkey-server` on the PATH.
 //!
 //! `KVORUM_SEED` repeats one seed, `KVORUM_DIFFERENTIAL_REQUESTS` says how many requests each gets.
-//! Without that `redis-server` there is nothing to compare with: the tests say so and pass, except where
-//! `KVORUM_CI` is set.
 
 mod bits;
 mod collections;
@@ -34,10 +32,8 @@ mod transactions;
 mod users;
 
 use std::collections::BTreeMap;
-use std::process::Command;
 
-use crate::clients::{self, ignored};
-use crate::process::{PATIENCE, TempDir, my_turn};
+use crate::process::{PATIENCE, TempDir};
 use run::Run;
 use servers::{Came, Entrance, Link, REDIS_72, Servers};
 pub(crate) use servers::{REDIS_8, VALKEY_9, start_redis, start_server};
@@ -45,49 +41,31 @@ pub(crate) use servers::{REDIS_8, VALKEY_9, start_redis, start_server};
 const SEEDS: [u64; 3] = [1, 2, 3];
 const REQUESTS_EACH: u64 = 15_000;
 
-/// Whether the PATH has one of the programs in its version. If not, that is said.
-pub(crate) fn has(program: &str) -> bool {
-    let wanted = match program {
-        REDIS_72 => " v=7.2.",
-        REDIS_8 => " v=8.",
-        _ => " v=9.",
-    };
-    let version = clients::run(Command::new(program).arg("--version"));
-    let is_there = version.is_ok_and(|version| version.contains(wanted));
-    if !is_there {
-        ignored(&format!(
-            "there is no {program} with{wanted} on the PATH to compare with"
-        ));
-    }
-    is_there
-}
-
-/// Both servers, or nothing where there is only one.
-fn both(dir: &TempDir, (program, entrance): (&str, Entrance)) -> Option<Servers> {
-    has(program).then(|| Servers::start(dir, program, entrance))?
-}
-
 fn number_of(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
     Some(text.parse().expect("a number"))
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn random_requests_are_answered_as_redis_answers_them() {
     compare((REDIS_72, Entrance::Cluster), &SEEDS, requests);
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_router_answers_as_a_redis_that_stands_alone() {
     compare((REDIS_72, Entrance::Router), &SEEDS, requests);
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_one_redis_port_answers_as_a_redis_that_stands_alone() {
     compare((REDIS_72, Entrance::Node), &SEEDS[..1], requests);
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn programs_over_three_shards_are_answered_as_redis_answers_them() {
     for entrance in [Entrance::Router, Entrance::Node] {
         // Each takes several commits, one after the other.
@@ -98,6 +76,7 @@ fn programs_over_three_shards_are_answered_as_redis_answers_them() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn an_ordered_database_answers_as_redis_does() {
     compare((REDIS_72, Entrance::Ordered), &SEEDS[..1], |run, count| {
         run.requests(count / 2);
@@ -106,18 +85,18 @@ fn an_ordered_database_answers_as_redis_does() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn users_have_the_rights_that_they_have_in_redis() {
-    let _turn = my_turn();
     let dir = TempDir::new();
-    if let Some(servers) = both(&dir, (REDIS_72, Entrance::Router)) {
-        report(&users::differences(
-            &servers,
-            number_of("KVORUM_SEED").unwrap_or(1),
-        ));
-    }
+    let servers = Servers::start(&dir, (REDIS_72, Entrance::Router));
+    report(&users::differences(
+        &servers,
+        number_of("KVORUM_SEED").unwrap_or(1),
+    ));
 }
 
 #[test]
+#[ignore = "needs Redis and Valkey"]
 fn newer_commands_are_answered_as_redis_8_answers_them() {
     compare((REDIS_8, Entrance::Default), &SEEDS[..1], |run, count| {
         run.newer(REDIS_8, count / 10);
@@ -125,6 +104,7 @@ fn newer_commands_are_answered_as_redis_8_answers_them() {
 }
 
 #[test]
+#[ignore = "needs Redis and Valkey"]
 fn newer_commands_are_answered_as_valkey_9_answers_them() {
     compare((VALKEY_9, Entrance::Default), &SEEDS[..1], |run, count| {
         run.newer(VALKEY_9, count / 15);
@@ -132,13 +112,11 @@ fn newer_commands_are_answered_as_valkey_9_answers_them() {
 }
 
 #[test]
+#[ignore = "needs Redis and Valkey"]
 fn newer_commands_are_listed_described_and_told_as_by_their_servers() {
-    let _turn = my_turn();
     for program in [REDIS_8, VALKEY_9] {
         let dir = TempDir::new();
-        let Some(servers) = both(&dir, (program, Entrance::Cluster)) else {
-            return;
-        };
+        let servers = Servers::start(&dir, (program, Entrance::Cluster));
         report(&table::unlisted(&servers));
         report(&newer::slot_differences(&servers, program));
         if program == REDIS_8 {
@@ -153,11 +131,8 @@ fn requests(run: &mut Run<'_>, count: u64) {
 }
 
 fn compare(sides: (&str, Entrance), seeds: &[u64], send: fn(&mut Run<'_>, u64)) {
-    let _turn = my_turn();
     let dir = TempDir::new();
-    let Some(servers) = both(&dir, sides) else {
-        return;
-    };
+    let servers = Servers::start(&dir, sides);
     let seeds = match number_of("KVORUM_SEED") {
         Some(seed) => vec![seed],
         None => {
@@ -177,17 +152,15 @@ fn compare(sides: (&str, Entrance), seeds: &[u64], send: fn(&mut Run<'_>, u64)) 
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn written_cases_are_answered_as_redis_answers_them() {
     compare_written_cases(Entrance::Router);
     compare_written_cases(Entrance::Node);
 }
 
 fn compare_written_cases(entrance: Entrance) {
-    let _turn = my_turn();
     let dir = TempDir::new();
-    let Some(servers) = both(&dir, (REDIS_72, entrance)) else {
-        return;
-    };
+    let servers = Servers::start(&dir, (REDIS_72, entrance));
     let mut links = servers.ports.map(Link::connect);
     let mut found = Vec::new();
     let lines = include_str!("differential/cases.txt").lines();
@@ -207,22 +180,18 @@ fn compare_written_cases(entrance: Entrance) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_table_of_commands_is_that_of_redis() {
-    let _turn = my_turn();
     let dir = TempDir::new();
-    let Some(servers) = both(&dir, (REDIS_72, Entrance::Cluster)) else {
-        return;
-    };
+    let servers = Servers::start(&dir, (REDIS_72, Entrance::Cluster));
     report(&table::differences(&servers));
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn what_becomes_of_keys_is_told_in_the_words_of_redis() {
-    let _turn = my_turn();
     let dir = TempDir::new();
-    let Some(servers) = both(&dir, (REDIS_72, Entrance::Cluster)) else {
-        return;
-    };
+    let servers = Servers::start(&dir, (REDIS_72, Entrance::Cluster));
     report(&events::differences(&servers, events::REQUESTS));
 }
 

@@ -4,13 +4,12 @@ use std::io;
 
 use crate::load::{Load, Manner};
 use crate::nodes::{Node, cluster, cluster_with, primary, primary_among, wait_for_one_state};
-use crate::process::{TempDir, my_turn, wait_for};
+use crate::process::{TempDir, wait_for};
 use crate::resp::{Client, Reply, ask, bulk, ok};
 
 /// Nobody may be told anything that rests on a sync that failed: no reply, not even an error.
 #[test]
 fn a_failed_sync_ends_the_node_without_another_word() {
-    let _turn = my_turn();
     for fault in ["sync-fail", "sync-full", "write-fail"] {
         let dir = TempDir::new();
         let mut node = cluster(&dir, 1).remove(0);
@@ -39,7 +38,6 @@ fn a_primary_whose_disk_hangs_hands_over() {
 }
 
 fn hands_over_at(fault: &str) {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = cluster(&dir, 3);
     let old = primary(&nodes);
@@ -59,7 +57,6 @@ fn hands_over_at(fault: &str) {
 /// Slow is not hung: nothing is handed over, refused or lost, it only takes its time.
 #[test]
 fn slow_disks_make_slow_writes_and_nothing_else() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = cluster(&dir, 3);
     for node in &nodes {
@@ -91,7 +88,6 @@ fn wait_until_full(node: &Node) {
 /// A file system that copies on write needs room even to overwrite a segment.
 #[test]
 fn a_write_into_a_segment_waits_for_room() {
-    let _turn = my_turn();
     for sync in ["helper", "inline"] {
         let dir = TempDir::new();
         let mut node = cluster_with(&dir, 1, |_| Vec::new(), &[("KVORUM_SYNC", sync)]).remove(0);
@@ -153,7 +149,6 @@ fn fill(node: &Node, value: &str) -> (usize, String) {
 /// when it is told to, and has everything once there is room.
 #[test]
 fn a_full_disk_refuses_writes_serves_reads_and_passes() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let segment: u32 = 1 << 20;
     let (segment, room) = (segment.to_string(), (3 * segment).to_string());

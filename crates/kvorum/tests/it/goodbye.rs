@@ -2,13 +2,12 @@
 
 use crate::load::{CLOSED, Load, Manner};
 use crate::nodes::{cluster, primary, wait_for_one_state};
-use crate::process::{TempDir, my_turn};
+use crate::process::TempDir;
 
 /// Whoever stops a node in good order loses no more than redirects: no outcome is left open, and no
 /// request refused for another reason.
 #[test]
 fn primaries_that_are_asked_to_stop_lose_nothing() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 3);
     let ports: Vec<u16> = nodes.iter().map(|node| node.port).collect();

@@ -16,10 +16,9 @@ use std::thread;
 
 use redis::{Connection, cmd, pipe};
 
-use crate::clients::ignored;
 use crate::differential::start_redis;
 use crate::nodes::{Node, cluster_of};
-use crate::process::{Running, TempDir, free_port, kvorum, my_turn, refused, succeeds, wait_for};
+use crate::process::{Running, TempDir, free_port, kvorum, refused, succeeds, wait_for};
 use crate::routers::Router;
 
 /// Members of each large collection.
@@ -37,23 +36,19 @@ struct Stage {
 }
 
 impl Stage {
-    /// `None` where there is no `redis-server`, which is said.
-    fn new(redis_arguments: &[&str]) -> Option<Self> {
+    fn new(redis_arguments: &[&str]) -> Self {
         let dir = TempDir::new();
         let redis_port = free_port(1);
-        let Some(redis) = start_redis(&dir, redis_port, redis_arguments) else {
-            ignored("there is no redis-server on the PATH");
-            return None;
-        };
+        let redis = start_redis(&dir, redis_port, redis_arguments);
         let nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
         let router = Router::start(&dir, &nodes, &[]);
-        Some(Self {
+        Self {
             redis_port,
             nodes,
             router,
             _redis: redis,
             _dir: dir,
-        })
+        }
     }
 
     fn source(&self) -> String {
@@ -236,9 +231,9 @@ fn assert_same(source: &Contents, target: &Contents) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_redis_comes_over_through_a_router_and_through_a_node() {
-    let _turn = my_turn();
-    let Some(stage) = Stage::new(&[]) else { return };
+    let stage = Stage::new(&[]);
     let mut redis = connect(stage.redis_port);
     fill(&mut redis);
     fill_large(&mut redis);
@@ -264,7 +259,6 @@ fn a_redis_comes_over_through_a_router_and_through_a_node() {
 /// So a copy of a running cluster is taken.
 #[test]
 fn a_cluster_comes_over_as_a_redis_does() {
-    let _turn = my_turn();
     let dirs = [TempDir::new(), TempDir::new()];
     let nodes = dirs
         .each_ref()
@@ -282,12 +276,10 @@ fn a_cluster_comes_over_as_a_redis_does() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn what_is_there_is_left_or_written_over_as_one_says() {
-    let _turn = my_turn();
     // As before Redis 7: what is left of a life is told, not its end.
-    let Some(stage) = Stage::new(&["--rename-command", "PEXPIRETIME", ""]) else {
-        return;
-    };
+    let stage = Stage::new(&["--rename-command", "PEXPIRETIME", ""]);
     let (mut redis, mut target) = (connect(stage.redis_port), connect(stage.router.port));
     fill(&mut redis);
     cmd("SET")
@@ -445,9 +437,9 @@ fn way_that_ends(port: u16, bytes: usize) -> (u16, Arc<AtomicBool>) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn an_import_that_was_killed_goes_on_with_replace() {
-    let _turn = my_turn();
-    let Some(stage) = Stage::new(&[]) else { return };
+    let stage = Stage::new(&[]);
     let mut redis = connect(stage.redis_port);
     fill(&mut redis);
     fill_large(&mut redis);
@@ -493,8 +485,8 @@ fn an_import_that_was_killed_goes_on_with_replace() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn all_primaries_of_a_redis_cluster_come_over() {
-    let _turn = my_turn();
     let port = free_port(2);
     let arguments = |port: u16| {
         let bus = (port + 50).to_string();
@@ -505,9 +497,7 @@ fn all_primaries_of_a_redis_cluster_come_over() {
         start_redis(dir, port, &arguments.each_ref().map(String::as_str))
     };
     let dirs = [TempDir::new(), TempDir::new()];
-    let (Some(_one), Some(_other)) = (start(&dirs[0], port), start(&dirs[1], port + 1)) else {
-        return ignored("there is no redis-server on the PATH");
-    };
+    let _servers = (start(&dirs[0], port), start(&dirs[1], port + 1));
     let mut links = [connect(port), connect(port + 1)];
     for (link, slots) in links.iter_mut().zip([(0, 8000), (8001, 16383)]) {
         cmd("CLUSTER")

@@ -6,7 +6,7 @@ use kvorum_server::identity::{Plan, Shape};
 use serde_json::Value;
 
 use crate::nodes::Node;
-use crate::process::{TempDir, free_port, my_turn, refused, succeeds};
+use crate::process::{TempDir, free_port, refused, succeeds};
 
 const SHAPE: Shape = Shape {
     shards: 1,
@@ -26,7 +26,6 @@ fn addresses(nodes: &[Node]) -> String {
 
 #[test]
 fn fresh_nodes_become_one_cluster_once() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let mut nodes = three(&dir);
     let all = addresses(&nodes);
@@ -52,7 +51,6 @@ fn fresh_nodes_become_one_cluster_once() {
 
 #[test]
 fn nothing_starts_while_a_node_is_missing() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let mut nodes = three(&dir);
     nodes[2].kill();
@@ -65,7 +63,6 @@ fn nothing_starts_while_a_node_is_missing() {
 /// 3. The same command runs again.
 #[test]
 fn an_attempt_that_died_between_the_steps_is_finished_by_the_next() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let mut nodes = three(&dir);
     let plan = Plan::draw(
@@ -111,7 +108,6 @@ fn an_attempt_that_died_between_the_steps_is_finished_by_the_next() {
 
 #[test]
 fn an_attempt_that_died_while_starting_is_finished_by_the_next() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = three(&dir);
     let plan = Plan::draw(
@@ -144,7 +140,6 @@ fn an_attempt_that_died_while_starting_is_finished_by_the_next() {
 
 #[test]
 fn two_attempts_at_once_make_one_cluster_or_none() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = three(&dir);
     let addresses: Vec<_> = nodes

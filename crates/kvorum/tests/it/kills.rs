@@ -2,14 +2,13 @@
 
 use crate::load::{Load, Manner};
 use crate::nodes::{cluster, primary, wait_for_one_state};
-use crate::process::{TempDir, my_turn};
+use crate::process::TempDir;
 
 /// How often.
 const KILLS: usize = 20;
 
 #[test]
 fn nothing_acknowledged_is_lost_when_primaries_are_killed() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 3);
     let ports: Vec<u16> = nodes.iter().map(|node| node.port).collect();
@@ -35,7 +34,6 @@ fn nothing_acknowledged_is_lost_when_primaries_are_killed() {
 /// Nobody is left who knows: what was acknowledged must be in their files.
 #[test]
 fn nothing_acknowledged_is_lost_when_all_are_killed_at_once() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 3);
     let ports: Vec<u16> = nodes.iter().map(|node| node.port).collect();

@@ -1,7 +1,7 @@
 //! The manifests of `deploy/kubernetes`, run in network namespaces: nothing waits for ever, in whichever
 //! order pods start and wherever they come back.
 
-mod network;
+pub(crate) mod network;
 mod pods;
 
 use std::process::Command;
@@ -10,11 +10,11 @@ use std::time::Duration;
 use kvorum_server::control::client::get;
 use kvorum_server::control::status::ProcessStatus;
 
-use crate::clients::{ignored, run};
+use crate::clients::run;
 use crate::membership::join;
 use crate::moves::picture;
 use crate::nodes::{Node, cluster};
-use crate::process::{TempDir, my_turn, wait_for};
+use crate::process::{TempDir, wait_for};
 use network::in_namespaces;
 use pods::{PASSWORD, Pod, Pods, probe};
 
@@ -42,10 +42,8 @@ fn wait_for_status(node: &Pod, members: usize, has_data: bool) {
 }
 
 #[test]
+#[ignore = "needs Redis and network namespaces"]
 fn pods_start_in_any_order_and_come_back_at_other_addresses() {
-    if let Err(reason) = run(Command::new("redis-cli").arg("--version")) {
-        return ignored(&reason);
-    }
     in_namespaces(|dir, network| {
         let mut pods = Pods::new(dir, network);
         let router = pods.start_router();
@@ -93,7 +91,6 @@ fn pods_start_in_any_order_and_come_back_at_other_addresses() {
 
 #[test]
 fn an_empty_node_is_a_spare_unless_it_stands_in_for_a_lost_one() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = cluster(&dir, 3);
     let mut node = join(&dir, &nodes, "fourth", &[]);

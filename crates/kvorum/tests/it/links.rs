@@ -5,13 +5,12 @@ use std::path::Path;
 
 use crate::cluster::{Up, eventually};
 use crate::nodes::cluster_with;
-use crate::process::{BUILT, TempDir, free_port, my_turn, refused, wait_for};
+use crate::process::{BUILT, TempDir, free_port, refused, wait_for};
 use crate::resp::{Client, Reply, ask, bulk, ok};
 use crate::routers::Router;
 
 #[test]
 fn a_wrong_secret_is_always_refused_and_a_missing_one_if_the_operator_says_so() {
-    let _turn = my_turn();
     for is_needed in [false, true] {
         let dir = TempDir::new();
         let setting = [("KVORUM_LINKS_NEED_SECRET", &*is_needed.to_string())];
@@ -56,7 +55,6 @@ fn a_router_does_not_start_without_the_file_of_its_secret() {
 /// One of the three nodes leads no shard, and so knows of none that has only some slots.
 #[test]
 fn no_replica_answers_a_read_over_several_shards_from_one_of_them() {
-    let _turn = my_turn();
     let (dir, port) = (TempDir::new(), free_port(4));
     let up = Up::launch(&dir, port, 3, &["--shards", "2", "--router-port", "0"]);
     for key in ["a", "b"] {

@@ -1,7 +1,8 @@
 //! Real processes, real sockets, a real disk: few and slow. What the simulator cannot see: flags, exit
 //! codes, messages, files, signals.
 //!
-//! The tests take turns: several clusters at once on a small machine would only measure each other.
+//! The tests run side by side, each with its own ports and directory, so none may rely on a quiet machine.
+//! A test that needs another program is `#[ignore]`d, and fails without it: see `docs/start/test.md`.
 
 mod addresses;
 mod bandwidth;
@@ -36,14 +37,18 @@ mod nodes;
 mod once;
 mod one_redis;
 mod oversize;
+#[path = "../../../mapreduce/tests/it/packages.rs"]
+mod packages;
 mod pauses;
 mod ports;
 mod process;
 mod programs;
+mod protection;
 mod ranges;
 mod recovery;
 mod refusals;
 mod relay;
+mod releases;
 mod replies;
 mod resp;
 mod routers;

@@ -3,7 +3,7 @@
 use std::fs;
 
 use crate::nodes::Node;
-use crate::process::{TempDir, free_port, my_turn, succeeds, wait_for};
+use crate::process::{TempDir, free_port, succeeds, wait_for};
 use crate::resp::Client;
 use crate::transactions::{connect, say};
 
@@ -29,7 +29,6 @@ fn replay(client: &mut Client, page: &str) {
 
 #[test]
 fn the_examples_of_the_docs_do_what_they_show() {
-    let _turn = my_turn();
     let (dir, port) = (TempDir::new(), free_port(3));
     let file = dir.path().join("node.toml").display().to_string();
     fs::write(&file, "max-memory = \"4gb\"\n").expect("written");

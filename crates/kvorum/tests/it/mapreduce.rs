@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use crate::process::{TempDir, my_turn, refused, succeeds};
+use crate::process::{TempDir, refused, succeeds};
 
 #[test]
 fn words_are_counted_by_worker_processes() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let input = dir.path().join("books");
     std::fs::create_dir(&input).expect("a directory");

@@ -11,7 +11,7 @@ use kvorum_server::control::client::get;
 use serde_json::Value;
 
 use crate::nodes::{Node, cluster, cluster_with, primary, signal};
-use crate::process::{PATIENCE, Running, TempDir, kvorum, my_turn, refused, succeeds, wait_for};
+use crate::process::{PATIENCE, Running, TempDir, kvorum, refused, succeeds, wait_for};
 
 /// A cluster of nodes, with jobs and workers around it.
 struct Farm {
@@ -141,7 +141,6 @@ const WC: [&str; 2] = ["--app", "wc"];
 
 #[test]
 fn a_job_with_workers_that_keep_their_own_outputs() {
-    let _turn = my_turn();
     let mut farm = Farm::new(1);
     let expected = farm.expected();
     let _workers = [farm.worker(), farm.worker(), farm.worker()];
@@ -177,7 +176,6 @@ fn a_job_with_workers_that_keep_their_own_outputs() {
 
 #[test]
 fn logs_and_skipped_records_outlive_their_worker() {
-    let _turn = my_turn();
     let mut farm = Farm::new(1);
     let worker = farm.worker();
     let (input, output, cluster) = (farm.path("few"), farm.path("out"), farm.cluster());
@@ -211,7 +209,6 @@ fn logs_and_skipped_records_outlive_their_worker() {
 
 #[test]
 fn a_job_of_a_cluster_is_not_resumed_over_other_inputs() {
-    let _turn = my_turn();
     let farm = Farm::new(1);
     let _job = farm.job("out", &WC, "10");
     farm.last_job(0);
@@ -245,7 +242,6 @@ fn pages(http: &str, jobs: &[Value], report: &Value) {
 #[test]
 fn workers_and_coordinators_killed_at_any_moment() {
     const KILLS: u32 = 50;
-    let _turn = my_turn();
     let mut farm = Farm::new(1);
     let expected = farm.expected();
     let mut prng = Prng::new(23);
@@ -315,7 +311,6 @@ fn kill(pid: u32, job: &mut Running) -> bool {
 
 #[test]
 fn a_coordinator_that_slept_finds_its_job_done_by_another() {
-    let _turn = my_turn();
     let mut farm = Farm::new(1);
     let expected = farm.expected();
     let mut job = farm.job("out", &WC, "0.5");
@@ -337,7 +332,6 @@ fn a_coordinator_that_slept_finds_its_job_done_by_another() {
 
 #[test]
 fn who_resumes_a_job_coordinates_it_when_nobody_does_and_waits_when_somebody_does() {
-    let _turn = my_turn();
     let mut farm = Farm::new(1);
     let expected = farm.expected();
     let (output, input) = (farm.path("out"), farm.path("in"));
@@ -374,7 +368,6 @@ fn who_resumes_a_job_coordinates_it_when_nobody_does_and_waits_when_somebody_doe
 
 #[test]
 fn jobs_are_killed_whether_somebody_coordinates_them_or_not() {
-    let _turn = my_turn();
     let mut farm = Farm::new(1);
     let cluster = farm.cluster();
     let slow = ["--map", "sleep 30; cat", "--reduce", "cat"];
@@ -406,7 +399,6 @@ fn jobs_are_killed_whether_somebody_coordinates_them_or_not() {
 
 #[test]
 fn a_job_goes_on_while_primaries_of_its_store_are_killed() {
-    let _turn = my_turn();
     let mut farm = Farm::new(3);
     let expected = farm.expected();
     let _workers = [farm.worker(), farm.worker()];
@@ -424,7 +416,6 @@ fn a_job_goes_on_while_primaries_of_its_store_are_killed() {
 
 #[test]
 fn who_does_not_hold_the_secret_gets_no_work() {
-    let _turn = my_turn();
     let mut farm = Farm::new(1);
     let other = farm.path("other");
     let good = std::mem::replace(&mut farm.secret, other);
@@ -458,28 +449,10 @@ fn who_does_not_hold_the_secret_gets_no_work() {
     assert!(stranger.child.try_wait().expect("a status").is_none());
 }
 
-/// The eight books of the course's first lab, if they lie beside the checkout: `shared/mr-inputs` in a
-/// directory above it. Where everything is required, they are too.
-fn books() -> Option<String> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let found = root
-        .ancestors()
-        .map(|above| above.join("shared/mr-inputs"))
-        .find(|path| path.join("pg-tom_sawyer.txt").is_file());
-    let required = std::env::var_os("KVORUM_CI").is_some();
-    assert!(
-        found.is_some() || !required,
-        "the eight books are not there"
-    );
-    found.map(|path| text(&path.join("pg-*.txt")))
-}
-
 #[test]
+#[ignore = "needs the books of 6.824"]
 fn lab_1_wc_with_a_cluster() {
-    let Some(books) = books() else {
-        return;
-    };
-    let _turn = my_turn();
+    let books = std::env::var("KVORUM_TEST_BOOKS").expect("KVORUM_TEST_BOOKS") + "/pg-*.txt";
     let mut farm = Farm::new(1);
     let _workers = [farm.worker(), farm.worker(), farm.worker()];
     let (output, secret) = (farm.path("out"), farm.secret.clone());
@@ -499,7 +472,6 @@ fn lab_1_wc_with_a_cluster() {
 
 #[test]
 fn a_cluster_with_a_password_is_told_it() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let password = |_| vec!["--password".to_owned(), "open up".to_owned()];
     let nodes = cluster_with(&dir, 1, password, &[]);

@@ -10,7 +10,7 @@ use kvorum_base::Prng;
 
 use crate::moves::{ctl, wait_until_settled};
 use crate::nodes::{Node, cluster_of, signal};
-use crate::process::{Running, TempDir, kvorum, my_turn, refused, succeeds, wait_for};
+use crate::process::{Running, TempDir, kvorum, refused, succeeds, wait_for};
 use crate::resp::{Client, Reply, ask, bulk, ok};
 use crate::routers::Router;
 
@@ -147,7 +147,6 @@ fn ends_well(job: &mut Running) {
 
 #[test]
 fn a_job_reads_the_keys_as_they_were_when_it_began() {
-    let _turn = my_turn();
     let mut library = Library::new();
     let output = library.path("out");
     let mut job = library.count_words(&output);
@@ -184,7 +183,6 @@ fn a_job_reads_the_keys_as_they_were_when_it_began() {
 /// The results are keys, too: the same as if nothing had happened.
 #[test]
 fn a_job_writes_keys_while_slots_move_and_nodes_are_killed() {
-    let _turn = my_turn();
     let mut library = Library::new();
     let mut job = library.count_words(&library.url("prefix=count:"));
     let mut round = 0;
@@ -213,7 +211,6 @@ fn a_job_writes_keys_while_slots_move_and_nodes_are_killed() {
 
 #[test]
 fn a_router_and_a_pattern_without_keys_are_no_input() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 1, 1, |_| Vec::new(), &[]);
     let router = Router::start(&dir, &nodes, &[]);
@@ -236,7 +233,6 @@ const ROUNDS: u64 = 120;
 /// wakes up and goes on: with values that were overwritten long ago.
 #[test]
 fn a_writer_that_slept_through_its_replacement_changes_nothing() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 1, 2, |_| Vec::new(), &[]);
     let node = format!("127.0.0.1:{}", nodes[0].port);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::load::{Load, Manner};
 use crate::moves::{orders, picture, wait_until_settled};
 use crate::nodes::{Node, cluster_of};
-use crate::process::{TempDir, free_port, my_turn, wait_for};
+use crate::process::{TempDir, free_port, wait_for};
 use crate::resp::{Client, Reply};
 use crate::routers::Router;
 
@@ -49,7 +49,6 @@ fn is_shown(asked: &Node, node: u64) -> bool {
 
 #[test]
 fn shards_are_added_and_removed_and_clients_go_on() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 3, 1, |_| Vec::new(), &[]);
     let router = Router::start(&dir, &nodes, &[]);
@@ -80,7 +79,6 @@ fn shards_are_added_and_removed_and_clients_go_on() {
 
 #[test]
 fn a_node_joins_another_is_drained_and_clients_go_on() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let mut nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
     let router = Router::start(&dir, &nodes, &[]);
@@ -131,7 +129,6 @@ fn a_node_joins_another_is_drained_and_clients_go_on() {
 
 #[test]
 fn all_nodes_are_restarted_one_after_the_other_and_clients_go_on() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let mut nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
     let router = Router::start(&dir, &nodes, &[]);
@@ -151,7 +148,6 @@ fn all_nodes_are_restarted_one_after_the_other_and_clients_go_on() {
 
 #[test]
 fn the_replicas_of_a_dead_node_are_made_on_another() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let dead = ["--node-dead-ms", "5000"];
     let own = |_| dead.iter().map(|&word| word.to_owned()).collect();

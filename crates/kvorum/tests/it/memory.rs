@@ -1,12 +1,11 @@
 //! A node keeps freed memory only within a bound.
 
 use crate::nodes::cluster;
-use crate::process::{TempDir, my_turn, resident_bytes, wait_for};
+use crate::process::{TempDir, resident_bytes, wait_for};
 use crate::resp::{Client, ok};
 
 #[test]
 fn a_busy_node_gives_the_memory_of_removed_keys_back() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = cluster(&dir, 1);
     let mut client = Client::connect(nodes[0].port).expect("connected");

@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use crate::nodes::{Node, cluster, primary, wait_for_one_state};
-use crate::process::{TempDir, my_turn, wait_for};
+use crate::process::{TempDir, wait_for};
 use crate::resp::{Client, Reply, ask, ok};
 use crate::routers::Router;
 
@@ -65,7 +65,6 @@ fn info(client: &mut Client, section: &str) -> String {
 
 #[test]
 fn commands_are_counted_by_name_outcome_and_time() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = cluster(&dir, 1);
     let mut client = work(nodes[0].port);
@@ -101,7 +100,6 @@ fn commands_are_counted_by_name_outcome_and_time() {
 
 #[test]
 fn a_router_counts_as_a_node_does() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = cluster(&dir, 1);
     let router = Router::start(&dir, &nodes, &[]);
@@ -124,7 +122,6 @@ fn a_router_counts_as_a_node_does() {
 
 #[test]
 fn replaying_the_own_log_is_no_replication() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 2);
     // Of two nodes both have an acknowledged write on their disks.

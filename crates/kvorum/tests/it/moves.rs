@@ -4,10 +4,9 @@ use kvorum_base::Prng;
 use kvorum_server::control::client::get;
 use kvorum_server::control::cluster::Picture;
 
-use crate::clients::redis_cli;
 use crate::load::{Load, Manner};
 use crate::nodes::{Node, cluster_of};
-use crate::process::{TempDir, kvorum, my_turn, refused, succeeds, wait_for};
+use crate::process::{TempDir, kvorum, refused, succeeds, wait_for};
 use crate::resp::{Reply, ask, bulk};
 use crate::routers::Router;
 
@@ -61,7 +60,6 @@ pub(crate) fn wait_until_settled(nodes: &[Node]) {
 
 #[test]
 fn nothing_acknowledged_is_lost_while_slots_move_and_processes_are_killed() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let mut nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
     let routers = [
@@ -108,7 +106,6 @@ fn nothing_acknowledged_is_lost_while_slots_move_and_processes_are_killed() {
 
 #[test]
 fn slots_move_at_an_operators_word_and_every_client_finds_them() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
     let router = Router::start(&dir, &nodes, &[]);
@@ -130,8 +127,8 @@ fn slots_move_at_an_operators_word_and_every_client_finds_them() {
         let key = key.to_string();
         assert_eq!(asked(&["GET", &key]), bulk(&key));
     }
-    let followed = redis_cli(nodes[0].port, &["-c", "GET", "7"]);
-    assert_eq!(followed.as_deref(), Ok("7"));
+    let followed = ask(nodes[0].port, &["GET", "7"]).expect("a reply");
+    assert_eq!(followed, bulk("7"));
     let config = orders(&nodes, &["config", "query", "1"]);
     assert!(
         config.contains("shard-1  0-5461"),
@@ -148,7 +145,6 @@ fn slots_move_at_an_operators_word_and_every_client_finds_them() {
 
 #[test]
 fn orders_that_cannot_be_are_refused_with_what_to_do() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 3, 1, |_| Vec::new(), &[]);
     for (words, says) in [

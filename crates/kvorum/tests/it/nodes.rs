@@ -224,7 +224,7 @@ pub(crate) fn cluster_of(
 }
 
 /// Waits until every shard has heard that all nodes run this program, and so takes keys of other shards.
-fn wait_for_newest_level(nodes: &[Node]) {
+pub(crate) fn wait_for_newest_level(nodes: &[Node]) {
     for node in nodes {
         wait_for("the newest level", || {
             let groups = node.status()?.status?.groups;

@@ -7,9 +7,9 @@ use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::thread;
 
-use crate::clients::{converse, ignored, node_js, python};
+use crate::clients::{converse, node_js, python};
 use crate::nodes::Node;
-use crate::process::{TempDir, free_port, my_turn, succeeds};
+use crate::process::{TempDir, free_port, succeeds};
 use crate::resp::{Reply, ask, bulk};
 
 /// A connection ends instead of bringing a reply to the first request in which one of these occurs.
@@ -70,12 +70,7 @@ impl Lossy {
 const KEYS: [&str; 3] = ["by-default", "as-advised", "by-session"];
 
 /// `kind` is that of the client: `plain` or `cluster`.
-fn counts(script: Result<Command, String>, kind: &str) {
-    let _turn = my_turn();
-    let mut script = match script {
-        Ok(script) => script,
-        Err(reason) => return ignored(&reason),
-    };
+fn counts(mut script: Command, kind: &str) {
     let dir = TempDir::new();
     let port = free_port(1);
     let (lossy, way) = Lossy::to(port, &KEYS);
@@ -101,12 +96,14 @@ fn counts(script: Result<Command, String>, kind: &str) {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn redis_py_repeats_a_write_and_a_session_does_not() {
     counts(python("once.py"), "plain");
     counts(python("once.py"), "cluster");
 }
 
 #[test]
+#[ignore = "needs Node.js"]
 fn ioredis_repeats_a_write_and_a_session_does_not() {
     counts(node_js("once.js"), "plain");
     counts(node_js("once.js"), "cluster");

@@ -8,13 +8,12 @@ use kvorum_server::control::overview::Overview;
 use crate::cluster::{Up, eventually};
 use crate::membership::join;
 use crate::nodes::{Node, cluster, cluster_of, primary};
-use crate::process::{TempDir, free_port, my_turn, refused, succeeds, wait_for};
+use crate::process::{TempDir, free_port, refused, succeeds, wait_for};
 use crate::resp::{Client, bulk, ok};
 use crate::standing::wait_for_status;
 
 #[test]
 fn up_names_the_ports_and_leaves_the_router_its_own() {
-    let _turn = my_turn();
     let (dir, port) = (TempDir::new(), free_port(4));
     let up = Up::launch(&dir, port, 3, &["--router-port", &(port + 153).to_string()]);
     let [first, second] = [151, 152].map(|offset| format!("127.0.0.1:{}", port + offset));
@@ -28,7 +27,6 @@ fn up_names_the_ports_and_leaves_the_router_its_own() {
 
 #[test]
 fn a_default_port_that_is_taken_is_a_warning_and_a_chosen_one_an_error() {
-    let _turn = my_turn();
     let (dir, port) = (TempDir::new(), free_port(2));
     let [own, taken, chosen] = [0, 150, 1].map(|offset| format!("127.0.0.1:{}", port + offset));
     let _other = TcpListener::bind(&taken).expect("a free port");
@@ -60,7 +58,6 @@ fn a_default_port_that_is_taken_is_a_warning_and_a_chosen_one_an_error() {
 
 #[test]
 fn a_node_that_stops_takes_no_new_clients_and_answers_what_it_passed_on() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = cluster(&dir, 1);
     let mut spare = spare(&dir, &nodes);
@@ -89,7 +86,6 @@ pub(crate) fn spare(dir: &TempDir, nodes: &[Node]) -> Node {
 
 #[test]
 fn a_request_that_is_passed_on_counts_once_and_a_link_is_no_client() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     // An election would have requests sent again.
     let nodes = cluster_of(&dir, 2, 1, |_| vec!["--election-ms=3000".to_owned()], &[]);

@@ -1,13 +1,12 @@
 //! A value over the limit, from a client that writes all of a request before it reads.
 
 use crate::nodes::cluster;
-use crate::process::{PATIENCE, TempDir, my_turn};
+use crate::process::{PATIENCE, TempDir};
 use crate::resp::{Client, Reply, ok};
 use crate::routers::Router;
 
 #[test]
 fn a_value_over_the_limit_is_answered_and_the_connection_goes_on() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = cluster(&dir, 1);
     let router = Router::start(&dir, &nodes, &[]);

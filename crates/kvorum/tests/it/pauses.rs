@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use crate::load::{Load, Manner};
 use crate::nodes::{Node, cluster, primary, primary_among, wait_for_one_state};
-use crate::process::{TempDir, my_turn, wait_for};
+use crate::process::{TempDir, wait_for};
 use crate::relay::{Relayed, id, others, relayed};
 use crate::resp::{Client, Reply, ask, ok};
 
@@ -20,7 +20,6 @@ const READERS: usize = 20;
 /// 4. It goes on: these reads come in the same turn as the news that it is deposed, or before.
 #[test]
 fn a_primary_that_was_stopped_reads_nothing_stale() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = cluster(&dir, 3);
     let ports: Vec<u16> = nodes.iter().map(|node| node.port).collect();
@@ -68,7 +67,6 @@ fn stop_and_read(nodes: &[Node], value: &str, load: &Load) {
 /// that it leads no more. Only that nobody confirms its reads keeps it from answering them.
 #[test]
 fn a_primary_that_was_stopped_and_is_cut_off_reads_nothing_stale() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let Relayed { nodes, network, .. } = relayed(&dir);
     for round in 0..3 {

@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 use crate::clients::run;
 use crate::cluster::eventually;
 use crate::nodes::Node;
-use crate::process::{Running, TempDir, free_port, kvorum, my_turn, succeeds};
+use crate::process::{Running, TempDir, free_port, kvorum, succeeds};
 use crate::resp::{Reply, ok};
 use crate::standing::{ALL_WELL, wait_for_status};
 
@@ -23,7 +23,6 @@ fn start(arguments: &[&str]) -> Running {
 
 #[test]
 fn every_tool_takes_both_kinds_of_address() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let (port, router) = (free_port(2), free_port(1));
     // The router starts first, so it cannot ask the node at its start.
@@ -75,7 +74,6 @@ fn every_tool_takes_both_kinds_of_address() {
 
 #[test]
 fn a_node_with_a_password_and_an_http_port_of_its_own_is_found() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let port = free_port(2);
     let (client, http) = (at(port), at(port + 2));
@@ -91,8 +89,8 @@ fn a_node_with_a_password_and_an_http_port_of_its_own_is_found() {
 
 /// The default ports are used in a network namespace, whose processes end with the script.
 #[test]
+#[ignore = "needs network namespaces"]
 fn ctl_without_an_address_tries_the_first_three_nodes() {
-    let _turn = my_turn();
     let isolated = |script: &str| {
         let mut command = Command::new("unshare");
         command.args([
@@ -103,9 +101,6 @@ fn ctl_without_an_address_tries_the_first_three_nodes() {
         ]);
         command
     };
-    if let Err(reason) = run(&mut isolated("true")) {
-        return println!("left out: this system gives no network namespace: {reason}");
-    }
     let script = r#"
         "$0" node --dir node --listen 127.0.0.1:7003 2>node.log &
         for try in $(seq 600); do

@@ -8,21 +8,17 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
 
-use crate::clients::{converse, fetched, ignored, python_alone};
+use crate::clients::{converse, node_js_with, python_alone};
 use crate::cluster::eventually;
 use crate::moves::{orders, picture};
 use crate::nodes::{Node, cluster_of, primary};
-use crate::process::{PATIENCE, TempDir, my_turn};
+use crate::packages::python_with;
+use crate::process::{PATIENCE, TempDir};
 use crate::routers::Router;
 
 /// Runs scripts against a node's one-Redis port, then against a router. There a script that says "midway"
 /// repeats its job while the cluster changes.
-fn runs(scripts: &[&str], program: Result<Command, String>) {
-    let _turn = my_turn();
-    let program = match program {
-        Ok(program) => program,
-        Err(reason) => return ignored(&reason),
-    };
+fn runs(scripts: &[&str], program: &Command) {
     let dir = TempDir::new();
     let mut nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
     let router = Router::start(&dir, &nodes, &[]);
@@ -97,72 +93,57 @@ impl Stage {
     }
 }
 
-/// A Python with these packages.
-fn python(packages: &[&str]) -> Result<Command, String> {
-    let library = fetched(&packages.join("-"), |dir| {
-        let mut pip = Command::new("python3");
-        pip.args(["-m", "pip", "install", "--quiet", "--target"]);
-        pip.arg(dir).args(packages);
-        pip
-    })?;
-    let mut command = Command::new("python3");
-    command.env("PYTHONPATH", library);
-    command.env("PYTHONDONTWRITEBYTECODE", "1");
-    Ok(command)
-}
-
-/// A Node.js with these packages.
-fn node_js(packages: &[&str]) -> Result<Command, String> {
-    let library = fetched(&packages.join("-"), |dir| {
-        let mut npm = Command::new("npm");
-        npm.args(["install", "--silent", "--no-audit", "--no-fund", "--prefix"]);
-        npm.arg(dir).args(packages);
-        npm
-    })?;
-    let mut command = Command::new("node");
-    command.env("NODE_PATH", library.join("node_modules"));
-    Ok(command)
-}
-
 #[test]
+#[ignore = "needs Python"]
 fn django_keeps_its_cache_and_its_sessions() {
     runs(
         &["django_cache.py"],
-        python(&["django==5.2.20", "redis==5.3.1"]),
+        &python_with(&["django==5.2.20", "redis==5.3.1"]),
     );
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn flask_keeps_its_sessions() {
     let packages = ["flask==3.1.3", "flask-session==0.8.0", "redis==5.3.1"];
-    runs(&["flask_sessions.py"], python(&packages));
+    runs(&["flask_sessions.py"], &python_with(&packages));
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn arq_does_its_jobs() {
-    runs(&["arq_jobs.py"], python(&["arq==0.28.0", "redis==5.3.1"]));
+    runs(
+        &["arq_jobs.py"],
+        &python_with(&["arq==0.28.0", "redis==5.3.1"]),
+    );
 }
 
 #[test]
+#[ignore = "needs Node.js"]
 fn express_keeps_its_sessions() {
     let packages = [
         "connect-redis@9.0.0",
         "redis@6.4.0",
         "express-session@1.19.0",
     ];
-    runs(&["connect_redis.js"], node_js(&packages));
+    runs(&["connect_redis.js"], &node_js_with(&packages));
 }
 
 #[test]
+#[ignore = "needs Node.js"]
 fn bullmq_does_its_jobs() {
-    runs(&["bullmq.js"], node_js(&["bullmq@6.7.12", "ioredis@6.0.0"]));
+    runs(
+        &["bullmq.js"],
+        &node_js_with(&["bullmq@6.7.12", "ioredis@6.0.0"]),
+    );
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn celery_and_redbeat_do_their_jobs() {
     runs(
         &["redbeat_schedule.py", "celery_jobs.py"],
-        python(&[
+        &python_with(&[
             "celery[redis]==5.7.0",
             "celery-redbeat==2.4.2",
             "packaging==26.3",
@@ -171,22 +152,29 @@ fn celery_and_redbeat_do_their_jobs() {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn dramatiq_does_its_jobs() {
     let packages = ["dramatiq==1.18.0", "redis==5.3.1"];
-    runs(&["dramatiq_jobs.py"], python(&packages));
+    runs(&["dramatiq_jobs.py"], &python_with(&packages));
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn rq_does_its_jobs() {
-    runs(&["rq_jobs.py"], python(&["rq==3.1.0", "redis==5.3.1"]));
+    runs(
+        &["rq_jobs.py"],
+        &python_with(&["rq==3.1.0", "redis==5.3.1"]),
+    );
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn redis_py_sends_its_pipelines() {
-    runs(&["redis_py_pipelines.py"], python_alone());
+    runs(&["redis_py_pipelines.py"], &python_alone());
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn saq_channels_and_aiocache_do_their_jobs() {
     let packages = [
         "saq==0.26.4",
@@ -197,11 +185,12 @@ fn saq_channels_and_aiocache_do_their_jobs() {
     ];
     runs(
         &["saq_jobs.py", "django_channels.py", "aiocache_values.py"],
-        python(&packages),
+        &python_with(&packages),
     );
 }
 
 #[test]
+#[ignore = "needs Node.js"]
 fn bull_bee_queue_ioredis_and_node_redis_do_their_jobs() {
     let packages = [
         "bull@4.16.5",
@@ -209,5 +198,8 @@ fn bull_bee_queue_ioredis_and_node_redis_do_their_jobs() {
         "ioredis@6.0.0",
         "redis@6.4.0",
     ];
-    runs(&["bull.js", "bee_queue.js", "multi.js"], node_js(&packages));
+    runs(
+        &["bull.js", "bee_queue.js", "multi.js"],
+        &node_js_with(&packages),
+    );
 }

@@ -9,9 +9,8 @@ use kvorum_base::Prng;
 use kvorum_server::control::ranges::RangePicture;
 
 use crate::browser::Browser;
-use crate::clients::ignored;
 use crate::cluster::Up;
-use crate::process::{TempDir, free_port, kvorum, my_turn, refused, succeeds, wait_for};
+use crate::process::{TempDir, free_port, kvorum, refused, succeeds, wait_for};
 use crate::resp::{Client, Reply, bulk, ok};
 use crate::transactions::{connect, say};
 
@@ -154,7 +153,6 @@ fn grow_and_shrink(cluster: &Cluster) {
 
 #[test]
 fn ranges_split_move_and_join_by_themselves_while_clients_write() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let cluster = Cluster::ordered(&dir);
     let is_over = &AtomicBool::new(false);
@@ -184,7 +182,6 @@ fn ranges_split_move_and_join_by_themselves_while_clients_write() {
 
 #[test]
 fn three_shards_begin_with_the_alphabet_and_an_operator_changes_that() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let cluster = Cluster::ordered(&dir);
     let status = cluster.ctl(succeeds, "status");
@@ -264,20 +261,23 @@ fn three_shards_begin_with_the_alphabet_and_an_operator_changes_that() {
         7
     );
     assert_eq!(cluster.ctl(succeeds, "ranges list").lines().count(), 14);
-    match Browser::start(&dir) {
-        Ok(mut browser) => {
-            browser.open(&format!("http://{}/", cluster.http()));
-            browser.wait_for_text("I-P, i-p");
-            browser.evaluate("location.hash = 'slots'");
-            browser.wait_for_text("q-z (db 1)");
-        }
-        Err(reason) => ignored(&reason),
-    }
+}
+
+#[test]
+#[ignore = "needs Chromium"]
+fn the_dashboard_names_the_ranges() {
+    let dir = TempDir::new();
+    let cluster = Cluster::ordered(&dir);
+    cluster.ctl(succeeds, "ranges order --database 1");
+    let mut browser = Browser::start(&dir);
+    browser.open(&format!("http://{}/", cluster.http()));
+    browser.wait_for_text("I-P, i-p");
+    browser.evaluate("location.hash = 'slots'");
+    browser.wait_for_text("q-z (db 1)");
 }
 
 #[test]
 fn backups_files_and_jobs_have_all_keys_of_an_ordered_database() {
-    let _turn = my_turn();
     let (dir, other_dir) = (TempDir::new(), TempDir::new());
     let cluster = Cluster::ordered(&dir);
     let path = |name: &str| dir.path().join(name).display().to_string();

@@ -9,7 +9,7 @@ use kvorum_server::control::status::GroupStatus;
 use crate::membership::join;
 use crate::moves::{ctl, orders, picture};
 use crate::nodes::{Node, cluster_of};
-use crate::process::{TempDir, my_turn, refused, wait_for};
+use crate::process::{TempDir, refused, wait_for};
 use crate::resp::{ask, bulk, ok};
 
 /// Keys in all shards.
@@ -87,7 +87,6 @@ fn is_refused(nodes: &[Node], words: &[&str]) -> String {
 
 #[test]
 fn one_node_of_three_goes_on_alone_and_new_ones_join_it() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let own = |_| DEAD.iter().map(|&word| word.to_owned()).collect();
     let mut nodes = cluster_of(&dir, 3, 3, own, &[]);
@@ -183,7 +182,6 @@ fn left_of(nodes: &[Node]) -> &[Node] {
 
 #[test]
 fn those_who_were_let_go_come_back_and_do_no_harm() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let mut nodes = cluster_of(&dir, 3, 2, |_| Vec::new(), &[]);
     write_all(&nodes[0], "before");
@@ -219,7 +217,6 @@ fn those_who_were_let_go_come_back_and_do_no_harm() {
 
 #[test]
 fn shards_are_recovered_while_the_manager_works() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let own = |_| DEAD.iter().map(|&word| word.to_owned()).collect();
     // As many shards as nodes: no replica has to move to make all even.

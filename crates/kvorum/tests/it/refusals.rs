@@ -3,11 +3,10 @@
 use std::process::Stdio;
 
 use crate::nodes::Node;
-use crate::process::{TempDir, free_port, kvorum, my_turn, refused};
+use crate::process::{TempDir, free_port, kvorum, refused};
 
 #[test]
 fn beyond_loopback_a_password_and_a_secret_are_needed() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let dir = dir.path().to_str().expect("a name");
     let said = refused(&[
@@ -36,7 +35,6 @@ fn beyond_loopback_a_password_and_a_secret_are_needed() {
 
 #[test]
 fn a_second_process_on_a_directory_is_told_about_the_first() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let node = Node::start(dir.path().join("node"), free_port(1));
     let said = refused(&[
@@ -51,7 +49,6 @@ fn a_second_process_on_a_directory_is_told_about_the_first() {
 
 #[test]
 fn a_command_whose_reader_has_left_ends_without_a_word() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let node = Node::start(dir.path().join("node"), free_port(1));
     let mut ctl = kvorum(&["ctl", "--cluster", &node.http(), "status"]);
@@ -65,7 +62,6 @@ fn a_command_whose_reader_has_left_ends_without_a_word() {
 
 #[test]
 fn a_taken_port_is_named() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let node = Node::start(dir.path().join("node"), free_port(1));
     let other = dir.path().join("other");
@@ -83,7 +79,6 @@ fn a_taken_port_is_named() {
 
 #[test]
 fn a_directory_that_cannot_be_trusted_is_not_started_on() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let path = dir.path().join("MANIFEST");
     let name = dir.path().to_str().expect("a name");
@@ -109,7 +104,6 @@ fn a_directory_that_cannot_be_trusted_is_not_started_on() {
 
 #[test]
 fn up_says_what_it_cannot_do() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let dir = dir.path().to_str().expect("a name");
     assert!(refused(&["up", "--dir", dir, "--shards", "0"]).contains("0 shards"));

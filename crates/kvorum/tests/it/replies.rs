@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use crate::nodes::{Node, cluster_of};
-use crate::process::{TempDir, my_turn, wait_for};
+use crate::process::{TempDir, wait_for};
 use crate::resp::{Client, Reply, bulk, ok};
 use crate::routers::Router;
 
@@ -49,7 +49,6 @@ impl Session {
 
 /// Runs a check at a node's port, then at a router that starts later.
 fn at_both(check: impl Fn(u16, &TempDir, &[Node])) {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
     println!("at a node");

@@ -7,15 +7,13 @@ use std::process::{Command, ExitStatus, Stdio};
 use kvorum_server::control::client::get;
 use kvorum_server::router::http::RouterReport;
 
-use crate::clients::{converse_and_kill, ignored, node_js, python, redis_cli, run};
+use crate::clients::{converse_and_kill, node_js, python, redis_cli, run};
 use crate::cluster::eventually;
 use crate::crowd::everything_is_answered_after_the_end;
 use crate::load::{Load, Manner};
 use crate::nodes::{Node, cluster, cluster_with, primary, signal, wait_for_one_state};
 use crate::one_redis::spare;
-use crate::process::{
-    BUILT, Running, TempDir, free_port, kvorum, my_turn, program, refused, wait_for,
-};
+use crate::process::{BUILT, Running, TempDir, free_port, kvorum, program, refused, wait_for};
 use crate::resp::{Client, Reply, bulk, ok};
 
 /// A router, and what it logged.
@@ -107,7 +105,6 @@ impl Router {
 /// redirects are the routers' own business.
 #[test]
 fn nothing_acknowledged_is_lost_behind_routers_when_primaries_are_killed() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 3);
     let routers = [
@@ -144,7 +141,6 @@ fn nothing_acknowledged_is_lost_behind_routers_when_primaries_are_killed() {
 /// Reads of a client that has said READONLY come to the replicas, and see what was written before.
 #[test]
 fn reads_behind_a_router_are_spread_over_replicas() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = cluster(&dir, 3);
     let router = Router::start(&dir, &nodes, &[]);
@@ -170,7 +166,6 @@ fn reads_behind_a_router_are_spread_over_replicas() {
 /// A primary that is asked to stop loses nothing, and behind a router nobody even sees a redirect.
 #[test]
 fn behind_a_router_a_primary_that_stops_in_good_order_is_not_noticed() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 3);
     let router = Router::start(&dir, &nodes, &[]);
@@ -197,7 +192,6 @@ fn behind_a_router_a_primary_that_stops_in_good_order_is_not_noticed() {
 /// What a router has taken is answered, though nobody can answer it at the moment; then it ends.
 #[test]
 fn a_router_that_is_asked_to_stop_waits_for_what_it_took() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 3);
     let mut router = Router::start(&dir, &nodes, &[]);
@@ -245,7 +239,6 @@ fn a_router_that_is_asked_to_stop_waits_for_what_it_took() {
 /// A primary that is stopped closes nothing and answers nothing. Routers find its successor all the same.
 #[test]
 fn behind_a_router_a_stopped_primary_is_replaced() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = cluster(&dir, 3);
     let router = Router::start(&dir, &nodes, &[]);
@@ -263,7 +256,6 @@ fn behind_a_router_a_stopped_primary_is_replaced() {
 
 #[test]
 fn without_a_majority_requests_are_refused_at_their_deadline() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 3);
     let router = Router::start(&dir, &nodes, &["--deadline-ms", "300"]);
@@ -297,7 +289,6 @@ fn without_a_majority_requests_are_refused_at_their_deadline() {
 /// once, with a text of its own, since everything behind them would wait too.
 #[test]
 fn a_node_holds_nothing_on_the_link_of_a_router() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 3);
     let old = primary(&nodes);
@@ -322,31 +313,25 @@ fn a_node_holds_nothing_on_the_link_of_a_router() {
 }
 
 #[test]
+#[ignore = "needs Python and Node.js"]
 fn redis_py_and_ioredis() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 3);
     let router = Router::start(&dir, &nodes, &[]);
     let spare = spare(&dir, &nodes);
-    for (command, port) in [
+    for (mut command, port) in [
         (node_js("ioredis_router.js"), router.port),
         (node_js("ioredis_router.js"), nodes[0].redis_port()),
         (python("redis_py_router.py"), router.port),
         (python("redis_py_router.py"), spare.redis_port()),
     ] {
-        match command {
-            Ok(mut command) => converse_and_kill(command.arg(port.to_string()), &mut nodes),
-            Err(reason) => ignored(&reason),
-        }
+        converse_and_kill(command.arg(port.to_string()), &mut nodes);
     }
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn redis_cli_and_redis_benchmark_use_a_router_or_a_node_as_a_server() {
-    let _turn = my_turn();
-    if let Err(reason) = run(Command::new("redis-cli").arg("--version")) {
-        return ignored(&reason);
-    }
     let dir = TempDir::new();
     let nodes = cluster(&dir, 3);
     let router = Router::start(&dir, &nodes, &[]);
@@ -384,7 +369,6 @@ fn use_as_a_server(port: u16) {
 
 #[test]
 fn a_router_or_a_node_gives_the_password_and_asks_for_it() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let password = |_| vec!["--password".to_owned(), "a secret".to_owned()];
     let nodes = cluster_with(&dir, 2, password, &[]);
@@ -407,7 +391,6 @@ fn a_router_or_a_node_gives_the_password_and_asks_for_it() {
 
 #[test]
 fn up_starts_a_router_and_ends_it() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let port = free_port(4);
     let out = dir.path().join("up.out");
@@ -443,7 +426,6 @@ fn up_starts_a_router_and_ends_it() {
 
 #[test]
 fn behind_a_router_a_client_that_sends_no_more_is_answered() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = cluster(&dir, 3);
     let router = Router::start(&dir, &nodes, &[]);
@@ -456,7 +438,6 @@ fn behind_a_router_a_client_that_sends_no_more_is_answered() {
 
 #[test]
 fn a_router_says_what_it_cannot_do() {
-    let _turn = my_turn();
     assert!(refused(&["router"]).contains("--cluster"));
     assert!(refused(&["router", "--cluster", "nowhere"]).contains("HOST:PORT"));
     let open = ["router", "--cluster", "a:1", "--listen", "0.0.0.0:7379"];

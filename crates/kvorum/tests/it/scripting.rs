@@ -1,21 +1,21 @@
 //! Programs that send scripts (EVAL and EVALSHA) and call functions, over nodes and routers.
 
-use crate::clients::{converse, ignored, python};
+use crate::clients::{converse, python};
 use crate::cluster::eventually;
 use crate::moves::{orders, wait_until_settled};
 use crate::nodes::cluster_of;
-use crate::process::{TempDir, my_turn};
+use crate::process::TempDir;
 use crate::resp::{Reply, bulk};
 use crate::routers::Router;
 
 #[test]
+#[ignore = "needs Python"]
 fn redis_py_runs_scripts_at_any_node_and_router() {
     at_routers_and_at_nodes("redis_py_scripts.py", 3);
 }
 
 #[test]
 fn a_library_reaches_every_shard_also_a_new_one_and_outlives_a_restart() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let mut nodes = cluster_of(&dir, 3, 2, |_| Vec::new(), &[]);
     let router = Router::start(&dir, &nodes, &[]);
@@ -50,7 +50,6 @@ fn a_library_reaches_every_shard_also_a_new_one_and_outlives_a_restart() {
 
 /// Runs a script that takes two ports that are one Redis, then the nodes' ports for cluster clients.
 pub(crate) fn at_routers_and_at_nodes(script: &str, shards: u16) {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 3, shards, |_| Vec::new(), &[]);
     let routers = [
@@ -61,10 +60,7 @@ pub(crate) fn at_routers_and_at_nodes(script: &str, shards: u16) {
         [0, 1].map(|at| routers[at].port),
         [1, 0].map(|at| nodes[at].redis_port()),
     ] {
-        let mut script = match python(script) {
-            Ok(script) => script,
-            Err(reason) => return ignored(&reason),
-        };
+        let mut script = python(script);
         eventually(pair[0], &["FLUSHALL"]);
         let ports = pair.into_iter().chain(nodes.iter().map(|node| node.port));
         converse(script.args(ports.map(|port| port.to_string())), |_| None);

@@ -5,13 +5,12 @@ use std::fs;
 use crate::cluster::eventually;
 use crate::moves::{ctl, orders};
 use crate::nodes::{cluster, cluster_of};
-use crate::process::{TempDir, my_turn, refused, wait_for};
+use crate::process::{TempDir, refused, wait_for};
 use crate::resp::{bulk, ok};
 use crate::routers::Router;
 
 #[test]
 fn those_who_are_left_out_are_named_locked_out_and_can_be_brought_in() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 3);
     let (router, old) = (Router::start(&dir, &nodes, &[]), nodes[0].secret_file());
@@ -51,7 +50,6 @@ fn those_who_are_left_out_are_named_locked_out_and_can_be_brought_in() {
 /// A node that is known by a name may be on another machine.
 #[test]
 fn without_tls_a_secret_reaches_another_machine_only_as_a_file() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let by_name = |_| vec!["--advertise-http=localhost".to_owned()];
     let nodes = cluster_of(&dir, 1, 1, by_name, &[]);

@@ -8,7 +8,7 @@ use kvorum_server::identity::{MANIFEST_FILE, Manifest, State};
 
 use crate::membership::join;
 use crate::nodes::{Node, cluster};
-use crate::process::{Running, TempDir, free_port, kvorum, my_turn, refused, succeeds, wait_for};
+use crate::process::{Running, TempDir, free_port, kvorum, refused, succeeds, wait_for};
 
 /// What a new node logs before it waits for a cluster, in a directory with this one in it.
 fn first_lines(beside: &str, environment: &[(&str, &str)]) -> String {
@@ -23,7 +23,6 @@ fn first_lines(beside: &str, environment: &[(&str, &str)]) -> String {
 
 #[test]
 fn doubtful_settings_are_named_and_the_node_starts() {
-    let _turn = my_turn();
     let said = first_lines(
         "photos",
         &[
@@ -63,7 +62,6 @@ fn doubtful_settings_are_named_and_the_node_starts() {
 
 #[test]
 fn a_directory_of_one_cluster_does_not_join_another() {
-    let _turn = my_turn();
     let (dir, other_dir) = (TempDir::new(), TempDir::new());
     let mut own = cluster(&dir, 1).remove(0);
     let mut other = cluster(&other_dir, 1).remove(0);
@@ -89,7 +87,6 @@ fn a_directory_of_one_cluster_does_not_join_another() {
 
 #[test]
 fn a_join_that_was_interrupted_before_its_last_step_goes_on() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = cluster(&dir, 1);
     let mut node = join(&dir, &nodes, "second", &[]);
@@ -116,7 +113,6 @@ fn a_join_that_was_interrupted_before_its_last_step_goes_on() {
 
 #[test]
 fn every_listen_flag_takes_a_host_name() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let port = free_port(2);
     let at = |offset: u16| format!("localhost:{}", port + offset);

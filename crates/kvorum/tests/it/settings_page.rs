@@ -9,7 +9,7 @@ use kvorum_server::router::RouterOptions;
 
 use crate::cluster::eventually;
 use crate::nodes::cluster;
-use crate::process::{TempDir, my_turn};
+use crate::process::TempDir;
 use crate::resp::{Reply, ask, ok};
 
 const INTRODUCTION: &str = "\
@@ -256,7 +256,6 @@ fn config_set(port: u16) -> String {
 
 #[test]
 fn the_page_of_settings_is_current() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = cluster(&dir, 1);
     let page = format!(

@@ -3,10 +3,10 @@
 use std::process::Command;
 use std::time::Duration;
 
-use crate::clients::{ignored, node_js_alone, python_alone, run};
+use crate::clients::{node_js_alone, python_alone, run};
 use crate::cluster::eventually;
 use crate::nodes::{Node, cluster};
-use crate::process::{TempDir, my_turn};
+use crate::process::TempDir;
 use crate::resp::{bulk, ok};
 
 fn connect(urls: &[&str]) -> Option<redis::Connection> {
@@ -30,20 +30,17 @@ fn example(language: &str, nodes: &[Node]) -> String {
 }
 
 #[test]
+#[ignore = "needs Python and Node.js"]
 fn clients_go_on_to_the_next_address() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 3);
     nodes[0].kill();
     let alive = nodes[1].redis_port();
     assert_eq!(eventually(alive, &["SET", "by", "none"]), ok());
 
-    let check = |language, program: Result<Command, String>, flag, last_line| match program {
-        Ok(mut program) => {
-            run(program.arg(flag).arg(example(language, &nodes) + last_line)).expect(language);
-            assert_eq!(eventually(alive, &["GET", "by"]), bulk(language));
-        }
-        Err(reason) => ignored(&reason),
+    let check = |language, mut program: Command, flag, last_line| {
+        run(program.arg(flag).arg(example(language, &nodes) + last_line)).expect(language);
+        assert_eq!(eventually(alive, &["GET", "by"]), bulk(language));
     };
     check("python", python_alone(), "-c", "client.set('by', 'python')");
     check(

@@ -13,7 +13,7 @@ use kvorum_server::control::remembered::recall;
 
 use crate::moves::orders;
 use crate::nodes::{Node, cluster};
-use crate::process::{PATIENCE, TempDir, free_port, kvorum, my_turn, refused, wait_for};
+use crate::process::{PATIENCE, TempDir, free_port, kvorum, refused, wait_for};
 
 pub(crate) const ALL_WELL: &str = "everything is where it should be";
 /// Time for several attempts to dial.
@@ -75,7 +75,6 @@ fn five_nodes(dir: &TempDir) -> Vec<Node> {
 
 #[test]
 fn status_follows_a_cluster_that_dies_node_by_node() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 3);
     let first = nodes[0].http();
@@ -102,7 +101,6 @@ fn status_follows_a_cluster_that_dies_node_by_node() {
 
 #[test]
 fn a_removed_node_names_the_others_and_costs_them_one_line() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = five_nodes(&dir);
     let first = nodes[0].http();
@@ -137,7 +135,6 @@ fn a_removed_node_names_the_others_and_costs_them_one_line() {
 
 #[test]
 fn a_new_node_at_the_address_of_a_dead_one_is_another_node() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 3);
     nodes[1].kill();
@@ -167,7 +164,6 @@ fn a_new_node_at_the_address_of_a_dead_one_is_another_node() {
 
 #[test]
 fn a_copied_directory_is_refused_or_named_once() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let mut nodes = five_nodes(&dir);
     // Node 4 is copied: it dials node 5, and has no replica that two processes could break.

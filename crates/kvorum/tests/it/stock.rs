@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 
 use redis::cluster::ClusterClient;
 
-use crate::clients::{converse, ignored, node_js, python, redis_cli, run};
+use crate::clients::{converse, node_js, python, redis_cli, run};
 use crate::moves::{orders, picture, wait_until_settled};
 use crate::nodes::{Node, cluster_of};
-use crate::process::{PATIENCE, Running, TempDir, my_turn, wait_for};
+use crate::process::{PATIENCE, Running, TempDir, wait_for};
 use crate::resp::{Client, Reply};
 
 /// What is moved, and back.
@@ -111,12 +111,7 @@ impl Stage {
     }
 }
 
-fn scripted(script: Result<Command, String>) {
-    let _turn = my_turn();
-    let mut script = match script {
-        Ok(script) => script,
-        Err(reason) => return ignored(&reason),
-    };
+fn scripted(mut script: Command) {
     let dir = TempDir::new();
     let mut stage = Stage::new(&dir);
     script.args(stage.ports());
@@ -125,11 +120,13 @@ fn scripted(script: Result<Command, String>) {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn redis_py_through_a_move_and_a_failover() {
     scripted(python("redis_py_moves.py"));
 }
 
 #[test]
+#[ignore = "needs Node.js"]
 fn ioredis_through_a_move_and_a_failover() {
     scripted(node_js("ioredis_moves.js"));
 }
@@ -205,7 +202,6 @@ impl<A: FnMut(&str, Option<&str>) -> Result<Option<String>, String>> Writer<A> {
 
 #[test]
 fn redis_rs_through_a_move_and_a_failover() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let mut stage = Stage::new(&dir);
     let seeds: Vec<String> = stage
@@ -229,11 +225,8 @@ fn redis_rs_through_a_move_and_a_failover() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn redis_cli_through_a_move_and_a_failover() {
-    let _turn = my_turn();
-    if let Err(reason) = run(Command::new("redis-cli").arg("--version")) {
-        return ignored(&reason);
-    }
     let dir = TempDir::new();
     let mut stage = Stage::new(&dir);
     // A new process for each request, and each asks the next node: every redirect is followed once more.
@@ -262,11 +255,8 @@ fn redis_cli_through_a_move_and_a_failover() {
 /// redis-benchmark ends when a connection of its breaks; so it is run through the move, and again after the
 /// failover.
 #[test]
+#[ignore = "needs Redis"]
 fn redis_benchmark_through_a_move_and_after_a_failover() {
-    let _turn = my_turn();
-    if let Err(reason) = run(Command::new("redis-benchmark").arg("--version")) {
-        return ignored(&reason);
-    }
     let dir = TempDir::new();
     let mut stage = Stage::new(&dir);
     let benchmark = |port: u16, requests: &str| {

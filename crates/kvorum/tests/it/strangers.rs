@@ -7,7 +7,7 @@ use std::time::Duration;
 use kvorum_base::Prng;
 
 use crate::nodes::{Node, cluster, primary};
-use crate::process::{TempDir, my_turn};
+use crate::process::TempDir;
 use crate::resp::{ask, bulk, ok};
 
 /// Connections with garbage on each port.
@@ -76,7 +76,6 @@ fn send(prng: &mut Prng, port: u16) {
 
 #[test]
 fn garbage_ends_no_node() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 3);
     let leading = primary(&nodes);
@@ -108,7 +107,6 @@ const IDLE: usize = 400;
 
 #[test]
 fn http_connections_that_ask_for_nothing_take_little_and_keep_nobody_out() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = cluster(&dir, 1);
     let node = &nodes[0];

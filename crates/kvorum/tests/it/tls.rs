@@ -14,10 +14,10 @@ use kvorum_tls::authority::{Authority, Issued};
 use kvorum_tls::{PLAIN_REFUSAL, Role, Settings, Tls};
 use serde_json::Value;
 
-use crate::clients::{converse, ignored, node_js, python, run};
+use crate::clients::{converse, node_js, python, run};
 use crate::cluster::Up;
 use crate::nodes::cluster_with;
-use crate::process::{BUILT, PATIENCE, TempDir, free_port, my_turn, refused, succeeds, wait_for};
+use crate::process::{BUILT, PATIENCE, TempDir, free_port, refused, succeeds, wait_for};
 use crate::resp::{Client, Reply, bulk, ok};
 use crate::routers::Router;
 
@@ -138,8 +138,8 @@ fn ask(tls: &Tls, port: u16, words: &[&str]) -> Reply {
 }
 
 #[test]
+#[ignore = "needs Redis, Python and Node.js"]
 fn real_clients_use_every_port_and_plain_ones_are_told_what_to_do() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let stage = Stage::new(&dir);
     let (port, router, tls) = (stage.port + 1, stage.router, stage.files.client(None));
@@ -150,37 +150,28 @@ fn real_clients_use_every_port_and_plain_ones_are_told_what_to_do() {
     let (cli, ctl) =
         (advice.and_then(|line| line.split_once("   connects to the cluster; "))).expect("advice");
     let shell = |line: &str| run(Command::new("sh").args(["-c", line]));
-    match shell("redis-cli --version") {
-        Ok(_) => {
-            let added = shell(&format!(
-                "{cli} acl setuser cli on '>word' '~a' +set +eval +@transaction"
-            ));
-            assert_eq!(added.as_deref(), Ok("OK\n"));
-            let set =
-                |key| shell(&format!("{cli} --user cli --pass word set {key} 1")).expect("a reply");
-            assert_says(&(set("a") + &set("b")), &["OK\nNOPERM"]);
-            let lines = r"multi\nset b 1\nexec\neval redis.call([[set]],[[b]],1) 0\n";
-            let said = shell(&format!("printf '{lines}' | {cli} --user cli --pass word"));
-            let refusals = [
-                "NOPERM No permissions",
-                "EXECABORT",
-                "in script: No permissions",
-            ];
-            assert_says(&said.expect("replies"), &refusals);
-        }
-        Err(reason) => ignored(&reason),
-    }
+
+    let added = shell(&format!(
+        "{cli} acl setuser cli on '>word' '~a' +set +eval +@transaction"
+    ));
+    assert_eq!(added.as_deref(), Ok("OK\n"));
+    let set = |key| shell(&format!("{cli} --user cli --pass word set {key} 1")).expect("a reply");
+    assert_says(&(set("a") + &set("b")), &["OK\nNOPERM"]);
+    let lines = r"multi\nset b 1\nexec\neval redis.call([[set]],[[b]],1) 0\n";
+    let said = shell(&format!("printf '{lines}' | {cli} --user cli --pass word"));
+    let refusals = [
+        "NOPERM No permissions",
+        "EXECABORT",
+        "in script: No permissions",
+    ];
+    assert_says(&said.expect("replies"), &refusals);
+
     let ctl = ctl.replacen("kvorum", BUILT, 1);
     shell(ctl.trim_end_matches("shows its state")).expect("a status");
 
-    for script in [python("tls.py"), node_js("tls.js")] {
-        match script {
-            Ok(mut script) => {
-                script.arg(&stage.files.0);
-                converse(script.args([port, router].map(|p| p.to_string())), |_| None);
-            }
-            Err(reason) => ignored(&reason),
-        }
+    for mut script in [python("tls.py"), node_js("tls.js")] {
+        script.arg(&stage.files.0);
+        converse(script.args([port, router].map(|p| p.to_string())), |_| None);
     }
     wait_for("all nodes and the router in the overview", || {
         let overview = fetch_json(&tls, port + 200, "/api/v1/overview")?;
@@ -211,7 +202,6 @@ fn real_clients_use_every_port_and_plain_ones_are_told_what_to_do() {
 
 #[test]
 fn only_a_trusted_certificate_for_a_user_logs_in() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let (files, authority) = Files::make(dir.path().join("tls"));
     files.put("default", authority.issue("default", &[]));

@@ -11,7 +11,7 @@ use kvorum_server::control::cluster::Picture;
 
 use crate::moves::{orders, picture, wait_until_settled};
 use crate::nodes::{Node, cluster_of};
-use crate::process::{PATIENCE, TempDir, my_turn, wait_for};
+use crate::process::{PATIENCE, TempDir, wait_for};
 use crate::resp::Reply;
 use crate::transactions::{connect, say};
 use crate::upgrade::assert_equal_replicas;
@@ -81,7 +81,6 @@ fn slot(key: &str) -> u16 {
 
 #[test]
 fn a_job_queue_comes_to_one_shard_and_stays_there() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let mut nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
     let keys = ["a", "b", "c"];
@@ -119,7 +118,6 @@ fn a_job_queue_comes_to_one_shard_and_stays_there() {
 
 #[test]
 fn switched_off_nothing_moves_and_then_the_others_come_to_a_slot_that_was_placed() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
     let keys = ["a", "b", "c"];
@@ -147,7 +145,6 @@ fn switched_off_nothing_moves_and_then_the_others_come_to_a_slot_that_was_placed
 
 #[test]
 fn large_values_that_travel_again_and_again_come_together_at_the_larger() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
     let mut client = connect(nodes[0].redis_port());
@@ -169,7 +166,6 @@ fn large_values_that_travel_again_and_again_come_together_at_the_larger() {
 
 #[test]
 fn a_request_that_was_refused_for_its_large_values_runs_once_its_slots_are_together() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 1, 3, |_| Vec::new(), &[]);
     let mut client = connect(nodes[0].redis_port());

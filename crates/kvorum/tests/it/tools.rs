@@ -3,9 +3,9 @@
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
-use crate::clients::{ignored, redis_cli, run};
+use crate::clients::redis_cli;
 use crate::nodes::cluster_of;
-use crate::process::{Running, TempDir, my_turn};
+use crate::process::{Running, TempDir};
 use crate::routers::Router;
 
 /// The first lines that it prints before it is ended.
@@ -25,11 +25,8 @@ fn first_lines(port: u16, arguments: &[&str], count: usize) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn redis_cli_looks_at_a_router_and_at_nodes() {
-    let _turn = my_turn();
-    if let Err(reason) = run(Command::new("redis-cli").arg("--version")) {
-        return ignored(&reason);
-    }
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
     let router = Router::start(&dir, &nodes, &[]);

@@ -5,13 +5,12 @@ use kvorum_server::control::overview::Overview;
 
 use crate::cluster::{Up, eventually};
 use crate::nodes::{Node, signal};
-use crate::process::{TempDir, free_port, my_turn, succeeds, wait_for};
+use crate::process::{TempDir, free_port, succeeds, wait_for};
 use crate::resp::{bulk, ok};
 use crate::standing::{ALL_WELL, remove, wait_for_status};
 
 #[test]
 fn the_tour_with_a_drain_and_a_restart_ends_in_a_cluster_that_is_ready() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let (port, router) = (free_port(4), free_port(1));
     let start = || Up::launch(&dir, port, 3, &["--router-port", &router.to_string()]);

@@ -12,7 +12,7 @@ use crate::cluster::{Up, eventually};
 use crate::metrics::page;
 use crate::moves::{orders, picture, wait_until_settled};
 use crate::nodes::{Node, cluster_of};
-use crate::process::{PATIENCE, TempDir, free_port, my_turn, refused, succeeds, wait_for};
+use crate::process::{PATIENCE, TempDir, free_port, refused, succeeds, wait_for};
 use crate::relay::{Relayed, id, others, relayed_of};
 use crate::resp::{Client, Reply, ask, bulk, ok};
 use crate::routers::Router;
@@ -24,7 +24,6 @@ const OUTAGE: Duration = Duration::from_millis(1500);
 
 #[test]
 fn transactions_stay_whole_and_in_order_through_kills_stops_and_cuts() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let Relayed {
         mut nodes, network, ..
@@ -145,7 +144,6 @@ const WAITS: &[[&str; 4]] = &[
 
 #[test]
 fn a_push_to_any_of_its_keys_wakes_who_waits_in_several_shards() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
     orders(&nodes, &["together", "off"]);
@@ -177,7 +175,6 @@ fn a_push_to_any_of_its_keys_wakes_who_waits_in_several_shards() {
 
 #[test]
 fn what_becomes_of_borrowed_keys_is_told_once() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
     let [mut listener, mut client] = [0, 1].map(|at| connect(nodes[at].redis_port()));
@@ -207,7 +204,6 @@ fn what_becomes_of_borrowed_keys_is_told_once() {
 
 #[test]
 fn a_scan_inside_a_transaction_sees_all_shards_and_the_writes_before_it() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 1, 3, |_| Vec::new(), &[]);
     let mut client = connect(nodes[0].redis_port());
@@ -220,7 +216,6 @@ fn a_scan_inside_a_transaction_sees_all_shards_and_the_writes_before_it() {
 
 #[test]
 fn keys_that_are_lent_to_a_shard_without_a_primary_are_named_and_come_back() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
     orders(&nodes, &["together", "off"]);
@@ -304,7 +299,6 @@ fn a_backup_has_the_other_shards(node: &Node, dir: &TempDir) {
 
 #[test]
 fn a_hash_of_eight_megabytes_is_renamed_through_all_shards() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
     let mut client = connect(nodes[0].redis_port());
@@ -345,7 +339,6 @@ fn a_hash_of_eight_megabytes_is_renamed_through_all_shards() {
 
 #[test]
 fn once_up_is_ready_only_cluster_clients_get_crossslot() {
-    let _turn = my_turn();
     let (dir, port) = (TempDir::new(), free_port(5));
     let up = Up::launch(&dir, port, 3, &["--router-port", &(port + 4).to_string()]);
     for line in [
@@ -375,7 +368,6 @@ fn once_up_is_ready_only_cluster_clients_get_crossslot() {
 
 #[test]
 fn split_transactions_is_accepted_and_changes_nothing() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 1, 3, |_| Vec::new(), &[]);
     let router = Router::start(&dir, &nodes, &["--split-transactions"]);

@@ -1,19 +1,18 @@
-//! A cluster of the first release is upgraded node by node, under load.
-//!
-//! `KVORUM_RELEASED` names the program of that release; `.ci/released` makes it. Without it the test says
-//! that it was left out.
+//! A cluster of each release is upgraded node by node, under load.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use crate::clients::{ignored, run};
+use crate::clients::run;
 use crate::cluster::eventually;
 use crate::load::{Load, Manner};
 use crate::moves::{ctl, orders, picture, wait_until_settled};
-use crate::nodes::Node;
-use crate::process::{BUILT, PATIENCE, TempDir, free_port, my_turn, program, refused, wait_for};
+use crate::nodes::{Node, wait_for_newest_level};
+use crate::process::{BUILT, PATIENCE, TempDir, free_port, program, refused, wait_for};
+use crate::releases::released;
 use crate::resp::{Client, Reply, ask, bulk, ok};
 use crate::routers::Router;
+use crate::standing::wait_for_status;
 
 /// A key of each of the three shards.
 const TAGS: [&str; 3] = ["b", "c", "a"];
@@ -157,35 +156,93 @@ fn under_load(
     }
 }
 
-#[test]
-fn released_nodes_are_upgraded_one_by_one_under_load() {
-    let Some(released) = std::env::var_os("KVORUM_RELEASED").map(PathBuf::from) else {
-        return ignored("the upgrade was left out: set KVORUM_RELEASED=$(.ci/released)");
-    };
-    let _turn = my_turn();
-    let (dir, port, built) = (TempDir::new(), free_port(3), Path::new(BUILT));
-    let mut nodes = [0, 1, 2].map(|number| {
+/// Three nodes of a release, behind a router of that release and two new ones.
+fn start(dir: &TempDir, released: &Path) -> ([Node; 3], [Router; 3], Prober) {
+    let port = free_port(3);
+    let nodes = [0, 1, 2].map(|number| {
         let dir = dir.path().join(format!("node-{number}"));
-        Node::start_program(&released, dir, port + number, &[], &[])
+        Node::start_program(released, dir, port + number, &[], &[])
     });
     let all = nodes.each_ref().map(Node::http).join(",");
     run(&mut program(
-        &released,
+        released,
         &["ctl", "init", "--nodes", &all, "--shards", "3"],
     ))
     .expect("a cluster");
     nodes.iter().for_each(Node::wait_until_ready);
     let routers = [
-        Router::start_program(&released, &dir, &nodes, &[]),
-        Router::start(&dir, &nodes, &[]),
-        Router::start_without_secret(&dir, &nodes),
+        Router::start_program(released, dir, &nodes, &[]),
+        Router::start(dir, &nodes, &[]),
+        Router::start_without_secret(dir, &nodes),
     ];
-    let ports = routers.each_ref().map(|router| router.port);
-    let client = Client::connect_patient(ports[1], PATIENCE).expect("connected");
-    let mut prober = Prober {
-        client,
+    let prober = Prober {
+        client: Client::connect_patient(routers[1].port, PATIENCE).expect("connected"),
         keys: Vec::new(),
     };
+    (nodes, routers, prober)
+}
+
+/// `ctl status` must show that only the last node still runs this release.
+fn assert_last_node_runs(nodes: &[Node], release: &str) {
+    let new = env!("CARGO_PKG_VERSION");
+    for (node, version) in nodes.iter().zip([new, new, release]) {
+        wait_for_status(
+            &nodes[0].http(),
+            &[&format!("{}  version {version}", node.http())],
+        );
+    }
+}
+
+#[test]
+#[ignore = "needs the released programs"]
+fn nodes_of_0_2_0_are_upgraded_one_by_one_under_load() {
+    let (dir, released, built) = (TempDir::new(), released("0.2.0"), Path::new(BUILT));
+    let (mut nodes, routers, mut prober) = start(&dir, &released);
+    let secret = ["--secret-file", &nodes[0].secret_file()];
+    let trusted = Router::start_program(&released, &dir, &nodes, &secret);
+    let ports = Vec::from_iter(routers.iter().chain([&trusted]).map(|router| router.port));
+    let all_ports = [&ports[..], &nodes.each_ref().map(Node::redis_port)].concat();
+    let assert_keys_span_shards = || {
+        for port in &all_ports {
+            assert_eq!(eventually(*port, &["MSET", "a", "1", "b", "2"]), ok());
+            assert_eq!(eventually(*port, &["RENAME", "a", "c"]), ok());
+            assert_eq!(
+                eventually(*port, &["DEL", "a", "b", "c"]),
+                Reply::Integer(2)
+            );
+        }
+    };
+    wait_for("level 2", || prober.all_say(NEW).then_some(()));
+
+    under_load(&mut nodes, &ports, &mut prober, |nodes, load, prober| {
+        for (at, path) in [(0, built), (0, &released), (0, built), (1, built)] {
+            replace(&mut nodes[at], path, load);
+            assert!(prober.all_say(NEW));
+        }
+    });
+    assert_last_node_runs(&nodes, "0.2.0");
+    under_load(&mut nodes, &all_ports, &mut prober, |nodes, _, _| {
+        wait_until_settled(nodes);
+        wait_and_listen(&all_ports);
+        assert_keys_span_shards();
+        orders(nodes, &["shards", "move", "3290-3310", "shard-3"]);
+        orders(nodes, &["shards", "move", "15490-15510", "shard-1"]);
+        wait_until_settled(nodes);
+    });
+    under_load(&mut nodes, &ports, &mut prober, |nodes, load, prober| {
+        replace(&mut nodes[2], built, load);
+        wait_for_newest_level(nodes);
+        assert!(prober.all_say(NEW));
+    });
+    assert_keys_span_shards();
+}
+
+#[test]
+#[ignore = "needs the released programs"]
+fn nodes_of_0_1_0_are_upgraded_one_by_one_under_load() {
+    let (dir, released, built) = (TempDir::new(), released("0.1.0"), Path::new(BUILT));
+    let (mut nodes, routers, mut prober) = start(&dir, &released);
+    let ports = routers.each_ref().map(|router| router.port);
 
     under_load(&mut nodes, &ports, &mut prober, |nodes, load, prober| {
         // Until the last node is new, the operator can go back.
@@ -194,6 +251,7 @@ fn released_nodes_are_upgraded_one_by_one_under_load() {
             assert!(prober.all_say(OLD));
         }
     });
+    assert_last_node_runs(&nodes, "0.1.0");
     // The two new nodes pass requests on to each other and to the released one.
     let ports = [&ports[..], &[nodes[0].redis_port(), nodes[1].redis_port()]].concat();
     under_load(&mut nodes, &ports, &mut prober, |nodes, _, prober| {

@@ -7,15 +7,13 @@ use std::time::{Duration, Instant};
 
 use crate::moves::ctl;
 use crate::nodes::{Node, cluster_of, signal};
-use crate::process::{
-    BUILT, PATIENCE, TempDir, free_port, kvorum, my_turn, refused, succeeds, wait_for,
-};
+use crate::process::{BUILT, PATIENCE, TempDir, free_port, kvorum, refused, succeeds, wait_for};
 use crate::resp::{Client, Reply};
 use crate::routers::Router;
 use crate::transactions::{self, connect};
 
 /// The reply to a request, which is sent again if it has met an election.
-fn say(client: &mut Client, request: &str) -> String {
+pub(crate) fn say(client: &mut Client, request: &str) -> String {
     wait_for(request, || {
         let reply = transactions::say(client, request);
         let codes = ["TRYAGAIN", "CLUSTERDOWN", "UNKNOWN"];
@@ -24,14 +22,14 @@ fn say(client: &mut Client, request: &str) -> String {
 }
 
 /// Waits until a port lets a user in.
-fn logged_in(port: u16, login: &str) -> Client {
+pub(crate) fn logged_in(port: u16, login: &str) -> Client {
     wait_for(login, || {
         let mut client = Client::connect_patient(port, PATIENCE).ok()?;
         (say(&mut client, &format!("AUTH {login}")) == "OK").then_some(client)
     })
 }
 
-fn until(client: &mut Client, request: &str, beginning: &str) {
+pub(crate) fn until(client: &mut Client, request: &str, beginning: &str) {
     wait_for(beginning, || {
         say(client, request).starts_with(beginning).then_some(())
     });
@@ -110,7 +108,6 @@ fn assert_log_of_scripts(port: u16) {
 
 #[test]
 fn each_key_of_a_pipeline_is_checked() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 1, 1, |_| vec!["--password=first".to_owned()], &[]);
     let admin = &mut logged_in(nodes[0].redis_port(), "first");
@@ -125,7 +122,6 @@ fn each_key_of_a_pipeline_is_checked() {
 
 #[test]
 fn users_hold_at_every_port_and_after_a_restart() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     // The fourth node has no replica of the shard manager.
     let mut nodes = cluster_of(&dir, 4, 3, |_| vec!["--password=first".to_owned()], &[]);
@@ -214,7 +210,7 @@ fn users_hold_at_every_port_and_after_a_restart() {
     });
 }
 
-fn status_of(port: u16, path: &str, login: &str) -> String {
+pub(crate) fn status_of(port: u16, path: &str, login: &str) -> String {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("connected");
     let head = format!(
         "GET {path} HTTP/1.1\r\nhost: a\r\nconnection: close\r\nauthorization: Basic {login}\r\n\r\n"
@@ -227,7 +223,6 @@ fn status_of(port: u16, path: &str, login: &str) -> String {
 
 #[test]
 fn a_file_of_redis_gives_users_who_may_read_over_http() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let file = dir.path().join("users.acl");
     let arguments = vec![
@@ -330,7 +325,6 @@ fn assert_tools_log_in(dir: &TempDir, node: &Node) {
 
 #[test]
 fn a_cluster_takes_its_first_users_from_the_file_once() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let file = dir.path().join("users.acl");
     let flag = format!("--aclfile={}", file.display());
@@ -373,7 +367,6 @@ fn a_cluster_takes_its_first_users_from_the_file_once() {
 
 #[test]
 fn a_router_hears_on_a_new_link_what_it_has_missed() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 1, 1, |_| Vec::new(), &[]);
     let router = Router::start(&dir, &nodes, &[]);
@@ -402,7 +395,6 @@ fn a_router_hears_on_a_new_link_what_it_has_missed() {
 
 #[test]
 fn config_set_is_for_the_whole_cluster_and_stronger_than_flags() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let mut nodes = cluster_of(&dir, 2, 1, |_| vec!["--max-memory=1gb".to_owned()], &[]);
     let router = Router::start(&dir, &nodes, &[]);

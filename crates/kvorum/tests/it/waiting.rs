@@ -4,20 +4,17 @@ use std::io;
 use std::sync::mpsc::{self, Sender};
 use std::thread;
 
-use crate::clients::{converse, ignored, python};
+use crate::clients::{converse, python};
 use crate::cluster::eventually;
 use crate::nodes::{Node, cluster, primary};
 use crate::one_redis::spare;
-use crate::process::{TempDir, my_turn, wait_for};
+use crate::process::{TempDir, wait_for};
 use crate::resp::{Client, Reply, bulk};
 use crate::routers::Router;
 
 /// Runs the consumers against these ports. They have the primary killed and started again.
 fn consumers(kind: &str, ports: &[u16], nodes: &mut [Node]) {
-    let mut script = match python("redis_py_waiting.py") {
-        Ok(script) => script,
-        Err(reason) => return ignored(&reason),
-    };
+    let mut script = python("redis_py_waiting.py");
     script.arg(kind).args(ports.iter().map(u16::to_string));
     let mut killed = None;
     let said = converse(&mut script, |line| match line {
@@ -37,8 +34,8 @@ fn consumers(kind: &str, ports: &[u16], nodes: &mut [Node]) {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn a_hundred_consumers_lose_nothing_that_they_are_not_told_of() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 3);
     let ports: Vec<u16> = nodes.iter().map(|node| node.port).collect();
@@ -46,8 +43,8 @@ fn a_hundred_consumers_lose_nothing_that_they_are_not_told_of() {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn behind_routers_and_a_one_redis_port_neither() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 3);
     let router = Router::start(&dir, &nodes, &[]);
@@ -84,7 +81,6 @@ fn wait_for_work(port: u16, served: &Sender<io::Result<Reply>>) {
 /// primary is open.
 #[test]
 fn behind_a_router_who_waits_does_not_notice_that_the_primary_dies() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 3);
     let router = Router::start(&dir, &nodes, &[]);
@@ -119,7 +115,6 @@ fn behind_a_router_who_waits_does_not_notice_that_the_primary_dies() {
 /// One of the two nodes becomes the primary, and serves its own waiting client from then on.
 #[test]
 fn clients_that_wait_at_other_nodes_do_not_notice_that_the_primary_dies() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 3);
     let old = primary(&nodes);

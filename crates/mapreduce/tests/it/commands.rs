@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process_group};
 
-use crate::jobs::{PATIENCE, Process, TestDirectory, assert_says, my_turn};
+use crate::jobs::{PATIENCE, Process, TestDirectory, assert_says};
 
 #[test]
 fn the_name_of_the_file_is_right_or_not_set() {
-    let (_turn, place) = (my_turn(), TestDirectory::new());
+    let place = TestDirectory::new();
     place.file("in/a", b"1\n");
     place.file("in/b", b"2\n3\n");
     place.file("my map.sh", b"sed \"s|^|$mapreduce_map_input_file |\"\n");
@@ -36,7 +36,7 @@ fn the_name_of_the_file_is_right_or_not_set() {
 
 #[test]
 fn a_whole_file_comes_alone_and_as_it_is() {
-    let (_turn, place) = (my_turn(), TestDirectory::new());
+    let place = TestDirectory::new();
     place.file("in/a", b"one\r\n");
     place.file("in/b", b"\x89PNG");
     place.file("in/c", b"");
@@ -53,7 +53,7 @@ fn a_whole_file_comes_alone_and_as_it_is() {
 
 #[test]
 fn the_record_or_key_that_a_command_fails_on_is_found() {
-    let (_turn, place) = (my_turn(), TestDirectory::new());
+    let place = TestDirectory::new();
     let rows: Vec<String> = (2..=40).map(|row| format!("{row}\n")).collect();
     place.file("in", format!("title\n{}", rows.concat()).as_bytes());
     let map = ["awk 'NR == 1 && !/title/ || /^(17|33)$/ { exit 3 } { print }' | cat"];
@@ -92,7 +92,7 @@ fn the_record_or_key_that_a_command_fails_on_is_found() {
 
 #[test]
 fn what_a_command_writes_is_progress_and_its_standard_error_is_kept() {
-    let (_turn, place) = (my_turn(), TestDirectory::new());
+    let place = TestDirectory::new();
     place.file("in/a", b"1\n");
     place.file("in/b", b"2\n");
     // One map writes to its output and the other to its standard error, for longer than a task may stall.
@@ -126,7 +126,6 @@ fn wait_for<T>(what: &str, look: impl Fn() -> Option<T>) -> T {
 
 #[test]
 fn commands_end_with_their_worker() {
-    let _turn = my_turn();
     for signal in [Signal::TERM, Signal::KILL] {
         let place = TestDirectory::new();
         place.file("in", b"one\n");

@@ -4,14 +4,13 @@ use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::process::Command;
 
-use crate::jobs::{TestDirectory, my_turn, sorted_lines, zipf_text};
+use crate::jobs::{TestDirectory, sorted_lines, zipf_text};
 
 /// App, input, parameters.
 type Case<'a> = (&'a str, &'a str, &'a [(&'a str, &'a str)]);
 
 #[test]
 fn every_app_makes_what_a_single_process_makes() {
-    let _turn = my_turn();
     let place = TestDirectory::new();
     place.file("in/a", &zipf_text(1, 300_000));
     place.file("in/b", &zipf_text(2, 300_000));
@@ -70,7 +69,6 @@ fn every_app_makes_what_a_single_process_makes() {
 
 #[test]
 fn packed_inputs_json_fields_and_own_counters() {
-    let _turn = my_turn();
     let place = TestDirectory::new();
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     gzip.write_all(b"{\"user\":\"ada\",\"n\":{\"bytes\":5}}\n")
@@ -98,7 +96,6 @@ fn packed_inputs_json_fields_and_own_counters() {
 
 #[test]
 fn a_whole_file_is_one_record_if_it_fits() {
-    let _turn = my_turn();
     let place = TestDirectory::new();
     place.file("in/a", &zipf_text(8, 60_000));
     place.file("in/b", &zipf_text(9, 60_000));
@@ -117,7 +114,6 @@ fn a_whole_file_is_one_record_if_it_fits() {
 
 #[test]
 fn commands_by_the_streaming_contract() {
-    let _turn = my_turn();
     let place = TestDirectory::new();
     place.file("in/a", &zipf_text(4, 200_000));
     place.file("in/b", &zipf_text(5, 200_000));
@@ -176,7 +172,6 @@ fn commands_by_the_streaming_contract() {
 
 #[test]
 fn outputs_that_exist_and_inputs_that_do_not_are_refused() {
-    let _turn = my_turn();
     let place = TestDirectory::new();
     place.file("in", b"word\n");
     place.file("there/precious", b"data");
@@ -208,7 +203,6 @@ fn outputs_that_exist_and_inputs_that_do_not_are_refused() {
 
 #[test]
 fn a_function_that_panics_fails_its_attempts_and_names_the_input() {
-    let _turn = my_turn();
     let place = TestDirectory::new();
     place.file("in/good", b"one\n");
     place.file("in/bad", b"one\n\ntwo\n");
@@ -238,7 +232,6 @@ fn a_function_that_panics_fails_its_attempts_and_names_the_input() {
 
 #[test]
 fn a_job_has_one_coordinator() {
-    let _turn = my_turn();
     let place = TestDirectory::new();
     place.file("in", b"slow\n");
     let words = [
@@ -262,7 +255,6 @@ fn a_job_has_one_coordinator() {
 
 #[test]
 fn a_damaged_map_output_is_made_again() {
-    let _turn = my_turn();
     let place = TestDirectory::new();
     place.file("in/a", &zipf_text(6, 300_000));
     // One reducer: what is damaged is what it reads. Of two, the other might have read its part before.
@@ -289,7 +281,6 @@ fn a_damaged_map_output_is_made_again() {
 
 #[test]
 fn an_input_twenty_times_the_memory_limit() {
-    let _turn = my_turn();
     let place = TestDirectory::new();
     let path = place.path("large");
     let block = zipf_text(7, 4 << 20);
@@ -321,7 +312,6 @@ fn an_input_twenty_times_the_memory_limit() {
 
 #[test]
 fn more_maps_than_files_may_be_open() {
-    let _turn = my_turn();
     let place = TestDirectory::new();
     for number in 0..400 {
         place.file(&format!("in/{number}"), &zipf_text(number, 2000));
@@ -352,7 +342,6 @@ fn more_maps_than_files_may_be_open() {
 
 #[test]
 fn one_key_with_more_values_than_memory() {
-    let _turn = my_turn();
     let place = TestDirectory::new();
     let value = "x".repeat(500);
     let mut file = BufWriter::new(File::create(place.path("in")).expect("a file"));

@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
-use crate::jobs::{TestDirectory, assert_says, my_turn};
+use crate::jobs::{TestDirectory, assert_says};
 
 /// The sums of the table in `tests/packed`, which gzip, bzip2, xz, lz4, pzstd, zip and tar have written.
 const SUMS: [&str; 2] = ["fig\t3", "pear\t7"];
@@ -22,7 +22,7 @@ fn utf16(text: &str, order: fn(u16) -> [u8; 2]) -> Vec<u8> {
 
 #[test]
 fn packed_files_are_read_to_their_end_or_refused() {
-    let (_turn, place) = (my_turn(), TestDirectory::new());
+    let place = TestDirectory::new();
     for ending in ["gz", "bz2", "xz", "lz4", "zst", "zip"] {
         let bytes = packed(ending);
         place.file("in", &bytes);
@@ -53,7 +53,7 @@ fn packed_files_are_read_to_their_end_or_refused() {
 
 #[test]
 fn what_is_no_text_is_refused_by_its_first_bytes() {
-    let (_turn, place) = (my_turn(), TestDirectory::new());
+    let place = TestDirectory::new();
     for (bytes, kind) in [
         (packed("tar.gz"), "in is a tar archive"),
         ((0..=255).collect(), "in is binary data"),
@@ -72,7 +72,7 @@ fn what_is_no_text_is_refused_by_its_first_bytes() {
 
 #[test]
 fn one_table_saved_in_many_ways_gives_one_result_or_names_the_cause() {
-    let (_turn, place) = (my_turn(), TestDirectory::new());
+    let place = TestDirectory::new();
     let clean = "café\t1.5\nfig\t3\ncafé\t2\n";
     let windows = format!("\u{feff}{}", clean.replace('\n', "\r\n"));
     let ways: [(Vec<u8>, &str); 10] = [
@@ -132,7 +132,7 @@ fn one_table_saved_in_many_ways_gives_one_result_or_names_the_cause() {
 
 #[test]
 fn folders_and_patterns_yield_each_file_with_data_once() {
-    let (_turn, place) = (my_turn(), TestDirectory::new());
+    let place = TestDirectory::new();
     for name in ["in/a", "in/.a.swp", "in/_SUCCESS", "in/_old/a"] {
         place.file(name, b"word\n");
     }
@@ -193,7 +193,7 @@ fn folders_and_patterns_yield_each_file_with_data_once() {
 
 #[test]
 fn no_column_is_lost_and_no_title_is_counted() {
-    let (_turn, place) = (my_turn(), TestDirectory::new());
+    let place = TestDirectory::new();
     place.file("in/t.csv", b"\nname,city\na,x\nb,y\n");
     assert_says(&place.error("--app count", &[]), &["--separator ','"]);
     for app in ["sort", "distinct", "wc", "grep"] {
@@ -219,7 +219,7 @@ fn no_column_is_lost_and_no_title_is_counted() {
 
 #[test]
 fn a_guess_is_at_most_a_warning() {
-    let (_turn, place) = (my_turn(), TestDirectory::new());
+    let place = TestDirectory::new();
     let check = |content: &str, keys: usize, warning: &str| {
         place.file("in/a", content.as_bytes());
         let said = place.attempt("--app count --input in/*", &[]);
@@ -242,7 +242,7 @@ fn a_guess_is_at_most_a_warning() {
 
 #[test]
 fn a_file_that_a_command_writes_is_no_script() {
-    let (_turn, place) = (my_turn(), TestDirectory::new());
+    let place = TestDirectory::new();
     place.file("in", b"one\n");
     place.file("old", b"of another job\n");
     place.file("map.sh", b"cat\n");
@@ -265,7 +265,7 @@ fn a_file_that_a_command_writes_is_no_script() {
 
 #[test]
 fn numbers_are_exact() {
-    let (_turn, place) = (my_turn(), TestDirectory::new());
+    let place = TestDirectory::new();
     place.file(
         "in",
         b"id\t1700000000000000002\nid\t1700000000000000001\nx\t0.1\nx\t0.2\n",
@@ -305,7 +305,7 @@ fn numbers_are_exact() {
 
 #[test]
 fn marks_belong_to_words_parameters_are_checked_and_quiet_is_quiet() {
-    let (_turn, place) = (my_turn(), TestDirectory::new());
+    let place = TestDirectory::new();
     place.file("in", "nai\u{308}ve हिन्दी \u{308}\n".as_bytes());
     let said = place.attempt("--app wc", &[]);
     assert!(said.stdout.is_empty() && said.stderr.is_empty(), "{said:?}");
@@ -318,7 +318,7 @@ fn marks_belong_to_words_parameters_are_checked_and_quiet_is_quiet() {
 
 #[test]
 fn a_bad_record_is_named_at_the_first_attempt_or_kept() {
-    let (_turn, place) = (my_turn(), TestDirectory::new());
+    let place = TestDirectory::new();
     place.file("in/a", b"a\t1\n");
     place.file("in/b", b"a\t1\n\nb\tn/a\n");
     assert_says(
@@ -340,7 +340,7 @@ fn a_bad_record_is_named_at_the_first_attempt_or_kept() {
 
 #[test]
 fn an_input_that_changes_while_the_job_runs_fails_it() {
-    let (_turn, place) = (my_turn(), TestDirectory::new());
+    let place = TestDirectory::new();
     place.file("in/a", b"one\n");
     for (change, told) in [
         (": > in/b", "had 4 bytes and has 0 now"),
@@ -371,7 +371,7 @@ fn an_input_that_changes_while_the_job_runs_fails_it() {
 
 #[test]
 fn resume_refuses_with_the_difference() {
-    let (_turn, place) = (my_turn(), TestDirectory::new());
+    let place = TestDirectory::new();
     place.file("in/a", b"one\n");
     place.file("map.sh", b"cat\n");
     let program = ["--map", "sh map.sh", "--reduce", "test -e go && cat"];

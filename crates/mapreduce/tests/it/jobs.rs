@@ -5,7 +5,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use kvorum_base::Prng;
@@ -13,12 +12,6 @@ use kvorum_mapreduce::{apps, sequential};
 
 /// How long anything may take before the test fails.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(180);
-
-/// One job at a time: several on a small machine would only measure each other.
-pub(crate) fn my_turn() -> MutexGuard<'static, ()> {
-    static TURN: Mutex<()> = Mutex::new(());
-    TURN.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// A directory of its own, in which jobs run; removed when dropped, unless the test failed.
 pub(crate) struct TestDirectory(PathBuf);
@@ -265,25 +258,9 @@ pub(crate) const BOOKS: [&str; 8] = [
     "pg-tom_sawyer.txt",
 ];
 
-/// The course's books, if they lie beside the checkout: `shared/mr-inputs` in a directory above it. Where
-/// everything is required, they are too.
-pub(crate) fn real_books() -> Option<PathBuf> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let found = root
-        .ancestors()
-        .map(|above| above.join("shared/mr-inputs"))
-        .find(|path| BOOKS.iter().all(|book| path.join(book).is_file()));
-    let required = std::env::var_os("KVORUM_CI").is_some();
-    assert!(
-        found.is_some() || !required,
-        "the eight books are not beside the checkout"
-    );
-    found
-}
-
-/// Eight books in the place: the real ones, or generated text under their names. Whether they are real.
+/// Eight books in the place: those in `KVORUM_TEST_BOOKS`, or generated text. Whether they are real.
 pub(crate) fn books(place: &TestDirectory) -> bool {
-    let real = real_books();
+    let real = std::env::var_os("KVORUM_TEST_BOOKS").map(PathBuf::from);
     for (number, book) in BOOKS.iter().enumerate() {
         let text = match &real {
             Some(path) => fs::read(path.join(book)).expect("a book"),

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use kvorum_base::Prng;
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::jobs::{PATIENCE, Process, TestDirectory, children_of, my_turn, zipf_text};
+use crate::jobs::{PATIENCE, Process, TestDirectory, children_of, zipf_text};
 
 const KILLS: u32 = 50;
 
@@ -42,7 +42,6 @@ fn inputs(place: &TestDirectory) {
 
 #[test]
 fn workers_killed_and_stopped_at_any_moment() {
-    let _turn = my_turn();
     let place = TestDirectory::new();
     inputs(&place);
     for app in ["wc", "sort"] {
@@ -93,7 +92,6 @@ fn workers_killed_and_stopped_at_any_moment() {
 
 #[test]
 fn coordinators_killed_at_any_moment() {
-    let _turn = my_turn();
     let place = TestDirectory::new();
     inputs(&place);
     let expected = reference(&place, "wc");

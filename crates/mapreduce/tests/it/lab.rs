@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::jobs::{BOOKS, Process, TestDirectory, books, my_turn, sorted_lines};
+use crate::jobs::{BOOKS, Process, TestDirectory, books, sorted_lines};
 
 /// A coordinator without workers of its own: eight maps, ten reduces.
 fn coordinator(place: &TestDirectory, app: &str, more: &[&str]) -> Process {
@@ -29,7 +29,6 @@ fn worker(place: &TestDirectory) -> Process {
 
 #[test]
 fn lab_1_wc() {
-    let _turn = my_turn();
     let place = TestDirectory::new();
     let real = books(&place);
     let mut coordinator = coordinator(&place, "wc", &[]);
@@ -55,7 +54,6 @@ fn lab_1_wc() {
 
 #[test]
 fn lab_1_indexer() {
-    let _turn = my_turn();
     let place = TestDirectory::new();
     let real = books(&place);
     let mut coordinator = coordinator(&place, "indexer", &[]);
@@ -71,7 +69,6 @@ fn lab_1_indexer() {
 
 #[test]
 fn lab_1_map_parallelism() {
-    let _turn = my_turn();
     let place = TestDirectory::new();
     books(&place);
     let mut coordinator = coordinator(&place, "mtiming", &[]);
@@ -92,7 +89,6 @@ fn lab_1_map_parallelism() {
 
 #[test]
 fn lab_1_reduce_parallelism() {
-    let _turn = my_turn();
     let place = TestDirectory::new();
     books(&place);
     let mut coordinator = coordinator(&place, "rtiming", &[]);
@@ -106,7 +102,6 @@ fn lab_1_reduce_parallelism() {
 
 #[test]
 fn lab_1_job_count() {
-    let _turn = my_turn();
     let place = TestDirectory::new();
     books(&place);
     let mut coordinator = coordinator(&place, "jobcount", &[]);
@@ -123,7 +118,6 @@ fn lab_1_job_count() {
 
 #[test]
 fn lab_1_early_exit() {
-    let _turn = my_turn();
     let place = TestDirectory::new();
     books(&place);
     let mut all = [
@@ -147,7 +141,6 @@ fn lab_1_early_exit() {
 
 #[test]
 fn lab_1_crash() {
-    let _turn = my_turn();
     let place = TestDirectory::new();
     let real = books(&place);
     let inputs = ["--input", "pg-*.txt", "--per-file", "--reducers", "10"];

@@ -9,6 +9,7 @@ mod kills;
 mod lab;
 mod objects;
 mod objects_odd;
+mod packages;
 mod s3;
 mod simulation;
 mod world;

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use kvorum_base::Prng;
 use serde_json::Value;
 
-use crate::jobs::{TestDirectory, my_turn, sorted_lines, zipf_text};
+use crate::jobs::{TestDirectory, sorted_lines, zipf_text};
 use crate::s3::Server;
 
 fn files(report: &Value) -> Vec<String> {
@@ -39,7 +39,6 @@ fn result(folder: &Path) -> Vec<u8> {
 
 #[test]
 fn the_report_says_which_objects_are_the_result() {
-    let _turn = my_turn();
     let place = TestDirectory::new();
     place.file("in/a", &zipf_text(1, 300_000));
     place.file("in/b", &zipf_text(2, 300_000));
@@ -92,7 +91,6 @@ fn the_report_says_which_objects_are_the_result() {
 #[test]
 fn coordinators_killed_while_results_become_objects() {
     const KILLS: u32 = 15;
-    let _turn = my_turn();
     let place = TestDirectory::new();
     place.file("in", &zipf_text(3, 900_000));
     let expected = place.sequential("sort", &["in"]);
@@ -148,11 +146,9 @@ fn job(server: &Server, place: &TestDirectory, words: &[&str]) -> Value {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn jobs_from_s3_to_s3() {
-    let _turn = my_turn();
-    let Some(server) = Server::maybe() else {
-        return;
-    };
+    let server = Server::start();
     let place = TestDirectory::new();
     // Large enough to be read in blocks, cut into tasks, and written in parts.
     let large = zipf_text(4, 11 << 20);

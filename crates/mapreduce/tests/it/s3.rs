@@ -1,12 +1,12 @@
 //! A server that speaks S3, on this machine. It is fetched once, into the build directory. The tests of
 //! backups use this file too.
 
-use std::fs;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
+
+use crate::packages::python_with;
 
 /// The versions that are known to work, by their exact numbers: a test must not depend on the day.
 const SERVER: [&str; 3] = ["moto[s3]==5.2.7", "flask==3.1.3", "flask-cors==6.0.5"];
@@ -25,21 +25,11 @@ impl Drop for Server {
 }
 
 impl Server {
-    /// Where it cannot be had the test says so, except where everything has to be there (`KVORUM_CI`).
-    pub(crate) fn maybe() -> Option<Self> {
-        let started = Self::start().inspect_err(|reason| {
-            assert!(std::env::var_os("KVORUM_CI").is_none(), "{reason}");
-            println!("ignored: {reason}");
-        });
-        started.ok()
-    }
-
-    fn start() -> Result<Self, String> {
-        let library = library()?;
+    pub(crate) fn start() -> Self {
+        let mut python = python_with(&SERVER);
         let free = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
-        let port = free.map_err(|error| error.to_string())?.port();
-        let child = Command::new("python3")
-            .env("PYTHONPATH", library)
+        let port = free.expect("a free port").port();
+        let child = python
             .args([
                 "-m",
                 "moto.server",
@@ -52,17 +42,18 @@ impl Server {
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()
-            .map_err(|error| format!("python3 cannot be run: {error}"))?;
+            .expect("python3");
         let mut server = Self { port, child };
         let began = Instant::now();
         while TcpStream::connect(("127.0.0.1", port)).is_err() {
-            if !matches!(server.child.try_wait(), Ok(None)) {
-                return Err("the S3 server ends before it begins".to_owned());
-            }
+            assert!(
+                matches!(server.child.try_wait(), Ok(None)),
+                "the S3 server has ended"
+            );
             assert!(began.elapsed() < PATIENCE, "the S3 server does not listen");
             std::thread::sleep(Duration::from_millis(20));
         }
-        Ok(server)
+        server
     }
 
     /// Makes a bucket, or an object that anybody may read.
@@ -92,29 +83,4 @@ impl Server {
             ),
         ]
     }
-}
-
-/// The server's library, fetched if an earlier run has not done it.
-fn library() -> Result<PathBuf, String> {
-    let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("moto-5.2.7");
-    if dir.exists() {
-        return Ok(dir);
-    }
-    let partial = dir.with_extension(format!("partial-{}", std::process::id()));
-    let output = Command::new("python3")
-        .args(["-m", "pip", "install", "--quiet", "--no-compile"])
-        .arg("--target")
-        .arg(&partial)
-        .args(SERVER)
-        .stdin(Stdio::null())
-        .output()
-        .map_err(|error| format!("python3 cannot be run: {error}"))?;
-    // Another process may have been faster; then its own is as good.
-    if !output.status.success() || fs::rename(&partial, &dir).is_err() {
-        let _ = fs::remove_dir_all(&partial);
-    }
-    if output.status.success() {
-        return Ok(dir);
-    }
-    Err(String::from_utf8_lossy(&output.stderr).into_owned())
 }

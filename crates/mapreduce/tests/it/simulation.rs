@@ -38,7 +38,7 @@ fn whatever_happens_the_output_is_the_same() {
     }
 }
 
-#[cfg(feature = "planted")]
+#[cfg(any(debug_assertions, feature = "planted"))]
 mod planted {
     use std::panic::{AssertUnwindSafe, catch_unwind};
 

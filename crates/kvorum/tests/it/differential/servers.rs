@@ -36,8 +36,8 @@ pub(super) struct Servers {
 }
 
 impl Servers {
-    /// Starts both; `None` where there is no such program.
-    pub(super) fn start(dir: &TempDir, program: &str, entrance: Entrance) -> Option<Self> {
+    /// Starts both.
+    pub(super) fn start(dir: &TempDir, (program, entrance): (&str, Entrance)) -> Self {
         let is_one_redis = entrance != Entrance::Cluster;
         let port = free_port(6);
         // The router has its HTTP on the port after its own.
@@ -47,7 +47,7 @@ impl Servers {
             true => ["--databases", "16", "--cluster-enabled", "no"],
             false => ["--cluster-enabled", "yes", "--cluster-port", &bus_port],
         };
-        let redis = start_server(dir, program, redis_port, &role)?;
+        let redis = start_server(dir, program, redis_port, &role);
         let (asked, shape) = match entrance {
             Entrance::Cluster => (
                 port + 1,
@@ -95,7 +95,7 @@ impl Servers {
                 spread_ranges(&node);
             }
             link.ask(&["SCRIPT", "FLUSH"]);
-            return Some(servers);
+            return servers;
         }
         let mut assigning = Link::connect(servers.ports[0]);
         assigning.ask(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]);
@@ -106,7 +106,7 @@ impl Servers {
                 text.contains("cluster_state:ok").then_some(())
             });
         }
-        Some(servers)
+        servers
     }
 }
 
@@ -118,18 +118,23 @@ fn spread_ranges(node: &str) {
     }
 }
 
-/// A Redis that keeps nothing; `None` where there is no `redis-server`.
-pub(crate) fn start_redis(dir: &TempDir, port: u16, more: &[&str]) -> Option<Running> {
+/// A Redis that keeps nothing.
+pub(crate) fn start_redis(dir: &TempDir, port: u16, more: &[&str]) -> Running {
     start_server(dir, REDIS_72, port, more)
 }
 
 /// The same with one of the programs.
-pub(crate) fn start_server(
-    dir: &TempDir,
-    program: &str,
-    port: u16,
-    more: &[&str],
-) -> Option<Running> {
+pub(crate) fn start_server(dir: &TempDir, program: &str, port: u16, more: &[&str]) -> Running {
+    let wanted = match program {
+        REDIS_72 => " v=7.2.",
+        REDIS_8 => " v=8.",
+        _ => " v=9.",
+    };
+    let version = crate::clients::run(Command::new(program).arg("--version")).expect(program);
+    assert!(
+        version.contains(wanted),
+        "{program} must have{wanted}: {version}"
+    );
     let data = dir.path().join("redis");
     std::fs::create_dir_all(&data).expect("a directory");
     let child = Command::new(program)
@@ -149,12 +154,9 @@ pub(crate) fn start_server(
         .current_dir(data)
         .stdin(Stdio::null())
         .stdout(Stdio::null())
-        .spawn();
-    match child {
-        Ok(child) => Some(Running { child }),
-        Err(error) if error.kind() == ErrorKind::NotFound => None,
-        Err(error) => panic!("{program} does not start: {error}"),
-    }
+        .spawn()
+        .expect("started");
+    Running { child }
 }
 
 fn start_kvorum(dir: &TempDir, port: u16, shape: &str) -> Running {

@@ -13,7 +13,7 @@ use super::files::{ask, everything, load_library, text};
 use super::{assert_same, connect, fill};
 use crate::moves::{ctl, orders, wait_until_settled};
 use crate::nodes::{Node, cluster_of};
-use crate::process::{TempDir, my_turn, refused, succeeds, wait_for};
+use crate::process::{TempDir, refused, succeeds, wait_for};
 use crate::resp::Client;
 use crate::transactions::{connect as plain, say};
 
@@ -89,7 +89,6 @@ pub(super) fn fill_pages(client: &mut Connection) {
 
 #[test]
 fn a_backup_and_its_differences_come_back_in_other_shards() {
-    let _turn = my_turn();
     let (dir, other_dir) = (TempDir::new(), TempDir::new());
     let (nodes, other) = (
         cluster_of(&dir, 3, 3, |_| Vec::new(), &[]),
@@ -245,7 +244,6 @@ fn numbers(port: u16, prefix: &str, count: u64) -> Vec<i64> {
 
 #[test]
 fn backups_and_exports_are_of_one_moment_while_money_and_slots_move() {
-    let _turn = my_turn();
     let (dir, other_dir) = (TempDir::new(), TempDir::new());
     let (nodes, other) = (
         cluster_of(&dir, 3, 3, |_| Vec::new(), &[]),

@@ -11,7 +11,7 @@ use super::files::{everything, text};
 use super::{assert_same, connect, fill};
 use crate::moves::{ctl, orders};
 use crate::nodes::{Node, cluster_of};
-use crate::process::{Running, TempDir, kvorum, my_turn, succeeds, wait_for};
+use crate::process::{Running, TempDir, kvorum, succeeds, wait_for};
 use crate::transactions::{connect as plain, say};
 
 /// At so many points a backup and a restore are killed, spread over the time that a whole one takes.
@@ -42,7 +42,6 @@ fn verify(folder: &Path) {
 
 #[test]
 fn a_kill_at_any_point_of_a_backup_or_a_restore_loses_nothing() {
-    let _turn = my_turn();
     let (dir, other_dir) = (TempDir::new(), TempDir::new());
     let (mut nodes, other) = (
         cluster_of(&dir, 3, 3, |_| Vec::new(), &[]),
@@ -100,7 +99,6 @@ fn kill_when(nodes: &[Node], words: &[&str], mut is_so: impl FnMut() -> bool) {
 
 #[test]
 fn a_killed_restore_keeps_clients_out_until_it_goes_on_or_is_given_up() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let nodes = one_node(&dir, 3);
     let (port, folder) = (nodes[0].redis_port(), &dir.path().join("backups"));

@@ -8,7 +8,7 @@ use super::{assert_same, connect, fill};
 use crate::metrics::{figure, page};
 use crate::moves::{ctl, orders};
 use crate::nodes::{Node, cluster_of};
-use crate::process::{TempDir, kvorum, my_turn, succeeds, wait_for};
+use crate::process::{TempDir, kvorum, succeeds, wait_for};
 use crate::s3::Server;
 use crate::transactions::{connect as plain, say};
 
@@ -41,7 +41,6 @@ fn wait_for_failed(node: &Node, wanted: f64) {
 
 #[test]
 fn a_schedule_outlives_its_node_and_the_users_and_shows_its_gaps() {
-    let _turn = my_turn();
     let (dir, other_dir) = (TempDir::new(), TempDir::new());
     let (disk, link) = (dir.path().join("disk"), dir.path().join("link"));
     let mount = |target| {
@@ -91,11 +90,9 @@ fn a_schedule_outlives_its_node_and_the_users_and_shows_its_gaps() {
 }
 
 #[test]
+#[ignore = "needs Python"]
 fn backups_go_to_s3_and_come_back() {
-    let _turn = my_turn();
-    let Some(server) = Server::maybe() else {
-        return;
-    };
+    let server = Server::start();
     server.put("bucket", b"");
     let (dir, other_dir, place) = (TempDir::new(), TempDir::new(), "s3://bucket/my backups");
     let (nodes, account) = (one_node(&dir, 3), server.account());

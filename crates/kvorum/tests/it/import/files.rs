@@ -9,8 +9,8 @@ use redis::{Connection, FromRedisValue, Value, cmd};
 use serde_json::json;
 
 use super::{Contents, Stage, assert_same, connect, contents};
-use crate::differential::{REDIS_8, VALKEY_9, has, start_redis, start_server};
-use crate::process::{TempDir, free_port, kvorum, my_turn, refused, succeeds};
+use crate::differential::{REDIS_8, VALKEY_9, start_redis, start_server};
+use crate::process::{TempDir, free_port, kvorum, refused, succeeds};
 use crate::resp::request;
 
 const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../rdb/tests/files");
@@ -165,9 +165,9 @@ fn commands(lines: &[&str]) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_files_of_every_server_come_over_and_go_back() {
-    let _turn = my_turn();
-    let Some(stage) = Stage::new(&[]) else { return };
+    let stage = Stage::new(&[]);
     let router = &mut connect(stage.router.port);
     let (by_router, by_node) = (stage.target(), format!("127.0.0.1:{}", stage.nodes[0].port));
     for server in [
@@ -216,12 +216,10 @@ fn the_files_of_every_server_come_over_and_go_back() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn large_values_come_over_and_keys_that_are_there_are_respected() {
-    let _turn = my_turn();
     let dir = TempDir::new();
-    let Some(stage) = Stage::new(&["--dir", text(dir.path())]) else {
-        return;
-    };
+    let stage = Stage::new(&["--dir", text(dir.path())]);
     let (redis, router) = (
         &mut connect(stage.redis_port),
         &mut connect(stage.router.port),
@@ -322,11 +320,9 @@ fn timed_hashes(port: u16) -> Vec<BTreeMap<String, (String, i64)>> {
 }
 
 #[test]
+#[ignore = "needs Redis and Valkey"]
 fn deadlines_of_fields_and_libraries_go_to_redis_and_valkey_and_come_back() {
-    let _turn = my_turn();
-    let Some(stage) = Stage::new(&[]).filter(|_| has(REDIS_8) && has(VALKEY_9)) else {
-        return;
-    };
+    let stage = Stage::new(&[]);
     let (router, address) = (&mut connect(stage.router.port), stage.target());
     load_library(router, 7);
     ask::<()>(router, "HSET plain a 1");
@@ -376,9 +372,9 @@ fn deadlines_of_fields_and_libraries_go_to_redis_and_valkey_and_come_back() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_replay_knows_what_has_ended_and_names_what_it_cannot_do() {
-    let _turn = my_turn();
-    let Some(stage) = Stage::new(&[]) else { return };
+    let stage = Stage::new(&[]);
     let (dir, router) = (TempDir::new(), &mut connect(stage.router.port));
     // A hash whose field `a` ended in 1970, and two strings in database 1 and 2.
     let base = b"VALKEY080\x16\x04base\x02\x01a\x011\x01\0\0\0\0\0\0\0\
@@ -430,9 +426,9 @@ fn a_replay_knows_what_has_ended_and_names_what_it_cannot_do() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_bad_file_is_explained_and_changes_nothing() {
-    let _turn = my_turn();
-    let Some(stage) = Stage::new(&[]) else { return };
+    let stage = Stage::new(&[]);
     let dir = TempDir::new();
     let good = fs::read(Path::new(FILES).join("redis-7.2.rdb")).expect("a file");
     let cases: [(&str, &[u8], &str); 10] = [

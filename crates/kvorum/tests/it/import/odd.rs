@@ -6,10 +6,9 @@ use std::thread;
 use redis::{Connection, cmd, pipe};
 
 use super::{Stage, assert_same, connect, contents, fill, fill_large};
-use crate::clients::ignored;
 use crate::differential::start_redis;
 use crate::nodes::{cluster_of, cluster_with};
-use crate::process::{TempDir, free_port, kvorum, my_turn, refused, succeeds, wait_for};
+use crate::process::{TempDir, free_port, kvorum, refused, succeeds, wait_for};
 
 /// Writes until it is told to stop: keys come, go and change their types, large ones too.
 fn write_on(port: u16, stop: &AtomicBool) {
@@ -39,9 +38,9 @@ fn write_on(port: u16, stop: &AtomicBool) {
 
 /// While it is written to, something may differ, and that is said. Once it is not, everything comes over.
 #[test]
+#[ignore = "needs Redis"]
 fn a_source_that_is_written_to_comes_over_in_a_second_run() {
-    let _turn = my_turn();
-    let Some(stage) = Stage::new(&[]) else { return };
+    let stage = Stage::new(&[]);
     let mut redis = connect(stage.redis_port);
     fill(&mut redis);
     fill_large(&mut redis);
@@ -68,13 +67,11 @@ fn a_source_that_is_written_to_comes_over_in_a_second_run() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn passwords_and_other_databases() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let port = free_port(1);
-    let Some(_redis) = start_redis(&dir, port, &["--requirepass", "a/b:c@d"]) else {
-        return ignored("there is no redis-server on the PATH");
-    };
+    let _redis = start_redis(&dir, port, &["--requirepass", "a/b:c@d"]);
     let from = |database: u32| format!("redis://:a%2Fb%3Ac%40d@127.0.0.1:{port}/{database}");
     let password = |_| vec!["--password".to_owned(), "a secret".to_owned()];
     let nodes = cluster_with(&dir, 1, password, &[]);
@@ -109,9 +106,9 @@ fn make(redis: &mut Connection, script: &str) {
 
 /// A large collection that is refused in its middle leaves nothing to those after it in the same slot.
 #[test]
+#[ignore = "needs Redis"]
 fn what_is_too_long_is_refused_and_the_rest_comes_over() {
-    let _turn = my_turn();
-    let Some(stage) = Stage::new(&[]) else { return };
+    let stage = Stage::new(&[]);
     let mut redis = connect(stage.redis_port);
     make(
         &mut redis,
@@ -136,13 +133,11 @@ fn what_is_too_long_is_refused_and_the_rest_comes_over() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_target_without_room_ends_the_import() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let port = free_port(1);
-    let Some(_redis) = start_redis(&dir, port, &[]) else {
-        return ignored("there is no redis-server on the PATH");
-    };
+    let _redis = start_redis(&dir, port, &[]);
     fill_large(&mut connect(port));
     let memory = |_| vec!["--max-memory".to_owned(), "4mb".to_owned()];
     let nodes = cluster_of(&dir, 1, 1, memory, &[]);

@@ -6,32 +6,28 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::clients::{ignored, run};
-use crate::process::{Running, TempDir, my_turn};
+use crate::clients::run;
+use crate::process::{Running, TempDir};
 
 /// Set for the copy of the test's process that runs in the namespaces.
 const INSIDE: &str = "KVORUM_TEST_IN_NAMESPACES";
 
 /// Runs the calling test once more, in namespaces of its own for users, mounts and the network, and there
 /// calls `test`. It needs no root.
-pub(super) fn in_namespaces(test: impl FnOnce(&Path, Network)) {
+pub(crate) fn in_namespaces(test: impl FnOnce(&Path, Network)) {
     if std::env::var_os(INSIDE).is_some() {
         let dir = TempDir::new();
         return test(dir.path(), Network::new(dir.path()));
     }
-    let _turn = my_turn();
-    let unshare = || {
-        let mut command = Command::new("unshare");
-        command.args(["--map-root-user", "--mount", "--net"]);
-        command
-    };
-    if let Err(reason) = run(unshare().args(["ip", "link", "add", "type", "veth"])) {
-        return ignored(&reason);
-    }
     let thread = std::thread::current();
-    let mut again = unshare();
+    let mut again = Command::new("unshare");
+    again.args(["--map-root-user", "--mount", "--net"]);
     again.arg(std::env::current_exe().expect("this program"));
-    again.args(["--exact", thread.name().expect("the test's name")]);
+    again.args([
+        "--ignored",
+        "--exact",
+        thread.name().expect("the test's name"),
+    ]);
     // Without the second variable a name in the hosts file has only its first address.
     again.env(INSIDE, "1").env("RESOLV_MULTI", "on");
     let said = run(&mut again).unwrap_or_else(|said| panic!("{said}"));
@@ -39,15 +35,15 @@ pub(super) fn in_namespaces(test: impl FnOnce(&Path, Network)) {
 }
 
 /// The bridge, on which the test has an address too.
-pub(super) struct Network {
+pub(crate) struct Network {
     hosts: PathBuf,
     /// The last part of the newest address. None is given twice.
     newest: u8,
 }
 
 /// The network namespace of one pod.
-pub(super) struct Sandbox {
-    pub(super) address: String,
+pub(crate) struct Sandbox {
+    pub(crate) address: String,
     /// Its cable's end at the bridge.
     link: String,
     /// A process that keeps the namespace alive.
@@ -77,7 +73,7 @@ impl Network {
     }
 
     /// A new namespace with a new address.
-    pub(super) fn sandbox(&mut self) -> Sandbox {
+    pub(crate) fn sandbox(&mut self) -> Sandbox {
         let mut unshare = Command::new("unshare");
         unshare.args(["--net", "sh", "-c", "echo; exec cat"]);
         let child = unshare.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
@@ -108,7 +104,7 @@ impl Network {
     }
 
     /// These lines are all names from now on. They are padded, so that the file is never empty in between.
-    pub(super) fn publish(&self, lines: &str) {
+    pub(crate) fn publish(&self, lines: &str) {
         let file = fs::File::options()
             .write(true)
             .open(&self.hosts)
@@ -120,7 +116,7 @@ impl Network {
 
 impl Sandbox {
     /// A program that runs in this namespace.
-    pub(super) fn command(&self, program: &str) -> Command {
+    pub(crate) fn command(&self, program: &str) -> Command {
         let mut command = Command::new("nsenter");
         let pid = self.holder.child.id().to_string();
         command.args(["--net", "--target", &pid, program]);
@@ -128,7 +124,7 @@ impl Sandbox {
     }
 
     /// No packet arrives or leaves any more, not even the end of a connection.
-    pub(super) fn unplug(&self) {
+    pub(crate) fn unplug(&self) {
         ip(&format!("link delete {}", self.link));
     }
 }

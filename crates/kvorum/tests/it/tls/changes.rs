@@ -34,7 +34,6 @@ fn pass_around(nodes: &[Node], clients: &[&Tls], value: &str) {
 
 #[test]
 fn a_cluster_changes_over_node_by_node() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let (files, _) = Files::make(dir.path().join("tls"));
     let tls = files.client(None);
@@ -139,7 +138,6 @@ fn change_secret(stage: &Stage, file: &Path) {
 
 #[test]
 fn certificates_authority_and_secret_change_under_load_and_no_request_fails() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let stage = Stage::new(&dir);
     let (files, port) = (&stage.files, stage.port);

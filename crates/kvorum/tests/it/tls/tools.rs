@@ -7,8 +7,8 @@ use crate::differential::start_redis;
 use crate::process::{Running, kvorum};
 
 #[test]
+#[ignore = "needs Redis"]
 fn all_tools_speak_tls() {
-    let _turn = my_turn();
     let dir = TempDir::new();
     let stage = Stage::new(&dir);
     let ca = format!("--tls-ca={}", stage.files.path("ca.crt"));
@@ -53,9 +53,7 @@ fn imports(dir: &TempDir, stage: &Stage, target: &[&str]) {
         ["--tls-key-file".to_owned(), files.path("server.key")],
         ["--tls-ca-cert-file".to_owned(), files.path("ca.crt")],
     ];
-    let Some(_redis) = start_redis(dir, plain, &words(&arguments.concat())) else {
-        return ignored("there is no redis-server on the PATH");
-    };
+    let _redis = start_redis(dir, plain, &words(&arguments.concat()));
     let mut redis = wait_for("Redis", || Client::connect(plain).ok());
     let value = "0123456789".repeat(100_000);
     for request in [
