@@ -74,13 +74,12 @@ impl Form {
 struct Interpreter {
     /// One for each form, with the level that it was made for: what it has under `redis` depends on both.
     machines: [Option<(u32, Machine)>; 2],
-    /// The texts that were read, by a hash of each.
-    read: BTreeMap<(Form, u64), Kept>,
+    /// For each form, the texts that were read. To compare a long text takes far less than to hash it.
+    read: [BTreeMap<Box<[u8]>, Kept>; 2],
 }
 
 #[derive(Clone, Debug)]
 struct Kept {
-    text: Box<[u8]>,
     script: Script,
     /// Whether it has said that it changes nothing.
     only_reads: bool,
@@ -117,9 +116,8 @@ impl Access<'_> {
 impl Interpreter {
     /// The script of a text: read now, or before.
     fn script_of(&mut self, keyspace: &Keyspace, form: Form, text: &[u8]) -> Result<Kept, String> {
-        let hash = (form, keyspace.locator().draw(text));
         let read = &mut self.read;
-        if let Some(kept) = read.get(&hash).filter(|kept| *kept.text == *text) {
+        if let Some(kept) = read[form as usize].get(text) {
             return Ok(kept.clone());
         }
         // Another replica may have read it before.
@@ -128,16 +126,16 @@ impl Interpreter {
             Form::Script => parse(text)?,
             Form::Library => (library::parse(text)?, false),
         };
-        let kept = Kept {
-            text: text.into(),
-            script,
-            only_reads,
-        };
-        let bytes: usize = read.values().map(|kept| kept.text.len()).sum();
+        let kept = Kept { script, only_reads };
+        let bytes: usize = read
+            .iter()
+            .flat_map(BTreeMap::keys)
+            .map(|text| text.len())
+            .sum();
         if bytes + text.len() > KEPT_SCRIPTS_BYTES_MAX {
-            read.clear();
+            *read = Default::default();
         }
-        read.insert(hash, kept.clone());
+        read[form as usize].insert(text.into(), kept.clone());
         Ok(kept)
     }
 
