@@ -167,6 +167,14 @@ bugs! {
     WalkLeavesRemovals = "walk-leaves-removals",
     /// A new range takes a slot that its shard does not serve.
     RangeInForeignSlot = "range-in-foreign-slot",
+    /// The commands of a connection keep their order only for each slot.
+    PipelineUnordered = "pipeline-unordered",
+    /// Reads over shards are answered whatever the versions of their keys say.
+    ReadsUnchecked = "reads-unchecked",
+    /// The members of a burst whose outcome is unknown are sent again.
+    UnknownBurstRepeated = "unknown-burst-repeated",
+    /// A lender runs its trial for good although the home has not run the burst.
+    UnconfirmedTrialRun = "unconfirmed-trial-run",
 }
 
 /// Which bug one has, if any: a replica one of these, others one of their own kinds.

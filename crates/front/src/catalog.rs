@@ -205,11 +205,7 @@ impl Front {
             self.is_restoring = catalog.rows().contains_key(RESTORING_ROW);
         }
         if has_other_users || has_other_settings {
-            let routers = self.clients.iter().filter(|client| client.takes_catalogs());
-            for conn in routers
-                .map(|client| client.profile.conn)
-                .collect::<Vec<_>>()
-            {
+            for conn in self.clients.routers() {
                 self.push_catalog(conn);
             }
         }
@@ -222,6 +218,7 @@ impl Front {
             self.push_catalog(conn);
         }
         self.push_ranges(conn);
+        self.push_bursts(conn);
     }
 
     fn push_catalog(&mut self, conn: ConnId) {

@@ -17,6 +17,9 @@ use crate::link::ear::Ear;
 use crate::link::nodes::Nodes;
 use crate::messages::Messages;
 use crate::monitor::Monitors;
+use crate::pipeline::logged::Bursts;
+use crate::pipeline::queue::Pipelines;
+use crate::pipeline::reads::Readings;
 use crate::route::gather::Gathers;
 use crate::route::in_order::InOrder;
 use crate::route::pieces::Pieces;
@@ -60,6 +63,11 @@ pub struct Front {
     pub(crate) messages: Messages,
     pub(crate) monitors: Monitors,
     pub(crate) scripts: Scripts,
+    /// The cluster is known to take no bursts yet.
+    pub(crate) is_upgrading: bool,
+    pub(crate) pipelines: Pipelines,
+    pub(crate) bursts: Bursts,
+    pub(crate) readings: Readings,
     pub(crate) pieces: Pieces,
     pub(crate) gathers: Gathers,
     pub(crate) sweeps: BTreeMap<ConnId, Sweep>,
@@ -125,9 +133,14 @@ impl Front {
             }
             Event::Bytes { conn, data } => {
                 self.counters.input_bytes += data.len() as u64;
-                self.run_requests(conn, data, groups);
+                self.take_input(conn, data, groups);
             }
-            Event::Drained { conn } => drop(self.clients.touch(conn)),
+            Event::Drained { conn } => {
+                if let Some(client) = self.clients.touch(conn) {
+                    client.backlog.is_choked = false;
+                    self.resumed.insert(conn);
+                }
+            }
             Event::LinkUp { link } => self.link_up(link),
             Event::LinkDown { link, reason } => self.link_down(link, reason),
             Event::LinkBytes { link, data } => self.link_bytes(link, data),
@@ -177,7 +190,11 @@ impl Front {
     /// Whether answers have made work for [`Self::advance`] that should not wait for the next event.
     #[must_use]
     pub fn has_work(&self) -> bool {
-        !self.resumed.is_empty() || self.pieces.has_due() || self.wait_queues.is_stirred()
+        !self.resumed.is_empty()
+            || self.pipelines.has_due()
+            || self.bursts.has_due()
+            || self.pieces.has_due()
+            || self.wait_queues.is_stirred()
     }
 
     /// Whether [`Self::advance`] would try held requests again.
@@ -199,6 +216,7 @@ impl Front {
             while let Some(conn) = self.resumed.pop_first() {
                 self.resume(conn, false, groups);
             }
+            self.send_pipelines(groups);
         }
     }
 
@@ -212,6 +230,8 @@ impl Front {
         self.now_tick += 1;
         self.retries_held |= !self.holding.is_empty();
         self.pieces.wake(self.now_tick);
+        self.bursts.tick(self.now_tick);
+        self.resumed.extend(self.clients.look_at_slowed());
         if self.now_tick.is_multiple_of(DEADLINE_LOOK_TICKS) {
             self.refuse_overdue();
         }
@@ -263,7 +283,7 @@ impl Front {
     /// Whether all one-Redis clients are closed, and no piece is on its way.
     #[must_use]
     pub fn is_finished(&self) -> bool {
-        self.pieces.len() == 0 && self.redis_clients().next().is_none()
+        self.pieces.len() == 0 && self.pipelines.is_empty() && self.redis_clients().next().is_none()
     }
 
     /// Ends once every client has its answers, or none will come any more.
@@ -282,6 +302,7 @@ impl Front {
     /// # Panics
     /// If one does not hold.
     pub fn check(&self) {
+        self.pipelines.check();
         self.pieces.check();
         self.wait_queues.check();
         for client in self.clients.iter() {

@@ -179,6 +179,21 @@ pub trait Groups {
         kvorum_base::slot::slot_of(name)
     }
 
+    /// The place of the replica here that serves the slot.
+    fn replica_of(&self, _slot: Slot) -> Option<usize> {
+        None
+    }
+
+    /// The versions that keys have in that replica, which may lag: see [`kvorum_kv::burst::versions`].
+    fn versions(&self, _replica: usize, _names: &[&[u8]]) -> Option<Vec<u8>> {
+        None
+    }
+
+    /// Whether a replica here, which may lag, serves this key and does not have it.
+    fn lacks(&self, _name: &[u8]) -> bool {
+        false
+    }
+
     /// Hands a request over; that of a cluster client with the order of its connection.
     fn submit(&mut self, request: &Request<'_>, order: Option<&mut Order>) -> Admission;
 

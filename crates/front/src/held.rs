@@ -115,14 +115,7 @@ impl Front {
                 return self.hold(held);
             }
         }
-
-        if let Some(client) = self.clients.get_mut(conn)
-            && !client.must_wait()
-            && std::mem::take(&mut client.has_input)
-        {
-            let input = client.connection.take_held();
-            self.run_requests(conn, &input, groups);
-        }
+        self.run_backlog(conn, groups);
     }
 
     /// Runs a held request, or refuses it at its deadline; gives it back if it waits on.
@@ -184,8 +177,15 @@ impl Front {
                 self.reply_error(held.asked, NO_PRIMARY);
             }
         }
-        for id in self.pieces.overdue(u64::MAX) {
-            self.give_up(id);
+        // The end of one piece may begin the next round of a read.
+        for _ in 0..2 {
+            for id in self.pieces.overdue(u64::MAX) {
+                self.give_up(id);
+            }
+        }
+        self.recall_shared_bursts();
+        for conn in self.pipelines.conns() {
+            self.refuse_members(conn, NO_PRIMARY.as_bytes(), |_, _| true);
         }
     }
 }

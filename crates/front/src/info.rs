@@ -183,7 +183,7 @@ impl Front {
                 "connected_clients": self.clients.seen_at(door).count(),
                 "cluster_connections": 0,
                 "maxclients": self.process.connections_max,
-                "client_recent_max_input_buffer": connections().map(|one| one.input_bytes()).fold(0, usize::max),
+                "client_recent_max_input_buffer": self.clients.iter().map(Client::input_bytes).fold(0, usize::max),
                 "client_recent_max_output_buffer": connections().map(|one| one.output_bytes()).fold(0, usize::max),
                 "blocked_clients": self.held() as usize + match door {
                     Door::Redis => self.waits.len(),
@@ -243,7 +243,7 @@ impl Front {
                 info_lines!(text,
                     "nodes": nodes.len(),
                     "slots_known": self.nodes.map.known(),
-                    "requests_waiting": self.pieces.len(),
+                    "requests_waiting": self.pieces.len() + self.pipelines.waiting(),
                     "request_bytes_waiting": self.pieces.bytes(),
                     "redirects": self.counters.redirects,
                     "requests_split": self.counters.splits,

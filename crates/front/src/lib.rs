@@ -3,7 +3,7 @@
 //! ```text
 //! client --bytes--> requests --+-- about the connection or the server: answered here
 //!                              +-- of a cluster client or a link -----------------> groups in this process
-//!                              +-- of a one-Redis client --> pieces, one a slot --> the same, or a link
+//!                              +-- of a one-Redis client --> pipeline, pieces ----> the same, or a link
 //! ```
 //!
 //! - `client`: the table of connections; `requests`: from bytes to a permitted request; `held`: requests that
@@ -11,7 +11,8 @@
 //! - `local`, `info`, `settings`, `transaction`, `messages`, `scripts`, `monitor`, `slow`: the commands that
 //!   need no shard;
 //! - `users`: who may log in and do what; `catalog`: how users, settings and functions reach all processes;
-//! - `route`: pieces, their order and their retries; gathering, sweeps, surveys, clients that wait for keys;
+//! - `pipeline`: the order of a connection's commands, and the bursts in which they share commits;
+//! - `route`: pieces and their retries; gathering, sweeps, surveys, clients that wait for keys;
 //! - the two back ends: `groups` with its `wait_queue`, and `link`.
 //!
 //! A one-Redis client is promised this:
@@ -19,8 +20,7 @@
 //! - *Three outcomes.* A request is done; refused, which means that it did not happen; or unknown. What was
 //!   handed to a socket whose link then broke is unknown, unless it is a read or has a session: those are
 //!   sent again. Nothing else is sent twice, except after a refusal.
-//! - *Order.* Replies come in the order of the requests, and requests to one slot take effect in theirs.
-//!   Requests to different slots are on their way together.
+//! - *Order.* The requests of a connection take effect in their order, over all shards.
 //! - *Whole walks.* DBSIZE, FLUSHALL and SCAN cover every slot, also those that move meanwhile.
 //! - *Waiting outlives failovers,* and no client waits for the request of another client.
 //!
@@ -41,6 +41,7 @@ pub mod listeners;
 mod local;
 mod messages;
 mod monitor;
+mod pipeline;
 pub mod planted;
 mod ranges;
 mod requests;

@@ -24,7 +24,13 @@ pub const CLIENT_REQUEST_BYTES_MAX: usize = 4 << 20;
 /// is not read.
 pub const CLIENT_HELD_BYTES_MAX: usize = 1 << 20;
 
-/// Reply bytes waiting for one client. Beyond it its connection is not read.
+/// The same for a client that does not read its replies while it writes.
+pub const CHOKED_HELD_BYTES_MAX: usize = 256 << 20;
+
+/// The same for all such clients together.
+pub const ALL_HELD_BYTES_MAX: usize = 512 << 20;
+
+/// Reply bytes waiting for one client. Beyond it its further input is not run.
 pub const OUTPUT_BYTES_PAUSE: usize = 1 << 20;
 
 pub use kvorum_resp::limits::OUTPUT_BYTES_MAX;
@@ -185,3 +191,31 @@ pub const REDIS_PORT_OFFSET: u16 = 150;
 /// How often a sweep begins anew because keys have walked between its parts. Then the client is told to try
 /// again.
 pub(crate) const SWEEP_TRIES_MAX: u32 = 16;
+
+/// Commands of one client in a burst. The others go in the next.
+pub const BURST_MEMBERS_MAX: usize = 2048;
+
+/// Bytes of a burst, each word counted with [`WORD_COST`]: a shard needs some milliseconds for them.
+pub const BURST_COST_MAX: usize = 1 << 20;
+
+/// The same for one member. A larger request goes alone.
+pub const MEMBER_COST_MAX: usize = BURST_COST_MAX / 2;
+
+/// What a word counts for beside its bytes: it may be a key, which is locked and looked up.
+pub const WORD_COST: usize = 64;
+
+/// After a refusal a pipeline's bursts grow by this factor from one command.
+pub const BURST_GROWTH: usize = 4;
+
+/// Stretches of commands, each of one shard, that go one after the other. More go together, by loans, which
+/// take about as long as so many commits.
+pub const STRETCHES_MAX: usize = 3;
+
+/// Ticks for which clients wait for a shared burst that is under way. Then theirs goes beside it.
+pub const SHARED_BURST_TICKS: u64 = 3;
+
+/// A slot decides the home of a burst if it has more than the members divided by this.
+pub const HOT_SHARE_DIVISOR: usize = 8;
+
+/// A command whose deadline has passed behind another gets a request's deadline divided by this.
+pub const STALLED_GRACE_DIVISOR: u64 = 5;

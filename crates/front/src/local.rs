@@ -1,7 +1,7 @@
 //! Commands that the front end answers by itself.
 
 use kvorum_kv::{NodeCommand as Is, Run};
-use kvorum_resp::{Replies, replay};
+use kvorum_resp::{Args, Replies, replay};
 
 use crate::client::{Asked, command, handshake};
 use crate::held::Pause;
@@ -76,26 +76,18 @@ impl Front {
         let client = &mut self.clients[conn];
         let profile = &mut client.profile;
         match command {
-            Is::Ping if args.len() > 2 => {
-                replies.error("ERR wrong number of arguments for 'ping' command");
-            }
-            // The reply looks like a message.
-            Is::Ping if profile.only_listens() => {
-                replies.array(2);
-                replies.bulk(b"pong");
-                replies.bulk(args.iter().nth(1).unwrap_or_default());
-            }
-            Is::Ping if args.len() == 2 => replies.bulk(args.get(1)),
-            Is::Ping => replies.simple("PONG"),
+            Is::Ping => ping(profile.only_listens(), args, replies),
             Is::Select => command::select(profile, args, replies),
             Is::Readonly | Is::Readwrite => {
                 client.is_readonly = command == Is::Readonly;
                 replies.ok();
             }
             Is::Routed => {
-                client.is_routed = true;
+                // Tools send it, and they load keys in bulk.
+                (client.is_routed, client.orders_by_key) = (true, Some(true));
                 replies.integer(self.ranges.ordered().into());
             }
+            Is::Order => self.answer_order(conn, args, replies),
             Is::Monitor => {
                 self.monitors.begin(conn);
                 replies.ok();
@@ -190,6 +182,20 @@ impl Front {
             Is::ViewRead => replies.error("ERR views are an affair of the nodes: ask one of them"),
             _ => replies.error(NO_CLUSTER),
         }
+    }
+}
+
+fn ping(only_listens: bool, args: Args<'_>, replies: &mut Replies<'_>) {
+    match args.len() {
+        3.. => replies.error("ERR wrong number of arguments for 'ping' command"),
+        // The reply looks like a message.
+        _ if only_listens => {
+            replies.array(2);
+            replies.bulk(b"pong");
+            replies.bulk(args.iter().nth(1).unwrap_or_default());
+        }
+        2 => replies.bulk(args.get(1)),
+        _ => replies.simple("PONG"),
     }
 }
 

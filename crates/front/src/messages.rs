@@ -63,18 +63,29 @@ impl Front {
             self.run_local(call, command, groups);
         } else if args.payload_bytes() > MESSAGE_BYTES_MAX {
             self.reply_error(asked, TOO_LONG);
+        } else if self.pipelines.has(asked.conn) {
+            self.join_pipeline(call, None)?;
         } else {
             self.keep_message_behind(asked)?;
-            if self.is_router() {
-                // It goes where the channel's slot is, so that the messages of one channel stay in order.
-                let heard = self.messages.listeners.reached(args);
-                self.send(call, slot_of_key(args.get(1)), Owner::Message { heard });
-            } else {
-                let reached = self.publish(Message::of(args));
-                self.reply(asked, |replies| replies.integer(reached));
-            }
+            self.send_message(call);
         }
         Ok(())
+    }
+
+    /// Sends a message whose turn has come.
+    pub(crate) fn send_message(&mut self, call: &Call<'_>) {
+        if self.is_router() {
+            // It goes where the channel's slot is, so that the messages of one channel stay in order.
+            let heard = self.messages.listeners.reached(call.args);
+            self.send(
+                call,
+                slot_of_key(call.args.get(1)),
+                Owner::Message { heard },
+            );
+        } else {
+            let reached = self.publish(Message::of(call.args));
+            self.reply(call.asked, |replies| replies.integer(reached));
+        }
     }
 
     /// A message on a link has waited at its own front end.

@@ -245,12 +245,10 @@ impl Front {
     }
 
     pub(crate) fn tell_routers_of_ranges(&mut self) {
-        let routers = self.clients.iter().take_while(|_| self.ranges.ordered != 0);
-        let routers = routers.filter(|client| client.takes_catalogs());
-        for conn in routers
-            .map(|client| client.profile.conn)
-            .collect::<Vec<_>>()
-        {
+        if self.ranges.ordered == 0 {
+            return;
+        }
+        for conn in self.clients.routers() {
             self.push_ranges(conn);
         }
     }

@@ -9,6 +9,7 @@ use crate::client::Asked;
 use crate::held::{Cause, Ran};
 use crate::limits::INPUT_LIMITS;
 use crate::link::serve::proves_secret;
+use crate::pipeline::may_overtake;
 use crate::settings::{LOADING, RESTORER};
 use crate::{Door, Front, Groups, Stamp, listeners};
 
@@ -49,24 +50,49 @@ fn asks_for_api(args: Args<'_>) -> bool {
 }
 
 impl Front {
-    /// Runs all requests that these bytes complete, and keeps the bytes behind one that must wait.
-    pub(crate) fn run_requests(&mut self, conn: ConnId, mut data: &[u8], groups: &mut dyn Groups) {
+    /// Takes what one read of a socket delivered.
+    pub(crate) fn take_input(&mut self, conn: ConnId, data: &[u8], groups: &mut dyn Groups) {
         let Some(client) = self.clients.touch(conn) else {
             return;
         };
         client.profile.active_tick = self.now_tick;
-        client.order.series = None;
+        let rest = match client.backlog.is_empty() {
+            true => self.run_requests(conn, data, groups),
+            false => data,
+        };
+        self.clients[conn].backlog.push(rest);
+    }
+
+    /// Runs as much of a client's backlog as there is room for.
+    pub(crate) fn run_backlog(&mut self, conn: ConnId, groups: &mut dyn Groups) {
+        while let Some(client) = self.clients.get_mut(conn)
+            && !(client.must_wait() || client.is_busy())
+            && let Some(data) = client.backlog.peek()
+        {
+            client.profile.active_tick = self.now_tick;
+            let rest = self.run_requests(conn, &data, groups);
+            self.clients[conn].backlog.advance(data.len() - rest.len());
+        }
+    }
+
+    /// Runs all requests that these bytes complete, and gives the bytes behind one that must wait.
+    fn run_requests<'a>(
+        &mut self,
+        conn: ConnId,
+        mut data: &'a [u8],
+        groups: &mut dyn Groups,
+    ) -> &'a [u8] {
+        self.clients[conn].order.series = None;
         let mut scratch = std::mem::take(&mut self.scratch);
         while !data.is_empty() {
             let client = &mut self.clients[conn];
-            if client.must_wait() || client.has_input {
-                client.has_input = true;
-                client.connection.hold(&mut data);
+            if client.must_wait() {
                 break;
             }
             let request =
                 (client.connection).next_request_or_reply(&INPUT_LIMITS, &mut data, &mut scratch);
             let Some(request) = request.filter(|_| !client.is_overfull()) else {
+                data = &[];
                 break;
             };
             self.counters.commands += 1;
@@ -75,6 +101,7 @@ impl Front {
             }
         }
         self.scratch = scratch;
+        data
     }
 
     /// Refuses a request that is wrong or not allowed, and passes any other on. A check of its words, here or
@@ -220,6 +247,9 @@ impl Front {
         let (asked, spec, args) = (call.asked, call.spec, call.args);
         if self.pause.holds(spec, self.now_tick) && !self.clients.is_link(asked.conn) {
             return Err(Cause::Pause);
+        }
+        if !(spec.is_of_shards() || spec.is_message() || may_overtake(spec)) {
+            self.after_pipeline(asked)?;
         }
         match spec.run {
             Run::Read(_) | Run::Long(_) | Run::Write { .. } => {

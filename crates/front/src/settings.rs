@@ -55,6 +55,8 @@ pub enum Setting {
     MaxMemory,
     /// Bytes a second for slots that leave a node.
     MoveBandwidth,
+    /// What keeps its order in a pipeline: 0 for the connection, 1 for each key.
+    PipelineOrder,
     /// Microseconds from which on a request is slow; below 0 for never.
     SlowlogLogSlowerThan,
     /// Entries of SLOWLOG.
@@ -65,8 +67,21 @@ pub enum Setting {
     Timeout,
 }
 
+/// The words for the values of [`Setting::PipelineOrder`].
+pub(crate) const PIPELINE_ORDERS: [&str; 2] = ["connection", "key"];
+
+impl Setting {
+    /// A value as clients write it.
+    fn text(self, value: i64) -> String {
+        match self {
+            Self::PipelineOrder => PIPELINE_ORDERS[value as usize].to_owned(),
+            _ => value.to_string(),
+        }
+    }
+}
+
 /// Each setting with its name, whether it is a size, and its values.
-const SETTINGS: [(Setting, &str, bool, RangeInclusive<i64>); 8] = [
+const SETTINGS: [(Setting, &str, bool, RangeInclusive<i64>); 9] = [
     (Setting::AclLogMaxLen, "acllog-max-len", false, 0..=100_000),
     (
         Setting::MaxClients,
@@ -81,6 +96,7 @@ const SETTINGS: [(Setting, &str, bool, RangeInclusive<i64>); 8] = [
         true,
         64 << 10..=i64::MAX,
     ),
+    (Setting::PipelineOrder, "pipeline-order", false, 0..=1),
     (
         Setting::SlowlogLogSlowerThan,
         "slowlog-log-slower-than",
@@ -156,9 +172,20 @@ fn parse_size(text: &[u8]) -> Option<i64> {
 }
 
 /// The row of a value; empty for none. `Err` says what is wrong with it.
-fn row_of(value: &[u8], is_size: bool, range: &RangeInclusive<i64>) -> Result<Vec<u8>, String> {
+fn row_of(
+    setting: Setting,
+    value: &[u8],
+    is_size: bool,
+    range: &RangeInclusive<i64>,
+) -> Result<Vec<u8>, String> {
     let number = match is_size {
         _ if value.eq_ignore_ascii_case(UNSET.as_bytes()) => return Ok(Vec::new()),
+        _ if setting == Setting::PipelineOrder => {
+            let known = PIPELINE_ORDERS
+                .iter()
+                .position(|word| value.eq_ignore_ascii_case(word.as_bytes()));
+            known.ok_or("argument must be 'connection' or 'key'")? as i64
+        }
         true => parse_size(value).ok_or("argument must be a memory value")?,
         false => parse_integer(value).ok_or("argument couldn't be parsed into an integer")?,
     };
@@ -186,6 +213,7 @@ impl Front {
             ("maxmemory", "0".to_owned()),
             ("move-bandwidth", UNSET.to_owned()),
             (NOTIFICATIONS, "AKE".to_owned()),
+            ("pipeline-order", PIPELINE_ORDERS[0].to_owned()),
             ("port", port.to_string()),
             (
                 "proto-max-bulk-len",
@@ -205,7 +233,7 @@ impl Front {
                 self.tuning
                     .0
                     .get(setting)
-                    .map(|value| (*name, value.to_string())),
+                    .map(|value| (*name, setting.text(*value))),
             );
         }
         settings
@@ -237,10 +265,10 @@ impl Front {
                 return Err(failed("duplicate parameter"));
             }
             let fixed = FIXED.iter().find(|(known, _)| *known == name);
-            if let Some((_, _, is_size, range)) =
+            if let Some((setting, _, is_size, range)) =
                 SETTINGS.iter().find(|(_, known, ..)| *known == name)
             {
-                let after = row_of(value, *is_size, range).map_err(|why| failed(&why))?;
+                let after = row_of(*setting, value, *is_size, range).map_err(|why| failed(&why))?;
                 let mut rows = rows_of(self.catalog.rows(), SETTING_ROW);
                 let before = rows
                     .find(|(known, _)| *known == name.as_bytes())
@@ -293,6 +321,7 @@ impl Front {
             let text = match tuning.0.get(setting) {
                 value if value == self.tuning.0.get(setting) => continue,
                 Some(value) => {
+                    let value = setting.text(*value);
                     format!("CONFIG SET has set {name} to {value}, which overrides files and flags")
                 }
                 None => format!("CONFIG SET has reset {name}: files and flags apply again"),

@@ -282,6 +282,11 @@ impl Keyspace {
         self.lookups.get()
     }
 
+    /// Goes back to earlier counts: the reads since then answer no client.
+    pub fn reset_lookups(&self, lookups: (u64, u64)) {
+        self.lookups.set(lookups);
+    }
+
     /// The bytes that a key and what it holds count for, unless it is absent or expired.
     #[must_use]
     pub fn bytes_of(&self, key: &[u8]) -> Option<u64> {

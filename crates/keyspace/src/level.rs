@@ -17,7 +17,7 @@ use crate::keyspace::Keyspace;
 pub const LEVEL_FIRST: u32 = 1;
 
 /// The highest level that this program applies.
-pub const LEVEL_MAX: u32 = 2;
+pub const LEVEL_MAX: u32 = 3;
 
 /// A behaviour that the first level does not have.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -51,6 +51,8 @@ pub enum Rule {
     Marks,
     /// A database can keep its keys in order, in ranges.
     Ranges,
+    /// The commands of a pipeline are one command of the log, and go to their keys as trials.
+    Bursts,
 }
 
 impl Rule {
@@ -72,6 +74,7 @@ impl Rule {
             | Self::PayloadsOfRedis
             | Self::Marks
             | Self::Ranges => 2,
+            Self::Bursts => 3,
         };
         level >= since
     }

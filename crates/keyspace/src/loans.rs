@@ -36,11 +36,13 @@ use crate::limits::{
     BORROWED_BYTES_MAX, LENT_UNASKED_BYTES_MAX, LOAN_BYTES_MAX, LOANS_AT_ONCE,
     PARCEL_UNASKED_BYTES_MAX,
 };
+use crate::position::Located;
 use crate::step::TakenBack;
+use crate::warm::WARM_KEYS_MAX;
 pub use parcel::ParcelPiece;
 pub(crate) use parcel::{LentKey, Parcel};
 pub use trial::RunTrial;
-pub use wants::{Name, Wants};
+pub use wants::{Name, Wants, trial_of_burst};
 
 /// Names a loan for ever: a primary counts the loans of its term.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -244,14 +246,25 @@ impl Keyspace {
     }
 
     fn lock(&mut self, id: LoanId, lock: Lock) {
-        for name in lock.wants.keys.keys() {
-            let at = self.locate(name);
-            let due = self.entry(at).map(Entry::due).unwrap_or_default();
-            self.index_deadline(at, due, Due::default());
-            self.loans.locked.insert(Arc::clone(name), id);
-        }
+        self.each_due(&lock.wants, |keyspace, name, at, due| {
+            keyspace.index_deadline(at, due, Due::default());
+            keyspace.loans.locked.insert(Arc::clone(name), id);
+        });
         self.meter.on_places(lock.wants.keys.len() as u64);
         self.loans.locks.insert(id, lock);
+    }
+
+    /// Calls `each` for the keys of a lock, with their deadlines.
+    fn each_due(&mut self, wants: &Wants, each: impl Fn(&mut Self, &Name, Located<'_>, Due)) {
+        let mut ahead = wants.keys.keys();
+        for (number, name) in wants.keys.keys().enumerate() {
+            if number % WARM_KEYS_MAX == 0 {
+                self.warm(ahead.by_ref().take(WARM_KEYS_MAX), |name| [&name[..]]);
+            }
+            let at = self.locate(name);
+            let due = self.entry(at).map(Entry::due).unwrap_or_default();
+            each(self, name, at, due);
+        }
     }
 
     /// The keys whose values would travel from here, with their logical bytes.
@@ -275,6 +288,9 @@ impl Keyspace {
         }
         for question in &lock.wants.questions {
             parcel::put_answer(&mut out, question, &answer(question));
+        }
+        if trial_of_burst(&lock.wants.trial).is_some() {
+            return out.into();
         }
         for (name, needs_value) in &lock.wants.keys {
             let entry = self.entry(self.locate(name));
@@ -397,14 +413,12 @@ impl Keyspace {
         let Some(Lock { wants, tried, .. }) = self.loans.locks.remove(&id) else {
             return;
         };
-        for name in wants.keys.keys() {
-            self.loans.locked.remove(name);
-            let at = self.locate(name);
-            let due = self.entry(at).map(Entry::due).unwrap_or_default();
-            self.index_deadline(at, Due::default(), due);
-        }
+        self.each_due(&wants, |keyspace, name, at, due| {
+            keyspace.loans.locked.remove(name);
+            keyspace.index_deadline(at, Due::default(), due);
+        });
         self.follow_clock(returning.clock);
-        if returning.is_confirmed {
+        if returning.is_confirmed || self.planted.has(Bug::UnconfirmedTrialRun) {
             self.run_trial((id, tried.0), &wants.trial, run);
             self.aftermath
                 .touched

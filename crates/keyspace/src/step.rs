@@ -51,6 +51,8 @@ pub enum TakenBack {
     NoRoom,
     /// The result is more than may travel.
     TooLarge,
+    /// It could not run to its end, and must not stay half done.
+    Abandoned,
 }
 
 /// The running step: no part of the state. In cells, since reads have only a shared reference.
@@ -61,6 +63,8 @@ pub(crate) struct Step {
     lacks: Cell<u64>,
     pub(crate) fixed: Cell<Option<Fixed>>,
     pub(crate) is_carried_out: bool,
+    is_abandoned: bool,
+    pub(crate) room_for_trial: u64,
     undo: Undo,
     /// Keys of other shards in the directory, and the version of the slot when each came.
     visitors: BTreeMap<Name, u64>,
@@ -97,11 +101,21 @@ impl Keyspace {
         );
         let flushed = std::mem::take(&mut self.step.flushed);
         let result = match wants.is_empty() {
+            _ if std::mem::take(&mut self.step.is_abandoned) => Err(TakenBack::Abandoned),
             true => self.keep_changes(visitors, flushed),
             false => Err(TakenBack::Wants(wants)),
         };
         self.end_undo(result.is_err());
         result
+    }
+
+    /// Has the running step taken back.
+    ///
+    /// # Panics
+    /// If it cannot be: only a shard with loans, or without all slots, prepares for that.
+    pub fn abandon_step(&mut self) {
+        assert!(self.is_undoable(), "an abandoned step without undo");
+        self.step.is_abandoned = true;
     }
 
     /// Runs a read as one step.

@@ -101,8 +101,10 @@ fn look_at(keyspace: &Keyspace, name: &[u8]) -> Look {
 /// that consist of others are none: each of these is asked about.
 pub(crate) fn look_before(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> Option<Vec<Look>> {
     let is_whole = || {
-        !matches!(spec.keys, Keys::Wrapped { .. } | Keys::Transaction)
-            && spec.group != Group::Scripting
+        !matches!(
+            spec.keys,
+            Keys::Wrapped { .. } | Keys::Transaction | Keys::Burst
+        ) && spec.group != Group::Scripting
     };
     let is_told = keyspace.notes_events() && spec.is_write() && is_whole();
     let looks = || keys_of_applied(spec, args).map(|name| look_at(keyspace, name));

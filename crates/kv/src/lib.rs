@@ -56,7 +56,7 @@ pub use command::{
     REFUSAL, answer_question, finds_keys, is_about_all, meets_all_locks, names_all_keys, run_trial,
     wait_numbers, waits_by_key,
 };
-pub use command::{mark, page, ranges};
+pub use command::{burst, mark, page, ranges};
 pub use kvorum_keyspace::catalog::{self, Catalog};
 pub use kvorum_keyspace::collection::{Collection, CollectionRef, Kind};
 pub use kvorum_keyspace::fences::Fences;

@@ -20,6 +20,13 @@ pub const TRANSACTION_COMMANDS_MAX: usize = 64 * 1024;
 /// are not run, and answered with an error that says so.
 pub const TRANSACTION_UNITS_MAX: u64 = 200_000_000;
 
+/// After so many units a burst runs no further member: the time of one turn. The front end sends the rest
+/// again. Replicas must agree on it, so another number needs a level.
+pub(crate) const BURST_UNITS: u64 = 20_000_000;
+
+/// The same for the bytes of its replies.
+pub(crate) const BURST_REPLY_BYTES: usize = 4 << 20;
+
 /// How much a script may do, in the same units, what its commands do included.
 pub(crate) const SCRIPT_UNITS_MAX: u64 = TRANSACTION_UNITS_MAX;
 

@@ -176,6 +176,13 @@ pub const LOCKED_AT_FOLLOWER_TICKS: u64 = 30;
 /// wait at their front ends.
 pub const WAITING_REQUESTS_MAX: usize = 4096;
 
+/// A burst waits for keys for a request's deadline divided by this. Then its members go alone, and have the
+/// rest of the time.
+pub const BURST_PATIENCE_DIVISOR: u64 = 4;
+
+/// Runs of a burst that may each find new keys. Beyond it the members go alone: each run repeats all of them.
+pub const BURST_FINDINGS_MAX: u32 = 8;
+
 /// Ticks between two looks at what the shard manager has to be told, or has to do. So states are sent, and
 /// clients' maps change, at most ten times a second.
 pub const MANAGER_LOOK_TICKS: u64 = 10;

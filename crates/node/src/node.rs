@@ -45,7 +45,8 @@ pub struct Node {
 
 impl Node {
     pub(crate) fn new(store: Store) -> Self {
-        let clients = Clients::new(&store.shared.config);
+        let mut clients = Clients::new(&store.shared.config);
+        clients.front.set_bursts(store.takes_bursts());
         Self {
             store,
             clients,
@@ -87,6 +88,7 @@ impl Node {
                 store.tick(effects);
                 store.share_catalog(front);
                 front.take_ranges(&store.shared.ranges);
+                front.set_bursts(store.takes_bursts());
                 self.go_on_stopping(effects);
             }
             Event::Wall(wall) => {
@@ -282,6 +284,12 @@ impl Node {
     #[must_use]
     pub fn catalog(&self) -> &Arc<kvorum_kv::Catalog> {
         self.clients.front.catalog()
+    }
+
+    /// See [`Front::has_bursts`].
+    #[must_use]
+    pub fn has_bursts(&self) -> bool {
+        self.clients.front.has_bursts()
     }
 
     /// Bytes a second that clients leave for snapshot files; `None` for any number.

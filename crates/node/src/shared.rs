@@ -50,6 +50,11 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
+    /// Whether it is too early to say that another node is silent.
+    pub(crate) fn has_just_begun(&self) -> bool {
+        self.now_tick < 2 * u64::from(self.config.election_ticks_max)
+    }
+
     pub(crate) fn new(config: Config, log: Log) -> Self {
         let clock_keep_ticks = u64::from(config.election_ticks_max) * 4;
         let mut shared = Self {

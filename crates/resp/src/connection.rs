@@ -49,8 +49,6 @@ enum Slot {
 #[derive(Clone, Default, Debug)]
 pub struct Connection {
     input: Input,
-    /// Bytes not looked at yet, see [`Connection::hold`].
-    held: Vec<u8>,
     authenticated: bool,
     /// Replies leave in any order; `next_reply` only counts them.
     is_numbered: bool,
@@ -108,10 +106,6 @@ impl Connection {
             *data = &[];
             return None;
         }
-        if !self.held.is_empty() {
-            self.hold(data);
-            return None;
-        }
         loop {
             match self
                 .input
@@ -144,26 +138,10 @@ impl Connection {
         self.reply(seq, |replies| replies.error(&limits.refusal()));
     }
 
-    /// Keeps the rest of a read for later, without looking at it: there are too many requests
-    /// outstanding, or one that the next must wait for. Whatever comes meanwhile lines up behind it.
-    pub fn hold(&mut self, data: &mut &[u8]) {
-        if self.end.is_none() {
-            self.held.extend_from_slice(data);
-        }
-        *data = &[];
-    }
-
-    /// What was kept by [`Connection::hold`], to be read on from like a socket's bytes; what is not
-    /// wanted of it yet can be held again.
-    #[must_use]
-    pub fn take_held(&mut self) -> Vec<u8> {
-        std::mem::take(&mut self.held)
-    }
-
-    /// How many bytes of input are in memory: held ones and an unfinished request.
+    /// How many bytes of an unfinished request are in memory.
     #[must_use]
     pub fn input_bytes(&self) -> usize {
-        self.held.len() + self.input.held_bytes()
+        self.input.held_bytes()
     }
 
     /// How many requests were given out and are not answered in turn yet.
@@ -317,7 +295,6 @@ impl Connection {
             self.parked = VecDeque::new();
         }
         self.input = Input::new();
-        self.held = Vec::new();
         self.transaction = None;
     }
 

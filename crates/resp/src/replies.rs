@@ -78,6 +78,7 @@ pub struct Replies<'a> {
     failure: Option<Box<[u8]>>,
     /// It is stored only until it is known to count.
     is_draft: bool,
+    size: usize,
 }
 
 impl<'a> Replies<'a> {
@@ -126,6 +127,7 @@ impl<'a> Replies<'a> {
             missing: 1,
             failure: None,
             is_draft: false,
+            size: 0,
         }
     }
 
@@ -180,6 +182,13 @@ impl<'a> Replies<'a> {
     #[must_use]
     pub fn missing(&self) -> i64 {
         self.missing
+    }
+
+    /// About how many bytes it has, the same for every sink. A burst ends by it on every replica, so another
+    /// way to count needs a level.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        self.size
     }
 
     /// Whether the reply is kept for a retry instead of being sent.
@@ -290,6 +299,7 @@ impl<'a> Replies<'a> {
         if !matches!(self.sink, Sink::Client(..)) {
             return self.bulk(bytes);
         }
+        self.size += bytes.len();
         if let Some((out, _)) = self.element(32) {
             put_header(out, b'$', bytes.len());
             if let Sink::Client(out, _) = &mut self.sink {
@@ -469,6 +479,7 @@ impl<'a> Replies<'a> {
     #[inline]
     fn element(&mut self, bytes: usize) -> Option<(&mut Vec<u8>, Form)> {
         self.missing -= 1;
+        self.size += bytes;
         if self.outcome == Outcome::Nothing {
             self.outcome = Outcome::Value;
         }

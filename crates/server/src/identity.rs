@@ -8,14 +8,14 @@
 //! The file is text, for people to read in an emergency:
 //!
 //! ```text
-//! kvorum manifest 4              the format; a newer one is refused
+//! kvorum manifest 5              the format; a newer one is refused
 //! crc32c 1a2b3c4d                over all bytes after this line
 //! { "state": "started", ... }    JSON: Manifest
 //! ```
 //!
-//! Format 4 is format 3 of a directory with data of a higher level (see `kvorum_kv::level`): programs that
-//! know only format 3 would take its log for damaged, so they must not start on it. Until the level is raised
-//! the file stays as they know it, and an upgrade can be undone.
+//! Formats 3, 4 and 5 differ only in the level of the directory's data: 1, 2 or 3 (see `kvorum_kv::level`).
+//! An older program would take the log of a higher level for damaged, so it must not start on it. Until the
+//! level is raised the file stays as that program knows it, and an upgrade can be undone.
 //!
 //! A node is *prepared* before it is *started*. Between the two lies the decision that every named node
 //! is prepared; only a started node ever takes part in anything.
@@ -30,7 +30,7 @@ use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{ClusterId, GroupId, NodeId, ReplicaId, SlotSet};
 use kvorum_cluster as founding;
 use kvorum_cluster::MANAGER;
-use kvorum_node::{GroupSpec, LEVEL_FIRST};
+use kvorum_node::{GroupSpec, LEVEL_FIRST, LEVEL_MAX};
 use serde::{Deserialize, Serialize};
 
 use crate::config::Advertised;
@@ -41,11 +41,16 @@ use kvorum_secret::{Secret, from_hex, random, random_id, to_hex};
 /// Name of the manifest in the data directory.
 pub const MANIFEST_FILE: &str = "MANIFEST";
 /// The newest format that is read.
-const FORMAT: u32 = 4;
+const FORMAT: u32 = format_of(LEVEL_MAX as u32);
 /// The oldest one, of directories whose data has the first level.
 const FORMAT_FIRST: u32 = 3;
 const TITLE: &str = "kvorum manifest ";
 const CHECKSUM: &str = "crc32c ";
+
+/// The format for a directory with data of this level.
+const fn format_of(level: u32) -> u32 {
+    FORMAT_FIRST + level - LEVEL_FIRST
+}
 
 /// One cluster as it is made: the same on all of its nodes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -506,10 +511,7 @@ impl Manifest {
     fn encode(&self) -> Vec<u8> {
         let mut body = serde_json::to_vec_pretty(self).expect("a manifest can be written as JSON");
         body.push(b'\n');
-        let format = match self.level {
-            LEVEL_FIRST => FORMAT_FIRST,
-            _ => FORMAT,
-        };
+        let format = format_of(self.level);
         let mut text = format!("{TITLE}{format}\n{CHECKSUM}{:08x}\n", crc32c(&body)).into_bytes();
         text.extend_from_slice(&body);
         text
@@ -533,7 +535,7 @@ impl Manifest {
         if format < FORMAT_FIRST {
             return Err(format!(
                 "a kvorum before the first release wrote this file (format {format}, this version \
-                 reads {FORMAT_FIRST} and {FORMAT}): export the data with the version that wrote it"
+                 reads {FORMAT_FIRST} to {FORMAT}): export the data with the version that wrote it"
             ));
         }
         let (checksum, body) = split_line(rest).ok_or(damaged)?;
@@ -610,7 +612,7 @@ mod tests {
     #[test]
     fn another_format_is_refused_by_name() {
         let text = String::from_utf8(manifest().encode()).expect("text");
-        for (other, word) in [("manifest 5", "newer"), ("manifest 2", "before")] {
+        for (other, word) in [("manifest 6", "newer"), ("manifest 2", "before")] {
             let other = text.replacen("manifest 3", other, 1);
             let refused = Manifest::parse(other.as_bytes()).expect_err("refused");
             assert!(refused.contains(word), "{refused}");

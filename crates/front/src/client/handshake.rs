@@ -158,6 +158,7 @@ pub(crate) fn same_bytes(expected: &[u8], given: &[u8]) -> bool {
 pub(crate) fn reset(client: &mut Client, seq: u32, users: &Users) {
     client.log_out(users.default_user());
     (client.is_readonly, client.watched) = (false, Vec::new());
+    client.orders_by_key = None;
     let (connection, profile) = (&mut client.connection, &mut client.profile);
     profile.listens = [0; 3];
     connection.take_transaction();

@@ -1,10 +1,11 @@
 //! One entry for each client connection, the table of them, and how replies get into them.
 
+mod backlog;
 pub(crate) mod command;
 pub(crate) mod handshake;
 pub(crate) mod profile;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::{Index, IndexMut};
 use std::sync::Arc;
 
@@ -15,13 +16,14 @@ use kvorum_resp::{ArgsBuf, Connection, OutBuf, Outcome, Replies, Version};
 use crate::catalog::Change;
 use crate::held::Held;
 use crate::limits::{
-    CLIENT_HELD_BYTES_MAX, CLIENT_REQUEST_BYTES_MAX, CLIENT_REQUESTS_MAX, CONNECTION_REQUESTS_MAX,
+    ALL_HELD_BYTES_MAX, CLIENT_REQUEST_BYTES_MAX, CLIENT_REQUESTS_MAX, CONNECTION_REQUESTS_MAX,
     LISTENER_BYTES_MAX, OUTPUT_BYTES_MAX, OUTPUT_BYTES_PAUSE,
 };
 use crate::monitor::Monitors;
 use crate::route::survey::Findings;
 use crate::users::user::User;
 use crate::{Door, Effect, Front, Order, Origin, Stamp};
+use backlog::Backlog;
 use profile::Profile;
 
 /// Names a request: its connection, its number there, and what it is counted as.
@@ -66,6 +68,10 @@ pub(crate) struct Client {
     pub(crate) is_readonly: bool,
     /// It has sent KVORUM.ROUTED.
     pub(crate) is_routed: bool,
+    /// What it has chosen in place of the setting `pipeline-order`.
+    pub(crate) orders_by_key: Option<bool>,
+    /// Of a link: what the members of its unanswered bursts are counted as.
+    pub(crate) bursts: BTreeMap<u32, Vec<Stamp>>,
     /// The names of the keys that it watches, with the version that each had.
     pub(crate) watched: Vec<(Vec<u8>, i64)>,
     pub(crate) order: Order,
@@ -79,10 +85,9 @@ pub(crate) struct Client {
     pub(crate) late: Option<Box<OutBuf>>,
     /// What the nodes were asked for its present request.
     pub(crate) findings: Option<Box<Findings>>,
-    /// The bytes of its pieces.
+    /// The bytes of its pipeline and its pieces.
     pub(crate) request_bytes: usize,
-    /// Its connection keeps bytes that were not looked at.
-    pub(crate) has_input: bool,
+    pub(crate) backlog: Backlog,
     /// It is closed once all that it has sent is answered.
     pub(crate) has_ended: bool,
     /// It listens, and does not read what it is told.
@@ -96,11 +101,6 @@ impl Client {
         self.origin != Origin::Client
     }
 
-    /// Whether it is a router's link, and the router can read a catalog.
-    pub(crate) fn takes_catalogs(&self) -> bool {
-        self.router_http.is_some() && self.is_challenged
-    }
-
     /// Whether it gets something without asking again.
     pub(crate) fn is_passive(&self, monitors: &Monitors) -> bool {
         let profile = &self.profile;
@@ -109,7 +109,10 @@ impl Client {
 
     /// Whether its next request must wait: for an earlier one, or for room.
     pub(crate) fn must_wait(&self) -> bool {
-        !self.held.is_empty() || self.awaits.is_some() || self.has_enough_pieces()
+        !self.held.is_empty()
+            || self.awaits.is_some()
+            || self.backlog.is_choked
+            || self.has_enough_pieces()
     }
 
     fn has_enough_pieces(&self) -> bool {
@@ -124,12 +127,21 @@ impl Client {
         self.is_deaf || self.connection.output_bytes() > OUTPUT_BYTES_MAX
     }
 
-    /// Whether so much of it waits inside that it should not be read.
-    fn is_full(&self) -> bool {
+    /// Whether so many of its requests or replies wait inside that no further input should run.
+    pub(crate) fn is_busy(&self) -> bool {
         self.connection.outstanding() >= CONNECTION_REQUESTS_MAX
             || self.has_enough_pieces()
             || self.connection.output_bytes() >= OUTPUT_BYTES_PAUSE
-            || self.has_input && self.connection.input_bytes() >= CLIENT_HELD_BYTES_MAX
+    }
+
+    /// How many bytes of its input are in memory and have not run.
+    pub(crate) fn input_bytes(&self) -> usize {
+        self.connection.input_bytes() + self.backlog.bytes()
+    }
+
+    /// Whether it should not be read.
+    fn is_full(&self) -> bool {
+        self.backlog.is_full() || self.is_busy() && !self.backlog.is_choked
     }
 }
 
@@ -144,6 +156,8 @@ pub(crate) struct Clients {
     pub(crate) deaf: u64,
     /// Clients that may have output, be full or be closing; each once.
     touched: Vec<ConnId>,
+    /// Clients that were paused, were choked or had a backlog at the end of a turn since the last tick.
+    slowed: BTreeSet<ConnId>,
 }
 
 impl Clients {
@@ -227,7 +241,8 @@ impl Clients {
                 continue;
             };
             client.is_touched = false;
-            if client.has_ended && client.held.is_empty() && !client.has_input {
+            client.backlog.end_turn();
+            if client.has_ended && client.held.is_empty() && client.backlog.is_empty() {
                 client.connection.close_when_answered();
             }
             if !client.connection.output().is_empty() {
@@ -242,8 +257,38 @@ impl Clients {
                     false => Effect::Resume(conn),
                 });
             }
+            if client.is_paused || client.backlog.is_choked || !client.backlog.is_empty() {
+                self.slowed.insert(conn);
+            }
         }
         self.touched = touched;
+    }
+
+    /// At a tick: notes which clients are choked, and gives those whose input may be able to go on.
+    pub(crate) fn look_at_slowed(&mut self) -> BTreeSet<ConnId> {
+        let slowed = std::mem::take(&mut self.slowed);
+        let backlogs = slowed
+            .iter()
+            .filter_map(|conn| Some(self.get(*conn)?.backlog.bytes()));
+        let has_room = backlogs.sum::<usize>() < ALL_HELD_BYTES_MAX;
+        for conn in &slowed {
+            if let Some(client) = self.touch(*conn) {
+                let is_stuck = client.connection.output().len() >= OUTPUT_BYTES_PAUSE;
+                client.backlog.is_choked = is_stuck
+                    && has_room
+                    && !client.is_link()
+                    && client.connection.is_authenticated();
+            }
+        }
+        slowed
+    }
+
+    /// The links of the routers that can read pushes.
+    pub(crate) fn routers(&self) -> Vec<ConnId> {
+        let routers = self
+            .iter()
+            .filter(|client| client.router_http.is_some() && client.is_challenged);
+        routers.map(|client| client.profile.conn).collect()
     }
 }
 
@@ -285,6 +330,18 @@ impl Front {
             let before = connection.output_bytes();
             let outcome = connection.reply(seq, write);
             self.told_bytes += connection.output_bytes().saturating_sub(before) as u64;
+            if !client.backlog.is_empty() || !client.held.is_empty() {
+                self.resumed.insert(conn);
+            }
+            if let Some(members) = client
+                .bursts
+                .remove(&seq)
+                .filter(|_| outcome == Outcome::Value)
+            {
+                return members
+                    .into_iter()
+                    .for_each(|stamp| self.statistics.answered(stamp, outcome));
+            }
             if !client.spanned.is_empty() {
                 client.spanned.retain(|_, request| *request != seq);
             }
@@ -294,9 +351,6 @@ impl Front {
                 if let Some(late) = client.late.take().filter(|late| !late.is_empty()) {
                     connection.push(|replies| replies.encoded(&late.to_vec()));
                 }
-            }
-            if client.has_input || !client.held.is_empty() {
-                self.resumed.insert(conn);
             }
             outcome
         } else {
@@ -311,6 +365,7 @@ impl Front {
         if !self.messages.unsent.is_empty() {
             self.publish_unsent(asked, outcome == Outcome::Value);
         }
+        self.maybe_end_flight(asked, outcome);
     }
 
     pub(crate) fn reply_error(&mut self, asked: Asked, text: impl AsRef<[u8]>) {

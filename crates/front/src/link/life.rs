@@ -2,6 +2,7 @@
 
 use kvorum_resp::answer::{Elements, Scanner};
 
+use super::bursts::BURSTS;
 use super::nodes::EAR;
 use super::serve::{CALLED, READY, proof};
 use super::{Awaited, State};
@@ -207,6 +208,7 @@ impl Front {
             self.introduce(index, false);
         }
         self.nodes.was_reached = true;
+        self.follow_bursts();
         self.pieces.wake(u64::MAX);
         if index == EAR {
             self.hear_anew();
@@ -221,6 +223,10 @@ impl Front {
             READY => self.woken(Via::Link(id), elements.integer()? as u64),
             CATALOG => self.hear_catalog(elements.text()?),
             RANGES => self.hear_ranges(elements.text()?),
+            BURSTS => {
+                self.nodes[id.index].takes_bursts = elements.integer()? == 1;
+                self.follow_bursts();
+            }
             CALLED => self.show(None, &String::from_utf8_lossy(elements.text()?)),
             word => self.heard(word, elements)?,
         }

@@ -67,6 +67,12 @@ impl Map {
         }
     }
 
+    /// The first slot of the run that has this one. One shard has all slots of a run.
+    pub(crate) fn run_of(&self, slot: Slot) -> Option<u16> {
+        let ((first, last), _) = self.replicas.range(..=(slot.get(), u16::MAX)).next_back()?;
+        (slot.get() <= *last).then_some(*first)
+    }
+
     /// How many slots have a known owner.
     pub(crate) fn known(&self) -> usize {
         self.owners.iter().flatten().count()

@@ -17,6 +17,7 @@
 //! there is one encoding. `crates/front/tests/it` tests both kinds through moves, failovers and broken
 //! links.
 
+mod bursts;
 pub(crate) mod ear;
 mod keys;
 mod life;
@@ -143,6 +144,7 @@ pub(crate) struct Link {
     /// What waits for the link to be up or to have room.
     pub(crate) backlog: VecDeque<Ticket>,
     pub(crate) is_numbered: bool,
+    takes_bursts: bool,
     /// Why the node did not take the password. The secret may open the link all the same.
     login_error: Option<String>,
     /// What the node wants proofs of, the key that it has had one by, and the last key that was offered.

@@ -8,6 +8,7 @@
 //! on a link:
 //! KVORUM.LINK PROOF proof                      -> OK; of the secret that replaces the one of its opening
 //! KVORUM.LINK SCRIPTS hash ... | FORGET        -> the texts of scripts | OK
+//! KVORUM.LINK BURST|READS ...                  -> many commands: see `kvorum_kv::burst`
 //! KVORUM.LINK AT slot command ...              -> the command, with this slot as its home
 //! KVORUM.LINK CALLS ON|OFF                     -> OK; pushes of what the link's scripts call
 //! KVORUM.AWAIT number [command ... | STILL]    -> a try of a waiter, a question, or its end
@@ -84,14 +85,16 @@ impl Front {
     pub(crate) fn serve_link(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Ran {
         let Call { asked, args, .. } = *call;
         let (client, keys) = (&self.clients[asked.conn], self.config.links);
-        let challenge = proof(&keys.salt, &client.profile.serial.to_le_bytes());
+        let challenge = || proof(&keys.salt, &client.profile.serial.to_le_bytes());
         let word = args.iter().nth(2).unwrap_or_default();
         let proved = || {
             let mut accepted = [keys.key, keys.other].into_iter().flatten();
-            accepted.find(|key| same_bytes(&proof(key, &challenge), word))
+            accepted.find(|key| same_bytes(&proof(key, &challenge()), word))
         };
         match (&args.get(1).to_ascii_lowercase()[..], client.is_link()) {
+            (b"burst" | b"reads", true) => self.serve_burst(call, (args, None), groups),
             (b"challenge", _) => {
+                let challenge = challenge();
                 self.clients[asked.conn].is_challenged = true;
                 self.reply(asked, |replies| replies.bulk(&challenge));
             }
@@ -139,6 +142,9 @@ impl Front {
     fn run_at_home(&mut self, call: &Call<'_>, groups: &mut dyn Groups) {
         let (home, args) = (parse_slot(call.args.get(2)), call.args.skip(3));
         let spec = kvorum_kv::find(args).ok();
+        if spec.is_some_and(|spec| spec.name == call.spec.name) {
+            return self.serve_burst(call, (args, home), groups);
+        }
         let has_home = |spec: &&Spec| {
             spec.is_of_shards() && !matches!(spec.keys, Keys::None | Keys::Wrapped { .. })
         };

@@ -11,6 +11,7 @@ use super::pieces::{Class, Owner, Piece, PieceId, Stage, Ticket};
 use crate::limits::{ANSWER_GRACE_TICKS, OUTPUT_BYTES_MAX, REDIRECTS_AT_ONCE};
 use crate::link::serve::parse_slot;
 use crate::planted::Bug;
+use crate::users::login::USERS_CHANGED;
 use crate::{Door, Front, NO_PRIMARY, OVER_AN_ENTRY, TOO_LARGE, TRY_AT};
 
 /// Said of a request that was refused again and again by redirects.
@@ -149,6 +150,11 @@ impl Front {
     pub(crate) fn try_later(&mut self, id: PieceId, refusal: &[u8]) {
         self.pieces.recall(id);
         let piece = &mut self.pieces[id];
+        if piece.spec.keys == Keys::Burst {
+            // Only the members that need this shard are to wait.
+            self.nodes.want_map();
+            return self.finish(id, &Answer::Refused(refusal));
+        }
         piece.refusal = Some(refusal.to_vec());
         if let Owner::Manager(node) = &mut piece.owner {
             // That node may be gone, and any other knows who leads now.
@@ -202,10 +208,12 @@ impl Front {
     /// Refuses what a client has sent before its user's rights were known here, unless a back end has it.
     pub(crate) fn refuse_pieces_of(&mut self, conn: kvorum_base::ConnId) {
         for id in self.pieces.overdue(u64::MAX) {
-            let is_due =
-                |piece: &Piece| piece.asked.conn == conn && !is_handed(piece) && !piece.is_in_doubt;
+            let is_due = |piece: &Piece| {
+                let may_be_own = piece.asked.conn == conn || matches!(piece.owner, Owner::Burst(_));
+                may_be_own && !is_handed(piece) && !piece.is_in_doubt
+            };
             if self.pieces.get(id).is_some_and(is_due) {
-                self.finish(id, &Answer::Refused(crate::users::login::USERS_CHANGED));
+                self.finish(id, &Answer::Refused(USERS_CHANGED));
             }
         }
     }
@@ -260,6 +268,8 @@ impl Front {
                     None => answer.tell(replies),
                 });
             }
+            Owner::Burst(number) => self.burst_answered(number, answer),
+            Owner::Reads(part) => self.reads_answered(asked.conn, part, answer),
             Owner::Watch => self.watch_answered(asked, piece.args.as_args(), answer),
             Owner::Part(part) => self.part_answered(&piece, part, answer),
             Owner::Sweep => self.sweep_answered(&piece, answer),

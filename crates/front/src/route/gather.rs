@@ -194,7 +194,7 @@ fn opened<'a>(lists: &[&'a [u8]]) -> Vec<Elements<'a>> {
 }
 
 /// Makes one reply of those to the parts of a command.
-fn merge(how: Merge, parts: &[&[u8]], part_of_key: &[u32], replies: &mut Replies<'_>) {
+pub(crate) fn merge(how: Merge, parts: &[&[u8]], part_of_key: &[u32], replies: &mut Replies<'_>) {
     match how {
         Merge::Ok => replies.ok(),
         Merge::Sum => {

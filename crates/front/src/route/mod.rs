@@ -1,4 +1,4 @@
-//! Requests that the front end brings to their shards itself, as pieces: one for each slot.
+//! Requests that the front end brings to their shards itself, as pieces.
 //!
 //! All requests of one-Redis clients go this way. Of a cluster client only those do whose answer is not
 //! simply passed on: WATCH, waits and sweeps. Its pieces stay in this process, and it gets their redirects.
@@ -6,9 +6,11 @@
 //! A piece keeps a copy of its words, since it may have to be sent again. The reads of a client that has
 //! said READONLY go to the ports for replicas, in turn.
 //!
-//! A request over several slots goes to the shard of its first key, which borrows the other keys. The
-//! request waits until its client has nothing else in flight, and so does a script that may use undeclared
-//! keys. MGET, MSET, DEL and their like wait only for requests of their own slots.
+//! A request over several slots goes to the shard of its first key, which borrows the other keys.
+//!
+//! Mostly a pipeline says when a request may go ([`crate::pipeline`]). Where only each key keeps its order, a
+//! request over slots waits until its client has nothing else in flight, and so does a script that may use
+//! undeclared keys. MGET, MSET, DEL and their like then wait only for requests of their own slots.
 
 pub(crate) mod answers;
 pub(crate) mod gather;
@@ -45,6 +47,14 @@ impl Front {
                 || kvorum_kv::is_of_manager(spec)
                 || kvorum_kv::named_view(spec, args).is_some()
         };
+        let is_full =
+            self.pieces.bytes() + self.pipelines.bytes() + args.payload_bytes() > REQUEST_BYTES_MAX;
+        if !is_full {
+            if let Some(role) = self.role_in_pipeline(call) {
+                return self.join_pipeline(call, Some(role));
+            }
+            self.after_pipeline(asked)?;
+        }
         match slot_of_keys(keys_of(spec, args)) {
             Ok(None) if sweeps::is_sweep(spec) => return self.sweep(call, SlotSet::all()),
             // A node of the first release does not check all of a transaction.
@@ -52,9 +62,7 @@ impl Front {
                 self.reply_error(asked, refusal.text());
             }
             Ok(None) if names_slots() => self.reply_error(asked, OF_NODES),
-            _ if self.pieces.bytes() + args.payload_bytes() > REQUEST_BYTES_MAX => {
-                self.reply_error(asked, FULL);
-            }
+            _ if is_full => self.reply_error(asked, FULL),
             // A command without keys goes to the first slot.
             Ok(slot) if names_all_keys(spec, args) => {
                 self.after_spanning(asked, slot)?;
@@ -86,14 +94,23 @@ impl Front {
         self.clients[asked.conn]
             .spanned
             .extend(slots().map(|slot| (slot, asked.seq)));
-        if spec.is_read() {
+        self.send_in_turn(call);
+        Ok(())
+    }
+
+    /// Sends a request on keys that need not wait for any other of its client.
+    pub(crate) fn send_in_turn(&mut self, call: &Call<'_>) {
+        let (spec, args) = (call.spec, call.args);
+        let slot = keys_of(spec, args).first_slot();
+        if merge_of(spec).is_none() || slot_of_keys(keys_of(spec, args)).is_ok() {
+            self.send(call, slot, Owner::Client);
+        } else if spec.is_read() {
             self.gather(call, Goal::Moment { tries: 1 });
         } else if let Err(refusal) = kvorum_kv::resolve(spec, args, &mut Vec::new()) {
-            self.reply_error(asked, refusal.text());
+            self.reply_error(call.asked, refusal.text());
         } else {
-            self.send(call, keys_of(spec, args).first_slot(), Owner::Whole);
+            self.send(call, slot, Owner::Whole);
         }
-        Ok(())
     }
 
     /// Lets a request go on only when no earlier one of its client has taken one of these slots.
@@ -113,6 +130,7 @@ impl Front {
         if call.door != Door::Redis || !matches!(slot_of_keys(keys()), Ok(Some(_))) {
             self.after_earlier(call.asked)?;
         }
+        self.after_pipeline(call.asked)?;
         self.after_spanning(call.asked, keys().map(slot_of))?;
         self.clients[call.asked.conn].awaits = Some(call.asked.seq);
         Ok(keys().first_slot())
@@ -122,15 +140,24 @@ impl Front {
     pub(crate) fn send(&mut self, call: &Call<'_>, slot: Slot, owner: Owner) {
         let is_by_range = self.config.planted_in_nodes.has(Bug::QueuedByRange);
         let range = is_by_range.then(|| self.ranges.range_of(call.spec, call.args));
-        let mut piece = Piece::new(call, range.flatten().unwrap_or(slot), owner);
-        self.nodes.are_needed |= call.door == Door::Redis;
-        if let Some(client) = self.clients.get_mut(call.asked.conn) {
+        self.send_piece(Piece::new(
+            call,
+            call.args.into(),
+            range.flatten().unwrap_or(slot),
+            owner,
+        ));
+    }
+
+    pub(crate) fn send_piece(&mut self, mut piece: Piece) {
+        let Piece { asked, owner, .. } = piece;
+        self.nodes.are_needed |= piece.door == Door::Redis;
+        if let Some(client) = self.clients.get_mut(asked.conn) {
             client.request_bytes += piece.args.memory_bytes();
             // The others are read here, in version 2.
             if !matches!(owner, Owner::Sweep | Owner::InOrder | Owner::Survey(_)) {
-                piece.version = client.connection.version(call.asked.seq);
+                piece.version = client.connection.version(asked.seq);
             }
-            let is_passed_on = matches!(owner, Owner::Client | Owner::Part(_));
+            let is_passed_on = matches!(owner, Owner::Client | Owner::Part(_) | Owner::Reads(_));
             piece.at_replica = client.is_readonly && piece.class == Class::Read && is_passed_on;
         }
         self.pieces.push(piece);

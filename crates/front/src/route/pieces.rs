@@ -1,6 +1,6 @@
 //! Requests on their way: pieces, and the queues that keep their order.
 //!
-//! A piece is what one shard can answer: a client's request, or the part of one whose keys lie in one slot.
+//! A piece is what one shard can answer: a burst, a request, or the part of one whose keys lie in one slot.
 //! It has a copy of its words, since it may have to be sent again. Pieces of one client and slot stand in one
 //! queue, in the order in which the client sent them. A queue is why nothing overtakes:
 //!
@@ -82,6 +82,10 @@ pub(crate) enum Owner {
     Post(u64),
     /// A request over several slots that went as a whole, and is split if it cannot be one step.
     Whole,
+    /// The pipelines whose members are in the burst of this number.
+    Burst(u64),
+    /// The reads of a pipeline, as their part of this number.
+    Reads(u32),
     Nobody,
 }
 
@@ -138,7 +142,8 @@ pub(crate) struct Piece {
 type QueueKey = (ConnId, u32);
 
 impl Piece {
-    pub(crate) fn new(call: &Call<'_>, slot: Slot, owner: Owner) -> Self {
+    /// A piece of this request, with these words.
+    pub(crate) fn new(call: &Call<'_>, args: ArgsBuf, slot: Slot, owner: Owner) -> Self {
         let class = match call.spec.keys {
             Keys::Wrapped { .. } => Class::Once,
             _ if matches!(owner, Owner::Post(_)) || kvorum_kv::is_repeatable(call.spec) => {
@@ -153,7 +158,7 @@ impl Piece {
             slot,
             owner,
             spec: call.spec,
-            args: call.args.into(),
+            args,
             version: Version::Resp2,
             class,
             home: None,

@@ -19,7 +19,6 @@ use super::denials::Case;
 use super::user::{User, hash_of};
 use crate::Front;
 use crate::client::Client;
-use crate::held::Held;
 use crate::listeners::Kind;
 
 pub(crate) const USERS_CHANGED: &[u8] =
@@ -183,7 +182,7 @@ impl Front {
             let named = self.users.get(&client.profile.user);
             let user = certified.or(named.filter(|user| user.made_ms == client.user_made_ms));
             let Some(user) = user.cloned() else {
-                self.refuse_held(conn, |_| true);
+                self.refuse_held(conn, |_, _| true);
                 self.expel(conn);
                 continue;
             };
@@ -195,12 +194,10 @@ impl Front {
             };
             client.connection.set_authenticated(is_in);
             if is_first && (!is_in || !user.rights.are_all()) {
-                self.refuse_held(conn, |_| true);
                 self.refuse_pieces_of(conn);
+                self.refuse_held(conn, |_, _| true);
             }
-            self.refuse_held(conn, |held| {
-                user.rights.check(held.spec, held.args.as_args()).is_err()
-            });
+            self.refuse_held(conn, |spec, args| user.rights.check(spec, args).is_err());
             let is_passive = self.clients[conn].is_passive(&self.monitors);
             if was_in && !is_in && is_passive || !self.may_go_on(conn, &user) {
                 self.expel(conn);
@@ -208,11 +205,16 @@ impl Front {
         }
     }
 
-    /// Refuses held requests that were let in by rights which are outdated. Logins go on.
-    fn refuse_held(&mut self, conn: ConnId, is_outdated: impl Fn(&Held) -> bool) {
+    /// Refuses waiting requests that were let in by rights which are outdated. Logins go on.
+    fn refuse_held(&mut self, conn: ConnId, is_outdated: impl Fn(&'static Spec, Args<'_>) -> bool) {
+        self.recall_shared_bursts();
+        self.refuse_members(conn, USERS_CHANGED, |_, member| {
+            is_outdated(member.spec, member.args.as_args())
+        });
         let held = std::mem::take(&mut self.clients[conn].held).into_iter();
-        let (refused, kept): (Vec<_>, Vec<_>) =
-            held.partition(|held| !held.spec.flags.has(Flags::NO_AUTH) && is_outdated(held));
+        let (refused, kept): (Vec<_>, Vec<_>) = held.partition(|held| {
+            !held.spec.flags.has(Flags::NO_AUTH) && is_outdated(held.spec, held.args.as_args())
+        });
         self.clients[conn].held = kept.into();
         for held in refused {
             self.reject(held.asked, held.args.as_args(), USERS_CHANGED);

@@ -95,9 +95,12 @@ impl World {
             planted,
             planted_in_nodes: kvorum_base::Planted::default(),
         };
+        // These nodes take no bursts. The simulator tests those, with real nodes.
+        let mut front = Front::new(config);
+        front.set_bursts(false);
         Self {
             prng: Prng::new(seed),
-            front: Front::new(config),
+            front,
             own,
             taken: Vec::new(),
             awaited: BTreeSet::new(),

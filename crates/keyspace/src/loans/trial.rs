@@ -1,4 +1,5 @@
-//! Commands that go to a large value, so that the value need not travel.
+//! Commands that go to their keys, so that no value need travel: those of a burst, or those of a transaction
+//! on a large value.
 //!
 //! 1. The lender runs them as it locks the key, keeps their replies, and takes the step back.
 //! 2. The home runs the rest of the transaction with those replies in their places. If the transaction is
@@ -43,11 +44,17 @@ impl Keyspace {
             return Vec::new();
         }
         let bytes_max = self.ceiling.max(self.logical_bytes());
+        self.step.room_for_trial = bytes_max - self.logical_bytes();
         self.begin_undo();
         let replies = self.run_trial((id, self.clock), trial, run);
         let has_room = self.logical_bytes() <= bytes_max;
         self.end_undo(true);
         if has_room { replies } else { Vec::new() }
+    }
+
+    /// By how many logical bytes the first run of a trial may let the keys grow.
+    pub fn room_for_trial(&self) -> u64 {
+        self.step.room_for_trial
     }
 
     /// At the home: the replies of a loan's trial, as long as they are true.

@@ -25,7 +25,23 @@ pub struct Wants {
     pub all_here: bool,
 }
 
+/// The trial of a burst begins with an empty block.
+const OF_BURST: &[u8] = &[0];
+
+/// The commands of a trial, if it is that of a burst. Then the home gets only the replies, and no key.
+pub fn trial_of_burst(trial: &[u8]) -> Option<&[u8]> {
+    trial.strip_prefix(OF_BURST)
+}
+
 impl Wants {
+    /// The beginning of a lender's part of a burst.
+    pub fn for_burst() -> Self {
+        Self {
+            trial: OF_BURST.to_vec(),
+            ..Self::default()
+        }
+    }
+
     /// Whether nothing is needed.
     pub fn is_empty(&self) -> bool {
         self.keys.is_empty() && !self.is_all()

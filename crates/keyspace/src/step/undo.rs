@@ -30,6 +30,7 @@ pub(super) struct Undo {
     saved: BTreeSet<Name>,
     /// How many events, calls and messages were noted before.
     noted: (usize, usize, usize),
+    lookups: (u64, u64),
 }
 
 #[derive(Debug)]
@@ -72,7 +73,13 @@ impl Keyspace {
             self.scripts.noted_len(),
             self.aftermath.messages.len(),
         );
+        self.step.undo.lookups = self.lookups();
         self.step.undo.is_on = true;
+    }
+
+    /// Whether what runs now may still be taken back.
+    pub fn is_undoable(&self) -> bool {
+        self.step.undo.is_on
     }
 
     /// A key is about to be written.
@@ -183,6 +190,7 @@ impl Keyspace {
             self.events
                 .iter_mut()
                 .for_each(|all| all.noted.truncate(events));
+            self.reset_lookups(self.step.undo.lookups);
             self.scripts.forget_from(calls);
             self.aftermath.messages.truncate(messages);
         }

@@ -19,6 +19,14 @@ const NONDETERMINISTIC: &[&str] = &["nondeterministic_output"];
 
 /// The commands.
 pub(super) const SPECS: &[Spec] = &[
+    Spec::node("kvorum.order", -1, NodeCommand::Order)
+        .flags(Flags::FAST.with(Flags::NOSCRIPT))
+        .categories(Categories::CONNECTION)
+        .docs(
+            Group::Kvorum,
+            "kvorum",
+            "Tells or sets what keeps its order in this connection's pipelines: CONNECTION or KEY.",
+        ),
     connection(Spec::node("ping", -1, NodeCommand::Ping))
         .flags(Flags::FAST)
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])

@@ -151,6 +151,11 @@ impl<'a> Decoded<'a> {
         positions.map(|at| self.argument(at))
     }
 
+    /// One of the arguments, for as long as the bytes live.
+    pub(super) fn lasting(&self, argument: &[u8]) -> &'a [u8] {
+        &self.bytes[argument.as_ptr().addr() - self.bytes.as_ptr().addr()..][..argument.len()]
+    }
+
     fn argument(&self, at: usize) -> &'a [u8] {
         let range = &self.ranges()[at];
         &self.bytes[range.start as usize..range.end as usize]

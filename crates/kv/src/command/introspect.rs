@@ -90,6 +90,7 @@ fn describe(spec: &Spec, replies: &mut Replies<'_>) {
         | Keys::Counted { .. }
         | Keys::Wrapped { .. }
         | Keys::Transaction
+        | Keys::Burst
         | Keys::Streams { .. } => (0, 0, 0),
     };
     replies.array(10);
@@ -161,7 +162,7 @@ fn describe_keys(spec: &Spec, replies: &mut Replies<'_>) {
         Keys::Streams { from } => (from, Found::Halved),
         // Its second key is among the hints.
         Keys::Storing { .. } => (1, one),
-        Keys::Wrapped { .. } | Keys::Transaction => (0, Found::Unknown),
+        Keys::Wrapped { .. } | Keys::Transaction | Keys::Burst => (0, Found::Unknown),
     };
     let has_first = !spec.first_access.is_empty();
     let has_rest = !matches!(spec.keys, Keys::Storing { .. });

@@ -11,6 +11,7 @@
 
 mod bitfield;
 mod bits;
+pub mod burst;
 pub(crate) mod catalog;
 mod collections;
 mod conditional;
@@ -549,6 +550,8 @@ impl<'a> KeysOf<'a> {
         let mut listed = match keys {
             Keys::Transaction if name == 0 => transaction::keys_of_request(args),
             Keys::Transaction => transaction::keys_of_logged(args),
+            Keys::Burst if name == 0 => burst::keys_of_request(args),
+            Keys::Burst => burst::keys_of_logged(args),
             Keys::Counted { .. } | Keys::Storing { .. } | Keys::Streams { .. } => {
                 let positions = told(keys, args.len(), name, |at| args.get(at));
                 positions.map(|at| args.get(at)).collect()

@@ -59,6 +59,7 @@ pub enum NodeCommand {
     Await,
     Range,
     Routed,
+    Order,
     Multi,
     Exec,
     Discard,
@@ -219,6 +220,7 @@ impl NodeCommand {
             | Self::Await
             | Self::Range
             | Self::Routed
+            | Self::Order
             | Self::Multi
             | Self::Exec
             | Self::Discard

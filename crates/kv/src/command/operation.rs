@@ -12,7 +12,7 @@ use crate::command::refusal::Refusal;
 use crate::command::session::Session;
 use crate::command::spec::{Flags, Keys, Spec};
 use crate::command::transaction::Transaction;
-use crate::command::{KeysOf, resolve_at, resolve_into, table};
+use crate::command::{KeysOf, burst, resolve_at, resolve_into, table};
 
 /// One step of a shard.
 #[derive(Clone, Debug)]
@@ -66,6 +66,21 @@ impl<'a> Operation<'a> {
         KeysOf::new(&self.spec.keys, self.args, 0)
     }
 
+    /// Whether it is a burst.
+    #[must_use]
+    #[inline]
+    pub fn is_burst(&self) -> bool {
+        matches!(self.spec.keys, Keys::Burst)
+    }
+
+    /// Whether a burst has such a member.
+    pub fn has_member(&self, is_such: &dyn Fn(&Operation<'_>) -> bool) -> bool {
+        let mut members = burst::members(self.args);
+        members.any(|member| {
+            Operation::parse(member.spec, member.args()).is_ok_and(|one| is_such(&one))
+        })
+    }
+
     /// Whether it goes through the log. A read in a session does.
     #[must_use]
     #[inline]
@@ -84,6 +99,7 @@ impl<'a> Operation<'a> {
                     .commands()
                     .filter_map(table::of_request)
                     .any(grows),
+                None if self.is_burst() => self.has_member(&|member| member.needs_memory()),
                 None => grows(self.spec),
             }
     }

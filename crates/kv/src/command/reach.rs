@@ -6,8 +6,8 @@ use kvorum_resp::Args;
 
 use crate::command::spec::{Group, Keys, ONE_KEY, Spec, Spread};
 use crate::command::{
-    Command, Operation, Transaction, keys_of_applied, ranges, session, strings, sweep, table,
-    transaction,
+    Command, Operation, Transaction, burst, keys_of_applied, ranges, session, strings, sweep,
+    table, transaction,
 };
 use crate::without_rights;
 
@@ -66,7 +66,7 @@ pub(crate) fn announce(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) {
 fn announce_in_step(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) {
     match spec.keys {
         Keys::None if is_about_all(spec) => keyspace.need_all_here(),
-        Keys::Wrapped { .. } | Keys::Transaction => {}
+        Keys::Wrapped { .. } | Keys::Transaction | Keys::Burst => {}
         _ if spec.group == Group::Scripting => {}
         _ => {
             let needs_value = reads_values(spec, args);
@@ -80,6 +80,7 @@ fn each_plain(spec: &Spec, args: Args<'_>, each: &mut dyn FnMut(&Spec, Args<'_>,
     match spec.keys {
         Keys::Wrapped { .. } => each_plain(session::wrapped(args).1, args.skip(1), each),
         Keys::Transaction => transaction::each_logged(args, |spec, args| each(spec, args, true)),
+        Keys::Burst => burst::each_logged(args, |spec, args| each_plain(spec, args, each)),
         _ => each(spec, args, false),
     }
 }
@@ -126,6 +127,7 @@ impl Operation<'_> {
     #[inline]
     pub fn finds_keys(&self) -> bool {
         match &self.transaction {
+            None if self.is_burst() => self.has_member(&|member| member.finds_keys()),
             None => finds_keys(self.spec),
             Some(transaction) => transaction
                 .commands()
@@ -142,6 +144,7 @@ impl Operation<'_> {
 pub fn names_all_keys(spec: &'static Spec, args: Args<'_>) -> bool {
     match spec.keys {
         Keys::Wrapped { .. } | Keys::Transaction => parts_name_all_keys(spec, args),
+        Keys::Burst => burst::names_all_keys(args),
         _ if spec.name.starts_with("eval") => calls_only_named_keys(without_rights(args.get(1))),
         _ => !finds_keys(spec),
     }
@@ -165,7 +168,7 @@ fn parts_name_all_keys(spec: &'static Spec, args: Args<'_>) -> bool {
 
 /// Whether `redis` and `KEYS` stand in a script only as `redis.call('command of one key', KEYS[number]`, and
 /// the script has no other way to reach them.
-fn calls_only_named_keys(text: &[u8]) -> bool {
+pub(super) fn calls_only_named_keys(text: &[u8]) -> bool {
     let is_letter = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
     let words = text.chunk_by(|one, next| is_letter(one) && is_letter(next));
     // A call over several lines is not trusted: its beginning may be a comment.

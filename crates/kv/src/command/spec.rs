@@ -155,6 +155,8 @@ pub enum Keys {
     },
     /// Those that a transaction watches, and those of the commands in it.
     Transaction,
+    /// Those of the members of a burst.
+    Burst,
     /// The first half of what is behind the word STREAMS.
     Streams {
         /// From which argument on clients may look for the word.
@@ -548,7 +550,7 @@ impl Spec {
         match self.run {
             Run::Read(_) | Run::Long(_) | Run::Write { .. } => match self.keys {
                 Keys::None => !matches!(self.group, Group::Kvorum),
-                Keys::Wrapped { .. } | Keys::Transaction => false,
+                Keys::Wrapped { .. } | Keys::Transaction | Keys::Burst => false,
                 _ => true,
             },
             Run::Pure(_) => true,

@@ -6,10 +6,10 @@ use kvorum_resp::Args;
 
 use crate::command::spec::Spec;
 use crate::command::{
-    bitfield, bits, catalog, conditional, connection, counting, dump, expiry, fence, functions,
-    geo, hashes, hyperloglog, introspect, keys, listing, lists, mark, object, pubsub, ranges,
-    renaming, scan, scripts, server, session, sets, sort, sorted, streams, strings, subsequence,
-    sweep, transaction, view,
+    bitfield, bits, burst, catalog, conditional, connection, counting, dump, expiry, fence,
+    functions, geo, hashes, hyperloglog, introspect, keys, listing, lists, mark, object, pubsub,
+    ranges, renaming, scan, scripts, server, session, sets, sort, sorted, streams, strings,
+    subsequence, sweep, transaction, view,
 };
 
 /// The families.
@@ -219,7 +219,7 @@ const fn index_names() -> [Option<&'static Spec>; NAME_PLACES] {
 }
 
 const fn index_operations() -> [Option<&'static Spec>; OPERATIONS] {
-    let mut places: [Option<&'static Spec>; OPERATIONS] = [None; OPERATIONS];
+    let mut places = with_operation([None; OPERATIONS], &burst::LOGGED);
     let mut family = 0;
     while family < FAMILIES.len() {
         let mut number = 0;

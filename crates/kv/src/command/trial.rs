@@ -4,16 +4,20 @@
 use kvorum_base::Reader;
 use kvorum_base::cursor::put_block;
 use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::loans::trial_of_burst;
 use kvorum_resp::{Args, Replies};
 
 use crate::command::encode::Encoder;
 use crate::command::spec::{Group, Keys};
 use crate::command::transaction::{Logged, commands_of, put_answer};
-use crate::command::{Command, keys_of_applied, run, session};
+use crate::command::{Command, burst, keys_of_applied, run, session};
 use crate::limits::{KEPT_REPLY_BYTES_MAX, TRANSACTION_UNITS_MAX};
 
 /// Runs the commands of a trial and gives their replies; nothing if they take too long or reply too much.
 pub fn run_trial(keyspace: &mut Keyspace, trial: &[u8]) -> Vec<u8> {
+    if let Some(commands) = trial_of_burst(trial) {
+        return burst::run_trial(keyspace, commands);
+    }
     let (mut commands, mut all) = (Reader::new(trial), Vec::new());
     let spent_max = keyspace.meter().certain() + TRANSACTION_UNITS_MAX;
     while let Ok(command) = commands.block("command").map(Command::decode) {

@@ -30,9 +30,8 @@ commands with Redis 8 and Valkey 9.
   or is refused with the reason. A transaction skips its remaining commands after a fifth of a second of work.
 - **Overload.** A node that is behind with its writes holds further ones until it has room, so a pipeline
   keeps its order. If the shard makes no progress until the deadline, the reply is `CLUSTERDOWN`.
-- **Pipelines.** At ports 7151 and 7379, a client's pipelined writes to one slot take one commit each. They
-  do not time out while earlier writes of the pipeline get answers. Writes to different slots, writes in one
-  `MULTI`, and a cluster client's writes share commits.
+- **Pipelines.** At ports 7151 and 7379, the commands of a connection [keep their order](pipelines.md) and
+  share commits. They do not time out while earlier commands of the pipeline get answers.
 - **Memory.** A node at its limit (`maxmemory`) refuses commands that need more memory with `OOM`, also in
   the middle of a pipeline or a transaction. kvorum evicts nothing.
 - **Time.** A key or a hash field expires when the clock in the log has passed its deadline, on all replicas

@@ -12,7 +12,7 @@ use kvorum_resp::{ArgsBuf, Replies};
 
 use crate::support::{SECRET, keyspace_of_level, run, send, view_and_load};
 
-const SINCE: LockedAt = (Term(1), Index(1));
+pub(crate) const SINCE: LockedAt = (Term(1), Index(1));
 
 /// The keys `b`, `c` and `a` lie in the shards 0, 1 and 2.
 pub(crate) fn shard(number: u16) -> Keyspace {
@@ -78,8 +78,8 @@ fn step_with(
     result.map(|()| String::from_utf8_lossy(&reply).into_owned())
 }
 
-struct Cluster {
-    shards: [Keyspace; 3],
+pub(crate) struct Cluster {
+    pub(crate) shards: [Keyspace; 3],
     prng: Prng,
     /// Of ten pieces, after so many the receiver begins anew from a snapshot.
     restarts: u64,
@@ -88,7 +88,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    fn new(seed: u64, restarts: u64) -> Self {
+    pub(crate) fn new(seed: u64, restarts: u64) -> Self {
         Self {
             shards: [0, 1, 2].map(shard),
             prng: Prng::new(seed),
@@ -99,7 +99,12 @@ impl Cluster {
     }
 
     /// Every piece comes twice.
-    fn carry(&mut self, parcel: &Bytes, to: usize, receive: impl Fn(&mut Keyspace, &ParcelPiece)) {
+    pub(crate) fn carry(
+        &mut self,
+        parcel: &Bytes,
+        to: usize,
+        receive: impl Fn(&mut Keyspace, &ParcelPiece),
+    ) {
         self.sent_bytes += parcel.len();
         let mut offset = 0;
         while offset < parcel.len() {
@@ -167,6 +172,7 @@ impl Cluster {
             match result {
                 Ok(reply) => return reply,
                 Err(TakenBack::NoRoom) => return "no room".to_owned(),
+                Err(TakenBack::Abandoned) => return "abandoned".to_owned(),
                 Err(TakenBack::TooLarge) => return "too large".to_owned(),
                 Err(TakenBack::Wants(more)) => drop(wants.merge(more)),
             }
@@ -220,7 +226,7 @@ const COMMANDS: &[&str] = &[
     "SCAN 0 COUNT 100 TYPE list",
 ];
 
-fn draw_command(prng: &mut Prng) -> String {
+pub(crate) fn draw_command(prng: &mut Prng) -> String {
     let text = match prng.below(60) {
         0 => "FLUSHALL",
         1 => "FLUSHDB",

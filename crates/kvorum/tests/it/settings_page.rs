@@ -57,6 +57,9 @@ Other processes follow a change within a second. The reply to a change of `maxme
 /// Takes any value, and changes nothing.
 const NOTIFICATIONS: &str = "notify-keyspace-events";
 
+/// Takes words, and not numbers.
+const ORDER: &str = "pipeline-order";
+
 /// A setting that CONFIG SET changes. A node is asked whether these are all, and have these bounds.
 struct Changeable {
     name: &'static str,
@@ -223,6 +226,7 @@ fn config_set(port: u16) -> String {
             read_only.push(format!("`{name}`"));
         }
     }
+    assert_eq!(changeable.extract_if(.., |name| *name == ORDER).count(), 1);
     assert_eq!(changeable, CHANGEABLE.map(|setting| setting.name));
 
     let mut section = CONFIG_SET.to_owned();
@@ -242,6 +246,13 @@ fn config_set(port: u16) -> String {
         let name = format!("`{name}`");
         section += &row(&[&name, &values, setting.otherwise, setting.meaning]);
     }
+    assert!(takes(ORDER, "key") && takes(ORDER, "connection"));
+    section += &row(&[
+        &format!("`{ORDER}`"),
+        "`connection` or `key`",
+        "`connection`",
+        "What keeps its order in [pipelines](../use/pipelines.md)",
+    ]);
     section += &format!(
         "\n- `requirepass` sets the only password of [the user `default`](../operate/access.md#the-user-default).\n  \
          It takes `default` as a password like any other.\n\

@@ -98,7 +98,7 @@ fn words(line: &str) -> Vec<&str> {
 }
 
 /// The texts and numbers in a reply.
-fn flat(reply: &Reply) -> String {
+pub(crate) fn flat(reply: &Reply) -> String {
     match reply {
         Reply::Simple(text) | Reply::Error(text) | Reply::Bulk(Some(text)) => text.clone(),
         Reply::Integer(number) => number.to_string(),

@@ -221,6 +221,10 @@ fn nodes_of_0_2_0_are_upgraded_one_by_one_under_load() {
         }
     });
     assert_last_node_runs(&nodes, "0.2.0");
+    assert_eq!(
+        eventually(nodes[0].redis_port(), &["KVORUM.ORDER"]),
+        bulk("key")
+    );
     under_load(&mut nodes, &all_ports, &mut prober, |nodes, _, _| {
         wait_until_settled(nodes);
         wait_and_listen(&all_ports);
@@ -235,6 +239,10 @@ fn nodes_of_0_2_0_are_upgraded_one_by_one_under_load() {
         assert!(prober.all_say(NEW));
     });
     assert_keys_span_shards();
+    wait_for("the order of connections", || {
+        (eventually(nodes[0].redis_port(), &["KVORUM.ORDER"]) == bulk("connection")).then_some(())
+    });
+    assert_shut_out(&dir, &mut nodes, released);
 }
 
 #[test]

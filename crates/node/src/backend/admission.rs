@@ -18,6 +18,7 @@ use crate::group::batch::BatchNumber;
 use crate::limits::BLOCKED_TRY_TICKS;
 use crate::moves::state::Whereabouts;
 use crate::store::Store;
+use crate::transactions::bursts::patience_ticks;
 
 /// Said of a slot that is just being moved. Nothing was done.
 pub(crate) const MOVING: &str = "TRYAGAIN the slot is being moved to another shard";
@@ -158,12 +159,18 @@ impl Store {
         (at, slot): (usize, Slot),
         (way, is_behind_write): (Way, bool),
     ) -> Admission {
-        let (group, is_write) = (&self.groups[at], request.operation.is_write());
+        let is_write = request.operation.is_write();
         let Operation { spec, args, .. } = *request.operation;
         // A cluster client's sweep was counted when it was spread.
-        if request.is_routed || request.to.origin == Origin::Client || spec.keys != Keys::None {
+        if request.operation.is_burst() {
+            self.count_members(at, request.operation);
+        } else if request.is_routed
+            || request.to.origin == Origin::Client
+            || spec.keys != Keys::None
+        {
             self.shared.counters.count_request(is_write);
         }
+        let group = &self.groups[at];
         // Many clients wait for work that does not come. A majority is asked whether that is so, as for a
         // read, so they cost the log nothing.
         let waits_in = group.keyspace().filter(|_| request.waits);
@@ -175,10 +182,12 @@ impl Store {
             if let Err(text) = encode(request.operation, &mut command, self.command_bytes_max) {
                 return Admission::Refused(text);
             }
-            let patience = request
-                .waits
-                .then_some(self.shared.now_tick + BLOCKED_TRY_TICKS);
-            let deadline_tick = request.deadline_tick.min(patience.unwrap_or(u64::MAX));
+            let patience = match request.operation.is_burst() {
+                true => Some(patience_ticks(&self.shared.config)),
+                false => request.waits.then_some(BLOCKED_TRY_TICKS),
+            };
+            let until_tick = patience.map_or(u64::MAX, |ticks| self.shared.now_tick + ticks);
+            let deadline_tick = request.deadline_tick.min(until_tick);
             self.groups[at].begin_transaction(
                 to,
                 command,

@@ -2,10 +2,11 @@
 //!
 //! - [`admission`]: which group takes a request; [`keyless`]: if it names no key; [`room`]: if it has room;
 //! - [`reach`]: whether it needs other shards, or may meet a lock; [`series`]: if it repeats a command;
-//! - [`long`]: reads that take long, a little in each turn;
+//! - [`long`]: reads that take long, a little in each turn; [`bursts`]: the commands of pipelines;
 //! - [`cluster_commands`], [`info`], [`wait_command`]: what cluster clients ask about node and cluster.
 
 pub(crate) mod admission;
+mod bursts;
 pub(crate) mod cluster_commands;
 mod info;
 mod keyless;
@@ -145,6 +146,21 @@ impl Groups for Store {
 
     fn slot_of(&self, name: &[u8]) -> Slot {
         self.slot_of_key(name)
+    }
+
+    fn replica_of(&self, slot: Slot) -> Option<usize> {
+        self.slot_table.group_of(slot)
+    }
+
+    fn versions(&self, replica: usize, names: &[&[u8]]) -> Option<Vec<u8>> {
+        kvorum_kv::burst::versions(self.groups.get(replica)?.keyspace()?, names)
+    }
+
+    fn lacks(&self, name: &[u8]) -> bool {
+        let keyspace = self.keyspace_of(self.slot_of_key(name));
+        keyspace.is_some_and(|keyspace| {
+            keyspace.serves(name) && keyspace.found(keyspace.locate(name)).is_none()
+        })
     }
 
     fn submit(&mut self, request: &Request<'_>, order: Option<&mut Order>) -> Admission {

@@ -44,6 +44,9 @@ impl Store {
         has_many_slots: bool,
     ) -> Result<Way, Admission> {
         let operation = request.operation;
+        if operation.is_burst() {
+            return self.way_of_burst(group, operation, request.home.is_some());
+        }
         let level = group.keyspace().map(Keyspace::level);
         if level.is_some_and(|level| !operation.is_known_at(level)) {
             self.keep_out_of_log(group, request)?;
@@ -146,16 +149,15 @@ impl Store {
     /// Whether a group's level is being raised, or may be as soon as the other nodes are heard.
     fn is_about_to_lend(&self, group: &Group) -> bool {
         let shared = &self.shared;
-        let has_just_begun = shared.now_tick < 2 * u64::from(shared.config.election_ticks_max);
         let level = shared.common_level(&group.raft.membership().nodes);
-        let level = level.or(has_just_begun.then_some(shared.config.level_max));
+        let level = level.or(shared.has_just_begun().then_some(shared.config.level_max));
         let level = level.map(u32::from).max(group.level_ahead());
         level.is_some_and(|level| Rule::Loans.holds_at(level))
     }
 }
 
 /// The words of COPY and MOVE do not have the name of a key in another database.
-fn hides_key(operation: &Operation<'_>) -> bool {
+pub(super) fn hides_key(operation: &Operation<'_>) -> bool {
     let is_one = |words: kvorum_resp::Args<'_>| {
         let mut names = [b"copy", b"move"].iter();
         names.any(|name| words.get(0).eq_ignore_ascii_case(*name))

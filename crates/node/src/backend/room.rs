@@ -46,7 +46,7 @@ impl Store {
             (!group.reads.has_room()).then_some(Admission::Later(READS_BEHIND, 0))
         } else if !self.shared.log.writable() {
             Some(Admission::Refused(DISK_FULL.into()))
-        } else if request.operation.needs_memory() && self.memory_is_full(group) {
+        } else if self.memory_is_full(group) && request.operation.needs_memory() {
             Some(Admission::Refused(OUT_OF_MEMORY.into()))
         } else if request.was_held && request.to.origin == Origin::Client && group.admits_held {
             None

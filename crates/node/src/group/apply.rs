@@ -221,6 +221,8 @@ impl Group {
         state.keyspace.set_ceiling(commands.ceiling());
         let mut left = commands.clone();
         left.skip_to(state.begun);
+        let (applied_before, lookups) =
+            (shared.counters.commands_applied, state.keyspace.lookups());
         let (count, is_done) = run_commands(
             state,
             ((entry.term, entry.index), left.clone()),
@@ -233,8 +235,12 @@ impl Group {
             self.raft.is_leader(),
             &mut clients.front,
         );
+        if !self.raft.is_leader() {
+            state.keyspace.reset_lookups(lookups);
+        }
         if !self.raft.is_leader() && entry.index > self.last_recovered {
-            shared.counters.replicated += count as u64;
+            shared.counters.replicated +=
+                (shared.counters.commands_applied - applied_before).max(count as u64);
         }
         if !is_done {
             left.by_ref().take(count).for_each(drop);

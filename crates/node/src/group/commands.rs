@@ -56,7 +56,9 @@ pub(crate) fn run_commands(
             break false;
         }
         decode_group(&mut commands, &mut group);
-        keyspace.warm(group.iter().flat_map(|(_, command)| command), Command::keys);
+        let decoded = group.iter().flat_map(|(_, command)| command);
+        // A burst fetches its own keys.
+        keyspace.warm(decoded.filter(|command| !command.is_burst()), Command::keys);
         keyspace.warm_slots();
         for (logged, command) in &group {
             if is_over(count, clients.spent(keyspace)) {
@@ -119,7 +121,7 @@ fn run_command(
     shared: &mut Shared,
     clients: &mut Clients,
 ) {
-    shared.counters.commands_applied += 1;
+    shared.counters.commands_applied += command.count();
     let (reach, fixed, trials, bytes) = match is_step(logged) {
         true if let LoanStep::Run(fixed, trials, bytes) = step_of(logged) => {
             (Reach::Cluster, fixed, trials, bytes)

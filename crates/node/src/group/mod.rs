@@ -102,7 +102,7 @@ pub(crate) struct Group {
     pub(crate) primary_hint: Option<NodeId>,
     next_checkpoint_tick: u64,
     /// The highest level of its state and of any entry in its log: who cannot apply that is sent neither.
-    level: u32,
+    pub(crate) level: u32,
     /// Where this replica has proposed a higher level last, as primary.
     level_proposed: Option<(Term, Index)>,
     /// When it last applied an entry, or a part of one.

@@ -9,6 +9,7 @@ use kvorum_kv::{
 };
 use kvorum_resp::Replies;
 
+use super::bursts::DISSOLVED;
 use crate::backend::{Clients, Draft};
 use crate::format::loans::LoanStep;
 use crate::manager::meetings::Meetings;
@@ -67,18 +68,30 @@ pub(crate) fn run_as_step(
         // Locks are all that makes it a step, and a pinned view could not be taken back.
         return Err(Wants::default());
     }
-    if trials
+    let tried = trials
         .iter()
-        .any(|id| keyspace.trial_replies(*id).is_none())
+        .map(|id| keyspace.trial_replies(*id).map(<[u8]>::to_vec));
+    let Some(tried) = tried.collect::<Option<Vec<_>>>() else {
+        return match to.filter(|_| command.is_burst()) {
+            Some(to) => {
+                clients.front.refuse(to, DISSOLVED.as_bytes());
+                Ok(())
+            }
+            None => Err(Wants::default()),
+        };
+    };
+    let apply = |keyspace: &mut Keyspace, replies: &mut Replies<'_>| match command.is_burst()
+        && !tried.is_empty()
     {
-        return Err(Wants::default());
-    }
+        true => command.apply_with_trials(keyspace, &tried, replies),
+        false => command.apply(keyspace, replies),
+    };
     let (mut draft, mut long) = (Draft::default(), None);
     let ran = keyspace.step(reach, fixed, |keyspace| match to {
         Some(_) if let Some(work) = command.begin(keyspace) => long = Some(work),
-        Some(_) => draft.write(|replies| command.apply(keyspace, replies)),
+        Some(_) => draft.write(|replies| apply(keyspace, replies)),
         None if command.spec().is_read() => {}
-        None => command.apply(keyspace, &mut Replies::nobody()),
+        None => apply(keyspace, &mut Replies::nobody()),
     });
     if ran.is_ok() {
         trials.iter().for_each(|id| keyspace.end_trial(*id));
@@ -87,10 +100,11 @@ pub(crate) fn run_as_step(
         (Err(TakenBack::Wants(wants)), ..) => return Err(wants),
         (_, None, _) => {}
         (Err(TakenBack::NoRoom), Some(to), _) => clients.front.refuse(to, OUT_OF_MEMORY.as_bytes()),
-        (Err(TakenBack::TooLarge), Some(to), _) => {
+        (Err(TakenBack::TooLarge), Some(to), _) if !command.is_burst() => {
             meetings.count_too_large(command.keys());
             clients.front.refuse(to, TOO_LARGE.as_bytes());
         }
+        (Err(_), Some(to), _) => clients.front.refuse(to, DISSOLVED.as_bytes()),
         (Ok(()), Some(to), Some(work)) => clients.long_reads.begin(to, work, &mut clients.front),
         (Ok(()), Some(to), None) => draft.send(to, &mut clients.front),
     }

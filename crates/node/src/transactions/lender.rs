@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kvorum_base::{SlotSet, Term};
-use kvorum_kv::loans::{LoanId, LockedAt, Name, ParcelPiece, Wants};
-use kvorum_kv::{Keyspace, answer_question};
+use kvorum_kv::loans::{LoanId, LockedAt, Name, ParcelPiece, Wants, trial_of_burst};
+use kvorum_kv::{Keyspace, Rule, answer_question};
 
 use super::primary::{Primary, Proposed};
 use super::queue::Reserved;
@@ -82,7 +82,7 @@ impl Primary<'_> {
         let Some(ask) = self.work.lender.asks.remove(&id) else {
             return;
         };
-        if !self.keyspace.can_lend(&ask.wants) {
+        if !self.keyspace.can_lend(&ask.wants) || !self.may_try(&ask.wants) {
             return self.tell(id.home, id, LoanNote::NotHere);
         }
         let (mut bytes, mut large) = (0, Vec::new());
@@ -121,10 +121,24 @@ impl Primary<'_> {
         }
     }
 
+    /// The trial of a burst needs its level. And it writes, so it must not keep a move from catching up.
+    fn may_try(&self, wants: &Wants) -> bool {
+        let is_held_back = |name: &Name| {
+            self.driver
+                .holds_back(self.keyspace.slot_of(name), self.shared.now_tick)
+        };
+        trial_of_burst(&wants.trial).is_none()
+            || self.keyspace.follows(Rule::Bursts)
+                && (self.driver.is_idle() || !wants.keys.keys().any(is_held_back))
+    }
+
     /// The locks that a step would meet if it joined the open batch now.
     pub(super) fn locks_in_the_way(&self, wants: &Wants) -> BTreeSet<LoanId> {
         let (loans, lender) = (self.keyspace.loans(), &self.work.lender);
         let stays = |id: &LoanId| lender.returning.get(id) != Some(&true);
+        if lender.lending.is_empty() && !loans.locks().keys().any(stays) {
+            return BTreeSet::new();
+        }
         if wants.is_all() {
             return loans
                 .locks()

@@ -7,6 +7,7 @@
 //! - [`queue`]: who gets which keys next;
 //! - [`requests`]: requests that wait at their home; [`reads`]: reads that wait for a lock;
 //! - [`home`] and [`lender`]: the two ends of a loan; [`large`]: values that should not travel;
+//! - [`bursts`]: the commands of pipelines, which go to their keys;
 //! - [`primary`]: steps into the log and messages to the other end, again until they have arrived.
 //!
 //! # Rules
@@ -38,6 +39,7 @@
 //!   lock.
 
 pub(crate) mod apply;
+pub(crate) mod bursts;
 mod home;
 mod large;
 mod lender;

@@ -18,6 +18,7 @@ use crate::format::loans::{LoanMessage, LoanNote, LoanStep, put_step};
 use crate::group::Group;
 use crate::group::batch::{BatchNumber, Batches};
 use crate::limits::{LOAN_LOOK_TICKS, LOAN_PIECE_BYTES, LOAN_RETRY_TICKS};
+use crate::moves::driver::Driver;
 use crate::moves::state::{Moves, Whereabouts};
 use crate::shared::Shared;
 use crate::store::command_bytes_max;
@@ -47,6 +48,7 @@ pub(super) struct Primary<'a> {
     pub(super) applied: Index,
     pub(super) keyspace: &'a Keyspace,
     moves: &'a Moves,
+    pub(super) driver: &'a Driver,
     pub(super) batches: &'a mut Batches,
     pub(super) work: &'a mut Transactions,
     pub(super) shared: &'a mut Shared,
@@ -61,6 +63,7 @@ impl<'a> Primary<'a> {
             applied: state.applied,
             keyspace: &state.keyspace,
             moves: &state.moves,
+            driver: &group.driver,
             batches: &mut group.batches,
             work: &mut group.transactions,
             shared,

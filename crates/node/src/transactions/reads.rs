@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use kvorum_base::{Bug, GroupId, Index};
 use kvorum_front::{Origin, ReplyTo, RequestKey};
 use kvorum_kv::loans::{LoanId, Wants};
-use kvorum_kv::{Keyspace, Reach, Rule, Spec, finds_keys, keys_of, meets_all_locks};
+use kvorum_kv::{Keys, Keyspace, Reach, Rule, Spec, finds_keys, keys_of, meets_all_locks};
 use kvorum_resp::Args;
 
 use super::Transactions;
@@ -75,6 +75,21 @@ impl LockedRead {
         // The next entry may be applied in part.
         let upto = wants.all_here.then_some(applied.next());
         Self { age, wants, upto }
+    }
+
+    /// The other members of a burst should not wait long for the key of one.
+    fn patience_ticks(&self, spec: &Spec, keyspace: &Keyspace, shared: &Shared) -> u64 {
+        match spec.keys {
+            Keys::Burst
+                if self
+                    .locks(keyspace)
+                    .any(|lock| !shared.hears_primary_of(lock.home)) =>
+            {
+                0
+            }
+            Keys::Burst => super::bursts::patience_ticks(&shared.config),
+            _ => shared.config.deadline_ticks,
+        }
     }
 
     fn locks<'a>(&'a self, keyspace: &'a Keyspace) -> impl Iterator<Item = LoanId> {
@@ -179,7 +194,7 @@ impl Transactions {
                 }),
                 Err(text) => clients.front.refuse(to, &text),
             }
-        } else if waited_ticks + 1 >= shared.config.deadline_ticks {
+        } else if waited_ticks + 1 >= read.patience_ticks(spec, keyspace, shared) {
             let obstacle = read
                 .locks(keyspace)
                 .next()

@@ -9,7 +9,7 @@
 //! 2. While that key comes, another script takes the 7.
 //!
 //! So a request that has found new keys twice *guards* its keys: younger ones that name any wait behind it.
-//! If that does not help, all younger scripts do.
+//! If that does not help, all younger scripts do. A burst guards at once, since its runs cost more.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -18,6 +18,7 @@ use kvorum_front::{Origin, ReplyTo, TOO_LARGE};
 use kvorum_kv::loans::{LoanId, Wants};
 use kvorum_kv::{Command, Fixed, Operation, Reach};
 
+use super::bursts::{DISSOLVED, Planned, patience_ticks};
 use super::home::Stage;
 use super::large::LargeKeys;
 use super::primary::Primary;
@@ -81,7 +82,9 @@ pub(super) struct Request {
     pub(super) has_moved: bool,
     finds_keys: bool,
     /// How many of its runs have found new keys.
-    findings: u32,
+    pub(super) findings: u32,
+    is_burst: bool,
+    planned: Option<Planned>,
     fixed: Option<Fixed>,
     /// The loans with all that it wants of other shards, while none of them has ended.
     pub(super) loans: Vec<LoanId>,
@@ -146,8 +149,11 @@ impl Requests {
             decoded.finds_keys(),
             decoded.spec().is_read(),
         );
+        let is_burst = decoded.is_burst();
         self.bytes += command.len();
         let request = Request {
+            is_burst,
+            planned: None,
             to: ReplyTo { is_read, ..to },
             command,
             reach,
@@ -231,7 +237,12 @@ impl Primary<'_> {
             {
                 if !request.loans.is_empty() && !request.wants.is_all() {
                     let meetings = &mut self.shared.manager.meetings;
-                    meetings.count(request.names(), request.hauled);
+                    match request.is_burst {
+                        // Otherwise pipelines of random keys would pull all slots together.
+                        true => Command::decode(&request.command)
+                            .each_member(|names| meetings.count(names, None)),
+                        false => meetings.count(request.names(), request.hauled),
+                    }
                 }
                 requests.remove(age);
             }
@@ -261,10 +272,11 @@ impl Primary<'_> {
             let age = match (ages.get(&to.key()), command) {
                 (Some(age), _) => *age,
                 (None, Some(command)) if has_room => {
-                    let (age, deadline_tick) = (
-                        work.next_age(self.group),
-                        now_tick + self.shared.config.deadline_ticks,
-                    );
+                    let ticks = match Command::decode(&command).is_burst() {
+                        true => patience_ticks(&self.shared.config),
+                        false => self.shared.config.deadline_ticks,
+                    };
+                    let (age, deadline_tick) = (work.next_age(self.group), now_tick + ticks);
                     work.requests
                         .add(age, to, (command, reach), (deadline_tick, false));
                     age
@@ -305,8 +317,13 @@ impl Primary<'_> {
             if let Some(text) = self
                 .refusal_of(request, age)
                 .or_else(|| self.plan_for_large(request))
+                .or_else(|| {
+                    let is_in_trouble =
+                        request.is_burst && (gathered.is_err() || self.is_wasteful(request));
+                    is_in_trouble.then(|| DISSOLVED.to_owned())
+                })
             {
-                if text == TOO_LARGE {
+                if text == TOO_LARGE && !request.is_burst {
                     let meetings = &mut self.shared.manager.meetings;
                     meetings.count_too_large(request.names());
                 }
@@ -318,11 +335,12 @@ impl Primary<'_> {
                 .inspect_err(|obstacle| request.obstacle = *obstacle)
                 .ok()?;
             let is_behind = guarded.is_all && request.finds_keys
-                || request
-                    .wants
-                    .keys
-                    .keys()
-                    .any(|name| guarded.keys.contains(name));
+                || !guarded.keys.is_empty()
+                    && request
+                        .wants
+                        .keys
+                        .keys()
+                        .any(|name| guarded.keys.contains(name));
             match waits.or(is_behind.then_some(Obstacle::Others)) {
                 Some(obstacle) => request.obstacle = obstacle,
                 None => proposed.extend(self.run(request, age).map(|batch| (batch, age))),
@@ -334,7 +352,7 @@ impl Primary<'_> {
                 .iter()
                 .for_each(|id| self.work.home.need(*id, age));
         }
-        if request.findings >= FINDINGS_TO_GUARD {
+        if request.findings + u32::from(request.is_burst) >= FINDINGS_TO_GUARD {
             guarded.keys.extend(request.wants.keys.keys().cloned());
             guarded.is_all |= request.findings >= FINDINGS_TO_EXCLUDE;
         }
@@ -382,6 +400,9 @@ impl Primary<'_> {
                     .is_some_and(|loan| !loan.holds_up(&request.wants))
             });
         if request.reach == Reach::Cluster && !has_loans {
+            if request.is_burst && !request.finds_keys {
+                request.planned = self.plan_burst(request, age)?;
+            }
             request.loans = self.loans_for(request, age)?;
         }
         let mut obstacle = locks.first().map(|lock| Obstacle::Home(lock.home));
@@ -398,15 +419,22 @@ impl Primary<'_> {
             }
         }
         self.recall(locks, age);
-        Ok(obstacle.or((!self.has_trials_applied(request)).then_some(Obstacle::Others)))
+        let is_ready = request.is_burst || self.has_trials_applied(request);
+        Ok(obstacle.or((!is_ready).then_some(Obstacle::Others)))
     }
 
     /// The loans that a request needs: those that there are, and a new one at each lender for the rest.
     fn loans_for(&mut self, request: &Request, age: Age) -> Result<Vec<LoanId>, Obstacle> {
-        let Wants {
-            keys, questions, ..
-        } = &request.wants;
-        let (mut loans, mut missing) = (Vec::new(), BTreeMap::<GroupId, Wants>::new());
+        let (
+            Wants {
+                keys, questions, ..
+            },
+            mut loans,
+        ) = match &request.planned {
+            Some(planned) => (&planned.wants, planned.trials.clone()),
+            None => (&request.wants, Vec::new()),
+        };
+        let mut missing = BTreeMap::<GroupId, Wants>::new();
         for (name, needs_value) in keys {
             if self.keyspace.serves(name) {
                 continue;
@@ -468,8 +496,13 @@ impl Primary<'_> {
 
     /// Puts a request into the open batch; but if a trial has failed, it asks for the values.
     fn run(&mut self, request: &mut Request, age: Age) -> Option<BatchNumber> {
-        let trials: Vec<LoanId> = self.trials_of(request).map(|(id, _)| id).collect();
-        let tried = (!trials.is_empty()).then(|| self.with_trials(request));
+        let (trials, tried) = if let Some(planned) = request.planned.take() {
+            (planned.trials, Some(Some(planned.command)))
+        } else {
+            let trials: Vec<LoanId> = self.trials_of(request).map(|(id, _)| id).collect();
+            let tried = (!trials.is_empty()).then(|| self.with_trials(request));
+            (trials, tried)
+        };
         if tried == Some(None) {
             request.large.values_mut().for_each(|trial| *trial = None);
             (request.loans, self.work.is_stirred) = (Vec::new(), true);

@@ -175,7 +175,11 @@ fn a_closing_connection_lets_go_of_its_input() {
     connection.close_when_answered();
     assert_eq!(connection.input_bytes(), 0);
     assert!(connection.take_transaction().is_none());
-    connection.hold(&mut &b"more"[..]);
+    assert!(
+        connection
+            .next_request_or_reply(&limits, &mut &b"more"[..], &mut scratch)
+            .is_none()
+    );
     assert_eq!(connection.input_bytes(), 0);
     assert!(connection.is_closing() && !connection.is_finished());
     connection.reply(0, |replies| replies.ok());

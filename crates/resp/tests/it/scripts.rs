@@ -4,7 +4,6 @@
 //! - `reply <seq> ok | bulk <text> | error <text> | integer <n> | null | boolean | map <k> <v>`
 //! - `push <text>`, `hello <seq> <version>`, `replies <seq> on|off|skip`, `close <seq>`, `quit`
 //! - `auth`, and `limits args=<n> bulk=<n> request=<n>`
-//! - `hold "<bytes>"` and `resume`
 //!
 //! Whatever a command puts into the output is shown and taken as written.
 
@@ -78,11 +77,6 @@ impl Runner for Client {
         let connection = &mut self.connection;
         match command.name.as_str() {
             "recv" => self.receive(&bytes(command.arg(0)?), &mut out),
-            "hold" => connection.hold(&mut bytes(command.arg(0)?).as_slice()),
-            "resume" => {
-                let held = connection.take_held();
-                self.receive(&held, &mut out);
-            }
             "reply" => self.reply(command)?,
             "push" => connection.push(|replies| {
                 replies.push(1);

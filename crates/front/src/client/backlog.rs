@@ -1,0 +1,72 @@
+//! Input of a client that is not looked at yet, since an earlier request must wait.
+//!
+//! Mostly the connection is then not read any further, and TCP slows the client down. But many clients write
+//! a whole pipeline before they read any reply:
+//!
+//! 1. The replies fill the socket, so the front end runs no more requests.
+//! 2. If it stopped reading too, the client would wait in its write for ever.
+//!
+//! So a client whose replies are stuck is *choked*, and may have a far longer backlog.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+
+use crate::limits::{CHOKED_HELD_BYTES_MAX, CLIENT_HELD_BYTES_MAX};
+
+/// What keeping one read takes beside its bytes.
+const CHUNK_BYTES: usize = 64;
+
+#[derive(Default, Debug)]
+pub(crate) struct Backlog {
+    chunks: VecDeque<Bytes>,
+    bytes: usize,
+    /// How many bytes were run in this turn.
+    run_bytes: usize,
+    pub(crate) is_choked: bool,
+}
+
+impl Backlog {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.chunks.is_empty()
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes + self.chunks.len() * CHUNK_BYTES
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.bytes()
+            >= if self.is_choked {
+                CHOKED_HELD_BYTES_MAX
+            } else {
+                CLIENT_HELD_BYTES_MAX
+            }
+    }
+
+    pub(crate) fn push(&mut self, data: &[u8]) {
+        if !data.is_empty() {
+            self.bytes += data.len();
+            self.chunks.push_back(Bytes::copy_from_slice(data));
+        }
+    }
+
+    /// The next bytes to run, unless this turn has had enough.
+    pub(crate) fn peek(&self) -> Option<Bytes> {
+        self.chunks
+            .front()
+            .filter(|_| self.run_bytes < 2 * CLIENT_HELD_BYTES_MAX)
+            .cloned()
+    }
+
+    /// So many of those bytes were run.
+    pub(crate) fn advance(&mut self, bytes: usize) {
+        (self.bytes, self.run_bytes) = (self.bytes - bytes, self.run_bytes + bytes);
+        self.chunks[0] = self.chunks[0].slice(bytes..);
+        self.chunks.pop_front_if(|chunk| chunk.is_empty());
+    }
+
+    pub(crate) fn end_turn(&mut self) {
+        self.run_bytes = 0;
+    }
+}

@@ -1,0 +1,92 @@
+//! What the groups do for the pipelines of front ends, beyond the admission of any request.
+
+use kvorum_front::Admission;
+use kvorum_kv::{Operation, Rule, burst, keys_of};
+
+use super::reach::{Way, hides_key};
+use crate::group::Group;
+use crate::store::Store;
+use crate::transactions::bursts::DISSOLVED;
+
+impl Store {
+    /// Whether the cluster takes bursts, or is about to. In doubt it does: a refused burst costs only time,
+    /// and a front end without bursts does not keep a connection's order.
+    pub(crate) fn takes_bursts(&self) -> bool {
+        let shared = &self.shared;
+        let serving = self
+            .groups
+            .iter()
+            .filter(|group| !group.served().is_empty());
+        let level = serving.map(|group| group.level).max();
+        if Rule::Bursts.holds_at(shared.topology.level_in_use.max(level.unwrap_or(0))) {
+            return true;
+        }
+        let is_in_doubt = level.is_none() || shared.has_just_begun();
+        let common = shared.common_level(&Default::default());
+        let coming = common.or(is_in_doubt.then_some(shared.config.level_max));
+        coming.is_some_and(|level| Rule::Bursts.holds_at(level.into()))
+    }
+
+    /// See [`Store::way_of`].
+    pub(super) fn way_of_burst(
+        &self,
+        group: &Group,
+        burst: &Operation<'_>,
+        has_moved: bool,
+    ) -> Result<Way, Admission> {
+        let dissolved = Err(Admission::Later(DISSOLVED, 0));
+        let Some(keyspace) = group
+            .keyspace()
+            .filter(|keyspace| keyspace.follows(Rule::Bursts))
+        else {
+            return dissolved;
+        };
+        let is_here = !has_moved && burst.names().all(|name| keyspace.serves(name));
+        if !burst.is_write() {
+            return if is_here { Ok(Way::Plain) } else { dissolved };
+        }
+        let is_held_back = |name| {
+            group
+                .driver
+                .holds_back(keyspace.slot_of(name), self.shared.now_tick)
+        };
+        if !group.driver.is_idle() && burst.names().any(is_held_back) {
+            return dissolved;
+        }
+        let has_ranges = keyspace.ordered() != 0;
+        if !is_here
+            || has_ranges && burst.has_member(&hides_key)
+            || group.transactions.requests.guards(burst)
+        {
+            return Ok(Way::Gathering);
+        }
+        match burst.finds_keys()
+            && (has_ranges || !kvorum_kv::names_all_keys(burst.spec, burst.args))
+        {
+            true => Ok(Way::Finding),
+            false => Ok(Way::Plain),
+        }
+    }
+
+    /// Counts the members of a burst as requests of a group, and as load of their ranges.
+    pub(super) fn count_members(&mut self, at: usize, burst: &Operation<'_>) {
+        let Group { state, tending, .. } = &mut self.groups[at];
+        let Some(state) = state
+            .as_ref()
+            .filter(|_| burst::runs_members(burst.spec, burst.args))
+        else {
+            return;
+        };
+        let (keyspace, shared) = (&state.keyspace, &mut self.shared);
+        for member in burst::members(burst.args) {
+            shared.counters.count_request(member.spec.is_write());
+            if keyspace.ordered() != 0
+                && let Some(name) = keys_of(member.spec, member.args()).next()
+                && shared.ranges.is_ordered(name)
+                && keyspace.serves(name)
+            {
+                tending.count(keyspace.slot_of(name), name, &shared.config.ranges);
+            }
+        }
+    }
+}
