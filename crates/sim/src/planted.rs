@@ -90,6 +90,10 @@ fn meant_for_loans(bug: Bug) -> &'static [&'static str] {
         Bug::FollowerReadsLocked | Bug::WatchedKeyNotLent | Bug::LateReturnApplied => {
             &["serializability"]
         }
+        Bug::PipelineUnordered
+        | Bug::ReadsUnchecked
+        | Bug::UnknownBurstRepeated
+        | Bug::UnconfirmedTrialRun => &["serializability"],
         Bug::ReturnKeepsVersion => &["transactions"],
         Bug::ScanPassesLocks => &["scan"],
         Bug::MarkSurvivesWrites | Bug::MarkPassesLocks => &["marks"],
@@ -138,7 +142,7 @@ pub fn needs(bug: Bug) -> &'static [Danger] {
         Bug::ClockStepsBack | Bug::LoanWithoutClock => &[Danger::ClockJump],
         Bug::LateReturnApplied => &[Danger::Weather],
         Bug::StaleOrderExecuted => &[Danger::Kill, Danger::FallingLeaders],
-        Bug::DeletedReplicaMadeAgain => &[Danger::Kill],
+        Bug::DeletedReplicaMadeAgain | Bug::UnknownBurstRepeated => &[Danger::Kill],
         Bug::WipedNodeReturns => &[Danger::Wipe],
         Bug::ManagerNotInSnapshot | Bug::ViewTakenAnew => &[Danger::Snapshot, Danger::Kill],
         _ => &[],
@@ -153,6 +157,10 @@ fn themes(bug: Bug) -> &'static [Theme] {
         | Bug::PipelinePassesLock
         | Bug::ProposedLockUnknown
         | Bug::LateReturnApplied
+        | Bug::PipelineUnordered
+        | Bug::ReadsUnchecked
+        | Bug::UnknownBurstRepeated
+        | Bug::UnconfirmedTrialRun
         | Bug::WatchedKeyNotLent => &[Theme::Appends],
         Bug::LockIgnored
         | Bug::HomeLeavesWithLoans
@@ -202,6 +210,7 @@ pub fn options(seed: u64, bug: Bug) -> Options {
     (options.changes, options.spares) = (false, 0);
     (options.is_seated, options.routers) = (false, 0);
     options.themes = themes(bug);
+    options.orders_by_key = bug == Bug::QueuedByRange;
     options.is_ordered = options.themes == [Theme::Ranges] || bug == Bug::LockStaysBehind;
     if !options.themes.is_empty() {
         // Loans meet each other most where the shards are well, and other clients are few.
@@ -240,6 +249,8 @@ pub fn options(seed: u64, bug: Bug) -> Options {
         Bug::OrderRepeated | Bug::ManagerNotInSnapshot | Bug::MoveClosedTooEarly => {
             (options.is_seated, options.shards) = (true, options.shards.max(2));
         }
+        // A node must die between a commit and its reply.
+        Bug::UnknownBurstRepeated => (options.calm_max, options.round_activities) = (ms(500), 60),
         Bug::ReturnShownEarly => options.segment_bytes = 32 << 10,
         // A late lock stands for one way to its home and back, and the copy of the return must come then.
         Bug::LateReturnApplied => (options.calm_max, options.latency) = (ms(2_000), ms(10)),

@@ -1,4 +1,4 @@
-//! Transactions over any keys happen whole, once, and in one order that respects real time.
+//! Transactions over any keys happen whole, once, and in one order that respects real time and pipelines.
 //!
 //! Clients only append to the keys that are judged here, and they never append a number twice. So the last
 //! read of a key shows the order of all writes to it, and every other read shows its place between two of
@@ -28,6 +28,8 @@ pub struct Transaction {
     pub returned: Time,
     /// What its client was told.
     pub outcome: Outcome<()>,
+    /// The number of its pipeline, if that keeps its order over all keys. Its members are listed in order.
+    pub pipeline: Option<usize>,
     /// What it did if it happened, by key and in its own order.
     pub accesses: Vec<(String, Access)>,
 }
@@ -63,6 +65,7 @@ pub fn check(transactions: &[Transaction], lists: &Lists) -> Result<(), String> 
             later[own].extend(writers.get(place).filter(|other| **other != own));
         }
     }
+    add_pipelines(&happened, &mut later);
     add_real_time(&happened, &mut later);
     let Some(cycle) = cycle(&later) else {
         return Ok(());
@@ -136,6 +139,23 @@ fn place(access: &Access, list: &[u64]) -> Option<usize> {
     }
 }
 
+/// A request comes after the answered ones before it in its pipeline. One with an unknown outcome may happen
+/// at any later time.
+fn add_pipelines(happened: &[&Transaction], later: &mut [Vec<usize>]) {
+    let mut last_done = BTreeMap::<usize, usize>::new();
+    for (own, transaction) in happened.iter().enumerate() {
+        let Some(pipeline) = transaction.pipeline else {
+            continue;
+        };
+        if let Some(before) = last_done.get(&pipeline) {
+            later[*before].push(own);
+        }
+        if transaction.outcome == Outcome::Done(()) {
+            last_done.insert(pipeline, own);
+        }
+    }
+}
+
 /// Adds a chain of nodes, one for each call. An edge for each pair of transactions would be too many.
 fn add_real_time(happened: &[&Transaction], later: &mut Vec<Vec<usize>>) {
     let count = happened.len();
@@ -204,6 +224,7 @@ mod tests {
             called: Time(called),
             returned: Time(returned),
             outcome: Outcome::Done(()),
+            pipeline: None,
             accesses: vec![("a".to_owned(), a), ("b".to_owned(), b)],
         }
     }
@@ -241,6 +262,25 @@ mod tests {
         assert!(!sees(Outcome::Done(()), 9, &[1], &[]));
         assert!(!sees(Outcome::Done(()), 10, &[], &[]));
         assert!(sees(Outcome::Unknown, 10, &[], &[]));
+    }
+
+    #[test]
+    fn who_sees_a_command_of_a_pipeline_sees_the_earlier_ones() {
+        let sees = |pipeline, a: &[u64], b: &[u64]| {
+            let mut first = Transaction {
+                pipeline,
+                ..writer(Outcome::Done(()))
+            };
+            let second = Transaction {
+                accesses: first.accesses.split_off(1),
+                ..first.clone()
+            };
+            let reader = done(0, 20, Read(a.to_vec()), Read(b.to_vec()));
+            holds(&[first, second, reader], &[1], &[2])
+        };
+        assert!(sees(Some(0), &[1], &[]));
+        assert!(!sees(Some(0), &[], &[2]));
+        assert!(sees(None, &[], &[2]));
     }
 
     #[test]

@@ -12,12 +12,14 @@ use std::time::Duration;
 
 use kvorum_base::{ConnId, Prng};
 use kvorum_front::Door;
+use kvorum_node::Node;
 
 use super::Cluster;
 use super::coverage::Mark;
 use super::options::PORT_BASE;
 use super::reply::Reply;
 use super::sockets::{Arrival, Server};
+use super::workload::request;
 use crate::world::{Promise, Time, World, ms, promise};
 
 /// The longest time that bytes of a client are on their way.
@@ -345,16 +347,17 @@ impl Client {
         };
         let is_routed = self.is_routed();
         self.cluster.neighbours.borrow_mut().note(requests);
-        let database = self.database.get();
-        let selects = database != 0 && connection.exchanges.get() == 0;
-        let select = selects.then(|| vec![b"SELECT".to_vec(), database.to_string().into_bytes()]);
-        let sent: Cow<'_, [Request]> = match select {
-            Some(select) => [&[select], requests].concat().into(),
-            None => requests.into(),
+        let greeting = match connection.exchanges.get() {
+            0 => self.greeting(),
+            _ => Vec::new(),
+        };
+        let sent: Cow<'_, [Request]> = match greeting.is_empty() {
+            true => requests.into(),
+            false => [&greeting, requests].concat().into(),
         };
         connection.pace.set(self.pace.get());
         let mut replies = connection.exchange(&sent, patience).await;
-        replies.drain(..replies.len().min(selects.into()));
+        replies.drain(..replies.len().min(greeting.len()));
         if is_routed {
             self.judge_router(&replies);
         }
@@ -365,6 +368,28 @@ impl Client {
         answers.resize(requests.len(), Answer::Unknown);
         self.cluster.asked(&answers);
         answers
+    }
+
+    /// What it sends first on each connection.
+    fn greeting(&self) -> Vec<Request> {
+        let database = self.database.get();
+        let select = (database != 0).then(|| request(&["SELECT", &database.to_string()]));
+        let orders_by_key = self.cluster.options.orders_by_key && self.is_routed();
+        let order = orders_by_key.then(|| request(&["KVORUM.ORDER", "KEY"]));
+        select.into_iter().chain(order).collect()
+    }
+
+    /// Whether the process at this place promises now that all commands of a connection keep their order.
+    pub(super) fn is_ordered_at(&self, (target, door): (usize, Door)) -> bool {
+        let cluster = &self.cluster;
+        !cluster.options.orders_by_key
+            && match target.checked_sub(cluster.options.machines()) {
+                Some(router) => cluster.routers()[router].has_bursts(),
+                None => {
+                    door == Door::Redis
+                        && cluster.hosts()[target].with_node(Node::has_bursts) == Some(true)
+                }
+            }
     }
 
     /// The machine or router that it talks to, and the port.

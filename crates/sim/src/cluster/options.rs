@@ -148,6 +148,8 @@ pub struct Options {
     pub is_eager: bool,
     /// Whether the clients whose requests span shards use ordered databases, whose boundaries walk.
     pub is_ordered: bool,
+    /// Whether one-Redis clients ask only for the order of each key.
+    pub orders_by_key: bool,
     /// How many routers there are.
     pub routers: usize,
     /// The dangers that it meets.
@@ -220,6 +222,7 @@ impl Options {
             upgrades: draw_upgrades(seed),
             is_eager: draw_eager(seed),
             is_ordered,
+            orders_by_key: seed % 11 < 2,
             routers: draw_routers(seed),
             dangers,
             storm: Duration::from_secs(60),

@@ -82,6 +82,14 @@ impl RouterHost {
             .expect("routers live in their cluster")
     }
 
+    /// Whether it runs and sends bursts.
+    pub(super) fn has_bursts(&self) -> bool {
+        let process = &mut self.state.borrow_mut().process;
+        process
+            .as_mut()
+            .is_some_and(|process| process.router.front().has_bursts())
+    }
+
     /// Starts a process. Nothing happens if one runs.
     pub fn start(self: &Rc<Self>) {
         let cluster = self.cluster();

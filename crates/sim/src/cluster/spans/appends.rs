@@ -83,7 +83,7 @@ impl Spanner {
         };
         let mut keys = self.shuffled(kind, 4);
         keys.truncate(2 + self.below(2) as usize);
-        match self.below(12) {
+        match self.below(15) {
             0..3 => self.write_then_read(&keys).await,
             3..5 => {
                 let step = self.step(keys.iter().map(|key| read(key)).collect());
@@ -92,6 +92,7 @@ impl Spanner {
             5..7 => self.routed_pipeline(&keys).await,
             7..9 => self.direct_pipeline(&keys[0]).await,
             9..11 => self.watch_loop(&keys).await,
+            11..14 => self.plain_pipeline(&keys).await,
             _ => self.once(&keys).await,
         }
     }
@@ -138,6 +139,17 @@ impl Spanner {
             other => alone(self.any(&keys[other % keys.len()])),
         };
         let steps: Vec<Step> = (0..3).map(step).collect();
+        self.pipeline(self.routed(), &steps).await;
+    }
+
+    /// Commands of one key each, which only their connection puts in order.
+    async fn plain_pipeline(&self, keys: &[String]) {
+        let only_reads = self.below(3) == 0;
+        let step = |_| {
+            let key = &keys[self.below(keys.len() as u64) as usize];
+            alone(if only_reads { read(key) } else { self.any(key) })
+        };
+        let steps: Vec<Step> = (0..2 + self.below(8)).map(step).collect();
         self.pipeline(self.routed(), &steps).await;
     }
 
@@ -254,9 +266,15 @@ impl Spanner {
 
     /// Sends steps together, and records what became of them.
     async fn pipeline(&self, client: &Client, steps: &[Step]) -> Vec<Transaction> {
-        let called = self.cluster.world.now();
+        let (called, place) = (self.cluster.world.now(), client.place());
+        let was_ordered = client.is_ordered_at(place);
         let fates = self.ask(client, steps).await;
-        let transaction = |(step, fate)| self.transaction(step, fate, called);
+        let number = self.cluster.spans.borrow().transactions.len();
+        let pipeline = (was_ordered && client.is_ordered_at(place)).then_some(number);
+        let transaction = |(step, fate)| Transaction {
+            pipeline,
+            ..self.transaction(step, fate, called)
+        };
         let pipeline: Vec<Transaction> = steps.iter().zip(&fates).map(transaction).collect();
         if let Err(text) = serializable::check_pipeline(&pipeline) {
             self.cluster.fail("pipeline-order", text);
@@ -287,6 +305,7 @@ impl Spanner {
             called,
             returned: self.cluster.world.now(),
             outcome,
+            pipeline: None,
             accesses,
         }
     }
