@@ -3,15 +3,18 @@
 //! Every message stays in the network and can come at any time, any number of times. A home may give its loan
 //! up at any moment, as after a recall or in a new term. Each transaction adds 1 to both keys and may run
 //! twice on a kept loan, and a plain write adds 1 to one key. A key that is not locked must show all that was
-//! answered.
+//! answered. In a second walk one transaction is a burst of two clients, whose commands go to the lender.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use kvorum_base::{GroupId, Index, Term};
-use kvorum_kv::Keyspace;
+use kvorum_kv::burst::Plan;
 use kvorum_kv::loans::{LoanId, LockedAt, ParcelPiece, Phase, Wants};
+use kvorum_kv::{Command, Keyspace, Reach};
+use kvorum_resp::Replies;
 
+use crate::bursts::{logged, words};
 use crate::loans::{shard, step, transaction};
 use crate::support::view_and_load;
 
@@ -56,6 +59,26 @@ struct World {
     writes: [u64; 2],
 }
 
+fn wants(home: usize, burst: Option<&Plan>) -> Wants {
+    let mut wants = Wants::default();
+    wants.add(KEYS[1 - home].as_bytes(), true);
+    burst.map_or(wants, |plan| plan.trials[0].1.clone())
+}
+
+/// Says whether the home could run its transaction or burst.
+fn run(home: &mut Keyspace, id: LoanId, burst: Option<&Plan>) -> bool {
+    let Some(plan) = burst else {
+        return step(home, &transaction("INCR b; INCR c")).is_ok();
+    };
+    let Some(tried) = home.trial_replies(id).map(<[u8]>::to_vec) else {
+        return false;
+    };
+    let step = home.step(Reach::Cluster, None, |home| {
+        Command::decode(&plan.at_home).apply_with_trials(home, &[tried], &mut Replies::nobody());
+    });
+    step.map(|()| home.end_trial(id)).is_ok()
+}
+
 impl World {
     fn actions(&self, home: usize) -> Vec<Action> {
         let loan = &self.loans[home];
@@ -78,7 +101,7 @@ impl World {
         actions
     }
 
-    fn act(&mut self, at: usize, action: Action, without: Without) {
+    fn act(&mut self, at: usize, action: Action, without: Without, burst: Option<&Plan>) {
         let id = LoanId {
             home: GroupId(at as u64),
             term: Term(1),
@@ -104,10 +127,8 @@ impl World {
                         loan.locks
                     }),
                 );
-                let (mut wants, was_free) = (Wants::default(), lender.loans().locks().is_empty());
-                wants.add(KEYS[1 - at].as_bytes(), true);
-                lender.lend(id, since, wants, kvorum_kv::run_trial);
-                loan.locks += u64::from(was_free);
+                loan.locks += u64::from(lender.loans().locks().is_empty());
+                lender.lend(id, since, wants(at, burst), kvorum_kv::run_trial);
                 let lock = &lender.loans().locks()[&id];
                 loan.offers
                     .insert((lock.since, lender.pack_lent(lock, |_| Vec::new())));
@@ -122,9 +143,11 @@ impl World {
                 Some(held) if held.phase != Phase::Closed && without != Without::Closing => {}
                 held => drop(loan.returns.insert((since, home.pack_returned(held)))),
             },
-            Action::Run => {
-                loan.runs += u64::from(step(home, &transaction("INCR b; INCR c")).is_ok());
+            Action::Run if run(home, id, burst) => {
+                loan.runs += 1;
+                loan.is_given_up |= burst.is_some();
             }
+            Action::Run => {}
             Action::Close => {
                 loan.is_given_up = true;
                 home.close_loan(id);
@@ -165,7 +188,9 @@ impl World {
 }
 
 /// How many states there are; `None` if one is wrong.
-fn walk(without: Without) -> Option<usize> {
+fn walk(without: Without, has_burst: bool) -> Option<usize> {
+    let burst = logged(&["INCRBY b 2", "INCR c", "DECR b"].map(words));
+    let plan = Command::decode(&burst).plan(&|name| (name == b"b").then_some(GroupId(0)));
     let mut open = vec![World {
         shards: [0, 1].map(shard),
         loans: Default::default(),
@@ -188,7 +213,12 @@ fn walk(without: Without) -> Option<usize> {
                 loans,
                 writes: world.writes,
             };
-            next.act(home, action, without);
+            next.act(
+                home,
+                action,
+                without,
+                plan.as_ref().filter(|_| has_burst && home == 1),
+            );
             if seen.insert((
                 next.shards.each_ref().map(Keyspace::state_hash),
                 next.loans.clone(),
@@ -204,14 +234,21 @@ fn walk(without: Without) -> Option<usize> {
 #[test]
 #[ignore = "a soak: see .ci/long"]
 fn soak_no_interleaving_loses_or_repeats_a_write() {
-    let states = walk(Without::Nothing).expect("no wrong state");
+    let states = walk(Without::Nothing, false).expect("no wrong state");
     println!("{states} states");
+    assert!(states > 10_000, "{states} states");
+}
+
+#[test]
+#[ignore = "a soak: see .ci/long"]
+fn soak_no_interleaving_loses_or_repeats_a_shared_trial() {
+    let states = walk(Without::Nothing, true).expect("no wrong state");
     assert!(states > 10_000, "{states} states");
 }
 
 #[test]
 fn the_walk_finds_a_wrong_state_without_each_rule() {
     for rule in [Without::LockEntry, Without::Confirmation, Without::Closing] {
-        assert_eq!(walk(rule), None, "{rule:?}");
+        assert_eq!(walk(rule, false), None, "{rule:?}");
     }
 }

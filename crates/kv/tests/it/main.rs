@@ -4,6 +4,7 @@ mod support;
 
 mod bounds;
 mod budget;
+mod bursts;
 mod collections;
 mod commands_md;
 mod databases;

@@ -40,6 +40,7 @@ mod oversize;
 #[path = "../../../mapreduce/tests/it/packages.rs"]
 mod packages;
 mod pauses;
+mod pipelines;
 mod ports;
 mod process;
 mod programs;
