@@ -35,6 +35,7 @@ from launcher import (
     save_json,
 )
 from processes import BenchError, require, run
+from resp import call
 from servers import PORTS_PER_CLUSTER, Cluster, Redis, kvorum_up, redis_server
 from summary import number
 
@@ -73,6 +74,7 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--loads", type=select_loads, default=LOADS, help="such as 'rpush,get-*' (default: all)")
     parser.add_argument("--shards", type=counts, default=[3, 1], help="shards of each cluster (default 3,1)")
     parser.add_argument("--keys", type=count, default=100_000, help="distinct random keys (default 100000)")
+    parser.add_argument("--pipeline-order", choices=["connection", "key"], help="sets it in every cluster")
     parser.add_argument("--json", metavar="FILE", help="also write the figures and every run to this file")
     options = parser.parse_args()
     options.kvorum = options.kvorum or ["kvorum"]
@@ -124,6 +126,8 @@ def measure(load: Load, clusters: dict[str, tuple[str, int]], options: argparse.
             port = options.port + position * PORTS_PER_CLUSTER
             servers[name] = cluster = stack.enter_context(kvorum_up(binary, port, options.dir, shards=shards))
             cluster.settle_primaries()
+            if options.pipeline_order:
+                call(cluster.one_redis_port, "CONFIG", "SET", "pipeline-order", options.pipeline_order)
         runners = {name: Runner(server, load, options.keys, options.seconds) for name, server in servers.items()}
         for runner in runners.values():
             runner.warm_up()
