@@ -28,6 +28,7 @@ fn flip_a_bit(path: &Path) {
     fs::write(path, bytes).expect("written");
 }
 
+/// Finished files only: a kill can leave a `.tmp` file, which the next start removes unread.
 fn files_in(dir: &Path, prefix: &str) -> Vec<PathBuf> {
     let mut files: Vec<PathBuf> = fs::read_dir(dir)
         .expect("a directory")
@@ -36,6 +37,7 @@ fn files_in(dir: &Path, prefix: &str) -> Vec<PathBuf> {
             path.file_name()
                 .is_some_and(|name| name.to_string_lossy().starts_with(prefix))
         })
+        .filter(|path| path.extension().is_none_or(|extension| extension != "tmp"))
         .collect();
     files.sort();
     files
@@ -135,7 +137,11 @@ fn with_a_repaired_one() -> (TempDir, Vec<Node>, usize) {
     wait_for_one_state(&nodes);
     nodes[damaged].kill();
     let snapshots = files_in(&nodes[damaged].dir.join("snapshots"), "group-1-snapshot-");
-    flip_a_bit(snapshots.last().expect("a snapshot"));
+    assert!(!snapshots.is_empty(), "a snapshot");
+    // The log may not name the newest one yet.
+    for snapshot in &snapshots {
+        flip_a_bit(snapshot);
+    }
     nodes[damaged].restart();
     wait_for_one_state(&nodes);
     (dir, nodes, damaged)

@@ -195,7 +195,14 @@ fn a_read_among_writes_counts_once() {
     let client = &mut connect(nodes[0].redis_port());
     pipeline(client, &repeated(100, "GET k#;SET k# 1;GET k#"));
     entries(&nodes);
-    let info = say(client, "INFO stats");
+    let info = wait_for("the counts of all shards", || {
+        let info = say(client, "INFO stats");
+        let counts = info.lines().filter_map(|line| {
+            let (_, count) = line.strip_prefix("keyspace_")?.split_once(':')?;
+            count.parse::<u64>().ok()
+        });
+        (counts.sum::<u64>() >= 200).then_some(info)
+    });
     assert!(
         info.contains("keyspace_hits:100\r") && info.contains("keyspace_misses:100\r"),
         "{info}"
