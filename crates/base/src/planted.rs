@@ -173,6 +173,8 @@ bugs! {
     ReadsUnchecked = "reads-unchecked",
     /// The members of a burst whose outcome is unknown are sent again.
     UnknownBurstRepeated = "unknown-burst-repeated",
+    /// A message leaves before the earlier commands of its pipeline are done.
+    MessageOvertakes = "message-overtakes",
     /// A lender runs its trial for good although the home has not run the burst.
     UnconfirmedTrialRun = "unconfirmed-trial-run",
 }

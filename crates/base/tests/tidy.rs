@@ -214,6 +214,50 @@ fn crates_import_what_the_house_allows() {
     report("the crate graph", &failures);
 }
 
+/// The table in its `lib.rs` has a row of modules for each layer.
+#[test]
+fn the_modules_of_the_front_end_import_downwards() {
+    let table = fs::read_to_string(root().join("crates/front/src/lib.rs")).expect("a file");
+    let rows: Vec<_> = table
+        .lines()
+        .filter_map(|line| line.split('|').nth(1))
+        .collect();
+    let layer = |module: &str| {
+        rows.iter()
+            .position(|row| row.contains(&format!("`{module}`")))
+    };
+    let mut failures = Vec::new();
+    for (path, text) in rust_files() {
+        let Some(first) = path
+            .strip_prefix("crates/front/src")
+            .ok()
+            .and_then(|rest| rest.iter().next())
+        else {
+            continue;
+        };
+        let module = first.to_string_lossy().replace(".rs", "");
+        let code = production(&text)
+            .lines()
+            .filter(|line| !line.trim_start().starts_with("//"));
+        for used in code.flat_map(|line| line.split(" crate::").skip(1)) {
+            // The crate's one macro lives at its root.
+            let used = used
+                .split([':', ';'])
+                .next()
+                .unwrap_or_default()
+                .replace("info_lines", "info");
+            if used != module
+                && layer(&module)
+                    .zip(layer(&used))
+                    .is_none_or(|(own, other)| other <= own)
+            {
+                failures.push(format!("{} uses {used}", path.display()));
+            }
+        }
+    }
+    report("imports point down", &failures);
+}
+
 #[test]
 fn pure_crates_stay_pure() {
     let mut failures = Vec::new();

@@ -49,3 +49,13 @@ impl fmt::Debug for LinkKeys {
         f.write_str("LinkKeys(..)")
     }
 }
+
+/// `host:port`, of an IPv6 host in brackets.
+#[must_use]
+pub fn address(host: &str, port: u16) -> String {
+    if host.contains(':') && !host.starts_with('[') {
+        format!("[{host}]:{port}")
+    } else {
+        format!("{host}:{port}")
+    }
+}

@@ -3,9 +3,9 @@
 
 use kvorum_base::{ConnId, UnixMillis};
 
-/// The port that a client came to.
+/// What the clients of a port take the server for.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
-pub enum Door {
+pub enum PortMode {
     /// A node as a primary of a Redis Cluster. Cluster clients understand a port in one role only.
     Primary,
     /// A node as a replica of a Redis Cluster: clients only read.
@@ -36,7 +36,7 @@ pub enum Event<'a> {
         /// The address that it connected to.
         local_address: &'a str,
         /// The role of that port.
-        door: Door,
+        mode: PortMode,
     },
     /// A client that has just connected has proved a certificate of a trusted authority.
     Certified {

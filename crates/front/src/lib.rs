@@ -1,19 +1,21 @@
 //! The client front end of nodes and routers: events in, effects out; no socket, no clock.
 //!
-//! ```text
-//! client --bytes--> requests --+-- about the connection or the server: answered here
-//!                              +-- of a cluster client or a link -----------------> groups in this process
-//!                              +-- of a one-Redis client --> pipeline, pieces ----> the same, or a link
-//! ```
+//! A request flows down this table, and its outcome flows back. A module imports only from the rows below it.
 //!
-//! - `client`: the table of connections; `requests`: from bytes to a permitted request; `held`: requests that
-//!   cannot go on yet;
-//! - `local`, `info`, `settings`, `transaction`, `messages`, `scripts`, `monitor`, `slow`: the commands that
-//!   need no shard;
-//! - `users`: who may log in and do what; `catalog`: how users, settings and functions reach all processes;
-//! - `pipeline`: the order of a connection's commands, and the bursts in which they share commits;
-//! - `route`: pieces and their retries; gathering, sweeps, surveys, clients that wait for keys;
-//! - the two back ends: `groups` with its `wait_queue`, and `link`.
+//! | modules | job |
+//! |---|---|
+//! | `router_core` | a front end without groups |
+//! | `turn`, `dispatch`, `status` | which part gets an event, a request or an outcome |
+//! | `front` | holds the parts |
+//! | `pipeline`, `fanout`, `blocking`, `pubsub`, `acl`, `monitor` | the parts; each keeps its state private |
+//! | `context` | what the parts work with |
+//! | `router` | sub-requests in flight, retries, deadlines |
+//! | `connection` | protocol state, login, database, MULTI queue, order of replies |
+//! | `backend` | delivery: to the groups here, or over links |
+//! | `env`, `catalog`, `users`, `scripts` | what is known of the process and the cluster |
+//! | `request`, `outcome`, `ranges`, `settings` | values |
+//! | `statistics`, `config` | counts and start-up settings |
+//! | `event`, `limits`, `planted`, `proof`, `merge`, `info` | the ground |
 //!
 //! A one-Redis client is promised this:
 //!
@@ -24,57 +26,57 @@
 //! - *Whole walks.* DBSIZE, FLUSHALL and SCAN cover every slot, also those that move meanwhile.
 //! - *Waiting outlives failovers,* and no client waits for the request of another client.
 //!
-//! A command over several slots is one step, except for a write that `route/gather.rs` has to split. A front
+//! A command over several slots is one step, except for a write that `fanout/gather.rs` has to split. A front
 //! end keeps no state that another one would need.
 
+mod acl;
+mod backend;
+mod blocking;
 mod catalog;
-mod client;
 mod config;
+mod connection;
+mod context;
+mod dispatch;
+mod env;
 mod event;
+mod fanout;
 mod front;
-mod groups;
-mod held;
 mod info;
 pub mod limits;
-mod link;
-pub mod listeners;
-mod local;
-mod messages;
+mod merge;
 mod monitor;
+mod outcome;
 mod pipeline;
 pub mod planted;
+mod proof;
+mod pubsub;
 mod ranges;
-mod requests;
-mod route;
+mod request;
 mod router;
+mod router_core;
 mod scripts;
-mod series;
 mod settings;
-mod slow;
 mod statistics;
 pub mod status;
-mod transaction;
+mod turn;
 mod users;
-mod wait_queue;
 
-pub use config::{Config, LinkKeys};
-pub use event::{Door, Effect, Event, LinkId, Process};
+pub use acl::first::FirstUsers;
+pub use backend::legacy::outcome_of;
+pub use backend::local::{Admission, Groups, Order, Request};
+pub use backend::remote::map::parse_slots;
+pub use backend::wait_queues::is_nothing;
+pub use config::{Config, LinkKeys, address};
+pub use event::{Effect, Event, LinkId, PortMode, Process};
 pub use front::Front;
-pub use groups::{
-    Admission, Groups, NO_PRIMARY, OVER_AN_ENTRY, Order, Origin, ReplyTo, Request, RequestKey,
-    TOO_LARGE, TRY_AT,
-};
 pub use info::{human, put_lines};
-pub use link::map::{address, parse_slots};
-pub use link::serve::proof;
+pub use outcome::{Outcome, Reason, Rejection};
+pub use proof::proof;
+pub use pubsub::listeners;
 pub use ranges::{RangeNote, RangeTable, not_for_cluster_clients};
-pub use router::Router;
-pub use series::Series;
+pub use request::{Origin, ReplyTo, RequestKey};
+pub use router_core::RouterCore;
 pub use settings::{RESTORER, RESTORING_ROW, Setting, Tuning};
 pub use statistics::Stamp;
 pub use status::Status;
 pub use users::Users;
-pub use users::first::FirstUsers;
-pub use wait_queue::is_nothing;
-
-const SYNTAX: &str = "ERR syntax error";

@@ -116,7 +116,7 @@ pub const SURVEY_TICKS_MAX: u64 = 100;
 /// Unknown scripts of one request that the nodes are asked for. The others count as unknown.
 pub const SURVEYED_SCRIPTS_MAX: usize = 1024;
 
-/// Ticks between two looks at the deadlines of pieces.
+/// Ticks between two looks at the deadlines of sub-requests.
 pub const DEADLINE_LOOK_TICKS: u64 = 5;
 
 /// Ticks beyond the deadline of a request for which a router that is to end waits for its clients.

@@ -10,8 +10,10 @@ use kvorum_kv::command::spec::Flags;
 use kvorum_kv::{ScriptCall, Spec};
 use kvorum_resp::Args;
 
-use crate::link::serve::CALLED;
-use crate::{Door, Front, ReplyTo};
+use crate::backend::remote::wire::CALLED;
+use crate::context::Context;
+use crate::event::PortMode;
+use crate::request::ReplyTo;
 
 /// Bytes of a word that are shown: a request can have megabytes, and each who looks on gets a copy.
 const WORD_BYTES_MAX: usize = 1024;
@@ -25,6 +27,49 @@ pub(crate) struct Monitors {
 }
 
 impl Monitors {
+    /// Shows a request, unless it is about the server or has a password in it.
+    #[inline]
+    pub(crate) fn show_request(&self, cx: &mut Context, conn: ConnId, spec: &Spec, args: Args<'_>) {
+        if self.has_clients() && !spec.flags.has(Flags::ADMIN) && !spec.flags.has(Flags::NO_AUTH) {
+            let profile = &cx.clients[conn].profile;
+            let line = line(cx.env.wall, profile.database, &profile.address, args.iter());
+            self.show(cx, Some(conn), &line);
+        }
+    }
+
+    /// Whether the commands that scripts call are to be noted.
+    pub(crate) fn wants_calls(&self) -> bool {
+        self.has_clients() || !self.links.is_empty()
+    }
+
+    /// Shows what the scripts of a request have called.
+    pub(crate) fn show_calls(&self, cx: &mut Context, to: ReplyTo, calls: Vec<ScriptCall>) {
+        for (database, words) in calls {
+            let line = line(
+                cx.env.wall,
+                database,
+                "lua",
+                words.iter().map(Vec::as_slice),
+            );
+            self.show(cx, Some(to.conn), &line);
+            if self.links.contains(&to.conn) && !cx.clients.is_choked(to) {
+                cx.clients
+                    .push_on_link(to.conn, CALLED, |replies| replies.bulk(line.as_bytes()));
+            }
+        }
+    }
+
+    /// Shows a line to all but the client that it is of. One Redis has no links, and shows nothing of theirs.
+    pub(crate) fn show(&self, cx: &mut Context, of: Option<ConnId>, line: &str) {
+        let is_of_link = of.is_some_and(|conn| cx.clients.is_link(conn));
+        for &conn in &self.clients {
+            if Some(conn) != of && !(is_of_link && cx.clients[conn].profile.mode == PortMode::Redis)
+            {
+                cx.clients.notice(conn, |replies| replies.simple(line));
+            }
+        }
+    }
+
     pub(crate) fn has_clients(&self) -> bool {
         !self.clients.is_empty()
     }
@@ -45,48 +90,6 @@ impl Monitors {
     pub(crate) fn set_link(&mut self, conn: ConnId, wants_calls: bool) {
         self.links.remove(&conn);
         self.links.extend(wants_calls.then_some(conn));
-    }
-}
-
-impl Front {
-    /// Shows a request, unless it is about the server or has a password in it.
-    #[inline]
-    pub(crate) fn show_request(&mut self, conn: ConnId, spec: &Spec, args: Args<'_>) {
-        if self.monitors.has_clients()
-            && !spec.flags.has(Flags::ADMIN)
-            && !spec.flags.has(Flags::NO_AUTH)
-        {
-            let profile = &self.clients[conn].profile;
-            let line = line(self.wall, profile.database, &profile.address, args.iter());
-            self.show(Some(conn), &line);
-        }
-    }
-
-    /// Whether the commands that scripts call are to be noted.
-    #[must_use]
-    pub fn wants_calls(&self) -> bool {
-        self.monitors.has_clients() || !self.monitors.links.is_empty()
-    }
-
-    /// Shows what the scripts of a request have called.
-    pub fn show_calls(&mut self, to: ReplyTo, calls: Vec<ScriptCall>) {
-        for (database, words) in calls {
-            let line = line(self.wall, database, "lua", words.iter().map(Vec::as_slice));
-            self.show(Some(to.conn), &line);
-            if self.monitors.links.contains(&to.conn) && !self.is_choked(to) {
-                self.push_on_link(to.conn, CALLED, |replies| replies.bulk(line.as_bytes()));
-            }
-        }
-    }
-
-    /// Shows a line to all but the client that it is of. One Redis has no links, and shows nothing of theirs.
-    pub(crate) fn show(&mut self, of: Option<ConnId>, line: &str) {
-        let is_of_link = of.is_some_and(|conn| self.clients.is_link(conn));
-        for &conn in &self.monitors.clients {
-            if Some(conn) != of && !(is_of_link && self.clients[conn].profile.door == Door::Redis) {
-                self.clients.notice(conn, |replies| replies.simple(line));
-            }
-        }
     }
 }
 

@@ -4,15 +4,14 @@
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Bug {
     /// A later write of a client is sent while an earlier one to the same slot waits.
-    WriteOvertakesParked,
+    WriteOvertakes,
     /// A write that was handed to a socket is sent again when its link breaks.
     UnknownResent,
     /// A walk over the keyspace believes that a node covers what it was asked for.
     MovingSlotMissed,
     /// A sweep over an ordered database believes the slots that it has covered, whatever the seams say.
     SeamsIgnored,
-    /// A read is passed on that was answered before an earlier one of its client and slot.
-    EarlyReadBelieved,
+
     /// EXEC leaves out the versions of what was watched.
     WatchForgotten,
 }

@@ -12,23 +12,17 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::Arc;
 
 use bytes::Bytes;
-use kvorum_base::cursor::put_varint;
+use kvorum_base::cursor::{Reader, put_varint};
 use kvorum_base::name::{DATABASES, database_of};
 use kvorum_base::slot::{SLOT_COUNT, slot_of};
-use kvorum_base::{ConnId, GroupId, Malformed, Reader, Slot, UnixMillis};
-use kvorum_kv::ranges::{self, Bounds, ORDERED, Place, is_among};
-use kvorum_kv::{Keys, NodeCommand, Run, Spec, keys_of};
+use kvorum_base::{GroupId, Malformed, Slot, UnixMillis};
+use kvorum_kv::ranges::{Bounds, ORDERED, Place, is_among};
+use kvorum_kv::{Spec, keys_of, ranges};
 use kvorum_resp::Args;
 
 use crate::limits::REDIS_PORT_OFFSET;
-use crate::route::sweeps::is_sweep;
-use crate::{Door, Front};
-
-/// The word of the push that has a table.
-pub(crate) const RANGES: &[u8] = b"kvorum.ranges";
 
 /// What a primary says of one of its ranges.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -64,7 +58,7 @@ pub struct RangeTable {
     /// By database, then by the first key.
     notes: [BTreeMap<Bytes, RangeNote>; DATABASES as usize],
     /// How often a key has got another slot.
-    changes: u64,
+    pub(crate) changes: u64,
 }
 
 impl RangeNote {
@@ -218,79 +212,7 @@ impl RangeTable {
     }
 }
 
-impl Front {
-    /// Takes the table of its node.
-    pub fn take_ranges(&mut self, table: &Arc<RangeTable>) {
-        if !Arc::ptr_eq(table, &self.ranges)
-            && std::mem::replace(&mut self.ranges, Arc::clone(table)).changes != table.changes
-        {
-            self.ranges_changed();
-            self.tell_routers_of_ranges();
-        }
-    }
-
-    /// A router hears the table of a node.
-    pub(crate) fn hear_ranges(&mut self, report: &[u8]) {
-        let before = self.ranges.changes;
-        Arc::make_mut(&mut self.ranges).learn(report);
-        if self.ranges.changes != before {
-            self.ranges_changed();
-        }
-    }
-
-    fn ranges_changed(&mut self) {
-        self.pieces.wake(u64::MAX);
-        self.wait_queues.stir_all();
-        self.move_waits();
-    }
-
-    pub(crate) fn tell_routers_of_ranges(&mut self) {
-        if self.ranges.ordered == 0 {
-            return;
-        }
-        for conn in self.clients.routers() {
-            self.push_ranges(conn);
-        }
-    }
-
-    pub(crate) fn push_ranges(&mut self, conn: ConnId) {
-        let mut report = Vec::new();
-        self.ranges.notes().for_each(|note| note.put(&mut report));
-        if !report.is_empty() {
-            self.push_on_link(conn, RANGES, |replies| replies.bulk(&report));
-        }
-    }
-
-    /// The door by which a client's command is served. A tool at a node may have asked for one Redis.
-    #[inline]
-    pub(crate) fn door_for(&self, conn: ConnId, spec: &Spec) -> Door {
-        let client = &self.clients[conn];
-        let is_of_keys = || {
-            let is_of_transactions =
-                matches!(spec.run, Run::Node(command) if command.is_of_transactions());
-            spec.keys != Keys::None || is_sweep(spec) || is_of_transactions
-        };
-        match client.profile.door {
-            door if client.is_link() => door,
-            _ if ranges::is_routed(spec) => Door::Redis,
-            _ if client.is_routed && self.ranges.ordered != 0 && is_of_keys() => Door::Redis,
-            door => door,
-        }
-    }
-
-    /// What a cluster client is told that would look for the keys of an ordered database by their slots.
-    #[cold]
-    pub(crate) fn refusal_by_order(&self, conn: ConnId, spec: &Spec) -> Option<String> {
-        let client = &self.clients[conn];
-        let database = client.profile.database;
-        let goes_by_slots = spec.is_of_shards() && (spec.keys != Keys::None || spec.name == "scan")
-            || matches!(spec.run, Run::Node(NodeCommand::Watch));
-        (goes_by_slots && !client.is_link() && is_among(self.ranges.ordered, database))
-            .then(|| not_for_cluster_clients(database, self.config.port))
-    }
-}
-
-/// The same for a node with this port.
+/// What a cluster client of a node with this port is told that names a key of an ordered database.
 #[must_use]
 pub fn not_for_cluster_clients(database: u8, port: u16) -> String {
     format!(

@@ -1,28 +1,17 @@
-//! CONFIG: what tools look up when they connect, and the settings that change while the cluster runs.
+//! The settings that change while the cluster runs.
 //!
 //! CONFIG SET makes a row of the catalog ([`crate::catalog`]), so it holds for every node and router,
 //! outlives restarts, and is stronger than files and flags. The value `default` removes the row.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use kvorum_base::name::DATABASES;
+use kvorum_kv::Catalog;
 use kvorum_kv::catalog::{SETTING_ROW, rows_of};
-use kvorum_kv::glob::matches;
-use kvorum_kv::{Catalog, printed};
 use kvorum_resp::number::parse_integer;
-use kvorum_resp::{Args, Replies};
 
-use crate::catalog::Change;
-use crate::limits::{DENIALS_MAX, INPUT_LIMITS};
-use crate::requests::Call;
-use crate::users::DEFAULT;
-use crate::{Door, Effect, Front, Groups, SYNTAX, slow};
+use crate::limits::DENIALS_MAX;
 
-/// Keyspace notifications: a client that listens to them gets all.
-const NOTIFICATIONS: &str = "notify-keyspace-events";
-/// The password of `default`.
-const PASSWORD: &str = "requirepass";
 /// The row of the catalog for `maxmemory`.
 pub(crate) const MAX_MEMORY_ROW: &[u8] = b"smaxmemory";
 /// The row of the catalog that is there while a backup is being restored. Its value names the backup.
@@ -33,16 +22,7 @@ pub(crate) const LOADING: &[u8] =
     b"LOADING kvorum is restoring a backup; see 'kvorum ctl restore --help'";
 
 /// Stands for what each process has in its file or its flags.
-const UNSET: &str = "default";
-
-/// What cannot be otherwise. CONFIG SET takes these very values, since programs set them when they start.
-const FIXED: [(&str, &str); 5] = [
-    ("appendfsync", "always"),
-    ("appendonly", "yes"),
-    ("latency-monitor-threshold", "0"),
-    ("maxmemory-policy", "noeviction"),
-    ("save", ""),
-];
+pub(crate) const UNSET: &str = "default";
 
 /// A setting that CONFIG SET changes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -72,7 +52,7 @@ pub(crate) const PIPELINE_ORDERS: [&str; 2] = ["connection", "key"];
 
 impl Setting {
     /// A value as clients write it.
-    fn text(self, value: i64) -> String {
+    pub(crate) fn text(self, value: i64) -> String {
         match self {
             Self::PipelineOrder => PIPELINE_ORDERS[value as usize].to_owned(),
             _ => value.to_string(),
@@ -81,7 +61,7 @@ impl Setting {
 }
 
 /// Each setting with its name, whether it is a size, and its values.
-const SETTINGS: [(Setting, &str, bool, RangeInclusive<i64>); 9] = [
+pub(crate) const SETTINGS: [(Setting, &str, bool, RangeInclusive<i64>); 9] = [
     (Setting::AclLogMaxLen, "acllog-max-len", false, 0..=100_000),
     (
         Setting::MaxClients,
@@ -120,7 +100,7 @@ const SETTINGS: [(Setting, &str, bool, RangeInclusive<i64>); 9] = [
 
 /// The values that CONFIG SET has given.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct Tuning(BTreeMap<Setting, i64>);
+pub struct Tuning(pub(crate) BTreeMap<Setting, i64>);
 
 impl Tuning {
     pub(crate) fn of(catalog: &Catalog) -> Self {
@@ -172,7 +152,7 @@ fn parse_size(text: &[u8]) -> Option<i64> {
 }
 
 /// The row of a value; empty for none. `Err` says what is wrong with it.
-fn row_of(
+pub(crate) fn row_of(
     setting: Setting,
     value: &[u8],
     is_size: bool,
@@ -196,177 +176,5 @@ fn row_of(
             range.start(),
             range.end()
         )),
-    }
-}
-
-type Settings = BTreeMap<&'static str, String>;
-
-impl Front {
-    /// The names that Redis tools ask for, with what is true at this port.
-    pub(crate) fn settings(&self, call: &Call<'_>, groups: &dyn Groups) -> Settings {
-        let port = self.port_for(&self.clients[call.asked.conn]);
-        let mut settings = BTreeMap::from([
-            ("acllog-max-len", DENIALS_MAX.to_string()),
-            ("cluster-enabled", "no".to_owned()),
-            ("databases", DATABASES.to_string()),
-            ("maxclients", self.process.connections_max.to_string()),
-            ("maxmemory", "0".to_owned()),
-            ("move-bandwidth", UNSET.to_owned()),
-            (NOTIFICATIONS, "AKE".to_owned()),
-            ("pipeline-order", PIPELINE_ORDERS[0].to_owned()),
-            ("port", port.to_string()),
-            (
-                "proto-max-bulk-len",
-                INPUT_LIMITS.bulk_bytes_max.to_string(),
-            ),
-            ("slowlog-log-slower-than", slow::SLOW_US.to_string()),
-            ("slowlog-max-len", slow::ENTRIES_MAX.to_string()),
-            ("snapshot-bandwidth", UNSET.to_owned()),
-            ("timeout", "0".to_owned()),
-        ]);
-        settings.extend(FIXED.map(|(name, value)| (name, value.to_owned())));
-        if call.door != Door::Redis {
-            settings.extend(groups.settings());
-        }
-        for (setting, name, ..) in &SETTINGS {
-            settings.extend(
-                self.tuning
-                    .0
-                    .get(setting)
-                    .map(|value| (*name, setting.text(*value))),
-            );
-        }
-        settings
-    }
-
-    /// What CONFIG SET makes of the rows that are known here: all of it or nothing.
-    pub(crate) fn change_of_settings(&self, args: Args<'_>) -> Change {
-        let mut change = Change::default();
-        match self.set_all(args, &mut change) {
-            Ok(()) => change.ended(Ok(None)),
-            Err(text) => Change::default().ended(Err(text)),
-        }
-    }
-
-    fn set_all(&self, args: Args<'_>, change: &mut Change) -> Result<(), Vec<u8>> {
-        const UNKNOWN: &[u8] = b"ERR Unknown option or number of arguments for CONFIG SET - '";
-        if !args.len().is_multiple_of(2) {
-            return Err(SYNTAX.into());
-        }
-        let mut seen = BTreeSet::new();
-        for at in (2..args.len()).step_by(2) {
-            let (given, value) = (printed(args.get(at)), args.get(at + 1));
-            let name = String::from_utf8_lossy(args.get(at)).to_ascii_lowercase();
-            let failed = |why: &str| {
-                let text = b"ERR CONFIG SET failed (possibly related to argument '";
-                [text, given, b"') - ", why.as_bytes()].concat()
-            };
-            if !seen.insert(name.clone()) {
-                return Err(failed("duplicate parameter"));
-            }
-            let fixed = FIXED.iter().find(|(known, _)| *known == name);
-            if let Some((setting, _, is_size, range)) =
-                SETTINGS.iter().find(|(_, known, ..)| *known == name)
-            {
-                let after = row_of(*setting, value, *is_size, range).map_err(|why| failed(&why))?;
-                let mut rows = rows_of(self.catalog.rows(), SETTING_ROW);
-                let before = rows
-                    .find(|(known, _)| *known == name.as_bytes())
-                    .unwrap_or_default()
-                    .1;
-                change.put(SETTING_ROW, name.as_bytes(), before, after);
-            } else if let Some((_, only)) = fixed {
-                if !value.eq_ignore_ascii_case(only.as_bytes()) {
-                    return Err(failed(&format!("in kvorum it is always '{only}'")));
-                }
-            } else if name == PASSWORD {
-                let password = [b">", value].concat();
-                let rules: [&[u8]; 2] = [
-                    b"resetpass",
-                    if value.is_empty() {
-                        b"nopass"
-                    } else {
-                        &password
-                    },
-                ];
-                self.set_user(DEFAULT, (rules.into_iter(), false), change)?;
-            } else if matches!(
-                &*name,
-                "cluster-enabled"
-                    | "cluster-node-timeout"
-                    | "databases"
-                    | "port"
-                    | "proto-max-bulk-len"
-            ) {
-                return Err(failed("can't set immutable config"));
-            } else if name != NOTIFICATIONS {
-                return Err([UNKNOWN, given, b"'"].concat());
-            }
-        }
-        Ok(())
-    }
-
-    /// CONFIG SET in a transaction, which cannot wait for the shard manager.
-    pub(crate) fn config_set_queued(&self, args: Args<'_>, replies: &mut Replies<'_>) {
-        match self.change_of_settings(args).reply_if_idle() {
-            Some(reply) => kvorum_resp::replay(&reply, replies),
-            None => {
-                replies.error("ERR CONFIG SET changes the whole cluster: send it outside MULTI");
-            }
-        }
-    }
-
-    pub(crate) fn follow_settings(&mut self, tuning: Tuning) {
-        for (setting, name, ..) in &SETTINGS {
-            let text = match tuning.0.get(setting) {
-                value if value == self.tuning.0.get(setting) => continue,
-                Some(value) => {
-                    let value = setting.text(*value);
-                    format!("CONFIG SET has set {name} to {value}, which overrides files and flags")
-                }
-                None => format!("CONFIG SET has reset {name}: files and flags apply again"),
-            };
-            self.effects.push(Effect::Note(text));
-        }
-        let slow = &mut self.statistics.slow;
-        slow.slow_us = tuning.get(Setting::SlowlogLogSlowerThan);
-        slow.entries_max = tuning.get(Setting::SlowlogMaxLen).map(|most| most as usize);
-        self.tuning = tuning;
-    }
-
-    /// What CONFIG SET has given.
-    #[must_use]
-    pub fn tuning(&self) -> &Tuning {
-        &self.tuning
-    }
-
-    /// Closes the clients that have sent nothing for too long. Those that listen or wait are not idle.
-    pub(crate) fn close_idle(&mut self) {
-        let Some(seconds @ 1..) = self.tuning.get(Setting::Timeout) else {
-            return;
-        };
-        let since_tick = self
-            .now_tick
-            .saturating_sub(seconds * 1000 / self.config.tick_ms);
-        let idle = self.clients.iter().filter(|client| {
-            client.profile.active_tick < since_tick
-                && client.connection.outstanding() == 0
-                && !client.is_passive(&self.monitors)
-        });
-        for conn in idle.map(|client| client.profile.conn).collect::<Vec<_>>() {
-            self.kill(conn);
-        }
-    }
-}
-
-/// CONFIG GET.
-pub(crate) fn get(mut found: Settings, args: Args<'_>, replies: &mut Replies<'_>) {
-    found.retain(|name, _| {
-        let mut patterns = args.iter().skip(2);
-        patterns.any(|pattern| matches(&pattern.to_ascii_lowercase(), name.as_bytes()))
-    });
-    replies.map(found.len());
-    for (name, value) in found {
-        replies.texts(&[name, &value]);
     }
 }

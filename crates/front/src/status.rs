@@ -1,68 +1,14 @@
 //! What a front end says of itself, for metrics and the HTTP interface.
 
+use std::collections::BTreeMap;
+
+use crate::event::Process;
+use crate::front::Front;
+use crate::request::Cause;
+
+pub use crate::backend::remote::NodeStatus;
+pub use crate::statistics::counters::Counters;
 pub use crate::statistics::{Class, CommandStatus, Powers};
-use crate::{Front, Process};
-
-/// What has been counted since the start.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct Counters {
-    /// Requests of clients.
-    pub commands: u64,
-    /// Bytes from clients.
-    pub input_bytes: u64,
-    /// Requests and parts of requests sent to nodes, each attempt counted.
-    pub sent: u64,
-    /// Those of them that went to replicas.
-    pub at_replicas: u64,
-    /// Redirects followed.
-    pub redirects: u64,
-    /// Times that a request had to wait after a refusal, or for a node that cannot be reached.
-    pub parked: u64,
-    /// Requests that were split.
-    pub splits: u64,
-    /// Requests over the whole keyspace.
-    pub sweeps: u64,
-    /// Requests, and parts, whose outcome is unknown.
-    pub unknown: u64,
-    /// Requests, and parts, that were refused since they were not done in time.
-    pub timeouts: u64,
-    /// Maps of the cluster that were learnt.
-    pub maps: u64,
-    /// Links that broke.
-    pub links_broken: u64,
-}
-
-/// What needs a memory to be told.
-#[derive(Default, Debug)]
-pub(crate) struct Rates {
-    pub(crate) memory_bytes_peak: u64,
-    /// Commands, bytes from clients and bytes to them: in the last full second, and up to its end.
-    pub(crate) per_second: [u64; 3],
-    totals: [u64; 3],
-}
-
-impl Rates {
-    pub(crate) fn second(&mut self, counters: &Counters, process: &Process) {
-        let totals = [
-            counters.commands,
-            counters.input_bytes,
-            process.output_bytes,
-        ];
-        self.per_second = std::array::from_fn(|at| totals[at].saturating_sub(self.totals[at]));
-        self.totals = totals;
-    }
-}
-
-/// A node as a front end sees it.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct NodeStatus {
-    /// `host:port`.
-    pub address: String,
-    /// Links to it that are up.
-    pub links_up: usize,
-    /// Requests on them that have no reply yet.
-    pub unanswered: usize,
-}
 
 /// A front end at one moment.
 #[derive(Clone, Default, Debug)]
@@ -100,9 +46,9 @@ pub struct Status {
     /// To how many channels, patterns and channels of shards clients listen.
     pub listened: [u64; 3],
     /// Requests, and parts, that are on their way or wait.
-    pub pieces: usize,
+    pub requests: usize,
     /// Their bytes.
-    pub piece_bytes: usize,
+    pub request_bytes: usize,
     /// Slots whose owner is known.
     pub slots_known: usize,
     /// Whether any node can be asked.
@@ -121,38 +67,82 @@ impl Front {
     /// How many connections are open.
     #[must_use]
     pub fn connections(&self) -> u64 {
-        self.clients.count
+        self.cx.clients.count
     }
 
     /// What it says of itself now.
     #[must_use]
     pub fn status(&self) -> Status {
-        let links = self.clients.iter().filter(|client| client.is_link());
+        let links = self.cx.clients.iter().filter(|client| client.is_link());
         Status {
-            run_id: self.config.run_id.clone(),
-            port: self.config.port,
-            uptime_ms: self.now_tick * self.config.tick_ms,
-            clients: self.clients.count,
-            clients_opened: self.clients.opened,
-            deaf: self.clients.deaf,
-            errors: self.statistics.errors(),
-            commands: self.statistics.commands(),
-            refusals: self.statistics.refusals(),
-            blocked: self.waits.len(),
-            waiters: self.wait_queues.len() as u64,
+            run_id: self.cx.env.config.run_id.clone(),
+            port: self.cx.env.config.port,
+            uptime_ms: self.cx.env.now_tick * self.cx.env.config.tick_ms,
+            clients: self.cx.clients.count,
+            clients_opened: self.cx.clients.opened,
+            deaf: self.cx.clients.deaf,
+            errors: self.cx.clients.statistics.errors(),
+            commands: self.cx.clients.statistics.commands(),
+            refusals: self.cx.clients.statistics.refusals(),
+            blocked: self.blocking.len(),
+            waiters: self.cx.router.wait_queues.len() as u64,
             held: self.held(),
             routers: self.routers(),
             node_links: links.filter(|link| link.router_http.is_none()).count() as u64,
             commands_per_second: self.rates.per_second[0],
-            listened: self.messages.listeners.totals(),
-            pieces: self.pieces.len() + self.pipelines.waiting(),
-            piece_bytes: self.pieces.bytes() + self.pipelines.bytes(),
-            slots_known: self.nodes.map.known(),
-            connected: self.nodes.trouble().is_none(),
-            link_trouble: self.nodes.trouble(),
-            nodes: self.nodes.status(),
-            counters: self.counters,
-            process: self.process,
+            listened: self.pubsub.listeners().totals(),
+            requests: self.cx.router.len() + self.pipelines.waiting(),
+            request_bytes: self.cx.router.bytes() + self.pipelines.bytes(),
+            slots_known: self.cx.router.remote.map.known(),
+            connected: self.cx.router.remote.trouble().is_none(),
+            link_trouble: self.cx.router.remote.trouble(),
+            nodes: self.cx.router.remote.status(),
+            counters: self.cx.env.counters,
+            process: self.cx.env.process,
         }
+    }
+
+    /// How many requests wait for a group or for the end of a pause.
+    #[must_use]
+    pub fn held(&self) -> u64 {
+        let held = self.cx.clients.iter().flat_map(|client| &client.held);
+        held.filter(|held| matches!(held.cause, Cause::Group(_) | Cause::Pause))
+            .count() as u64
+    }
+
+    /// The routers that have links here, by the address of their HTTP interface, with how many links each
+    /// has. The host is that of the link, or a router could name any host.
+    fn routers(&self) -> Vec<(String, u64)> {
+        let mut found = BTreeMap::new();
+        for client in self.cx.clients.iter() {
+            if let Some(port) = client.router_http
+                && let Some((host, _)) = client.profile.address.rsplit_once(':')
+            {
+                *found.entry(format!("{host}:{port}")).or_default() += 1;
+            }
+        }
+        found.into_iter().collect()
+    }
+
+    /// Who has a link here that has proved another secret than the present one.
+    #[must_use]
+    pub fn links_of_other_secret(&self) -> Vec<String> {
+        let is_other = |proved| Some(proved) != self.cx.env.config.links.key;
+        let links = self
+            .cx
+            .clients
+            .iter()
+            .filter(|link| link.is_link() && link.link_key.is_some_and(is_other));
+        let names = links.map(|link| {
+            let address = &link.profile.address;
+            let host = address
+                .rsplit_once(':')
+                .map_or(&**address, |(host, _)| host);
+            match link.router_http {
+                Some(port) => format!("the router at {host}:{port}"),
+                None => format!("a node at {host}"),
+            }
+        });
+        names.collect()
     }
 }

@@ -17,7 +17,7 @@ use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
 use kvorum_base::{GroupId, NodeId};
-use kvorum_front::{self as front, Door, Front};
+use kvorum_front::{self as front, Front, PortMode};
 use kvorum_node::format::manager::Answer;
 use kvorum_node::{BatchSeq, Control, Effect, Event, Level, Link, Node, Note, StopReason};
 use tokio::sync::Notify;
@@ -178,10 +178,10 @@ impl Lane {
 
         lane.core().follow_peers(&lane, parts.members);
         let listener = parts.peers.listen()?;
-        accept_clients(&lane, parts.clients, Door::Primary)?;
-        accept_clients(&lane, parts.replicas, Door::Replica)?;
+        accept_clients(&lane, parts.clients, PortMode::Primary)?;
+        accept_clients(&lane, parts.replicas, PortMode::Replica)?;
         if let Some(bound) = parts.redis {
-            lane.core().redis_listener = Some(accept_clients(&lane, bound, Door::Redis)?);
+            lane.core().redis_listener = Some(accept_clients(&lane, bound, PortMode::Redis)?);
         }
         tokio::task::spawn_local(accept_peers(lane.clone(), listener));
         tokio::task::spawn_local(tick(lane.clone()));

@@ -103,7 +103,7 @@ fn meant_for_loans(bug: Bug) -> &'static [&'static str] {
         | Bug::LockedSlotSealed
         | Bug::LendsAtFirstLevel => &["loans"],
         Bug::LockStaysBehind => &["loans", "assertion"],
-        Bug::QueuedByRange => &["pipeline-order"],
+        Bug::QueuedByRange | Bug::MessageOvertakes => &["pipeline-order"],
         Bug::WalkLeavesReplies => &["exactly-once"],
         Bug::WalkLeavesRemovals => &["transactions"],
         Bug::RangeInForeignSlot => &["ranges", "liveness"],
@@ -168,6 +168,7 @@ fn themes(bug: Bug) -> &'static [Theme] {
         | Bug::LockStaysBehind
         | Bug::LendsAtFirstLevel => &[Theme::Transfers],
         Bug::ReturnShownEarly => &[Theme::Chains],
+        Bug::MessageOvertakes => &[Theme::Messages],
         Bug::MarkSurvivesWrites | Bug::MarkPassesLocks => &[Theme::Marks],
         Bug::LockedKeyExpires | Bug::LoanWithoutClock => &[Theme::Deadlines],
         Bug::ReturnKeepsVersion | Bug::ScanPassesLocks => &[Theme::OwnKeys],

@@ -1,274 +1,326 @@
 //! Pipelines of one-Redis clients: their commands take effect in order, and share commits.
 //!
-//! A connection's commands on keys wait in one queue, and one flight is under way for it: a *burst* of its
-//! first commands ([`kvorum_kv::burst`]), or the first command alone. That is the only rule of order. A
-//! command that cannot be a member of a burst waits until the queue is empty, and is answered before the next
-//! one joins.
+//! A connection's commands on keys wait in a *queue*, and a queue has one flight under way: a *burst* of its
+//! first commands ([`kvorum_kv::burst`]), or the first command alone. That is the only rule of order.
 //!
-//! - [`queue`]: the state of one pipeline; [`plan`]: what it sends next;
-//! - [`logged`]: bursts that go through a log; [`reads`]: bursts of reads.
+//! Mostly a connection has one queue. With `pipeline-order key` it has one for each shard, and while the
+//! cluster takes no bursts one for each slot. A command over several slots then waits until those are empty.
 //!
 //! A burst is tried once. If it did not happen, the first command goes alone, and waits for its shard or gets
 //! its error like any request. Then the bursts grow again. So no limit or error of a burst reaches a client.
 //!
-//! Without pipelines, commands keep their order for each slot (`route/pieces.rs`). That is so during an
-//! upgrade, and with `pipeline-order key`.
+//! - [`queue`], [`queues`]: the state; [`plan`]: what a queue sends next;
+//! - [`logged`]: bursts that go through a log; [`reads`]: bursts of reads.
 
-pub(crate) mod logged;
+mod logged;
 mod plan;
 pub(crate) mod queue;
-pub(crate) mod reads;
+mod queues;
+mod reads;
 
-use kvorum_base::slot::slot_of;
-use kvorum_base::{Bug, ConnId};
+use kvorum_base::slot::SLOT_COUNT;
+use kvorum_base::{Bug, ConnId, Slot};
 use kvorum_kv::burst::Role;
-use kvorum_kv::{NodeCommand, Run, Spec};
-use kvorum_resp::{Args, Outcome, Reason, Replies};
+use kvorum_kv::{keys_of, names_all_keys, slot_of_keys};
+use kvorum_resp::{Outcome as ReplyKind, Reason, Replies};
 
-use crate::client::Asked;
-use crate::held::Ran;
+use crate::backend::local::Groups;
+use crate::connection::client::Client;
+use crate::context::Context;
+use crate::env::Env;
+use crate::event::PortMode;
 use crate::limits::{MEMBER_COST_MAX, STALLED_GRACE_DIVISOR};
-use crate::requests::Call;
-use crate::route::gather::merge_of;
-use crate::route::pieces::{Owner, Piece};
-use crate::settings::PIPELINE_ORDERS;
-use crate::{Door, Front, Groups, NO_PRIMARY, SYNTAX, Setting};
+use crate::outcome::Rejection;
+use crate::request::{Asked, Call, Cause, Ran};
+use crate::settings::Setting;
+use logged::Bursts;
 use plan::Plan;
 use queue::{Flight, Member, Shard, cost_of};
+use queues::{QueueId, Queues, Scope};
+use reads::Readings;
 
-const LATE: &[u8] =
-    b"TRYAGAIN an earlier command of this connection was not answered in time; nothing was done";
+const LATE: Rejection = Rejection::unavailable(
+    "TRYAGAIN an earlier command of this connection was not answered in time; nothing was done",
+);
 
-/// Whether a command neither sees nor changes anything that the earlier ones of its connection touch.
-pub(crate) fn may_overtake(spec: &Spec) -> bool {
-    use NodeCommand::{ClientReply, Discard, Exec, Multi, Ping, Script, Select, Unwatch};
-    matches!(
-        spec.run,
-        Run::Pure(_)
-            | Run::Node(ClientReply | Discard | Exec | Multi | Ping | Script(_) | Select | Unwatch)
-    )
+#[derive(Default, Debug)]
+pub(crate) struct Pipelines {
+    queues: Queues,
+    bursts: Bursts,
+    readings: Readings,
 }
 
-impl Front {
-    /// Whether the commands of a connection can keep their order over all keys.
-    #[must_use]
-    pub fn has_bursts(&self) -> bool {
-        !self.is_upgrading
-    }
+/// Whether a client's commands keep their order over all keys.
+pub(crate) fn keeps_order(env: &Env, client: &Client) -> bool {
+    let by_setting = || env.tuning.get(Setting::PipelineOrder) == Some(1);
+    client.profile.mode == PortMode::Redis
+        && !env.is_upgrading
+        && !client.orders_by_key.unwrap_or_else(by_setting)
+        && !env.config.planted_in_nodes.has(Bug::PipelineUnordered)
+}
 
-    fn wants_order_by_key(&self, conn: ConnId) -> bool {
-        let by_setting = || self.tuning.get(Setting::PipelineOrder) == Some(1);
-        self.clients[conn].orders_by_key.unwrap_or_else(by_setting)
-    }
-
-    fn keeps_order(&self, conn: ConnId) -> bool {
-        self.clients[conn].profile.door == Door::Redis
-            && self.has_bursts()
-            && !self.wants_order_by_key(conn)
-            && !self.config.planted_in_nodes.has(Bug::PipelineUnordered)
-    }
-
-    /// KVORUM.ORDER.
-    pub(crate) fn answer_order(&mut self, conn: ConnId, args: Args<'_>, replies: &mut Replies<'_>) {
-        match (args.len(), args.keyword(1).as_deref()) {
-            (1, _) => {
-                replies.bulk(PIPELINE_ORDERS[usize::from(!self.keeps_order(conn))].as_bytes());
-            }
-            (2, Some(order @ (b"connection" | b"key"))) => {
-                self.clients[conn].orders_by_key = Some(order == b"key");
-                replies.ok();
-            }
-            _ => replies.error(SYNTAX),
-        }
-    }
-
-    /// Lets a request that joins no pipeline go on only in its turn.
-    pub(crate) fn after_pipeline(&self, asked: Asked) -> Ran {
-        match self.keeps_order(asked.conn) || self.pipelines.has(asked.conn) {
-            true => self.after_earlier(asked),
-            false => Ok(()),
-        }
-    }
-
-    /// The role of a request, if it is to join the pipeline of its connection.
-    pub(crate) fn role_in_pipeline(&self, call: &Call<'_>) -> Option<Role> {
-        let may_join =
-            self.keeps_order(call.asked.conn) && cost_of(call.spec, call.args) <= MEMBER_COST_MAX;
-        may_join.then(|| Role::of(call.spec, call.args))?
-    }
-
-    /// Puts a request at the end of its connection's pipeline. A message has no role.
-    pub(crate) fn join_pipeline(&mut self, call: &Call<'_>, role: Option<Role>) -> Ran {
+impl Pipelines {
+    /// Puts a request on keys, or a message, at the end of its queue.
+    pub(crate) fn join(
+        &mut self,
+        cx: &mut Context,
+        call: &Call<'_>,
+        has_messages: bool,
+        groups: &dyn Groups,
+    ) -> Ran {
         let Call {
             asked,
             spec,
+            args,
             deadline_tick,
             ..
         } = *call;
-        if !self.pipelines.has(asked.conn) {
-            self.after_earlier(asked)?;
-        }
-        let (client, args) = (&mut self.clients[asked.conn], call.args.into());
+        let may_share = !cx.env.is_upgrading && cost_of(spec, args) <= MEMBER_COST_MAX;
+        let role = Role::of(spec, args).filter(|_| may_share);
+        let scope = self.scope_for(cx, call, role.is_some(), groups)?;
         let member = Member {
             asked,
             spec,
-            args,
+            args: args.into(),
             role,
-            has_messages: self.messages.unsent.contains_key(&asked.key()),
+            has_messages,
             deadline_tick,
         };
+        let client = &mut cx.clients[asked.conn];
         client.request_bytes += member.args.memory_bytes();
-        self.pipelines
-            .push(member, client.connection.version(asked.seq));
+        self.queues
+            .push(scope, member, client.connection.version(asked.seq));
         Ok(())
     }
 
-    /// The shard of a key, as far as known. A wrong guess costs time only.
-    fn shard_of(&self, name: &[u8], groups: &dyn Groups) -> Shard {
-        let slot = self.ranges.slot_of(name);
-        match groups.replica_of(slot) {
-            Some(place) => Shard::Here(place),
-            None => Shard::Elsewhere(self.nodes.map.run_of(slot)),
+    fn scope_for(
+        &mut self,
+        cx: &Context,
+        call: &Call<'_>,
+        fits_burst: bool,
+        groups: &dyn Groups,
+    ) -> Result<Scope, Cause> {
+        let (conn, has_main) = (call.asked.conn, self.has_main_queue(call.asked.conn));
+        // Each change of the kind of queue would cost a commit.
+        let stays = has_main && fits_burst || keeps_order(&cx.env, &cx.clients[conn]);
+        let slot = (!stays).then(|| only_slot(&cx.env, call)).flatten();
+        if !slot.map_or(has_main, |_| self.queues.has_by_key(conn)) {
+            cx.clients.after_earlier(call.asked)?;
         }
+        let Some(slot) = slot else {
+            return Ok(Scope::Main);
+        };
+        let name = keys_of(call.spec, call.args).next().unwrap_or_default();
+        let scope = match fits_burst && !cx.env.ranges.is_ordered(name) {
+            true => Scope::Shard(shard_of(cx, name, groups)),
+            false => Scope::Slot(slot),
+        };
+        Ok(self.queues.assign(conn, slot, scope))
     }
 
-    /// Starts the next flight of every pipeline that has none.
-    pub(crate) fn send_pipelines(&mut self, groups: &dyn Groups) {
-        while let Some(conn) = self.pipelines.next_due() {
-            self.refuse_stalled(conn, groups);
-            let Some(pipeline) = self.pipelines.get(conn) else {
+    /// Starts the flights of the queues that have none, up to one whose first member is to be sent alone.
+    pub(crate) fn send_bursts(&mut self, cx: &mut Context, groups: &dyn Groups) -> Option<Member> {
+        while let Some(id) = self.queues.next_due() {
+            self.refuse_stalled(cx, id, groups);
+            let Some(queue) = self.queues.get(id) else {
                 continue;
             };
-            match plan::next(pipeline, &|name| self.shard_of(name, groups), groups) {
-                Plan::Alone(shard) => self.send_first(conn, shard),
-                Plan::Reads(count) => self.send_reads(conn, count, groups),
-                Plan::Logged(count, shards) => self.log_burst(conn, count, shards, groups),
+            match plan::next(queue, &|name| shard_of(cx, name, groups), groups) {
+                Plan::Reads(count) => self.send_reads(cx, id, count, groups),
+                Plan::Logged(count, shards) => self.log_burst(cx, id, count, shards, groups),
+                Plan::Alone(shard) => {
+                    let member = self
+                        .queues
+                        .begin_alone(id, shard, self.flight_deadline(cx, id));
+                    self.release(cx, &member);
+                    return Some(member);
+                }
             }
         }
-        self.send_shared_bursts(groups);
+        self.send_shared_bursts(cx, groups);
+        None
     }
 
-    /// When the next flight of a pipeline is given up. Commands behind one that has waited in vain get a
+    /// When the next flight of a queue is given up. Commands behind one that has waited in vain get a
     /// short time: their shards may be well.
-    fn flight_deadline(&self, conn: ConnId) -> u64 {
-        self.pipelines[conn].deadline_tick().max(self.grace_tick())
+    fn flight_deadline(&self, cx: &Context, id: QueueId) -> u64 {
+        self.queues[id].deadline_tick().max(grace_tick(&cx.env))
     }
 
-    fn grace_tick(&self) -> u64 {
-        self.now_tick + self.config.deadline_ticks / STALLED_GRACE_DIVISOR
-    }
-
-    fn send_first(&mut self, conn: ConnId, shard: Shard) {
-        let deadline_tick = self.flight_deadline(conn);
-        let pipeline = &mut self.pipelines[conn];
-        let mut member = pipeline.members.pop_front().expect("a first member");
-        pipeline.flight = Flight::Alone {
-            seq: member.asked.seq,
-            shard,
-            deadline_tick,
-        };
-        self.release(&member);
-        member.deadline_tick = deadline_tick;
-        if member.role.is_some() && merge_of(member.spec).is_none() {
-            // The usual case, without a second copy of a large value.
-            let (slot, args) = (
-                slot_of(member.first_key()),
-                std::mem::take(&mut member.args),
-            );
-            return self.send_piece(Piece::new(&member.call(), args, slot, Owner::Client));
-        }
-        let call = member.call();
-        match member.role {
-            Some(_) => self.send_in_turn(&call),
-            None => self.send_message(&call),
-        }
-    }
-
-    /// A request has its reply. If it was a flight, its pipeline goes on.
+    /// A request has its reply. If it was a flight, its queue goes on.
     #[inline]
-    pub(crate) fn maybe_end_flight(&mut self, asked: Asked, outcome: Outcome) {
-        if let Some(pipeline) = self.pipelines.get_mut(asked.conn)
+    pub(crate) fn maybe_end_flight(&mut self, cx: &Context, asked: Asked, kind: ReplyKind) {
+        if let Some((id, queue)) = self.queues.answered(asked)
             && let Flight::Alone {
                 seq,
                 shard,
                 deadline_tick,
-            } = pipeline.flight
+            } = queue.flight
             && seq == asked.seq
         {
-            match outcome {
-                Outcome::Error(reason) if deadline_tick <= self.now_tick => {
-                    pipeline.stall(shard, reason);
+            match kind {
+                ReplyKind::Error(reason) if deadline_tick <= cx.env.now_tick => {
+                    queue.stall(shard, reason);
                 }
-                _ if pipeline.members.is_empty() => {}
-                _ => self.note_progress(asked.conn, None),
+                _ if queue.members.is_empty() => {}
+                _ => self.note_progress(cx, id, None),
             }
-            self.pipelines.end_flight(asked.conn);
+            self.queues.end_flight(id);
         }
     }
 
     /// A flight is answered; `cut`: only for so many members. A client that has gone gains no time by that:
     /// it may have come back, and its old writes must not go on long after its new ones.
-    fn note_progress(&mut self, conn: ConnId, cut: Option<usize>) {
-        let until_tick = self
-            .clients
-            .get(conn)
-            .map(|_| self.now_tick + self.config.deadline_ticks);
-        self.pipelines[conn].progress(until_tick, cut);
+    fn note_progress(&mut self, cx: &Context, id: QueueId, cut: Option<usize>) {
+        let until_tick = cx.clients.get(id.0).map(|_| cx.env.deadline_tick());
+        self.queues[id].progress(until_tick, cut);
     }
 
-    /// Keeps the members of a pipeline from each waiting a whole deadline for a shard that is down.
-    fn refuse_stalled(&mut self, conn: ConnId, groups: &dyn Groups) {
-        let (pipeline, is_gone) = (&mut self.pipelines[conn], self.clients.get(conn).is_none());
-        if is_gone && pipeline.deadline_tick() <= self.now_tick {
-            return self.refuse_members(conn, LATE, |_, _| true);
+    /// Keeps the members of a queue from each waiting a whole deadline for a shard that is down.
+    fn refuse_stalled(&mut self, cx: &mut Context, id: QueueId, groups: &dyn Groups) {
+        let (queue, is_gone) = (&mut self.queues[id], cx.clients.get(id.0).is_none());
+        if is_gone && queue.deadline_tick() <= cx.env.now_tick {
+            return self.refuse_members(cx, id, &LATE, |_, _| true);
         }
-        let Some((shard, reason)) = pipeline.take_stall() else {
+        let Some((shard, reason)) = queue.take_stall() else {
             return;
         };
-        let text = if reason == Reason::ClusterDown {
-            NO_PRIMARY.as_bytes()
+        let rejection = if reason == Reason::ClusterDown {
+            Rejection::NO_PRIMARY
         } else {
             LATE
         };
-        self.refuse_members(conn, text, |front, member| {
+        self.refuse_members(cx, id, &rejection, |cx, member| {
             let needs = |shard| {
                 member
                     .keys()
-                    .any(|name| front.shard_of(name, groups) == shard)
+                    .any(|name| shard_of(cx, name, groups) == shard)
             };
-            member.deadline_tick <= front.grace_tick() && shard.is_none_or(needs)
+            member.deadline_tick <= grace_tick(&cx.env) && shard.is_none_or(needs)
         });
     }
 
-    /// Refuses some of the members that are not in flight.
-    pub(crate) fn refuse_members(
+    /// Refuses some of a client's commands that are not in flight.
+    pub(crate) fn refuse_of(
         &mut self,
+        cx: &mut Context,
         conn: ConnId,
-        text: &[u8],
-        is_meant: impl Fn(&Self, &Member) -> bool,
+        rejection: &Rejection,
+        is_meant: impl Fn(&Member) -> bool,
     ) {
-        let Some(pipeline) = self.pipelines.get_mut(conn) else {
-            return;
-        };
-        for member in pipeline.take_waiting() {
-            match is_meant(self, &member) {
-                true => self.answer_member(&member, |replies| replies.error_bytes(text)),
-                false => self.pipelines[conn].members.push_back(member),
+        self.recall_shared_bursts();
+        for id in self.queues.ids_of(conn).collect::<Vec<_>>() {
+            self.refuse_members(cx, id, rejection, |_, member| is_meant(member));
+        }
+    }
+
+    /// Refuses all commands that are not in flight.
+    pub(crate) fn refuse_all(&mut self, cx: &mut Context, rejection: &Rejection) {
+        self.recall_shared_bursts();
+        for id in self.queues.ids().collect::<Vec<_>>() {
+            self.refuse_members(cx, id, rejection, |_, _| true);
+        }
+    }
+
+    fn refuse_members(
+        &mut self,
+        cx: &mut Context,
+        id: QueueId,
+        rejection: &Rejection,
+        is_meant: impl Fn(&Context, &Member) -> bool,
+    ) {
+        for member in self.queues[id].take_waiting() {
+            match is_meant(cx, &member) {
+                true => {
+                    self.answer_member(cx, &member, |replies| {
+                        replies.error_bytes(rejection.text());
+                    });
+                }
+                false => self.queues[id].members.push_back(member),
             }
         }
-        self.pipelines.maybe_remove(conn);
+        self.queues.maybe_remove(id);
     }
 
     /// Answers a member that has left its queue.
-    fn answer_member(&mut self, member: &Member, write: impl FnOnce(&mut Replies<'_>)) {
-        self.release(member);
-        self.reply(member.asked, write);
+    fn answer_member(
+        &mut self,
+        cx: &mut Context,
+        member: &Member,
+        write: impl FnOnce(&mut Replies<'_>),
+    ) {
+        self.release(cx, member);
+        cx.clients.reply(member.asked, write);
     }
 
-    fn release(&mut self, member: &Member) {
-        self.pipelines.release(member);
-        if let Some(client) = self.clients.get_mut(member.asked.conn) {
+    fn release(&mut self, cx: &mut Context, member: &Member) {
+        self.queues.release(member);
+        if let Some(client) = cx.clients.get_mut(member.asked.conn) {
             client.request_bytes -= member.args.memory_bytes();
         }
     }
+
+    pub(crate) fn tick(&mut self, now_tick: u64) {
+        self.bursts.tick(now_tick);
+    }
+
+    pub(crate) fn has_work(&self) -> bool {
+        self.queues.has_due() || self.bursts.has_due()
+    }
+
+    pub(crate) fn has_main_queue(&self, conn: ConnId) -> bool {
+        self.queues.get((conn, Scope::Main)).is_some()
+    }
+
+    /// How many commands are in queues. A burst counts as a sub-request, in place of its first one.
+    pub(crate) fn waiting(&self) -> usize {
+        let queues = self.queues.ids().map(|id| &self.queues[id]);
+        queues
+            .map(|queue| queue.members.len() - queue.in_flight().min(1))
+            .sum()
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.queues.bytes()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.queues.ids().next().is_none()
+    }
+
+    pub(crate) fn check(&self) {
+        self.queues.check();
+    }
+}
+
+/// The slot of a request that uses no other. A command without keys has the first.
+fn only_slot(
+    env: &Env,
+    &Call {
+        asked, spec, args, ..
+    }: &Call<'_>,
+) -> Option<Slot> {
+    let slot = slot_of_keys(keys_of(spec, args)).ok()?.unwrap_or_default();
+    if spec.is_message() || !names_all_keys(spec, args) {
+        None
+    } else if env.config.planted.has(crate::planted::Bug::WriteOvertakes) {
+        Some(Slot(asked.seq as u16 % SLOT_COUNT))
+    } else if env.config.planted_in_nodes.has(Bug::QueuedByRange) {
+        env.ranges.range_of(spec, args).or(Some(slot))
+    } else {
+        Some(slot)
+    }
+}
+
+/// The shard of a key, as far as known. A wrong guess costs time only.
+fn shard_of(cx: &Context, name: &[u8], groups: &dyn Groups) -> Shard {
+    let slot = cx.env.ranges.slot_of(name);
+    match groups.replica_of(slot) {
+        Some(place) => Shard::Here(place),
+        None => Shard::Elsewhere(cx.router.remote.map.run_of(slot)),
+    }
+}
+
+fn grace_tick(env: &Env) -> u64 {
+    env.now_tick + env.config.deadline_ticks / STALLED_GRACE_DIVISOR
 }

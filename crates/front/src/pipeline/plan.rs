@@ -1,11 +1,11 @@
-//! What a pipeline sends next. Any plan keeps the order; a good one needs few commits.
+//! What a queue sends next. Any plan keeps the order; a good one needs few commits.
 
 use kvorum_kv::burst::{Role, only_removes};
 
-use super::queue::{Member, Pipeline, Shard};
-use crate::Groups;
+use super::queue::{Member, Queue, Shard};
+use crate::backend::local::Groups;
 use crate::limits::{BURST_COST_MAX, READ_TRIES_MAX, STRETCHES_MAX};
-use crate::route::gather::merge_of;
+use crate::merge::merge_of;
 
 /// Some shards, each as one bit. Two shards may have the same.
 pub(super) type ShardBits = u64;
@@ -20,7 +20,7 @@ pub(super) enum Plan {
     Logged(usize, Option<ShardBits>),
 }
 
-/// Some members at the front of a pipeline.
+/// Some members at the front of a queue.
 #[derive(Clone, Copy, Default)]
 struct Prefix {
     /// With the messages between them.
@@ -44,20 +44,15 @@ fn splits(member: &Member) -> bool {
     member.role == Some(Role::Transaction { splits: true }) || merge_of(member.spec).is_some()
 }
 
-pub(super) fn next(
-    pipeline: &Pipeline,
-    shard_of: &dyn Fn(&[u8]) -> Shard,
-    groups: &dyn Groups,
-) -> Plan {
-    let first = &pipeline.members[0];
+pub(super) fn next(queue: &Queue, shard_of: &dyn Fn(&[u8]) -> Shard, groups: &dyn Groups) -> Plan {
+    let first = &queue.members[0];
     let alone = || Plan::Alone(shard_of(first.first_key()));
-    if first.role.is_none() || pipeline.window == 0 || pipeline.members.len() == 1 && !splits(first)
-    {
+    if first.role.is_none() || queue.window == 0 || queue.members.len() == 1 && !splits(first) {
         return alone();
     }
-    let (stretch, all) = survey(pipeline, shard_of, groups);
+    let (stretch, all) = prefixes(queue, shard_of, groups);
     let may_read = |prefix: Prefix| {
-        !prefix.needs_log && (prefix.stretches == 1 || pipeline.conflicts < READ_TRIES_MAX)
+        !prefix.needs_log && (prefix.stretches == 1 || queue.conflicts < READ_TRIES_MAX)
     };
     let prefix = if may_read(all) || all.stretches > STRETCHES_MAX {
         all
@@ -72,16 +67,19 @@ pub(super) fn next(
     }
 }
 
-/// The first stretch of a pipeline, and all that fits into a burst.
-fn survey(
-    pipeline: &Pipeline,
+/// The first stretch of a queue, and all that fits into a burst.
+fn prefixes(
+    queue: &Queue,
     shard_of: &dyn Fn(&[u8]) -> Shard,
     groups: &dyn Groups,
 ) -> (Prefix, Prefix) {
     let (mut stretch, mut all) = (Prefix::default(), Prefix::default());
     let (mut cost, mut last, mut passes_message, mut has_messages) = (0, None, false, false);
-    for (at, member) in pipeline.members.iter().enumerate().take(pipeline.window) {
+    for (at, member) in queue.members.iter().enumerate().take(queue.window) {
         let Some(role) = member.role else {
+            if !member.spec.is_message() {
+                break;
+            }
             passes_message = true;
             continue;
         };
@@ -108,7 +106,7 @@ fn survey(
             usize::from(last.replace(shard) != Some(shard)) + usize::from(spans) * STRETCHES_MAX;
         let removes_nothing = || {
             only_removes(member.spec)
-                && pipeline.conflicts == 0
+                && queue.conflicts == 0
                 && member.keys().all(|name| groups.lacks(name))
         };
         all.needs_log = all.needs_log

@@ -17,17 +17,21 @@
 use std::collections::BTreeMap;
 
 use kvorum_base::slot::slot_of;
-use kvorum_base::{Bug, ConnId, Slot};
+use kvorum_base::{Bug, Slot};
 use kvorum_kv::burst::{Answers, Builder, READS, Wish};
 use kvorum_resp::ArgsBuf;
+use kvorum_resp::answer::Elements;
 
 use super::queue::{Flight, Member, Shard};
+use super::queues::QueueId;
+use super::{Pipelines, shard_of};
+use crate::backend::local::Groups;
+use crate::context::Context;
 use crate::limits::GATHERED_BYTES_MAX;
-use crate::requests::Call;
-use crate::route::answers::Answer;
-use crate::route::gather::{merge, merge_of};
-use crate::route::pieces::{Owner, Piece};
-use crate::{Front, Groups};
+use crate::merge::{merge, merge_of};
+use crate::outcome::Outcome;
+use crate::request::Call;
+use crate::router::table::{Owner, SubRequest};
 
 /// The reads for one shard.
 #[derive(Debug)]
@@ -53,8 +57,9 @@ struct Reading {
 
 /// The bursts of reads that are under way, and the bytes of the replies that wait for others.
 #[derive(Default, Debug)]
-pub(crate) struct Readings {
-    all: BTreeMap<ConnId, Reading>,
+pub(super) struct Readings {
+    all: BTreeMap<u64, (QueueId, Reading)>,
+    last_number: u64,
     bytes: usize,
 }
 
@@ -157,13 +162,19 @@ enum Halt {
     Missing(usize),
 }
 
-impl Front {
-    pub(super) fn send_reads(&mut self, conn: ConnId, count: usize, groups: &dyn Groups) {
-        self.pipelines[conn].flight = Flight::Burst(count);
-        let (members, mut reading) = (self.pipelines[conn].burst(), Reading::default());
+impl Pipelines {
+    pub(super) fn send_reads(
+        &mut self,
+        cx: &mut Context,
+        id: QueueId,
+        count: usize,
+        groups: &dyn Groups,
+    ) {
+        self.queues[id].flight = Flight::Burst(count);
+        let (members, mut reading) = (self.queues[id].burst(), Reading::default());
         members
             .clone()
-            .for_each(|member| reading.add(member, |name| self.shard_of(name, groups)));
+            .for_each(|member| reading.add(member, |name| shard_of(cx, name, groups)));
         let wish = match reading.parts.len() {
             1 => Wish::Replies,
             _ if reading
@@ -175,13 +186,15 @@ impl Front {
             _ => Wish::Versions,
         };
         drop(members);
-        self.counters.splits += u64::from(wish != Wish::Replies);
-        self.ask_shards(conn, reading, wish);
+        cx.env.counters.splits += u64::from(wish != Wish::Replies);
+        self.ask_shards(cx, id, reading, wish);
     }
 
-    fn ask_shards(&mut self, conn: ConnId, mut reading: Reading, wish: Wish) {
-        let deadline_tick = self.flight_deadline(conn);
-        for (number, part) in reading.parts.iter_mut().enumerate() {
+    fn ask_shards(&mut self, cx: &mut Context, id: QueueId, mut reading: Reading, wish: Wish) {
+        let deadline_tick = self.flight_deadline(cx, id);
+        self.readings.last_number += 1;
+        let number = self.readings.last_number;
+        for (place, part) in reading.parts.iter_mut().enumerate() {
             let request = if wish == Wish::Versions {
                 part.request.clone()
             } else {
@@ -191,26 +204,31 @@ impl Front {
                 let call = Call {
                     spec: &READS,
                     deadline_tick,
-                    ..self.pipelines[conn].members[0].call()
+                    ..self.queues[id].members[0].call()
                 };
-                let piece = Piece::new(
+                let sub_request = SubRequest::new(
                     &call,
                     request.into_reads(wish),
                     part.slot,
-                    Owner::Reads(number as u32),
+                    Owner::Reads(number, place as u32),
                 );
-                self.send_piece(piece);
+                cx.send_request(sub_request);
                 reading.awaited += 1;
             }
         }
-        self.readings.all.insert(conn, reading);
+        self.readings.all.insert(number, (id, reading));
     }
 
-    pub(crate) fn reads_answered(&mut self, conn: ConnId, number: u32, answer: &Answer<'_>) {
-        let Readings { all, bytes } = &mut self.readings;
-        let reading = all.get_mut(&conn).expect("reads that were sent");
-        let part = &mut reading.parts[number as usize];
-        match answer.value() {
+    pub(crate) fn reads_answered(
+        &mut self,
+        cx: &mut Context,
+        (number, place): (u64, u32),
+        outcome: &Outcome<'_>,
+    ) {
+        let Readings { all, bytes, .. } = &mut self.readings;
+        let (_, reading) = all.get_mut(&number).expect("reads that were sent");
+        let part = &mut reading.parts[place as usize];
+        match outcome.value() {
             Ok(reply) if part.request.is_some() => {
                 part.versions = Answers::parse(reply).unwrap_or_default().versions.to_vec();
             }
@@ -223,34 +241,39 @@ impl Front {
         if reading.awaited > 0 {
             return;
         }
-        let reading = all.remove(&conn).expect("just seen");
+        let (id, reading) = all.remove(&number).expect("just seen");
         if reading.parts.iter().any(|part| part.request.is_some()) {
-            return self.ask_shards(conn, reading, Wish::Both);
+            return self.ask_shards(cx, id, reading, Wish::Both);
         }
         *bytes -= reading
             .parts
             .iter()
             .map(|part| part.reply.len())
             .sum::<usize>();
-        let halt = self.answer_reads(conn, &reading).err();
-        let pipeline = &mut self.pipelines[conn];
-        pipeline.conflicts = if halt == Some(Halt::Conflict) {
-            pipeline.conflicts.saturating_add(1)
+        let halt = self.answer_reads(cx, id, &reading).err();
+        let queue = &mut self.queues[id];
+        queue.conflicts = if halt == Some(Halt::Conflict) {
+            queue.conflicts.saturating_add(1)
         } else {
             0
         };
         match halt {
-            _ if reading.parts.iter().any(|part| part.reply.is_empty()) => pipeline.window = 0,
-            Some(Halt::Missing(at)) => self.note_progress(conn, Some(at)),
-            _ => self.note_progress(conn, None),
+            _ if reading.parts.iter().any(|part| part.reply.is_empty()) => queue.window = 0,
+            Some(Halt::Missing(at)) => self.note_progress(cx, id, Some(at)),
+            _ => self.note_progress(cx, id, None),
         }
-        self.pipelines.end_flight(conn);
+        self.queues.end_flight(id);
     }
 
     /// Step 3.
-    fn answer_reads(&mut self, conn: ConnId, reading: &Reading) -> Result<(), Halt> {
+    fn answer_reads(
+        &mut self,
+        cx: &mut Context,
+        id: QueueId,
+        reading: &Reading,
+    ) -> Result<(), Halt> {
         let is_checked =
-            reading.parts.len() > 1 && !self.config.planted_in_nodes.has(Bug::ReadsUnchecked);
+            reading.parts.len() > 1 && !cx.env.config.planted_in_nodes.has(Bug::ReadsUnchecked);
         let mut cursors: Vec<_> = reading
             .parts
             .iter()
@@ -265,15 +288,17 @@ impl Front {
                 has_changed |= cursor.unchanged == 0;
                 cursor.unchanged = cursor.unchanged.saturating_sub(1);
             }
-            let removes = self.pipelines[conn].members[0].spec.is_write();
+            let removes = self.queues[id].members[0].spec.is_write();
             let mut next_of = |part: u32| match cursors[part as usize].replies.next() {
-                Some(reply) if removes && reply != b":0\r\n" => Err(Halt::Conflict),
+                Some(reply) if removes && Elements::new(reply).integer() != Some(0) => {
+                    Err(Halt::Conflict)
+                }
                 reply => reply.ok_or(Halt::Missing(at)),
             };
             if is_whole(own) {
                 let reply = next_of(own.first().copied().unwrap_or(0))?;
-                let member = self.pipelines[conn].members.pop_front().expect("a member");
-                self.answer_member(&member, |replies| Answer::Reply(reply).tell(replies));
+                let member = self.queues[id].members.pop_front().expect("a member");
+                self.answer_member(cx, &member, |replies| Outcome::Done(reply).tell(replies));
             } else if !has_changed {
                 let mut parts: Vec<&[u8]> = vec![&[]; reading.parts.len()];
                 for part in own {
@@ -281,9 +306,9 @@ impl Front {
                         parts[*part as usize] = next_of(*part)?;
                     }
                 }
-                let member = self.pipelines[conn].members.pop_front().expect("a member");
+                let member = self.queues[id].members.pop_front().expect("a member");
                 let how = merge_of(member.spec).expect("a command that splits");
-                self.answer_member(&member, |replies| merge(how, &parts, own, replies));
+                self.answer_member(cx, &member, |replies| merge(how, &parts, own, replies));
             }
             if has_changed {
                 return Err(Halt::Conflict);

@@ -51,7 +51,7 @@ pub(crate) fn read(text: &[u8]) -> Result<BTreeMap<Vec<u8>, User>, String> {
     Ok(users)
 }
 
-pub(super) fn write(users: &Users) -> Vec<u8> {
+pub(crate) fn write(users: &Users) -> Vec<u8> {
     let lines = users
         .all()
         .into_iter()

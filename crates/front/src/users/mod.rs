@@ -4,20 +4,9 @@
 //! until then it has every right, and the password of this process's settings. That password also holds
 //! while the row says `on nopass`, so no file, backup or command opens a process that was given a password.
 //!
-//! - [`user`]: one user and its rules; [`file`]: all of them as a file of Redis;
-//! - [`first`]: the users of that file that a cluster begins with;
-//! - [`login`]: which user a connection is, and whether it may send a request;
-//! - [`commands`]: ACL; [`denials`]: ACL LOG.
-//!
-//! The front end checks each request when it arrives, and a link has no user. Only apply knows which
-//! commands a script calls, so the caller's rights travel in front of the script's text. No log has a
-//! password.
+//! [`user`] has one user and its rules, and [`file`] all of them as a file of Redis.
 
-pub(crate) mod commands;
-pub(crate) mod denials;
 pub(crate) mod file;
-pub(crate) mod first;
-pub(crate) mod login;
 pub(crate) mod user;
 
 use std::collections::BTreeMap;

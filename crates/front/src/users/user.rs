@@ -13,8 +13,8 @@ use kvorum_resp::Replies;
 use sha2::{Digest, Sha256};
 
 use super::DEFAULT;
-use crate::client::handshake::same_bytes;
 use crate::limits::USER_BYTES_MAX;
+use crate::proof::same_bytes;
 
 const NO_HASH: WrongRule = "The password hash must be exactly 64 characters and contain only lowercase \
     hexadecimal characters";
@@ -48,7 +48,7 @@ pub(crate) fn hash_of(password: &[u8]) -> Vec<u8> {
     hexadecimal(&Sha256::digest(password)).into()
 }
 
-pub(super) fn hexadecimal(bytes: &[u8]) -> String {
+pub(crate) fn hexadecimal(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
@@ -61,7 +61,7 @@ fn checked_hash(hash: &[u8]) -> Result<Vec<u8>, WrongRule> {
 }
 
 /// The words between spaces.
-pub(super) fn words_of(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub(crate) fn words_of(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     text.split(u8::is_ascii_whitespace)
         .filter(|word| !word.is_empty())
 }
@@ -82,7 +82,7 @@ impl User {
     }
 
     /// `default`, before any ACL command has changed it.
-    pub(super) fn of_settings(password: Option<&str>) -> Self {
+    pub(crate) fn of_settings(password: Option<&str>) -> Self {
         let mut user = Self::new(DEFAULT);
         let login = password.map_or_else(|| "nopass".to_owned(), |password| format!(">{password}"));
         for rule in ["on", "~*", "&*", "+@all", &login] {
@@ -92,7 +92,7 @@ impl User {
     }
 
     /// This user's rights with the passwords of `other`.
-    pub(super) fn with_passwords_of(&self, other: &Self) -> Self {
+    pub(crate) fn with_passwords_of(&self, other: &Self) -> Self {
         Self {
             needs_no_password: other.needs_no_password,
             hashes: other.hashes.clone(),
@@ -101,7 +101,7 @@ impl User {
     }
 
     /// A later version may have written rules about commands that this one lacks. They are passed over.
-    pub(super) fn of_row(name: &[u8], row: &[u8]) -> Self {
+    pub(crate) fn of_row(name: &[u8], row: &[u8]) -> Self {
         let (mut user, mut reader) = (Self::new(name), Reader::new(row));
         user.made_ms = reader.varint("time").unwrap_or(0);
         while let Ok(rule) = reader.block("rule") {
@@ -260,12 +260,12 @@ impl User {
     }
 
     /// Its line in ACL LIST and in a file.
-    pub(super) fn line(&self) -> Vec<u8> {
+    pub(crate) fn line(&self) -> Vec<u8> {
         [b"user ", self.name(), b" ", &self.rules().join(&b' ')].concat()
     }
 
     /// The reply to ACL GETUSER.
-    pub(super) fn describe(&self, replies: &mut Replies<'_>) {
+    pub(crate) fn describe(&self, replies: &mut Replies<'_>) {
         let describe = |selector: &Selector, replies: &mut Replies<'_>| {
             for (title, rules) in [
                 ("commands", selector.command_rules()),

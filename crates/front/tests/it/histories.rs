@@ -570,7 +570,7 @@ fn storms_keep_every_promise() {
 /// A storm in which nothing gets through would keep every promise as well.
 fn storms_let_enough_through() {
     let mut storm = Storm::new(1000, Planted::default());
-    for _ in 0..200_000 {
+    for _ in 0..500_000 {
         match storm.world.prng.below(200) {
             0..24 => storm.ask(),
             24 => storm.world.trouble(),

@@ -11,7 +11,7 @@ use crate::world::Reply;
 #[test]
 fn planted_a_write_that_overtakes_is_found() {
     let found = (1..=60).any(|seed| {
-        storm(seed, 6000, Planted::with(Bug::WriteOvertakesParked))
+        storm(seed, 6000, Planted::with(Bug::WriteOvertakes))
             .is_err_and(|text| text.contains("overtaken") || text.contains("behind a write"))
     });
     assert!(found, "nobody noticed");
@@ -40,12 +40,6 @@ fn planted_a_watch_that_is_forgotten_is_found() {
             .is_err_and(|text| text.contains("is lost"))
     });
     assert!(found, "nobody noticed");
-}
-
-#[test]
-fn planted_a_read_that_is_answered_early_is_found() {
-    let bug = Planted::with(Bug::EarlyReadBelieved);
-    assert!(!crate::scenes::pipelined_reads_rise(bug), "nobody noticed");
 }
 
 #[test]

@@ -491,7 +491,7 @@ fn a_client_that_sends_too_much_at_once_is_held_up_and_served() {
         .collect();
     world.send(conn, &requests);
     assert_eq!(
-        world.front.status().pieces,
+        world.front.status().requests,
         CLIENT_REQUESTS_MAX as usize,
         "no more are looked at"
     );
@@ -609,9 +609,9 @@ fn info_tells_how_many_keys_the_nodes_have_while_they_are_there() {
     assert_eq!(info(&mut world), cluster);
 }
 
-/// One client counts up while another pipelines reads of the counter: whether those never go back.
-pub(crate) fn pipelined_reads_rise(planted: Planted) -> bool {
-    let mut world = World::with_bug(18, 3, 3, planted);
+/// One client counts up while another pipelines reads of the counter.
+fn pipelined_reads_never_go_back_in_time() {
+    let mut world = World::new(18, 3, 3);
     let (reader, writer) = (world.open(0), world.open(1));
     ask(&mut world, writer, "SET a 10000");
     for round in 1..=300 {
@@ -619,14 +619,10 @@ pub(crate) fn pipelined_reads_rise(planted: Planted) -> bool {
         ask(&mut world, writer, "INCR a");
         run_until(&mut world, |world| world.replies(reader).len() == 4 * round);
     }
-    world.replies(reader).is_sorted_by_key(|reply| match reply {
+    assert!(world.replies(reader).is_sorted_by_key(|reply| match reply {
         Reply::Bulk(value) => value,
         other => panic!("{other:?}"),
-    })
-}
-
-fn pipelined_reads_never_go_back_in_time() {
-    assert!(pipelined_reads_rise(Planted::default()));
+    }));
 }
 
 fn a_read_that_finds_no_room_waits_for_those_before_it() {

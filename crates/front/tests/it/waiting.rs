@@ -174,7 +174,7 @@ fn each_element_comes_to_one_of_those_who_wait() {
 /// Whether somebody waits at a node, and the router has heard so.
 fn stands_in_line(world: &World) -> bool {
     let status = world.front.status();
-    (!world.cluster.lines.is_empty() || status.waiters > 0) && status.pieces == 0
+    (!world.cluster.lines.is_empty() || status.waiters > 0) && status.requests == 0
 }
 
 fn who_waits_holds_up_nobody_else_and_is_served_when_something_comes() {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use kvorum_base::{ConnId, Prng, Slot, SlotSet};
 use kvorum_front::planted::Planted;
-use kvorum_front::{Config, Door, Effect, Event, Front, LinkId, LinkKeys, ReplyTo};
+use kvorum_front::{Config, Effect, Event, Front, LinkId, LinkKeys, Outcome, PortMode, ReplyTo};
 use kvorum_resp::{ArgsBuf, Connection, InputLimits, Replies, Scratch, Version, replay_stored};
 
 use crate::cluster::{Cluster, address, conn_of};
@@ -128,7 +128,7 @@ impl World {
             conn,
             address,
             local_address: "test:2",
-            door: Door::Redis,
+            mode: PortMode::Redis,
         });
         conn
     }
@@ -200,9 +200,11 @@ impl World {
             let spec = kvorum_kv::find(args).expect("a command");
             let keys = kvorum_kv::keys_of(spec, args).filter(|_| spec.waits.is_some());
             self.awaited.extend(keys.map(<[u8]>::to_vec));
-            match stored.strip_prefix(b"-") {
-                Some(text) => self.front.refuse(to, text.trim_ascii_end()),
-                None => self.front.answer(to, |replies| {
+            match kvorum_front::outcome_of(spec, &stored) {
+                failed @ (Outcome::Rejected(_) | Outcome::Unknown(_)) => {
+                    self.front.refuse(to, failed);
+                }
+                Outcome::Done(_) => self.front.answer(to, |replies| {
                     replay_stored(&stored, replies).expect("a reply");
                 }),
             }
@@ -490,7 +492,7 @@ impl World {
         // What is left in broken links reaches its node now or never.
         self.orphans.clear();
         let status = self.front.status();
-        assert_eq!(status.pieces, 0, "requests are left: {:?}", self.notes);
+        assert_eq!(status.requests, 0, "requests are left: {:?}", self.notes);
     }
 }
 

@@ -98,6 +98,20 @@ fn commits_go_by_the_bytes_of_a_pipeline() {
 }
 
 #[test]
+fn in_key_order_each_shard_gets_its_commands_together() {
+    let dir = TempDir::new();
+    let nodes = start(&dir);
+    let (client, before) = (&mut connect(nodes[0].redis_port()), entries(&nodes));
+    assert_eq!(say(client, "KVORUM.ORDER KEY"), "OK");
+    let lines = repeated(300, "RPUSH a #;INCR b;SET k# #;GET k#");
+    assert_eq!(pipeline(client, &lines), repeated(300, "#;#;OK;#"));
+    let taken = entries(&nodes) - before;
+    assert!(taken <= 9, "{taken} entries");
+    let lines = repeated(50, "SET b #;SET c #;MGET b c;BITCOUNT none;INCR d");
+    assert_eq!(pipeline(client, &lines), repeated(50, "OK;OK;# #;0;#"));
+}
+
+#[test]
 fn who_gets_a_job_or_hears_of_it_finds_it_whole() {
     const JOBS: u64 = 300;
     let dir = TempDir::new();

@@ -5,10 +5,9 @@
 
 use kvorum_base::name::database_of;
 use kvorum_base::{Bug, GroupId, MoveId, NodeId, Slot};
-use kvorum_front::{Admission, Door, OVER_AN_ENTRY, Order, Origin, ReplyTo, Request};
+use kvorum_front::{Admission, Order, Origin, PortMode, Reason, Rejection, ReplyTo, Request};
 use kvorum_kv::ranges::NOT_IN_RANGES;
-use kvorum_kv::{CrossSlot, Keys, Operation, Spec, finds_nothing};
-use kvorum_resp::Args;
+use kvorum_kv::{Keys, Operation, finds_nothing};
 
 use super::cluster_commands;
 use super::reach::{Way, must_go_alone};
@@ -48,9 +47,10 @@ impl Store {
     #[inline]
     pub(super) fn admit(&mut self, request: &Request<'_>, order: Option<&mut Order>) -> Admission {
         if let Some(reason) = &self.lost {
-            return Admission::Refused(
-                format!("CLUSTERDOWN this node is out of service: {reason}").into(),
-            );
+            return Admission::Refused(Rejection::new(
+                Reason::Unavailable,
+                format!("CLUSTERDOWN this node is out of service: {reason}"),
+            ));
         }
         if !self.serving() {
             return NO_PRIMARY_YET;
@@ -67,7 +67,7 @@ impl Store {
                 return refusal;
             }
             _ if has_many_slots && !request.is_routed => {
-                return Admission::Refused(CrossSlot::TEXT.into());
+                return Admission::Refused(Rejection::CROSS_SLOT);
             }
             (None, Some(slot)) => (slot, has_many_slots),
         };
@@ -84,9 +84,11 @@ impl Store {
             return self.admit_to_group(request, order, at, (slot, has_many_slots));
         }
         match self.elsewhere(slot) {
-            Elsewhere::At(node) => Admission::Refused(self.redirect(slot, node).into()),
+            Elsewhere::At(node) => Admission::Refused(self.redirect(slot, node)),
             Elsewhere::Unknown => NO_PRIMARY_YET,
-            Elsewhere::Nowhere => Admission::Refused("CLUSTERDOWN Hash slot not served".into()),
+            Elsewhere::Nowhere => {
+                Admission::Refused(Rejection::unavailable("CLUSTERDOWN Hash slot not served"))
+            }
         }
     }
 
@@ -103,20 +105,20 @@ impl Store {
             !request.is_alone && last_write(order.as_deref(), group.id) > group.batches.resolved();
         let way = self.way_of(group, request, has_many_slots);
         let is_logged = is_write || matches!(way, Ok(Way::Gathering));
-        let is_wrong_door = is_logged && request.door == Door::Replica;
+        let is_wrong_port = is_logged && request.mode == PortMode::Replica;
         // A follower does not know yet what became of such a write, and the wait queues are the primary's.
         let may_follow =
             request.reads_at_replicas && !is_logged && !request.waits && !is_behind_write;
-        if is_wrong_door || !(group.leading() || may_follow && group.follows(own)) {
-            return match group.primary().filter(|node| *node != own || is_wrong_door) {
-                Some(primary) => Admission::Refused(self.redirect(slot, primary).into()),
+        if is_wrong_port || !(group.leading() || may_follow && group.follows(own)) {
+            return match group.primary().filter(|node| *node != own || is_wrong_port) {
+                Some(primary) => Admission::Refused(self.redirect(slot, primary)),
                 None => NO_PRIMARY_YET,
             };
         }
         let way = match way {
             Ok(way) => way,
-            Err(Admission::Refused(text)) if request.is_routed => {
-                return self.refuse_for_level(at, ReplyTo { slot, ..request.to }, &text);
+            Err(Admission::Refused(rejection)) if request.is_routed => {
+                return self.refuse_for_level(at, ReplyTo { slot, ..request.to }, &rejection);
             }
             Err(admission) => return admission,
         };
@@ -155,7 +157,7 @@ impl Store {
     fn take(
         &mut self,
         request: &Request<'_>,
-        mut order: Option<&mut Order>,
+        order: Option<&mut Order>,
         (at, slot): (usize, Slot),
         (way, is_behind_write): (Way, bool),
     ) -> Admission {
@@ -179,8 +181,9 @@ impl Store {
         let to = ReplyTo { slot, ..request.to };
         if way == Way::Gathering {
             let mut command = Vec::with_capacity(2 * args.len() + args.payload_bytes());
-            if let Err(text) = encode(request.operation, &mut command, self.command_bytes_max) {
-                return Admission::Refused(text);
+            if let Err(rejection) = encode(request.operation, &mut command, self.command_bytes_max)
+            {
+                return Admission::Refused(rejection);
             }
             let patience = match request.operation.is_burst() {
                 true => Some(patience_ticks(&self.shared.config)),
@@ -198,35 +201,22 @@ impl Store {
             );
             return Admission::Taken;
         }
-        if let Some(order) = order.as_mut().filter(|_| is_write || !is_behind_write) {
-            order.series = self.series_of(request, at);
-        }
         if is_write && !only_looks || is_behind_write && !may_overtake {
             return self.log((request.operation, way), to, order, at);
         }
         if let Some(order) = order.filter(|order| !order.reads.contains(&group.id)) {
             order.reads.push(group.id);
         }
-        self.add_read(at, to, (spec, args), request.deadline_tick);
-        Admission::Taken
-    }
-
-    /// Adds a read to the next round of a group.
-    #[inline]
-    pub(super) fn add_read(
-        &mut self,
-        at: usize,
-        to: ReplyTo,
-        (spec, args): (&'static Spec, Args<'_>),
-        deadline_tick: u64,
-    ) {
-        let since_tick = deadline_tick.saturating_sub(self.shared.config.deadline_ticks);
+        let since_tick = request
+            .deadline_tick
+            .saturating_sub(self.shared.config.deadline_ticks);
         (self.groups[at].reads).push(to, spec, args, (since_tick, self.shared.now_tick));
+        Admission::Taken
     }
 
     /// Adds a command to the open batch of a group. Unanswered reads of its connection must not see it, so
     /// they take their places before it in the log.
-    pub(super) fn log(
+    fn log(
         &mut self,
         (operation, way): (&Operation<'_>, Way),
         to: ReplyTo,
@@ -256,12 +246,12 @@ impl Store {
                 order.writes.retain(|(group, _)| group != id);
                 order.writes.push((*id, batch));
             }
-            Ok::<(), Vec<u8>>(())
+            Ok::<(), Rejection>(())
         };
         if has_reads {
             reads.take_of(to.conn, |read, spec, args| {
-                if let Err(text) = add(&Operation::plain(spec, args), read) {
-                    self.shared.notices.refuse(read, text);
+                if let Err(rejection) = add(&Operation::plain(spec, args), read) {
+                    self.shared.notices.refuse(read, rejection);
                 }
             });
         }
@@ -290,24 +280,22 @@ impl Store {
         node.map_or(Elsewhere::Unknown, Elsewhere::At)
     }
 
-    pub(super) fn redirect(&mut self, slot: Slot, primary: NodeId) -> String {
+    pub(super) fn redirect(&mut self, slot: Slot, primary: NodeId) -> Rejection {
         self.shared.counters.redirects += 1;
         cluster_commands::redirect(&self.shared.config, slot, Some(primary))
     }
 }
 
-/// Encodes a command for an entry. `Err` is the reply if its arguments are wrong or it does not fit.
+/// Encodes a command for an entry. `Err` if its arguments are wrong or it does not fit.
 pub(crate) fn encode(
     operation: &Operation<'_>,
     out: &mut Vec<u8>,
     bytes_max: usize,
-) -> Result<(), Vec<u8>> {
+) -> Result<(), Rejection> {
     let before = out.len();
-    operation.resolve(out)?;
+    operation.resolve(out).map_err(Rejection::error)?;
     match out.len() - before {
-        bytes if bytes > bytes_max => {
-            Err(format!("ERR the command has {bytes} bytes, {OVER_AN_ENTRY}").into())
-        }
+        bytes if bytes > bytes_max => Err(Rejection::over_an_entry(bytes)),
         _ => Ok(()),
     }
 }

@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use kvorum_base::slot::{SLOT_COUNT, slot_of_key};
 use kvorum_base::{ClusterId, GroupId, NodeId, ReplicaId, Slot, SlotSet};
-use kvorum_front::{Door, NO_PRIMARY, info_lines};
+use kvorum_front::{PortMode, Rejection, info_lines};
 use kvorum_kv::{NodeCommand as Is, printed};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, OutBuf, Replies};
@@ -31,10 +31,10 @@ use crate::manager::MANAGER;
 use crate::store::Store;
 
 /// Where a command for this slot should go; it certainly did not happen here.
-pub(crate) fn redirect(config: &Config, slot: Slot, primary: Option<NodeId>) -> String {
+pub(crate) fn redirect(config: &Config, slot: Slot, primary: Option<NodeId>) -> Rejection {
     match primary.and_then(|node| config.members.get(&node)) {
-        Some(member) => format!("MOVED {slot} {}:{}", member.host, member.port),
-        None => NO_PRIMARY.to_owned(),
+        Some(member) => Rejection::moved(slot, &member.host, member.port),
+        None => Rejection::NO_PRIMARY,
     }
 }
 
@@ -70,7 +70,7 @@ struct Facts<'a> {
     shards: &'a [ShardFacts],
     failed: BTreeSet<NodeId>,
     /// The port that is asked: it says for which of its roles the node answers.
-    door: Door,
+    mode: PortMode,
 }
 
 /// A node's name as Redis writes it: 40 hexadecimal digits.
@@ -81,7 +81,7 @@ pub(crate) fn node_name(cluster: ClusterId, node: NodeId) -> String {
 impl Store {
     pub(super) fn answer_cluster(
         &mut self,
-        door: Door,
+        mode: PortMode,
         command: Is,
         args: Args<'_>,
         replies: &mut Replies<'_>,
@@ -90,7 +90,7 @@ impl Store {
             config: &self.shared.config,
             shards: &self.shard_facts(),
             failed: self.failed_nodes(),
-            door,
+            mode,
         };
         match command {
             Is::ClusterSlots | Is::ClusterNodes => self.maps.reply(&facts, command, replies),
@@ -101,8 +101,8 @@ impl Store {
             Is::ClusterReplicas => facts.replicas(args.get(2), replies),
             Is::ClusterKeyslot => replies.integer(slot_of_key(args.get(2)).get().into()),
             Is::ClusterGetkeysinslot | Is::ClusterCountkeysinslot => self.in_slot(args, replies),
-            Is::ClusterSlotStats => self.slot_stats(door, args, replies),
-            Is::ClusterFailover => match self.fail_over(door, args) {
+            Is::ClusterSlotStats => self.slot_stats(mode, args, replies),
+            Is::ClusterFailover => match self.fail_over(mode, args) {
                 Ok(()) => replies.ok(),
                 Err(text) => replies.error(text),
             },
@@ -136,13 +136,13 @@ impl Store {
 
     /// CLUSTER FAILOVER, at the port for replicas: the primaries of the shards that are followed here are
     /// asked to hand over to this node. As in Redis, OK says that it was begun.
-    fn fail_over(&mut self, door: Door, args: Args<'_>) -> Result<(), &'static str> {
+    fn fail_over(&mut self, mode: PortMode, args: Args<'_>) -> Result<(), &'static str> {
         const FORCED: &str = "ERR FORCE and TAKEOVER are not supported: a majority of a shard whose primary \
             is gone elects another by itself, and without a majority acknowledged writes would be lost";
         match args.keyword(2).as_deref() {
             Some(b"force" | b"takeover") if args.len() == 3 => return Err(FORCED),
             Some(_) => return Err("ERR syntax error"),
-            None if door != Door::Replica => {
+            None if mode != PortMode::Replica => {
                 return Err("ERR You should send CLUSTER FAILOVER to a replica");
             }
             None => {}
@@ -205,7 +205,7 @@ impl<'a> Facts<'a> {
     /// What answers at this port: the node, or its first replica.
     fn myself(&self) -> Endpoint<'a> {
         let own = self.all().filter(|one| one.node == self.config.node);
-        let count = if self.door == Door::Replica { 2 } else { 1 };
+        let count = if self.mode == PortMode::Replica { 2 } else { 1 };
         own.take(count).last().expect("a node is a member")
     }
 
@@ -322,8 +322,8 @@ impl<'a> Facts<'a> {
 
     fn my_shard(&self, replies: &mut Replies<'_>) {
         let (cluster, own) = (self.config.cluster.get(), Some(self.config.node));
-        let mine = match self.door {
-            Door::Replica => self.myself().follows,
+        let mine = match self.mode {
+            PortMode::Replica => self.myself().follows,
             _ => self.shards.iter().find(|shard| shard.primary == own),
         };
         match mine.or(self.shards.first()).map(|shard| shard.group.get()) {
@@ -339,7 +339,7 @@ impl<'a> Facts<'a> {
 pub(crate) struct EncodedMaps {
     made_of: Vec<ShardFacts>,
     failed: BTreeSet<NodeId>,
-    replies: BTreeMap<(Is, Door, u8), Vec<u8>>,
+    replies: BTreeMap<(Is, PortMode, u8), Vec<u8>>,
 }
 
 impl EncodedMaps {
@@ -353,7 +353,7 @@ impl EncodedMaps {
             self.made_of = made_of;
         }
         let version = replies.version();
-        let key = (command, facts.door, version.number());
+        let key = (command, facts.mode, version.number());
         replies.encoded(self.replies.entry(key).or_insert_with(|| {
             let mut out = OutBuf::new();
             let mut replies = Replies::client(&mut out, version);

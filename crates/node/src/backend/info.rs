@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_front::{Door, Process, human, info_lines};
+use kvorum_front::{PortMode, Process, human, info_lines};
 use kvorum_resp::Replies;
 
 use crate::config::Member;
@@ -12,7 +12,13 @@ use crate::status::{FollowerStatus, GroupStatus};
 use crate::store::Store;
 
 impl Store {
-    pub(super) fn put_info(&self, door: Door, process: &Process, section: &str, text: &mut String) {
+    pub(super) fn put_info(
+        &self,
+        mode: PortMode,
+        process: &Process,
+        section: &str,
+        text: &mut String,
+    ) {
         let (config, counters) = (&self.shared.config, &self.shared.counters);
         let snapshot = &self.last_snapshot;
         let groups = || self.shards().map(Group::status);
@@ -43,7 +49,7 @@ impl Store {
                 "keyspace_hits": lookups().map(|(hits, _)| hits).sum::<u64>(),
                 "keyspace_misses": lookups().map(|(_, misses)| misses).sum::<u64>(),
             ),
-            "Replication" => self.replication(door, text),
+            "Replication" => self.replication(mode, text),
             "Keyspace" => keyspace(
                 &groups().filter(|group| group.leading).collect::<Vec<_>>(),
                 text,
@@ -59,9 +65,9 @@ impl Store {
     }
 
     /// At the port for replicas: the primary of the first shard that is followed here, and how far that is.
-    fn followed(&self, door: Door) -> Option<(&Member, u64)> {
+    fn followed(&self, mode: PortMode) -> Option<(&Member, u64)> {
         let config = &self.shared.config;
-        let mut shards = self.shards().filter(|_| door == Door::Replica);
+        let mut shards = self.shards().filter(|_| mode == PortMode::Replica);
         let group = shards.find(|group| group.follows(config.node))?;
         let primary = config.members.get(&group.primary()?)?;
         Some((primary, group.state.as_ref()?.applied.get()))
@@ -77,8 +83,8 @@ impl Store {
         Some((group.applied, followers.collect()))
     }
 
-    fn replication(&self, door: Door, text: &mut String) {
-        if let Some((primary, applied)) = self.followed(door) {
+    fn replication(&self, mode: PortMode, text: &mut String) {
+        if let Some((primary, applied)) = self.followed(mode) {
             return info_lines!(text,
                 "role": "slave",
                 "master_host": primary.host,
@@ -110,8 +116,8 @@ impl Store {
     }
 
     /// ROLE: a primary with the followers of what it leads; at the port for replicas, a replica.
-    pub(super) fn role(&self, door: Door, replies: &mut Replies<'_>) {
-        if let Some((primary, applied)) = self.followed(door) {
+    pub(super) fn role(&self, mode: PortMode, replies: &mut Replies<'_>) {
+        if let Some((primary, applied)) = self.followed(mode) {
             replies.array(5);
             replies.bulk(b"slave");
             replies.bulk(primary.host.as_bytes());

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use kvorum_base::{Slot, SlotSet};
-use kvorum_front::{Admission, Door, Order, Request};
+use kvorum_front::{Admission, Order, PortMode, Rejection, Request};
 use kvorum_kv::mark::{self, Wish};
 use kvorum_kv::ranges::place_of;
 use kvorum_kv::{NO_VIEW, Operation, Spread, cursor_of};
@@ -25,20 +25,20 @@ fn first_slot(slots: &SlotSet) -> Slot {
     slots.next_from(0).unwrap_or_default()
 }
 
-/// The groups whose keys are "all keys" for the clients of a door.
-fn covered(groups: &[Group], door: Door) -> Vec<&Group> {
+/// The groups whose keys are "all keys" for the clients of a port mode.
+fn covered(groups: &[Group], mode: PortMode) -> Vec<&Group> {
     let is_covered = |group: &&Group| {
         group.state.is_some()
             && !group.served().is_empty()
-            && group.leading() == (door != Door::Replica)
+            && group.leading() == (mode != PortMode::Replica)
     };
     groups.iter().filter(is_covered).collect()
 }
 
 impl Store {
     /// Whether a group that would be [`covered`] is still loading.
-    fn misses(&self, door: Door) -> bool {
-        door == Door::Replica && self.groups.iter().any(|group| group.loading.is_some())
+    fn misses(&self, mode: PortMode) -> bool {
+        mode == PortMode::Replica && self.groups.iter().any(|group| group.loading.is_some())
     }
 
     pub(super) fn admit_keyless(
@@ -55,24 +55,24 @@ impl Store {
         }
         if let Some(view) = kvorum_kv::named_view(spec, args) {
             let Some((at, keyspace)) = self.holder_of(view) else {
-                return Admission::Refused(NO_VIEW.into());
+                return Admission::error(NO_VIEW);
             };
             return self.admit_to_group(request, order, at, (first_slot(keyspace.served()), false));
         }
-        let groups = covered(&self.groups, request.door);
+        let groups = covered(&self.groups, request.mode);
         let (slot, words) = match (
             kvorum_kv::swept_slots(spec, args),
             spec.spread(),
             &groups[..],
         ) {
-            (Some(Err(text)), ..) => return Admission::Refused(text.into()),
+            (Some(Err(text)), ..) => return Admission::error(text),
             (Some(Ok(named)), ..) => (first_slot(&named), self.narrowed(request.operation, &named)),
-            _ if spec.is_write() && request.door == Door::Replica => {
-                return Admission::Refused(READONLY.into());
+            _ if spec.is_write() && request.mode == PortMode::Replica => {
+                return Admission::Refused(Rejection::unavailable(READONLY));
             }
             // One Redis runs it in the same shard, whichever node it comes through.
             (_, Spread::One, _) if request.is_routed => (Slot::default(), None),
-            (_, Spread::Sum | Spread::Join | Spread::Walk, _) if self.misses(request.door) => {
+            (_, Spread::Sum | Spread::Join | Spread::Walk, _) if self.misses(request.mode) => {
                 return NO_PRIMARY_YET;
             }
             (.., []) => (Slot::default(), None),
@@ -156,7 +156,7 @@ impl Store {
         }
         match shared.topology.primary_of(MANAGER, &shared.peers) {
             Some(node) if node != shared.config.node => {
-                Admission::Refused(self.redirect(slot, node).into())
+                Admission::Refused(self.redirect(slot, node))
             }
             _ => NO_PRIMARY_YET,
         }

@@ -16,7 +16,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use kvorum_base::ConnId;
-use kvorum_front::{Front, Origin, ReplyTo};
+use kvorum_front::{Front, Origin, Rejection, ReplyTo};
 use kvorum_kv::{KEYS_REPLY_BYTES_MAX, Keyspace, Run, Spec, WORK_UNITS_PER_TURN, Work};
 use kvorum_resp::Args;
 
@@ -76,7 +76,7 @@ impl LongReads {
             let queue = self.queues.entry(to.pipeline()).or_default();
             queue.push_back(Begun { to, work, bytes });
         } else {
-            front.refuse(to, TOO_MANY.as_bytes());
+            front.refuse(to, Rejection::unavailable(TOO_MANY));
         }
     }
 
@@ -138,7 +138,7 @@ impl LongReads {
                 units = units.saturating_sub(first.work.units());
             }
             if is_gone {
-                front.refuse(first.to, b"ERR the client has gone");
+                front.refuse(first.to, Rejection::CLIENT_GONE);
             } else {
                 front.answer(first.to, |replies| first.work.reply(replies));
             }
@@ -173,7 +173,7 @@ impl Clients {
             return None;
         };
         if self.front.is_gone(to) {
-            self.front.refuse(to, b"ERR the client has gone");
+            self.front.refuse(to, Rejection::CLIENT_GONE);
             return None;
         }
         if !self.long_reads.queues.contains_key(&to.pipeline()) {
@@ -188,7 +188,7 @@ impl Clients {
             return Some(now_tick);
         }
         if !has_time {
-            self.front.refuse(to, TOO_MANY.as_bytes());
+            self.front.refuse(to, Rejection::unavailable(TOO_MANY));
         }
         has_time.then_some(since_tick)
     }
@@ -199,7 +199,7 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicU64, Ordering};
 
-    use kvorum_front::{Config, Door, Event, Router};
+    use kvorum_front::{Config, Event, PortMode, RouterCore};
     use kvorum_resp::Replies;
 
     use super::*;
@@ -241,7 +241,7 @@ mod tests {
 
     struct Bench {
         reads: LongReads,
-        router: Router,
+        router: RouterCore,
         given: Arc<AtomicU64>,
     }
 
@@ -249,7 +249,7 @@ mod tests {
         fn new() -> Self {
             Self {
                 reads: LongReads::default(),
-                router: Router::new(Config::default()),
+                router: RouterCore::new(Config::default()),
                 given: Arc::default(),
             }
         }
@@ -263,7 +263,7 @@ mod tests {
                         conn,
                         address: "",
                         local_address: "",
-                        door: Door::Redis,
+                        mode: PortMode::Redis,
                     },
                     effects,
                 );

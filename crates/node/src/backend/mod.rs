@@ -1,7 +1,7 @@
 //! The groups of a node as the back end of its front end ([`kvorum_front`]).
 //!
 //! - [`admission`]: which group takes a request; [`keyless`]: if it names no key; [`room`]: if it has room;
-//! - [`reach`]: whether it needs other shards, or may meet a lock; [`series`]: if it repeats a command;
+//! - [`reach`]: whether it needs other shards, or may meet a lock;
 //! - [`long`]: reads that take long, a little in each turn; [`bursts`]: the commands of pipelines;
 //! - [`cluster_commands`], [`info`], [`wait_command`]: what cluster clients ask about node and cluster.
 
@@ -11,14 +11,15 @@ pub(crate) mod cluster_commands;
 mod info;
 mod keyless;
 pub(crate) mod long;
-mod reach;
+pub(crate) mod reach;
 mod room;
-mod series;
 mod slot_stats;
 pub(crate) mod wait_command;
 
 use kvorum_base::Slot;
-use kvorum_front::{Admission, Door, Front, Groups, Order, Process, ReplyTo, Request, Series};
+use kvorum_front::{
+    Admission, Front, Groups, Order, Outcome, PortMode, Process, Rejection, ReplyTo, Request,
+};
 use kvorum_kv::{Keyspace, NO_VIEW, NodeCommand, Run, Spec};
 use kvorum_resp::limits::REPLY_TOO_LONG;
 use kvorum_resp::{Args, ArgsBuf, Replies, replay};
@@ -85,7 +86,7 @@ impl Draft {
 /// front end runs again, so a group needs the front end only where it applies or reads.
 #[derive(Default, Debug)]
 pub(crate) struct Notices {
-    refused: Vec<(ReplyTo, Vec<u8>)>,
+    refused: Vec<(ReplyTo, Outcome<'static>)>,
     given_back: Vec<(ReplyTo, &'static Spec, ArgsBuf, u64)>,
     /// A primary or the owner of a slot has changed.
     pub(crate) groups_changed: bool,
@@ -95,8 +96,8 @@ pub(crate) struct Notices {
 
 impl Notices {
     /// See [`Front::refuse`].
-    pub(crate) fn refuse(&mut self, to: ReplyTo, text: impl Into<Vec<u8>>) {
-        self.refused.push((to, text.into()));
+    pub(crate) fn refuse(&mut self, to: ReplyTo, outcome: impl Into<Outcome<'static>>) {
+        self.refused.push((to, outcome.into()));
     }
 
     /// See [`Front::give_back`].
@@ -112,8 +113,8 @@ impl Notices {
 
     #[inline]
     pub(crate) fn hand_over(&mut self, front: &mut Front) {
-        for (to, text) in self.refused.drain(..) {
-            front.refuse(to, &text);
+        for (to, outcome) in self.refused.drain(..) {
+            front.refuse(to, outcome);
         }
         for (to, spec, args, since_tick) in self.given_back.drain(..) {
             front.give_back(to, spec, args.as_args(), since_tick);
@@ -170,16 +171,6 @@ impl Groups for Store {
         }
     }
 
-    fn continue_series(
-        &mut self,
-        series: &Series,
-        to: ReplyTo,
-        args: Args<'_>,
-        order: &mut Order,
-    ) -> bool {
-        self.take_next(series, to, args, order)
-    }
-
     fn servable(&self, key: &[u8], spec: &Spec, args: Args<'_>) -> u64 {
         let served = |keyspace| {
             spec.waits
@@ -190,13 +181,13 @@ impl Groups for Store {
             .map_or(u64::MAX, |keyspace| served(keyspace).unwrap_or(0))
     }
 
-    fn redirection(&mut self, door: Door, slot: Slot) -> Option<String> {
+    fn redirection(&mut self, mode: PortMode, slot: Slot) -> Option<Rejection> {
         let own = self.serving().then_some(self.shared.config.node)?;
         let node = match self.slot_table.group_of(slot) {
             // The port for replicas takes no transactions, even where this node leads.
             Some(at) => self.groups[at]
                 .primary()
-                .filter(|node| *node != own || door == Door::Replica)?,
+                .filter(|node| *node != own || mode == PortMode::Replica)?,
             None => match self.elsewhere(slot) {
                 Elsewhere::At(node) => node,
                 Elsewhere::Unknown | Elsewhere::Nowhere => return None,
@@ -207,24 +198,24 @@ impl Groups for Store {
 
     fn answer(
         &mut self,
-        door: Door,
+        mode: PortMode,
         command: NodeCommand,
         args: Args<'_>,
         replies: &mut Replies<'_>,
     ) {
         match command {
-            NodeCommand::Role => self.role(door, replies),
+            NodeCommand::Role => self.role(mode, replies),
             NodeCommand::Lastsave => replies.integer((self.last_snapshot.at.get() / 1000) as i64),
             // No majority is asked: a committed entry took the view, and it never changes.
             NodeCommand::ViewRead => match self.holder_of(args.get(2)) {
                 Some((_, keyspace)) => kvorum_kv::read_view(keyspace, args, replies),
                 None => replies.error(NO_VIEW),
             },
-            _ => self.answer_cluster(door, command, args, replies),
+            _ => self.answer_cluster(mode, command, args, replies),
         }
     }
 
-    fn info(&self, from: (Door, &Process), section: &str, text: &mut String) {
+    fn info(&self, from: (PortMode, &Process), section: &str, text: &mut String) {
         self.put_info(from.0, from.1, section, text);
     }
 

@@ -8,9 +8,11 @@
 
 use kvorum_base::name::database_of;
 use kvorum_base::{Bug, SlotSet};
-use kvorum_front::{Admission, Origin, ReplyTo, Request, not_for_cluster_clients};
+use kvorum_front::{
+    Admission, Origin, Reason, Rejection, ReplyTo, Request, not_for_cluster_clients,
+};
 use kvorum_kv::{
-    CrossSlot, Keyspace, Operation, REFUSAL, Rule, keys_of_encoded, meets_all_locks, names_all_keys,
+    Keyspace, Operation, REFUSAL, Rule, keys_of_encoded, meets_all_locks, names_all_keys,
 };
 use kvorum_resp::ArgsBuf;
 
@@ -88,14 +90,14 @@ impl Store {
         }
         // Success must not depend on where two keys happen to lie.
         if has_many_slots && **group.served() != SlotSet::all() {
-            return Err(Admission::Refused(CrossSlot::TEXT.into()));
+            return Err(Admission::Refused(Rejection::CROSS_SLOT));
         }
         match operation
             .transaction
             .as_ref()
             .map(|transaction| transaction.check_keyed())
         {
-            Some(Err(refusal)) => Err(Admission::Refused(refusal.into())),
+            Some(Err(refusal)) => Err(Admission::error(refusal)),
             _ => Ok(Way::Plain),
         }
     }
@@ -110,7 +112,7 @@ impl Store {
             }
             false => Ok(()),
             true if self.is_about_to_lend(group) => Err(JUST_STARTING),
-            true => Err(Admission::Refused(NOT_UPGRADED.into())),
+            true => Err(Admission::error(NOT_UPGRADED)),
         }
     }
 
@@ -118,8 +120,18 @@ impl Store {
     ///
     /// 1. The primary is paused. The others elect another one, which raises the level.
     /// 2. The old primary wakes and refuses an MSET. Its front end splits it, and other clients see a half.
-    pub(super) fn refuse_for_level(&mut self, at: usize, to: ReplyTo, text: &[u8]) -> Admission {
-        let (words, now_tick): (ArgsBuf, _) = ([text].iter().collect(), self.shared.now_tick);
+    pub(super) fn refuse_for_level(
+        &mut self,
+        at: usize,
+        to: ReplyTo,
+        rejection: &Rejection,
+    ) -> Admission {
+        // An empty text stands for the one rejection after which a front end splits the request.
+        let text = (*rejection.reason() != Reason::CrossSlot).then(|| rejection.text());
+        let (words, now_tick): (ArgsBuf, _) = (
+            [text.unwrap_or_default()].iter().collect(),
+            self.shared.now_tick,
+        );
         self.groups[at]
             .reads
             .push(to, &REFUSAL, words.as_args(), (now_tick, now_tick));
@@ -141,9 +153,10 @@ impl Store {
             .chain(hidden.iter().flatten().map(Vec::as_slice));
         let database = database_of(names.find(|name| table.is_ordered(name))?);
         let port = self.shared.config.members[&self.shared.config.node].port;
-        Some(Admission::Refused(
-            not_for_cluster_clients(database, port).into(),
-        ))
+        Some(Admission::Refused(Rejection::new(
+            Reason::Ordered,
+            not_for_cluster_clients(database, port),
+        )))
     }
 
     /// Whether a group's level is being raised, or may be as soon as the other nodes are heard.
@@ -153,6 +166,14 @@ impl Store {
         let level = level.or(shared.has_just_begun().then_some(shared.config.level_max));
         let level = level.map(u32::from).max(group.level_ahead());
         level.is_some_and(|level| Rule::Loans.holds_at(level))
+    }
+}
+
+/// What [`Store::refuse_for_level`] has kept in these words.
+pub(crate) fn rejection_for_level(words: kvorum_resp::Args<'_>) -> Rejection {
+    match words.get(0) {
+        [] => Rejection::CROSS_SLOT,
+        text => Rejection::error(text),
     }
 }
 

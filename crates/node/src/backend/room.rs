@@ -45,9 +45,9 @@ impl Store {
         } else if !request.operation.is_write() {
             (!group.reads.has_room()).then_some(Admission::Later(READS_BEHIND, 0))
         } else if !self.shared.log.writable() {
-            Some(Admission::Refused(DISK_FULL.into()))
+            Some(Admission::error(DISK_FULL))
         } else if self.memory_is_full(group) && request.operation.needs_memory() {
-            Some(Admission::Refused(OUT_OF_MEMORY.into()))
+            Some(Admission::error(OUT_OF_MEMORY))
         } else if request.was_held && request.to.origin == Origin::Client && group.admits_held {
             None
         } else {
@@ -64,7 +64,7 @@ impl Store {
     }
 
     /// What a group's writes wait for, if too many do.
-    pub(super) fn overload(&self, group: &Group) -> Option<&'static str> {
+    fn overload(&self, group: &Group) -> Option<&'static str> {
         let uncommitted = group.batches.unproposed_bytes() + group.raft.uncommitted_bytes();
         let unsynced_bytes_max = self.shared.config.log_cache_bytes * UNSYNCED_CACHE_FACTOR;
         if uncommitted as u64 >= UNCOMMITTED_BYTES_MAX {

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 
 use kvorum_base::Slot;
 use kvorum_base::slot::SLOT_COUNT;
-use kvorum_front::Door;
+use kvorum_front::PortMode;
 use kvorum_kv::wrong_subcommand;
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
@@ -28,7 +28,7 @@ enum Asked {
 impl Store {
     /// The port for replicas tells the slots of the shards that this node follows, the other port those that
     /// it leads: so all primaries together tell each slot once.
-    pub(super) fn slot_stats(&self, door: Door, args: Args<'_>, replies: &mut Replies<'_>) {
+    pub(super) fn slot_stats(&self, mode: PortMode, args: Args<'_>, replies: &mut Replies<'_>) {
         let asked = match Asked::parse(args) {
             Ok(asked) => asked,
             Err(text) => return replies.error_bytes(&text),
@@ -36,7 +36,7 @@ impl Store {
         let counted = |slot: u16| {
             let group = &self.groups[self.slot_table.group_of(Slot(slot))?];
             let keys = group.keyspace()?.slot_len(Slot(slot));
-            (group.leading() != (door == Door::Replica)).then_some((slot, keys))
+            (group.leading() != (mode == PortMode::Replica)).then_some((slot, keys))
         };
         let mut slots: Vec<(u16, u64)> = match &asked {
             Asked::Range(range) => range.clone().filter_map(counted).collect(),

@@ -28,7 +28,7 @@ impl Store {
     pub(super) fn begin_wait(&mut self, request: &Request<'_>, order: Option<&Order>) -> Admission {
         let (wanted, ms) = match kvorum_kv::wait_numbers(request.operation.args) {
             Ok(numbers) => numbers,
-            Err(text) => return Admission::Refused(text.into()),
+            Err(text) => return Admission::error(text),
         };
         let led = self.shards().filter(|group| group.leading());
         let mut open = Vec::from_iter(led.map(|group| (last_write(order, group.id), group.id)));

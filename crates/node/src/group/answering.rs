@@ -1,7 +1,7 @@
 //! How requests end other than at apply: reads are run or given back, and what waited too long is refused.
 
 use kvorum_base::UnixMillis;
-use kvorum_front::ReplyTo;
+use kvorum_front::{Outcome, Rejection, ReplyTo};
 use kvorum_kv::{Keyspace, REFUSAL, Rule, Spec, finds_nothing, keys_of};
 use kvorum_resp::Args;
 
@@ -9,12 +9,14 @@ use super::Group;
 use super::reads::{By, Ran};
 use crate::backend::Clients;
 use crate::backend::Notices;
+use crate::backend::reach::rejection_for_level;
 use crate::limits::{EXPIRY_LATE_MS_MAX, EXPIRY_WAIT_MS_MAX};
 use crate::shared::Shared;
 use crate::status::Counters;
 use crate::transactions::reads::{Checked, Reading};
 
-const UNREAD: &str = "CLUSTERDOWN no majority of this shard answers; nothing was read";
+const UNREAD: Rejection =
+    Rejection::unavailable("CLUSTERDOWN no majority of this shard answers; nothing was read");
 const UNKNOWN: &str = "UNKNOWN the write was sent to the replicas and not confirmed in time; it may or may \
     not have happened, now or later";
 
@@ -87,7 +89,7 @@ impl Group {
             if checked != Checked::Free {
                 waits_since = (checked == Checked::Waits).then_some(since_tick);
             } else if is_refusal && !state.keyspace.follows(Rule::Loans) {
-                clients.front.refuse(to, args.get(0));
+                clients.front.refuse(to, rejection_for_level(args));
             } else if is_refusal || !is_served || has_found() {
                 clients.front.give_back(to, spec, args, since_tick);
             } else if spec.is_write() {
@@ -118,7 +120,7 @@ impl Group {
     /// Answers what has waited too long: a write that was proposed may have happened, a read has not.
     pub(super) fn refuse_overdue(&mut self, shared: &mut Shared) {
         (self.transactions.requests)
-            .refuse_overdue(shared.now_tick, |to, text| shared.notices.refuse(to, text));
+            .refuse_overdue(shared.now_tick, |to, why| shared.notices.refuse(to, why));
         let Some(tick) = shared.now_tick.checked_sub(shared.config.deadline_ticks) else {
             return;
         };
@@ -142,7 +144,14 @@ impl Group {
     ) {
         for write in waiting.iter().filter(|to| to.is_awaited()) {
             counters.unknown += u64::from(!write.is_read);
-            notices.refuse(*write, if write.is_read { UNREAD } else { UNKNOWN });
+            notices.refuse(
+                *write,
+                if write.is_read {
+                    UNREAD.into()
+                } else {
+                    Outcome::Unknown(UNKNOWN.as_bytes())
+                },
+            );
         }
     }
 

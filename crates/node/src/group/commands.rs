@@ -3,7 +3,7 @@
 
 use kvorum_base::name::database_of;
 use kvorum_base::{Bug, Slot};
-use kvorum_front::{Origin, ReplyTo};
+use kvorum_front::{Origin, Rejection, ReplyTo};
 use kvorum_kv::loans::LockedAt;
 use kvorum_kv::ranges::moves_boundary;
 use kvorum_kv::{Command, Keys, Keyspace, Reach, WARM_KEYS_MAX, warm_bytes};
@@ -133,14 +133,14 @@ fn run_command(
     {
         shared.counters.refused_at_apply += 1;
         if let Some(to) = to {
-            let text = refusal_text(
+            let rejection = rejection_of(
                 &refusal,
                 *to,
                 &shared.config,
                 &shared.peers,
                 &shared.topology,
             );
-            clients.front.refuse(*to, text.as_bytes());
+            clients.front.refuse(*to, rejection);
         }
         return;
     }
@@ -226,20 +226,20 @@ fn refusal_of(
 }
 
 /// Clients know redirects and hardly anything else. So while nobody can say whose the slot will be, they
-/// are sent to this very node, which holds them until it is known. A piece waits by itself.
-fn refusal_text(
+/// are sent to this very node, which holds them until it is known. A sub-request waits by itself.
+fn rejection_of(
     refusal: &NotServed,
     to: ReplyTo,
     config: &Config,
     peers: &Peers,
     topology: &Topology,
-) -> String {
+) -> Rejection {
     let primary = match refusal.whose {
         Some(Whereabouts::At(group)) => topology.primary_of(group, peers),
         Some(Whereabouts::Moving) | None => None,
     };
     match primary {
-        None if to.origin != Origin::Client => MOVING.to_owned(),
+        None if to.origin != Origin::Client => Rejection::unavailable(MOVING),
         primary => {
             let node = primary.unwrap_or(config.node);
             cluster_commands::redirect(config, refusal.slot, Some(node))

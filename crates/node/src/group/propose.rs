@@ -182,8 +182,10 @@ impl Group {
         let primary = self.primary();
         for write in refused.iter().filter(|to| to.is_awaited()) {
             counters.redirects += 1;
-            let text = cluster_commands::redirect(config, write.slot, primary);
-            notices.refuse(*write, text);
+            notices.refuse(
+                *write,
+                cluster_commands::redirect(config, write.slot, primary),
+            );
         }
     }
 }

@@ -1,7 +1,7 @@
 //! What every replica does with the steps of loans, and with commands that may meet a lock or need a loan.
 
 use kvorum_base::{Bug, SlotSet};
-use kvorum_front::{ReplyTo, TOO_LARGE};
+use kvorum_front::{Rejection, ReplyTo};
 use kvorum_kv::loans::{LoanId, LockedAt, Wants};
 use kvorum_kv::mark::is_of_marks;
 use kvorum_kv::{
@@ -74,7 +74,7 @@ pub(crate) fn run_as_step(
     let Some(tried) = tried.collect::<Option<Vec<_>>>() else {
         return match to.filter(|_| command.is_burst()) {
             Some(to) => {
-                clients.front.refuse(to, DISSOLVED.as_bytes());
+                clients.front.refuse(to, Rejection::unavailable(DISSOLVED));
                 Ok(())
             }
             None => Err(Wants::default()),
@@ -99,12 +99,14 @@ pub(crate) fn run_as_step(
     match (ran, to, long) {
         (Err(TakenBack::Wants(wants)), ..) => return Err(wants),
         (_, None, _) => {}
-        (Err(TakenBack::NoRoom), Some(to), _) => clients.front.refuse(to, OUT_OF_MEMORY.as_bytes()),
+        (Err(TakenBack::NoRoom), Some(to), _) => {
+            clients.front.refuse(to, Rejection::error(OUT_OF_MEMORY));
+        }
         (Err(TakenBack::TooLarge), Some(to), _) if !command.is_burst() => {
             meetings.count_too_large(command.keys());
-            clients.front.refuse(to, TOO_LARGE.as_bytes());
+            clients.front.refuse(to, Rejection::TOO_LARGE);
         }
-        (Err(_), Some(to), _) => clients.front.refuse(to, DISSOLVED.as_bytes()),
+        (Err(_), Some(to), _) => clients.front.refuse(to, Rejection::unavailable(DISSOLVED)),
         (Ok(()), Some(to), Some(work)) => clients.long_reads.begin(to, work, &mut clients.front),
         (Ok(()), Some(to), None) => draft.send(to, &mut clients.front),
     }

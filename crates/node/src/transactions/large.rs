@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use kvorum_base::{Reader, SlotSet};
-use kvorum_front::{Origin, TRY_AT};
+use kvorum_front::{Origin, Rejection};
 use kvorum_kv::loans::{LoanId, Name, Phase, Wants};
 use kvorum_kv::{Command, Keys};
 
@@ -23,7 +23,7 @@ pub(super) type LargeKeys = BTreeMap<Name, Option<Vec<u8>>>;
 
 impl Primary<'_> {
     /// Takes in what lenders have said of large values. Gives the refusal that sends the request to one.
-    pub(super) fn plan_for_large(&self, request: &mut Request) -> Option<String> {
+    pub(super) fn plan_for_large(&self, request: &mut Request) -> Option<Rejection> {
         let named = request
             .loans
             .iter()
@@ -32,10 +32,10 @@ impl Primary<'_> {
         let large = named.filter(|(name, _)| request.wants.keys.get(name) == Some(&true));
         let (largest, bytes) = large.clone().max_by_key(|(_, bytes)| *bytes)?;
         let command = Command::decode(&request.command);
-        let may_move = matches!(request.to.origin, Origin::Piece | Origin::NumberedLink)
+        let may_move = matches!(request.to.origin, Origin::SubRequest | Origin::NumberedLink)
             && !matches!(command.spec().keys, Keys::Wrapped { .. });
         if may_move && *bytes > 2 * self.bytes_at_home(request) {
-            return Some(format!("{TRY_AT}{}", self.shared.ranges.slot_of(largest)));
+            return Some(Rejection::run_at(self.shared.ranges.slot_of(largest)));
         }
         if request.large.is_empty() {
             // Time for the journey, also for the short try of a blocked client.

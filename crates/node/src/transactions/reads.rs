@@ -178,7 +178,7 @@ impl Transactions {
             let primary = shared.topology.primary_of(at.group, &shared.peers);
             clients
                 .front
-                .refuse(to, redirect(&shared.config, to.slot, primary).as_bytes());
+                .refuse(to, redirect(&shared.config, to.slot, primary));
         } else if needs_others {
             let (mut command, reach, wants) = (Vec::new(), Reach::Cluster, read.wants);
             match encode(
@@ -192,14 +192,14 @@ impl Transactions {
                     reach,
                     wants,
                 }),
-                Err(text) => clients.front.refuse(to, &text),
+                Err(rejection) => clients.front.refuse(to, rejection),
             }
         } else if waited_ticks + 1 >= read.patience_ticks(spec, keyspace, shared) {
             let obstacle = read
                 .locks(keyspace)
                 .next()
                 .map_or(Obstacle::Others, |lock| Obstacle::Home(lock.home));
-            clients.front.refuse(to, obstacle.text().as_bytes());
+            clients.front.refuse(to, obstacle.rejection());
         } else {
             self.reads.now.insert(to.key(), read);
             self.is_stirred = was_stirred || is_news;

@@ -14,7 +14,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use kvorum_base::{GroupId, Slot};
-use kvorum_front::{Origin, ReplyTo, TOO_LARGE};
+use kvorum_front::{Origin, Reason, Rejection, ReplyTo};
 use kvorum_kv::loans::{LoanId, Wants};
 use kvorum_kv::{Command, Fixed, Operation, Reach};
 
@@ -45,7 +45,7 @@ pub(crate) enum Obstacle {
 
 impl Obstacle {
     /// Said at the request's deadline.
-    pub(crate) fn text(self) -> String {
+    pub(crate) fn rejection(self) -> Rejection {
         let why = match self {
             Self::Others => "earlier requests need the same keys".to_owned(),
             Self::Move => "a key is being moved to another shard".to_owned(),
@@ -54,7 +54,8 @@ impl Obstacle {
                 format!("a key is lent to shard {group}, which has not given it back")
             }
         };
-        format!("TRYAGAIN {why} (see 'kvorum ctl status'); nothing was done")
+        let text = format!("TRYAGAIN {why} (see 'kvorum ctl status'); nothing was done");
+        Rejection::new(Reason::Unavailable, text)
     }
 }
 
@@ -198,14 +199,14 @@ impl Requests {
     pub(crate) fn refuse_overdue(
         &mut self,
         now_tick: u64,
-        mut refuse: impl FnMut(ReplyTo, String),
+        mut refuse: impl FnMut(ReplyTo, Rejection),
     ) {
         let is_overdue = |_: &Age, request: &mut Request| {
             request.batch.is_none() && request.deadline_tick <= now_tick
         };
         for (_, request) in self.all.extract_if(.., is_overdue) {
             self.bytes -= request.command.len();
-            refuse(request.to, request.obstacle.text());
+            refuse(request.to, request.obstacle.rejection());
         }
     }
 
@@ -282,7 +283,7 @@ impl Primary<'_> {
                     age
                 }
                 (None, _) => {
-                    self.shared.notices.refuse(to, Obstacle::Others.text());
+                    self.shared.notices.refuse(to, Obstacle::Others.rejection());
                     continue;
                 }
             };
@@ -314,20 +315,20 @@ impl Primary<'_> {
         let request = all.get_mut(&age)?;
         if request.batch.is_none() {
             let gathered = self.gather(request, age);
-            if let Some(text) = self
+            if let Some(rejection) = self
                 .refusal_of(request, age)
                 .or_else(|| self.plan_for_large(request))
                 .or_else(|| {
                     let is_in_trouble =
                         request.is_burst && (gathered.is_err() || self.is_wasteful(request));
-                    is_in_trouble.then(|| DISSOLVED.to_owned())
+                    is_in_trouble.then(|| Rejection::unavailable(DISSOLVED))
                 })
             {
-                if text == TOO_LARGE && !request.is_burst {
+                if *rejection.reason() == Reason::TooLarge && !request.is_burst {
                     let meetings = &mut self.shared.manager.meetings;
                     meetings.count_too_large(request.names());
                 }
-                self.shared.notices.refuse(request.to, text);
+                self.shared.notices.refuse(request.to, rejection);
                 requests.remove(age);
                 return None;
             }
@@ -361,20 +362,20 @@ impl Primary<'_> {
     }
 
     /// Why a request cannot wait here any longer.
-    fn refusal_of(&self, request: &Request, age: Age) -> Option<String> {
+    fn refusal_of(&self, request: &Request, age: Age) -> Option<Rejection> {
         let (config, slot) = (&self.shared.config, request.to.slot);
         if !self.keyspace.served().contains(slot) {
             // Admission knows where the slot is.
             return Some(redirect(config, slot, Some(config.node)));
         }
         if request.deadline_tick <= self.shared.now_tick {
-            return Some(request.obstacle.text());
+            return Some(request.obstacle.rejection());
         }
         request
             .loans
             .iter()
             .any(|id| self.work.home.is_too_large(*id, age))
-            .then(|| TOO_LARGE.to_owned())
+            .then_some(Rejection::TOO_LARGE)
     }
 
     /// Sees to all keys of a request, and says what it still waits for. `Err`: that may take long, so it is

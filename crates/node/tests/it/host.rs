@@ -13,7 +13,7 @@ use kvorum_base::{
     ClusterId, ConnId, GroupId, Index, NodeId, Planted, ReplicaId, Slot, SlotSet, Term, UnixMillis,
 };
 use kvorum_cluster as cluster;
-use kvorum_front::{self as front, Door, LinkKeys};
+use kvorum_front::{self as front, LinkKeys, PortMode};
 use kvorum_node::format::chunk::{ChunkReader, Loaded};
 use kvorum_node::format::entry::{self, EntryBuilder};
 use kvorum_node::format::patch::Progress;
@@ -448,10 +448,10 @@ impl Bench {
                 };
                 host.next_conn += 1;
                 host.clients.insert(name.to_owned(), conn);
-                let door = match name.starts_with("replica-") {
-                    true => Door::Replica,
-                    false if name.starts_with("redis-") => Door::Redis,
-                    false => Door::Primary,
+                let mode = match name.starts_with("replica-") {
+                    true => PortMode::Replica,
+                    false if name.starts_with("redis-") => PortMode::Redis,
+                    false => PortMode::Primary,
                 };
                 self.event(
                     id,
@@ -459,7 +459,7 @@ impl Bench {
                         conn,
                         address: "127.0.0.1:1",
                         local_address: "127.0.0.1:2",
-                        door,
+                        mode,
                     }),
                 );
                 conn

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use kvorum_base::{ConnId, NodeId};
-use kvorum_front::{self as front, Door, Event, LinkId, LinkKeys, Router};
+use kvorum_front::{self as front, Event, LinkId, LinkKeys, PortMode, RouterCore};
 use kvorum_node::Config;
 
 use crate::replicas::Desk;
@@ -20,17 +20,17 @@ const fn conn(index: u32) -> ConnId {
     }
 }
 
-fn opened(conn: ConnId, door: Door) -> Event<'static> {
+fn opened(conn: ConnId, mode: PortMode) -> Event<'static> {
     Event::Opened {
         conn,
         address: "",
         local_address: "",
-        door,
+        mode,
     }
 }
 
 /// Lets both work and talk for a while. The node's disk does nothing.
-fn talk(router: &mut Router, link: LinkId, desk: &mut Desk) {
+fn talk(router: &mut RouterCore, link: LinkId, desk: &mut Desk) {
     for _ in 0..10 {
         router.step(Event::EndOfTurn, &mut Vec::new());
         let data = &std::mem::take(router.front().link_output(link).expect("a link")).to_vec();
@@ -58,7 +58,7 @@ fn on_a_numbered_link_a_write_that_waits_for_the_disk_delays_no_other_client() {
             desk.turn();
             desk.sync();
         }
-        let mut router = Router::new(front::Config {
+        let mut router = RouterCore::new(front::Config {
             seeds: vec!["127.0.0.1:7001".to_owned()],
             links,
             tick_ms: 10,
@@ -71,14 +71,14 @@ fn on_a_numbered_link_a_write_that_waits_for_the_disk_delays_no_other_client() {
         let [front::Effect::Dial { link, .. }] = effects[..] else {
             panic!("{effects:?}")
         };
-        desk.event(kvorum_node::Event::Front(opened(LINK, Door::Primary)));
+        desk.event(kvorum_node::Event::Front(opened(LINK, PortMode::Primary)));
         router.step(Event::LinkUp { link }, effects);
         for (conn, data) in [(WRITER, &b"SET a 1\r\n"[..]), (READER, b"GET b\r\n")] {
-            router.step(opened(conn, Door::Redis), effects);
+            router.step(opened(conn, PortMode::Redis), effects);
             router.step(Event::Bytes { conn, data }, effects);
             talk(&mut router, link, &mut desk);
         }
-        let told = |router: &mut Router| {
+        let told = |router: &mut RouterCore| {
             [WRITER, READER].map(|conn| router.front().output(conn).expect("a client").to_vec())
         };
         assert_eq!(told(&mut router), [b"", early]);

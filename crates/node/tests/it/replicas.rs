@@ -9,7 +9,7 @@ use kvorum_cluster::{
     Address, Addresses, Capacity, Command, NewShard, OrderNumber, Outcome, Plan, PlannedGroup,
     PlannedNode, Reply, Settings, ShardRef, State,
 };
-use kvorum_front::Door;
+use kvorum_front::PortMode;
 use kvorum_node::log::{LogOptions, Recovery};
 use kvorum_node::start::Snapshots;
 use kvorum_node::{BatchSeq, Config, Control, Effect, Event, GroupSpec, Node, SegmentId};
@@ -379,7 +379,7 @@ fn a_request_over_the_keys_of_several_groups_counts_once() {
         local_address: "",
         conn,
         address: "127.0.0.1:1",
-        door: Door::Primary,
+        mode: PortMode::Primary,
     }));
     let data = b"SET a 1\r\nGET a\r\nDBSIZE\r\nFLUSHALL\r\n";
     desk.event(Event::Front(kvorum_front::Event::Bytes { conn, data }));

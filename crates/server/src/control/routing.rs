@@ -57,8 +57,8 @@ impl From<&Status> for Routing {
         ];
         Self {
             slots_known: status.slots_known,
-            requests_waiting: status.pieces,
-            requests_waiting_bytes: status.piece_bytes,
+            requests_waiting: status.requests,
+            requests_waiting_bytes: status.request_bytes,
             clients_blocked: status.blocked,
             nodes: nodes.collect(),
             counters: counters

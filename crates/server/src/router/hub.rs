@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use kvorum_front::{Door, Effect, Event, Front, Router};
+use kvorum_front::{Effect, Event, Front, PortMode, RouterCore};
 use tokio::task::AbortHandle;
 
 use super::http::Shared;
@@ -18,11 +18,11 @@ const PUBLISH_INTERVAL: Duration = Duration::from_millis(250);
 
 /// What the router's tasks share.
 struct Hub {
-    sockets: RefCell<Sockets<Router>>,
+    sockets: RefCell<Sockets<RouterCore>>,
     shared: Arc<Shared>,
 }
 
-impl Host for Router {
+impl Host for RouterCore {
     type Effect = Effect;
 
     fn hear(&mut self, event: Event<'_>, effects: &mut Vec<Effect>) {
@@ -35,9 +35,9 @@ impl Host for Router {
 }
 
 impl Keeper for Hub {
-    type Host = Router;
+    type Host = RouterCore;
 
-    fn sockets(&self) -> RefMut<'_, Sockets<Router>> {
+    fn sockets(&self) -> RefMut<'_, Sockets<RouterCore>> {
         self.sockets.borrow_mut()
     }
 }
@@ -47,7 +47,7 @@ impl Keeper for Hub {
 /// # Errors
 /// If the runtime or the listener cannot be started.
 pub(crate) fn run(
-    router: Router,
+    router: RouterCore,
     clients: Bound,
     (max_clients, aclfile): (u32, Option<std::path::PathBuf>),
     shared: Arc<Shared>,
@@ -60,7 +60,7 @@ pub(crate) fn run(
             sockets: RefCell::new(sockets),
             shared,
         });
-        let accepting = accept_clients(&hub, clients, Door::Redis)?;
+        let accepting = accept_clients(&hub, clients, PortMode::Redis)?;
         tokio::task::spawn_local(tick(hub.clone()));
         tokio::task::spawn_local(hub.clone().watch_for_stop(accepting));
         run_driver(async move { hub.drive().await }).await
@@ -106,7 +106,7 @@ impl Hub {
     }
 
     /// Shows the router to the control thread; returns when.
-    fn publish(&self, sockets: &mut Sockets<Router>) -> Instant {
+    fn publish(&self, sockets: &mut Sockets<RouterCore>) -> Instant {
         sockets.tell_process();
         self.shared.publish(sockets.host.status());
         Instant::now()

@@ -13,7 +13,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use kvorum_front::{Config, Router};
+use kvorum_front::{Config, RouterCore};
 use kvorum_secret::Secret;
 
 use crate::credentials;
@@ -57,7 +57,7 @@ fn start(settings: &RouterSettings, logs: &Logs) -> Result<(), String> {
         follow_secret(secret.clone(), file.clone())
             .map_err(|error| format!("cannot start a thread: {error}"))?;
     }
-    let router = Router::new(Config {
+    let router = RouterCore::new(Config {
         seeds: settings.cluster.clone(),
         password: settings.password.clone(),
         own_address: None,

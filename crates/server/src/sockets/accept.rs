@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use kvorum_base::ConnId;
-use kvorum_front::{Door, Event};
+use kvorum_front::{Event, PortMode};
 use kvorum_tls::stream::Stream;
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use tokio::net::{TcpListener, TcpStream};
@@ -88,13 +88,13 @@ impl Bound {
 pub(crate) fn accept_clients(
     keeper: &Rc<impl Keeper>,
     bound: Bound,
-    door: Door,
+    mode: PortMode,
 ) -> std::io::Result<AbortHandle> {
     let (keeper, listener) = (keeper.clone(), bound.listen()?);
     let task = tokio::task::spawn_local(async move {
         loop {
             match listener.accept().await {
-                Ok((stream, address)) => arrive(&keeper, stream, address, door),
+                Ok((stream, address)) => arrive(&keeper, stream, address, mode),
                 Err(error) => {
                     tracing::warn!("cannot accept a client: {error}");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -105,16 +105,16 @@ pub(crate) fn accept_clients(
     Ok(task.abort_handle())
 }
 
-fn arrive(keeper: &Rc<impl Keeper>, socket: TcpStream, address: SocketAddr, door: Door) {
+fn arrive(keeper: &Rc<impl Keeper>, socket: TcpStream, address: SocketAddr, mode: PortMode) {
     tune(&socket, KEEPALIVE_IDLE, KEEPALIVE_INTERVAL);
     if kvorum_tls::of_process().is_on() {
-        greet(keeper, socket, address, door);
+        greet(keeper, socket, address, mode);
     } else if keeper.sockets().is_full() {
         keeper.sockets().metrics.clients_refused.one();
         // The socket is new and its buffer empty: this does not block, and may be lost.
         let _ = SockRef::from(&socket).send(TOO_MANY);
     } else {
-        admit(keeper, Stream::plain(socket), address, door);
+        admit(keeper, Stream::plain(socket), address, mode);
     }
 }
 
@@ -123,7 +123,7 @@ pub(super) fn admit(
     keeper: &Rc<impl Keeper>,
     stream: Stream,
     address: SocketAddr,
-    door: Door,
+    mode: PortMode,
 ) -> ConnId {
     let mut sockets = keeper.sockets();
     let Stream { reader, writer } = stream;
@@ -136,7 +136,7 @@ pub(super) fn admit(
         conn,
         address: &address.to_string(),
         local_address: &local_address.unwrap_or_default(),
-        door,
+        mode,
     });
     conn
 }

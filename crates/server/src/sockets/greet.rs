@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use kvorum_front::{Door, Event};
+use kvorum_front::{Event, PortMode};
 use kvorum_tls::stream::{HANDSHAKE_PATIENCE, Stream};
 use kvorum_tls::{Arrival, PLAIN_REFUSAL};
 use tokio::net::TcpStream;
@@ -28,7 +28,7 @@ pub(super) struct Greeted {
 }
 
 /// Starts a task that admits a client or turns it away.
-pub(super) fn greet(keeper: &Rc<impl Keeper>, socket: TcpStream, from: SocketAddr, door: Door) {
+pub(super) fn greet(keeper: &Rc<impl Keeper>, socket: TcpStream, from: SocketAddr, mode: PortMode) {
     let mut sockets = keeper.sockets();
     if sockets.table.clients() + sockets.greeted.count >= u64::from(sockets.max_clients) + SPARE {
         return sockets.metrics.clients_refused.one();
@@ -37,7 +37,7 @@ pub(super) fn greet(keeper: &Rc<impl Keeper>, socket: TcpStream, from: SocketAdd
     let keeper = keeper.clone();
     tokio::task::spawn_local(async move {
         match arrival(socket).await {
-            Ok(Arrival::Allowed(stream)) => welcome(&keeper, stream, from, door).await,
+            Ok(Arrival::Allowed(stream)) => welcome(&keeper, stream, from, mode).await,
             Ok(Arrival::Forbidden(stream)) => {
                 maybe_log(&*keeper, from, "the client does not use TLS");
                 let reply = format!("-ERR {PLAIN_REFUSAL}\r\n");
@@ -63,13 +63,13 @@ async fn arrival(socket: TcpStream) -> io::Result<Arrival<Stream>> {
     tls.accept_client(socket).await
 }
 
-async fn welcome(keeper: &Rc<impl Keeper>, stream: Stream, from: SocketAddr, door: Door) {
+async fn welcome(keeper: &Rc<impl Keeper>, stream: Stream, from: SocketAddr, mode: PortMode) {
     if keeper.sockets().is_full() {
         keeper.sockets().metrics.clients_refused.one();
         return stream.turn_away(TOO_MANY).await;
     }
     let name = stream.common_name();
-    let conn = admit(keeper, stream, from, door);
+    let conn = admit(keeper, stream, from, mode);
     if let Some(name) = &name {
         keeper.sockets().step(Event::Certified { conn, name });
     }

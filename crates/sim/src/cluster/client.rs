@@ -11,7 +11,7 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use kvorum_base::{ConnId, Prng};
-use kvorum_front::Door;
+use kvorum_front::PortMode;
 use kvorum_node::Node;
 
 use super::Cluster;
@@ -166,7 +166,7 @@ impl Connection {
     }
 
     /// Sends requests and waits for as many replies; fewer come back if the connection breaks or the
-    /// time is over. Then it must not be used again.
+    /// time is over. Then it must not be used again. Without requests it waits for one message.
     pub(crate) async fn exchange(
         self: &Rc<Self>,
         requests: &[Request],
@@ -182,7 +182,7 @@ impl Connection {
         }
         let (promise, joining) = promise();
         *self.waiting.borrow_mut() = Some(Waiting {
-            missing: requests.len(),
+            missing: requests.len().max(1),
             promise,
         });
         let number = self.exchanges.get() + 1;
@@ -284,7 +284,7 @@ pub struct Client {
     /// A machine, or behind those a router.
     target: Cell<usize>,
     /// To which port of the target.
-    door: Cell<Door>,
+    mode: Cell<PortMode>,
     /// The database that each of its connections selects.
     database: Cell<u8>,
     /// How long it pauses behind each request of a pipeline.
@@ -308,10 +308,10 @@ impl Client {
             target: Cell::new(target),
             database: Cell::new(0),
             pace: Cell::default(),
-            door: Cell::new(if options.routers > 0 && number % 4 == 1 {
-                Door::Redis
+            mode: Cell::new(if options.routers > 0 && number % 4 == 1 {
+                PortMode::Redis
             } else {
-                Door::Primary
+                PortMode::Primary
             }),
         }
     }
@@ -380,27 +380,27 @@ impl Client {
     }
 
     /// Whether the process at this place promises now that all commands of a connection keep their order.
-    pub(super) fn is_ordered_at(&self, (target, door): (usize, Door)) -> bool {
+    pub(super) fn is_ordered_at(&self, (target, mode): (usize, PortMode)) -> bool {
         let cluster = &self.cluster;
         !cluster.options.orders_by_key
             && match target.checked_sub(cluster.options.machines()) {
                 Some(router) => cluster.routers()[router].has_bursts(),
                 None => {
-                    door == Door::Redis
+                    mode == PortMode::Redis
                         && cluster.hosts()[target].with_node(Node::has_bursts) == Some(true)
                 }
             }
     }
 
     /// The machine or router that it talks to, and the port.
-    pub(super) fn place(&self) -> (usize, Door) {
-        (self.target.get(), self.door.get())
+    pub(super) fn place(&self) -> (usize, PortMode) {
+        (self.target.get(), self.mode.get())
     }
 
     /// Whether it takes the cluster for one Redis: at a router, or at that port of a node.
     #[must_use]
     pub fn is_routed(&self) -> bool {
-        self.router().is_some() || self.door.get() == Door::Redis
+        self.router().is_some() || self.mode.get() == PortMode::Redis
     }
 
     /// The router that it talks to, if it is one.
@@ -417,7 +417,7 @@ impl Client {
         }
         let connection = match self.router() {
             Some(router) => self.cluster.routers()[router].connect(),
-            None => self.cluster.hosts()[self.target.get()].connect(self.door.get(), None),
+            None => self.cluster.hosts()[self.target.get()].connect(self.mode.get(), None),
         };
         self.connection.borrow_mut().clone_from(&connection);
         connection
@@ -444,21 +444,21 @@ impl Client {
     }
 
     /// Goes on at this port of this node.
-    pub fn go_to(&self, node: usize, door: Door) {
+    pub fn go_to(&self, node: usize, mode: PortMode) {
         self.disconnect();
         self.target.set(node);
-        self.door.set(door);
+        self.mode.set(mode);
     }
 
     fn try_elsewhere(&self) {
         let nodes = self.cluster.options.nodes;
         self.target.set(self.below(nodes as u64) as usize);
-        self.door.set(Door::Primary);
+        self.mode.set(PortMode::Primary);
         let machines = self.cluster.options.machines();
         self.target.set(self.below(machines as u64) as usize);
         let routers = self.cluster.options.routers;
         if routers > 0 && self.chance(300) {
-            self.door.set(Door::Redis);
+            self.mode.set(PortMode::Redis);
         } else if routers > 0 && self.chance(450) {
             self.target
                 .set(machines + self.below(routers as u64) as usize);
@@ -488,9 +488,9 @@ impl Client {
         let redirect = redirected_to(&reply);
         let answer = Answer::of(reply);
         if let Some(node) = redirect {
-            if (node, Door::Primary) != (self.target.get(), self.door.get()) {
+            if (node, PortMode::Primary) != (self.target.get(), self.mode.get()) {
                 self.cluster.hit(Mark::Redirects);
-                self.go_to(node, Door::Primary);
+                self.go_to(node, PortMode::Primary);
             }
         } else if answer == Answer::Refused && self.chance(300) {
             self.disconnect();

@@ -112,6 +112,8 @@ marks! {
     UndeclaredOverShards = "scripts with undeclared keys over shards",
     /// An MGET read several shards.
     ReadsOverShards = "MGETs over shards",
+    /// A listener has read what was written before a message.
+    WritesHeardOf = "writes read after their message",
     /// Accounts in several shards were added up.
     SumsOverShards = "sums over shards",
     /// A transaction ran that watched a key of another shard.

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_base::{Bug, Epoch, GroupId, NodeId, Prng};
-use kvorum_front::Door;
+use kvorum_front::PortMode;
 use kvorum_node::format::chunk::Loaded;
 use kvorum_node::log::Recovery;
 use kvorum_node::replay::kept_bytes;
@@ -429,12 +429,12 @@ impl Host {
     /// Opens a connection for a client, or for a router that listens to it; `None` if nobody is here.
     pub(crate) fn connect(
         self: &Rc<Self>,
-        door: Door,
+        mode: PortMode,
         listener: Option<Listener>,
     ) -> Option<Rc<Connection>> {
         let mut state = self.state.borrow_mut();
         let process = state.process.as_mut()?;
-        let (connection, opened) = process.sockets.accept(&self.cluster(), door, listener);
+        let (connection, opened) = process.sockets.accept(&self.cluster(), mode, listener);
         process.inbox.push_back(Incoming::Socket(opened));
         self.schedule_turn(&mut state);
         Some(connection)

@@ -11,7 +11,7 @@ use std::rc::Rc;
 
 use kvorum_base::slot::slot_of;
 use kvorum_base::{Slot, SlotSet};
-use kvorum_front::Door;
+use kvorum_front::PortMode;
 
 use super::client::Answer;
 use super::coverage::Mark;
@@ -48,10 +48,10 @@ pub(super) fn covered(reply: &Reply) -> Option<(SlotSet, &Reply)> {
 
 impl Worker {
     /// Goes to any node, since these commands are none of a router's.
-    fn go_to_any_node(&self, door: Door) {
+    fn go_to_any_node(&self, mode: PortMode) {
         let nodes = self.client.cluster.options.nodes as u64;
         let node = self.client.below(nodes) as usize;
-        self.client.go_to(node, door);
+        self.client.go_to(node, mode);
     }
 
     /// Sends a command for all slots, until each is covered by one reply. `words` are those of the request
@@ -61,7 +61,7 @@ impl Worker {
         let (mut left, mut parts) = (SlotSet::all(), Parts::new());
         for number in 0..ASKS_MAX {
             if self.client.is_routed() {
-                self.go_to_any_node(Door::Primary);
+                self.go_to_any_node(PortMode::Primary);
             }
             let mut words = words(number);
             let runs = left.runs().flat_map(|(first, last)| [first, last]);
@@ -132,11 +132,11 @@ impl Worker {
             if cluster.is_closing.get() {
                 return;
             }
-            let door = match self.client.chance(500) {
-                true => Door::Primary,
-                false => Door::Replica,
+            let mode = match self.client.chance(500) {
+                true => PortMode::Primary,
+                false => PortMode::Replica,
             };
-            self.go_to_any_node(door);
+            self.go_to_any_node(mode);
             if let Some(page) = self.page(&name, slot, &format!("p{{{tag}}}*")).await
                 && page != shown
             {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use kvorum_base::{GroupId, NodeId, Planted, Prng};
 use kvorum_cluster::{Address, Addresses};
-use kvorum_front::{Door, LinkKeys};
+use kvorum_front::{LinkKeys, PortMode};
 use kvorum_node::limits::{LARGE_STATE_BYTES, MEETING_TICKS, MEETINGS_MIN};
 use kvorum_node::log::LogOptions;
 use kvorum_node::{Config, Member, RangeLimits};
@@ -444,15 +444,15 @@ pub fn node_id(node: usize) -> NodeId {
 }
 
 /// The node whose port this is, from 0, and which of its ports it is.
-pub(super) fn door_at(address: &str) -> (usize, Door) {
+pub(super) fn port_at(address: &str) -> (usize, PortMode) {
     let port = address
         .rsplit(':')
         .next()
         .and_then(|port| port.parse().ok());
     let port: u16 = port.expect("addresses have ports");
     match port - PORT_BASE - 1 {
-        node @ 0..50 => (usize::from(node), Door::Primary),
-        node => (usize::from(node - 50), Door::Replica),
+        node @ 0..50 => (usize::from(node), PortMode::Primary),
+        node => (usize::from(node - 50), PortMode::Replica),
     }
 }
 

@@ -9,7 +9,7 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use kvorum_base::{Prng, UnixMillis};
-use kvorum_front::{Config, Door, Effect, Event, LinkKeys, Router};
+use kvorum_front::{Config, Effect, Event, LinkKeys, PortMode, RouterCore};
 
 use super::Cluster;
 use super::client::Connection;
@@ -26,7 +26,7 @@ enum Incoming {
 }
 
 struct Process {
-    router: Router,
+    router: RouterCore,
     life: u64,
     inbox: VecDeque<Incoming>,
     is_turn_due: bool,
@@ -101,7 +101,7 @@ impl RouterHost {
         let life = state.lives;
         let options = &cluster.options;
         let seeds = (0..options.nodes).map(|node| addresses_of(node_id(node)).client.to_string());
-        let router = Router::new(Config {
+        let router = RouterCore::new(Config {
             seeds: seeds.collect(),
             // Without the secret its links are answered in order, like those of the first release.
             links: if state.prng.chance(1, 2) {
@@ -227,7 +227,9 @@ impl RouterHost {
     pub(super) fn connect(self: &Rc<Self>) -> Option<Rc<Connection>> {
         let mut state = self.state.borrow_mut();
         let process = state.process.as_mut()?;
-        let (connection, opened) = process.sockets.accept(&self.cluster(), Door::Redis, None);
+        let (connection, opened) = process
+            .sockets
+            .accept(&self.cluster(), PortMode::Redis, None);
         process.inbox.push_back(Incoming::Socket(opened));
         self.schedule_turn(&mut state);
         Some(connection)

@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 
 use kvorum_base::ConnId;
-use kvorum_front::{Door, Effect, Event, Front, LinkId};
+use kvorum_front::{Effect, Event, Front, LinkId, PortMode};
 use kvorum_resp::OutBuf;
 
 use super::Cluster;
 use super::client::{Connection, Heard, Listener};
-use super::options::door_at;
+use super::options::port_at;
 
 /// What has happened at a socket, and waits for the next turn.
 pub(super) enum Arrival {
-    Opened(ConnId, Door),
+    Opened(ConnId, PortMode),
     Closed(ConnId),
     Bytes(ConnId, Vec<u8>),
     Drained(ConnId),
@@ -59,7 +59,7 @@ impl Sockets {
     pub(super) fn accept(
         &mut self,
         cluster: &Cluster,
-        door: Door,
+        mode: PortMode,
         listener: Option<Listener>,
     ) -> (Rc<Connection>, Arrival) {
         let (index, generation) = (self.connections.len() as u32, 0);
@@ -72,17 +72,17 @@ impl Sockets {
             listener,
         ));
         self.connections.insert(conn, Rc::clone(&connection));
-        (connection, Arrival::Opened(conn, door))
+        (connection, Arrival::Opened(conn, mode))
     }
 
     /// The event for the front end, if there is one now.
     pub(super) fn event<'a>(&mut self, arrival: &'a Arrival) -> Option<Event<'a>> {
         Some(match *arrival {
-            Arrival::Opened(conn, door) => Event::Opened {
+            Arrival::Opened(conn, mode) => Event::Opened {
                 conn,
                 address: "127.0.0.1:1",
                 local_address: "127.0.0.1:2",
-                door,
+                mode,
             },
             Arrival::Closed(conn) => {
                 self.connections.remove(&conn)?;
@@ -154,7 +154,7 @@ impl Sockets {
 
     /// Connects to a node, a while later.
     fn dial(&self, link: LinkId, address: &str, cluster: &Rc<Cluster>) {
-        let ((node, door), server, life) = (door_at(address), self.server.clone(), self.life);
+        let ((node, mode), server, life) = (port_at(address), self.server.clone(), self.life);
         let tell = move |arrival| {
             if let Some(server) = server.upgrade() {
                 server.arrived(life, arrival);
@@ -167,7 +167,7 @@ impl Sockets {
                 Heard::Broken => listener(Arrival::LinkDown(link)),
             });
             tell(
-                match host.and_then(|host| host.connect(door, Some(listener))) {
+                match host.and_then(|host| host.connect(mode, Some(listener))) {
                     Some(connection) => Arrival::LinkUp(link, connection),
                     None => Arrival::LinkDown(link),
                 },

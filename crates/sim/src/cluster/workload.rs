@@ -13,7 +13,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-use kvorum_front::Door;
+use kvorum_front::PortMode;
 
 use super::Cluster;
 use super::client::{Answer, Client, Request};
@@ -107,7 +107,7 @@ impl Worker {
             if let Some(lonely) = cluster.lonely.get()
                 && self.client.chance(300)
             {
-                self.client.go_to(lonely, Door::Primary);
+                self.client.go_to(lonely, PortMode::Primary);
                 self.glances().await;
                 continue;
             }
@@ -582,8 +582,8 @@ impl Worker {
         self.client.go_to(
             node,
             match has_own_port {
-                true => Door::Replica,
-                false => Door::Primary,
+                true => PortMode::Replica,
+                false => PortMode::Primary,
             },
         );
         let readonly = [request(&["READONLY"])];

@@ -29,7 +29,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use kvorum_base::{GroupId, Prng};
-use kvorum_front::Door;
+use kvorum_front::PortMode;
 use kvorum_node::log::{RecoveredGroup, Recovery, SegmentId};
 
 use super::clerk::Clerk;
@@ -300,7 +300,7 @@ impl KvCluster {
         // Every request is answered by its deadline, or a little later.
         let patience = ms(self.inner.cluster.options.deadline_ms) + Duration::from_secs(1);
         let serve = move |request: Request, answering: crate::net::Answering<Request, Reply>| {
-            let Some(connection) = host.connect(Door::Primary, None) else {
+            let Some(connection) = host.connect(PortMode::Primary, None) else {
                 return;
             };
             drop(world.spawn(async move {

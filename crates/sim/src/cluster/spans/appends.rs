@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use kvorum_front::Door;
+use kvorum_front::PortMode;
 
 use super::{Fate, Form, Spanner, Step};
 use crate::checkers::serializable::{self, Access, Lists, Transaction};
@@ -127,8 +127,8 @@ impl Spanner {
         self.pipeline(self.routed(), &[self.any_over(keys)]).await;
         let client = match self.below(3) {
             0 => self.routed(),
-            1 => self.direct(&keys[1], Door::Primary),
-            _ => self.direct(&keys[1], Door::Replica),
+            1 => self.direct(&keys[1], PortMode::Primary),
+            _ => self.direct(&keys[1], PortMode::Replica),
         };
         self.pipeline(client, &[alone(read(&keys[1]))]).await;
     }
@@ -165,7 +165,8 @@ impl Spanner {
             },
         };
         let steps: Vec<Step> = (0..2 + self.below(4)).map(step).collect();
-        self.pipeline(self.direct(key, Door::Primary), &steps).await;
+        self.pipeline(self.direct(key, PortMode::Primary), &steps)
+            .await;
     }
 
     /// Reads some keys behind a WATCH, and writes another. If EXEC runs, the reads are a part of it.

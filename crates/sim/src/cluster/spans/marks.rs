@@ -6,7 +6,7 @@
 
 use kvorum_base::SlotSet;
 use kvorum_base::slot::slot_of;
-use kvorum_front::Door;
+use kvorum_front::PortMode;
 
 use super::Spanner;
 use super::stocks::ACCOUNTS;
@@ -52,7 +52,7 @@ impl Spanner {
 
     fn go_to_primary(&self, slots: &SlotSet) {
         let first = slots.next_from(0).unwrap_or_default();
-        self.direct_to(first, Door::Primary);
+        self.direct_to(first, PortMode::Primary);
     }
 
     /// What the owner of the first of these slots covers, and its result.
@@ -151,7 +151,7 @@ impl Spanner {
             "100000",
         ];
         let answer = self
-            .direct_to(slot, Door::Primary)
+            .direct_to(slot, PortMode::Primary)
             .ask(&[request(&words)])
             .await
             .remove(0);

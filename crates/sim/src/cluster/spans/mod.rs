@@ -8,11 +8,13 @@
 //! - [`appends`]: lists of numbers, from which the order of all transactions follows;
 //! - [`stocks`]: money, elements and values go from key to key, and none is made or lost;
 //! - [`marks`]: views of all shards are taken while money is transferred, and have all of it;
+//! - [`messages`]: a listener reads the writes that came before a message;
 //! - [`strings`]: deadlines, versions and scans;
 //! - [`ranges`]: in some seeds the keys are in an ordered database, whose boundaries walk all the time.
 
 mod appends;
 mod marks;
+mod messages;
 mod ranges;
 mod stocks;
 mod strings;
@@ -22,7 +24,7 @@ use std::rc::Rc;
 
 use kvorum_base::Slot;
 use kvorum_base::slot::slot_of;
-use kvorum_front::Door;
+use kvorum_front::PortMode;
 
 use super::Cluster;
 use super::client::{Answer, Client, Request};
@@ -58,6 +60,8 @@ pub enum Theme {
     Deadlines,
     /// Each writes keys of its own, and looks at their versions or scans for them.
     OwnKeys,
+    /// They publish behind their writes.
+    Messages,
     /// One takes marks while the others transfer money.
     Marks,
     /// Each has an ordered database of its own, and compares it with a sorted set.
@@ -74,6 +78,7 @@ impl Theme {
         Self::Deadlines,
         Self::Appends,
         Self::OwnKeys,
+        Self::Messages,
     ];
 
     /// Those for ordered databases. The histories of keys with deadlines are of database 0.
@@ -86,6 +91,7 @@ impl Theme {
         Self::Chains,
         Self::Ranges,
         Self::OwnKeys,
+        Self::Messages,
     ];
 }
 
@@ -258,6 +264,7 @@ impl Spanner {
                 match theme {
                     Theme::Appends => self.appends().await,
                     Theme::Transfers => self.transfers().await,
+                    Theme::Messages => self.announce().await,
                     Theme::Chains => self.chains().await,
                     Theme::Deadlines => self.deadlines().await,
                     Theme::OwnKeys => self.own_keys().await,
@@ -315,35 +322,35 @@ impl Spanner {
         let (client, options) = (&self.worker.client, &self.cluster.options);
         if !client.is_routed() {
             let places = options.machines() + options.routers;
-            client.go_to(self.below(places as u64) as usize, Door::Redis);
+            client.go_to(self.below(places as u64) as usize, PortMode::Redis);
         }
         client
     }
 
-    /// The cluster client, at a node that has this key: at its primary or at another replica, as the door
+    /// The cluster client, at a node that has this key: at its primary or at another replica, as the mode
     /// says. An ordered database has no cluster clients.
-    fn direct(&self, key: &str, door: Door) -> &Client {
+    fn direct(&self, key: &str, mode: PortMode) -> &Client {
         if self.cluster.options.is_ordered {
             self.direct.go_to(
                 self.below(self.cluster.options.nodes as u64) as usize,
-                Door::Redis,
+                PortMode::Redis,
             );
             return &self.direct;
         }
-        self.direct_to(slot_of(key.as_bytes()), door)
+        self.direct_to(slot_of(key.as_bytes()), mode)
     }
 
     /// The same for a slot.
-    fn direct_to(&self, slot: Slot, door: Door) -> &Client {
+    fn direct_to(&self, slot: Slot, mode: PortMode) -> &Client {
         let group = self.cluster.judge.borrow().owners().of_slot(slot);
         let suits = |node: &kvorum_node::Node| {
             let replica = group.and_then(|group| node.inspect(group));
-            replica.is_some_and(|replica| replica.raft.is_leader() == (door == Door::Primary))
+            replica.is_some_and(|replica| replica.raft.is_leader() == (mode == PortMode::Primary))
         };
         let mut hosts = self.cluster.hosts();
         hosts.retain(|host| host.with_node(suits) == Some(true));
         let host = self.direct.prng.borrow_mut().pick(&hosts);
-        self.direct.go_to(host.map_or(0, |host| host.index()), door);
+        self.direct.go_to(host.map_or(0, |host| host.index()), mode);
         &self.direct
     }
 

@@ -1,0 +1,150 @@
+//! The first users of a cluster: those in the file that a node is started with.
+//!
+//! A cluster takes them once, and only if it has no user. Otherwise a restart would bring back users and
+//! passwords that were removed since. What a node knows of the catalog may be outdated, so it takes two
+//! steps:
+//!
+//! 1. It puts no row. The answer has the present catalog.
+//! 2. If that has no user and no [`TAKEN_ROW`], it puts that row and the users, provided that none of them
+//!    exists. Of several nodes that try, one succeeds.
+//!
+//! It repeats this until it has heard of a catalog that needs no first users.
+
+use kvorum_base::ConnId;
+use kvorum_kv::Catalog;
+use kvorum_kv::catalog::{USER_ROW, rows_of};
+
+use super::Acl;
+use crate::context::Context;
+use crate::event::Effect;
+use crate::limits::{FIRST_USERS_DEADLINE_TICKS, FIRST_USERS_TICKS};
+use crate::outcome::Outcome;
+use crate::request::Asked;
+use crate::router::table::SubRequest;
+use crate::users::{DEFAULT, file};
+
+/// The row of the catalog that says that the cluster has taken its first users.
+const TAKEN_ROW: &[u8] = b"sfirst-users";
+
+/// In the place of a client, for what the front end asks by itself. No place is used so often.
+pub(crate) const NO_CLIENT: ConnId = ConnId {
+    index: 0,
+    generation: u32::MAX,
+};
+
+/// Users that a cluster is to take if it has none.
+#[derive(Debug)]
+pub struct FirstUsers {
+    /// Name, before, after.
+    rows: Vec<[Vec<u8>; 3]>,
+    closes_default: bool,
+    is_on_its_way: bool,
+}
+
+impl FirstUsers {
+    /// Whether a cluster with this catalog takes any.
+    #[must_use]
+    pub fn are_wanted(catalog: &Catalog) -> bool {
+        let rows = catalog.rows();
+        !rows.contains_key(TAKEN_ROW) && rows_of(rows, USER_ROW).next().is_none()
+    }
+
+    /// The users in a file of Redis; `None` if it has none.
+    ///
+    /// # Errors
+    /// The first line that is wrong.
+    pub fn read(text: &[u8]) -> Result<Option<Self>, String> {
+        let users = file::read(text)?;
+        let closes_default = users.get(DEFAULT).is_some_and(|user| !user.is_open());
+        let rows = users
+            .into_iter()
+            .map(|(name, user)| [[&[USER_ROW], &name[..]].concat(), Vec::new(), user.row()]);
+        let mut rows: Vec<_> = rows.collect();
+        if rows.is_empty() {
+            return Ok(None);
+        }
+        rows.push([TAKEN_ROW.to_vec(), Vec::new(), b"1".to_vec()]);
+        let is_on_its_way = false;
+        Ok(Some(Self {
+            rows,
+            closes_default,
+            is_on_its_way,
+        }))
+    }
+
+    /// Whether the file gives `default` a password or switches it off.
+    #[must_use]
+    pub fn closes_default(&self) -> bool {
+        self.closes_default
+    }
+
+    pub(crate) fn have(&self, name: &[u8]) -> bool {
+        let mut names = self.rows.iter().map(|[row, ..]| row.split_first());
+        names.any(|row| row == Some((&USER_ROW, name)))
+    }
+}
+
+impl Acl {
+    /// Has the cluster take these users, unless it has or had some.
+    pub(crate) fn offer_users(&mut self, users: Option<FirstUsers>) {
+        self.first_users = users;
+    }
+
+    pub(crate) fn tick_first_users(&mut self, cx: &mut Context) {
+        if !cx.env.now_tick.is_multiple_of(FIRST_USERS_TICKS) {
+            return;
+        }
+        (self.first_users).take_if(|_| !FirstUsers::are_wanted(&cx.env.catalog));
+        if self
+            .first_users
+            .as_ref()
+            .is_some_and(|users| !users.is_on_its_way)
+        {
+            self.put_first_users(cx, false);
+        }
+    }
+
+    /// The second step, or the first.
+    fn put_first_users(&mut self, cx: &mut Context, is_second: bool) {
+        let Some(users) = &mut self.first_users else {
+            return;
+        };
+        users.is_on_its_way = true;
+        let words = kvorum_kv::putting(if is_second { &users.rows } else { &[] });
+        let asked = Asked {
+            conn: NO_CLIENT,
+            seq: is_second.into(),
+            ..Asked::default()
+        };
+        cx.ask_manager(asked, &words, cx.env.now_tick + FIRST_USERS_DEADLINE_TICKS);
+    }
+
+    /// A step has ended. `was_put`: what the shard manager said, if it has run it; its catalog is known here
+    /// then.
+    pub(crate) fn first_users_answered(
+        &mut self,
+        cx: &mut Context,
+        sub_request: &SubRequest,
+        outcome: &Outcome<'_>,
+        was_put: Option<bool>,
+    ) {
+        if let Some(users) = &mut self.first_users {
+            users.is_on_its_way = false;
+        }
+        let note = match (sub_request.asked.seq == 1, was_put, outcome) {
+            (false, Some(_), _) if FirstUsers::are_wanted(&cx.env.catalog) => {
+                return self.put_first_users(cx, true);
+            }
+            (true, Some(true), _) => {
+                "the cluster has taken its first users from --aclfile".to_owned()
+            }
+            (true, None, _) if outcome.is_definite() => {
+                let why = String::from_utf8_lossy(outcome.value().err().unwrap_or_default());
+                format!("the cluster refuses the users of --aclfile: {why}")
+            }
+            _ => return,
+        };
+        self.first_users = None;
+        cx.env.effects.push(Effect::Note(note));
+    }
+}

@@ -1,0 +1,257 @@
+//! Access control: logins, and whether a client may send a request.
+//!
+//! The front end checks each request when it arrives, and a link has no user. A connection of a user who may
+//! do everything has no rights to look at, so it pays one comparison. Only apply knows which commands a
+//! script calls, so the caller's rights travel in front of the script's text. No log has a password.
+//!
+//! - [`commands`]: ACL; [`denials`]: ACL LOG; [`first`]: the users that a cluster begins with.
+
+mod commands;
+mod denials;
+pub(crate) mod first;
+
+use std::sync::Arc;
+
+use kvorum_base::ConnId;
+use kvorum_kv::Spec;
+use kvorum_kv::rights::Denial;
+use kvorum_resp::Args;
+
+use crate::config::Config;
+use crate::connection::client::{Client, PROTECTED};
+use crate::connection::handshake::Hello;
+use crate::context::Context;
+use crate::event::Effect;
+use crate::outcome::SYNTAX;
+use crate::request::{Asked, Call};
+use crate::users::user::hash_of;
+use crate::users::{DEFAULT, GivenPassword, Users};
+use denials::{Case, Denials};
+use first::FirstUsers;
+
+const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
+
+const NO_PASSWORD: &str = "ERR AUTH <password> called without any password configured for the default user. \
+    Are you sure your configuration is correct?";
+
+const NOT_LOGGED_IN: &str = "NOAUTH HELLO must be called with the client already authenticated, otherwise \
+    the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP \
+    protocol version at the same time";
+
+#[derive(Default, Debug)]
+pub(crate) struct Acl {
+    users: Arc<Users>,
+    /// Those of this node's file, while the cluster may still take them.
+    first_users: Option<FirstUsers>,
+    denials: Denials,
+    passwords_drawn: u64,
+}
+
+impl Acl {
+    pub(crate) fn new(config: &Config) -> Self {
+        Self {
+            users: Arc::new(Users::new(config.password.as_deref())),
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn users(&self) -> &Arc<Users> {
+        &self.users
+    }
+
+    /// `None` at a router that no node has told of them yet.
+    pub(crate) fn known_users(&self, cx: &Context) -> Option<&Arc<Users>> {
+        (cx.router.remote.was_reached || !cx.env.is_router()).then_some(&self.users)
+    }
+
+    /// Takes the users of the present catalog.
+    pub(crate) fn follow_catalog(&mut self, cx: &mut Context) {
+        let before = self.users.given_password();
+        self.users = Arc::new(self.users.of(&cx.env.catalog));
+        let password = self.users.given_password();
+        cx.router.remote.is_password_outdated = password == GivenPassword::Replaced;
+        if password != before && cx.env.config.password.is_some() {
+            cx.env.effects.extend(
+                password
+                    .conflict()
+                    .map(|text| Effect::Note(text.to_owned())),
+            );
+        }
+    }
+
+    /// HELLO: logs in and does what the options say. `Err` is the reply if anything is wrong; then nothing is
+    /// changed.
+    pub(crate) fn hello(
+        &mut self,
+        cx: &mut Context,
+        Asked { conn, seq, .. }: Asked,
+        args: Args<'_>,
+    ) -> Result<(), Vec<u8>> {
+        let hello = Hello::parse(args)?;
+        if let Some(credentials) = hello.credentials {
+            self.log_in(cx, conn, b"HELLO", credentials)?;
+        }
+        let Client {
+            connection,
+            profile,
+            ..
+        } = &mut cx.clients[conn];
+        if !connection.is_authenticated() {
+            return Err(NOT_LOGGED_IN.into());
+        }
+        if let Some(name) = hello.name {
+            profile.name = name.to_vec();
+        }
+        if let Some(version) = hello.version {
+            connection.set_version(seq, version);
+        }
+        profile.protocol = connection.version(seq).number();
+        Ok(())
+    }
+
+    /// AUTH with a password, or a user and a password. `Err` is the reply to give instead of OK.
+    pub(crate) fn auth(
+        &mut self,
+        cx: &mut Context,
+        conn: ConnId,
+        args: Args<'_>,
+    ) -> Result<(), &'static str> {
+        match args.len() {
+            2 if self.users.default_user().needs_no_password => Err(NO_PASSWORD),
+            2 => self.log_in(cx, conn, b"AUTH", (DEFAULT, args.get(1))),
+            3 => self.log_in(cx, conn, b"AUTH", (args.get(1), args.get(2))),
+            _ => Err(SYNTAX),
+        }
+    }
+
+    /// Whether a login would fail at a router that no node has told of the users yet, or at a node whose
+    /// first users are on their way.
+    pub(crate) fn is_too_early(&self, cx: &Context, call: &Call<'_>) -> bool {
+        let args = call.args;
+        let credentials = match (call.spec.name, args.len()) {
+            _ if self.known_users(cx).is_some() && self.first_users.is_none() => None,
+            ("auth", 2) => Some((DEFAULT, args.get(1))),
+            ("auth", 3) => Some((args.get(1), args.get(2))),
+            ("hello", _) => Hello::parse(args).ok().and_then(|hello| hello.credentials),
+            _ => None,
+        };
+        let is_known = |(name, password): (&[u8], &[u8])| {
+            let user = self.users.get(name);
+            user.is_some_and(|user| !user.needs_no_password && user.admits(password))
+        };
+        let may_come = |name| {
+            self.first_users
+                .as_ref()
+                .is_none_or(|users| users.have(name))
+        };
+        cx.env.now_tick < call.deadline_tick
+            && credentials.is_some_and(|given| !is_known(given) && may_come(given.0))
+    }
+
+    /// Logs a connection in, or notes in ACL LOG why not. `command` is AUTH or HELLO.
+    fn log_in(
+        &mut self,
+        cx: &mut Context,
+        conn: ConnId,
+        command: &[u8],
+        (name, password): (&[u8], &[u8]),
+    ) -> Result<(), &'static str> {
+        let hash = hash_of(password);
+        let Some(user) = self.users.get(name).filter(|user| user.admits_hash(&hash)) else {
+            self.note_denial(cx, conn, "auth", command, name);
+            return Err(WRONG_PASSWORD);
+        };
+        let client = &mut cx.clients[conn];
+        if client.is_barred_from(user) {
+            return Err(PROTECTED);
+        }
+        client.act_as(user);
+        client.connection.set_authenticated(true);
+        client.password_hash = hash;
+        Ok(())
+    }
+
+    /// A certificate logs in as the user whose name it has. With another name the client logs in like any
+    /// other.
+    pub(crate) fn certify(&mut self, cx: &mut Context, conn: ConnId, name: &str) {
+        let user = self.users.get(name.as_bytes()).filter(|user| user.is_on);
+        if let Some(client) = cx.clients.get_mut(conn) {
+            client.certified = Some(name.to_owned());
+            if let Some(user) = user {
+                client.act_as(user);
+                client.connection.set_authenticated(true);
+            }
+        }
+    }
+
+    /// Checks a request of a client that may not do everything. `Err` is the reply.
+    #[cold]
+    pub(crate) fn check_rights(
+        &mut self,
+        cx: &mut Context,
+        conn: ConnId,
+        spec: &'static Spec,
+        args: Args<'_>,
+    ) -> Result<(), Vec<u8>> {
+        let Some(user) = cx.clients[conn].restricted.clone() else {
+            return Ok(());
+        };
+        if let Err(denial) = user.rights.check(spec, args) {
+            let (reason, object) = reason_of(denial);
+            self.note_denial(cx, conn, reason, object, user.name());
+            return Err([b"NOPERM ", &denial.text(user.name(), false)[..]].concat());
+        }
+        user.rights.check_size([(spec, args)].into_iter())?;
+        Ok(user.rights.check_patterns(spec, args)?)
+    }
+
+    fn note_denial(
+        &mut self,
+        cx: &mut Context,
+        conn: ConnId,
+        reason: &'static str,
+        object: &[u8],
+        user: &[u8],
+    ) {
+        let context = match cx.clients[conn].connection.transaction() {
+            Some(_) => "multi",
+            None => "toplevel",
+        };
+        self.note_case(cx, conn, Case::new(reason, context, object, user));
+    }
+
+    /// A script is denied at its shard. All that reaches its client's front end is the error that it ends
+    /// with.
+    #[cold]
+    pub(crate) fn note_denial_in_script(
+        &mut self,
+        cx: &mut Context,
+        conn: ConnId,
+        sentence: &[u8],
+    ) {
+        if let Some(user) = cx
+            .clients
+            .get(conn)
+            .and_then(|client| client.restricted.as_ref())
+            && let Some(denial) = Denial::of_text(sentence, user.name())
+        {
+            let (reason, object) = reason_of(denial);
+            self.note_case(cx, conn, Case::new(reason, "lua", object, user.name()));
+        }
+    }
+
+    fn note_case(&mut self, cx: &Context, conn: ConnId, case: Case) {
+        let line = cx.clients[conn].profile.line(cx.env.now_tick);
+        self.denials
+            .note(case, line, cx.env.wall, cx.env.tuning.denials_max());
+    }
+}
+
+/// Reason and object of a denial in ACL LOG.
+fn reason_of(denial: Denial<'_>) -> (&'static str, &[u8]) {
+    match denial {
+        Denial::Command(name) => ("command", name.as_bytes()),
+        Denial::Key(_, key) => ("key", key),
+        Denial::Channel(_, channel) => ("channel", channel),
+    }
+}

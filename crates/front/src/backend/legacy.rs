@@ -1,0 +1,102 @@
+//! Outcomes that come only as the text of an error. No other module decides by such a text.
+//!
+//! Nodes before 0.3.0 tell outcomes so, and so does any node on a link that has not proved the secret. No
+//! command or script can begin an error with the words that are read here.
+
+use kvorum_kv::ranges::ORDERED;
+use kvorum_kv::{Keys, NOT_DONE, Spec, TOO_MANY_CLIENTS};
+use kvorum_resp::limits::REPLY_TOO_LONG;
+
+use super::remote::wire::parse_slot;
+use crate::config::address;
+use crate::outcome::{OVER_AN_ENTRY, Outcome, RUN_AT, Reason, Rejection};
+
+/// The outcome that a reply to this command stands for.
+#[must_use]
+pub fn outcome_of<'a>(spec: &Spec, reply: &'a [u8]) -> Outcome<'a> {
+    let [b'-', text @ .., b'\r', b'\n'] = reply else {
+        return Outcome::Done(reply);
+    };
+    let mut words = text.splitn(2, |byte| *byte == b' ');
+    let reason = match words.next().unwrap_or_default() {
+        b"UNKNOWN" => return Outcome::Unknown(text),
+        b"MOVED" => words
+            .next()
+            .and_then(redirect)
+            .unwrap_or(Reason::Unavailable),
+        b"CROSSSLOT" => Reason::CrossSlot,
+        _ if let Some(home) = text.strip_prefix(RUN_AT.as_bytes()).and_then(parse_slot) => {
+            Reason::RunAt(home)
+        }
+        word if NOT_DONE.contains(&word) || text == TOO_MANY_CLIENTS => Reason::Unavailable,
+        word if word == ORDERED.as_bytes() => Reason::Ordered,
+        _ if text == Rejection::TOO_LARGE.text() || text.ends_with(OVER_AN_ENTRY.as_bytes()) => {
+            Reason::TooLarge
+        }
+        // The errors of its members stand inside its reply.
+        _ if spec.keys == Keys::Burst && text != REPLY_TOO_LONG.as_bytes() => Reason::Final,
+        _ => return Outcome::Done(reply),
+    };
+    Rejection::new(reason, text).into()
+}
+
+/// The outcome of a command that a shard has run. Those of level 2 on slots and ranges, which name no key,
+/// reply with an error if the shard has nothing of what they ask for.
+pub(crate) fn outcome_of_run<'a>(spec: &Spec, reply: &'a [u8]) -> Outcome<'a> {
+    match spec.keys {
+        Keys::None => outcome_of(spec, reply),
+        _ => Outcome::Done(reply),
+    }
+}
+
+/// What stands behind MOVED.
+fn redirect(words: &[u8]) -> Option<Reason> {
+    let (slot, endpoint) = str::from_utf8(words).ok()?.split_once(' ')?;
+    let (host, port) = endpoint.rsplit_once(':')?;
+    Some(Reason::Moved(
+        parse_slot(slot.as_bytes())?,
+        address(host, port.parse().ok()?).into(),
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use kvorum_base::Slot;
+
+    use super::*;
+    use crate::backend::remote::wire::Tag;
+
+    #[test]
+    fn text_and_tag_tell_the_same_outcome() {
+        let rejections = [
+            Rejection::moved(Slot(16383), "::1", 7001),
+            Rejection::moved(Slot(0), "node", 1),
+            Rejection::run_at(Slot(300)),
+            Rejection::over_an_entry(5),
+            Rejection::NO_PRIMARY,
+            Rejection::CROSS_SLOT,
+            Rejection::TOO_LARGE,
+            Rejection::new(Reason::Ordered, "ORDERED keys"),
+            Rejection::error("OOM no"),
+        ];
+        for outcome in rejections
+            .map(Outcome::from)
+            .into_iter()
+            .chain([Outcome::Unknown(b"UNKNOWN why")])
+        {
+            let reply = [b"-", outcome.value().expect_err("an error"), b"\r\n"].concat();
+            assert_eq!(outcome_of(&kvorum_kv::burst::LOGGED, &reply), outcome);
+            let tag = Tag::decode(&Tag::encode(&outcome)).expect("a tag");
+            assert_eq!(tag.with(&reply), outcome);
+        }
+    }
+
+    #[test]
+    fn a_burst_whose_reply_is_too_long_has_run() {
+        let reply = format!("-{REPLY_TOO_LONG}\r\n").into_bytes();
+        assert_eq!(
+            outcome_of(&kvorum_kv::burst::LOGGED, &reply),
+            Outcome::Done(&reply)
+        );
+    }
+}

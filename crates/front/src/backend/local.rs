@@ -1,0 +1,132 @@
+//! The back end in this process: what the front end asks of a node's groups, and how they answer.
+//!
+//! A request is borrowed from the socket's bytes until a group writes it into its batch, and the group writes
+//! the reply straight into the connection. It ends each request that it took with `answer`, `refuse` or
+//! `give_back` of [`crate::Front`].
+
+use kvorum_base::{GroupId, Slot, SlotSet};
+use kvorum_kv::{NodeCommand, Operation, Spec};
+use kvorum_resp::{Args, Replies};
+
+use crate::event::{PortMode, Process};
+use crate::outcome::Rejection;
+use crate::request::ReplyTo;
+
+/// What a Redis that stands alone says to everything about clusters.
+pub(crate) const NO_CLUSTER: &str = "ERR This instance has cluster support disabled";
+
+/// What the front end asks of a group.
+#[derive(Clone, Copy, Debug)]
+pub struct Request<'a> {
+    /// Who gets the reply.
+    pub to: ReplyTo,
+    /// The command with its key names, session, expected versions and fence.
+    pub operation: &'a Operation<'a>,
+    /// The port that it came to.
+    pub mode: PortMode,
+    /// Whether its client takes the cluster for one Redis.
+    pub is_routed: bool,
+    /// Whether a follower may answer it, if it is a read.
+    pub reads_at_replicas: bool,
+    /// Whether it stands in the wait queues of its keys.
+    pub waits: bool,
+    /// The slot whose shard is to run it, if not that of its first key.
+    pub home: Option<Slot>,
+    /// Whether it was held before.
+    pub was_held: bool,
+    /// Whether its connection has no other request on its way, and sends none before the reply.
+    pub is_alone: bool,
+    /// When it is given up.
+    pub deadline_tick: u64,
+}
+
+/// What the groups did with a request.
+#[derive(Debug)]
+pub enum Admission {
+    /// A group will end it.
+    Taken,
+    /// It needs no group: this is its reply, in both versions of the protocol.
+    Answered(&'static [u8]),
+    /// It did not happen.
+    Refused(Rejection),
+    /// It did not happen, and may soon: why, and when the group that it waits for last got on.
+    Later(&'static str, u64),
+    /// It is about all keys, and several groups have them: those of these slots.
+    Spread(Box<SlotSet>),
+    /// It did not happen. A cluster client's request is taken if it comes again alone.
+    Alone,
+}
+
+/// What the groups note of a cluster client's connection, to run its requests in their order.
+#[derive(Default, Debug)]
+pub struct Order {
+    /// The last batch that it wrote to, by group.
+    pub writes: Vec<(GroupId, u64)>,
+    /// The groups in which it may have reads that are not answered.
+    pub reads: Vec<GroupId>,
+}
+
+/// The groups in this process. The provided methods stand for a process without any.
+pub trait Groups {
+    /// Whether a group that is led here serves the slot.
+    fn leads(&self, slot: Slot) -> bool;
+
+    /// The slot of a key, as well as this process knows it.
+    fn slot_of(&self, name: &[u8]) -> Slot {
+        kvorum_base::slot::slot_of(name)
+    }
+
+    /// The place of the replica here that serves the slot.
+    fn replica_of(&self, _slot: Slot) -> Option<usize> {
+        None
+    }
+
+    /// The versions that keys have in that replica, which may lag: see [`kvorum_kv::burst::versions`].
+    fn versions(&self, _replica: usize, _names: &[&[u8]]) -> Option<Vec<u8>> {
+        None
+    }
+
+    /// Whether a replica here, which may lag, serves this key and does not have it.
+    fn lacks(&self, _name: &[u8]) -> bool {
+        false
+    }
+
+    /// Hands a request over; that of a cluster client with the order of its connection.
+    fn submit(&mut self, request: &Request<'_>, order: Option<&mut Order>) -> Admission;
+
+    /// How many waiters the key can serve if all want what this command does; all if it is led elsewhere.
+    fn servable(&self, _key: &[u8], _spec: &Spec, _args: Args<'_>) -> u64 {
+        u64::MAX
+    }
+
+    /// The redirect for a slot, if a cluster client is known to be wrong at this port.
+    fn redirection(&mut self, _door: PortMode, _slot: Slot) -> Option<Rejection> {
+        None
+    }
+
+    /// Answers a cluster client's question about the node or the cluster.
+    fn answer(&mut self, _: PortMode, _: NodeCommand, _: Args<'_>, replies: &mut Replies<'_>) {
+        replies.error(NO_CLUSTER);
+    }
+
+    /// Appends the node's own lines to a section of INFO.
+    fn info(&self, _from: (PortMode, &Process), _section: &str, _text: &mut String) {}
+
+    /// How many keys the replicas here have, and how many bytes.
+    fn dataset(&self) -> (u64, u64) {
+        (0, 0)
+    }
+
+    /// The node's own settings for CONFIG GET.
+    fn settings(&self) -> Vec<(&'static str, String)> {
+        Vec::new()
+    }
+}
+
+impl Admission {
+    /// See [`Rejection::error`].
+    #[must_use]
+    pub fn error(text: impl Into<Vec<u8>>) -> Self {
+        Self::Refused(Rejection::error(text))
+    }
+}

@@ -1,0 +1,244 @@
+//! The life of a link at the end that dials: its greeting, what comes over it, and its end.
+
+use kvorum_resp::answer::Elements;
+
+use super::link::{Awaited, State};
+use super::wire::Tag;
+use super::{EAR, Remote, wire};
+use crate::backend::{Ticket, legacy};
+use crate::env::Env;
+use crate::event::{Effect, LinkId};
+use crate::outcome::Outcome;
+use crate::proof::proof;
+
+/// What a node has said that concerns other parts of the front end.
+#[derive(Debug)]
+pub(crate) enum Heard<'a> {
+    Nothing,
+    Outcome(Ticket, Outcome<'a>),
+    /// The link takes requests now.
+    Opened,
+    Map {
+        has_changed: bool,
+    },
+    /// The waiter of this number is to be tried again.
+    Ready(u64),
+    Catalog(&'a [u8]),
+    Ranges(&'a [u8]),
+    /// A line for MONITOR.
+    Called(&'a [u8]),
+    /// A message or the confirmation of a subscription: its first word, and the rest.
+    Published(&'a [u8], Elements<'a>),
+}
+
+impl Remote {
+    pub(crate) fn link_up(&mut self, env: &Env, id: LinkId) {
+        if self.link(id).map(|link| link.state) != Some(State::Dialling) {
+            return;
+        }
+        let is_outdated = self.is_password_outdated && env.config.links.key.is_some();
+        self.introduce(env, id.index, !is_outdated);
+        let link = self.touch(id.index);
+        link.state = State::Greeting;
+        link.put_text(
+            &["KVORUM.LINK", "CHALLENGE", "TAGGED"],
+            Awaited::Challenge,
+            env.now_tick,
+        );
+    }
+
+    /// Chooses the protocol and names the link. A node of the first release wants the password for that.
+    fn introduce(&mut self, env: &Env, index: u32, gives_password: bool) {
+        let name = if env.is_router() {
+            "kvorum-router"
+        } else {
+            "kvorum-node"
+        };
+        let link = self.touch(index);
+        let version = link.version.number().to_string();
+        let mut hello = vec!["HELLO", &version];
+        if let Some(password) = env.config.password.as_ref().filter(|_| gives_password) {
+            hello.extend(["AUTH", "default", password]);
+        }
+        link.put_text(&hello, Awaited::Hello, env.now_tick);
+        link.put_text(&["CLIENT", "SETNAME", name], Awaited::Nobody, env.now_tick);
+    }
+
+    /// Proves the secret. A node of the first release has no challenge, and takes the password alone.
+    fn open(&mut self, env: &Env, index: u32, challenge: Option<&[u8]>) {
+        let port = env.is_router().then(|| env.config.http_port.to_string());
+        // A router's file may have the new secret before the nodes do.
+        let keys = env.config.links;
+        let key = keys
+            .other
+            .filter(|_| self[index].failures % 2 == 1)
+            .or(keys.key);
+        let provable = key.zip(challenge);
+        let proof = provable.map(|(key, challenge)| proof(&key, challenge));
+        // Subscriptions are answered by pushes, which have no numbers.
+        let is_numbered = proof.is_some() && index != EAR;
+        let mut words: Vec<&[u8]> = match &proof {
+            Some(proof) if is_numbered => vec![b"KVORUM.LINK", b"NUMBERED", proof],
+            Some(proof) => vec![b"KVORUM.LINK", b"ORDERED", proof],
+            None => vec![b"KVORUM.LINK", b"ROUTER"],
+        };
+        words.extend(port.as_ref().map(String::as_bytes));
+        let link = self.touch(index);
+        link.tells_calls = challenge.map(|_| false);
+        link.key = provable.map(|(key, _)| key);
+        link.challenge = challenge.unwrap_or_default().to_vec();
+        let awaited = Awaited::Opening { is_numbered };
+        link.put(words.into_iter(), awaited, env.now_tick);
+    }
+
+    /// Has the links of this process prove the present secret, if they have proved another one.
+    pub(crate) fn renew_links(&mut self, env: &Env) {
+        let Some(key) = env.config.links.key else {
+            return;
+        };
+        for index in self.indexes() {
+            let link = &self[index];
+            if link.has_room() && link.key.is_some_and(|proved| proved != key) {
+                let proof = proof(&key, &link.challenge);
+                let words: [&[u8]; 3] = [b"KVORUM.LINK", b"PROOF", &proof];
+                let link = self.touch(index);
+                (link.offered, link.offers) = (Some(key), link.offers.wrapping_add(1));
+                link.put(
+                    words.into_iter(),
+                    Awaited::Renewal(link.offers),
+                    env.now_tick,
+                );
+            }
+        }
+    }
+
+    /// A link has ended: gives its tickets, and whether each was sent.
+    pub(crate) fn link_down(
+        &mut self,
+        env: &mut Env,
+        id: LinkId,
+        reason: &str,
+    ) -> Option<Vec<(Ticket, bool)>> {
+        if self.link(id)?.is_up() {
+            let text = format!("the link to {} broke: {reason}", self.address(id.index));
+            env.effects.push(Effect::Note(text));
+            env.counters.links_broken += 1;
+        }
+        self.map_asked_at.take_if(|index| *index == id.index);
+        self.want_map();
+        Some(self[id.index].broke(reason, env.now_tick))
+    }
+
+    /// One whole reply has come over a link. `Err`: why the link must end.
+    pub(crate) fn replied<'a>(
+        &mut self,
+        env: &mut Env,
+        index: u32,
+        reply: &'a [u8],
+    ) -> Result<Heard<'a>, String> {
+        if reply.starts_with(b">") {
+            return Ok(self.pushed(env, index, reply).unwrap_or(Heard::Nothing));
+        }
+        let (is_error, integer) = (reply.starts_with(b"-"), || Elements::new(reply).integer());
+        let text = || String::from_utf8_lossy(&reply[1..]).trim_end().to_owned();
+        let unasked = || format!("the node sent an unexpected reply: {}", text());
+        let link = &mut self[index];
+        if link.is_numbered && link.number.is_none() {
+            link.number = Some(integer().ok_or_else(unasked)? as u32);
+            return Ok(Heard::Nothing);
+        }
+        let number = link.number.take().unwrap_or(link.sent.first);
+        let tag = link.tag.as_mut().map(std::mem::take);
+        match link.sent.take(number).ok_or_else(unasked)?.0 {
+            Awaited::Request(ticket, spec) => {
+                let outcome = match tag {
+                    None => legacy::outcome_of(spec, reply),
+                    Some(Tag::Done) => legacy::outcome_of_run(spec, reply),
+                    Some(tag) => tag.with(reply),
+                };
+                return Ok(Heard::Outcome(ticket, outcome));
+            }
+            Awaited::Hello if is_error && env.config.links.key.is_some() => {
+                link.login_error.get_or_insert_with(text);
+            }
+            Awaited::Hello | Awaited::Opening { .. } if is_error => {
+                return Err(self.refused(env, index, text()));
+            }
+            Awaited::Challenge => match (Elements::new(reply).text(), link.login_error.clone()) {
+                (None, Some(why)) => return Err(self.refused(env, index, why)),
+                (challenge, _) => self.open(env, index, challenge),
+            },
+            Awaited::Opening { is_numbered } => {
+                (link.is_numbered, link.tag) = (is_numbered, integer().map(|_| Tag::Done));
+                return self.opened(env, index).map(|()| Heard::Opened);
+            }
+            Awaited::Renewal(offer) if offer == link.offers && !is_error => link.key = link.offered,
+            Awaited::Map => {
+                env.counters.maps += 1;
+                return Ok(Heard::Map {
+                    has_changed: self.map_told(reply),
+                });
+            }
+            Awaited::Still(number) if integer() != Some(1) => return Ok(Heard::Ready(number)),
+            Awaited::Hello | Awaited::Renewal(_) | Awaited::Still(_) | Awaited::Nobody => {}
+        }
+        Ok(Heard::Nothing)
+    }
+
+    /// A node has refused a link for this reason, which is given back.
+    fn refused(&self, env: &mut Env, index: u32, why: String) -> String {
+        // It is dialled twice a second, and the operator needs the reason once.
+        if self[index].reason != why {
+            let note = format!("{} refuses a router's link: {why}", self.address(index));
+            env.effects.push(Effect::Note(note));
+        }
+        why
+    }
+
+    fn opened(&mut self, env: &mut Env, index: u32) -> Result<(), String> {
+        match self[index].login_error.take() {
+            // The router would let its clients in by a password that is not the cluster's.
+            Some(why) if env.is_router() && !self.is_password_outdated => {
+                return Err(self.refused(env, index, why));
+            }
+            Some(_) => self.introduce(env, index, false),
+            None => {}
+        }
+        (self[index].state, self[index].failures) = (State::Up, 0);
+        self.was_reached = true;
+        self.follow_bursts(env);
+        Ok(())
+    }
+
+    /// A node says something unasked.
+    fn pushed<'a>(&mut self, env: &mut Env, index: u32, push: &'a [u8]) -> Option<Heard<'a>> {
+        let mut elements = Elements::new(push);
+        elements.array()?;
+        Some(match elements.text()? {
+            wire::READY => Heard::Ready(elements.integer()? as u64),
+            wire::CATALOG => Heard::Catalog(elements.text()?),
+            wire::RANGES => Heard::Ranges(elements.text()?),
+            wire::CALLED => Heard::Called(elements.text()?),
+            wire::OUTCOME => {
+                *self[index].tag.as_mut()? = elements
+                    .text()
+                    .and_then(Tag::decode)
+                    .unwrap_or(Tag::Unknown);
+                Heard::Nothing
+            }
+            wire::BURSTS => {
+                self[index].takes_bursts = elements.integer()? == 1;
+                self.follow_bursts(env);
+                Heard::Nothing
+            }
+            word => Heard::Published(word, elements),
+        })
+    }
+
+    /// A router believes any node that takes bursts: others may lag.
+    fn follow_bursts(&self, env: &mut Env) {
+        if env.is_router() {
+            env.is_upgrading = !self.links.iter().any(|link| link.takes_bursts);
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! A client that waits for keys of several slots has a *post* at each key outside the slot of the first. In
+//! an ordered database any two keys may come apart, so it has one at each further key.
+//!
+//! A post is a place in the wait queue of that key, at its primary. It is never tried. The primary says its
+//! number when the key has something, also if that came before the post, and then the whole request is tried
+//! at its home. If that finds nothing, the post is set again.
+
+use std::collections::BTreeMap;
+
+use kvorum_base::ConnId;
+use kvorum_base::slot::slot_of;
+use kvorum_kv::command::table;
+use kvorum_kv::{Spec, keys_of, waits_by_key};
+use kvorum_resp::ArgsBuf;
+
+use super::Blocking;
+use crate::backend::Via;
+use crate::context::Context;
+use crate::outcome::Outcome;
+use crate::request::Call;
+use crate::router::table::{Owner, SubRequest};
+
+#[derive(Debug)]
+pub(super) struct Post {
+    spec: &'static Spec,
+    args: ArgsBuf,
+    /// Whether its key is always in the shard of the first.
+    is_with_first: bool,
+    /// Where it is queued.
+    pub(super) at: Option<Via>,
+    /// It is to be set after the next try.
+    is_due: bool,
+    is_on_its_way: bool,
+}
+
+/// The posts of one client, by their numbers.
+pub(super) type Posts = BTreeMap<u64, Post>;
+
+impl Post {
+    pub(super) fn key(&self) -> &[u8] {
+        keys_of(self.spec, self.args.as_args())
+            .next()
+            .unwrap_or_default()
+    }
+}
+
+impl Blocking {
+    /// A try of a client's request has found nothing.
+    pub(super) fn set_posts(&mut self, cx: &mut Context, tried: &SubRequest) {
+        let conn = tried.asked.conn;
+        let Some(wait) = self.clients.get_mut(&conn) else {
+            return;
+        };
+        let has_others = wait.posts.values().any(|post| !post.is_with_first);
+        let has_first = wait.at.is_some() || wait.posts.values().any(|post| post.is_with_first);
+        if !(has_others && has_first) && keys_of(wait.spec, wait.args.as_args()).nth(1).is_some() {
+            for args in waits_by_key(wait.spec, wait.args.as_args()) {
+                let spec = table::of_request(args.as_args()).expect("a command of the table");
+                let key = keys_of(spec, args.as_args()).next().unwrap_or_default();
+                let is_with_first = cx.env.ranges.stay_together(key, wait.first_key());
+                if !(if is_with_first { has_first } else { has_others }) {
+                    self.last_number += 1;
+                    self.numbers.insert(self.last_number, conn);
+                    let post = Post {
+                        spec,
+                        args,
+                        is_with_first,
+                        at: None,
+                        is_due: true,
+                        is_on_its_way: false,
+                    };
+                    wait.posts.insert(self.last_number, post);
+                }
+            }
+        }
+        let mut due = Vec::new();
+        for (number, post) in wait.posts.iter_mut().filter(|(_, post)| post.is_due) {
+            (post.is_due, post.is_on_its_way) = (false, true);
+            due.push((*number, post.spec, post.args.clone(), slot_of(post.key())));
+        }
+        for (number, spec, args, slot) in due {
+            let deadline_tick = cx.env.deadline_tick();
+            cx.send(
+                &Call {
+                    spec,
+                    deadline_tick,
+                    ..tried.call(&args)
+                },
+                slot,
+                Owner::Post(number),
+            );
+        }
+    }
+
+    pub(crate) fn post_answered(
+        &mut self,
+        cx: &mut Context,
+        sub_request: &SubRequest,
+        number: u64,
+        outcome: &Outcome<'_>,
+    ) {
+        let (conn, at) = (
+            sub_request.asked.conn,
+            sub_request.via().filter(|_| outcome.value().is_ok()),
+        );
+        let Some(post) = self
+            .clients
+            .get_mut(&conn)
+            .and_then(|wait| wait.posts.get_mut(&number))
+        else {
+            return cx.router.leave_queue(&cx.env, at, conn, number);
+        };
+        post.is_on_its_way = false;
+        let before = std::mem::replace(&mut post.at, at).filter(|before| Some(*before) != at);
+        cx.router.leave_queue(&cx.env, before, conn, number);
+        // A node of the first release replies an error, and needs no post: its one shard has all keys.
+        if !outcome.is_definite() {
+            self.post_woken(cx, conn, number);
+        }
+    }
+
+    /// A post's key has something, or the post is lost.
+    pub(super) fn post_woken(&mut self, cx: &mut Context, conn: ConnId, number: u64) {
+        let post = self
+            .clients
+            .get_mut(&conn)
+            .and_then(|wait| wait.posts.get_mut(&number));
+        if let Some(post) = post.filter(|post| !post.is_on_its_way) {
+            post.is_due = true;
+            self.try_wait(cx, conn);
+        }
+    }
+}

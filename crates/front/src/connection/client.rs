@@ -1,0 +1,187 @@
+//! One connection: its state, and which user it is.
+//!
+//! *Protected mode*: while `default` needs no password, no client of another host becomes that user. Its
+//! connection stays open, since it may still name another user or prove the cluster's secret.
+
+use core::net::SocketAddr;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use kvorum_kv::Spec;
+use kvorum_resp::{Args, ArgsBuf, Connection, OutBuf};
+
+use super::backlog::Backlog;
+use super::held::Held;
+use super::profile::Profile;
+use crate::backend::local::Order;
+use crate::event::PortMode;
+use crate::limits::{
+    CLIENT_REQUEST_BYTES_MAX, CLIENT_REQUESTS_MAX, CONNECTION_REQUESTS_MAX, OUTPUT_BYTES_MAX,
+    OUTPUT_BYTES_PAUSE,
+};
+use crate::request::{Asked, Origin};
+use crate::statistics::Stamp;
+use crate::users::DEFAULT;
+use crate::users::user::User;
+
+pub(crate) const PROTECTED: &str = "DENIED kvorum is in protected mode: the user 'default' has no password, \
+    so only clients on the loopback interface may use it. Start this process with --password, or set one \
+    from there with ACL SETUSER default >PASSWORD";
+
+/// One client, or the link of another front end.
+#[derive(Default, Debug)]
+pub(crate) struct Client {
+    pub(crate) profile: Profile,
+    pub(crate) connection: Connection,
+    pub(crate) origin: Origin,
+    /// Its user, unless that may do everything.
+    pub(crate) restricted: Option<Arc<User>>,
+    pub(crate) user_made_ms: u64,
+    /// Its user's rights have changed since MULTI.
+    pub(crate) has_new_rights: bool,
+    /// What it has logged in with: the hash of a password, the name in a certificate.
+    pub(crate) password_hash: Vec<u8>,
+    pub(crate) certified: Option<String>,
+
+    /// Its request that waits for the file of users.
+    pub(crate) at_file: Option<Asked>,
+    /// It has asked for a challenge, which no router of the first release does.
+    pub(crate) is_challenged: bool,
+    /// It is a link that is told outcomes by tags, or has asked to become one.
+    pub(crate) is_tagged: bool,
+    /// Of a link that has proved the secret: by which key. It has no user.
+    pub(crate) link_key: Option<[u8; 32]>,
+    /// Of a router's link: the port of its HTTP interface.
+    pub(crate) router_http: Option<u16>,
+    /// It has sent READONLY: replicas may answer its reads.
+    pub(crate) is_readonly: bool,
+    /// It has sent KVORUM.ROUTED.
+    pub(crate) is_routed: bool,
+    /// What it has chosen in place of the setting `pipeline-order`.
+    pub(crate) orders_by_key: Option<bool>,
+    /// Of a link: what the members of its unanswered bursts are counted as.
+    pub(crate) bursts: BTreeMap<u32, Vec<Stamp>>,
+    /// The names of the keys that it watches, with the version that each had.
+    pub(crate) watched: Vec<(Vec<u8>, i64)>,
+    pub(crate) order: Order,
+    /// Its requests that cannot go on yet, in their order. Later ones are not looked at.
+    pub(crate) held: VecDeque<Held>,
+    /// The request that must be answered before later ones are looked at.
+    pub(crate) awaits: Option<u32>,
+
+    /// Messages that are to come behind that answer.
+    pub(crate) late: Option<Box<OutBuf>>,
+
+    /// The bytes of its pipeline and its sub-requests.
+    pub(crate) request_bytes: usize,
+    pub(crate) backlog: Backlog,
+    /// It is closed once all that it has sent is answered.
+    pub(crate) has_ended: bool,
+    /// It listens, and does not read what it is told.
+    pub(super) is_deaf: bool,
+    pub(super) is_touched: bool,
+    pub(super) is_paused: bool,
+}
+
+impl Client {
+    pub(crate) fn is_link(&self) -> bool {
+        self.origin != Origin::Client
+    }
+
+    /// Whether it gets something without asking again.
+    pub(crate) fn is_passive(&self) -> bool {
+        let profile = &self.profile;
+        self.is_link() || profile.is_listening() || profile.is_blocked
+    }
+
+    /// Whether its next request must wait: for an earlier one, or for room.
+    pub(crate) fn must_wait(&self) -> bool {
+        !self.held.is_empty()
+            || self.awaits.is_some()
+            || self.backlog.is_choked
+            || self.has_enough_requests()
+    }
+
+    fn has_enough_requests(&self) -> bool {
+        self.profile.mode == PortMode::Redis
+            && (self.connection.outstanding() >= CLIENT_REQUESTS_MAX
+                || self.request_bytes >= CLIENT_REQUEST_BYTES_MAX)
+    }
+
+    /// Whether it has more output than is kept for a client. It is closed at the end of the turn, and gets no
+    /// further reply: a hundred kilobytes of requests can ask for gigabytes.
+    pub(crate) fn is_overfull(&self) -> bool {
+        self.is_deaf || self.connection.output_bytes() > OUTPUT_BYTES_MAX
+    }
+
+    /// Whether so many of its requests or replies wait inside that no further input should run.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.connection.outstanding() >= CONNECTION_REQUESTS_MAX
+            || self.has_enough_requests()
+            || self.connection.output_bytes() >= OUTPUT_BYTES_PAUSE
+    }
+
+    /// How many bytes of its input are in memory and have not run.
+    pub(crate) fn input_bytes(&self) -> usize {
+        self.connection.input_bytes() + self.backlog.bytes()
+    }
+
+    /// Whether it should not be read.
+    pub(super) fn is_full(&self) -> bool {
+        self.backlog.is_full() || self.is_busy() && !self.backlog.is_choked
+    }
+
+    /// Whether protected mode keeps this client from being `user`.
+    pub(crate) fn is_barred_from(&self, user: &User) -> bool {
+        let is_external = |address: &str| {
+            (address.parse::<SocketAddr>())
+                .is_ok_and(|address| !address.ip().to_canonical().is_loopback())
+        };
+        user.name() == DEFAULT
+            && user.is_open()
+            && is_external(&self.profile.address)
+            && is_external(&self.profile.local_address)
+    }
+
+    /// The reply to a request that comes before a login.
+    pub(crate) fn login_needed(&self, default: &User) -> &'static str {
+        match self.is_barred_from(default) {
+            true => PROTECTED,
+            false => "NOAUTH Authentication required.",
+        }
+    }
+
+    /// Gives the connection the name and the rights of a user.
+    pub(crate) fn act_as(&mut self, user: &Arc<User>) {
+        self.profile.user = user.name().to_vec();
+        let restricted = (!user.rights.are_all()).then(|| Arc::clone(user));
+        self.has_new_rights |= restricted != self.restricted;
+        (self.restricted, self.user_made_ms) = (restricted, user.made_ms);
+    }
+
+    /// Makes it `default`, as a new connection is.
+    pub(crate) fn log_out(&mut self, default: &Arc<User>) {
+        self.act_as(default);
+        self.connection
+            .set_authenticated(default.is_open() && !self.is_barred_from(default));
+        self.password_hash = Vec::new();
+    }
+
+    /// It has proved this key, and needs no user.
+    pub(crate) fn trust(&mut self, key: Option<[u8; 32]>) {
+        (self.link_key, self.restricted) = (key, None);
+        self.connection.set_authenticated(true);
+    }
+
+    /// The request with its user's rights in front of each script, if it needs them.
+    #[inline]
+    pub(crate) fn with_rights(&self, spec: &'static Spec, args: Args<'_>) -> Option<ArgsBuf> {
+        self.restricted.as_ref()?.rights.carried_by(spec, args)
+    }
+
+    /// Ends MULTI and WATCH.
+    pub(crate) fn discard_transaction(&mut self) {
+        self.connection.take_transaction();
+        self.watched = Vec::new();
+    }
+}

@@ -1,0 +1,185 @@
+//! CLIENT and SELECT: what a connection can say and ask about itself and others.
+
+use std::collections::BTreeMap;
+
+use kvorum_base::ConnId;
+use kvorum_base::name::DATABASES;
+use kvorum_kv::printed;
+use kvorum_resp::number::parse_integer;
+use kvorum_resp::{Args, Replies, ReplyMode};
+
+use super::profile::Profile;
+use crate::outcome::SYNTAX;
+use crate::users::Users;
+
+/// What CLIENT REPLY asks for; `None` if that is wrong.
+pub(crate) fn reply_mode(args: Args<'_>) -> Option<ReplyMode> {
+    match args.get(2).to_ascii_lowercase().as_slice() {
+        b"on" => Some(ReplyMode::On),
+        b"off" => Some(ReplyMode::Off),
+        b"skip" => Some(ReplyMode::Skip),
+        _ => None,
+    }
+}
+
+/// SELECT.
+pub(crate) fn select(profile: &mut Profile, args: Args<'_>, replies: &mut Replies<'_>) {
+    const LOWEST: i64 = i32::MIN as i64;
+    const HIGHEST: i64 = i32::MAX as i64;
+    let Some(number) = parse_integer(args.get(1)) else {
+        return replies.error("ERR value is not an integer or out of range");
+    };
+    let database = u8::try_from(number).ok();
+    if let Some(database) = database.filter(|database| *database < DATABASES) {
+        profile.database = database;
+        return replies.ok();
+    }
+    match number {
+        LOWEST..=HIGHEST => replies.error("ERR DB index is out of range"),
+        _ => replies.error(&format!(
+            "ERR value is out of range, value must between {LOWEST} and {HIGHEST}"
+        )),
+    }
+}
+
+/// Whether a text can stand in CLIENT LIST, whose fields are separated by spaces and lines.
+fn is_printable(text: &[u8]) -> bool {
+    text.iter().all(|byte| (b'!'..=b'~').contains(byte))
+}
+
+/// Whether something can be a connection's name.
+/// `Err` is the reply, if it cannot.
+pub(crate) fn check_name(name: &[u8]) -> Result<(), &'static str> {
+    if is_printable(name) {
+        Ok(())
+    } else {
+        Err("ERR Client names cannot contain spaces, newlines or special characters.")
+    }
+}
+
+/// CLIENT SETNAME.
+pub(crate) fn setname(profile: &mut Profile, args: Args<'_>, replies: &mut Replies<'_>) {
+    match check_name(args.get(2)) {
+        Ok(()) => {
+            profile.name = args.get(2).to_vec();
+            replies.ok();
+        }
+        Err(text) => replies.error(text),
+    }
+}
+
+/// CLIENT SETINFO.
+pub(crate) fn setinfo(profile: &mut Profile, args: Args<'_>, replies: &mut Replies<'_>) {
+    let (option, value) = (args.get(2).to_ascii_lowercase(), args.get(3));
+    let field = match option.as_slice() {
+        b"lib-name" => &mut profile.lib_name,
+        b"lib-ver" => &mut profile.lib_ver,
+        _ => {
+            let option = printed(args.get(2));
+            let text = [b"ERR Unrecognized option '", option, b"'"].concat();
+            return replies.error_bytes(&text);
+        }
+    };
+    if !is_printable(value) {
+        const TEXT: &[u8] = b" cannot contain spaces, newlines or special characters.";
+        return replies.error_bytes(&[b"ERR ", printed(args.get(2)), TEXT].concat());
+    }
+    *field = value.to_vec();
+    replies.ok();
+}
+
+/// Which clients a command means.
+type Filter<'a> = Box<dyn Fn(&Profile) -> bool + 'a>;
+
+/// The filter of an option of CLIENT KILL or LIST that the client `own` has sent.
+fn filter<'a>(option: &[u8], value: &'a [u8], own: ConnId) -> Result<Filter<'a>, Vec<u8>> {
+    let unknown = |what: &[u8]| Err([b"ERR ", what, b" '", printed(value), b"'"].concat());
+    Ok(match (option, &value.to_ascii_lowercase()[..]) {
+        (b"id", _) => match parse_integer(value) {
+            Some(id @ 1..) => Box::new(move |other| other.serial as i64 == id),
+            _ => return Err("ERR client-id should be greater than 0".into()),
+        },
+        (b"addr", _) => Box::new(move |other| other.address.as_bytes() == value),
+        (b"laddr", _) => Box::new(move |other| other.local_address.as_bytes() == value),
+        (b"type", b"normal") => Box::new(|other| !other.is_listening()),
+        (b"type", b"pubsub") => Box::new(Profile::is_listening),
+        // Primaries and replicas have connections of their own.
+        (b"type", b"slave" | b"replica" | b"master") => Box::new(|_| false),
+        (b"type", _) => return unknown(b"Unknown client type"),
+        (b"user", _) => Box::new(move |other| other.user == value),
+        (b"skipme", b"no") => Box::new(|_| true),
+        (b"skipme", b"yes") => Box::new(move |other| other.conn != own),
+        _ => return Err(SYNTAX.into()),
+    })
+}
+
+/// The clients that CLIENT LIST means.
+pub(crate) fn listed(own: ConnId, args: Args<'_>) -> Result<Filter<'_>, Vec<u8>> {
+    match args.len() {
+        2 => Ok(Box::new(|_| true)),
+        4 if args.get(2).eq_ignore_ascii_case(b"type") => filter(b"type", args.get(3), own),
+        4.. if args.get(2).eq_ignore_ascii_case(b"id") => {
+            let ids: Option<Vec<i64>> = args.iter().skip(3).map(parse_integer).collect();
+            let ids = ids.ok_or("ERR Invalid client ID")?;
+            Ok(Box::new(move |other| ids.contains(&(other.serial as i64))))
+        }
+        _ => Err(SYNTAX.into()),
+    }
+}
+
+/// The clients that CLIENT KILL means. As in Redis, errors come pair by pair, and the last option counts.
+pub(crate) fn killed<'a>(
+    own: ConnId,
+    args: Args<'a>,
+    users: &Users,
+    now_tick: u64,
+) -> Result<Filter<'a>, Vec<u8>> {
+    if args.len() == 3 {
+        return filter(b"addr", args.get(2), own);
+    }
+    let mut filters = BTreeMap::from([(b"skipme".to_vec(), filter(b"skipme", b"yes", own)?)]);
+    let mut words = args.iter().skip(2);
+    while let Some(option) = words.next().map(<[u8]>::to_ascii_lowercase) {
+        let value = words.next().ok_or(SYNTAX)?;
+        let filter: Filter<'_> = match (&option[..], parse_integer(value)) {
+            (b"maxage", Some(age @ 1..)) => {
+                Box::new(move |other| other.age(now_tick) >= age as u64)
+            }
+            (b"maxage", Some(_)) => return Err("ERR maxage should be greater than 0".into()),
+            (b"maxage", None) => return Err("ERR maxage is not an integer or out of range".into()),
+            (b"user", _) if users.get(value).is_none() => {
+                return Err([b"ERR No such user '", printed(value), b"'"].concat());
+            }
+            _ => filter(&option, value, own)?,
+        };
+        filters.insert(option, filter);
+    }
+    Ok(Box::new(move |other| filters.values().all(|is| is(other))))
+}
+
+/// CLIENT PAUSE: for how many milliseconds, and whether reads wait too.
+/// `Err` is the reply to give instead.
+pub(crate) fn pause(args: Args<'_>) -> Result<(u64, bool), &'static str> {
+    let paused = match args.len() {
+        3 => true,
+        4 if args.get(3).eq_ignore_ascii_case(b"all") => true,
+        4 if args.get(3).eq_ignore_ascii_case(b"write") => false,
+        4 => return Err("ERR CLIENT PAUSE mode must be WRITE or ALL"),
+        _ => return Err(SYNTAX),
+    };
+    match parse_integer(args.get(2)) {
+        None => Err("ERR timeout is not an integer or out of range"),
+        Some(..0) => Err("ERR timeout is negative"),
+        Some(ms) => Ok((ms as u64, paused)),
+    }
+}
+
+/// CLIENT NO-EVICT and NO-TOUCH: nothing is evicted or aged here, whoever asks.
+pub(crate) fn on_or_off(args: Args<'_>, replies: &mut Replies<'_>) {
+    let mode = args.get(2);
+    if mode.eq_ignore_ascii_case(b"on") || mode.eq_ignore_ascii_case(b"off") {
+        replies.ok();
+    } else {
+        replies.error(SYNTAX);
+    }
+}

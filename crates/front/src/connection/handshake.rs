@@ -1,0 +1,90 @@
+//! HELLO and RESET: how a connection begins, and begins anew.
+
+use kvorum_kv::{REDIS_VERSION, printed};
+use kvorum_resp::number::parse_integer;
+use kvorum_resp::{Args, Replies, Version};
+
+use super::client::Client;
+use super::command::check_name;
+use crate::event::PortMode;
+use crate::users::Users;
+
+/// What HELLO asks for.
+#[derive(Default)]
+pub(crate) struct Hello<'a> {
+    pub(crate) version: Option<Version>,
+    pub(crate) credentials: Option<(&'a [u8], &'a [u8])>,
+    pub(crate) name: Option<&'a [u8]>,
+}
+
+impl<'a> Hello<'a> {
+    pub(crate) fn parse(args: Args<'a>) -> Result<Self, Vec<u8>> {
+        let version = args.iter().nth(1).map(protocol_version).transpose()?;
+        let (mut hello, mut at) = (
+            Self {
+                version,
+                ..Self::default()
+            },
+            2,
+        );
+        while at < args.len() {
+            let left = args.len() - at - 1;
+            match args.get(at).to_ascii_lowercase().as_slice() {
+                b"auth" if left >= 2 => {
+                    hello.credentials = Some((args.get(at + 1), args.get(at + 2)));
+                    at += 3;
+                }
+                b"setname" if left >= 1 => {
+                    check_name(args.get(at + 1))?;
+                    hello.name = Some(args.get(at + 1));
+                    at += 2;
+                }
+                _ => {
+                    let option = printed(args.get(at));
+                    return Err([b"ERR Syntax error in HELLO option '", option, b"'"].concat());
+                }
+            }
+        }
+        Ok(hello)
+    }
+}
+
+fn protocol_version(text: &[u8]) -> Result<Version, &'static str> {
+    match parse_integer(text) {
+        Some(2) => Ok(Version::Resp2),
+        Some(3) => Ok(Version::Resp3),
+        Some(_) => Err("NOPROTO unsupported protocol version"),
+        None => Err("ERR Protocol version is not an integer or out of range"),
+    }
+}
+
+/// The reply to HELLO.
+pub(crate) fn welcome(mode: PortMode, (serial, version): (u64, u8), replies: &mut Replies<'_>) {
+    let (mode, role) = match mode {
+        PortMode::Primary => ("cluster", "master"),
+        PortMode::Replica => ("cluster", "replica"),
+        PortMode::Redis => ("standalone", "master"),
+    };
+    replies.map(7);
+    replies.texts(&["server", "redis", "version", REDIS_VERSION, "proto"]);
+    replies.integer(i64::from(version));
+    replies.bulk(b"id");
+    replies.integer(serial as i64);
+    replies.texts(&["mode", mode, "role", role, "modules"]);
+    replies.array(0);
+}
+
+/// RESET: as it was when it was made.
+pub(crate) fn reset(client: &mut Client, seq: u32, users: &Users) {
+    client.log_out(users.default_user());
+    (client.is_readonly, client.watched) = (false, Vec::new());
+    client.orders_by_key = None;
+    let (connection, profile) = (&mut client.connection, &mut client.profile);
+    profile.listens = [0; 3];
+    connection.take_transaction();
+    profile.name.clear();
+    profile.database = 0;
+    profile.protocol = Version::Resp2.number();
+    connection.set_version(seq, Version::Resp2);
+    connection.reset_reply_mode(seq);
+}

@@ -1,0 +1,202 @@
+//! The connections of clients. They know nothing of shards.
+//!
+//! - [`client`], [`profile`]: the state of one; [`handshake`], [`command`]: the commands that change it;
+//! - [`backlog`], [`held`]: input and requests that wait; [`replies`]: the way back.
+
+mod backlog;
+pub(crate) mod client;
+pub(crate) mod command;
+pub(crate) mod handshake;
+pub(crate) mod held;
+pub(crate) mod profile;
+pub(crate) mod replies;
+
+use std::collections::{BTreeSet, VecDeque};
+use std::ops::{Index, IndexMut};
+
+use kvorum_base::ConnId;
+use kvorum_resp::{Replies, Version};
+
+use crate::event::{Effect, PortMode};
+use crate::limits::{ALL_HELD_BYTES_MAX, LISTENER_BYTES_MAX, OUTPUT_BYTES_PAUSE};
+use crate::statistics::Statistics;
+use client::Client;
+use held::Pause;
+use profile::Profile;
+use replies::Answered;
+
+/// All clients. The shell numbers them and uses numbers again; one that is out of date finds no client.
+#[derive(Default, Debug)]
+pub(crate) struct Clients {
+    table: Vec<Option<Box<Client>>>,
+    /// How many there are, and how many there have been.
+    pub(crate) count: u64,
+    pub(crate) opened: u64,
+    /// How many were closed since they listened and did not read.
+    pub(crate) deaf: u64,
+    /// Clients that may have output, be full or be closing; each once.
+    touched: Vec<ConnId>,
+    /// Clients that were paused, were choked or had a backlog at the end of a turn since the last tick.
+    slowed: BTreeSet<ConnId>,
+    /// Clients that have held requests, and whether these are worth another try.
+    pub(crate) holding: BTreeSet<ConnId>,
+    pub(crate) retries_held: bool,
+    /// Clients that got a reply, and have more that waited for it.
+    pub(crate) resumed: BTreeSet<ConnId>,
+    pub(crate) pause: Pause,
+    /// Replies that the other parts have not heard of yet.
+    answered: VecDeque<Answered>,
+    /// The bytes of all replies so far.
+    pub(crate) told_bytes: u64,
+    pub(crate) statistics: Statistics,
+}
+
+impl Clients {
+    pub(crate) fn open(&mut self, profile: Profile) -> &mut Client {
+        let at = profile.conn.index as usize;
+        if self.table.len() <= at {
+            self.table.resize_with(at + 1, || None);
+        }
+        assert!(self.table[at].is_none(), "{at} was opened twice");
+        self.count += 1;
+        self.opened += 1;
+        let client = self.table[at].insert(Box::default());
+        client.profile = profile;
+        client.profile.serial = self.opened;
+        client
+    }
+
+    pub(crate) fn close(&mut self, conn: ConnId) -> Option<Box<Client>> {
+        self.get(conn)?;
+        self.count -= 1;
+        self.table[conn.index as usize].take()
+    }
+
+    #[inline]
+    pub(crate) fn get(&self, conn: ConnId) -> Option<&Client> {
+        let client = self.table.get(conn.index as usize)?.as_deref();
+        client.filter(|client| client.profile.conn == conn)
+    }
+
+    #[inline]
+    pub(crate) fn get_mut(&mut self, conn: ConnId) -> Option<&mut Client> {
+        let client = self.table.get_mut(conn.index as usize)?.as_deref_mut();
+        client.filter(|client| client.profile.conn == conn)
+    }
+
+    /// A client, which is looked at again at the end of this turn.
+    #[inline]
+    pub(crate) fn touch(&mut self, conn: ConnId) -> Option<&mut Client> {
+        if !std::mem::replace(&mut self.get_mut(conn)?.is_touched, true) {
+            self.touched.push(conn);
+        }
+        self.get_mut(conn)
+    }
+
+    pub(crate) fn is_link(&self, conn: ConnId) -> bool {
+        self.get(conn).is_some_and(Client::is_link)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Client> {
+        self.table.iter().filter_map(Option::as_deref)
+    }
+
+    /// The connections that a client at this port sees: one Redis has no links.
+    pub(crate) fn seen_at(&self, mode: PortMode) -> impl Iterator<Item = &Profile> {
+        let is_seen = move |client: &&Client| mode != PortMode::Redis || !client.is_link();
+        self.iter().filter(is_seen).map(|client| &client.profile)
+    }
+
+    /// Tells a client something that it has not asked for. One that does not read what it was told before is
+    /// closed.
+    pub(crate) fn notice(&mut self, conn: ConnId, write: impl FnOnce(&mut Replies<'_>)) {
+        let Some(client) = self.touch(conn).filter(|client| !client.is_deaf) else {
+            return;
+        };
+        let late_bytes = client.late.as_ref().map_or(0, |late| late.len());
+        if client.connection.output_bytes() + late_bytes > LISTENER_BYTES_MAX {
+            client.is_deaf = true;
+            self.deaf += 1;
+        } else if let Some(late) = &mut client.late {
+            write(&mut Replies::client(late, Version::Resp3));
+        } else {
+            client.connection.push(write);
+        }
+    }
+
+    /// At the end of a turn: output for each client that has some, and whether to read it.
+    pub(crate) fn flush(&mut self, effects: &mut Vec<Effect>) {
+        let mut touched = std::mem::take(&mut self.touched);
+        for conn in touched.drain(..) {
+            let Some(client) = self.get_mut(conn) else {
+                continue;
+            };
+            client.is_touched = false;
+            client.backlog.end_turn();
+            if client.has_ended && client.held.is_empty() && client.backlog.is_empty() {
+                client.connection.close_when_answered();
+            }
+            if !client.connection.output().is_empty() {
+                effects.push(Effect::Output(conn));
+            }
+            if client.connection.is_finished() || client.is_overfull() {
+                effects.push(Effect::Close(conn));
+            } else if client.is_full() != client.is_paused {
+                client.is_paused = !client.is_paused;
+                effects.push(match client.is_paused {
+                    true => Effect::Pause(conn),
+                    false => Effect::Resume(conn),
+                });
+            }
+            if client.is_paused || client.backlog.is_choked || !client.backlog.is_empty() {
+                self.slowed.insert(conn);
+            }
+        }
+        self.touched = touched;
+    }
+
+    /// Notes which clients are choked, and has all input and requests that wait looked at again.
+    pub(crate) fn tick(&mut self) {
+        self.retries_held |= !self.holding.is_empty();
+        let slowed = std::mem::take(&mut self.slowed);
+        let backlogs = slowed
+            .iter()
+            .filter_map(|conn| Some(self.get(*conn)?.backlog.bytes()));
+        let has_room = backlogs.sum::<usize>() < ALL_HELD_BYTES_MAX;
+        for conn in &slowed {
+            if let Some(client) = self.touch(*conn) {
+                let is_stuck = client.connection.output().len() >= OUTPUT_BYTES_PAUSE;
+                client.backlog.is_choked = is_stuck
+                    && has_room
+                    && !client.is_link()
+                    && client.connection.is_authenticated();
+            }
+        }
+        self.resumed.extend(slowed);
+    }
+
+    /// The links of the routers that can read pushes.
+    pub(crate) fn routers(&self) -> Vec<ConnId> {
+        let routers = self
+            .iter()
+            .filter(|client| client.router_http.is_some() && client.is_challenged);
+        routers.map(|client| client.profile.conn).collect()
+    }
+}
+
+/// For the client whose request is being run: only an event closes a connection.
+impl Index<ConnId> for Clients {
+    type Output = Client;
+
+    #[inline]
+    fn index(&self, conn: ConnId) -> &Client {
+        self.get(conn).expect("an open connection")
+    }
+}
+
+impl IndexMut<ConnId> for Clients {
+    #[inline]
+    fn index_mut(&mut self, conn: ConnId) -> &mut Client {
+        self.get_mut(conn).expect("an open connection")
+    }
+}

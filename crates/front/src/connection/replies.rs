@@ -1,0 +1,175 @@
+//! How replies and pushes get into connections, and are counted.
+
+use kvorum_base::ConnId;
+use kvorum_kv::rights::IN_SCRIPT;
+use kvorum_resp::answer::Elements;
+use kvorum_resp::{Args, Outcome as ReplyKind, Replies, Version};
+
+use super::Clients;
+use super::client::Client;
+use crate::backend::remote::wire;
+use crate::backend::remote::wire::Tag;
+use crate::limits::LINK_OUTPUT_BYTES_PAUSE;
+use crate::outcome::Outcome;
+use crate::request::{Asked, Origin, ReplyTo};
+use crate::statistics::Stamp;
+
+/// A request that has its reply.
+#[derive(Debug)]
+pub(crate) struct Answered {
+    pub(crate) asked: Asked,
+    pub(crate) kind: ReplyKind,
+    /// For ACL LOG: what its script was denied.
+    pub(crate) denial: Option<Box<[u8]>>,
+}
+
+impl Clients {
+    /// Answers a request and counts it. `write` is called even if the client is gone.
+    #[inline]
+    pub(crate) fn reply(&mut self, asked: Asked, write: impl FnOnce(&mut Replies<'_>)) {
+        let (mut denial, mut code) = (None, None);
+        let (kind, members) = self.write_reply(asked, |replies| {
+            write(replies);
+            if let Some(text) = replies.failure() {
+                denial = text.strip_prefix(IN_SCRIPT).map(Box::from);
+                code = replies.own_code().map(str::to_owned);
+            }
+        });
+        if let Some(code) = code {
+            self.statistics.note_code(&code);
+        }
+        match members.filter(|_| kind == ReplyKind::Value) {
+            Some(members) => members
+                .iter()
+                .for_each(|stamp| self.statistics.answered(*stamp, kind)),
+            None => self.statistics.answered(asked.stamp, kind),
+        }
+        self.answered.push_back(Answered {
+            asked,
+            kind,
+            denial,
+        });
+    }
+
+    /// Also gives what the members are counted as, if the request is a link's burst.
+    #[inline]
+    fn write_reply(
+        &mut self,
+        Asked { conn, seq, .. }: Asked,
+        write: impl FnOnce(&mut Replies<'_>),
+    ) -> (ReplyKind, Option<Vec<Stamp>>) {
+        let Some(client) = self.touch(conn).filter(|client| !client.is_overfull()) else {
+            let mut nobody = Replies::nobody();
+            write(&mut nobody);
+            return (nobody.outcome(), None);
+        };
+        let connection = &mut client.connection;
+        let before = connection.output_bytes();
+        let written = (connection.reply(seq, write), client.bursts.remove(&seq));
+        let bytes = connection.output_bytes().saturating_sub(before);
+        if client.awaits == Some(seq) {
+            (client.awaits, client.profile.is_blocked) = (None, false);
+            if let Some(late) = client.late.take().filter(|late| !late.is_empty()) {
+                connection.push(|replies| replies.encoded(&late.to_vec()));
+            }
+        }
+        if !client.backlog.is_empty() || !client.held.is_empty() {
+            self.resumed.insert(conn);
+        }
+        self.told_bytes += bytes as u64;
+        written
+    }
+
+    #[inline]
+    pub(crate) fn next_answered(&mut self) -> Option<Answered> {
+        self.answered.pop_front()
+    }
+
+    /// Answers a request with its outcome.
+    pub(crate) fn conclude(&mut self, asked: Asked, outcome: &Outcome<'_>) {
+        let has_tags = |link: &Client| link.is_tagged && link.is_link();
+        if !matches!(outcome, Outcome::Done(_)) && self.get(asked.conn).is_some_and(has_tags) {
+            self.push_on_link(asked.conn, wire::OUTCOME, |replies| {
+                replies.bulk(&Tag::encode(outcome));
+            });
+        }
+        self.reply(asked, |replies| outcome.tell(replies));
+    }
+
+    pub(crate) fn reply_error(&mut self, asked: Asked, text: impl AsRef<[u8]>) {
+        self.reply(asked, |replies| replies.error_bytes(text.as_ref()));
+    }
+
+    /// Answers with OK, or with this error.
+    pub(crate) fn reply_ok(&mut self, asked: Asked, result: Result<(), &str>) {
+        match result {
+            Ok(()) => self.reply(asked, |replies| replies.ok()),
+            Err(text) => self.reply_error(asked, text),
+        }
+    }
+
+    /// Refuses a request before it is run. A transaction that is being queued does not survive that.
+    pub(crate) fn reject(&mut self, asked: Asked, args: Args<'_>, text: &[u8]) {
+        let client = &mut self[asked.conn];
+        let mut text = text.to_vec();
+        if args.get(0).eq_ignore_ascii_case(b"exec") {
+            client.discard_transaction();
+            let why = text.strip_prefix(b"ERR ").unwrap_or(&text);
+            text = [b"EXECABORT Transaction discarded because of: ", why].concat();
+        } else if let Some(transaction) = client.connection.transaction() {
+            transaction.refuse();
+        }
+        (client.connection).reply(asked.seq, |replies| replies.error_bytes(&text));
+        self.statistics.rejected(asked.stamp, args, &text);
+    }
+
+    /// The versions for WATCH have come, or will not. A key that is watched already keeps the older version.
+    pub(crate) fn watch_answered(
+        &mut self,
+        asked: Asked,
+        request: Args<'_>,
+        outcome: &Outcome<'_>,
+    ) {
+        let mut elements = match outcome.value() {
+            Ok(reply) => Elements::new(reply),
+            Err(text) => return self.reply_error(asked, text),
+        };
+        elements.array();
+        let keys = request.iter().skip(1);
+        let versions: Option<Vec<_>> = keys.map(|key| Some((key, elements.integer()?))).collect();
+        if let Some(client) = self.get_mut(asked.conn) {
+            for (key, version) in versions.iter().flatten() {
+                if client.watched.iter().all(|(known, _)| known != key) {
+                    client.watched.push((key.to_vec(), *version));
+                }
+            }
+        }
+        let unread = "ERR the versions of the watched keys could not be read";
+        self.reply_ok(asked, versions.map(drop).ok_or(unread));
+    }
+
+    /// Pushes a word and one value. A link of version 2 tells a push of version 3 from a reply.
+    pub(crate) fn push_on_link(
+        &mut self,
+        conn: ConnId,
+        word: &[u8],
+        value: impl FnOnce(&mut Replies<'_>),
+    ) {
+        if let Some(link) = self.touch(conn) {
+            link.connection.push_in(Some(Version::Resp3), |replies| {
+                replies.push(2);
+                replies.bulk(word);
+                value(replies);
+            });
+        }
+    }
+
+    /// Whether so many replies wait on a link that no more should be made: the link would be closed, and all
+    /// of its clients would feel that.
+    #[inline]
+    pub(crate) fn is_choked(&self, to: ReplyTo) -> bool {
+        matches!(to.origin, Origin::OrderedLink | Origin::NumberedLink)
+            && (self.get(to.conn))
+                .is_some_and(|link| link.connection.output_bytes() > LINK_OUTPUT_BYTES_PAUSE)
+    }
+}

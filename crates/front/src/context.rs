@@ -1,0 +1,68 @@
+//! What the parts above the router work with: they send sub-requests, and answer clients.
+
+use kvorum_base::Slot;
+use kvorum_kv::command::table;
+use kvorum_resp::ArgsBuf;
+
+use crate::connection::Clients;
+use crate::env::Env;
+use crate::event::PortMode;
+use crate::request::{Asked, Call};
+use crate::router::Router;
+use crate::router::table::{Class, Owner, SubRequest};
+
+#[derive(Default, Debug)]
+pub(crate) struct Context {
+    pub(crate) env: Env,
+    pub(crate) clients: Clients,
+    pub(crate) router: Router,
+}
+
+impl Context {
+    /// Sends a request to the owner of a slot.
+    pub(crate) fn send(&mut self, call: &Call<'_>, slot: Slot, owner: Owner) {
+        self.send_request(SubRequest::new(call, call.args.into(), slot, owner));
+    }
+
+    /// Sends a command that the front end has made for a request.
+    pub(crate) fn ask(&mut self, call: &Call<'_>, words: &ArgsBuf, slot: Slot, owner: Owner) {
+        let spec = table::of_request(words.as_args()).expect("a command of the table");
+        self.send(&call.with(spec, words), slot, owner);
+    }
+
+    /// Sends a change of the catalog to the shard manager, also that of a cluster client.
+    pub(crate) fn ask_manager(&mut self, asked: Asked, words: &ArgsBuf, deadline_tick: u64) {
+        let spec = kvorum_kv::find(words.as_args()).expect("a command of the table");
+        let call = Call::new(
+            asked,
+            PortMode::Redis,
+            (spec, words.as_args()),
+            deadline_tick,
+        );
+        self.send(&call, Slot::default(), Owner::Manager(None));
+    }
+
+    /// The reads of a client that has said READONLY go to replicas.
+    pub(crate) fn send_request(&mut self, mut request: SubRequest) {
+        let SubRequest { asked, owner, .. } = request;
+
+        if let Some(client) = self.clients.get_mut(asked.conn) {
+            client.request_bytes += request.args.memory_bytes();
+            // The others are read here, in version 2.
+            if !matches!(owner, Owner::Sweep | Owner::InOrder | Owner::Survey(_)) {
+                request.version = client.connection.version(asked.seq);
+            }
+            let is_passed_on = matches!(owner, Owner::Client | Owner::Part(_) | Owner::Reads(..));
+            request.at_replica = client.is_readonly && request.class == Class::Read && is_passed_on;
+        }
+        self.router.push(request);
+    }
+
+    /// A sub-request has ended, so its client has room for more.
+    #[inline]
+    pub(crate) fn release(&mut self, request: &SubRequest) {
+        if let Some(client) = self.clients.touch(request.asked.conn) {
+            client.request_bytes -= request.args.memory_bytes();
+        }
+    }
+}

@@ -1,0 +1,306 @@
+//! From bytes to requests: is the command known, may this client send it, and can it go on now?
+
+use kvorum_base::ConnId;
+use kvorum_kv::command::spec::{Flags, Group};
+use kvorum_kv::ranges::is_among;
+use kvorum_kv::{Keys, NodeCommand, Run, Spec, ranges};
+use kvorum_resp::{Args, ArgsBuf, Request, is_before};
+
+use crate::backend::local::Groups;
+use crate::connection::held::Held;
+use crate::event::PortMode;
+use crate::fanout::sweeps::is_sweep;
+use crate::front::Front;
+use crate::limits::INPUT_LIMITS;
+use crate::outcome::Rejection;
+use crate::pubsub::listeners;
+use crate::ranges::not_for_cluster_clients;
+use crate::request::{Asked, Call, Cause, Ran};
+use crate::settings::{LOADING, RESTORER};
+use crate::statistics::Stamp;
+
+const NO_EAR: &str = "CLUSTERDOWN no node of the cluster has confirmed that it sends messages to \
+     this router; try again";
+
+/// Whether a request is a line of HTTP that a web page can make a browser send, with commands behind
+/// it. As in Redis, such a connection ends without a word.
+fn is_http(name: &[u8]) -> bool {
+    name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:")
+}
+
+/// Whether a request is the first line of an HTTP request for the API.
+fn asks_for_api(args: Args<'_>) -> bool {
+    args.len() == 3 && args.get(1).starts_with(b"/api/") && args.get(2) == b"HTTP/1.1"
+}
+
+/// Whether a request is a step of proving the secret, which any connection may try.
+fn proves_secret(spec: &Spec, args: Args<'_>) -> bool {
+    spec.name == "kvorum.link"
+        && matches!(
+            args.keyword(1).as_deref(),
+            Some(b"challenge" | b"ordered" | b"numbered" | b"tool")
+        )
+}
+
+impl Front {
+    /// Takes what one read of a socket delivered.
+    pub(crate) fn take_input(&mut self, conn: ConnId, data: &[u8], groups: &mut dyn Groups) {
+        let Some(client) = self.cx.clients.touch(conn) else {
+            return;
+        };
+        client.profile.active_tick = self.cx.env.now_tick;
+        let rest = match client.backlog.is_empty() {
+            true => self.run_requests(conn, data, groups),
+            false => data,
+        };
+        self.cx.clients[conn].backlog.push(rest);
+    }
+
+    /// Runs as much of a client's backlog as there is room for.
+    fn run_backlog(&mut self, conn: ConnId, groups: &mut dyn Groups) {
+        while let Some(client) = self.cx.clients.get_mut(conn)
+            && !(client.must_wait() || client.is_busy())
+            && let Some(data) = client.backlog.peek()
+        {
+            client.profile.active_tick = self.cx.env.now_tick;
+            let rest = self.run_requests(conn, &data, groups);
+            self.cx.clients[conn]
+                .backlog
+                .advance(data.len() - rest.len());
+        }
+    }
+
+    /// Runs all requests that these bytes complete, and gives the bytes behind one that must wait.
+    fn run_requests<'a>(
+        &mut self,
+        conn: ConnId,
+        mut data: &'a [u8],
+        groups: &mut dyn Groups,
+    ) -> &'a [u8] {
+        let mut scratch = std::mem::take(&mut self.scratch);
+        while !data.is_empty() {
+            let client = &mut self.cx.clients[conn];
+            if client.must_wait() {
+                break;
+            }
+            let request =
+                (client.connection).next_request_or_reply(&INPUT_LIMITS, &mut data, &mut scratch);
+            let Some(request) = request.filter(|_| !client.is_overfull()) else {
+                data = &[];
+                break;
+            };
+            self.cx.env.counters.commands += 1;
+            self.permit(conn, &request, groups);
+            self.settle();
+        }
+        self.scratch = scratch;
+        data
+    }
+
+    /// Refuses a request that is wrong or not allowed, and passes any other on.
+    #[inline]
+    fn permit(&mut self, conn: ConnId, request: &Request<'_>, groups: &mut dyn Groups) {
+        let Request { seq, args } = *request;
+        let spec = match kvorum_kv::find(args) {
+            Ok(spec) => spec,
+            Err(refusal) => return self.reject_unknown(conn, request, refusal.text()),
+        };
+        let stamp = self.cx.clients.statistics.stamp(spec);
+        let asked = Asked { conn, seq, stamp };
+        let client = &mut self.cx.clients[conn];
+        let is_for_all = || spec.flags.has(Flags::NO_AUTH) || proves_secret(spec, args);
+        if !client.connection.is_authenticated() && !is_for_all() {
+            let reply = client.login_needed(self.acl.users().default_user());
+            return self.cx.clients.reject(asked, args, reply.as_bytes());
+        }
+        if client.profile.only_listens() && !listeners::may_send(spec) {
+            return self
+                .cx
+                .clients
+                .reject(asked, args, listeners::only_listens(spec).as_bytes());
+        }
+        client.profile.last_command = spec.name;
+        // A link carries names already.
+        let named = match client.is_link() {
+            true => Ok(None),
+            false => kvorum_kv::named(spec, args, client.profile.database),
+        };
+        if client.restricted.is_some() && !is_for_all() {
+            let named = named.as_ref().ok().and_then(Option::as_ref);
+            if let Err(text) = self.acl.check_rights(
+                &mut self.cx,
+                conn,
+                spec,
+                named.map_or(args, ArgsBuf::as_args),
+            ) {
+                return self.cx.clients.reject(asked, args, &text);
+            }
+        }
+        if self.cx.env.is_restoring && self.must_await_restore(conn, spec) {
+            return self.cx.clients.reject(asked, args, LOADING);
+        }
+        let mode = self.mode_for(conn, spec);
+        if mode != PortMode::Redis
+            && self.cx.env.ranges.ordered() != 0
+            && let Some(text) = self.refusal_by_order(conn, spec)
+        {
+            return self.cx.clients.reject(asked, args, text.as_bytes());
+        }
+        self.monitors.show_request(&mut self.cx, conn, spec, args);
+        let named = match named {
+            Ok(named) => named,
+            Err(refusal) => return self.cx.clients.reject(asked, args, refusal.text()),
+        };
+        let args = named.as_ref().map_or(args, ArgsBuf::as_args);
+        let call = Call::new(asked, mode, (spec, args), self.cx.env.deadline_tick());
+        if let Err(cause) = self.prepare(&call, groups) {
+            self.cx.clients.hold_call(&call, cause);
+        }
+    }
+
+    /// Programs must not work on half of the data. What a link carries was let in at its other end.
+    #[cold]
+    fn must_await_restore(&self, conn: ConnId, spec: &Spec) -> bool {
+        let client = &self.cx.clients[conn];
+        let is_of_keys = spec.is_of_shards() || matches!(spec.run, Run::Node(NodeCommand::Range));
+        is_of_keys && !client.is_link() && client.profile.name != RESTORER.as_bytes()
+    }
+
+    #[cold]
+    fn reject_unknown(&mut self, conn: ConnId, request: &Request<'_>, text: &[u8]) {
+        let Request { seq, args } = *request;
+        let stamp = Stamp::default();
+        let asked = Asked { conn, seq, stamp };
+        if is_http(args.get(0)) {
+            // Everything before it is answered; it and what is behind it are not.
+            self.cx.clients[conn].connection.close_before(seq);
+        } else if asks_for_api(args) && !self.cx.env.is_router() {
+            // `kvorum ctl` and `--join` read the port from the end of this text.
+            let port = self.cx.env.config.http_port;
+            let text = format!("ERR this port is for Redis clients; HTTP is on port {port}");
+            return self.cx.clients.reject(asked, args, text.as_bytes());
+        }
+        self.cx.clients.reject(asked, args, text);
+    }
+
+    /// Finds the script that a request calls by its hash, then queues or runs the request.
+    #[inline]
+    fn prepare(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Ran {
+        if call.mode == PortMode::Redis {
+            self.fanout.survey(&mut self.cx, call, &self.scripts)?;
+        }
+        let spelled_out = self.scripts.spelled_out(call.spec, call.args);
+        let spelled_out = spelled_out.as_ref();
+        let spelled_out = spelled_out.map(|(spec, args)| call.with(spec, args));
+        let call = spelled_out.as_ref().unwrap_or(call);
+        let (client, spec) = (&mut self.cx.clients[call.asked.conn], call.spec);
+        let is_run_at_once = matches!(spec.run, Run::Node(command) if command.ends_queueing());
+        if client.connection.transaction().is_some() && !is_run_at_once {
+            self.queue(call, groups);
+            return Ok(());
+        }
+        let may_publish =
+            || spec.is_message() || matches!(spec.group, Group::Scripting | Group::Transactions);
+        if client.profile.is_listening() && may_publish() {
+            // As in Redis, a client gets the reply before the message that it sent to itself.
+            (client.awaits, client.late) = (Some(call.asked.seq), Some(Box::default()));
+        }
+        match client.with_rights(spec, call.args) {
+            Some(args) => self.run_or_hold(&call.with(spec, &args), groups),
+            None => self.run_or_hold(call, groups),
+        }
+        Ok(())
+    }
+
+    /// The port mode by which a client's command is served. A tool at a node may have asked for one Redis.
+    #[inline]
+    fn mode_for(&self, conn: ConnId, spec: &Spec) -> PortMode {
+        let client = &self.cx.clients[conn];
+        let is_of_keys = || {
+            let is_of_transactions =
+                matches!(spec.run, Run::Node(command) if command.is_of_transactions());
+            spec.keys != Keys::None || is_sweep(spec) || is_of_transactions
+        };
+        match client.profile.mode {
+            mode if client.is_link() => mode,
+            _ if ranges::is_routed(spec) => PortMode::Redis,
+            _ if client.is_routed && self.cx.env.ranges.ordered() != 0 && is_of_keys() => {
+                PortMode::Redis
+            }
+            mode => mode,
+        }
+    }
+
+    /// What a cluster client is told that would look for the keys of an ordered database by their slots.
+    #[cold]
+    fn refusal_by_order(&self, conn: ConnId, spec: &Spec) -> Option<String> {
+        let client = &self.cx.clients[conn];
+        let database = client.profile.database;
+        let goes_by_slots = spec.is_of_shards() && (spec.keys != Keys::None || spec.name == "scan")
+            || matches!(spec.run, Run::Node(NodeCommand::Watch));
+        (goes_by_slots && !client.is_link() && is_among(self.cx.env.ranges.ordered(), database))
+            .then(|| not_for_cluster_clients(database, self.cx.env.config.port))
+    }
+
+    /// Goes on with a client's held requests, then with its input. Unless `all` is set, only requests are
+    /// tried that a reply can have freed.
+    pub(crate) fn resume(&mut self, conn: ConnId, all: bool, groups: &mut dyn Groups) {
+        let is_due = |cause| all || matches!(cause, Cause::Earlier | Cause::Survey);
+        while let Some(client) = self.cx.clients.touch(conn)
+            && let Some(&Held { asked, cause, .. }) = client.held.front()
+        {
+            if !is_due(cause) || client.awaits.is_some_and(|seq| is_before(seq, asked.seq)) {
+                return self.cx.clients.holding.extend([conn]);
+            }
+            let held = client.held.pop_front().expect("the first");
+            if let Some(held) = self.try_held(held, groups) {
+                return self.cx.clients.hold(held);
+            }
+            self.settle();
+        }
+        self.run_backlog(conn, groups);
+    }
+
+    /// Runs a held request, or refuses it at its deadline; gives it back if it waits on.
+    fn try_held(&mut self, mut held: Held, groups: &mut dyn Groups) -> Option<Held> {
+        let deadline_ticks = self.cx.env.config.deadline_ticks;
+        if matches!(held.cause, Cause::Pause | Cause::Earlier | Cause::Survey) {
+            // What it has waited for so far was not its own time.
+            held.deadline_tick = self.cx.env.now_tick + deadline_ticks;
+        }
+        let call = Call {
+            asked: held.asked,
+            mode: self.mode_for(held.asked.conn, held.spec),
+            spec: held.spec,
+            args: held.args.as_args(),
+            deadline_tick: held.deadline_tick,
+            was_held: true,
+            home: None,
+        };
+        held.cause = match held.cause {
+            // CLIENT KILL has dropped the transaction that it may belong to.
+            Cause::Survey if self.cx.clients[held.asked.conn].connection.is_closing() => {
+                self.cx
+                    .clients
+                    .reply_error(held.asked, "ERR the connection is being closed");
+                return None;
+            }
+            Cause::Survey => self.prepare(&call, groups).err()?,
+            _ => self.run(&call, groups).err()?,
+        };
+        let refusal = match held.cause {
+            Cause::Group(tick) => {
+                // It waits for as long as the group gets on. One that stands still is as good as down.
+                held.deadline_tick = held.deadline_tick.max(tick + deadline_ticks);
+                Rejection::NO_PRIMARY
+            }
+            Cause::Ear => Rejection::unavailable(NO_EAR),
+            Cause::Pause | Cause::Earlier | Cause::Survey | Cause::Users => return Some(held),
+        };
+        if held.deadline_tick > self.cx.env.now_tick {
+            return Some(held);
+        }
+        self.cx.clients.conclude(held.asked, &refusal.into());
+        None
+    }
+}

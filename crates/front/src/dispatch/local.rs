@@ -1,0 +1,252 @@
+//! Commands that the front end answers by itself.
+
+use kvorum_base::ConnId;
+use kvorum_kv::{NodeCommand as Is, Run};
+use kvorum_resp::{Args, Replies, replay};
+
+use crate::backend::local::{Groups, NO_CLUSTER};
+use crate::blocking::unblock;
+use crate::connection::held::Pause;
+use crate::connection::{command, handshake};
+use crate::event::PortMode;
+use crate::front::Front;
+use crate::outcome::SYNTAX;
+use crate::pipeline::keeps_order;
+use crate::request::{Asked, Call};
+use crate::router::table::Owner;
+use crate::settings::PIPELINE_ORDERS;
+
+const NO_WAIT: &str = "ERR a router does not support WAIT: every acknowledged write is already on \
+     the disks of a majority";
+
+impl Front {
+    /// Runs such a command. Those named here change how the connection is answered, or have long replies.
+    pub(super) fn run_local(&mut self, call: &Call<'_>, command: Is, groups: &mut dyn Groups) {
+        let (asked, mode, args) = (call.asked, call.mode, call.args);
+        let Asked { conn, seq, .. } = asked;
+        let client = &mut self.cx.clients[conn];
+        match command {
+            Is::Ping if args.len() == 1 && !client.profile.only_listens() => {
+                self.cx
+                    .clients
+                    .reply(asked, |replies| replies.simple("PONG"));
+            }
+            Is::Hello => match self.acl.hello(&mut self.cx, asked, args) {
+                Ok(()) => {
+                    let profile = &self.cx.clients[conn].profile;
+                    let told = (profile.serial, profile.protocol);
+                    self.cx
+                        .clients
+                        .reply(asked, |replies| handshake::welcome(mode, told, replies));
+                }
+                Err(text) => self.cx.clients.reply_error(asked, text),
+            },
+            Is::Auth => {
+                let result = self.acl.auth(&mut self.cx, conn, args);
+                self.cx.clients.reply_ok(asked, result);
+            }
+            Is::Quit => {
+                client.connection.close_after(seq);
+                self.cx.clients.reply_ok(asked, Ok(()));
+            }
+            Is::Reset => {
+                handshake::reset(client, seq, self.acl.users());
+                self.monitors.end(conn);
+                self.pubsub.stop_listening(&mut self.cx, conn);
+                self.cx
+                    .clients
+                    .reply(asked, |replies| replies.simple("RESET"));
+            }
+            Is::ClientReply => {
+                let mode = command::reply_mode(args).ok_or(SYNTAX);
+                let result = mode.map(|mode| client.connection.set_reply_mode(seq, mode));
+                self.cx.clients.reply_ok(asked, result);
+            }
+            Is::ClusterSlots | Is::ClusterNodes | Is::ViewRead if mode != PortMode::Redis => {
+                self.cx
+                    .clients
+                    .reply(asked, |replies| groups.answer(mode, command, args, replies));
+            }
+            _ => {
+                let mut stored = Vec::new();
+                self.answer_local(call, command, groups, &mut Replies::stored(&mut stored));
+                if !self
+                    .pubsub
+                    .spread_scripts(&mut self.cx, call, &stored, Owner::Client)
+                {
+                    self.cx
+                        .clients
+                        .reply(asked, |replies| replay(&stored, replies));
+                }
+            }
+        }
+    }
+
+    /// Runs one whose reply is not tied to its place in the connection: in a transaction too.
+    pub(super) fn answer_local(
+        &mut self,
+        call: &Call<'_>,
+        command: Is,
+        groups: &mut dyn Groups,
+        replies: &mut Replies<'_>,
+    ) {
+        let (conn, mode, args) = (call.asked.conn, call.mode, call.args);
+        let client = &mut self.cx.clients[conn];
+        let profile = &mut client.profile;
+        match command {
+            Is::Ping => ping(profile.only_listens(), args, replies),
+            Is::Select => command::select(profile, args, replies),
+            Is::Readonly | Is::Readwrite => {
+                client.is_readonly = command == Is::Readonly;
+                replies.ok();
+            }
+            Is::Routed => {
+                // Tools send it, and they load keys in bulk.
+                (client.is_routed, client.orders_by_key) = (true, Some(true));
+                replies.integer(self.cx.env.ranges.ordered().into());
+            }
+            Is::Order => self.answer_order(conn, args, replies),
+            Is::Monitor => {
+                self.monitors.begin(conn);
+                replies.ok();
+            }
+            Is::ClientId => replies.integer(profile.serial as i64),
+            Is::ClientGetname if profile.name.is_empty() => replies.null(),
+            Is::ClientGetname => replies.bulk(&profile.name),
+            Is::ClientSetname => command::setname(profile, args, replies),
+            Is::ClientSetinfo => command::setinfo(profile, args, replies),
+            Is::ClientInfo => replies.verbatim("txt", &(profile.line(self.cx.env.now_tick) + "\n")),
+            Is::ClientNoEvict | Is::ClientNoTouch => command::on_or_off(args, replies),
+            Is::ClientList | Is::ClientKill | Is::ClientUnblock | Is::ClientPause => {
+                if let Err(text) = self.about_clients(call, replies) {
+                    replies.error_bytes(&text);
+                }
+            }
+            Is::ClientUnpause => {
+                (self.cx.clients.pause, self.cx.clients.retries_held) = (Pause::default(), true);
+                replies.ok();
+            }
+            Is::Listen(command) => self.pubsub.listeners().answer(command, args, replies),
+            Is::Slow(command) => self.cx.clients.statistics.answer(command, args, replies),
+            Is::Script(command) => {
+                let findings = self.fanout.findings(conn);
+                let elsewhere = |hash: &[u8]| findings.is_some_and(|found| found.has_script(hash));
+                self.scripts.answer(command, args, elsewhere, replies);
+            }
+            Is::Info => replies.verbatim("txt", &self.info(call, groups)),
+            Is::ConfigGet => self.config_get(call, groups, replies),
+            Is::ConfigSet => self.config_set_queued(args, replies),
+            Is::Acl(command) => self.acl.answer_acl(&self.cx, call, command, replies),
+            // Counters only grow, so that rates can be computed from them.
+            Is::ConfigResetstat | Is::Unwatch => replies.ok(),
+            Is::Time => tell_time(self.cx.env.wall.get(), replies),
+            Is::MemoryStats => self.memory_stats(mode, groups, replies),
+            _ if mode == PortMode::Redis => self.answer_as_one_redis(command, replies),
+            _ => groups.answer(mode, command, args, replies),
+        }
+    }
+
+    fn about_clients(&mut self, call: &Call<'_>, replies: &mut Replies<'_>) -> Result<(), Vec<u8>> {
+        let (own, args) = (call.asked.conn, call.args);
+        let mut all: Vec<_> = self.cx.clients.seen_at(call.mode).collect();
+        match call.spec.run {
+            Run::Node(Is::ClientList) => {
+                let is_meant = command::listed(own, args)?;
+                all.retain(|other| is_meant(other));
+                let lines = all
+                    .iter()
+                    .map(|other| other.line(self.cx.env.now_tick) + "\n");
+                replies.verbatim("txt", &lines.collect::<String>());
+            }
+            Run::Node(Is::ClientKill) => {
+                let is_meant = command::killed(own, args, self.acl.users(), self.cx.env.now_tick)?;
+                all.retain(|other| is_meant(other));
+                match (args.len(), all.len()) {
+                    (3, 0) => replies.error("ERR No such client"),
+                    (3, _) => replies.ok(),
+                    (_, count) => replies.integer(count as i64),
+                }
+                let killed: Vec<_> = all.iter().map(|other| other.conn).collect();
+                killed
+                    .into_iter()
+                    .for_each(|conn| self.blocking.kill(&mut self.cx, conn));
+            }
+            Run::Node(Is::ClientUnblock) => {
+                let (id, end) = unblock(args)?;
+                let found = all.iter().find(|other| other.serial as i64 == id);
+                let conn = found.map(|profile| profile.conn);
+                replies.integer(
+                    conn.is_some_and(|conn| self.blocking.end_wait(&mut self.cx, conn, end))
+                        .into(),
+                );
+            }
+            _ => {
+                let (ms, holds_reads) = command::pause(args)?;
+                let ticks = ms.div_ceil(self.cx.env.config.tick_ms);
+                self.cx
+                    .clients
+                    .pause
+                    .extend(self.cx.env.now_tick, ticks, holds_reads);
+                replies.ok();
+            }
+        }
+        Ok(())
+    }
+
+    fn answer_as_one_redis(&self, command: Is, replies: &mut Replies<'_>) {
+        match command {
+            Is::Role => {
+                replies.array(3);
+                replies.bulk(b"master");
+                replies.integer(0);
+                replies.array(0);
+            }
+            // Every write that was acknowledged until now is on disks.
+            Is::Lastsave => replies.integer((self.cx.env.wall.get() / 1000) as i64),
+            Is::Wait => replies.error(NO_WAIT),
+            Is::Link | Is::Await => {
+                replies.error("ERR this port takes no links: use a node's --listen port");
+            }
+            Is::ViewRead => replies.error("ERR views are an affair of the nodes: ask one of them"),
+            _ => replies.error(NO_CLUSTER),
+        }
+    }
+
+    /// KVORUM.ORDER.
+    fn answer_order(&mut self, conn: ConnId, args: Args<'_>, replies: &mut Replies<'_>) {
+        match (args.len(), args.keyword(1).as_deref()) {
+            (1, _) => {
+                replies.bulk(
+                    PIPELINE_ORDERS
+                        [usize::from(!keeps_order(&self.cx.env, &self.cx.clients[conn]))]
+                    .as_bytes(),
+                );
+            }
+            (2, Some(order @ (b"connection" | b"key"))) => {
+                self.cx.clients[conn].orders_by_key = Some(order == b"key");
+                replies.ok();
+            }
+            _ => replies.error(SYNTAX),
+        }
+    }
+}
+
+fn ping(only_listens: bool, args: Args<'_>, replies: &mut Replies<'_>) {
+    match args.len() {
+        3.. => replies.error("ERR wrong number of arguments for 'ping' command"),
+        // The reply looks like a message.
+        _ if only_listens => {
+            replies.array(2);
+            replies.bulk(b"pong");
+            replies.bulk(args.iter().nth(1).unwrap_or_default());
+        }
+        2 => replies.bulk(args.get(1)),
+        _ => replies.simple("PONG"),
+    }
+}
+
+fn tell_time(now_ms: u64, replies: &mut Replies<'_>) {
+    replies.array(2);
+    replies.bulk((now_ms / 1000).to_string().as_bytes());
+    replies.bulk((now_ms % 1000 * 1000).to_string().as_bytes());
+}

@@ -1,0 +1,98 @@
+//! Which part gets a request, and which gets an outcome.
+//!
+//! - [`input`]: from bytes to a permitted request; then [`Front::run`] chooses among:
+//! - [`keys`]: commands for shards; [`transaction`], [`messages`], [`catalog`], [`config`], [`users`],
+//!   [`info`] and [`local`]: the others; [`link`]: what other front ends send;
+//! - [`outcomes`]: the way back.
+
+mod catalog;
+mod config;
+mod info;
+mod input;
+mod keys;
+mod link;
+mod local;
+mod messages;
+mod outcomes;
+mod transaction;
+mod users;
+
+use kvorum_kv::{NodeCommand, Run, Spec};
+
+use crate::backend::local::Groups;
+use crate::event::PortMode;
+use crate::front::Front;
+use crate::request::{Call, Cause, Ran};
+
+impl Front {
+    #[inline]
+    fn run_or_hold(&mut self, call: &Call<'_>, groups: &mut dyn Groups) {
+        if let Err(cause) = self.run(call, groups) {
+            self.cx.clients.hold_call(call, cause);
+        }
+    }
+
+    /// Runs a request, or says why it must wait; then nothing of it has happened.
+    fn run(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Ran {
+        let (asked, spec, args) = (call.asked, call.spec, call.args);
+        if self.cx.clients.pause.holds(spec, self.cx.env.now_tick)
+            && !self.cx.clients.is_link(asked.conn)
+        {
+            return Err(Cause::Pause);
+        }
+        if !(spec.is_of_shards() || spec.is_message() || may_overtake(spec))
+            && (call.mode == PortMode::Redis || self.cx.clients[asked.conn].is_routed)
+        {
+            self.cx.clients.after_earlier(asked)?;
+        }
+        match spec.run {
+            Run::Read(_) | Run::Long(_) | Run::Write { .. } => {
+                return self.run_on_keys(call, groups);
+            }
+            Run::Pure(run) => self.cx.clients.reply(asked, |replies| run(args, replies)),
+            Run::Node(command) if command.is_of_transactions() => {
+                return self.transact(call, command, groups);
+            }
+            Run::Node(NodeCommand::Function) => return self.change_libraries(call),
+            Run::Node(NodeCommand::ConfigSet) => return self.change_rows(call),
+            Run::Node(NodeCommand::Acl(command)) if command.waits() => {
+                return self.run_acl(call, command);
+            }
+            Run::Node(NodeCommand::Auth | NodeCommand::Hello)
+                if self.acl.is_too_early(&self.cx, call) =>
+            {
+                return Err(Cause::Users);
+            }
+            Run::Node(NodeCommand::Range) if self.cx.clients.is_link(asked.conn) => {
+                self.cx
+                    .clients
+                    .reply_error(asked, b"ERR a link does not carry KVORUM.RANGE");
+            }
+            Run::Node(NodeCommand::Range) => return self.fanout.read_in_order(&mut self.cx, call),
+            Run::Node(NodeCommand::Listen(_)) => return self.listen(call, groups),
+            Run::Node(NodeCommand::Link) if call.mode != PortMode::Redis => {
+                return self.serve_link(call, groups);
+            }
+            Run::Node(NodeCommand::Await) if call.mode != PortMode::Redis => {
+                self.serve_await(call, groups);
+            }
+            Run::Node(NodeCommand::Wait) if call.mode != PortMode::Redis => {
+                return self.submit(call, groups);
+            }
+            Run::Node(command) => self.run_local(call, command, groups),
+            Run::Container => unreachable!("{} was found without a subcommand", spec.name),
+        }
+        Ok(())
+    }
+}
+
+/// Whether a command neither sees nor changes anything that the earlier ones of its connection touch. EXEC
+/// only makes a request of its queue, and that request waits for its turn.
+fn may_overtake(spec: &Spec) -> bool {
+    use NodeCommand::{ClientReply, Discard, Exec, Multi, Ping, Script, Select, Unwatch};
+    matches!(
+        spec.run,
+        Run::Pure(_)
+            | Run::Node(ClientReply | Discard | Exec | Multi | Ping | Script(_) | Select | Unwatch)
+    )
+}

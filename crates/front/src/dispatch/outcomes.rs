@@ -1,0 +1,183 @@
+//! The way back: from a group or a link to the owner of the request.
+
+use kvorum_kv::{Keys, Spec};
+use kvorum_resp::answer::Elements;
+use kvorum_resp::limits::REPLY_TOO_LONG;
+use kvorum_resp::{Args, OutBuf, Outcome as ReplyKind, Replies, replay};
+
+use crate::backend::{Ticket, legacy};
+use crate::connection::held::Held;
+use crate::connection::replies::Answered;
+use crate::fanout::gather::Goal;
+use crate::front::Front;
+use crate::limits::OUTPUT_BYTES_MAX;
+use crate::outcome::{Outcome, Reason, Rejection};
+use crate::request::{Cause, Origin, ReplyTo};
+use crate::router::table::{Owner, SubRequest};
+
+/// Said of a transaction instead of Redis' words, which do not tell what to do.
+const SEVERAL_SLOTS: &str = "CROSSSLOT Keys in request don't hash to the same slot: transactions over shards \
+    work once all nodes run this version (see 'kvorum ctl status'); nothing was executed";
+
+impl Front {
+    /// A group runs a request. `write` is called even if the client is gone: at apply the change counts.
+    #[inline]
+    pub fn answer(&mut self, to: ReplyTo, write: impl FnOnce(&mut Replies<'_>)) {
+        let Some(waiter) = self.cx.router.wait_queues.trying(to) else {
+            return self.pass_on(to, write);
+        };
+        let mut stored = Vec::new();
+        write(&mut Replies::stored(&mut stored));
+        self.cx.router.wait_queues.tried(waiter, &stored);
+        self.pass_on(to, |replies| replay(&stored, replies));
+    }
+
+    /// A reply that only its client needs goes straight into the connection.
+    #[inline]
+    fn pass_on(&mut self, to: ReplyTo, write: impl FnOnce(&mut Replies<'_>)) {
+        let asked = match to.origin {
+            Origin::SubRequest => match self.cx.router.take_attempt(to.seq) {
+                None => return write(&mut Replies::nobody()),
+                Some((ticket, request))
+                    if request.owner == Owner::Client && request.spec.keys != Keys::None =>
+                {
+                    let request = self.cx.router.finish(ticket);
+                    self.cx.release(&request);
+                    request.asked
+                }
+                Some((ticket, &SubRequest { spec, version, .. })) => {
+                    let mut out = OutBuf::new();
+                    write(&mut Replies::client(&mut out, version));
+                    return self.pass_to_owner(ticket, spec, &out);
+                }
+            },
+            _ => to.asked(),
+        };
+        self.cx.clients.reply(asked, write);
+        self.settle();
+    }
+
+    fn pass_to_owner(&mut self, ticket: Ticket, spec: &Spec, out: &OutBuf) {
+        self.cx.clients.told_bytes += out.len() as u64;
+        let reply = match out.len() > OUTPUT_BYTES_MAX {
+            true => format!("-{REPLY_TOO_LONG}\r\n").into_bytes(),
+            false => out.to_vec(),
+        };
+        self.attempt_ended(ticket, &legacy::outcome_of_run(spec, &reply));
+        self.settle();
+    }
+
+    /// A group has not run a request, or does not know whether it will.
+    pub fn refuse<'a>(&mut self, to: ReplyTo, outcome: impl Into<Outcome<'a>>) {
+        self.cx.router.wait_queues.not_tried(to);
+        if to.origin != Origin::SubRequest {
+            self.cx.clients.conclude(to.asked(), &outcome.into());
+        } else if let Some((ticket, _)) = self.cx.router.take_attempt(to.seq) {
+            self.attempt_ended(ticket, &outcome.into());
+        }
+        self.settle();
+    }
+
+    /// A group has changed nothing for a request that came at this tick, and wants it submitted again.
+    pub fn give_back(&mut self, to: ReplyTo, spec: &'static Spec, args: Args<'_>, since_tick: u64) {
+        if to.origin == Origin::SubRequest {
+            self.cx.router.given_back(&mut self.cx.env, to.seq);
+            return self.settle();
+        }
+        if to.origin != Origin::Client && spec.is_read() {
+            // Later reads of its client may have run: its own front end recalls those.
+            return self.refuse(
+                to,
+                Rejection::unavailable(
+                    "TRYAGAIN the primary or the slot has changed; nothing was read",
+                ),
+            );
+        }
+        self.cx.clients.hold(Held {
+            asked: to.asked(),
+            spec,
+            args: args.into(),
+            deadline_tick: since_tick + self.cx.env.config.deadline_ticks,
+            cause: Cause::Group(0),
+        });
+        self.cx.clients.retries_held = true;
+    }
+
+    pub(crate) fn attempt_ended(&mut self, ticket: Ticket, outcome: &Outcome<'_>) {
+        if let Some(request) = self.cx.router.answered(&mut self.cx.env, ticket, outcome) {
+            self.tell_owner(&request, outcome);
+        }
+    }
+
+    /// Tells the parts of the replies and the outcomes that the parts below them have made. That must happen
+    /// before a client's next request runs: it may count on all that the reply to its last one sets off.
+    #[inline]
+    pub(crate) fn settle(&mut self) {
+        loop {
+            while let Some(Answered {
+                asked,
+                kind,
+                denial,
+            }) = self.cx.clients.next_answered()
+            {
+                if let Some(sentence) = denial {
+                    self.acl
+                        .note_denial_in_script(&mut self.cx, asked.conn, &sentence);
+                }
+                self.pubsub
+                    .publish_unsent(&mut self.cx, asked, kind == ReplyKind::Value);
+                self.pipelines.maybe_end_flight(&self.cx, asked, kind);
+            }
+            match self.cx.router.next_ended() {
+                Some((request, outcome)) => self.tell_owner(&request, &outcome),
+                None => return,
+            }
+        }
+    }
+
+    fn tell_owner(&mut self, request: &SubRequest, outcome: &Outcome<'_>) {
+        let (cx, asked, reason) = (&mut self.cx, request.asked, outcome.reason());
+        cx.release(request);
+        cx.env.counters.unknown += u64::from(matches!(outcome, Outcome::Unknown(_)));
+        match request.owner {
+            Owner::Whole if matches!(reason, Some(Reason::CrossSlot | Reason::TooLarge)) => {
+                self.fanout
+                    .gather(cx, &request.call(&request.args), Goal::Reply);
+            }
+            Owner::Client
+                if reason == Some(&Reason::CrossSlot) && request.spec.keys == Keys::Transaction =>
+            {
+                cx.clients.reply_error(asked, SEVERAL_SLOTS);
+            }
+            // The node counts its own clients, and no routers.
+            Owner::Message { heard }
+                if let Some(there) =
+                    Elements::new(outcome.value().unwrap_or_default()).integer() =>
+            {
+                cx.clients
+                    .reply(asked, |replies| replies.integer(there + heard as i64));
+            }
+            Owner::Client | Owner::Whole | Owner::Message { .. } => {
+                cx.clients.conclude(asked, outcome);
+            }
+            Owner::Burst(number) => self.pipelines.burst_answered(cx, number, outcome),
+            Owner::Reads(number, part) => {
+                self.pipelines.reads_answered(cx, (number, part), outcome);
+            }
+            Owner::Watch => cx
+                .clients
+                .watch_answered(asked, request.args.as_args(), outcome),
+            Owner::Part(part) => self.fanout.part_answered(cx, request, part, outcome),
+            Owner::Sweep => self.fanout.sweep_answered(cx, request, outcome),
+            Owner::InOrder => self.fanout.range_answered(cx, request, outcome),
+            Owner::Survey(_) => {
+                self.fanout
+                    .survey_answered(cx, request, outcome, &mut self.scripts);
+            }
+            Owner::Wait(number) => self.blocking.wait_answered(cx, request, number, outcome),
+            Owner::Post(number) => self.blocking.post_answered(cx, request, number, outcome),
+            Owner::Manager(_) => self.manager_answered(request, outcome),
+            Owner::Nobody => _ = cx.clients.resumed.insert(asked.conn),
+        }
+    }
+}

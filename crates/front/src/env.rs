@@ -1,0 +1,40 @@
+//! What every part of a front end may know: its settings, the time, and what the cluster has told it.
+
+use std::sync::Arc;
+
+use kvorum_base::UnixMillis;
+use kvorum_kv::Catalog;
+
+use crate::config::Config;
+use crate::event::{Effect, Process};
+use crate::ranges::RangeTable;
+use crate::settings::Tuning;
+use crate::statistics::counters::Counters;
+
+#[derive(Default, Debug)]
+pub(crate) struct Env {
+    pub(crate) config: Config,
+    pub(crate) now_tick: u64,
+    pub(crate) wall: UnixMillis,
+    pub(crate) process: Process,
+    /// The newest that was heard of, and what follows from it.
+    pub(crate) catalog: Arc<Catalog>,
+    pub(crate) tuning: Tuning,
+    pub(crate) is_restoring: bool,
+    pub(crate) ranges: Arc<RangeTable>,
+    /// The cluster is known to take no bursts yet.
+    pub(crate) is_upgrading: bool,
+    pub(crate) counters: Counters,
+    pub(crate) effects: Vec<Effect>,
+}
+
+impl Env {
+    pub(crate) fn is_router(&self) -> bool {
+        self.config.own_address.is_none()
+    }
+
+    /// That of a request that begins now.
+    pub(crate) fn deadline_tick(&self) -> u64 {
+        self.now_tick + self.config.deadline_ticks
+    }
+}

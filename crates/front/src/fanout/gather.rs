@@ -1,0 +1,350 @@
+//! Requests whose keys lie in several slots: split into a part for each slot, and put together again.
+//!
+//! Reads come here only if they cannot go as a burst: during an upgrade, after a rejection, or with thousands
+//! of keys. To show one moment they take three rounds: the versions of the keys, their values, and the
+//! versions again. After three tries in which a version has changed, the read goes to one shard, which
+//! borrows the keys.
+//!
+//! A write is split only during an upgrade, or if it is too large for one step. Then it is not one step. It
+//! is refused only if every part was, and is otherwise `-UNKNOWN` with the keys that are not known to be
+//! done: a client that was told "refused" would believe that nothing had happened.
+
+use std::collections::BTreeMap;
+
+use kvorum_base::name::key_of;
+use kvorum_base::{ConnId, Slot};
+use kvorum_kv::{Spec, keys_of};
+use kvorum_resp::{Args, ArgsBuf, Replies};
+
+use super::Fanout;
+use crate::context::Context;
+use crate::limits::{GATHERED_BYTES_MAX, NAMED_KEYS_BYTES_MAX, READ_TRIES_MAX};
+use crate::merge::{merge, merge_of};
+use crate::outcome::{Outcome, Rejection};
+use crate::request::Call;
+use crate::router::table::{Owner, SubRequest};
+
+/// What the parts are for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Goal {
+    /// The reply, of whatever moments.
+    Reply,
+    /// The reply of one moment.
+    Moment { tries: u8 },
+    /// The versions of watched keys.
+    Watch,
+}
+
+/// What is known of a part.
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum Part {
+    Done(Vec<u8>),
+    Refused(Vec<u8>),
+    Unknown,
+}
+
+/// A request that is on its way in parts.
+#[derive(Debug)]
+pub(crate) struct Gather {
+    spec: &'static Spec,
+    goal: Goal,
+    /// The request as the client sent it.
+    request: ArgsBuf,
+    /// For each key the number of its part.
+    part_of_key: Vec<u32>,
+    /// The request of each slot.
+    requests: Vec<(Slot, ArgsBuf)>,
+    /// Their outcomes, round after round.
+    parts: Vec<Part>,
+    awaited: usize,
+    /// What the answers hold that have come.
+    bytes: usize,
+}
+
+/// The parts of a request: slot and arguments of each, and for each key the number of its part.
+type Parts = (Vec<(Slot, ArgsBuf)>, Vec<u32>);
+
+/// All split requests, and the bytes of the answers that they hold.
+#[derive(Default, Debug)]
+pub(crate) struct Gathers {
+    open: BTreeMap<(ConnId, u32), Gather>,
+    bytes: usize,
+}
+
+fn split(spec: &Spec, args: Args<'_>) -> Parts {
+    let kvorum_kv::Keys::Range { step, .. } = spec.keys else {
+        unreachable!("{} has keys in a range", spec.name);
+    };
+    let step = step as usize;
+    let mut parts: Vec<(Slot, ArgsBuf)> = Vec::new();
+    let mut numbers = BTreeMap::new();
+    let mut part_of_key = Vec::new();
+    for (at, key) in keys_of(spec, args).enumerate() {
+        let slot = kvorum_base::slot::slot_of(key);
+        let number = *numbers.entry(slot).or_insert_with(|| {
+            parts.push((slot, args.iter().take(1).collect()));
+            parts.len() - 1
+        });
+        // The key, and its value where it has one.
+        for position in 1 + at * step..(1 + (at + 1) * step).min(args.len()) {
+            parts[number].1.push(args.get(position));
+        }
+        part_of_key.push(number as u32);
+    }
+    (parts, part_of_key)
+}
+
+impl Gather {
+    fn new(spec: &'static Spec, args: Args<'_>, goal: Goal) -> Self {
+        let (requests, part_of_key) = split(spec, args);
+        Self {
+            spec,
+            goal,
+            request: args.into(),
+            part_of_key,
+            parts: Vec::new(),
+            awaited: 0,
+            requests,
+            bytes: 0,
+        }
+    }
+
+    /// Begins a round, and gives the number of its first part.
+    fn begin_round(&mut self) -> usize {
+        let first = self.parts.len();
+        self.awaited = self.requests.len();
+        self.parts.resize(first + self.awaited, Part::Unknown);
+        first
+    }
+
+    /// Notes the answer of a part; says whether it was the last.
+    fn note(&mut self, part: usize, outcome: &Outcome<'_>) -> bool {
+        self.parts[part] = match outcome.value() {
+            Ok(reply) => {
+                self.bytes += reply.len();
+                Part::Done(reply.to_vec())
+            }
+            Err(_) if matches!(outcome, Outcome::Unknown(_)) => Part::Unknown,
+            Err(text) => Part::Refused(text.to_vec()),
+        };
+        self.awaited -= 1;
+        self.awaited == 0
+    }
+
+    /// Writes the reply to the whole request.
+    fn reply(&self, replies: &mut Replies<'_>) {
+        let (mut done, mut refused) = (Vec::new(), Vec::new());
+        for part in &self.parts {
+            match part {
+                Part::Done(reply) => done.push(&reply[..]),
+                Part::Refused(text) => refused.push(text),
+                Part::Unknown => {}
+            }
+        }
+        let is_done = done.len() == self.parts.len();
+        let first = usize::from(matches!(self.goal, Goal::Moment { .. })) * self.requests.len();
+        let is_unchanged = !self.spec.is_write() || refused.len() == self.parts.len();
+        match (merge_of(self.spec), refused.first()) {
+            (Some(how), _) if is_done => merge(
+                how,
+                &done[first..][..self.requests.len()],
+                &self.part_of_key,
+                replies,
+            ),
+            (_, Some(text)) if is_unchanged => replies.error_bytes(text),
+            _ => replies.error_bytes(&self.doubt(done.len(), refused.len())),
+        }
+    }
+
+    /// How many parts ended how, and the keys that are not known to be done.
+    fn doubt(&self, done: usize, refused: usize) -> Vec<u8> {
+        let all = self.parts.len();
+        let mut text = Vec::from(format!(
+            "UNKNOWN {done} of {all} parts were done and {refused} refused; of the others it is not known. \
+             Not known to be done, by key:"
+        ));
+        let bytes_max = text.len() + NAMED_KEYS_BYTES_MAX;
+        for (key, part) in keys_of(self.spec, self.request.as_args()).zip(&self.part_of_key) {
+            match self.parts[*part as usize] {
+                Part::Done(_) => {}
+                _ if text.len() + key.len() >= bytes_max => return [&text, &b" ..."[..]].concat(),
+                _ => text.extend(b" ".iter().chain(key_of(key))),
+            }
+        }
+        text
+    }
+}
+
+impl Fanout {
+    /// Sends the parts of a request.
+    pub(crate) fn gather(&mut self, cx: &mut Context, call: &Call<'_>, goal: Goal) {
+        cx.env.counters.splits += 1;
+        self.send_round(cx, call, Gather::new(call.spec, call.args, goal));
+    }
+
+    fn send_round(&mut self, cx: &mut Context, call: &Call<'_>, mut gather: Gather) {
+        let first = gather.begin_round();
+        let is_of_versions =
+            matches!(gather.goal, Goal::Moment { .. }) && first != gather.requests.len();
+        for (part, (slot, args)) in (first as u32..).zip(&gather.requests) {
+            let words = match is_of_versions {
+                true => &args.as_args().skip(1).behind(&["KVORUM.VERSIONS"]),
+                false => args,
+            };
+            cx.ask(call, words, *slot, Owner::Part(part));
+        }
+        self.gathers.bytes += gather.bytes;
+        self.gathers.open.insert(call.asked.key(), gather);
+    }
+
+    /// All parts that were sent have ended.
+    fn go_on_gathering(&mut self, cx: &mut Context, last: &SubRequest, gather: Gather) {
+        let call = last.call(&last.args);
+        let is_done = gather
+            .parts
+            .iter()
+            .all(|part| matches!(part, Part::Done(_)));
+        let mut versions = gather.parts.chunks(gather.requests.len()).step_by(2);
+        match (gather.goal, versions.next(), versions.next()) {
+            (Goal::Moment { .. }, _, None) if is_done => self.send_round(cx, &call, gather),
+            (Goal::Moment { tries }, before, after) if is_done && before != after => {
+                let call = call.with(gather.spec, &gather.request);
+                match tries < READ_TRIES_MAX {
+                    true => self.gather(cx, &call, Goal::Moment { tries: tries + 1 }),
+                    false => cx.send(&call, gather.requests[0].0, Owner::Whole),
+                }
+            }
+            (Goal::Watch, ..) => {
+                let mut reply = Vec::new();
+                gather.reply(&mut Replies::stored(&mut reply));
+                cx.clients.watch_answered(
+                    call.asked,
+                    gather.request.as_args(),
+                    &Outcome::Done(&reply),
+                );
+            }
+            _ => cx
+                .clients
+                .reply(call.asked, |replies| gather.reply(replies)),
+        }
+    }
+
+    pub(crate) fn part_answered(
+        &mut self,
+        cx: &mut Context,
+        sub_request: &SubRequest,
+        part: u32,
+        outcome: &Outcome<'_>,
+    ) {
+        let (Gathers { open, bytes }, key) = (&mut self.gathers, sub_request.asked.key());
+        let gather = open.get_mut(&key).expect("the request of a part");
+        // Of what changes something no answer is long.
+        let has_room = gather.spec.is_write() || *bytes <= GATHERED_BYTES_MAX;
+        let full = Rejection::FULL.into();
+        *bytes -= gather.bytes;
+        if !gather.note(part as usize, if has_room { outcome } else { &full }) {
+            *bytes += gather.bytes;
+        } else if let Some(done) = open.remove(&key) {
+            self.go_on_gathering(cx, sub_request, done);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kvorum_resp::{OutBuf, Version};
+
+    fn request(words: &[&str]) -> ArgsBuf {
+        words.iter().collect()
+    }
+
+    fn gather(words: &[&str], answers: &[Outcome<'_>]) -> String {
+        let request = request(words);
+        let args = request.as_args();
+        let spec = kvorum_kv::find(args).expect("a command");
+        let mut gather = Gather::new(spec, args, Goal::Reply);
+        gather.begin_round();
+        for (part, outcome) in answers.iter().enumerate() {
+            assert_eq!(gather.note(part, outcome), part + 1 == answers.len());
+        }
+        let mut out = OutBuf::new();
+        gather.reply(&mut Replies::client(&mut out, Version::Resp2));
+        String::from_utf8(out.to_vec()).expect("text")
+    }
+
+    fn refused(text: &str) -> Outcome<'_> {
+        Rejection::error(text).into()
+    }
+
+    fn unknown() -> Outcome<'static> {
+        Outcome::Unknown(b"UNKNOWN")
+    }
+
+    #[test]
+    fn a_request_is_split_by_slot_and_keeps_the_order_within() {
+        let request = request(&["MSET", "a", "1", "b", "2", "{a}x", "3", "a", "4"]);
+        let spec = kvorum_kv::find(request.as_args()).expect("MSET");
+        let (parts, part_of_key) = split(spec, request.as_args());
+        let words: Vec<String> = parts.iter().map(|(_, args)| format!("{args:?}")).collect();
+        assert_eq!(
+            words,
+            [
+                r#"["MSET", "a", "1", "{a}x", "3", "a", "4"]"#,
+                r#"["MSET", "b", "2"]"#
+            ]
+        );
+        assert_eq!(part_of_key, [0, 1, 0, 0]);
+    }
+
+    #[test]
+    fn values_come_in_the_order_of_the_keys() {
+        let answers = [
+            Outcome::Done(b"*2\r\n$1\r\n1\r\n$-1\r\n"),
+            Outcome::Done(b"*1\r\n$1\r\n2\r\n"),
+        ];
+        assert_eq!(
+            gather(&["MGET", "a", "b", "{a}x"], &answers),
+            "*3\r\n$1\r\n1\r\n$1\r\n2\r\n$-1\r\n"
+        );
+    }
+
+    #[test]
+    fn counts_are_added() {
+        let answers = [Outcome::Done(b":2\r\n"), Outcome::Done(b":1\r\n")];
+        assert_eq!(gather(&["DEL", "a", "b", "{a}x"], &answers), ":3\r\n");
+    }
+
+    #[test]
+    fn a_read_is_refused_and_a_write_only_as_a_whole() {
+        let done = Outcome::Done(b":1\r\n");
+        let no = || refused("TRYAGAIN no");
+        assert_eq!(
+            gather(&["EXISTS", "a", "b"], &[done.clone(), no()]),
+            "-TRYAGAIN no\r\n"
+        );
+        assert_eq!(
+            gather(&["DEL", "a", "b"], &[no(), no()]),
+            "-TRYAGAIN no\r\n"
+        );
+        let reply = gather(&["DEL", "a", "b"], &[done, no()]);
+        assert!(
+            reply.starts_with("-UNKNOWN 1 of 2 parts were done and 1 refused"),
+            "{reply}"
+        );
+        assert!(reply.ends_with("by key: b\r\n"), "{reply}");
+        let reply = gather(&["DEL", "a", "b"], &[unknown(), no()]);
+        assert!(reply.starts_with("-UNKNOWN 0 of 2"), "{reply}");
+        assert!(reply.ends_with("by key: a b\r\n"), "{reply}");
+        let oom = Outcome::Done(b"-OOM no\r\n");
+        let reply = gather(&["MSET", "a", "1", "b", "2"], &[oom.clone(), oom]);
+        assert_eq!(reply, "-OOM no\r\n");
+    }
+
+    #[test]
+    fn a_reply_names_only_so_many_keys() {
+        let long = "k".repeat(NAMED_KEYS_BYTES_MAX);
+        let reply = gather(&["DEL", "a", &long], &[unknown(), unknown()]);
+        assert!(reply.ends_with("by key: a ...\r\n"), "{}", reply.len());
+    }
+}

@@ -1,0 +1,53 @@
+//! Requests that need the answers of several shards or nodes.
+//!
+//! - [`gather`]: keys of several slots; [`sweeps`]: all keys; [`in_order`]: a range of ordered keys;
+//! - [`survey`]: what all nodes know.
+
+pub(crate) mod gather;
+mod in_order;
+mod survey;
+pub(crate) mod sweeps;
+
+use std::collections::BTreeMap;
+
+use kvorum_base::crc::crc32c;
+use kvorum_base::{ConnId, Prng};
+
+use crate::config::Config;
+use gather::Gathers;
+use in_order::InOrder;
+use survey::{Findings, Totals};
+use sweeps::Sweep;
+
+#[derive(Default, Debug)]
+pub(crate) struct Fanout {
+    gathers: Gathers,
+    sweeps: BTreeMap<ConnId, Sweep>,
+    in_order: BTreeMap<ConnId, InOrder>,
+    /// What the nodes were asked for each client's present request.
+    findings: BTreeMap<ConnId, Findings>,
+    totals: Totals,
+    /// The chance in what clients are told (RANDOMKEY); it decides nothing.
+    chance: Prng,
+}
+
+impl Fanout {
+    pub(crate) fn new(config: &Config) -> Self {
+        Self {
+            chance: Prng::new(crc32c(config.run_id.as_bytes()).into()),
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn findings(&self, conn: ConnId) -> Option<&Findings> {
+        self.findings.get(&conn)
+    }
+
+    pub(crate) fn totals(&self) -> &Totals {
+        &self.totals
+    }
+
+    pub(crate) fn closed(&mut self, conn: ConnId) {
+        self.findings.remove(&conn);
+    }
+}

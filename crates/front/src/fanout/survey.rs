@@ -1,0 +1,228 @@
+//! Questions to all nodes, before a one-Redis client's request is run.
+//!
+//! INFO needs what the nodes have counted. A script that this front end does not know may have come through
+//! another one, so the nodes are asked before the client is told 0 or NOSCRIPT. And SCRIPT FLUSH must reach
+//! them before the next such question does.
+//!
+//! A node that is away is left out: an operator who asks how things are must get an answer.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kvorum_base::Slot;
+use kvorum_kv::command::spec::Group;
+use kvorum_kv::command::table;
+use kvorum_kv::{Keys, NodeCommand, Run, Spec};
+use kvorum_resp::answer::{Element, Elements};
+use kvorum_resp::{Args, ArgsBuf};
+
+use super::Fanout;
+use crate::connection::client::Client;
+use crate::context::Context;
+use crate::info::{field, number, sections};
+use crate::limits::{SURVEY_TICKS_MAX, SURVEYED_SCRIPTS_MAX};
+use crate::outcome::Outcome;
+use crate::request::{Asked, Call, Cause, Ran};
+use crate::router::table::{Owner, SubRequest};
+use crate::scripts::Scripts;
+
+/// The lines of a node's INFO that are added up.
+const SUMMED: [&str; 3] = [
+    "expired_keys_as_primary",
+    "keyspace_hits",
+    "keyspace_misses",
+];
+
+/// What each node said last of those, by its name: the sums do not fall while a node is away.
+#[derive(Default, Debug)]
+pub(crate) struct Totals(BTreeMap<String, [u64; 3]>);
+
+impl Totals {
+    /// The sums, with the lines of this process's own node.
+    pub(crate) fn with(&self, own: &str) -> [u64; 3] {
+        std::array::from_fn(|at| {
+            number(own, SUMMED[at]) + self.0.values().map(|node| node[at]).sum::<u64>()
+        })
+    }
+}
+
+/// What the nodes have said for one request.
+#[derive(Default, Debug)]
+pub(crate) struct Findings {
+    seq: u32,
+    awaited: usize,
+    /// How many keys each database has, if all slots were counted.
+    pub(crate) keys: Option<BTreeMap<i64, i64>>,
+    /// Hashes of scripts that a node of the first release knows: it does not give their texts.
+    scripts: BTreeSet<Vec<u8>>,
+}
+
+impl Findings {
+    pub(crate) fn has_script(&self, hash: &[u8]) -> bool {
+        self.scripts.contains(hash)
+    }
+}
+
+/// What a request needs from the nodes.
+#[derive(Default, PartialEq)]
+struct Needs {
+    keys: bool,
+    totals: bool,
+    forgetting: bool,
+    scripts: BTreeSet<Vec<u8>>,
+}
+
+impl Needs {
+    fn add(&mut self, spec: &Spec, args: Args<'_>, is_known: &dyn Fn(&[u8]) -> bool) {
+        let hashes = match spec.name {
+            "info" => {
+                self.keys |= sections(args).any(|section| section == "Keyspace");
+                self.totals |= sections(args).any(|section| section == "Stats");
+                return;
+            }
+            "script|flush" => {
+                self.forgetting |= crate::scripts::check_flush(args).is_ok();
+                return;
+            }
+            "script|exists" => args.iter().skip(2).take(usize::MAX),
+            "evalsha" | "evalsha_ro" => args.iter().skip(1).take(1),
+            _ => return,
+        };
+        let unknown = hashes.filter(|hash| hash.len() == 40 && !is_known(hash));
+        let room = SURVEYED_SCRIPTS_MAX - self.scripts.len();
+        self.scripts.extend(unknown.take(room).map(<[u8]>::to_vec));
+    }
+
+    fn questions(&self) -> Vec<ArgsBuf> {
+        let mut scripts: ArgsBuf = ["KVORUM.LINK", "SCRIPTS"].iter().collect();
+        self.scripts.iter().for_each(|hash| scripts.push(hash));
+        let questions = [
+            self.totals
+                .then(|| ["INFO", "server", "stats"].iter().collect()),
+            (!self.scripts.is_empty()).then_some(scripts),
+            self.forgetting
+                .then(|| ["KVORUM.LINK", "FORGET"].iter().collect()),
+        ];
+        questions.into_iter().flatten().collect()
+    }
+}
+
+impl Fanout {
+    /// Holds a request until the nodes have said what it needs.
+    #[inline]
+    pub(crate) fn survey(&mut self, cx: &mut Context, call: &Call<'_>, scripts: &Scripts) -> Ran {
+        let spec = call.spec;
+        let may_need = spec.group == Group::Scripting
+            || matches!(spec.keys, Keys::Wrapped { .. })
+            || matches!(spec.run, Run::Node(NodeCommand::Info | NodeCommand::Exec));
+        match !may_need || self.is_surveyed(cx, call, scripts) {
+            true => Ok(()),
+            false => Err(Cause::Survey),
+        }
+    }
+
+    fn is_surveyed(&mut self, cx: &mut Context, call: &Call<'_>, scripts: &Scripts) -> bool {
+        let Asked { conn, seq, .. } = call.asked;
+        match self.findings.get(&conn) {
+            Some(findings) if findings.seq == seq => return findings.awaited == 0,
+            _ => self.findings.remove(&conn),
+        };
+        let needs = needs_of(&mut cx.clients[conn], call, scripts);
+        if needs == Needs::default() || cx.clients.after_earlier(call.asked).is_err() {
+            return needs == Needs::default();
+        }
+        let deadline_tick = call.deadline_tick.min(cx.env.now_tick + SURVEY_TICKS_MAX);
+        let call = Call {
+            deadline_tick,
+            ..*call
+        };
+        let (questions, nodes) = (
+            needs.questions(),
+            cx.router.remote.to_survey(cx.env.now_tick),
+        );
+        for question in &questions {
+            for node in &nodes {
+                cx.ask(&call, question, Slot::default(), Owner::Survey(*node));
+            }
+        }
+        if needs.keys {
+            self.count_databases(cx, &call);
+        }
+        let findings = self.findings.entry(conn).or_default();
+        findings.seq = seq;
+        findings.awaited = questions.len() * nodes.len() + usize::from(needs.keys);
+        findings.awaited == 0
+    }
+
+    pub(crate) fn survey_answered(
+        &mut self,
+        cx: &mut Context,
+        sub_request: &SubRequest,
+        outcome: &Outcome<'_>,
+        scripts: &mut Scripts,
+    ) {
+        let args = sub_request.args.as_args();
+        let mut elements = Elements::new(outcome.value().unwrap_or_default());
+        let mut found = Vec::new();
+        if sub_request.spec.name == "info" {
+            let text = String::from_utf8_lossy(elements.text().unwrap_or_default());
+            if let Some(name) = field(&text, "run_id").filter(|name| *name != cx.env.config.run_id)
+            {
+                let counted = SUMMED.map(|line| number(&text, line));
+                self.totals.0.insert(name.to_owned(), counted);
+            }
+        } else if args.get(1) == b"SCRIPTS" && matches!(outcome, Outcome::Done([b'-', ..])) {
+            let words = args.skip(2).behind(&["SCRIPT", "EXISTS"]);
+            return cx.ask(
+                &sub_request.call(&words),
+                &words,
+                sub_request.slot,
+                sub_request.owner,
+            );
+        } else if elements.array().is_some() {
+            for hash in args.iter().skip(2) {
+                match elements.element() {
+                    Some(Element::Text(text)) => drop(scripts.learn(text)),
+                    Some(Element::Integer(1)) => found.push(hash.to_vec()),
+                    _ => {}
+                }
+            }
+        }
+        self.found(cx, sub_request.asked, |findings| {
+            findings.scripts.extend(found);
+        });
+    }
+
+    /// One of the questions for a request has ended.
+    pub(super) fn found(
+        &mut self,
+        cx: &mut Context,
+        asked: Asked,
+        note: impl FnOnce(&mut Findings),
+    ) {
+        if let Some(findings) = self.findings.get_mut(&asked.conn) {
+            note(findings);
+            findings.awaited -= 1;
+            cx.clients.resumed.insert(asked.conn);
+        }
+    }
+}
+
+/// A script must be known when its call is queued. All else in a transaction is needed at EXEC.
+fn needs_of(client: &mut Client, call: &Call<'_>, scripts: &Scripts) -> Needs {
+    let mut needs = Needs::default();
+    let mut add = |args: Args<'_>| {
+        if let Some(spec) = table::of_request(args) {
+            needs.add(spec, args, &|hash| scripts.has(hash));
+        }
+    };
+    let queue = client.connection.transaction();
+    match (queue, call.spec.keys) {
+        (Some(queue), _) if call.spec.name == "exec" => {
+            queue.queued().iter().map(ArgsBuf::as_args).for_each(add);
+        }
+        (Some(_), Keys::None) => {}
+        (_, Keys::Wrapped { at }) if call.args.len() > at + 2 => add(call.args.skip(at)),
+        _ => add(call.args),
+    }
+    needs
+}

@@ -1,0 +1,426 @@
+//! DBSIZE, FLUSHALL, SCAN, KEYS, RANDOMKEY, INFO about keys: requests over many shards, slot by slot.
+//!
+//! To ask every shard for its part is wrong while slots move: B says that it holds nothing of slot s, which
+//! is staged there; s changes hands; A flushes what it has left. Both said OK, and s is full. So slots are
+//! counted here, and not shards: the owner of the first slot that is left is asked about all that are left
+//! (`KVORUM.SLOTS`), and says which of them it covered. A sealed slot is waited for, as by any request.
+//!
+//! A one-Redis client's sweep is about all slots. A cluster client's is about those of the shards that its
+//! port stands for; a read begins anew if one of them leaves.
+//!
+//! The keys of an ordered database walk from slot to slot. Each reply about one has a seam, and the sweep
+//! begins anew unless the seams say that every key was covered once ([`kvorum_kv::Keyspace::seam`]).
+//!
+//! A cursor is a slot and a position in it, the same on every owner; in an ordered database it is a hash, and
+//! each page asks all shards. A sweep begins when the client's earlier
+//! requests are answered, and its later ones wait.
+
+use std::collections::BTreeMap;
+
+use kvorum_base::name::{by_sign, sign_of};
+use kvorum_base::slot::SLOT_COUNT;
+use kvorum_base::{Prng, Slot, SlotSet};
+use kvorum_kv::ranges::{is_among, scan_of_ranges};
+use kvorum_kv::{KEYS_REPLY_BYTES_MAX, Spec, TOO_MANY_KEYS, cursor_of, slot_of_cursor};
+use kvorum_resp::answer::Elements;
+use kvorum_resp::number::parse_integer;
+use kvorum_resp::{Args, ArgsBuf, Replies};
+
+use super::Fanout;
+use crate::backend::remote::map::slot_number;
+use crate::context::Context;
+use crate::event::PortMode;
+use crate::limits::{KEYS_BYTES_MAX, SWEEP_TRIES_MAX};
+use crate::outcome::{Outcome, Reason, Rejection};
+use crate::planted::Bug;
+use crate::request::{Call, Cause, Ran};
+use crate::router::table::{Owner, SubRequest};
+
+const MALFORMED: &[u8] = b"ERR a node does not say which slots it covered, or how to go on";
+const WALKING: &str = "TRYAGAIN ranges were split and moved each time that their keys were counted";
+const NO_RANGES: &str = "TRYAGAIN the ranges of this database are not known here yet";
+
+/// What is done with the keys.
+#[derive(Debug)]
+enum Kind {
+    Count,
+    /// INFO: the keys counted so far, by database.
+    Databases(BTreeMap<i64, i64>),
+    Flush {
+        is_begun: bool,
+    },
+    Keys,
+    Random {
+        drawn: Option<Vec<u8>>,
+    },
+    Scan {
+        cursor: u64,
+    },
+    /// SCAN in an ordered database: the words before the slots, the keys with their cursors, and the lowest
+    /// next cursor of any shard.
+    Page {
+        words: ArgsBuf,
+        keys: Vec<(i64, Vec<u8>)>,
+        next: Option<i64>,
+    },
+    /// The shards get a catalog, and then the client its reply.
+    Install {
+        catalog: Vec<u8>,
+        reply: Vec<u8>,
+    },
+}
+
+#[derive(Debug)]
+pub(crate) struct Sweep {
+    kind: Kind,
+    /// The client's request.
+    spec: &'static Spec,
+    args: ArgsBuf,
+    /// The slots that are not covered yet.
+    left: SlotSet,
+    /// How many keys were counted or found, and those that were found as the client gets them.
+    count: u64,
+    found: Vec<u8>,
+    /// The sum of the replies' seams, and how often it has begun.
+    seam: i64,
+    tries: u32,
+}
+
+/// Whether a command is one of these.
+pub(crate) fn is_sweep(spec: &Spec) -> bool {
+    matches!(
+        spec.name,
+        "dbsize" | "flushall" | "flushdb" | "scan" | "keys" | "randomkey"
+    )
+}
+
+fn parse_cursor(text: &[u8]) -> Option<u64> {
+    std::str::from_utf8(text).ok()?.parse().ok()
+}
+
+impl Kind {
+    /// What a request wants; `Err` is the reply to a wrong one. The shards look at the options of SCAN.
+    fn of(spec: &Spec, args: Args<'_>, ordered: u16) -> Result<Self, Vec<u8>> {
+        Ok(match spec.name {
+            "dbsize" => Self::Count,
+            "keys" => Self::Keys,
+            "randomkey" => Self::Random { drawn: None },
+            "scan"
+                if ordered != 0
+                    && let Some((database, words)) = scan_of_ranges(args)
+                    && is_among(ordered, database) =>
+            {
+                Self::Page {
+                    words,
+                    keys: Vec::new(),
+                    next: None,
+                }
+            }
+            "scan" => Self::Scan {
+                cursor: parse_cursor(args.get(1)).ok_or("ERR invalid cursor")?,
+            },
+            "flushall" | "flushdb" => {
+                kvorum_kv::resolve(spec, args, &mut Vec::new())?;
+                Self::Flush { is_begun: false }
+            }
+            other => unreachable!("{other} is not about all keys"),
+        })
+    }
+}
+
+impl Sweep {
+    /// The next question, and the slot whose owner gets it; `None` if no slot is left.
+    fn question(&self, chance: &mut Prng) -> Option<(Slot, ArgsBuf)> {
+        let (args, first) = (self.args.as_args(), self.left.next_from(0)?);
+        let database = sign_of(by_sign(args.get(args.len() - 1)).unwrap_or(0));
+        let chance = chance.next_u64().to_string();
+        let head: &[&[u8]] = match &self.kind {
+            Kind::Install { catalog, .. } => &kvorum_kv::installing(catalog),
+            Kind::Count => &[b"COUNT", &database],
+            Kind::Databases(_) => &[b"DATABASES"],
+            Kind::Flush { .. } if self.spec.name == "flushdb" => &[b"FLUSH", &database],
+            Kind::Flush { .. } => &[b"FLUSH"],
+            Kind::Keys => &[b"KEYS", args.get(1)],
+            Kind::Random { .. } => &[b"RANDOM", chance.as_bytes(), &database],
+            Kind::Scan { .. } => &[b"SCAN"],
+            Kind::Page { words, .. } => &words.as_args().iter().collect::<Vec<_>>(),
+        };
+        let name = (!matches!(self.kind, Kind::Install { .. } | Kind::Page { .. }))
+            .then_some(&b"KVORUM.SLOTS"[..]);
+        let mut words: ArgsBuf = name.iter().chain(head).collect();
+        if let Kind::Scan { cursor } = self.kind {
+            let slot = slot_of_cursor(cursor);
+            for number in [slot.get().into(), u64::from(SLOT_COUNT - 1), cursor] {
+                words.push(number.to_string().as_bytes());
+            }
+            args.iter().skip(2).for_each(|option| words.push(option));
+            return Some((slot, words));
+        }
+        for slot in self.left.runs().flat_map(<[u16; 2]>::from) {
+            words.push(slot.to_string().as_bytes());
+        }
+        Some((first, words))
+    }
+
+    /// Adds a shard's reply: the runs of slots that it covered, and its result. `None` if it is malformed.
+    fn add(&mut self, reply: &[u8], chance: &mut Prng, has_time: bool) -> Option<()> {
+        let (mut result, mut last) = (Elements::new(reply), 0);
+        let has_seam = result.array().filter(|len| matches!(len, 2 | 3))? == 3;
+        for _ in 0..result.array().filter(|runs| *runs > 0)? {
+            result.array().filter(|len| *len == 2)?;
+            let first = slot_number(&mut result)?;
+            last = slot_number(&mut result).filter(|last| first <= *last)?;
+            for slot in first..=last {
+                self.left.remove(Slot(slot));
+            }
+        }
+        if has_seam {
+            self.seam = self.seam.wrapping_add(result.integer()?);
+        }
+        match &mut self.kind {
+            Kind::Page { keys, next, .. } => {
+                result.array()?;
+                let theirs = Some(result.integer()?).filter(|cursor| *cursor != 0);
+                *next = next.iter().copied().chain(theirs).min();
+                for _ in 0..result.array()? / 2 {
+                    keys.push((result.integer()?, result.text()?.to_vec()));
+                }
+            }
+            Kind::Count => self.count += u64::try_from(result.integer()?).ok()?,
+            Kind::Databases(keys) => {
+                for _ in 0..result.array()? / 2 {
+                    let database = result.integer()?;
+                    *keys.entry(database).or_default() += result.integer()?;
+                }
+            }
+            Kind::Install { .. } => {}
+            Kind::Flush { is_begun } => *is_begun = true,
+            Kind::Keys => {
+                self.count += result.array()? as u64;
+                self.found.extend_from_slice(result.rest());
+            }
+            Kind::Random { drawn } => {
+                result.array()?;
+                let more = u64::try_from(result.integer()?).ok()?;
+                // Each part takes the place of those before it as often as it has a part in all keys.
+                if let Some(key) = result.text().filter(|_| more > 0) {
+                    self.count += more;
+                    if chance.below(self.count) < more {
+                        *drawn = Some(key.to_vec());
+                    }
+                }
+            }
+            Kind::Scan { cursor } => {
+                result.array()?;
+                *cursor = parse_cursor(result.text()?)?;
+                self.count += result.array()? as u64;
+                self.found.extend_from_slice(result.rest());
+                let is_between_shards = *cursor == 0 && last + 1 < SLOT_COUNT;
+                if is_between_shards {
+                    *cursor = cursor_of(Slot(last + 1));
+                }
+                // Where slots of several shards alternate, the client need not ask for each stretch.
+                if !(is_between_shards && has_time && self.count < wanted(self.args.as_args())) {
+                    self.left = SlotSet::none();
+                }
+            }
+        }
+        Some(())
+    }
+
+    /// Forgets what it has found, to cover all slots once more.
+    fn begin_anew(&mut self) {
+        (self.left, self.count, self.found) = (SlotSet::all(), 0, Vec::new());
+        (self.seam, self.tries) = (0, self.tries + 1);
+        match &mut self.kind {
+            Kind::Databases(keys) => keys.clear(),
+            Kind::Random { drawn } => *drawn = None,
+            Kind::Page { keys, next, .. } => (*keys, *next) = (Vec::new(), None),
+            _ => {}
+        }
+    }
+
+    fn reply(&self, replies: &mut Replies<'_>) {
+        let keys = || [format!("*{}\r\n", self.count).as_bytes(), &self.found].concat();
+        match &self.kind {
+            Kind::Count | Kind::Databases(_) => replies.integer(self.count as i64),
+            Kind::Flush { .. } => replies.ok(),
+            Kind::Install { reply, .. } => Outcome::Done(reply).tell(replies),
+            Kind::Keys => replies.encoded(&keys()),
+            Kind::Random { drawn } => replies.bulk_or_null(drawn.as_deref()),
+            Kind::Scan { cursor } => {
+                replies.array(2);
+                replies.bulk(cursor.to_string().as_bytes());
+                replies.encoded(&keys());
+            }
+            Kind::Page { keys, next, .. } => {
+                let keys =
+                    (keys.iter()).filter(|(cursor, _)| next.is_none_or(|next| *cursor < next));
+                replies.array(2);
+                replies.bulk(next.unwrap_or(0).to_string().as_bytes());
+                replies.array(keys.clone().count());
+                keys.for_each(|(_, key)| replies.bulk(key));
+            }
+        }
+    }
+}
+
+/// How many keys a call of SCAN is to find, if there are as many.
+fn wanted(args: Args<'_>) -> u64 {
+    const DEFAULT: u64 = 10;
+    let mut values = (3..args.len()).step_by(2);
+    let at = values.rfind(|at| args.get(at - 1).eq_ignore_ascii_case(b"count"));
+    let count = at.and_then(|at| parse_integer(args.get(at)));
+    count.map_or(DEFAULT, i64::unsigned_abs)
+}
+
+impl Fanout {
+    /// Takes in a request about all keys of these slots.
+    pub(crate) fn sweep(&mut self, cx: &mut Context, call: &Call<'_>, slots: SlotSet) -> Ran {
+        match Kind::of(call.spec, call.args, cx.env.ranges.ordered()) {
+            Ok(kind) => {
+                cx.clients.go_alone(call)?;
+                self.begin_sweep(cx, call, kind, slots);
+            }
+            Err(text) => cx.clients.reply_error(call.asked, text),
+        }
+        Ok(())
+    }
+
+    /// Counts the keys of all databases, for a survey.
+    pub(super) fn count_databases(&mut self, cx: &mut Context, call: &Call<'_>) {
+        self.begin_sweep(cx, call, Kind::Databases(BTreeMap::new()), SlotSet::all());
+    }
+
+    /// Brings a catalog to all shards; then the client gets this reply.
+    pub(crate) fn install(
+        &mut self,
+        cx: &mut Context,
+        call: &Call<'_>,
+        catalog: &[u8],
+        reply: &[u8],
+    ) {
+        let (catalog, reply) = (catalog.to_vec(), reply.to_vec());
+        let deadline_tick = cx.env.deadline_tick();
+        let call = Call {
+            deadline_tick,
+            ..*call
+        };
+        self.begin_sweep(cx, &call, Kind::Install { catalog, reply }, SlotSet::all());
+    }
+
+    fn begin_sweep(&mut self, cx: &mut Context, call: &Call<'_>, kind: Kind, left: SlotSet) {
+        cx.env.counters.sweeps += 1;
+        let sweep = Sweep {
+            kind,
+            spec: call.spec,
+            args: call.args.into(),
+            left,
+            count: 0,
+            found: Vec::new(),
+            seam: 0,
+            tries: 1,
+        };
+        self.ask_next(cx, call, sweep);
+    }
+
+    /// Asks the owner of the first slot that is left, or answers the client.
+    fn ask_next(&mut self, cx: &mut Context, call: &Call<'_>, sweep: Sweep) {
+        let others = self.sweeps.values().map(|sweep| sweep.found.len());
+        if matches!(sweep.kind, Kind::Keys) && sweep.found.len() > KEYS_REPLY_BYTES_MAX {
+            cx.clients.reply_error(call.asked, TOO_MANY_KEYS);
+        } else if matches!(sweep.kind, Kind::Keys) && others.sum::<usize>() > KEYS_BYTES_MAX {
+            cx.clients.reply_error(call.asked, Rejection::FULL.text());
+        } else if let Some((slot, words)) = sweep.question(&mut self.chance) {
+            self.sweeps.insert(call.asked.conn, sweep);
+            cx.ask(call, &words, slot, Owner::Sweep);
+        } else if let Kind::Databases(keys) = sweep.kind {
+            self.found(cx, call.asked, |findings| findings.keys = Some(keys));
+        } else {
+            cx.clients.reply(call.asked, |replies| sweep.reply(replies));
+        }
+    }
+
+    /// A shard has answered for some slots.
+    pub(crate) fn sweep_answered(
+        &mut self,
+        cx: &mut Context,
+        sub_request: &SubRequest,
+        outcome: &Outcome<'_>,
+    ) {
+        let mut call = sub_request.call(&sub_request.args);
+        let sweep = self.sweeps.remove(&call.asked.conn);
+        let mut sweep = sweep.expect("the sweep of a sub-request");
+        let has_time = cx.env.now_tick + cx.env.config.deadline_ticks / 2 < call.deadline_tick;
+        let Ok(reply) = outcome.value() else {
+            return self.sweep_failed(cx, &call, &sweep, outcome);
+        };
+        if sweep.add(reply, &mut self.chance, has_time).is_none() {
+            return self.sweep_failed(cx, &call, &sweep, &Rejection::error(MALFORMED).into());
+        }
+        if cx.env.config.planted.has(Bug::MovingSlotMissed) {
+            let (map, slots) = (&cx.router.remote.map, (0..SLOT_COUNT).map(Slot));
+            for slot in slots.filter(|slot| map.owner(*slot) == map.owner(sub_request.slot)) {
+                sweep.left.remove(slot);
+            }
+        }
+        // A cluster client's sweep is about some shards only.
+        let has_gap = sweep.seam != 0 && !cx.env.config.planted.has(Bug::SeamsIgnored);
+        if sweep.left.is_empty() && has_gap && call.mode == PortMode::Redis {
+            sweep.begin_anew();
+            if sweep.tries > SWEEP_TRIES_MAX {
+                return self.sweep_failed(
+                    cx,
+                    &call,
+                    &sweep,
+                    &Rejection::unavailable(WALKING).into(),
+                );
+            }
+        }
+        // One database among others is removed in as many steps as it takes.
+        if matches!(sweep.kind, Kind::Flush { .. } | Kind::Install { .. })
+            || call.mode != PortMode::Redis
+        {
+            call.deadline_tick = cx.env.deadline_tick();
+        }
+        self.ask_next(cx, &call, sweep);
+    }
+
+    fn sweep_failed(
+        &mut self,
+        cx: &mut Context,
+        call: &Call<'_>,
+        sweep: &Sweep,
+        outcome: &Outcome<'_>,
+    ) {
+        let (text, reason) = (outcome.value().err().unwrap_or_default(), outcome.reason());
+        match sweep.kind {
+            Kind::Databases(_) => self.found(cx, call.asked, |_| {}),
+            Kind::Install { .. } => {
+                let unknown =
+                    b"UNKNOWN some shards may still have the old functions; repeat the request: ";
+                cx.clients.reply_error(call.asked, [unknown, text].concat());
+            }
+            Kind::Flush { is_begun: true } if !matches!(outcome, Outcome::Unknown(_)) => {
+                let runs = sweep.left.runs().take(64);
+                let runs: Vec<_> = runs.map(|(from, to)| format!("{from}-{to}")).collect();
+                let (runs, why) = (runs.join(" "), String::from_utf8_lossy(text));
+                let text = format!(
+                    "UNKNOWN the keys of some slots were removed; not of the slots {runs}: {why}"
+                );
+                cx.clients.reply_error(call.asked, text);
+            }
+            // The table of ranges is on its way here.
+            _ if matches!(reason, Some(Reason::Moved(..) | Reason::Ordered))
+                && cx.env.now_tick < call.deadline_tick =>
+            {
+                cx.clients
+                    .hold_call(&call.with(sweep.spec, &sweep.args), Cause::Group(0));
+            }
+            _ if reason == Some(&Reason::Ordered) && call.mode == PortMode::Redis => {
+                cx.clients.reply_error(call.asked, NO_RANGES);
+            }
+            _ => cx.clients.reply_error(call.asked, text),
+        }
+    }
+}

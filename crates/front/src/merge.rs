@@ -1,0 +1,54 @@
+//! Commands that can be split by key, and how the replies to their parts become one.
+
+use kvorum_kv::Spec;
+use kvorum_resp::Replies;
+use kvorum_resp::answer::Elements;
+
+/// How the parts' replies become one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Merge {
+    /// A list of values in the order of the keys.
+    Values,
+    /// OK.
+    Ok,
+    /// The sum of counts.
+    Sum,
+}
+
+/// How a request can be split, if it can.
+pub(crate) fn merge_of(spec: &Spec) -> Option<Merge> {
+    match spec.name {
+        "mget" | "kvorum.versions" => Some(Merge::Values),
+        "mset" => Some(Merge::Ok),
+        "del" | "unlink" | "exists" | "touch" => Some(Merge::Sum),
+        _ => None,
+    }
+}
+
+/// The elements of these lists.
+fn opened<'a>(lists: &[&'a [u8]]) -> Vec<Elements<'a>> {
+    let mut lists: Vec<_> = lists.iter().map(|list| Elements::new(list)).collect();
+    lists.iter_mut().for_each(|list| _ = list.array());
+    lists
+}
+
+/// Makes one reply of those to the parts of a command.
+pub(crate) fn merge(how: Merge, parts: &[&[u8]], part_of_key: &[u32], replies: &mut Replies<'_>) {
+    match how {
+        Merge::Ok => replies.ok(),
+        Merge::Sum => {
+            let counts = parts.iter().map(|reply| Elements::new(reply).integer());
+            replies.integer(counts.flatten().sum());
+        }
+        Merge::Values => {
+            let mut parts = opened(parts);
+            replies.array(part_of_key.len());
+            for part in part_of_key {
+                match parts[*part as usize].raw() {
+                    Some(value) => replies.encoded(value),
+                    None => replies.null(),
+                }
+            }
+        }
+    }
+}

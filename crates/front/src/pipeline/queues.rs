@@ -1,0 +1,197 @@
+//! The queues of all connections.
+//!
+//! A connection has either its main queue or queues by key. Among those a slot keeps its queue until all are
+//! empty, wherever the slot goes. Otherwise:
+//!
+//! 1. A client pipelines `SET k 1` and `SET k 2`. The first is rejected, since its slot is moving, and waits.
+//! 2. The second joins the queue of the slot's new shard, and is done. Then the first is, and 1 stays.
+//!
+//! That slot is the one of the key's hash, also in an ordered database, where keys walk from slot to slot.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::{Index, IndexMut};
+
+use kvorum_base::{ConnId, Slot};
+use kvorum_resp::Version;
+
+use super::queue::{Flight, Member, Queue, Shard};
+use crate::request::Asked;
+
+/// Which commands of its connection a queue has.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Scope {
+    /// All: the main queue.
+    Main,
+    Shard(Shard),
+    Slot(Slot),
+}
+
+pub(super) type QueueId = (ConnId, Scope);
+
+/// What a connection with queues by key needs to find them.
+#[derive(Default, Debug)]
+struct ByKey {
+    of_slot: BTreeMap<Slot, Scope>,
+    /// Of the requests that are in flight alone.
+    of_request: BTreeMap<u32, Scope>,
+}
+
+/// Invariant: a queue without a flight has members, and is due.
+#[derive(Default, Debug)]
+pub(super) struct Queues {
+    all: BTreeMap<QueueId, Box<Queue>>,
+    by_key: BTreeMap<ConnId, ByKey>,
+    due: VecDeque<QueueId>,
+    /// Of the members.
+    bytes: usize,
+}
+
+impl Queues {
+    pub(super) fn has_by_key(&self, conn: ConnId) -> bool {
+        self.by_key.contains_key(&conn)
+    }
+
+    /// The queue of a slot, which a member is about to join: `first` unless the slot has one.
+    pub(super) fn assign(&mut self, conn: ConnId, slot: Slot, first: Scope) -> Scope {
+        *self
+            .by_key
+            .entry(conn)
+            .or_default()
+            .of_slot
+            .entry(slot)
+            .or_insert(first)
+    }
+
+    pub(super) fn push(&mut self, scope: Scope, member: Member, version: Version) {
+        let id = (member.asked.conn, scope);
+        self.bytes += member.args.memory_bytes();
+        let queue = self.all.entry(id).or_insert_with(|| {
+            self.due.push_back(id);
+            Box::new(Queue::new(version))
+        });
+        queue.members.push_back(member);
+    }
+
+    pub(super) fn release(&mut self, member: &Member) {
+        self.bytes -= member.args.memory_bytes();
+    }
+
+    pub(super) fn get(&self, id: QueueId) -> Option<&Queue> {
+        self.all.get(&id).map(Box::as_ref)
+    }
+
+    pub(super) fn ids(&self) -> impl Iterator<Item = QueueId> {
+        self.all.keys().copied()
+    }
+
+    pub(super) fn ids_of(&self, conn: ConnId) -> impl Iterator<Item = QueueId> {
+        let from_first = self.all.range((conn, Scope::Main)..).map(|(id, _)| *id);
+        from_first.take_while(move |id| id.0 == conn)
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn has_due(&self) -> bool {
+        !self.due.is_empty()
+    }
+
+    pub(super) fn next_due(&mut self) -> Option<QueueId> {
+        let is_due = |id: &QueueId| {
+            self.all
+                .get(id)
+                .is_some_and(|queue| queue.flight == Flight::None)
+        };
+        std::iter::from_fn(|| self.due.pop_front()).find(is_due)
+    }
+
+    /// Takes the first member of a queue out, as its flight.
+    pub(super) fn begin_alone(&mut self, id: QueueId, shard: Shard, deadline_tick: u64) -> Member {
+        let queue = &mut self[id];
+        let member = queue.members.pop_front().expect("a first member");
+        let seq = member.asked.seq;
+        queue.flight = Flight::Alone {
+            seq,
+            shard,
+            deadline_tick,
+        };
+        if let Some(by_key) = self.by_key.get_mut(&id.0) {
+            by_key.of_request.insert(seq, id.1);
+        }
+        Member {
+            deadline_tick,
+            ..member
+        }
+    }
+
+    /// A request is answered: gives the only queue whose flight it can be.
+    #[inline]
+    pub(super) fn answered(
+        &mut self,
+        Asked { conn, seq, .. }: Asked,
+    ) -> Option<(QueueId, &mut Queue)> {
+        let id = match self.by_key.get_mut(&conn) {
+            Some(by_key) => (conn, by_key.of_request.remove(&seq)?),
+            None => (conn, Scope::Main),
+        };
+        Some((id, self.all.get_mut(&id)?))
+    }
+
+    pub(super) fn end_flight(&mut self, id: QueueId) {
+        let queue = &mut self[id];
+        queue.flight = Flight::None;
+        match queue.members.is_empty() {
+            true => self.remove(id),
+            false => self.due.push_back(id),
+        }
+    }
+
+    pub(super) fn maybe_remove(&mut self, id: QueueId) {
+        if self[id].members.is_empty() && self[id].flight == Flight::None {
+            self.remove(id);
+        }
+    }
+
+    fn remove(&mut self, id @ (conn, scope): QueueId) {
+        self.all.remove(&id);
+        if scope != Scope::Main && self.ids_of(conn).next().is_none() {
+            self.by_key.remove(&conn);
+        }
+    }
+
+    pub(super) fn check(&self) {
+        for (id, queue) in &self.all {
+            assert_eq!(
+                id.1 != Scope::Main,
+                self.has_by_key(id.0),
+                "{id:?} is of the other kind"
+            );
+            if queue.flight == Flight::None {
+                assert!(!queue.members.is_empty(), "{id:?} is empty");
+                assert!(self.due.contains(id), "{id:?} is forgotten");
+            }
+        }
+        if self.all.is_empty() {
+            assert_eq!(
+                (self.bytes, self.by_key.len()),
+                (0, 0),
+                "left without a queue"
+            );
+        }
+    }
+}
+
+impl Index<QueueId> for Queues {
+    type Output = Queue;
+
+    fn index(&self, id: QueueId) -> &Queue {
+        self.get(id).expect("a queue")
+    }
+}
+
+impl IndexMut<QueueId> for Queues {
+    fn index_mut(&mut self, id: QueueId) -> &mut Queue {
+        self.all.get_mut(&id).expect("a queue")
+    }
+}

@@ -1,0 +1,214 @@
+//! PUBLISH, SUBSCRIBE and their relatives, and keyspace notifications.
+//!
+//! A node tells a message to its own listeners and sends it once to every other node. A router sends it to a
+//! node, and hears it back ([`ear`]). No process keeps or repeats a message. Channels of shards
+//! go to all nodes as well, so a listener need not follow a slot that moves.
+//!
+//! A message waits until the earlier requests of its connection are answered, and one in a transaction until
+//! that is applied. Otherwise a listener that is told of a write could read the old value.
+//!
+//! Noting what becomes of keys costs every write. So a node with a listener for that says so to all others,
+//! at once and then every second, and they note it for a while after that. In the first milliseconds an event
+//! may be missed, and around a failover one may be told twice.
+//!
+//! A node drops a message for another node if much waits on that link already: entries must not wait behind
+//! messages.
+
+mod ear;
+pub mod listeners;
+
+use std::collections::BTreeMap;
+
+use kvorum_base::ConnId;
+use kvorum_base::name::parts_of;
+use kvorum_base::slot::slot_of_key;
+use kvorum_kv::{KeyEvent, NodeCommand, Run, ScriptCommand};
+use kvorum_resp::Outcome as ReplyKind;
+
+use crate::context::Context;
+use crate::limits::KEY_EVENTS_TICKS;
+use crate::request::{Asked, Call, Cause, Ran};
+use crate::router::table::Owner;
+use crate::scripts::Scripts;
+use ear::Ear;
+use listeners::{Kind, Listeners, Message, TOO_MUCH};
+
+/// The channels on which nodes tell each other. No client hears them.
+const WANTS_KEY_EVENTS: &[u8] = b"__kvorum__:wants-key-events";
+const SCRIPT_LOADED: &[u8] = b"__kvorum__:script-loaded";
+const SCRIPTS_FLUSHED: &[u8] = b"__kvorum__:scripts-flushed";
+
+#[derive(Default, Debug)]
+pub(crate) struct PubSub {
+    listeners: Listeners,
+    ear: Ear,
+    /// The messages of transactions that are on their way.
+    unsent: BTreeMap<(ConnId, u32), Vec<Message>>,
+    for_peers: Vec<Message>,
+    /// Until when another node wants to hear what becomes of keys.
+    wanted_until_tick: u64,
+}
+
+impl PubSub {
+    /// Sends a message whose turn has come.
+    pub(crate) fn send_message(&mut self, cx: &mut Context, call: &Call<'_>) {
+        if cx.env.is_router() {
+            // It goes where the channel's slot is, so that the messages of one channel stay in order.
+            let heard = self.listeners.reached(call.args);
+            cx.send(
+                call,
+                slot_of_key(call.args.get(1)),
+                Owner::Message { heard },
+            );
+        } else {
+            let reached = self.publish(cx, Message::of(call.args));
+            cx.clients
+                .reply(call.asked, |replies| replies.integer(reached));
+        }
+    }
+
+    pub(crate) fn change_listening(
+        &mut self,
+        cx: &mut Context,
+        call: &Call<'_>,
+        kind: Kind,
+        begins: bool,
+    ) -> Ran {
+        let (Asked { conn, seq, stamp }, args) = (call.asked, call.args);
+        // A router listens for many clients.
+        if begins && !cx.clients.is_link(conn) && !self.listeners.may_add(conn, args) {
+            cx.clients.reply_error(call.asked, TOO_MUCH);
+            return Ok(());
+        }
+        if begins && cx.env.is_router() && !self.hears_all(cx, kind, args.skip(1)) {
+            return Err(Cause::Ear);
+        }
+        let (client, listeners) = (&mut cx.clients[conn], &mut self.listeners);
+        let mut names = Vec::new();
+        client.connection.confirm(seq, |replies| {
+            names = listeners.change(conn, (kind, begins), args, replies);
+        });
+        client.profile.listens = listeners.counts(conn);
+        cx.clients.statistics.answered(stamp, ReplyKind::Value);
+        self.stop_hearing(cx, names.into_iter().map(|name| (kind, name)));
+        if begins {
+            self.ask_for_key_events(cx);
+        }
+        Ok(())
+    }
+
+    /// A client is gone, or listens to nothing any more.
+    pub(crate) fn stop_listening(&mut self, cx: &mut Context, conn: ConnId) {
+        let left = self.listeners.leave(conn);
+        self.stop_hearing(cx, left);
+    }
+
+    /// A request has ended: if it is a transaction that was run, its messages are sent.
+    #[inline]
+    pub(crate) fn publish_unsent(&mut self, cx: &mut Context, asked: Asked, was_run: bool) {
+        let unsent = self.unsent.remove(&asked.key());
+        for message in unsent.filter(|_| was_run).into_iter().flatten() {
+            self.publish(cx, message);
+        }
+    }
+
+    /// Tells a message here and at the other nodes. Says how many clients hear it here.
+    pub(crate) fn publish(&mut self, cx: &mut Context, message: Message) -> i64 {
+        let reached = self.deliver(cx, &message);
+        self.for_peers.push(message);
+        reached
+    }
+
+    fn deliver(&mut self, cx: &mut Context, message: &Message) -> i64 {
+        let mut reached = 0;
+        self.listeners.each(message, |conn, pattern| {
+            // A router counts its clients itself.
+            reached += i64::from(!cx.clients.is_link(conn));
+            cx.clients
+                .notice(conn, |replies| message.tell(pattern, replies));
+        });
+        reached
+    }
+
+    /// The messages that the other nodes are to tell.
+    pub(crate) fn take_published(&mut self) -> Vec<Message> {
+        std::mem::take(&mut self.for_peers)
+    }
+
+    /// Another node has sent this message.
+    pub(crate) fn told_by_peer(
+        &mut self,
+        cx: &mut Context,
+        message: &Message,
+        scripts: &mut Scripts,
+    ) {
+        match &message.channel[..] {
+            WANTS_KEY_EVENTS => self.wanted_until_tick = cx.env.now_tick + KEY_EVENTS_TICKS,
+            SCRIPT_LOADED => drop(scripts.learn(&message.text)),
+            SCRIPTS_FLUSHED => scripts.forget(),
+            _ => drop(self.deliver(cx, message)),
+        }
+    }
+
+    /// Tells all nodes of a SCRIPT LOAD or FLUSH that had this reply here. A router does that through a node.
+    /// Says whether it did, so that `owner` gets that node's answer.
+    pub(crate) fn spread_scripts(
+        &mut self,
+        cx: &mut Context,
+        call: &Call<'_>,
+        stored: &[u8],
+        owner: Owner,
+    ) -> bool {
+        let (channel, text) = match call.spec.run {
+            _ if stored.starts_with(b"-") => return false,
+            Run::Node(NodeCommand::Script(ScriptCommand::Load)) => {
+                (SCRIPT_LOADED, call.args.get(2))
+            }
+            Run::Node(NodeCommand::Script(ScriptCommand::Flush)) => (SCRIPTS_FLUSHED, &b""[..]),
+            _ => return false,
+        };
+        if !cx.env.is_router() {
+            self.for_peers.push(Message::new(channel, text));
+            return false;
+        }
+
+        cx.send(call, kvorum_base::Slot::default(), owner);
+        true
+    }
+
+    /// Whether a client of any node wants to know what becomes of keys.
+    pub(crate) fn wants_key_events(&self, cx: &Context) -> bool {
+        cx.env.now_tick < self.wanted_until_tick || self.listeners.hears_of_keys()
+    }
+
+    pub(crate) fn ask_for_key_events(&mut self, cx: &Context) {
+        if !cx.env.is_router() && self.listeners.hears_of_keys() {
+            let wish = Message::new(WANTS_KEY_EVENTS, b"");
+            self.for_peers.push(wish);
+        }
+    }
+
+    /// Tells all listeners what has become of keys.
+    pub(crate) fn tell_of_keys(&mut self, cx: &mut Context, events: Vec<KeyEvent>) {
+        for KeyEvent { event, name } in events {
+            let (database, key) = parts_of(&name);
+            let of_key = [format!("__keyspace@{database}__:").as_bytes(), key].concat();
+            let of_event = format!("__keyevent@{database}__:{event}");
+            self.publish(cx, Message::new(&of_key, event.as_bytes()));
+            self.publish(cx, Message::new(of_event.as_bytes(), key));
+        }
+    }
+
+    /// Keeps the messages of a transaction until it has ended.
+    pub(crate) fn defer(&mut self, asked: Asked, messages: Vec<Message>) {
+        self.unsent.insert(asked.key(), messages);
+    }
+
+    pub(crate) fn has_deferred(&self, asked: Asked) -> bool {
+        self.unsent.contains_key(&asked.key())
+    }
+
+    pub(crate) fn listeners(&self) -> &Listeners {
+        &self.listeners
+    }
+}

@@ -1,0 +1,82 @@
+//! What becomes of sub-requests when their link breaks, falls silent, or leads to the wrong node.
+
+use super::Router;
+use super::table::{Class, Owner};
+use crate::env::Env;
+use crate::event::{Effect, LinkId};
+use crate::limits::{LINK_DOUBT_TICKS, LINK_SILENCE_TICKS};
+
+impl Router {
+    pub(crate) fn link_down(&mut self, env: &mut Env, id: LinkId, reason: &str) {
+        let lost = self.remote.link_down(env, id, reason);
+        self.routes_changed |= lost.is_some();
+        for (ticket, was_sent) in lost.into_iter().flatten() {
+            self.link_lost(env, ticket, was_sent);
+        }
+    }
+
+    /// A node has told its map.
+    pub(crate) fn follow_map(&mut self, env: &Env, has_changed: bool) {
+        if has_changed {
+            self.wake_all();
+            self.routes_changed = true;
+        }
+        // Also if nothing is new: it may have been known before a node fell silent.
+        self.remote
+            .indexes()
+            .for_each(|index| self.recall_astray(env, index));
+    }
+
+    /// The table of ranges has changed.
+    pub(crate) fn follow_ranges(&mut self) {
+        self.wake_all();
+        self.wait_queues.stir_all();
+        self.routes_changed = true;
+    }
+
+    /// Ends a link from this side.
+    pub(crate) fn hang_up(&mut self, env: &mut Env, index: u32, reason: &str) {
+        let id = self.remote[index].id;
+        env.effects.push(Effect::HangUp(id));
+        self.link_down(env, id, reason);
+    }
+
+    /// Recalls what a link has for slots that its node does not own: the backlog, and reads if the node says
+    /// nothing.
+    fn recall_astray(&mut self, env: &Env, index: u32) {
+        let link = &self.remote[index];
+        let is_silent = link.is_silent(env.now_tick, LINK_DOUBT_TICKS);
+        let handed = link.tickets().take_while(|_| is_silent);
+        let handed = handed.map(|(ticket, _)| (ticket, true));
+        for (ticket, is_handed) in handed.chain(link.backlog.iter().map(|ticket| (*ticket, false)))
+        {
+            if let Some(request) = self.table.holder(ticket)
+                && (!is_handed || request.class == Class::Read)
+                && !matches!(request.owner, Owner::Survey(_))
+                && self.remote.map.owner(request.target()) != Some(link.node)
+            {
+                self.table.recall(ticket.id);
+            }
+        }
+    }
+
+    pub(super) fn tick_links(&mut self, env: &mut Env) {
+        if !self.remote.are_needed {
+            return;
+        }
+        let now_tick = env.now_tick;
+        for index in self.remote.indexes() {
+            let link = &self.remote[index];
+            if link.is_silent(now_tick, LINK_SILENCE_TICKS) {
+                self.hang_up(env, index, "the node does not answer pending requests");
+            } else if link.is_silent(now_tick, LINK_DOUBT_TICKS) {
+                if self.remote.is_optional(link) {
+                    self.recall_astray(env, index);
+                }
+                // Its node may be stopped, and another one primary meanwhile.
+                self.remote.want_map();
+            }
+        }
+        self.remote.keep_in_touch(now_tick);
+    }
+}

@@ -1,0 +1,173 @@
+//! Whether an outcome goes to its owner, or the sub-request is sent again.
+//!
+//! A rejected one is sent again until its deadline. One that may have happened is sent again only if it is a
+//! read or has a session.
+
+use kvorum_base::ConnId;
+use kvorum_kv::Keys;
+
+use super::Router;
+use super::table::{Class, Id, Owner, SubRequest};
+use crate::backend::Ticket;
+use crate::env::Env;
+use crate::event::PortMode;
+use crate::limits::{ANSWER_GRACE_TICKS, REDIRECTS_AT_ONCE};
+use crate::outcome::{Outcome, Reason, Rejection};
+use crate::planted::Bug;
+
+const REDIRECTED: Rejection = Rejection::unavailable(
+    "CLUSTERDOWN the nodes send this request to each other; nothing was done",
+);
+const LATE: Rejection =
+    Rejection::unavailable("TRYAGAIN it was not answered in time; nothing was changed");
+const LINK_BROKE: Outcome<'_> = Outcome::Unknown(
+    b"UNKNOWN it may or may not have happened, now or later: the link to the node broke before it answered",
+);
+const UNANSWERED: Outcome<'_> = Outcome::Unknown(
+    b"UNKNOWN it may or may not have happened, now or later: no answer came in time",
+);
+
+impl Router {
+    /// The groups end the attempt of this number. `None` if its sub-request has gone on without it.
+    #[inline]
+    pub(crate) fn take_attempt(&mut self, number: u32) -> Option<(Ticket, &SubRequest)> {
+        let ticket = self
+            .at_groups
+            .take(number)
+            .expect("one answer for an attempt");
+        Some((ticket, self.table.holder(ticket)?))
+    }
+
+    /// Takes out that of a present ticket: a group is about to run it.
+    #[inline]
+    pub(crate) fn finish(&mut self, ticket: Ticket) -> SubRequest {
+        self.table.remove(ticket.id)
+    }
+
+    /// A back end has ended an attempt. Gives the sub-request if this outcome is for its owner.
+    pub(crate) fn answered(
+        &mut self,
+        env: &mut Env,
+        ticket: Ticket,
+        outcome: &Outcome<'_>,
+    ) -> Option<SubRequest> {
+        let (id, request) = (ticket.id, self.table.holder(ticket)?);
+        match (outcome, outcome.reason()) {
+            (_, Some(Reason::Moved(slot, address))) if request.mode == PortMode::Redis => {
+                let node = self.remote.node_at(address, false);
+                if let Owner::Manager(named) = &mut request.owner {
+                    *named = Some(node);
+                } else {
+                    env.counters.redirects += 1;
+                    self.remote.map.redirected(*slot, node, env.now_tick);
+                    // Where one slot has gone, its neighbours have often gone too.
+                    self.remote.want_map();
+                }
+                self.try_at_once(env, id, REDIRECTED);
+            }
+            (_, Some(Reason::RunAt(home))) => {
+                request.home = Some(*home);
+                self.try_at_once(env, id, REDIRECTED);
+            }
+            (Outcome::Rejected(rejection), Some(Reason::Unavailable)) => {
+                self.try_later(env, id, rejection.clone());
+            }
+            (Outcome::Unknown(text), _) if request.class != Class::Write => {
+                request.is_in_doubt |= request.class == Class::Once;
+                self.try_later(env, id, Rejection::new(Reason::Unavailable, *text));
+            }
+            _ => return Some(self.table.remove(id)),
+        }
+        None
+    }
+
+    /// The groups have changed nothing for an attempt, and want it sent again.
+    pub(crate) fn given_back(&mut self, env: &mut Env, number: u32) {
+        if let Some((ticket, _)) = self.take_attempt(number) {
+            self.try_at_once(env, ticket.id, Rejection::NO_PRIMARY);
+        }
+    }
+
+    fn try_at_once(&mut self, env: &mut Env, id: Id, rejection: Rejection) {
+        let request = &mut self.table[id];
+        request.redirects += 1;
+        if request.redirects > REDIRECTS_AT_ONCE || request.deadline_tick <= env.now_tick {
+            return self.try_later(env, id, rejection);
+        }
+        request.rejection.get_or_insert_with(|| rejection.into());
+        self.table.recall(id);
+    }
+
+    pub(super) fn try_later(&mut self, env: &mut Env, id: Id, rejection: Rejection) {
+        self.table.recall(id);
+        self.remote.want_map();
+        let request = &mut self.table[id];
+        if request.spec.keys == Keys::Burst {
+            // Only the members that need this shard are to wait.
+            return self.end(id, rejection);
+        }
+        request.rejection = Some(rejection.into());
+        if let Owner::Manager(node) = &mut request.owner {
+            // That node may be gone, and any other knows who leads now.
+            *node = None;
+        }
+        if request.deadline_tick <= env.now_tick {
+            return self.give_up(env, id);
+        }
+        self.table.park(id, env.now_tick);
+        env.counters.parked += 1;
+    }
+
+    /// The link of an attempt has broken, before or after its socket took the last byte.
+    pub(super) fn link_lost(&mut self, env: &Env, ticket: Ticket, was_sent: bool) {
+        let Some(request) = self.table.holder(ticket) else {
+            return;
+        };
+        if was_sent && request.class == Class::Write && !env.config.planted.has(Bug::UnknownResent)
+        {
+            return self.end(ticket.id, LINK_BROKE);
+        }
+        request.is_in_doubt |= was_sent && request.class == Class::Once;
+        self.table.recall(ticket.id);
+    }
+
+    /// What a back end has may still be answered for a while. A group ends what it has taken, and a cluster
+    /// client waits for that as long as it takes.
+    pub(super) fn give_up_overdue(&mut self, env: &mut Env) {
+        let overdue = self.table.select(|request| match request.is_handed() {
+            true => {
+                request.mode == PortMode::Redis
+                    && request.deadline_tick + ANSWER_GRACE_TICKS <= env.now_tick
+            }
+            false => request.deadline_tick <= env.now_tick,
+        });
+        overdue.into_iter().for_each(|id| self.give_up(env, id));
+    }
+
+    pub(crate) fn give_up_all(&mut self, env: &mut Env) {
+        for id in self.table.select(|_| true) {
+            self.give_up(env, id);
+        }
+    }
+
+    fn give_up(&mut self, env: &mut Env, id: Id) {
+        let request = &mut self.table[id];
+        if (request.is_handed() || request.is_in_doubt) && request.class != Class::Read {
+            return self.end(id, UNANSWERED);
+        }
+        let rejection = request.rejection.take().map_or(LATE, |last| *last);
+        env.counters.timeouts += 1;
+        self.end(id, rejection);
+    }
+
+    /// Ends all that may hold a command of this client, and have certainly not happened.
+    pub(crate) fn withdraw(&mut self, conn: ConnId, rejection: &Rejection) {
+        let unsent = self.table.select(|request| {
+            let may_be_own = request.asked.conn == conn || matches!(request.owner, Owner::Burst(_));
+            may_be_own && !request.is_handed() && !request.is_in_doubt
+        });
+        unsent
+            .into_iter()
+            .for_each(|id| self.end(id, rejection.clone()));
+    }
+}

@@ -1,0 +1,209 @@
+//! Which back end a sub-request goes to, and how it gets there.
+
+use kvorum_base::ConnId;
+use kvorum_kv::Operation;
+
+use super::Router;
+use super::table::{Id, Owner, Stage, SubRequest};
+use crate::backend::Via;
+use crate::backend::local::{Admission, Groups, Request};
+use crate::backend::remote::link::{Awaited, Way};
+use crate::connection::Clients;
+use crate::env::Env;
+use crate::event::PortMode;
+use crate::outcome::{Reason, Rejection};
+use crate::request::{Asked, Call, Origin, ReplyTo};
+
+const WITHDRAWN: Rejection =
+    Rejection::unavailable("TRYAGAIN the client waits no more; nothing was done");
+
+impl Router {
+    /// Sends all that are due. `waits_no_more` says whether a blocked client needs no further try.
+    pub(crate) fn send_due(
+        &mut self,
+        env: &mut Env,
+        clients: &mut Clients,
+        groups: &mut dyn Groups,
+        waits_no_more: impl Fn(ConnId) -> bool,
+    ) {
+        while let Some(id) = self.table.next_due() {
+            let SubRequest {
+                asked, owner, spec, ..
+            } = self.table[id];
+            if matches!(owner, Owner::Wait(_)) && waits_no_more(asked.conn)
+                || spec.is_read() && clients.get(asked.conn).is_none()
+            {
+                self.end(id, WITHDRAWN);
+                continue;
+            }
+            let via = self.back_end_for(env, id, groups);
+            match via.map_err(|why| Rejection::new(Reason::Unavailable, why)) {
+                Ok(Via::Groups) => self.send_to_groups(env, clients, id, groups),
+                Ok(via @ Via::Link(link)) => {
+                    let ticket = self.table.attempt(id, via);
+                    self.remote[link.index].backlog.push_back(ticket);
+                    self.pump_link(env, link.index);
+                }
+                Err(rejection) if matches!(owner, Owner::Survey(_)) => self.end(id, rejection),
+                Err(rejection) => self.try_later(env, id, rejection),
+            }
+        }
+    }
+
+    /// `Err`: why there is none now.
+    fn back_end_for(&mut self, env: &mut Env, id: Id, groups: &dyn Groups) -> Result<Via, String> {
+        let (request, now_tick) = (&mut self.table[id], env.now_tick);
+        request.range = env.ranges.range_of(request.spec, request.args.as_args());
+        let kind = (Way::of(request.spec), request.version);
+        if let Owner::Survey(node) = request.owner {
+            return self.remote.link_to(node, kind, now_tick).map(Via::Link);
+        }
+        if let Owner::Manager(Some(node)) = request.owner {
+            return match Some(node) == self.remote.own {
+                true => Ok(Via::Groups),
+                false => self.remote.link_to(node, kind, now_tick).map(Via::Link),
+            };
+        }
+        if request.mode != PortMode::Redis {
+            return Ok(Via::Groups);
+        }
+        if request.at_replica
+            && let Some(link) = self.remote.replica_link(request.target(), kind, now_tick)
+        {
+            env.counters.at_replicas += 1;
+            return Ok(Via::Link(link));
+        }
+        if groups.leads(request.target()) {
+            return Ok(Via::Groups);
+        }
+        match self.remote.to_ask(request.target())? {
+            node if Some(node) == self.remote.own => Ok(Via::Groups),
+            node => self.remote.link_to(node, kind, now_tick).map(Via::Link),
+        }
+    }
+
+    fn send_to_groups(
+        &mut self,
+        env: &mut Env,
+        clients: &mut Clients,
+        id: Id,
+        groups: &mut dyn Groups,
+    ) {
+        let ticket = self.table.attempt(id, Via::Groups);
+        let request = &self.table[id];
+        let (call, conn) = (request.call(&request.args), request.asked.conn);
+        let outcome = if let Owner::Post(number) = request.owner {
+            self.wait_queues.post((conn, number), &call, groups)
+        } else {
+            let seq = self.at_groups.push(ticket);
+            let to = ReplyTo::new(Asked { seq, ..call.asked }, Origin::SubRequest);
+            if let (Owner::Wait(number), None) = (request.owner, request.home) {
+                self.wait_queues
+                    .enter((conn, number), seq, call.spec, call.args);
+            }
+            let rejection = match self.admit(clients, to, &call, groups) {
+                Admission::Taken => return,
+                Admission::Refused(rejection) => rejection,
+                Admission::Later(text, _) if call.mode == PortMode::Redis => {
+                    Rejection::unavailable(text)
+                }
+                Admission::Later(..) => Rejection::NO_PRIMARY,
+                Admission::Answered(_) | Admission::Spread(_) | Admission::Alone => {
+                    unreachable!("a sub-request is taken for the request of a cluster client")
+                }
+            };
+            self.wait_queues.not_tried(to);
+            self.at_groups.take(seq);
+            rejection.into()
+        };
+        if let Some(request) = self.answered(env, ticket, &outcome) {
+            self.ended.push_back((request, outcome));
+        }
+    }
+
+    /// Makes the typed request of a call, and asks the groups to take it.
+    #[inline]
+    pub(crate) fn admit(
+        &self,
+        clients: &mut Clients,
+        to: ReplyTo,
+        call: &Call<'_>,
+        groups: &mut dyn Groups,
+    ) -> Admission {
+        let operation = match Operation::parse(call.spec, call.args) {
+            Ok(operation) => operation,
+            Err(refusal) => return Admission::error(refusal),
+        };
+        let mode = call.mode;
+        let client = clients.get_mut(to.conn);
+        let client = client.filter(|_| mode != PortMode::Redis);
+        let is_link = matches!(to.origin, Origin::OrderedLink | Origin::NumberedLink);
+        let is_readonly = client.as_ref().is_some_and(|client| client.is_readonly);
+        let request = Request {
+            to,
+            operation: &operation,
+            mode,
+            is_routed: is_link || mode == PortMode::Redis,
+            reads_at_replicas: is_readonly || mode == PortMode::Replica,
+            waits: self.wait_queues.trying(to).is_some(),
+            home: call.home,
+            was_held: call.was_held,
+            is_alone: client.as_ref().is_some_and(|client| {
+                client.awaits == Some(to.seq) && client.connection.is_next(to.seq)
+            }),
+            deadline_tick: call.deadline_tick,
+        };
+        let order = client.filter(|_| !is_link).map(|client| {
+            if client.connection.outstanding() == 1 {
+                client.order.reads.clear();
+            }
+            &mut client.order
+        });
+        groups.submit(&request, order)
+    }
+
+    /// Puts on a link what waits for it, as far as it has room.
+    pub(crate) fn pump_link(&mut self, env: &mut Env, index: u32) {
+        let wants_calls = self.remote.wants_calls;
+        let link = self.remote.touch(index);
+        while link.has_room()
+            && let Some(ticket) = link.backlog.pop_front()
+        {
+            let Some(request) = self.table.holder(ticket) else {
+                continue;
+            };
+            request.stage = Stage::Sent {
+                via: Via::Link(link.id),
+                is_handed: true,
+            };
+            link.ask_for_calls(wants_calls, env.now_tick);
+            let args = request.args.as_args();
+            let words = match (request.home, request.owner) {
+                (Some(home), _) => &args.behind(&["KVORUM.LINK", "AT", &home.to_string()]),
+                (_, Owner::Wait(number)) => &args.behind(&["KVORUM.AWAIT", &number.to_string()]),
+                (_, Owner::Post(number)) => {
+                    &args.behind(&["KVORUM.AWAIT", &number.to_string(), "POST"])
+                }
+                _ => &request.args,
+            };
+            link.put(
+                words.as_args().iter(),
+                Awaited::Request(ticket, request.spec),
+                env.now_tick,
+            );
+            env.counters.sent += 1;
+        }
+    }
+
+    /// Takes a waiter out of the wait queues of a back end.
+    pub(crate) fn leave_queue(&mut self, env: &Env, at: Option<Via>, conn: ConnId, number: u64) {
+        match at {
+            Some(Via::Link(link)) if self.remote.link(link).is_some_and(|link| link.is_up()) => {
+                let (link, number) = (self.remote.touch(link.index), number.to_string());
+                link.put_text(&["KVORUM.AWAIT", &number], Awaited::Nobody, env.now_tick);
+            }
+            Some(Via::Groups) => self.wait_queues.leave((conn, number)),
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,294 @@
+//! The sub-requests that are on their way.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::ops::{Index, IndexMut};
+
+use kvorum_base::Slot;
+use kvorum_kv::{Keys, Spec};
+use kvorum_resp::{ArgsBuf, Version};
+
+use crate::backend::remote::map::NodeAt;
+use crate::backend::{Ticket, Via};
+use crate::event::PortMode;
+use crate::limits::BACK_OFF_TICKS_MAX;
+use crate::outcome::Rejection;
+use crate::request::{Asked, Call};
+
+/// A sub-request's place in the table; used again after its end.
+pub(super) type Id = u32;
+
+/// What may be done with a sub-request that was handed over and has no answer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Class {
+    /// Send it again: a second time changes nothing.
+    Read,
+    /// Send it again: the shard knows whether it happened.
+    Once,
+    /// Only say so: it may have happened.
+    Write,
+}
+
+/// Who gets the answer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Owner {
+    Client,
+    /// The client, whose message it is; so many clients of this router hear it.
+    Message {
+        heard: u64,
+    },
+    Watch,
+    /// A request that was split, as its part of this number.
+    Part(u32),
+    Sweep,
+    /// A request for keys in order.
+    InOrder,
+    /// A change of the catalog, and the node that was named as the shard manager's primary.
+    Manager(Option<NodeAt>),
+    /// A question to all nodes, as its part for this one.
+    Survey(NodeAt),
+    /// The client that waits for keys under this number.
+    Wait(u64),
+    /// Its post of this number at a key of another slot.
+    Post(u64),
+    /// A request over several slots that went as a whole, and is split if it cannot be one step.
+    Whole,
+    /// The pipelines whose members are in the burst of this number.
+    Burst(u64),
+    /// The burst of reads of this number, as one of its parts.
+    Reads(u64, u32),
+    Nobody,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Stage {
+    /// About to be sent.
+    Due,
+    /// At a back end: handed over, or in the backlog of its link.
+    Sent { via: Via, is_handed: bool },
+    /// Rejected, and to be sent again at this tick.
+    Parked(u64),
+}
+
+/// What one shard can answer: a burst, a request, or a part of one. It has a copy of its words, since it may
+/// have to be sent again.
+#[derive(Debug)]
+pub(crate) struct SubRequest {
+    pub(crate) asked: Asked,
+    pub(crate) mode: PortMode,
+    pub(crate) slot: Slot,
+    /// Where it is sent instead: see [`crate::Reason::RunAt`].
+    pub(crate) home: Option<Slot>,
+    /// The slot of its key's range, by the table at its last sending.
+    pub(super) range: Option<Slot>,
+    pub(crate) owner: Owner,
+    pub(crate) spec: &'static Spec,
+    pub(crate) args: ArgsBuf,
+    pub(crate) version: Version,
+    pub(crate) class: Class,
+    /// A replica may answer it, and has not failed to.
+    pub(crate) at_replica: bool,
+    pub(crate) deadline_tick: u64,
+    pub(super) stage: Stage,
+    attempt: u64,
+    /// How often it was sent elsewhere since it last had to wait, and how often it had to.
+    pub(super) redirects: u32,
+    waits: u32,
+    /// An earlier attempt may have happened.
+    pub(super) is_in_doubt: bool,
+    /// What its client is told at the deadline.
+    pub(super) rejection: Option<Box<Rejection>>,
+}
+
+impl SubRequest {
+    /// A sub-request of this request, with these words.
+    pub(crate) fn new(call: &Call<'_>, args: ArgsBuf, slot: Slot, owner: Owner) -> Self {
+        let class = match call.spec.keys {
+            Keys::Wrapped { .. } => Class::Once,
+            _ if matches!(owner, Owner::Post(_)) || kvorum_kv::is_repeatable(call.spec) => {
+                Class::Read
+            }
+            _ if call.spec.is_write() || call.spec.is_message() => Class::Write,
+            _ => Class::Read,
+        };
+        Self {
+            asked: call.asked,
+            mode: call.mode,
+            slot,
+            owner,
+            spec: call.spec,
+            args,
+            version: Version::Resp2,
+            class,
+            home: None,
+            range: None,
+            at_replica: false,
+            deadline_tick: call.deadline_tick,
+            stage: Stage::Due,
+
+            attempt: 0,
+            redirects: 0,
+            waits: 0,
+            is_in_doubt: false,
+            rejection: None,
+        }
+    }
+
+    /// The request that it is, with these words.
+    pub(crate) fn call<'a>(&self, args: &'a ArgsBuf) -> Call<'a> {
+        Call {
+            asked: self.asked,
+            mode: self.mode,
+            spec: self.spec,
+            args: args.as_args(),
+            deadline_tick: self.deadline_tick,
+            was_held: self.waits > 0,
+            home: self.home,
+        }
+    }
+
+    /// The slot whose owner gets it.
+    pub(crate) fn target(&self) -> Slot {
+        self.home.or(self.range).unwrap_or(self.slot)
+    }
+
+    pub(super) fn is_handed(&self) -> bool {
+        matches!(
+            self.stage,
+            Stage::Sent {
+                is_handed: true,
+                ..
+            }
+        )
+    }
+
+    pub(crate) fn via(&self) -> Option<Via> {
+        match self.stage {
+            Stage::Sent { via, .. } => Some(via),
+            Stage::Due | Stage::Parked(_) => None,
+        }
+    }
+}
+
+/// Invariant: each one is due, parked or at a back end.
+#[derive(Debug, Default)]
+pub(super) struct Table {
+    places: Vec<Option<SubRequest>>,
+    free: Vec<Id>,
+    due: VecDeque<Id>,
+    parked: BTreeSet<(u64, Id)>,
+    attempts: u64,
+    bytes: usize,
+}
+
+impl Table {
+    pub(super) fn push(&mut self, request: SubRequest) {
+        let id = self.free.pop().unwrap_or_else(|| {
+            self.places.push(None);
+            self.places.len() as Id - 1
+        });
+        self.bytes += request.args.memory_bytes();
+        self.places[id as usize] = Some(request);
+        self.due.push_back(id);
+    }
+
+    pub(super) fn has_due(&self) -> bool {
+        !self.due.is_empty()
+    }
+
+    pub(super) fn next_due(&mut self) -> Option<Id> {
+        let is_due =
+            |id: &Id| matches!(&self.places[*id as usize], Some(one) if one.stage == Stage::Due);
+        std::iter::from_fn(|| self.due.pop_front()).find(is_due)
+    }
+
+    /// One goes to a back end.
+    pub(super) fn attempt(&mut self, id: Id, via: Via) -> Ticket {
+        self.attempts += 1;
+        let (attempt, is_handed) = (self.attempts, via == Via::Groups);
+        (self[id].attempt, self[id].stage) = (attempt, Stage::Sent { via, is_handed });
+        Ticket { id, attempt }
+    }
+
+    /// That of a ticket, unless it has ended or was recalled.
+    pub(super) fn holder(&mut self, ticket: Ticket) -> Option<&mut SubRequest> {
+        let request = self.places[ticket.id as usize].as_mut();
+        request.filter(|request| request.attempt == ticket.attempt && request.via().is_some())
+    }
+
+    /// Has one sent again, to a primary.
+    pub(super) fn recall(&mut self, id: Id) {
+        (self[id].stage, self[id].at_replica) = (Stage::Due, false);
+        self.due.push_back(id);
+    }
+
+    /// Lets one wait for a while: twice as long each time.
+    pub(super) fn park(&mut self, id: Id, now_tick: u64) {
+        let request = &mut self[id];
+        let until_tick = now_tick + (1 << request.waits.min(10)).min(BACK_OFF_TICKS_MAX);
+        request.waits += 1;
+        (request.redirects, request.stage) = (0, Stage::Parked(until_tick));
+        self.parked.insert((until_tick, id));
+    }
+
+    /// Has the sub-requests sent again that were parked until this tick at most.
+    pub(super) fn wake(&mut self, tick: u64) {
+        while let Some((until_tick, id)) = self.parked.first().copied()
+            && until_tick <= tick
+        {
+            self.parked.pop_first();
+            self[id].stage = Stage::Due;
+            self.due.push_back(id);
+        }
+    }
+
+    pub(super) fn remove(&mut self, id: Id) -> SubRequest {
+        let request = self.places[id as usize].take().expect("a sub-request");
+        self.free.push(id);
+        self.bytes -= request.args.memory_bytes();
+        if let Stage::Parked(until_tick) = request.stage {
+            self.parked.remove(&(until_tick, id));
+        }
+        request
+    }
+
+    pub(super) fn select(&self, is_meant: impl Fn(&SubRequest) -> bool) -> Vec<Id> {
+        let used = (0..)
+            .zip(&self.places)
+            .filter_map(|(id, place)| Some((id, place.as_ref()?)));
+        used.take(self.len())
+            .filter_map(|(id, request)| is_meant(request).then_some(id))
+            .collect()
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.places.len() - self.free.len()
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn check(&self) {
+        for id in self.select(|request| request.via().is_none()) {
+            let is_listed = match self[id].stage {
+                Stage::Parked(tick) => self.parked.contains(&(tick, id)),
+                _ => self.due.contains(&id),
+            };
+            assert!(is_listed, "{:?} is forgotten", self[id]);
+        }
+    }
+}
+
+impl Index<Id> for Table {
+    type Output = SubRequest;
+
+    fn index(&self, id: Id) -> &SubRequest {
+        self.places[id as usize].as_ref().expect("a sub-request")
+    }
+}
+
+impl IndexMut<Id> for Table {
+    fn index_mut(&mut self, id: Id) -> &mut SubRequest {
+        self.places[id as usize].as_mut().expect("a sub-request")
+    }
+}

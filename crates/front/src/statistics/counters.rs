@@ -1,0 +1,53 @@
+//! What is counted of a front end as a whole.
+
+use crate::event::Process;
+
+/// What has been counted since the start.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Counters {
+    /// Requests of clients.
+    pub commands: u64,
+    /// Bytes from clients.
+    pub input_bytes: u64,
+    /// Requests and parts of requests sent to nodes, each attempt counted.
+    pub sent: u64,
+    /// Those of them that went to replicas.
+    pub at_replicas: u64,
+    /// Redirects followed.
+    pub redirects: u64,
+    /// Times that a request had to wait after a refusal, or for a node that cannot be reached.
+    pub parked: u64,
+    /// Requests that were split.
+    pub splits: u64,
+    /// Requests over the whole keyspace.
+    pub sweeps: u64,
+    /// Requests, and parts, whose outcome is unknown.
+    pub unknown: u64,
+    /// Requests, and parts, that were refused since they were not done in time.
+    pub timeouts: u64,
+    /// Maps of the cluster that were learnt.
+    pub maps: u64,
+    /// Links that broke.
+    pub links_broken: u64,
+}
+
+/// What needs a memory to be told.
+#[derive(Default, Debug)]
+pub(crate) struct Rates {
+    pub(crate) memory_bytes_peak: u64,
+    /// Commands, bytes from clients and bytes to them: in the last full second, and up to its end.
+    pub(crate) per_second: [u64; 3],
+    totals: [u64; 3],
+}
+
+impl Rates {
+    pub(crate) fn second(&mut self, counters: &Counters, process: &Process) {
+        let totals = [
+            counters.commands,
+            counters.input_bytes,
+            process.output_bytes,
+        ];
+        self.per_second = std::array::from_fn(|at| totals[at].saturating_sub(self.totals[at]));
+        self.totals = totals;
+    }
+}

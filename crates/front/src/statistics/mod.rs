@@ -1,0 +1,412 @@
+//! What is counted of commands: how often, with what outcome, and how long they took.
+//!
+//! A core has no clock, and to look at one for each command would cost more than some commands do. So the
+//! shell looks twice a turn, however much is in it: when a wait for sockets is over, before it hands in what
+//! they delivered, and when the replies of the turn are written. Each look is handed in as a *moment*. A
+//! request has come at the moment before its bytes, and is answered at the one behind its reply: that is
+//! the time from socket to socket, waiting for its turn included.
+//!
+//! What was done in a turn is gathered in rows of equal stamps, one after the other: a turn of five hundred
+//! SETs that were ready together is one row, and goes into the histogram as one. So counting costs a
+//! command one comparison and one addition.
+
+pub(crate) mod counters;
+pub(crate) mod slow;
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+use kvorum_kv::command::table;
+use kvorum_kv::{NodeCommand, Run, Spec};
+use kvorum_resp::{Args, Outcome as ReplyKind, Reason};
+
+use slow::SlowLog;
+
+/// Rows of a turn that are kept. More are put into the histograms before the turn is over.
+const ROWS_MAX: usize = 4096;
+
+/// Codes of errors beyond the known ones that are counted by name, as in Redis: scripts make up their own.
+const CODES_MAX: usize = 128;
+
+/// What a request is counted as: which command it is, and when it came.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Stamp {
+    /// In microseconds. Wraps after 71 minutes; no request takes as long.
+    since_us: u32,
+    /// Its number in the table of commands; 0 for what is no command.
+    command: u16,
+}
+
+/// How often numbers were how large, by powers of two.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Powers {
+    /// The number at place `i` is of those that were at most `2^i` and more than half of that; the last
+    /// place has all that were larger, too.
+    pub counts: [u64; Self::PLACES],
+    /// All of them added.
+    pub sum: u64,
+}
+
+impl Powers {
+    /// Up to 16 million: 16 seconds in microseconds.
+    pub const PLACES: usize = 25;
+
+    /// Notes a number that came so often.
+    pub fn note(&mut self, number: u64, times: u64) {
+        let place = (u64::BITS - number.saturating_sub(1).leading_zeros()) as usize;
+        self.counts[place.min(Self::PLACES - 1)] += times;
+        self.sum += number * times;
+    }
+
+    /// How many were noted.
+    #[must_use]
+    pub fn count(&self) -> u64 {
+        self.counts.iter().sum()
+    }
+
+    /// Adds what another has.
+    pub fn add(&mut self, other: &Self) {
+        for (count, more) in self.counts.iter_mut().zip(other.counts) {
+            *count += more;
+        }
+        self.sum += other.sum;
+    }
+
+    /// A number that is not exceeded by so many of a thousand; at most twice the least such.
+    #[must_use]
+    pub fn quantile(&self, per_mille: u64) -> u64 {
+        let wanted = (self.count() * per_mille).div_ceil(1000).max(1);
+        let mut below = 0;
+        let place = self.counts.iter().position(|count| {
+            below += count;
+            below >= wanted
+        });
+        place.map_or(0, |place| 1 << place)
+    }
+}
+
+/// What a command does with the keyspace.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
+pub enum Class {
+    /// It reads.
+    Read,
+    /// It goes through the log.
+    Write,
+    /// Neither: it is about the connection, the server or the cluster.
+    #[default]
+    Other,
+}
+
+impl Class {
+    /// Its name.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Read => "read",
+            Self::Write => "write",
+            Self::Other => "other",
+        }
+    }
+
+    fn of(spec: &Spec) -> Self {
+        match spec.run {
+            Run::Read(_) | Run::Long(_) => Self::Read,
+            Run::Write { .. } | Run::Node(NodeCommand::Exec) => Self::Write,
+            _ => Self::Other,
+        }
+    }
+}
+
+/// A command, as it was counted.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct CommandStatus {
+    /// Its name in lower case; "other" for what is no command.
+    pub name: &'static str,
+    /// What it does with the keyspace.
+    pub class: Class,
+    /// How often it was done.
+    pub done: u64,
+    /// How often it was refused: it did not happen.
+    pub refused: u64,
+    /// How many of those times it was run, and answered with an error of its own.
+    pub failed: u64,
+    /// How often its arguments were too few or too many. Those are among the refusals of "other".
+    pub malformed: u64,
+    /// How often its outcome was unknown.
+    pub unknown: u64,
+    /// How long it took where it was done, in microseconds.
+    pub took_us: Powers,
+}
+
+/// All that is counted of commands.
+#[derive(Default, Debug)]
+pub(crate) struct Statistics {
+    now_us: u32,
+    /// By number.
+    commands: Vec<Option<Box<CommandStatus>>>,
+    /// By [`Reason`].
+    refusals: [u64; Reason::ALL.len()],
+    /// Those of [`Reason::Other`] by their first word.
+    codes: BTreeMap<String, u64>,
+    /// What was done since the last moment: stamps that follow each other, and how often each came.
+    rows: Vec<(Stamp, u64)>,
+    /// See [`crate::Front::take_latency`].
+    pub(crate) latency: (u64, u64),
+    /// What took long.
+    pub(crate) slow: SlowLog,
+}
+
+impl Statistics {
+    /// So late it is: behind the replies of a turn, or before what sockets have delivered.
+    pub(crate) fn moment(&mut self, now_us: u32) {
+        self.now_us = now_us;
+        self.settle();
+    }
+
+    /// What a request of this command is counted as that comes now.
+    #[inline]
+    pub(crate) fn stamp(&self, spec: &Spec) -> Stamp {
+        Stamp {
+            since_us: self.now_us,
+            command: table::number(spec),
+        }
+    }
+
+    /// A request was answered.
+    #[inline]
+    pub(crate) fn answered(&mut self, stamp: Stamp, outcome: ReplyKind) {
+        if let ReplyKind::Error(reason) = outcome {
+            return self.failed(stamp, reason);
+        }
+        match self.rows.last_mut() {
+            Some((last, count)) if *last == stamp => *count += 1,
+            _ => self.begin_row(stamp),
+        }
+    }
+
+    fn begin_row(&mut self, stamp: Stamp) {
+        if self.rows.len() >= ROWS_MAX {
+            self.settle();
+        }
+        self.rows.push((stamp, 1));
+    }
+
+    fn failed(&mut self, stamp: Stamp, reason: Reason) {
+        use Reason::{Err, ExecAbort, NoProto, Other, SessionLimit, WrongPass, WrongType};
+        self.refusals[reason as usize] += 1;
+        let counted = counted(&mut self.commands, stamp);
+        match reason {
+            Reason::Unknown => counted.unknown += 1,
+            _ => counted.refused += 1,
+        }
+        let was_run = matches!(
+            reason,
+            Err | ExecAbort | NoProto | Other | SessionLimit | WrongPass | WrongType
+        );
+        counted.failed += u64::from(was_run);
+    }
+
+    /// A request was refused before it was run.
+    pub(crate) fn rejected(&mut self, stamp: Stamp, args: Args<'_>, text: &[u8]) {
+        self.refusals[Reason::of(text) as usize] += 1;
+        counted(&mut self.commands, stamp).refused += 1;
+        if let Some(spec) = table::of_request(args).filter(|_| stamp.command == 0) {
+            let stamp = self.stamp(spec);
+            counted(&mut self.commands, stamp).malformed += 1;
+        }
+    }
+
+    /// An error begins with a word that is not among the known ones.
+    #[cold]
+    pub(crate) fn note_code(&mut self, code: &str) {
+        if self.codes.len() < CODES_MAX || self.codes.contains_key(code) {
+            *self.codes.entry(code.to_owned()).or_default() += 1;
+        }
+    }
+
+    /// The lines of INFO's section "errorstats".
+    pub(crate) fn put_errorstats(&self, text: &mut String) {
+        let mut all: BTreeMap<&str, u64> = self.refusals().into_iter().collect();
+        for (code, count) in &self.codes {
+            *all.entry(code).or_default() += count;
+            *all.entry(Reason::Other.word()).or_default() -= count;
+        }
+        for (code, count) in all.iter().filter(|(_, count)| **count > 0) {
+            let _ = write!(text, "errorstat_{code}:count={count}\r\n");
+        }
+    }
+
+    fn settle(&mut self) {
+        for (stamp, count) in self.rows.drain(..) {
+            let counted = counted(&mut self.commands, stamp);
+            let took_us = self.now_us.wrapping_sub(stamp.since_us);
+            counted.done += count;
+            counted.took_us.note(u64::from(took_us), count);
+            self.slow.note(stamp.command, took_us, count);
+            let is_prompt = |spec: &Spec| Class::of(spec) != Class::Other && spec.waits.is_none();
+            if table::numbered(stamp.command).is_some_and(is_prompt) {
+                self.latency.0 += count;
+                self.latency.1 = self.latency.1.saturating_add(count * u64::from(took_us));
+            }
+        }
+    }
+
+    /// Error replies since the start.
+    pub(crate) fn errors(&self) -> u64 {
+        self.refusals.iter().sum()
+    }
+
+    /// Error replies by their first word, where there were any.
+    pub(crate) fn refusals(&self) -> Vec<(&'static str, u64)> {
+        let all = Reason::ALL.iter().map(|reason| reason.word());
+        let all = all.zip(self.refusals);
+        all.filter(|(_, count)| *count > 0).collect()
+    }
+
+    /// The commands that were asked for, in the order of their names. What was done in the turn that is not
+    /// over is not among it. Subcommands that are not about keys are added up under their command.
+    pub(crate) fn commands(&self) -> Vec<CommandStatus> {
+        let mut commands = self.named_by(reported_name);
+        commands.dedup_by(|other, sum| {
+            let is_same = other.name == sum.name;
+            if is_same {
+                sum.done += other.done;
+                sum.refused += other.refused;
+                sum.failed += other.failed;
+                sum.malformed += other.malformed;
+                sum.unknown += other.unknown;
+                sum.took_us.add(&other.took_us);
+            }
+            is_same
+        });
+        commands
+    }
+
+    /// The same with each subcommand by itself.
+    pub(crate) fn named_by(&self, name: fn(&'static Spec) -> &'static str) -> Vec<CommandStatus> {
+        let mut commands = Vec::new();
+        for (number, counted) in self.commands.iter().enumerate() {
+            let spec = table::numbered(number as u16);
+            commands.extend(counted.as_deref().map(|counted| CommandStatus {
+                name: spec.map_or("other", name),
+                class: spec.map_or(Class::Other, Class::of),
+                ..counted.clone()
+            }));
+        }
+        commands.sort_by_key(|command| command.name);
+        commands
+    }
+}
+
+/// The name under which metrics, INFO and SLOWLOG report a command.
+pub(crate) fn reported_name(spec: &'static Spec) -> &'static str {
+    match spec.name.split_once('|') {
+        Some((command, _)) if !spec.is_of_shards() => command,
+        _ => spec.name,
+    }
+}
+
+fn counted(commands: &mut Vec<Option<Box<CommandStatus>>>, stamp: Stamp) -> &mut CommandStatus {
+    commands.resize(table::NUMBERS, None);
+    commands[usize::from(stamp.command)].get_or_insert_default()
+}
+
+/// The lines of INFO's section "commandstats".
+pub(crate) fn put_commandstats(commands: &[CommandStatus], text: &mut String) {
+    for command in commands {
+        let calls = command.done + command.failed + command.unknown;
+        let took_us = command.took_us.sum;
+        let _ = write!(
+            text,
+            "cmdstat_{}:calls={calls},usec={took_us},usec_per_call={:.2},rejected_calls={},\
+             failed_calls={}\r\n",
+            command.name,
+            took_us as f64 / calls.max(1) as f64,
+            command.refused - command.failed + command.malformed,
+            command.failed + command.unknown
+        );
+    }
+}
+
+/// The lines of INFO's section "latencystats".
+pub(crate) fn put_latencystats(commands: &[CommandStatus], text: &mut String) {
+    for command in commands.iter().filter(|command| command.done > 0) {
+        let [p50, p99, p999] = [500, 990, 999].map(|part| command.took_us.quantile(part));
+        let _ = write!(
+            text,
+            "latency_percentiles_usec_{}:p50={p50}.000,p99={p99}.000,p99.9={p999}.000\r\n",
+            command.name
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn spec(name: &str) -> &'static Spec {
+        table::lookup(name.as_bytes()).expect("a command")
+    }
+
+    #[test]
+    fn a_command_takes_from_the_moment_before_it_to_the_one_behind_its_reply() {
+        let mut statistics = Statistics::default();
+        // Across the wrap of the clock.
+        statistics.moment(u32::MAX - 9);
+        let (get, set) = (statistics.stamp(spec("GET")), statistics.stamp(spec("set")));
+        for _ in 0..3 {
+            statistics.answered(get, ReplyKind::Value);
+        }
+        statistics.moment(90);
+        statistics.answered(set, ReplyKind::Value);
+        statistics.answered(set, ReplyKind::Error(Reason::Unknown));
+        statistics.answered(get, ReplyKind::Error(Reason::Moved));
+        statistics.moment(1990);
+        let [get, set] = &statistics.commands()[..] else {
+            panic!("two commands");
+        };
+        assert_eq!((get.name, get.class), ("get", Class::Read));
+        assert_eq!((get.done, get.refused, get.unknown), (3, 1, 0));
+        assert_eq!((get.took_us.counts[7], get.took_us.sum), (3, 300));
+        assert_eq!((set.done, set.refused, set.unknown), (1, 0, 1));
+        assert_eq!((set.took_us.counts[11], set.took_us.sum), (1, 2000));
+        assert_eq!(statistics.refusals(), [("MOVED", 1), ("UNKNOWN", 1)]);
+        assert_eq!(statistics.errors(), 2);
+    }
+
+    #[test]
+    fn without_moments_nothing_piles_up() {
+        let mut statistics = Statistics::default();
+        let stamps = [statistics.stamp(spec("get")), statistics.stamp(spec("set"))];
+        for number in 0..3 * ROWS_MAX {
+            statistics.answered(stamps[number % 2], ReplyKind::Value);
+        }
+        assert!(statistics.rows.len() <= ROWS_MAX);
+    }
+
+    #[test]
+    fn places_are_powers_of_two_and_quantiles_their_ends() {
+        let mut powers = Powers::default();
+        for (number, place) in [
+            (0, 0),
+            (1, 0),
+            (2, 1),
+            (3, 2),
+            (4, 2),
+            (5, 3),
+            (u32::MAX, 24),
+        ] {
+            let before = powers.counts[place];
+            powers.note(u64::from(number), 1);
+            assert_eq!(powers.counts[place], before + 1, "{number}");
+        }
+        let mut powers = Powers::default();
+        powers.note(100, 990);
+        powers.note(5000, 10);
+        assert_eq!(
+            [500, 990, 999].map(|part| powers.quantile(part)),
+            [128, 128, 8192]
+        );
+        assert_eq!(Powers::default().quantile(500), 0);
+    }
+}

@@ -1,0 +1,308 @@
+//! The events of a turn: which part gets each, and how the parts go on at its end.
+
+use kvorum_base::ConnId;
+
+use crate::backend::Via;
+use crate::backend::local::Groups;
+use crate::backend::remote::life::Heard;
+use crate::backend::remote::{EAR, wire};
+use crate::blocking::End;
+use crate::connection::profile::Profile;
+use crate::context::Context;
+use crate::event::{Effect, Event, LinkId, PortMode};
+use crate::front::Front;
+use crate::limits::STOP_GRACE_TICKS;
+use crate::outcome::Rejection;
+use crate::settings::Setting;
+
+impl Front {
+    /// Takes an event in. Deterministic: the same events give the same [`Self::effects`].
+    pub fn step(&mut self, event: Event<'_>, groups: &mut dyn Groups) {
+        match event {
+            Event::Opened {
+                conn,
+                address,
+                local_address,
+                mode,
+            } => {
+                self.opened(Profile::new(
+                    conn,
+                    mode,
+                    (address, local_address),
+                    self.cx.env.now_tick,
+                ));
+            }
+            Event::Certified { conn, name } => self.acl.certify(&mut self.cx, conn, name),
+            Event::UsersFile { conn, done } => self.file_is_done(conn, done),
+            Event::Closed { conn } => self.closed(conn),
+            Event::Ended { conn } => {
+                if let Some(client) = self.cx.clients.touch(conn) {
+                    client.has_ended = true;
+                    // Most often the client has gone, and an element that is popped for it would be lost.
+                    self.blocking.end_wait(&mut self.cx, conn, End::TimeOver);
+                }
+            }
+            Event::Bytes { conn, data } => {
+                self.cx.env.counters.input_bytes += data.len() as u64;
+                self.take_input(conn, data, groups);
+            }
+            Event::Drained { conn } => {
+                if let Some(client) = self.cx.clients.touch(conn) {
+                    client.backlog.is_choked = false;
+                    self.cx.clients.resumed.insert(conn);
+                }
+            }
+            Event::LinkUp { link } => self.cx.router.remote.link_up(&self.cx.env, link),
+            Event::LinkDown { link, reason } => {
+                self.cx.router.link_down(&mut self.cx.env, link, reason);
+            }
+            Event::LinkBytes { link, data } => self.link_bytes(link, data),
+            Event::LinkDrained { link } => self.cx.router.pump_link(&mut self.cx.env, link.index),
+            Event::Tick => self.tick(),
+            Event::Moment(now_us) => self.cx.clients.statistics.moment(now_us),
+            Event::Wall(wall) => {
+                (self.cx.env.wall, self.cx.clients.statistics.slow.now) = (wall, wall);
+            }
+            Event::Process(process) => {
+                self.rates.memory_bytes_peak =
+                    self.rates.memory_bytes_peak.max(process.memory_bytes);
+                self.cx.env.process = process;
+            }
+            Event::Shutdown => self.shut_down(),
+            Event::EndOfTurn => {
+                self.advance(groups);
+                self.flush();
+                self.maybe_stop();
+            }
+        }
+        self.settle();
+    }
+
+    /// Whether answers have made work for [`Self::advance`] that should not wait for the next event.
+    #[must_use]
+    pub fn has_work(&self) -> bool {
+        !self.cx.clients.resumed.is_empty()
+            || self.pipelines.has_work()
+            || self.cx.router.has_work()
+    }
+
+    /// Brings all requests as far as they get without an answer from a back end.
+    pub fn advance(&mut self, groups: &mut dyn Groups) {
+        while self.cx.clients.retries_held || self.has_work() {
+            if std::mem::take(&mut self.cx.clients.retries_held) {
+                for conn in std::mem::take(&mut self.cx.clients.holding) {
+                    self.resume(conn, true, groups);
+                }
+            }
+            self.wake_waiters(groups);
+            let Context {
+                env,
+                clients,
+                router,
+            } = &mut self.cx;
+            router.remote.wants_calls = self.monitors.has_clients();
+            router.send_due(env, clients, groups, |conn| self.blocking.is_over(conn));
+            self.settle();
+            while let Some(conn) = self.cx.clients.resumed.pop_first() {
+                self.resume(conn, false, groups);
+            }
+            self.send_pipelines(groups);
+        }
+    }
+
+    /// Has the waiters tried again that can be served now, and those whose shard is led elsewhere.
+    fn wake_waiters(&mut self, groups: &dyn Groups) {
+        if std::mem::take(&mut self.cx.router.routes_changed) {
+            self.blocking.move_waits(&mut self.cx);
+        }
+        for (conn, number) in self.cx.router.wait_queues.take_woken(&self.cx.env, groups) {
+            match self.cx.clients.is_link(conn) {
+                true => self
+                    .cx
+                    .clients
+                    .push_on_link(conn, wire::READY, |replies| replies.integer(number as i64)),
+                false => self.blocking.woken(&mut self.cx, Via::Groups, number),
+            }
+        }
+    }
+
+    fn link_bytes(&mut self, id: LinkId, data: &[u8]) {
+        let Some(link) = self.cx.router.remote.link(id) else {
+            return;
+        };
+        link.heard_tick = self.cx.env.now_tick;
+        let mut reader = std::mem::take(&mut link.reader);
+        let read = reader.read(data, |reply| {
+            let heard = self
+                .cx
+                .router
+                .remote
+                .replied(&mut self.cx.env, id.index, reply)?;
+            self.take_heard(id, heard);
+            Ok(())
+        });
+        let Context { env, router, .. } = &mut self.cx;
+        router.remote[id.index].reader = reader;
+        match read {
+            Ok(()) => router.pump_link(env, id.index),
+            Err(reason) => router.hang_up(env, id.index, &reason),
+        }
+    }
+
+    fn take_heard(&mut self, link: LinkId, heard: Heard<'_>) {
+        match heard {
+            Heard::Nothing => return,
+            Heard::Outcome(ticket, outcome) => self.attempt_ended(ticket, &outcome),
+            Heard::Opened if link.index == EAR => self.pubsub.hear_anew(&mut self.cx),
+            Heard::Opened => self.cx.router.wake_all(),
+            Heard::Map { has_changed } => self.cx.router.follow_map(&self.cx.env, has_changed),
+            Heard::Ready(number) => self.blocking.woken(&mut self.cx, Via::Link(link), number),
+            Heard::Catalog(encoded) => self.hear_catalog(encoded),
+            Heard::Ranges(report) => self.hear_ranges(report),
+            Heard::Called(line) => {
+                self.monitors
+                    .show(&mut self.cx, None, &String::from_utf8_lossy(line));
+            }
+            Heard::Published(word, rest) => _ = self.pubsub.heard(&mut self.cx, word, rest),
+        }
+        self.settle();
+    }
+
+    /// Ends a turn: each socket that has output is to be written, once.
+    pub fn flush(&mut self) {
+        self.cx.clients.flush(&mut self.cx.env.effects);
+        self.cx.router.remote.flush(&mut self.cx.env.effects);
+    }
+
+    fn tick(&mut self) {
+        self.cx.env.now_tick += 1;
+        self.cx.clients.tick();
+        self.pipelines.tick(self.cx.env.now_tick);
+        self.cx.router.tick(&mut self.cx.env);
+        self.settle();
+        if self.cx.env.now_tick * self.cx.env.config.tick_ms % 1000 < self.cx.env.config.tick_ms {
+            self.rates
+                .second(&self.cx.env.counters, &self.cx.env.process);
+            self.pubsub.ask_for_key_events(&self.cx);
+            self.close_idle();
+            self.cx.router.remote.renew_links(&self.cx.env);
+            self.tell_routers_of_ranges();
+        }
+
+        self.answer_spread(self.cx.env.now_tick);
+        self.acl.tick_first_users(&mut self.cx);
+        self.blocking.tick_waits(&mut self.cx);
+        self.pubsub.tick_ear(&mut self.cx);
+    }
+
+    fn opened(&mut self, profile: Profile) {
+        let (conn, is_one_redis) = (profile.conn, profile.mode == PortMode::Redis);
+        self.cx
+            .clients
+            .open(profile)
+            .log_out(self.acl.users().default_user());
+        self.cx.router.remote.are_needed |= is_one_redis;
+        if is_one_redis && self.stopping.is_some() {
+            self.blocking.kill(&mut self.cx, conn);
+        }
+    }
+
+    /// Closes the clients that have sent nothing for too long. Those that listen or wait are not idle.
+    fn close_idle(&mut self) {
+        let Some(seconds @ 1..) = self.cx.env.tuning.get(Setting::Timeout) else {
+            return;
+        };
+        let since_tick = self
+            .cx
+            .env
+            .now_tick
+            .saturating_sub(seconds * 1000 / self.cx.env.config.tick_ms);
+        let idle = self.cx.clients.iter().filter(|client| {
+            client.profile.active_tick < since_tick
+                && client.connection.outstanding() == 0
+                && !client.is_passive()
+                && !self.monitors.has(client.profile.conn)
+        });
+        for conn in idle.map(|client| client.profile.conn).collect::<Vec<_>>() {
+            self.blocking.kill(&mut self.cx, conn);
+        }
+    }
+
+    fn closed(&mut self, conn: ConnId) {
+        for held in self
+            .cx
+            .clients
+            .close(conn)
+            .iter()
+            .flat_map(|gone| &gone.held)
+        {
+            self.pubsub.publish_unsent(&mut self.cx, held.asked, false);
+        }
+        self.pubsub.stop_listening(&mut self.cx, conn);
+        self.fanout.closed(conn);
+        self.changes.sent.remove(&conn);
+        self.monitors.end(conn);
+        self.blocking.forget_wait(&mut self.cx, conn);
+        self.cx.router.wait_queues.closed(conn);
+    }
+
+    /// One-Redis clients are answered and closed, so that they go to another address. Cluster clients stay,
+    /// and are redirected.
+    fn shut_down(&mut self) {
+        self.stopping.get_or_insert(self.cx.env.now_tick);
+        self.acl.offer_users(None);
+        for conn in self.redis_clients().collect::<Vec<_>>() {
+            let client = self.cx.clients.touch(conn).expect("an open connection");
+            client.has_ended = true;
+            if client.profile.is_blocked {
+                self.blocking.kill(&mut self.cx, conn);
+            }
+        }
+    }
+
+    fn redis_clients(&self) -> impl Iterator<Item = ConnId> {
+        let all = self.cx.clients.seen_at(PortMode::Redis);
+        all.filter_map(|one| (one.mode == PortMode::Redis).then_some(one.conn))
+    }
+
+    /// Whether all one-Redis clients are closed, and no sub-request is on its way.
+    #[must_use]
+    pub fn is_finished(&self) -> bool {
+        self.cx.router.len() == 0
+            && self.pipelines.is_empty()
+            && self.redis_clients().next().is_none()
+    }
+
+    /// Ends once every client has its answers, or none will come any more.
+    fn maybe_stop(&mut self) {
+        let Some(since) = self.stopping else { return };
+        if self.is_finished()
+            || self.cx.env.now_tick - since > self.cx.env.config.deadline_ticks + STOP_GRACE_TICKS
+        {
+            self.stopping = None;
+            self.cx.env.effects.push(Effect::Stop);
+        }
+    }
+
+    /// Answers everything that is held or on its way: the node ends.
+    pub fn give_up_all(&mut self) {
+        self.answer_spread(u64::MAX);
+        for conn in std::mem::take(&mut self.cx.clients.holding) {
+            while let Some(client) = self.cx.clients.get_mut(conn)
+                && let Some(held) = client.held.pop_front()
+            {
+                self.cx
+                    .clients
+                    .conclude(held.asked, &Rejection::NO_PRIMARY.into());
+            }
+        }
+        // The end of one sub-request may begin the next round of a read.
+        for _ in 0..2 {
+            self.cx.router.give_up_all(&mut self.cx.env);
+            self.settle();
+        }
+        self.pipelines
+            .refuse_all(&mut self.cx, &Rejection::NO_PRIMARY);
+        self.settle();
+    }
+}
