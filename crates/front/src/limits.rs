@@ -219,3 +219,7 @@ pub const HOT_SHARE_DIVISOR: usize = 8;
 
 /// A command whose deadline has passed behind another gets a request's deadline divided by this.
 pub const STALLED_GRACE_DIVISOR: u64 = 5;
+
+/// In key order, so many commands on one slot go with a command over slots that came before them. The next
+/// one waits for their replies, and goes by key again.
+pub const MAIN_QUEUE_GUESTS_MAX: usize = 64;

@@ -1,7 +1,7 @@
 //! Outcomes that come only as the text of an error. No other module decides by such a text.
 //!
 //! Nodes before 0.3.0 tell outcomes so, and so does any node on a link that has not proved the secret. No
-//! command or script can begin an error with the words that are read here.
+//! command or script can begin an error with a word after which a request is sent again.
 
 use kvorum_kv::ranges::ORDERED;
 use kvorum_kv::{Keys, NOT_DONE, Spec, TOO_MANY_CLIENTS};

@@ -32,8 +32,10 @@ impl Front {
             match call.mode {
                 PortMode::Redis if section == "Keyspace" => {
                     // Deadlines are not asked for: parsers want the fields.
-                    for (database, keys) in keys.into_iter().flatten().filter(|(_, keys)| **keys > 0) {
-                        info_lines!(&mut text, "db{database}": format!("keys={keys},expires=0,avg_ttl=0"));
+                    let used = keys.into_iter().flatten().filter(|(_, keys)| **keys > 0);
+                    for (database, keys) in used {
+                        let line = format!("keys={keys},expires=0,avg_ttl=0");
+                        info_lines!(&mut text, "db{database}": line);
                     }
                 }
                 PortMode::Redis => self.of_one_redis(section, groups, &mut text),
@@ -105,7 +107,8 @@ impl Front {
     }
 
     fn of_clients(&self, section: &str, mode: PortMode, text: &mut String) {
-        let connections = || self.cx.clients.iter().map(|client| &client.connection);
+        let most =
+            |bytes: fn(&Client) -> usize| self.cx.clients.iter().map(bytes).fold(0, usize::max);
         let [commands, input_bytes, output_bytes] = self.rates.per_second;
         let [channels, patterns, of_shards] = self.pubsub.listeners().totals();
         let kilobytes = |bytes: u64| format!("{:.2}", bytes as f64 / 1024.0);
@@ -114,8 +117,8 @@ impl Front {
                 "connected_clients": self.cx.clients.seen_at(mode).count(),
                 "cluster_connections": 0,
                 "maxclients": self.cx.env.process.connections_max,
-                "client_recent_max_input_buffer": self.cx.clients.iter().map(Client::input_bytes).fold(0, usize::max),
-                "client_recent_max_output_buffer": connections().map(|one| one.output_bytes()).fold(0, usize::max),
+                "client_recent_max_input_buffer": most(Client::input_bytes),
+                "client_recent_max_output_buffer": most(|client| client.connection.output_bytes()),
                 "blocked_clients": self.held() as usize + match mode {
                     PortMode::Redis => self.blocking.len(),
                     _ => self.cx.router.wait_queues.len(),

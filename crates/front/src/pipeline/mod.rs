@@ -101,10 +101,13 @@ impl Pipelines {
         groups: &dyn Groups,
     ) -> Result<Scope, Cause> {
         let (conn, has_main) = (call.asked.conn, self.has_main_queue(call.asked.conn));
-        // Each change of the kind of queue would cost a commit.
-        let stays = has_main && fits_burst || keeps_order(&cx.env, &cx.clients[conn]);
-        let slot = (!stays).then(|| only_slot(&cx.env, call)).flatten();
-        if !slot.map_or(has_main, |_| self.queues.has_by_key(conn)) {
+        let slot = (!keeps_order(&cx.env, &cx.clients[conn]))
+            .then(|| only_slot(&cx.env, call))
+            .flatten();
+        if has_main && self.queues[(conn, Scope::Main)].takes(slot.is_some(), fits_burst) {
+            return Ok(Scope::Main);
+        }
+        if !(slot.is_some() && self.queues.has_by_key(conn)) {
             cx.clients.after_earlier(call.asked)?;
         }
         let Some(slot) = slot else {

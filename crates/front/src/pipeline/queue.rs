@@ -7,7 +7,7 @@ use kvorum_kv::{Spec, keys_of};
 use kvorum_resp::{Args, ArgsBuf, Reason, Version};
 
 use crate::event::PortMode;
-use crate::limits::{BURST_GROWTH, BURST_MEMBERS_MAX, WORD_COST};
+use crate::limits::{BURST_GROWTH, BURST_MEMBERS_MAX, MAIN_QUEUE_GUESTS_MAX, WORD_COST};
 use crate::request::{Asked, Call};
 
 /// Tells the shards of keys apart.
@@ -85,6 +85,8 @@ pub(super) struct Queue {
     pub(super) window: usize,
     /// How many reads over shards in a row have met a write.
     pub(super) conflicts: u8,
+    /// How many commands in a row have joined that could have gone by key.
+    guests: usize,
     /// Waiting behind commands that are being answered does not count towards a deadline.
     until_tick: u64,
     /// How many flights in a row have met their deadline, and what the last one needed and was told.
@@ -100,10 +102,18 @@ impl Queue {
             flight: Flight::None,
             window: BURST_MEMBERS_MAX,
             conflicts: 0,
+            guests: 0,
             until_tick: 0,
             stalls: 0,
             stall: None,
         }
+    }
+
+    /// Whether a main queue takes the next command. It takes some that could go by key, since each change of
+    /// the kind of queue costs a commit.
+    pub(super) fn takes(&mut self, goes_by_key: bool, fits_burst: bool) -> bool {
+        self.guests = if goes_by_key { self.guests + 1 } else { 0 };
+        !goes_by_key || fits_burst && self.guests <= MAIN_QUEUE_GUESTS_MAX
     }
 
     /// That of the first member.

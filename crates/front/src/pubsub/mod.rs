@@ -172,6 +172,10 @@ impl PubSub {
             return false;
         }
 
+        if owner == Owner::Client && channel == SCRIPTS_FLUSHED {
+            // A later LOAD must not overtake it.
+            cx.clients[call.asked.conn].awaits = Some(call.asked.seq);
+        }
         cx.send(call, kvorum_base::Slot::default(), owner);
         true
     }
