@@ -192,7 +192,10 @@ impl Run<'_> {
             self.take_levels(CHAIN_LEVELS)?;
         }
         self.nested += 1;
+        let outer = self.scope;
+        self.scope = self.new_scope();
         let done = call(self);
+        self.scope = outer;
         self.nested -= 1;
         self.levels = levels;
         done
@@ -364,6 +367,7 @@ impl Run<'_> {
         at: usize,
         mut wanted: Wanted,
     ) -> Outcome<Option<Exit>> {
+        self.maybe_collect();
         let function = &self.stack[at];
         self.check_callable(frame, function)?;
         if wanted == Wanted::Tail

@@ -22,7 +22,7 @@ impl Run<'_> {
             self.spent += u64::from(instruction.units);
             match instruction.action {
                 Action::Nothing => {}
-                Action::Check => self.check()?,
+                Action::Check => self.begin_round()?,
                 Action::Move(from, to) => self.copy(frame, from, to),
                 Action::Resize(slots) => self.resize(frame.place(slots)),
                 Action::Share(local, value) => self.share(frame, local, value),
@@ -343,6 +343,11 @@ impl Run<'_> {
 
     // Loops.
 
+    fn begin_round(&mut self) -> Outcome<()> {
+        self.maybe_collect();
+        self.check()
+    }
+
     #[inline(never)]
     fn make_number(&mut self, frame: &Frame, what: &str) -> Outcome<()> {
         let Some(number) = self.pop().to_number() else {
@@ -365,6 +370,7 @@ impl Run<'_> {
         let at = *at;
         let goes_on = if step > 0.0 { at <= end } else { at >= end };
         if goes_on {
+            self.maybe_collect();
             self.spend(ROUND_UNITS)?;
             self.declare(frame, variable, Number(at));
         }
@@ -374,6 +380,7 @@ impl Run<'_> {
     /// The same for a loop that asks a function.
     #[inline(never)]
     fn each(&mut self, frame: &Frame, first: u16, count: u16) -> Outcome<bool> {
+        self.maybe_collect();
         let control = self.pop();
         let place = self.stack.len();
         self.count_text(&control);

@@ -1,16 +1,16 @@
 //! Where the tables and functions of a script are.
 //!
-//! There is no collector of garbage. What a script makes stays until it ends and then goes all at once; how
-//! much it may make is limited. So cycles cost nothing, and no script depends on when something is freed.
+//! All of them go when the script ends. Before that, [`crate::collector`] may free some.
 
 use std::sync::Arc;
 
+use crate::arena::Arena;
 use crate::code::Code;
 use crate::table::{Secret, Table};
 use crate::value::{ClosureId, Native, SharedId, TableId, Value};
 
 /// What a table or a function takes at least, in bytes.
-const THING_BYTES: usize = 160;
+pub(crate) const THING_BYTES: usize = 160;
 
 /// A function with what belongs to it.
 #[derive(Clone, Debug)]
@@ -24,62 +24,45 @@ pub(crate) enum Closure {
 /// All tables and functions of a script.
 #[derive(Debug)]
 pub struct Heap {
-    secret: Secret,
-    tables: Vec<Table>,
-    closures: Vec<Closure>,
-    shared: Vec<Value>,
+    pub(crate) secret: Secret,
+    pub(crate) tables: Arena<Table>,
+    pub(crate) closures: Arena<Closure>,
+    pub(crate) shared: Arena<Value>,
     /// The metatable of strings.
     pub(crate) text_metatable: Option<TableId>,
-    /// How many bytes a script has asked for so far, freed ones included.
+    /// The bytes that the last collection left, and all that were asked for since.
     pub(crate) taken: usize,
     /// How many tables and functions it has made, and how often it has put something into a table.
     pub(crate) things: u64,
-}
-
-/// How many things there is room for when a script has ended.
-const KEPT_MAX: usize = 1000;
-
-fn free_to<T>(things: &mut Vec<T>, len: usize) {
-    things.truncate(len);
-    things.shrink_to(KEPT_MAX);
-}
-
-/// How much of a heap was there before a script.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Mark {
-    tables: usize,
-    closures: usize,
-    shared: usize,
 }
 
 impl Heap {
     pub(crate) fn new(secret: Secret) -> Self {
         Self {
             secret,
-            tables: Vec::new(),
-            closures: Vec::new(),
-            shared: Vec::new(),
+            tables: Arena::new(),
+            closures: Arena::new(),
+            shared: Arena::new(),
             text_metatable: None,
             taken: 0,
             things: 0,
         }
     }
 
-    pub(crate) fn mark(&self) -> Mark {
-        Mark {
-            tables: self.tables.len(),
-            closures: self.closures.len(),
-            shared: self.shared.len(),
-        }
+    /// What is here now outlives every script.
+    pub(crate) fn make_permanent(&mut self) {
+        self.tables.make_permanent();
+        self.closures.make_permanent();
+        self.shared.make_permanent();
+        self.reset();
     }
 
-    /// Frees what was made since then.
-    pub(crate) fn free_to(&mut self, mark: Mark) {
-        free_to(&mut self.tables, mark.tables);
-        free_to(&mut self.closures, mark.closures);
-        free_to(&mut self.shared, mark.shared);
-        self.taken = 0;
-        self.things = 0;
+    /// Frees what a script has made.
+    pub(crate) fn reset(&mut self) {
+        self.tables.reset();
+        self.closures.reset();
+        self.shared.reset();
+        (self.taken, self.things) = (0, 0);
     }
 
     /// Counts bytes that are asked for. The host does so for what it makes.
@@ -96,8 +79,7 @@ impl Heap {
     /// An empty table.
     pub fn new_table(&mut self) -> TableId {
         self.make(THING_BYTES);
-        self.tables.push(Table::new(self.secret));
-        TableId((self.tables.len() - 1) as u32)
+        TableId(self.tables.add(Table::new(self.secret), self.things))
     }
 
     /// A table with these values under 1, 2, 3 and so on.
@@ -122,11 +104,11 @@ impl Heap {
     /// If it is none of this heap.
     #[must_use]
     pub fn table(&self, id: TableId) -> &Table {
-        &self.tables[id.0 as usize]
+        &self.tables[id.0]
     }
 
     pub(crate) fn table_mut(&mut self, id: TableId) -> &mut Table {
-        &mut self.tables[id.0 as usize]
+        &mut self.tables[id.0]
     }
 
     /// Puts a value under a key, whatever the table says to that. Says whether the key could be one.
@@ -143,25 +125,23 @@ impl Heap {
 
     pub(crate) fn new_closure(&mut self, closure: Closure) -> Value {
         self.make(THING_BYTES);
-        self.closures.push(closure);
-        Value::Closure(ClosureId((self.closures.len() - 1) as u32))
+        Value::Closure(ClosureId(self.closures.add(closure, self.things)))
     }
 
     pub(crate) fn closure(&self, id: ClosureId) -> &Closure {
-        &self.closures[id.0 as usize]
+        &self.closures[id.0]
     }
 
     pub(crate) fn new_shared(&mut self, value: Value) -> Value {
         self.make(size_of::<Value>());
-        self.shared.push(value);
-        Value::Shared(SharedId((self.shared.len() - 1) as u32))
+        Value::Shared(SharedId(self.shared.add(value, self.things)))
     }
 
     pub(crate) fn shared(&self, id: SharedId) -> &Value {
-        &self.shared[id.0 as usize]
+        &self.shared[id.0]
     }
 
     pub(crate) fn shared_mut(&mut self, id: SharedId) -> &mut Value {
-        &mut self.shared[id.0 as usize]
+        &mut self.shared[id.0]
     }
 }

@@ -10,7 +10,7 @@
 //!   how deep its calls lie in each other. Where a bound is reached is the same on every replica, too;
 //! - tables go over their keys in the order in which these came, and the few functions that C leaves to the
 //!   system are taken from one library;
-//! - nothing is collected while a script runs, and all of it is freed at its end.
+//! - garbage is collected by counted bytes, so at the same instruction everywhere.
 //!
 //! The language is that of the Lua 5.1 reference manual without files and compiled chunks, with
 //! the libraries that scripts of Redis find: `string`, `table`, `math`, `bit`, `struct`, `cjson`,
@@ -21,8 +21,10 @@
 
 #![forbid(unsafe_code)]
 
+mod arena;
 mod calls;
 mod code;
+mod collector;
 mod compiler;
 mod execute;
 mod heap;
@@ -40,7 +42,7 @@ mod value;
 use std::sync::Arc;
 
 use crate::code::Code;
-use crate::heap::{Closure, Mark};
+use crate::heap::Closure;
 use crate::run::Run;
 use crate::table::Secret;
 
@@ -64,8 +66,10 @@ pub enum Dialect {
 pub struct Limits {
     /// Its work, in units of about a nanosecond. What the host does for it counts, too.
     pub units: u64,
-    /// How many bytes it may ask for, freed ones included.
+    /// How many bytes it may have.
     pub bytes: usize,
+    /// Whether garbage is collected. If not, all that it has ever asked for counts. If so, the host must keep no table or function.
+    pub collects: bool,
     /// How deep libraries, metatables and coroutines may call each other; see also [`Dialect::Shallow`]. Each
     /// level takes up to a kilobyte of the thread's stack.
     pub levels: u32,
@@ -149,8 +153,6 @@ pub struct Machine {
     heap: Heap,
     globals: TableId,
     dialect: Dialect,
-    /// What is there before a script begins.
-    mark: Mark,
 }
 
 impl Machine {
@@ -166,14 +168,11 @@ impl Machine {
     pub fn of_dialect(dialect: Dialect, secret: [u8; 16], host: &[(&str, &str, Value)]) -> Self {
         let mut heap = Heap::new(Secret(secret));
         let globals = library::install(&mut heap, dialect, host);
-        let mark = heap.mark();
-        // A new machine has asked for nothing, as one that has run others.
-        heap.free_to(mark);
+        heap.make_permanent();
         Self {
             heap,
             globals,
             dialect,
-            mark,
         }
     }
 
@@ -195,7 +194,7 @@ impl Machine {
         for (name, _) in lists {
             self.heap.set(self.globals, &(*name).into(), Value::Nil);
         }
-        self.heap.free_to(self.mark);
+        self.heap.reset();
         finished
     }
 
@@ -208,7 +207,7 @@ impl Machine {
         finish: impl FnOnce(Ended<'_>) -> T,
     ) -> T {
         let finished = self.execute((script, Some(call)), limits, host, finish);
-        self.heap.free_to(self.mark);
+        self.heap.reset();
         finished
     }
 
@@ -229,7 +228,10 @@ impl Machine {
             limits,
             host,
         );
+        // The host keeps the functions that it is given.
+        run.limits.collects &= call.is_none();
         let mut done = run.call_for_one(&function, &[]);
+        run.limits = limits;
         if let Some(call) = call.filter(|_| done.is_ok()) {
             let (function, arguments) = call(run.heap);
             run.line = 0;

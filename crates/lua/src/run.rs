@@ -1,5 +1,6 @@
 //! A run of a script: its state, its errors, and the count of what it uses.
 
+use crate::collector::Scope;
 use crate::heap::Heap;
 use crate::library::{self, Coroutines};
 use crate::value::{TableId, Value};
@@ -45,6 +46,7 @@ pub(crate) struct Run<'a> {
     pub(crate) levels: u32,
     /// How many nested calls are open.
     pub(crate) nested: u32,
+    pub(crate) scope: Scope,
     pub(crate) coroutines: Coroutines,
     /// Whether the function that is called was found by a colon.
     pub(crate) is_method: bool,
@@ -74,6 +76,7 @@ impl<'a> Run<'a> {
             callers: Vec::new(),
             levels: 0,
             nested: 0,
+            scope: Scope::NEVER,
             coroutines: Coroutines::default(),
             is_method: false,
             spent: 0,

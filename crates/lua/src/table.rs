@@ -288,6 +288,24 @@ impl Table {
         value
     }
 
+    /// Calls `each` for all that it refers to. A key that was taken out counts: it still has its place.
+    pub(crate) fn each_held(&self, mut each: impl FnMut(&Value)) {
+        self.list.iter().for_each(&mut each);
+        for (key, value) in &self.map {
+            each(&key.value());
+            each(value);
+        }
+        self.metatable
+            .into_iter()
+            .for_each(|id| each(&Value::Table(id)));
+    }
+
+    /// Gives back the room of what was taken out.
+    pub(crate) fn shrink(&mut self) {
+        self.list.shrink_to(2 * self.list.len() + 4);
+        self.map.shrink_to(2 * self.map.len() + 4);
+    }
+
     /// The values of the list.
     pub(crate) fn list(&self) -> &[Value] {
         &self.list

@@ -130,9 +130,11 @@ fn collect_garbage(run: &mut Run<'_>, arguments: &Arguments<'_>) -> Result<Resul
     match option.as_deref() {
         Some(b"count") => Ok((run.heap.taken as f64 / 1024.0).into()),
         Some(b"step") => Ok(true.into()),
-        None | Some(b"collect" | b"stop" | b"restart" | b"setpause" | b"setstepmul") => {
+        None | Some(b"collect") => {
+            run.collect_soon();
             Ok(0.0.into())
         }
+        Some(b"stop" | b"restart" | b"setpause" | b"setstepmul") => Ok(0.0.into()),
         Some(other) => {
             let other = String::from_utf8_lossy(other);
             Err(arguments.wrong(0, &format!("invalid option '{other}'")))

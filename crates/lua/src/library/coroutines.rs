@@ -15,6 +15,9 @@ use crate::value::{ClosureId, CoroutineId, Value};
 /// What a coroutine takes beside its frames and their slots, in bytes.
 const COROUTINE_BYTES: usize = 512;
 
+/// What is left of a dead one.
+const PLACE_BYTES: usize = 16;
+
 /// What it takes to go into a coroutine and to come back.
 const RESUME_UNITS: usize = 60;
 
@@ -67,6 +70,27 @@ struct Suspended {
 }
 
 impl Coroutines {
+    pub(crate) fn len(&self) -> usize {
+        self.all.len()
+    }
+
+    fn suspended(&self) -> impl Iterator<Item = &Suspended> {
+        self.all.iter().filter_map(|state| match state {
+            State::Suspended(suspended) => Some(&**suspended),
+            State::Active | State::Dead => None,
+        })
+    }
+
+    /// What the suspended ones hold. They live until the script ends.
+    pub(crate) fn values(&self) -> impl Iterator<Item = &Value> {
+        self.suspended().flat_map(|suspended| &suspended.stack)
+    }
+
+    /// What they take beside that.
+    pub(crate) fn bytes(&self) -> usize {
+        self.len() * PLACE_BYTES + self.suspended().count() * COROUTINE_BYTES
+    }
+
     fn status(&self, id: CoroutineId) -> &'static str {
         match self.all[id.0 as usize] {
             State::Suspended(_) => "suspended",

@@ -12,6 +12,7 @@ use siphasher::sip::SipHasher13;
 use crate::programs::program;
 
 const LIMITS: Limits = Limits {
+    collects: false,
     call_values: None,
     units: 100_000,
     bytes: 1 << 20,

@@ -1,6 +1,7 @@
 //! What scripts compute, and that none does harm.
 
 mod bounds;
+mod collector;
 mod first_release;
 mod programs;
 
@@ -12,6 +13,7 @@ use kvorum_lua::{Dialect, Ended, Limits, Machine, Script, Value};
 
 const LIMITS: Limits = Limits {
     call_values: None,
+    collects: false,
     units: 50_000_000,
     bytes: 64 << 20,
     levels: 1000,

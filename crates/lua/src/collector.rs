@@ -1,0 +1,203 @@
+//! The garbage collector: mark and sweep, at moments that follow from the script alone.
+//!
+//! It runs between two instructions, when the counted bytes have doubled. Then every value of the running
+//! calls is on the stack. Rust may hold others, but only while it waits for a nested call
+//! ([`crate::calls`]). So all that was made before the innermost nested call began is a root too.
+//!
+//! Strings are counted references and free themselves. The collector only finds out how many bytes are left.
+//! Sizes are constants, since replicas must agree on them whatever compiled them.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::code::Code;
+use crate::heap::{Closure, Heap, THING_BYTES};
+use crate::run::Run;
+use crate::table::Table;
+use crate::value::{ClosureId, Native, SharedId, TableId, Value};
+
+/// A script takes at least so many bytes between two collections. Most never do.
+const GROWTH_BYTES_MIN: usize = 8 << 20;
+
+/// What a value or an instruction counts for.
+const SLOT_BYTES: usize = 24;
+
+/// A shorter string counts for each reference to it, a longer one once.
+const SHARED_TEXT_BYTES_MIN: usize = 256;
+
+/// What it takes to look at a value or to sweep a place.
+const VISIT_UNITS: u64 = 10;
+
+/// The collector's view of the innermost nested call.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Scope {
+    /// How many things and bytes were counted when it began.
+    things: u64,
+    bytes: usize,
+    /// At how many bytes the next collection is due.
+    due_bytes: usize,
+}
+
+impl Scope {
+    /// Nothing is ever collected.
+    pub(crate) const NEVER: Self = Self {
+        things: u64::MAX,
+        bytes: 0,
+        due_bytes: usize::MAX,
+    };
+}
+
+impl Run<'_> {
+    /// The scope of a nested call that begins now. If the call is short, its garbage waits for its caller.
+    pub(crate) fn new_scope(&self) -> Scope {
+        match self.limits.collects {
+            true => Scope {
+                things: self.heap.things,
+                bytes: self.heap.taken,
+                due_bytes: self.due_bytes(),
+            },
+            false => Scope::NEVER,
+        }
+    }
+
+    fn due_bytes(&self) -> usize {
+        let taken = self.heap.taken;
+        taken
+            + taken
+                .max(GROWTH_BYTES_MIN)
+                .min(self.limits.bytes.saturating_sub(taken) / 2)
+    }
+
+    /// The script asks for a collection.
+    pub(crate) fn collect_soon(&mut self) {
+        if self.limits.collects {
+            self.scope.due_bytes = 0;
+        }
+    }
+
+    /// Only between two instructions.
+    #[inline]
+    pub(crate) fn maybe_collect(&mut self) {
+        if self.heap.taken > self.scope.due_bytes {
+            self.collect();
+        }
+    }
+
+    #[cold]
+    fn collect(&mut self) {
+        let (heap, born) = (&mut *self.heap, self.scope.things);
+        let mut tracer = Tracer {
+            tables: heap.tables.marks(),
+            closures: heap.closures.marks(),
+            shared: heap.shared.marks(),
+            ..Tracer::default()
+        };
+        heap.tables
+            .born_until(born)
+            .for_each(|id| tracer.visit(&Value::Table(TableId(id))));
+        heap.closures
+            .born_until(born)
+            .for_each(|id| tracer.visit(&Value::Closure(ClosureId(id))));
+        heap.shared
+            .born_until(born)
+            .for_each(|id| tracer.visit(&Value::Shared(SharedId(id))));
+        self.stack
+            .iter()
+            .chain(self.coroutines.values())
+            .for_each(|value| tracer.visit(value));
+        tracer.follow(heap);
+
+        let secret = heap.secret;
+        heap.tables
+            .sweep(&tracer.tables, || Table::new(secret), Table::shrink);
+        heap.closures.sweep(
+            &tracer.closures,
+            || Closure::Bound(Native::Host(0), Value::Nil),
+            |_| {},
+        );
+        heap.shared.sweep(&tracer.shared, Value::default, |_| {});
+        let places = tracer.tables.len() + tracer.closures.len() + tracer.shared.len();
+        self.spent += (tracer.visits + (places + self.coroutines.len()) as u64) * VISIT_UNITS;
+        let bytes = tracer.bytes + self.coroutines.bytes();
+        heap.taken = match self.nested {
+            1 => bytes,
+            // Strings that only Rust holds were not seen.
+            _ => heap.taken.min(self.scope.bytes + bytes),
+        };
+        self.scope.due_bytes = self.due_bytes();
+    }
+}
+
+/// Marks what can be reached, and adds up its bytes.
+#[derive(Default)]
+struct Tracer {
+    tables: Vec<bool>,
+    closures: Vec<bool>,
+    shared: Vec<bool>,
+    /// Marked, and not looked into yet.
+    pending: Vec<Value>,
+    /// The addresses of long strings and of code.
+    counted: BTreeSet<usize>,
+    bytes: usize,
+    visits: u64,
+}
+
+impl Tracer {
+    fn visit(&mut self, value: &Value) {
+        self.visits += 1;
+        self.bytes += SLOT_BYTES;
+        let mark = match value {
+            Value::Table(id) => &mut self.tables[id.0 as usize],
+            Value::Closure(id) => &mut self.closures[id.0 as usize],
+            Value::Shared(id) => &mut self.shared[id.0 as usize],
+            Value::Text(text)
+                if text.len() < SHARED_TEXT_BYTES_MIN
+                    || self.counted.insert(text.as_ptr().addr()) =>
+            {
+                self.bytes += text.len();
+                return;
+            }
+            _ => return,
+        };
+        if !std::mem::replace(mark, true) {
+            self.pending.push(value.clone());
+        }
+    }
+
+    fn follow(&mut self, heap: &Heap) {
+        while let Some(value) = self.pending.pop() {
+            match value {
+                Value::Table(id) => {
+                    self.bytes += THING_BYTES;
+                    heap.table(id).each_held(|value| self.visit(value));
+                }
+                Value::Closure(id) => self.visit_closure(heap.closure(id)),
+                Value::Shared(id) => self.visit(heap.shared(id)),
+                _ => unreachable!("only things of the heap are marked"),
+            }
+        }
+    }
+
+    fn visit_closure(&mut self, closure: &Closure) {
+        self.bytes += THING_BYTES;
+        match closure {
+            Closure::Bound(_, value) => self.visit(value),
+            Closure::Function(code, shared) => {
+                shared.iter().for_each(|id| self.visit(&Value::Shared(*id)));
+                self.visit_code(code);
+            }
+        }
+    }
+
+    fn visit_code(&mut self, code: &Arc<Code>) {
+        if self.counted.insert(Arc::as_ptr(code).addr()) {
+            self.bytes += THING_BYTES + 2 * SLOT_BYTES * code.instructions.len();
+            code.constants
+                .iter()
+                .for_each(|constant| self.visit(constant));
+            code.functions
+                .iter()
+                .for_each(|function| self.visit_code(function));
+        }
+    }
+}
