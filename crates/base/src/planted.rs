@@ -175,6 +175,8 @@ bugs! {
     UnknownBurstRepeated = "unknown-burst-repeated",
     /// A message leaves before the earlier commands of its pipeline are done.
     MessageOvertakes = "message-overtakes",
+    /// A step that is taken back keeps what it has drawn of chance.
+    HandOverLeavesTrace = "hand-over-leaves-trace",
     /// A lender runs its trial for good although the home has not run the burst.
     UnconfirmedTrialRun = "unconfirmed-trial-run",
 }

@@ -15,6 +15,7 @@ use crate::statistics::counters::Counters;
 pub(crate) struct Env {
     pub(crate) config: Config,
     pub(crate) now_tick: u64,
+    pub(crate) pause: crate::pause::Pause,
     pub(crate) wall: UnixMillis,
     pub(crate) process: Process,
     /// The newest that was heard of, and what follows from it.
@@ -31,6 +32,10 @@ pub(crate) struct Env {
 impl Env {
     pub(crate) fn is_router(&self) -> bool {
         self.config.own_address.is_none()
+    }
+
+    pub(crate) fn has_passed(&self, deadline_tick: u64) -> bool {
+        deadline_tick <= self.now_tick.saturating_sub(self.pause.ticks())
     }
 
     /// That of a request that begins now.

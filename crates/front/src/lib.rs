@@ -14,7 +14,7 @@
 //! | `backend` | delivery: to the groups here, or over links |
 //! | `env`, `catalog`, `users`, `scripts` | what is known of the process and the cluster |
 //! | `request`, `outcome`, `ranges`, `settings` | values |
-//! | `statistics`, `config` | counts and start-up settings |
+//! | `statistics`, `pause`, `config` | counts and start-up settings |
 //! | `event`, `limits`, `planted`, `proof`, `merge`, `info` | the ground |
 //!
 //! A one-Redis client is promised this:
@@ -46,6 +46,7 @@ pub mod limits;
 mod merge;
 mod monitor;
 mod outcome;
+mod pause;
 mod pipeline;
 pub mod planted;
 mod proof;

@@ -7,7 +7,7 @@ use kvorum_resp::InputLimits;
 
 /// What one request may be. A larger one is read, dropped and answered with an error.
 pub const INPUT_LIMITS: InputLimits = InputLimits {
-    args_max: 1024 * 1024,
+    args_max: 8 << 20,
     bulk_bytes_max: VALUE_BYTES_MAX as u32,
     request_bytes_max: 2 * VALUE_BYTES_MAX as u32,
 };
@@ -56,7 +56,7 @@ pub const LINK_BYTES_MAX: usize = 4 << 20;
 
 /// Bytes of one unfinished reply of a node. Beyond it the link is given up: it is more than a node lets
 /// anybody's output grow to.
-pub const REPLY_BYTES_MAX: usize = 512 << 20;
+pub const REPLY_BYTES_MAX: usize = 2 * OUTPUT_BYTES_MAX;
 
 /// Nodes that a front end talks to, their ports for replicas counted too. Beyond it addresses that it is
 /// sent to are not believed.
@@ -223,3 +223,9 @@ pub const STALLED_GRACE_DIVISOR: u64 = 5;
 /// In key order, so many commands on one slot go with a command over slots that came before them. The next
 /// one waits for their replies, and goes by key again.
 pub const MAIN_QUEUE_GUESTS_MAX: usize = 64;
+
+/// Ticks between two words about the pause of deadlines. A shorter pause is not told.
+pub(crate) const PAUSE_TELL_TICKS: u64 = 20;
+
+/// Deadlines pause for at most so many times `request-work-limit`, or its default if that is more.
+pub(crate) const PAUSE_WORK_LIMITS_MAX: u64 = 12;

@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use kvorum_kv::Catalog;
-use kvorum_kv::catalog::{SETTING_ROW, rows_of};
+use kvorum_kv::catalog::{RequestLimits, SETTING_ROW, rows_of};
+use kvorum_kv::limits::TRANSACTION_COMMANDS_MAX;
 use kvorum_resp::number::parse_integer;
 
 use crate::limits::DENIALS_MAX;
@@ -29,6 +30,18 @@ pub(crate) const UNSET: &str = "default";
 pub enum Setting {
     /// Entries of ACL LOG.
     AclLogMaxLen,
+    /// Taken for programs that set it. No client is ever told BUSY.
+    BusyReplyThreshold,
+    /// The same.
+    LuaTimeLimit,
+    /// Commands in one MULTI.
+    MultiCommandsLimit,
+    /// See [`RequestLimits::reply_bytes`].
+    RequestReplyLimit,
+    /// See [`RequestLimits::work_ms`].
+    RequestWorkLimit,
+    /// See [`RequestLimits::script_bytes`].
+    ScriptMemoryLimit,
     /// Client connections of each process.
     MaxClients,
     /// Bytes of data on each node; 0 for no limit.
@@ -61,7 +74,38 @@ impl Setting {
 }
 
 /// Each setting with its name, whether it is a size, and its values.
-pub(crate) const SETTINGS: [(Setting, &str, bool, RangeInclusive<i64>); 9] = [
+pub(crate) const SETTINGS: [(Setting, &str, bool, RangeInclusive<i64>); 15] = [
+    (
+        Setting::BusyReplyThreshold,
+        "busy-reply-threshold",
+        false,
+        0..=i64::MAX,
+    ),
+    (Setting::LuaTimeLimit, "lua-time-limit", false, 0..=i64::MAX),
+    (
+        Setting::MultiCommandsLimit,
+        "multi-commands-limit",
+        false,
+        1..=TRANSACTION_COMMANDS_MAX as i64,
+    ),
+    (
+        Setting::RequestReplyLimit,
+        RequestLimits::REPLY,
+        true,
+        1 << 20..=512 << 20,
+    ),
+    (
+        Setting::RequestWorkLimit,
+        RequestLimits::WORK,
+        false,
+        1..=3_600_000,
+    ),
+    (
+        Setting::ScriptMemoryLimit,
+        RequestLimits::SCRIPT_MEMORY,
+        true,
+        1 << 20..=64 << 30,
+    ),
     (Setting::AclLogMaxLen, "acllog-max-len", false, 0..=100_000),
     (
         Setting::MaxClients,
@@ -177,4 +221,16 @@ pub(crate) fn row_of(
             range.end()
         )),
     }
+}
+
+/// Whether apply goes by the setting of this row, so that every shard needs a copy.
+pub(crate) fn is_of_shards(row: &[u8]) -> bool {
+    let names = [
+        RequestLimits::WORK,
+        RequestLimits::REPLY,
+        RequestLimits::SCRIPT_MEMORY,
+    ];
+    names
+        .iter()
+        .any(|name| row.strip_prefix(&[SETTING_ROW]) == Some(name.as_bytes()))
 }

@@ -1,6 +1,7 @@
 //! The events of a turn: which part gets each, and how the parts go on at its end.
 
 use kvorum_base::ConnId;
+use kvorum_kv::catalog::RequestLimits;
 
 use crate::backend::Via;
 use crate::backend::local::Groups;
@@ -11,7 +12,7 @@ use crate::connection::profile::Profile;
 use crate::context::Context;
 use crate::event::{Effect, Event, LinkId, PortMode};
 use crate::front::Front;
-use crate::limits::STOP_GRACE_TICKS;
+use crate::limits::{PAUSE_TELL_TICKS, PAUSE_WORK_LIMITS_MAX, STOP_GRACE_TICKS};
 use crate::outcome::Rejection;
 use crate::settings::Setting;
 
@@ -174,8 +175,45 @@ impl Front {
         self.cx.router.remote.flush(&mut self.cx.env.effects);
     }
 
+    /// A shard of this node is busy in the coming tick, so deadlines pause.
+    pub fn note_busy(&mut self) {
+        self.cx.env.pause.note_busy();
+    }
+
+    /// By how many ticks deadlines are later for that.
+    #[must_use]
+    pub fn paused_ticks(&self) -> u64 {
+        self.cx.env.pause.ticks()
+    }
+
+    fn tick_pause(&mut self) {
+        let Context { env, clients, .. } = &mut self.cx;
+        let work_ms = env
+            .catalog
+            .limits()
+            .work_ms
+            .max(RequestLimits::default().work_ms);
+        env.pause
+            .tick(work_ms.saturating_mul(PAUSE_WORK_LIMITS_MAX) / env.config.tick_ms);
+        if env.pause.ticks() < PAUSE_TELL_TICKS
+            || !env.now_tick.is_multiple_of(PAUSE_TELL_TICKS)
+            || env.is_upgrading
+        {
+            return;
+        }
+        if env.pause.own_ticks() >= PAUSE_TELL_TICKS {
+            self.pubsub.tell_of_pause(env.pause.own_ticks());
+        }
+        for conn in clients.routers() {
+            clients.push_on_link(conn, wire::BUSY, |replies| {
+                replies.integer(env.pause.ticks() as i64);
+            });
+        }
+    }
+
     fn tick(&mut self) {
         self.cx.env.now_tick += 1;
+        self.tick_pause();
         self.cx.clients.tick();
         self.pipelines.tick(self.cx.env.now_tick);
         self.cx.router.tick(&mut self.cx.env);

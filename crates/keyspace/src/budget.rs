@@ -7,19 +7,20 @@
 //! *Time.* There is no clock here. Commands count what they do, in units of about a nanosecond, where it
 //! does not go by the length of the command itself: long strings, many elements, all slots. Two sums are
 //! kept. What follows from the commands and the state alone is the same on every replica, and may decide
-//! what happens: a transaction ends by it. What only this replica had to do, since a view of its own held
+//! what happens: a step is stopped by it. What only this replica had to do, since a view of its own held
 //! something, may decide nothing but when to pause. A cost that depends on how a tree or a directory is cut
 //! is of the second kind.
 //!
 //! *Memory.* The proposer writes into an entry how many logical bytes the keyspace may have. All replicas
 //! have the same number of them at the same place in the log, so all refuse the same commands: those that
-//! need memory, once there is as much. One command is let in as long as there is less, and may go beyond.
+//! need memory, once there is as much. A command, a transaction or a script is let in as long as there is less, and may go beyond.
 //!
 //! None of it is a part of the state.
 
 use std::cell::Cell;
 
 use crate::keyspace::Keyspace;
+use crate::level::Rule;
 use crate::limits::{
     BUCKET_COPY_UNITS, ELEMENT_UNITS, PLACE_UNITS, SHORT_REPLY_BYTES, STRING_BYTES_PER_UNIT,
 };
@@ -71,6 +72,25 @@ impl Meter {
     }
 }
 
+/// How much memory the running command may take.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct Memory {
+    /// The logical bytes from which on commands are refused that need memory.
+    ceiling: Option<u64>,
+    /// A transaction or script has passed that check as a whole.
+    is_admitted: bool,
+}
+
+impl Memory {
+    pub(crate) fn ceiling(self) -> u64 {
+        self.ceiling.unwrap_or(u64::MAX)
+    }
+
+    pub(crate) fn raise_ceiling(&mut self, bytes: u64) {
+        self.ceiling = self.ceiling.map(|ceiling| ceiling.saturating_add(bytes));
+    }
+}
+
 impl Keyspace {
     /// Where commands count their work.
     #[inline]
@@ -89,13 +109,26 @@ impl Keyspace {
     /// How many logical bytes there may be for the commands that come; `None` for any number. To be told
     /// before the first command of each entry, as the entry says.
     pub fn set_ceiling(&mut self, bytes: Option<u64>) {
-        self.ceiling = bytes.unwrap_or(u64::MAX);
+        self.memory.ceiling = bytes;
     }
 
     /// Whether a command that needs memory is to be refused.
     #[inline]
     pub fn is_full(&self) -> bool {
-        self.logical_bytes() >= self.ceiling
+        self.logical_bytes() >= self.memory.ceiling() && !self.memory.is_admitted
+    }
+
+    /// From here to the end of [`Self::as_one`] no command is refused for memory, if the level says so.
+    pub fn admit(&mut self) {
+        self.memory.is_admitted = self.follows(Rule::WholeSteps);
+    }
+
+    /// Runs a command, which may consist of others.
+    #[inline]
+    pub fn as_one(&mut self, run: impl FnOnce(&mut Self)) {
+        let was_admitted = self.memory.is_admitted;
+        run(self);
+        self.memory.is_admitted = was_admitted;
     }
 
     /// How long a reply may be that a session keeps of a command that was run while memory was full, when

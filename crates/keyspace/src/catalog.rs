@@ -35,7 +35,7 @@ pub const USER_ROW: u8 = b'u';
 /// What backups and restores note. No backup has these rows.
 pub const BACKUP_ROW: u8 = b'b';
 
-/// Whether only front ends understand the row of this name.
+/// Whether front ends write the row of this name.
 pub fn is_of_front_ends(name: &[u8]) -> bool {
     matches!(name, [SETTING_ROW | USER_ROW, ..])
 }
@@ -51,6 +51,50 @@ pub const LAST_BACKUP_ROW: &[u8] = b"bstate";
 /// The row that a restore leaves: sessions are counted from this number on, and earlier ones are refused.
 pub const FIRST_SESSION_ROW: &[u8] = b"bfirst-session";
 
+/// The settings that apply goes by. They come with the catalog, so all replicas agree on them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct RequestLimits {
+    /// The counted work of one request, in milliseconds.
+    pub work_ms: u64,
+    /// The reply of a script or a transaction, and of each command in a script.
+    pub reply_bytes: u64,
+    /// What the variables of one script hold.
+    pub script_bytes: u64,
+}
+
+impl Default for RequestLimits {
+    fn default() -> Self {
+        Self {
+            work_ms: 10_000,
+            reply_bytes: 512 << 20,
+            script_bytes: 1 << 30,
+        }
+    }
+}
+
+impl RequestLimits {
+    /// The setting for [`Self::work_ms`].
+    pub const WORK: &str = "request-work-limit";
+    /// The setting for [`Self::reply_bytes`].
+    pub const REPLY: &str = "request-reply-limit";
+    /// The setting for [`Self::script_bytes`].
+    pub const SCRIPT_MEMORY: &str = "script-memory-limit";
+
+    fn of(rows: &Rows) -> Self {
+        let set = |setting: &str| {
+            let (_, value) =
+                rows_of(rows, SETTING_ROW).find(|(name, _)| *name == setting.as_bytes())?;
+            u64::try_from(parse_integer(value)?).ok()
+        };
+        let default = Self::default();
+        Self {
+            work_ms: set(Self::WORK).unwrap_or(default.work_ms),
+            reply_bytes: set(Self::REPLY).unwrap_or(default.reply_bytes),
+            script_bytes: set(Self::SCRIPT_MEMORY).unwrap_or(default.script_bytes),
+        }
+    }
+}
+
 /// One version of the rows. Version 0 has none, and is in no snapshot, move or hash.
 #[derive(Default, PartialEq, Eq, Debug)]
 pub struct Catalog {
@@ -58,6 +102,7 @@ pub struct Catalog {
     /// They share the memory of `encoded`.
     rows: Rows,
     encoded: Bytes,
+    limits: RequestLimits,
 }
 
 impl Catalog {
@@ -80,6 +125,7 @@ impl Catalog {
             rows.insert(encoded.slice_ref(name), encoded.slice_ref(value));
         }
         Some(Self {
+            limits: RequestLimits::of(&rows),
             version,
             rows,
             encoded,
@@ -99,6 +145,12 @@ impl Catalog {
     /// The rows.
     pub fn rows(&self) -> &Rows {
         &self.rows
+    }
+
+    /// The limits that its rows set.
+    #[must_use]
+    pub fn limits(&self) -> &RequestLimits {
+        &self.limits
     }
 
     /// The count of the first session since the last restore; 0 without one.

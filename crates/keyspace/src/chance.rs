@@ -30,6 +30,15 @@ impl Chance {
         self.logged += 1;
     }
 
+    /// How often the log has asked in this entry.
+    pub(crate) fn position(&self) -> u64 {
+        self.logged
+    }
+
+    pub(crate) fn rewind(&mut self, position: u64) {
+        self.logged = position;
+    }
+
     /// Whether a read in the log is running.
     pub(crate) fn is_logged(&self) -> bool {
         self.is_logged

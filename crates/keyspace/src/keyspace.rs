@@ -19,7 +19,7 @@ use kvorum_base::planted::{Bug, Planted};
 use kvorum_base::{SessionId, Slot, SlotSet, UnixMillis};
 
 use crate::aftermath::Aftermath;
-use crate::budget::Meter;
+use crate::budget::{Memory, Meter};
 use crate::catalog::Catalog;
 use crate::chance::Chance;
 use crate::databases::Databases;
@@ -102,8 +102,8 @@ pub struct Keyspace {
     pub(crate) warmed: RefCell<Warmed>,
     /// What commands took: no part of the state.
     pub(crate) meter: Meter,
-    /// The logical bytes from which on commands are refused that need memory: no part of the state.
-    pub(crate) ceiling: u64,
+    /// No part of the state.
+    pub(crate) memory: Memory,
     /// What became of keys, while somebody wants to know: no part of the state.
     pub(crate) events: Option<Events>,
     /// What the node has to see to: no part of the state.
@@ -184,7 +184,7 @@ impl Keyspace {
             unindexed: Cell::default(),
             warmed: RefCell::default(),
             meter: Meter::default(),
-            ceiling: u64::MAX,
+            memory: Memory::default(),
             events: None,
             aftermath: Aftermath::default(),
             chance: Chance::default(),
@@ -193,6 +193,42 @@ impl Keyspace {
             planted: Planted::default(),
             #[cfg(any(debug_assertions, feature = "planted"))]
             local_clock: UnixMillis::ZERO,
+        }
+    }
+
+    /// What a node looks at while a long step has this keyspace: the same keys, slots and views, but no loans and
+    /// no index of deadlines. It copies no key. No command may run on it.
+    #[must_use]
+    pub fn stand_in(&self) -> Self {
+        let shared = |pinned: &Pinned| Pinned {
+            item: pinned.item.clone(),
+            content: pinned.content.as_ref().map(Directory::share),
+        };
+        Self {
+            locator: self.locator.clone(),
+            keys: self.keys.share(),
+            rows: self.rows.share(),
+            slots: self.slots.clone(),
+            served: Arc::clone(&self.served),
+            databases: self.databases.clone(),
+            hidden_keys: self.hidden_keys,
+            clock: self.clock,
+            since_clock: self.since_clock,
+            level: self.level,
+            pinned: self
+                .pinned
+                .iter()
+                .map(|(name, pinned)| (name.clone(), shared(pinned)))
+                .collect(),
+            catalog: Arc::clone(&self.catalog),
+            ranges: Arc::clone(&self.ranges),
+            served_ranges: self.served_ranges.clone(),
+            sorted: self.sorted.clone(),
+            key_bytes: self.key_bytes,
+            row_bytes: self.row_bytes,
+            lookups: self.lookups.clone(),
+            planted: self.planted,
+            ..Self::new([0; 16])
         }
     }
 
@@ -312,6 +348,7 @@ impl Keyspace {
             }
             Some(entry) => entry.version(),
             None if self.planted.has(Bug::AbsentVersionZero) => 0,
+            None if let Some(version) = self.removal_of_visitor(at) => version,
             None if let Some(lent) = self.loans.key(key) => lent.version,
             None if let Some(version) = self.removal_in_range(at) => version,
             None => self.slots.get(at.position.slot()).last_removal,

@@ -53,6 +53,8 @@ pub enum Rule {
     Ranges,
     /// The commands of a pipeline are one command of the log, and go to their keys as trials.
     Bursts,
+    /// Transactions and scripts run whole or not at all, under limits that operators set.
+    WholeSteps,
 }
 
 impl Rule {
@@ -74,7 +76,7 @@ impl Rule {
             | Self::PayloadsOfRedis
             | Self::Marks
             | Self::Ranges => 2,
-            Self::Bursts => 3,
+            Self::Bursts | Self::WholeSteps => 3,
         };
         level >= since
     }

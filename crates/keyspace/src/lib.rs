@@ -83,7 +83,7 @@ pub use position::{Located, Locator, Position};
 pub use rows::{NotRun, Once};
 pub use scripts::ScriptCall;
 pub use session::{Recorded, Token};
-pub use step::{Fixed, Reach, TakenBack};
+pub use step::{Fixed, Limit, Pace, Reach, TakenBack, Terms};
 pub use value::{Fresh, Text, Value, ValueRef};
 pub use view::{Item, KeyItem, MetaItem, SessionItem, SlotItem, View};
 pub use walk::{KeyBucket, KeyWalk, StoredKey};

@@ -164,3 +164,24 @@ pub const SESSION_COUNT_BITS: u32 = 40;
 /// Into how many parts a range divides its keys to remember removals. A removal breaks the WATCH of every
 /// absent key in its part.
 pub(crate) const REMOVAL_PARTS: usize = 256;
+
+/// Units of work that count as a millisecond.
+pub const UNITS_PER_MS: u64 = 1_000_000;
+
+/// The work of a burst or a trial. Beyond it the commands run one by one, or where the values are.
+pub(crate) const BRIEF_UNITS_MAX: u64 = 60 * UNITS_PER_MS;
+
+/// Bytes of a reply that a guarded step makes on the event loop. With more it is handed over.
+pub(crate) const INLINE_REPLY_BYTES_MAX: u64 = 16 << 20;
+
+/// For how much work a step that lacks a key goes on at least, to find others.
+pub(crate) const FINDING_UNITS_MIN: u64 = 1000 * UNITS_PER_MS;
+
+/// What a step of a loan takes for each of its keys, in units.
+pub(crate) const LENT_KEY_UNITS: u64 = 2000;
+
+/// By how many bytes a step that was admitted may pass a bound on memory: the largest request fits. Beyond
+/// that it is taken back.
+pub(crate) fn overdraft_of(bytes: u64) -> u64 {
+    (bytes / 4).max(128 << 20)
+}

@@ -33,8 +33,8 @@ use crate::deadlines::Due;
 use crate::entry::Entry;
 use crate::keyspace::Keyspace;
 use crate::limits::{
-    BORROWED_BYTES_MAX, LENT_UNASKED_BYTES_MAX, LOAN_BYTES_MAX, LOANS_AT_ONCE,
-    PARCEL_UNASKED_BYTES_MAX,
+    BORROWED_BYTES_MAX, LENT_KEY_UNITS, LENT_UNASKED_BYTES_MAX, LOAN_BYTES_MAX, LOANS_AT_ONCE,
+    PARCEL_UNASKED_BYTES_MAX, PLACE_UNITS, overdraft_of,
 };
 use crate::position::Located;
 use crate::step::TakenBack;
@@ -159,7 +159,11 @@ impl Loans {
 
     /// Whether a step may make the keys of its loans grow by so many bytes. A lender's room is for all of its
     /// loans together: the return cannot be refused.
-    pub(crate) fn check_growth(&self, growths: &BTreeMap<LoanId, i64>) -> Result<(), TakenBack> {
+    pub(crate) fn check_growth(
+        &self,
+        growths: &BTreeMap<LoanId, i64>,
+        may_overdraw: bool,
+    ) -> Result<(), TakenBack> {
         let more = |id: &LoanId| growths.get(id).map_or(0, |bytes| (*bytes).max(0) as u64);
         for id in growths.keys() {
             let Borrowed { lender, parcel, .. } = &self.borrowed[id];
@@ -177,11 +181,15 @@ impl Loans {
                 .borrowed
                 .iter()
                 .filter(|(_, loan)| loan.lender == *lender);
-            if of_lender
-                .map(|(id, loan)| loan.parcel.growth + more(id))
-                .sum::<u64>()
-                > parcel.room
-            {
+            let (before, added) = of_lender.fold((0, 0), |(before, added), (id, loan)| {
+                (before + loan.parcel.growth, added + more(id))
+            });
+            let overdraft = if may_overdraw && before < parcel.room {
+                overdraft_of(parcel.room)
+            } else {
+                0
+            };
+            if before + added > parcel.room.saturating_add(overdraft) {
                 return Err(TakenBack::NoRoom);
             }
         }
@@ -199,6 +207,29 @@ impl Keyspace {
     #[inline]
     pub fn loans(&self) -> &Loans {
         &self.loans
+    }
+
+    /// About how much work a step of a loan may take here, or the packing of its parcel.
+    #[must_use]
+    pub fn loan_units(&self, id: LoanId) -> u64 {
+        let of_parcel = |parcel: &Parcel| {
+            parcel.keys.len() as u64 * LENT_KEY_UNITS + parcel.received.1 + parcel.growth
+        };
+        let lent = self.loans.locks.get(&id).map_or(0, |lock| {
+            self.lending_units(&lock.wants) + of_parcel(&lock.returning)
+        });
+        lent + self
+            .loans
+            .borrowed
+            .get(&id)
+            .map_or(0, |loan| of_parcel(&loan.parcel))
+    }
+
+    /// The same for the keys and questions of a lock.
+    #[must_use]
+    pub fn lending_units(&self, wants: &Wants) -> u64 {
+        wants.keys.len() as u64 * LENT_KEY_UNITS
+            + wants.questions.len() as u64 * self.stored_len() * PLACE_UNITS
     }
 
     /// Whether a request needs a key of these served slots.
@@ -230,7 +261,7 @@ impl Keyspace {
             false => wants.keys.keys().all(|name| loans.lock_on(name).is_none()),
         };
         if is_free && !loans.locks.contains_key(&id) && self.can_lend(&wants) {
-            let room = self.ceiling.saturating_sub(self.logical_bytes());
+            let room = self.memory.ceiling().saturating_sub(self.logical_bytes());
             let tried = (self.clock, self.try_out(id, &wants.trial, run));
             self.lock(
                 id,

@@ -67,7 +67,7 @@ pub(crate) struct Ranges {
 }
 
 /// The ranges of the served slots in order: derived.
-#[derive(Default, PartialEq, Eq, Debug)]
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(crate) struct ServedRanges {
     in_order: Vec<(Bounds, Slot)>,
     stray: Slot,

@@ -4,10 +4,13 @@
 //! another shard were absent, so one run finds many. In the end it is taken back ([`undo`]) and says what it
 //! wants.
 //!
+//! A step that may be large has a [`guard`], which stops it at a limit.
+//!
 //! A step reads a borrowed key in its loan. Before the first write the key *visits* the directory, so that
 //! commands need no second way to write. At the end of the step it goes back into its loan, and its slot is
 //! again what it was: a move may be filling that slot.
 
+mod guard;
 mod undo;
 
 use std::cell::{Cell, RefCell};
@@ -19,9 +22,33 @@ use kvorum_base::{Bug, UnixMillis};
 
 use crate::entry::Entry;
 use crate::keyspace::Keyspace;
+use crate::level::Rule;
 use crate::loans::{LoanId, Name, Parcel, Phase, Wants};
 use crate::position::Located;
 use undo::Undo;
+
+pub use guard::{Limit, Pace};
+
+/// How a step runs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Terms {
+    /// `None` if it can meet no lock and borrows nothing.
+    pub reach: Option<Reach>,
+    /// `None` if it needs no [guard](Keyspace::affords).
+    pub pace: Option<Pace>,
+    /// Whether somebody waits for it here. If not, a guarded step ends at the first key that it lacks.
+    pub is_awaited: bool,
+}
+
+impl From<Reach> for Terms {
+    fn from(reach: Reach) -> Self {
+        Self {
+            reach: Some(reach),
+            pace: None,
+            is_awaited: true,
+        }
+    }
+}
 
 /// Which keys a request may use.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -53,6 +80,10 @@ pub enum TakenBack {
     TooLarge,
     /// It could not run to its end, and must not stay half done.
     Abandoned,
+    /// It has passed a limit.
+    Limit(Limit),
+    /// It is too long for the event loop, and has left no trace: it is to run again at [`Pace::Long`].
+    Long,
 }
 
 /// The running step: no part of the state. In cells, since reads have only a shared reference.
@@ -60,12 +91,14 @@ pub enum TakenBack {
 pub(crate) struct Step {
     pub(crate) reach: Cell<Option<Reach>>,
     wants: RefCell<Wants>,
+    finds_all: Cell<bool>,
     lacks: Cell<u64>,
     pub(crate) fixed: Cell<Option<Fixed>>,
     pub(crate) is_carried_out: bool,
     is_abandoned: bool,
     pub(crate) room_for_trial: u64,
     undo: Undo,
+    guard: guard::Guard,
     /// Keys of other shards in the directory, and the version of the slot when each came.
     visitors: BTreeMap<Name, u64>,
     /// The databases that it has emptied in all shards, as bits.
@@ -79,20 +112,28 @@ impl Keyspace {
     /// If the step was taken back; then its reply is void.
     pub fn step(
         &mut self,
-        reach: Reach,
+        terms: impl Into<Terms>,
         fixed: Option<Fixed>,
         run: impl FnOnce(&mut Self),
     ) -> Result<(), TakenBack> {
-        self.step.reach.set(Some(reach));
+        let Terms {
+            reach,
+            pace,
+            is_awaited,
+        } = terms.into();
+        self.step.reach.set(reach);
+        self.step.finds_all.set(is_awaited);
         self.step.fixed.set(fixed);
         self.step.is_carried_out = false;
-        if !self.loans.is_empty() || !self.served.covers(0, SLOT_COUNT - 1) {
+        if pace.is_some() || !self.loans.is_empty() || !self.served.covers(0, SLOT_COUNT - 1) {
             self.begin_undo();
         }
-        let ceiling = self.ceiling;
+        let (memory, chance) = (self.memory, self.chance.position());
         self.chance.next_step();
+        self.begin_guard(pace);
         run(self);
-        self.ceiling = ceiling;
+        let stop = self.end_guard();
+        self.memory = memory;
         self.step.reach.set(None);
         self.step.fixed.set(None);
         let (wants, visitors) = (
@@ -100,12 +141,18 @@ impl Keyspace {
             std::mem::take(&mut self.step.visitors),
         );
         let flushed = std::mem::take(&mut self.step.flushed);
-        let result = match wants.is_empty() {
-            _ if std::mem::take(&mut self.step.is_abandoned) => Err(TakenBack::Abandoned),
-            true => self.keep_changes(visitors, flushed),
-            false => Err(TakenBack::Wants(wants)),
+        let result = match std::mem::take(&mut self.step.is_abandoned) {
+            true => Err(TakenBack::Abandoned),
+            false => verdict(stop, wants).and_then(|()| self.keep_changes(visitors, flushed)),
         };
         self.end_undo(result.is_err());
+        if result.is_err() && pace.is_some() && !self.planted.has(Bug::HandOverLeavesTrace) {
+            // Replicas stop at different points, and one where nobody waits leaves a read out.
+            self.chance.rewind(chance);
+            if !matches!(result, Err(TakenBack::Long)) {
+                self.chance.next_step();
+            }
+        }
         result
     }
 
@@ -121,18 +168,18 @@ impl Keyspace {
     /// Runs a read as one step.
     ///
     /// # Errors
-    /// What it needs; then its reply is void.
-    pub fn look(&self, reach: Reach, read: impl FnOnce()) -> Result<(), Wants> {
-        let calls = self.scripts.noted_len();
-        self.step.reach.set(Some(reach));
+    /// Why its reply is void.
+    pub fn look(&self, terms: Terms, read: impl FnOnce()) -> Result<(), TakenBack> {
+        let (calls, lookups) = (self.scripts.noted_len(), self.lookups());
+        self.step.reach.set(terms.reach);
+        self.step.finds_all.set(terms.is_awaited);
+        self.begin_guard(terms.pace);
         read();
         self.step.reach.set(None);
-        let wants = self.step.wants.take();
-        if wants.is_empty() {
-            return Ok(());
-        }
-        self.scripts.forget_from(calls);
-        Err(wants)
+        verdict(self.end_guard(), self.step.wants.take()).inspect_err(|_| {
+            self.scripts.forget_from(calls);
+            self.reset_lookups(lookups);
+        })
     }
 
     /// Puts what became of the visitors into their loans, if the lenders have room for it.
@@ -153,7 +200,8 @@ impl Keyspace {
                 changes.push((id, entry.cloned(), version, name));
             }
         }
-        self.loans.check_growth(&growths)?;
+        self.loans
+            .check_growth(&growths, self.follows(Rule::WholeSteps))?;
         let mut garbage = Vec::new();
         for (id, entry, version, name) in changes {
             let parcel = &mut self
@@ -222,6 +270,9 @@ impl Keyspace {
                 .is_some_and(|key| !(key.is_hollow && needs_value)),
         };
         if !is_usable {
+            if self.is_guarded() && self.step.wants.borrow().keys.is_empty() {
+                self.shorten_guard();
+            }
             self.step.lacks.set(self.lacks() + 1);
             self.step.wants.borrow_mut().add(name, needs_value);
         }
@@ -305,6 +356,15 @@ impl Keyspace {
             && !self.step.visitors.contains_key(at.key)
     }
 
+    /// The version of a borrowed key that the running step has removed. A later member of a burst may watch it.
+    pub(crate) fn removal_of_visitor(&self, at: Located<'_>) -> Option<u64> {
+        let (came_at, removal) = (
+            self.step.visitors.get(at.key)?,
+            self.slots.get(at.slot()).last_removal,
+        );
+        (removal > *came_at && self.follows(Rule::Bursts)).then_some(removal)
+    }
+
     /// Puts a key of another shard into the directory, in place of what a move may have staged there.
     fn visit(&mut self, at: Located<'_>, name: Name) {
         self.need(at.key, false);
@@ -316,8 +376,18 @@ impl Keyspace {
         self.step.visitors.insert(name, state.version);
         if let Some(entry) = entry {
             // It is no growth of this shard.
-            self.ceiling = self.ceiling.saturating_add(entry.weight().bytes);
+            self.memory.raise_ceiling(entry.weight().bytes);
             self.put_new(at, entry);
         }
+    }
+}
+
+/// Whether a step counts. One that lacks keys may have passed a limit only for that reason. A long one runs again
+/// all the same, to find the rest of its keys.
+fn verdict(stop: Option<TakenBack>, wants: Wants) -> Result<(), TakenBack> {
+    match stop {
+        Some(TakenBack::Long) => Err(TakenBack::Long),
+        _ if !wants.is_empty() => Err(TakenBack::Wants(wants)),
+        stop => stop.map_or(Ok(()), Err),
     }
 }

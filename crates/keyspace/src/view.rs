@@ -244,7 +244,7 @@ impl Keyspace {
             unindexed: _,
             warmed: _,
             meter: _,
-            ceiling: _,
+            memory: _,
             events: _,
             chance: _,
             scripts: _,

@@ -40,6 +40,7 @@ mod trigonometry;
 pub mod work;
 
 pub use command::catalog::{change_of_catalog, installing, is_of_manager, is_repeatable, putting};
+pub use command::cost::pace_of;
 pub use command::scan::{cursor_in, scan_within};
 pub use command::spec::{
     AclCommand, Keys, ListenCommand, NodeCommand, Run, ScriptCommand, SlowCommand, Spec, Spread,
@@ -62,9 +63,9 @@ pub use kvorum_keyspace::collection::{Collection, CollectionRef, Kind};
 pub use kvorum_keyspace::fences::Fences;
 pub use kvorum_keyspace::{
     Aftermath, Change, Delta, Fixed, Found, Frozen, Item, KeyEvent, KeyItem, Keyspace, LEVEL_FIRST,
-    LEVEL_MAX, Lifetime, LoadError, Loader, MetaItem, PinnedItem, Reach, Recorded, Rule,
-    ScriptCall, SessionChange, SessionItem, SlotItem, TakenBack, Text, Token, Value, ValueRef,
-    Versions, View, WARM_KEYS_MAX, loans, value, warm_bytes,
+    LEVEL_MAX, Lifetime, Limit, LoadError, Loader, MetaItem, Pace, PinnedItem, Reach, Recorded,
+    Rule, ScriptCall, SessionChange, SessionItem, SlotItem, TakenBack, Terms, Text, Token, Value,
+    ValueRef, Versions, View, WARM_KEYS_MAX, loans, value, warm_bytes,
 };
 pub use limits::{KEYS_REPLY_BYTES_MAX, OUT_OF_MEMORY, TOO_MANY_KEYS, WORK_UNITS_PER_TURN};
 pub use rights::carried::without_rights;

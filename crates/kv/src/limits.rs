@@ -1,24 +1,34 @@
 //! Every limit of commands, with its reason and who is told "no", and how. Those of the state are defined
 //! in [`kvorum_keyspace::limits`].
+//!
+//! The bounds on what one command or script does at once hold without a guard: at levels 1 and 2, and in
+//! trials. A guarded step goes by the settings instead ([`kvorum_keyspace::Keyspace::permits`]).
 
 pub use kvorum_keyspace::limits::{
     BORROWED_BYTES_MAX, FENCE_LIFE_MS_MAX, FENCE_NAME_BYTES_MAX, FENCES_MAX, KEY_BYTES_MAX,
     KEY_OVERHEAD_BYTES, LOAN_BYTES_MAX, SESSION_COUNT_BITS, SESSION_LIFE_MS_DEFAULT,
-    SESSION_LIFE_MS_MAX, SESSION_ROWS_MAX, SESSION_WINDOW, SESSIONS_MAX, VALUE_BYTES_MAX,
-    VIEW_LIFE_MS_MAX, VIEW_NAME_BYTES_MAX, VIEWS_MAX,
+    SESSION_LIFE_MS_MAX, SESSION_ROWS_MAX, SESSION_WINDOW, SESSIONS_MAX, UNITS_PER_MS,
+    VALUE_BYTES_MAX, VIEW_LIFE_MS_MAX, VIEW_NAME_BYTES_MAX, VIEWS_MAX,
 };
 pub(crate) use kvorum_keyspace::limits::{
     ELEMENT_UNITS, KEYLESS_UNITS, LISTED_MEMBERS_MAX, PASSED_UNITS, PLACE_UNITS, REMOVED_AT_ONCE,
 };
 
-/// How many commands one transaction has. All of them are applied in one step, and nothing else meanwhile.
-/// Refused with an error reply before anything is proposed.
-pub const TRANSACTION_COMMANDS_MAX: usize = 64 * 1024;
+/// How many commands one transaction has at most. Refused with an error reply before anything is proposed.
+pub const TRANSACTION_COMMANDS_MAX: usize = 1 << 20;
 
-/// How much a transaction may do, in units of about a nanosecond: a fifth of a second, of the half after
-/// which a silent primary is voted out. Every replica does all of it in one step. The commands behind that
+/// The same at levels 1 and 2, where a longer one would be cut.
+pub(crate) const CUT_COMMANDS_MAX: usize = 64 * 1024;
+
+/// How much a transaction may do at those levels, in units of about a nanosecond. The commands behind that
 /// are not run, and answered with an error that says so.
 pub const TRANSACTION_UNITS_MAX: u64 = 200_000_000;
+
+/// A request that goes through more bytes of values gets a guard. Less take some milliseconds at most.
+pub(crate) const UNGUARDED_BYTES_MAX: u64 = 1 << 20;
+
+/// The same for its words, or its commands.
+pub(crate) const UNGUARDED_WORDS_MAX: usize = 8192;
 
 /// After so many units a burst runs no further member: the time of one turn. The front end sends the rest
 /// again. Replicas must agree on it, so another number needs a level.

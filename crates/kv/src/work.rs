@@ -7,8 +7,7 @@
 //! moment.
 //!
 //! In a transaction or a session a reply has its place among others and cannot come later. There a read is
-//! refused that would need more than one step. Writes are applied at once by every replica, so they have no
-//! steps: what they may look at is bounded, and more is refused.
+//! a part of the step, like a write.
 //!
 //! One unit is about a nanosecond of work. [`crate::limits`] says how many there are, and what is done at
 //! once is counted ([`Keyspace::spent`]).
@@ -75,6 +74,9 @@ pub(crate) fn finish(keyspace: &Keyspace, mut work: Box<dyn Work>, replies: &mut
         }
         left = left.saturating_sub(units);
         units *= 2;
+        if left == 0 && keyspace.permits(false, WORK_UNITS_AT_ONCE) {
+            (units, left) = (WORK_UNITS_AT_ONCE, WORK_UNITS_AT_ONCE);
+        }
     }
     replies.error(TOO_LONG);
 }

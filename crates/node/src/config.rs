@@ -55,6 +55,8 @@ pub struct Config {
     pub checkpoint_ticks: u64,
     /// Replaces [`crate::limits::TURN_UNITS`].
     pub turn_units: u64,
+    /// Replaces [`crate::limits::PATIENCE_UNITS`]; with `u64::MAX` no step is handed over.
+    pub patience_units: u64,
     /// The memory limit of the keyspace in logical bytes; `None` for none.
     pub memory_bytes_max: Option<u64>,
     /// How far this node's wall clock may be from the median before it refuses to lead, in

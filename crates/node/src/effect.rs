@@ -13,6 +13,8 @@ use crate::format::manager::Answer;
 use crate::group::snapshot::SnapshotWriter;
 use crate::log::{BatchSeq, SegmentId};
 
+use crate::group::long_step::LongStep;
+
 /// One request to the shell, to be carried out in order.
 #[derive(Debug)]
 pub enum Effect {
@@ -72,6 +74,8 @@ pub enum Effect {
         /// A replica waits for it, and its primary keeps entries for it meanwhile: there is no time to lose.
         is_awaited: bool,
     },
+    /// Call [`LongStep::run`] on another thread, and answer with `Event::LongStepEnded`.
+    RunLongStep(Box<LongStep>),
     /// Drop this, on another thread: it is large, and to free all of it takes longer than a turn may.
     Discard(Discarded),
     /// Remove a snapshot file.

@@ -67,6 +67,8 @@ pub enum Event<'a> {
         /// The state, or why not.
         result: Box<Result<Loaded, String>>,
     },
+    /// The work of `Effect::RunLongStep` is done.
+    LongStepEnded(Box<crate::LongStep>),
     /// One tick of protocol time has passed. After a pause the missed ticks are one tick, and frames
     /// that waited come before it: else every pause would be an election.
     Tick,

@@ -55,3 +55,4 @@ pub use status::Status;
 
 /// Whether this build can have planted bugs; no release may.
 pub const PLANTED: bool = cfg!(any(debug_assertions, feature = "planted"));
+pub use group::long_step::LongStep;

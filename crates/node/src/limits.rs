@@ -335,3 +335,22 @@ pub const BOUND_BYTES_MAX: usize = 1024;
 /// Ticks between two looks at the balance of ranges, so that each sees sizes and loads of after the last
 /// move.
 pub const RANGE_BALANCE_TICKS: u64 = 300;
+
+/// A step that takes more units leaves the event loop. What it has done by then is done again.
+pub const PATIENCE_UNITS: u64 = 20_000_000;
+
+/// What a step of a loan may take for each of its bytes, in units.
+pub(crate) const LOAN_UNITS_PER_BYTE: u64 = 40;
+
+/// Messages about loans that a primary keeps while its state is away. The senders repeat the others.
+pub(crate) const AWAY_MESSAGES_MAX: usize = 256;
+
+/// Applied work after which a snapshot is due: a restart does it again.
+pub(crate) const SNAPSHOT_AFTER_UNITS: u64 = 5_000_000_000;
+
+/// The same for each byte of a large state, so that snapshots take a small part of the time.
+pub(crate) const SNAPSHOT_AFTER_UNITS_PER_BYTE: u64 = 100;
+
+/// For so many seconds in a row a wall clock is off before that is believed. A stall of any node looks the same
+/// for a moment.
+pub(crate) const SKEWED_SECONDS_MIN: u64 = 3;

@@ -9,7 +9,7 @@
 //! So commands count their work in units of about a nanosecond, and a turn applies and reads a fixed amount
 //! for all groups together. An entry continues in the next turn, between two commands. Until the entry is
 //! whole, the node does not compare, store or send the state under an index (`State::whole` in
-//! `group/apply.rs`).
+//! `group/apply.rs`). A single command that takes longer leaves the event loop (`group/long_step.rs`).
 //!
 //! A turn that has both a batch to hand out and entries to apply hands out first. It ends with the write and
 //! the frames of the next batch, and asks to be stepped `Again`. Then it applies the last batch while the
@@ -74,8 +74,13 @@ impl Node {
                 result,
             } => store.snapshot_stored(group, number, result, effects),
             Event::StateLoaded { group, result } => store.state_loaded(group, *result, effects),
+            Event::LongStepEnded(step) => effects.push(Effect::Discard(store.end_long_step(step))),
             Event::Tick => {
+                if store.is_busy() {
+                    front.note_busy();
+                }
                 front.step(front::Event::Tick, store);
+                store.shared.paused_ticks = front.paused_ticks();
                 if store.shared.now_tick.is_multiple_of(WINDOW_TICKS) {
                     let ((requests, took_us), applied) =
                         (front.take_latency(), store.shared.counters.commands_applied);

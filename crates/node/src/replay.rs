@@ -160,6 +160,7 @@ impl Replay {
                 needed.start += 1;
                 if group.state.is_some() {
                     self.shared.budget.begin_turn(u64::MAX);
+                    self.shared.config.patience_units = u64::MAX;
                     let is_whole = group.apply(&entry, &mut self.shared, &mut self.clients);
                     assert!(
                         is_whole,

@@ -27,6 +27,10 @@ pub(crate) struct Shared {
     pub(crate) config: Config,
     /// Ticks since the start.
     pub(crate) now_tick: u64,
+    /// By how much deadlines are later, since shards were busy.
+    pub(crate) paused_ticks: u64,
+    /// When a parcel of several pieces last made progress.
+    pub(crate) hauling_tick: Option<u64>,
     pub(crate) log: Log,
     pub(crate) peers: Peers,
     pub(crate) clocks: Clocks,
@@ -59,6 +63,8 @@ impl Shared {
         let clock_keep_ticks = u64::from(config.election_ticks_max) * 4;
         let mut shared = Self {
             now_tick: 0,
+            paused_ticks: 0,
+            hauling_tick: None,
             peers: Peers::new(&config, log.incarnation()),
             clocks: Clocks::new(config.tick_ms, clock_keep_ticks),
             topology: Topology::new(&config),
@@ -81,6 +87,11 @@ impl Shared {
             shared.learn(&known);
         }
         shared
+    }
+
+    /// How long a request may have waited by now.
+    pub(crate) fn deadline_ticks(&self) -> u64 {
+        self.config.deadline_ticks + self.paused_ticks
     }
 
     /// Time has gone on.

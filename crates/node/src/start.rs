@@ -294,6 +294,7 @@ fn empty_state(
         taken: Taken::default(),
         moves: Arc::default(),
         begun: 0,
+        long_steps: crate::group::long_step::LongSteps::default(),
     }
 }
 
@@ -331,7 +332,7 @@ impl Group {
             let mut clients = Clients::new(&shared.config);
             run_commands(
                 state,
-                ((entry.term, entry.index), commands),
+                (entry, commands),
                 (&[], &mut Vec::new()),
                 shared,
                 &mut clients,

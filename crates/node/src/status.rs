@@ -155,6 +155,8 @@ pub struct Counters {
     pub loan_bytes: u64,
     /// Steps that were taken back at primaries here: they met a lock, or lacked a key.
     pub taken_back: u64,
+    /// How often a state has left the event loop for long work.
+    pub long_steps: u64,
     /// Live entries of idle groups that were carried to the head of the log.
     pub carries: u64,
     /// Replicas made here by order.

@@ -14,7 +14,9 @@ use crate::effect::{Discarded, Effect, Level};
 use crate::event::Control;
 use crate::format::chunk::Loaded;
 use crate::group::Group;
-use crate::limits::{ENTRY_BYTES_MAX, ENTRY_BYTES_TARGET, ENTRY_OVERHEAD_BYTES};
+use crate::limits::{
+    ENTRY_BYTES_MAX, ENTRY_BYTES_TARGET, ENTRY_OVERHEAD_BYTES, LOAN_RETRY_TICKS, SKEWED_SECONDS_MIN,
+};
 use crate::log::{BatchSeq, Durable};
 use crate::manager::MANAGER;
 use crate::manager::ask::Who;
@@ -54,6 +56,8 @@ pub(crate) struct Store {
     append_since_tick: Option<u64>,
     /// The disk is slow: leaderships are handed over.
     stalled: bool,
+    /// For how long the wall clock has been off.
+    skewed_seconds: u64,
     /// Since when writes are refused for want of room.
     full_since_tick: Option<u64>,
     /// The most bytes of one encoded command.
@@ -77,6 +81,7 @@ impl Store {
             maps: EncodedMaps::default(),
             append_since_tick: None,
             stalled: false,
+            skewed_seconds: 0,
             full_since_tick: None,
             command_bytes_max,
             last_snapshot: LastSnapshot::default(),
@@ -185,6 +190,22 @@ impl Store {
         self.slot_table.update(&self.groups);
     }
 
+    pub(crate) fn end_long_step(&mut self, step: Box<crate::LongStep>) -> Discarded {
+        match self.groups.iter_mut().find(|group| group.id == step.group) {
+            Some(group) => group.end_long_step(step, &mut self.shared),
+            None => Discarded::new(step),
+        }
+    }
+
+    /// Whether requests may be waiting for a long step here, or for a large value on its way.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.groups.iter().any(Group::is_away)
+            || self
+                .shared
+                .hauling_tick
+                .is_some_and(|tick| self.shared.now_tick < tick + LOAN_RETRY_TICKS)
+    }
+
     pub(crate) fn wall(&mut self, wall: UnixMillis) {
         let (node, now_tick) = (self.shared.config.node, self.shared.now_tick);
         self.shared.clocks.heard(node, wall, now_tick);
@@ -291,7 +312,12 @@ impl Store {
         let Some(skew) = shared.clocks.skew_ms(config.node, nodes, now) else {
             return;
         };
-        let fit = skew <= config.clock_skew_ms_max;
+        self.skewed_seconds = if skew > config.clock_skew_ms_max {
+            self.skewed_seconds + 1
+        } else {
+            0
+        };
+        let fit = self.skewed_seconds < SKEWED_SECONDS_MIN;
         for group in &mut self.groups {
             group.set_clock_fit(fit);
         }

@@ -71,15 +71,15 @@ impl Default for InputLimits {
 /// Reply bytes waiting for one client, in all. Beyond it the connection is closed: a client that asks and
 /// never reads would take the memory of all others. One reply is not written any further then: a short
 /// request can ask for gigabytes.
-pub const OUTPUT_BYTES_MAX: usize = 256 << 20;
+pub const OUTPUT_BYTES_MAX: usize = REPLY_BYTES_MAX + (128 << 20);
 
 /// The longest reply, in bytes, where there is no room for more. An error stands in its place.
-pub const REPLY_BYTES_MAX: usize = OUTPUT_BYTES_MAX / 2;
+pub const REPLY_BYTES_MAX: usize = 512 << 20;
 
 /// That error.
 pub const REPLY_TOO_LONG: &str =
-    "ERR the reply is longer than 128 MiB and is left out; what the command changes is done";
-const _: () = assert!(REPLY_BYTES_MAX == 128 << 20, "the text says so");
+    "ERR the reply is longer than 512 MiB and is left out; what the command changes is done";
+const _: () = assert!(REPLY_BYTES_MAX == 512 << 20, "the text says so");
 
 /// What a transaction may queue. Beyond it the command is refused and the transaction will be.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -91,11 +91,11 @@ pub struct TransactionLimits {
 }
 
 impl Default for TransactionLimits {
-    /// 64 Ki commands, 64 MiB.
+    /// A million commands, with room for what each takes beside its words.
     fn default() -> Self {
         Self {
-            commands_max: 64 * 1024,
-            bytes_max: 64 * 1024 * 1024,
+            commands_max: 1 << 20,
+            bytes_max: 192 << 20,
         }
     }
 }

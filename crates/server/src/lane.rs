@@ -356,6 +356,7 @@ impl Core {
                 }
                 Event::Control(control)
             }
+            Mail::LongStep(step) => Event::LongStepEnded(step),
             Mail::Publish => return self.want_status(),
         };
         self.hand_in(event);
@@ -452,6 +453,13 @@ impl Core {
                 is_awaited,
             } => {
                 self.disk.store_snapshot(group, number, writer, is_awaited);
+            }
+            Effect::RunLongStep(step) => {
+                if let Err(error) = self.disk.run_long_step(step) {
+                    self.end = Some(End::Broken(format!(
+                        "no thread can be started for a long request: {error}"
+                    )));
+                }
             }
             Effect::Discard(discarded) => self.disk.discard(discarded),
             Effect::DropSnapshot { group, number } => self.disk.drop_snapshot(group, number),

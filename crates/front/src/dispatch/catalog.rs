@@ -20,7 +20,7 @@ use crate::outcome::Outcome;
 use crate::ranges::RangeTable;
 use crate::request::{Asked, Call, Ran};
 use crate::router::table::SubRequest;
-use crate::settings::{MAX_MEMORY_ROW, RESTORING_ROW, Tuning};
+use crate::settings::{MAX_MEMORY_ROW, RESTORING_ROW, Tuning, is_of_shards};
 
 impl Front {
     /// Takes in a change of the libraries.
@@ -90,6 +90,16 @@ impl Front {
                         "TRYAGAIN other clients change the same users or settings",
                     ),
                 }
+            }
+            Some((_, change))
+                if !catalog.is_empty() && change.rows.iter().any(|[row, ..]| is_of_shards(row)) =>
+            {
+                self.fanout.install(
+                    &mut self.cx,
+                    &sub_request.call(&sub_request.args),
+                    catalog,
+                    &change.reply,
+                );
             }
             Some((_, change)) if change.rows.iter().any(|[row, ..]| row == MAX_MEMORY_ROW) => {
                 let tick = self.cx.env.now_tick + MAX_MEMORY_TICKS;

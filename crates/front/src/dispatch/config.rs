@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_base::name::DATABASES;
-use kvorum_kv::catalog::{SETTING_ROW, rows_of};
+use kvorum_kv::catalog::{RequestLimits, SETTING_ROW, rows_of};
 use kvorum_kv::glob::matches;
 use kvorum_kv::printed;
 use kvorum_resp::{Args, Replies};
@@ -58,7 +58,20 @@ impl Front {
     /// The names that Redis tools ask for, with what is true at this port.
     fn settings(&self, call: &Call<'_>, groups: &dyn Groups) -> Settings {
         let port = self.port_for(&self.cx.clients[call.asked.conn]);
+        let limits = RequestLimits::default();
         let mut settings = BTreeMap::from([
+            ("busy-reply-threshold", "5000".to_owned()),
+            ("lua-time-limit", "5000".to_owned()),
+            (
+                "multi-commands-limit",
+                kvorum_kv::limits::TRANSACTION_COMMANDS_MAX.to_string(),
+            ),
+            (RequestLimits::REPLY, limits.reply_bytes.to_string()),
+            (RequestLimits::WORK, limits.work_ms.to_string()),
+            (
+                RequestLimits::SCRIPT_MEMORY,
+                limits.script_bytes.to_string(),
+            ),
             ("acllog-max-len", DENIALS_MAX.to_string()),
             ("cluster-enabled", "no".to_owned()),
             ("databases", DATABASES.to_string()),

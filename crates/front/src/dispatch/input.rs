@@ -297,7 +297,7 @@ impl Front {
             Cause::Ear => Rejection::unavailable(NO_EAR),
             Cause::Pause | Cause::Earlier | Cause::Survey | Cause::Users => return Some(held),
         };
-        if held.deadline_tick > self.cx.env.now_tick {
+        if !self.cx.env.has_passed(held.deadline_tick) {
             return Some(held);
         }
         self.cx.clients.conclude(held.asked, &refusal.into());

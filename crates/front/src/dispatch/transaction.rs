@@ -30,7 +30,6 @@ use crate::outcome::Rejection;
 use crate::request::{Call, Ran};
 use crate::router::table::Owner;
 
-const TOO_LARGE: &[u8] = b"ERR the transaction has too many commands or bytes";
 const TOO_MANY_WATCHED: &str = "ERR too many keys or bytes of keys are watched";
 const ABORTED: &str = "EXECABORT Transaction discarded because of previous errors.";
 const RIGHTS_CHANGED: &str = "NOPERM ACLs rules changed between the moment the transaction was accumulated \
@@ -101,8 +100,17 @@ impl Front {
         }
         let connection = &mut self.cx.clients[asked.conn].connection;
         let queue = connection.transaction().expect("MULTI came before");
-        if queue.queue(args, &TransactionLimits::default()).is_err() {
-            return self.cx.clients.reject(asked, args, TOO_LARGE);
+        let mut limits = TransactionLimits::default();
+        if let Some(most) = self.cx.env.tuning.get(crate::Setting::MultiCommandsLimit) {
+            limits.commands_max = most as usize;
+        }
+        if queue.queue(args, &limits).is_err() {
+            let text = format!(
+                "ERR the transaction has too many commands or bytes: at most {} commands \
+                 ('multi-commands-limit') and 32 MiB",
+                limits.commands_max
+            );
+            return self.cx.clients.reject(asked, args, text.as_bytes());
         }
         // It is not done yet: EXEC is counted for all.
         connection.reply(asked.seq, |replies| replies.simple("QUEUED"));

@@ -412,7 +412,7 @@ impl Fanout {
             }
             // The table of ranges is on its way here.
             _ if matches!(reason, Some(Reason::Moved(..) | Reason::Ordered))
-                && cx.env.now_tick < call.deadline_tick =>
+                && !cx.env.has_passed(call.deadline_tick) =>
             {
                 cx.clients
                     .hold_call(&call.with(sweep.spec, &sweep.args), Cause::Group(0));

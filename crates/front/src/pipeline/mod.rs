@@ -162,7 +162,7 @@ impl Pipelines {
             && seq == asked.seq
         {
             match kind {
-                ReplyKind::Error(reason) if deadline_tick <= cx.env.now_tick => {
+                ReplyKind::Error(reason) if cx.env.has_passed(deadline_tick) => {
                     queue.stall(shard, reason);
                 }
                 _ if queue.members.is_empty() => {}
@@ -182,7 +182,7 @@ impl Pipelines {
     /// Keeps the members of a queue from each waiting a whole deadline for a shard that is down.
     fn refuse_stalled(&mut self, cx: &mut Context, id: QueueId, groups: &dyn Groups) {
         let (queue, is_gone) = (&mut self.queues[id], cx.clients.get(id.0).is_none());
-        if is_gone && queue.deadline_tick() <= cx.env.now_tick {
+        if is_gone && cx.env.has_passed(queue.deadline_tick()) {
             return self.refuse_members(cx, id, &LATE, |_, _| true);
         }
         let Some((shard, reason)) = queue.take_stall() else {

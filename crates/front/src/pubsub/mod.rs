@@ -35,6 +35,7 @@ use listeners::{Kind, Listeners, Message, TOO_MUCH};
 
 /// The channels on which nodes tell each other. No client hears them.
 const WANTS_KEY_EVENTS: &[u8] = b"__kvorum__:wants-key-events";
+const BUSY: &[u8] = b"__kvorum__:busy";
 const SCRIPT_LOADED: &[u8] = b"__kvorum__:script-loaded";
 const SCRIPTS_FLUSHED: &[u8] = b"__kvorum__:scripts-flushed";
 
@@ -146,6 +147,10 @@ impl PubSub {
             WANTS_KEY_EVENTS => self.wanted_until_tick = cx.env.now_tick + KEY_EVENTS_TICKS,
             SCRIPT_LOADED => drop(scripts.learn(&message.text)),
             SCRIPTS_FLUSHED => scripts.forget(),
+            BUSY => cx
+                .env
+                .pause
+                .hear(message.text[..].try_into().map_or(0, u32::from_le_bytes)),
             _ => drop(self.deliver(cx, message)),
         }
     }
@@ -190,6 +195,12 @@ impl PubSub {
             let wish = Message::new(WANTS_KEY_EVENTS, b"");
             self.for_peers.push(wish);
         }
+    }
+
+    /// See [`crate::pause`].
+    pub(crate) fn tell_of_pause(&mut self, ticks: u64) {
+        self.for_peers
+            .push(Message::new(BUSY, &(ticks as u32).to_le_bytes()));
     }
 
     /// Tells all listeners what has become of keys.

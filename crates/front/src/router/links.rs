@@ -67,7 +67,7 @@ impl Router {
         let now_tick = env.now_tick;
         for index in self.remote.indexes() {
             let link = &self.remote[index];
-            if link.is_silent(now_tick, LINK_SILENCE_TICKS) {
+            if link.is_silent(now_tick, LINK_SILENCE_TICKS + env.pause.ticks()) {
                 self.hang_up(env, index, "the node does not answer pending requests");
             } else if link.is_silent(now_tick, LINK_DOUBT_TICKS) {
                 if self.remote.is_optional(link) {

@@ -91,7 +91,7 @@ impl Router {
     fn try_at_once(&mut self, env: &mut Env, id: Id, rejection: Rejection) {
         let request = &mut self.table[id];
         request.redirects += 1;
-        if request.redirects > REDIRECTS_AT_ONCE || request.deadline_tick <= env.now_tick {
+        if request.redirects > REDIRECTS_AT_ONCE || env.has_passed(request.deadline_tick) {
             return self.try_later(env, id, rejection);
         }
         request.rejection.get_or_insert_with(|| rejection.into());
@@ -111,7 +111,7 @@ impl Router {
             // That node may be gone, and any other knows who leads now.
             *node = None;
         }
-        if request.deadline_tick <= env.now_tick {
+        if env.has_passed(request.deadline_tick) {
             return self.give_up(env, id);
         }
         self.table.park(id, env.now_tick);
@@ -137,9 +137,9 @@ impl Router {
         let overdue = self.table.select(|request| match request.is_handed() {
             true => {
                 request.mode == PortMode::Redis
-                    && request.deadline_tick + ANSWER_GRACE_TICKS <= env.now_tick
+                    && env.has_passed(request.deadline_tick + ANSWER_GRACE_TICKS)
             }
-            false => request.deadline_tick <= env.now_tick,
+            false => env.has_passed(request.deadline_tick),
         });
         overdue.into_iter().for_each(|id| self.give_up(env, id));
     }

@@ -12,7 +12,8 @@ use kvorum_base::UnixMillis;
 use super::{LoanId, Phase};
 use crate::hash;
 use crate::keyspace::Keyspace;
-use crate::step::Fixed;
+use crate::level::Rule;
+use crate::step::{Fixed, Pace};
 
 /// Runs the commands of a trial and gives their replies; nothing if they are too much for one.
 pub type RunTrial = fn(&mut Keyspace, &[u8]) -> Vec<u8>;
@@ -29,27 +30,28 @@ impl Keyspace {
         run: RunTrial,
     ) -> Vec<u8> {
         let seed = hash::numbers([id.home.get(), id.term.get(), id.number]);
-        let before = (self.clock, self.ceiling);
-        (self.clock, self.ceiling) = (clock, u64::MAX);
+        let before = (self.clock, std::mem::take(&mut self.memory));
+        self.clock = clock;
         self.step.fixed.set(Some(Fixed { clock, seed }));
         let replies = run(self, trial);
         self.step.fixed.set(None);
-        (self.clock, self.ceiling) = before;
+        (self.clock, self.memory) = before;
         replies
     }
 
-    /// The replies of a trial that is taken back; nothing if the result has no room.
+    /// The replies of a trial that is taken back; nothing if it is stopped, or if the result has no room.
     pub(super) fn try_out(&mut self, id: LoanId, trial: &[u8], run: RunTrial) -> Vec<u8> {
         if trial.is_empty() {
             return Vec::new();
         }
-        let bytes_max = self.ceiling.max(self.logical_bytes());
+        let bytes_max = self.memory.ceiling().max(self.logical_bytes());
         self.step.room_for_trial = bytes_max - self.logical_bytes();
         self.begin_undo();
+        self.begin_guard(self.follows(Rule::WholeSteps).then_some(Pace::Brief));
         let replies = self.run_trial((id, self.clock), trial, run);
-        let has_room = self.logical_bytes() <= bytes_max;
+        let counts = self.end_guard().is_none() && self.logical_bytes() <= bytes_max;
         self.end_undo(true);
-        if has_room { replies } else { Vec::new() }
+        if counts { replies } else { Vec::new() }
     }
 
     /// By how many logical bytes the first run of a trial may let the keys grow.

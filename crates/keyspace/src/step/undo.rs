@@ -30,6 +30,7 @@ pub(super) struct Undo {
     saved: BTreeSet<Name>,
     /// How many events, calls and messages were noted before.
     noted: (usize, usize, usize),
+    touched: (usize, bool),
     lookups: (u64, u64),
 }
 
@@ -74,6 +75,7 @@ impl Keyspace {
             self.aftermath.messages.len(),
         );
         self.step.undo.lookups = self.lookups();
+        self.step.undo.touched = (self.aftermath.touched.len(), self.aftermath.removed_unnamed);
         self.step.undo.is_on = true;
     }
 
@@ -193,6 +195,8 @@ impl Keyspace {
             self.reset_lookups(self.step.undo.lookups);
             self.scripts.forget_from(calls);
             self.aftermath.messages.truncate(messages);
+            self.aftermath.touched.truncate(self.step.undo.touched.0);
+            self.aftermath.removed_unnamed = self.step.undo.touched.1;
         }
     }
 

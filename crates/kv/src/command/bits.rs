@@ -505,7 +505,7 @@ fn combined(keyspace: &Keyspace, operation: u8, keys: Args<'_>) -> Result<Vec<u8
     });
     let texts = texts.collect::<Result<Vec<&[u8]>, Refusal>>()?;
     let bytes: usize = texts.iter().map(|text| text.len()).sum();
-    if bytes > BITOP_BYTES_MAX {
+    if !keyspace.permits(bytes <= BITOP_BYTES_MAX, bytes as u64 / 2) {
         return Err(Refusal::new(format!(
             "ERR BITOP of {bytes} bytes would hold up everything else: at most {BITOP_BYTES_MAX} bytes at \
              once, so combine fewer or shorter strings in each call"

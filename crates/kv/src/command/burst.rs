@@ -45,6 +45,9 @@ const HOME: usize = 2;
 /// A script's text is compared with so many earlier ones of its burst.
 const SCRIPTS_COMPARED: usize = 16;
 
+/// Set beside the [`Wish`] of a burst with a read that may be long.
+const HAS_LONG_READS: u8 = 4;
+
 /// See [`Role::Transaction`].
 const COMMANDS_FEW: usize = 4;
 
@@ -124,6 +127,10 @@ impl Wish {
     }
 }
 
+pub(super) fn has_long_reads(args: Args<'_>) -> bool {
+    matches!(args.get(args.len() - 1), [bits] if bits & HAS_LONG_READS != 0)
+}
+
 /// Makes the request of a burst.
 #[derive(Clone, Debug)]
 pub struct Builder {
@@ -132,6 +139,7 @@ pub struct Builder {
     /// Where the block of each script begins, and where its text lies.
     known: Vec<(u64, Range<usize>)>,
     member: Vec<u8>,
+    flags: u8,
 }
 
 impl Builder {
@@ -144,6 +152,7 @@ impl Builder {
             scripts: Vec::new(),
             known: Vec::new(),
             member: Vec::new(),
+            flags: 0,
         }
     }
 
@@ -158,6 +167,9 @@ impl Builder {
             None => encoder.arguments(args, 1),
         }
         self.words.push(&self.member);
+        if spec.is_read() && super::cost::may_be_long(spec, args) {
+            self.flags = HAS_LONG_READS;
+        }
     }
 
     fn offset_of(&mut self, text: &[u8]) -> u64 {
@@ -182,7 +194,7 @@ impl Builder {
     /// The words of a burst of reads.
     #[must_use]
     pub fn into_reads(mut self, wish: Wish) -> ArgsBuf {
-        self.words.push(&[wish as u8]);
+        self.words.push(&[wish as u8 | self.flags]);
         self.words
     }
 }
@@ -347,7 +359,9 @@ impl Budget {
     }
 
     fn is_spent(&self, keyspace: &Keyspace, reply_bytes: usize) -> bool {
-        keyspace.meter().certain() > self.units_max || reply_bytes > BURST_REPLY_BYTES
+        keyspace.meter().certain() > self.units_max
+            || reply_bytes > BURST_REPLY_BYTES
+            || keyspace.is_stopped()
     }
 }
 

@@ -12,7 +12,7 @@
 //! cluster clients do; one that is made already succeeds then.
 //!
 //! PUT changes the rows of users, settings and backups. It does so if each is as the sender knew it; an
-//! empty value stands for no row. Of these a shard needs only the one that a restore installs.
+//! empty value stands for no row. INSTALL follows if apply goes by one of them.
 
 use bytes::Bytes;
 use kvorum_keyspace::catalog::{BACKUP_ROW, Catalog, is_of_front_ends};

@@ -24,8 +24,8 @@ use crate::command::refusal::{
 };
 use crate::glob;
 use crate::limits::{
-    COMBINED_ELEMENTS_MAX, PASSED_UNITS, PLACE_UNITS, RANDOM_MEMBERS_MAX, SCAN_COUNT_MAX,
-    SORTED_BYTES_MAX,
+    COMBINED_ELEMENTS_MAX, ELEMENT_UNITS, PASSED_UNITS, PLACE_UNITS, RANDOM_MEMBERS_MAX,
+    SCAN_COUNT_MAX, SORTED_BYTES_MAX,
 };
 
 const TOO_MANY_DRAWS: Refusal = fixed("ERR one request is told at most 16384 random members");
@@ -138,11 +138,12 @@ pub(super) fn take_out(
 }
 
 /// Whether so many elements of so many may be taken out in one step. All of them go at once.
-pub(super) fn may_take_out(taken: u64, len: u64) -> bool {
-    taken <= COMBINED_ELEMENTS_MAX || taken == len
+pub(super) fn may_take_out(keyspace: &Keyspace, taken: u64, len: u64) -> bool {
+    keyspace.permits(taken <= COMBINED_ELEMENTS_MAX || taken == len, 0)
+        && keyspace.has_time_for(taken * PLACE_UNITS)
 }
 
-/// Whether these collections may be combined in one step: nobody else is served meanwhile.
+/// Whether these collections may be combined  in one step.
 pub(super) fn check_work<'a>(
     keyspace: &Keyspace,
     collections: impl ExactSizeIterator<Item = CollectionRef<'a>>,
@@ -154,14 +155,17 @@ pub(super) fn check_work<'a>(
             bytes + collection.row().bytes(),
         )
     });
-    if elements > COMBINED_ELEMENTS_MAX || bytes > SORTED_BYTES_MAX as u64 {
+    // Long members are compared again and again.
+    let units = if is_alone {
+        elements * ELEMENT_UNITS
+    } else {
+        elements * PLACE_UNITS + bytes
+    };
+    let is_small = elements <= COMBINED_ELEMENTS_MAX && bytes <= SORTED_BYTES_MAX as u64;
+    if !keyspace.permits(is_small, units.max(elements * PLACE_UNITS)) {
         return Err(TOO_MUCH_AT_ONCE);
     }
-    match is_alone {
-        true => keyspace.meter().on_elements(elements),
-        // Long members are compared again and again.
-        false => keyspace.meter().add(elements * PLACE_UNITS + bytes),
-    }
+    keyspace.meter().add(units);
     Ok(())
 }
 
@@ -220,6 +224,7 @@ impl Draws {
     /// many are answered here, and give `None`.
     pub(super) fn places(
         self,
+        keyspace: &Keyspace,
         len: u64,
         prng: &mut Prng,
         replies: &mut Replies<'_>,
@@ -227,7 +232,15 @@ impl Draws {
         Some(match self {
             _ if len == 0 => Vec::new(),
             Self::One => vec![prng.below(len)],
-            Self::Any(count) if count > RANDOM_MEMBERS_MAX => {
+            Self::Distinct(count) if !keyspace.has_time_for(count.min(len) * PLACE_UNITS) => {
+                Vec::new()
+            }
+            Self::Any(count)
+                if !keyspace.permits(
+                    count <= RANDOM_MEMBERS_MAX,
+                    count.saturating_mul(PLACE_UNITS),
+                ) =>
+            {
                 TOO_MANY_DRAWS.reply(replies);
                 return None;
             }

@@ -76,17 +76,15 @@ fn dump(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     };
     let payload = match found.value {
         ValueRef::String(text) if text.as_bytes().len() > string_bytes_max => {
-            return replies.error(&format!(
-                "ERR a string of more than {string_bytes_max} bytes cannot be dumped: RESTORE would not \
-                 take it"
-            ));
+            return Refusal::new(format!( "ERR a string of more than {string_bytes_max} bytes cannot be dumped: RESTORE would not \
+                 take it" )).stopping(keyspace).reply(replies);
         }
         value if is_of_redis => redis::dumped(keyspace, value),
         value => first::dumped(keyspace, value),
     };
     match payload {
         Some(payload) => replies.bulk(&payload),
-        None => TOO_LARGE.reply(replies),
+        None => TOO_LARGE.stopping(keyspace).reply(replies),
     }
 }
 

@@ -15,13 +15,14 @@ use kvorum_base::cursor::{put_block, put_varint};
 use kvorum_base::name::{database_of, key_of, parts_of};
 use kvorum_base::{Malformed, Reader, Slot};
 use kvorum_keyspace::loans::Wants;
-use kvorum_keyspace::{Keyspace, Position, StoredKey};
+use kvorum_keyspace::{Keyspace, Position, Rule, StoredKey};
 use kvorum_resp::Replies;
 
 use crate::command::scan::Request;
 use crate::glob;
 use crate::limits::{
-    ELEMENT_UNITS, LISTED_BYTES_MAX, LISTED_KEYS_MAX, LISTED_PAGE_KEYS, LISTING_UNITS_MAX,
+    ELEMENT_UNITS, KEYS_REPLY_BYTES_MAX, LISTED_BYTES_MAX, LISTED_KEYS_MAX, LISTED_PAGE_KEYS,
+    LISTING_UNITS_MAX, PLACE_UNITS, UNITS_PER_MS,
 };
 
 const COUNT: u8 = 1;
@@ -31,6 +32,9 @@ const ORDER: u8 = 4;
 
 /// The cursor behind all keys.
 const END: u64 = u64::MAX;
+
+/// As the most keys of a list: all, within the limits of a long step.
+const ALL: u64 = u64::MAX;
 
 const TOO_MANY: &str =
     "ERR KEYS meets too many keys for a transaction or a script: send it by itself, or use SCAN";
@@ -62,6 +66,21 @@ impl Listing<'_> {
         question
     }
 
+    /// How much work one shard does for it, and how many bytes of keys it lists.
+    fn bounds(self, keyspace: &Keyspace) -> (u64, usize) {
+        match self.most {
+            ALL => (
+                keyspace
+                    .catalog()
+                    .limits()
+                    .work_ms
+                    .saturating_mul(UNITS_PER_MS),
+                KEYS_REPLY_BYTES_MAX / 2,
+            ),
+            _ => (LISTING_UNITS_MAX, LISTED_BYTES_MAX),
+        }
+    }
+
     /// The stored keys among which it looks, with their cursors.
     fn stored<'k>(
         self,
@@ -83,10 +102,11 @@ impl Listing<'_> {
             keys: Vec::new(),
             next: END,
         };
-        let (mut units, mut bytes, mut last) = (LISTING_UNITS_MAX, 0, END);
+        let (units_max, bytes_max) = self.bounds(keyspace);
+        let (mut units, mut bytes, mut last) = (units_max, 0, END);
         for (cursor, stored) in self.stored(keyspace) {
             let (database, key) = parts_of(stored.name());
-            let is_full = page.keys.len() as u64 >= self.most || bytes >= LISTED_BYTES_MAX;
+            let is_full = page.keys.len() as u64 >= self.most || bytes >= bytes_max;
             units = units.saturating_sub(3 * ELEMENT_UNITS);
             let is_match =
                 glob::matches_within(self.pattern, key, &mut units).filter(|_| units > 0);
@@ -106,7 +126,7 @@ impl Listing<'_> {
                     .push((cursor, key, stored.value().type_name().as_bytes()));
             }
         }
-        keyspace.meter().add(LISTING_UNITS_MAX - units);
+        keyspace.meter().add(units_max - units);
         page
     }
 
@@ -141,7 +161,8 @@ impl Listing<'_> {
         let own = self.here(keyspace, &Wants::default());
         page.keys.extend(own.keys);
         page.next = page.next.min(own.next);
-        let mut units = LISTING_UNITS_MAX;
+        let (units_max, _) = self.bounds(keyspace);
+        let mut units = units_max;
         for at in keyspace.borrowed_keys(self.database) {
             let (cursor, key) = (
                 keyspace.cursor_at(self.database, at.position()),
@@ -160,7 +181,7 @@ impl Listing<'_> {
                 _ => {}
             }
         }
-        keyspace.meter().add(LISTING_UNITS_MAX - units);
+        keyspace.meter().add(units_max - units);
         page.keys
             .retain(|(cursor, ..)| (self.from..page.next).contains(cursor));
         page.keys.sort();
@@ -190,6 +211,7 @@ fn answer(
         }
         (ORDER, database) => return Ok(keyspace.answer_for_order(database)),
         (FLUSH, u8::MAX) => out.push(1),
+        (FLUSH, _) if keyspace.follows(Rule::WholeSteps) => out.push(1),
         (FLUSH, database) => {
             out.push((keyspace.removed_at_once(Some(database), served) == **served).into());
         }
@@ -247,12 +269,22 @@ pub(super) fn keys(keyspace: &Keyspace, pattern: &[u8], replies: &mut Replies<'_
     let listing = Listing {
         database,
         from: 0,
-        most: LISTED_KEYS_MAX,
+        most: if keyspace.is_guarded() {
+            ALL
+        } else {
+            LISTED_KEYS_MAX
+        },
         pattern,
     };
-    match listing.complete(keyspace, listing.elsewhere(keyspace), false) {
+    let others = listing.elsewhere(keyspace);
+    if !keyspace.has_time_for(others.keys.len() as u64 * PLACE_UNITS) {
+        return super::cost::void(replies);
+    }
+    match listing.complete(keyspace, others, false) {
         Page { keys, next: END } => tell(&keys, replies),
-        _ => replies.error(TOO_MANY),
+        _ => super::Refusal::new(TOO_MANY)
+            .stopping(keyspace)
+            .reply(replies),
     }
 }
 
@@ -283,7 +315,9 @@ pub(super) fn scan(keyspace: &Keyspace, request: &Request<'_>, replies: &mut Rep
     let Page { mut keys, mut next } =
         listing.complete(keyspace, others, request.type_name.is_some());
     if next <= from {
-        return super::refusal::SLOW_PATTERN.reply(replies);
+        return super::refusal::SLOW_PATTERN
+            .stopping(keyspace)
+            .reply(replies);
     }
     if let Some((cursor, ..)) = keys.get(listing.most as usize) {
         next = (from + 1).max(*cursor);

@@ -404,7 +404,7 @@ fn hrandfield(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     };
     let mut chance = keyspace.chance(keyspace.locate(args.get(1)).slot());
     let fields = hash.fields(keyspace.expiry_clock());
-    let Some(places) = draws.places(fields.len(), &mut chance, replies) else {
+    let Some(places) = draws.places(keyspace, fields.len(), &mut chance, replies) else {
         return;
     };
     keyspace.meter().on_places(places.len() as u64);

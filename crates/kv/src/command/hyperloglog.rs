@@ -191,7 +191,7 @@ fn merged<'a>(
         };
         let registers = Registers::of(text.as_bytes()).ok_or(NO_COUNTER)?;
         bytes += text.as_bytes().len();
-        if bytes > BITOP_BYTES_MAX {
+        if !keyspace.permits(bytes <= BITOP_BYTES_MAX, 0) {
             return Err(TOO_MUCH_AT_ONCE);
         }
         keyspace.meter().add(text.as_bytes().len() as u64);

@@ -8,7 +8,7 @@ use crate::command::encode::Encoder;
 use crate::command::everywhere;
 use crate::command::refusal::{Refusal, SYNTAX};
 use crate::command::spec::{ALL_KEYS, Categories, Flags, Group, ONE_KEY, Spec};
-use crate::limits::REMOVED_AT_ONCE;
+use crate::limits::{PLACE_UNITS, REMOVED_AT_ONCE};
 
 const DEL: u16 = 96;
 const EXISTS: u16 = 97;
@@ -171,7 +171,8 @@ fn apply_flushall(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies
         return replies.ok();
     };
     let served = std::sync::Arc::clone(keyspace.served());
-    if keyspace.removed_at_once(Some(database), &served) != *served
+    let is_quick = keyspace.removed_at_once(Some(database), &served) == *served;
+    if !is_quick && !keyspace.permits(false, keyspace.stored_len() * PLACE_UNITS)
         || keyspace.reaches_others() && !everywhere::flush(keyspace, Some(database))
     {
         return replies.error(&format!(

@@ -179,11 +179,18 @@ impl Matching {
 /// each has cut its directory.
 pub(crate) fn keys_at_once(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     keyspace.need_all_here();
+    if !keyspace.affords(keyspace.stored_len() * UNITS_PER_KEY) {
+        return super::cost::void(replies);
+    }
     if keyspace.reaches_others() {
         return everywhere::keys(keyspace, args.get(1), replies);
     }
     let mut matching = Matching::new(keyspace, args.get(1), None);
-    let mut left = SCRIPT_UNITS_MAX;
+    // One more than the guard allows, so that it stops the step.
+    let units = keyspace
+        .units_left()
+        .map_or(SCRIPT_UNITS_MAX, |left| left + 1);
+    let mut left = units;
     for stored in keyspace.keys_from(Position::first_of(Slot(0))) {
         if left == 0 || matching.refusal.is_some() {
             break;
@@ -193,7 +200,10 @@ pub(crate) fn keys_at_once(keyspace: &Keyspace, args: Args<'_>, replies: &mut Re
     if left == 0 {
         matching.refuse("ERR to look at all keys takes longer than a script may");
     }
-    keyspace.meter().add(SCRIPT_UNITS_MAX - left);
+    keyspace.meter().add(units - left);
+    if let Some(text) = matching.refusal.filter(|_| keyspace.affords(0)) {
+        Refusal::new(text).stopping(keyspace);
+    }
     matching.reply(replies);
 }
 

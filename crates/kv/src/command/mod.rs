@@ -16,6 +16,7 @@ pub(crate) mod catalog;
 mod collections;
 mod conditional;
 mod connection;
+pub(crate) mod cost;
 mod counting;
 mod dump;
 pub(crate) mod encode;
@@ -237,8 +238,9 @@ pub fn finds_nothing(spec: &Spec, args: Args<'_>, keyspace: &Keyspace) -> bool {
 
 /// Answers a read. Anything else is answered with an error.
 pub fn read(spec: &Spec, args: Args<'_>, keyspace: &Keyspace, replies: &mut Replies<'_>) {
-    keyspace.meter().add(units_of(spec));
-    reach::announce(keyspace, spec, args);
+    if !prepare(keyspace, spec, args) {
+        return cost::void(replies);
+    }
     match spec.run {
         Run::Read(read) => read(keyspace, args, replies),
         Run::Long(begin) => work::finish(keyspace, begin(keyspace, args), replies),
@@ -260,6 +262,17 @@ pub fn begin(spec: &Spec, args: Args<'_>, keyspace: &Keyspace) -> Option<Box<dyn
         }
         _ => None,
     }
+}
+
+/// Counts a command and announces its keys. Says whether the step goes on with it.
+#[inline]
+fn prepare(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> bool {
+    keyspace.meter().add(units_of(spec));
+    let goes_on = !keyspace.is_guarded() || cost::may_begin(keyspace, spec, args);
+    if goes_on {
+        reach::announce(keyspace, spec, args);
+    }
+    goes_on
 }
 
 /// What a command takes at least.
@@ -374,15 +387,16 @@ fn read_logged<'a>(bytes: &'a [u8], decoded: &mut Decoded<'a>) -> &'static Spec 
 }
 
 pub(crate) fn run(spec: &Spec, keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
-    keyspace.meter().add(units_of(spec));
-    reach::announce(keyspace, spec, args);
+    if !prepare(keyspace, spec, args) {
+        return cost::void(replies);
+    }
     if keyspace.is_full() && takes_memory(keyspace, spec, args) {
         return OUT_OF_MEMORY.reply(replies);
     }
     match spec.run {
         Run::Write { apply, .. } => {
             let before = events::look_before(keyspace, spec, args);
-            apply(keyspace, args, replies);
+            keyspace.as_one(|keyspace| apply(keyspace, args, replies));
             if let Some(before) = before {
                 events::note_changes(keyspace, spec, args, &before);
             }

@@ -14,6 +14,8 @@ use crate::command::spec::{Flags, Keys, Spec};
 use crate::command::transaction::Transaction;
 use crate::command::{KeysOf, burst, resolve_at, resolve_into, table};
 
+use crate::limits::CUT_COMMANDS_MAX;
+
 /// One step of a shard.
 #[derive(Clone, Debug)]
 pub struct Operation<'a> {
@@ -111,6 +113,7 @@ impl<'a> Operation<'a> {
     pub fn is_known_at(&self, level: u32) -> bool {
         level == LEVEL_MAX
             || match &self.transaction {
+                Some(transaction) if transaction.parts.len() > CUT_COMMANDS_MAX => false,
                 Some(transaction) => transaction.commands().all(|words| {
                     let spec = Transaction::spec_of(words).ok();
                     spec.is_none_or(|spec| is_known_at(level, spec, words))

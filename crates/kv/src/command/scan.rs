@@ -202,7 +202,8 @@ impl<'a> Page<'a> {
             }
             (self.looked_at, last) = (self.looked_at + 1, cursor);
             let shown = request.shown(keyspace, stored, &mut self.steps);
-            self.keys.extend(shown.ok_or(SLOW_PATTERN)?);
+            self.keys
+                .extend(shown.ok_or_else(|| SLOW_PATTERN.stopping(keyspace))?);
         }
         Ok(None)
     }

@@ -238,7 +238,7 @@ fn apply_spop(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
     };
     let mut chance = keyspace.chance_of_write(at.slot());
     let taken = count.unwrap_or(1).min(len);
-    if !may_take_out(taken, len) {
+    if !may_take_out(keyspace, taken, len) {
         return TOO_MUCH_REMOVED.reply(replies);
     }
     let places = distinct(len, taken, &mut chance);
@@ -469,7 +469,7 @@ fn srandmember(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
         return;
     };
     let mut chance = keyspace.chance(keyspace.locate(args.get(1)).slot());
-    let Some(places) = draws.places(set.len(), &mut chance, replies) else {
+    let Some(places) = draws.places(keyspace, set.len(), &mut chance, replies) else {
         return;
     };
     keyspace.meter().on_places(places.len() as u64);

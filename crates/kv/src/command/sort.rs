@@ -24,7 +24,7 @@ use crate::command::refusal::{Refusal, SYNTAX, WRONG_TYPE, fixed};
 use crate::command::spec::{Categories, Flags, Group, KeyHint, Keys, ONE_KEY, Spec};
 use crate::command::stored_key;
 use crate::command::strings::reply_text;
-use crate::limits::{COMBINED_ELEMENTS_MAX, KEY_BYTES_MAX, SORTED_BYTES_MAX};
+use crate::limits::{COMBINED_ELEMENTS_MAX, KEY_BYTES_MAX, PLACE_UNITS, SORTED_BYTES_MAX};
 
 const SORT: u16 = 205;
 const SORT_RO: u16 = 206;
@@ -229,28 +229,11 @@ fn parse_get(pattern: &[u8], slot: Option<Slot>) -> Result<Get<'_>, Refusal> {
     }
 }
 
-/// What one SORT may still do. Nobody else is served meanwhile, and some short words can ask for a lot.
-struct Allowance {
-    looks: u64,
-    bytes: usize,
-}
-
-impl Allowance {
-    fn spend(&mut self, looks: u64, bytes: usize) -> Result<(), Refusal> {
-        let looks = self.looks.checked_sub(looks);
-        let bytes = self.bytes.checked_sub(bytes);
-        let (Some(looks), Some(bytes)) = (looks, bytes) else {
-            return Err(TOO_MUCH_AT_ONCE);
-        };
-        *self = Self { looks, bytes };
-        Ok(())
-    }
-}
-
 /// Looks at what elements name.
 struct Looker<'k> {
     keyspace: &'k Keyspace,
-    allowance: Allowance,
+    /// How many elements and keys it has looked at, and their bytes.
+    looked: (u64, usize),
     /// Of the sorted key: those that patterns name are in the same.
     database: u8,
     /// The last key, for its memory.
@@ -258,9 +241,16 @@ struct Looker<'k> {
 }
 
 impl<'k> Looker<'k> {
-    /// Takes what is to be looked at from the allowance, and counts it.
+    /// Counts what is to be looked at: some short words can ask for a lot.
     fn spend(&mut self, looks: u64, bytes: usize) -> Result<(), Refusal> {
-        self.allowance.spend(looks, bytes)?;
+        self.looked = (self.looked.0 + looks, self.looked.1 + bytes);
+        let is_small = self.looked.0 <= COMBINED_ELEMENTS_MAX && self.looked.1 <= SORTED_BYTES_MAX;
+        if !self
+            .keyspace
+            .permits(is_small, looks * PLACE_UNITS + bytes as u64)
+        {
+            return Err(TOO_MUCH_AT_ONCE);
+        }
         self.keyspace.meter().on_places(looks);
         self.keyspace.meter().on_bytes(bytes);
         Ok(())
@@ -454,10 +444,7 @@ fn results<'k>(
     }
     let mut looker = Looker {
         keyspace,
-        allowance: Allowance {
-            looks: COMBINED_ELEMENTS_MAX,
-            bytes: SORTED_BYTES_MAX,
-        },
+        looked: (0, 0),
         database: database_of(key),
         key: Vec::new(),
     };

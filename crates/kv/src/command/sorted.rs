@@ -401,7 +401,7 @@ fn pop(
 ) -> Option<Vec<(Vec<u8>, f64)>> {
     let set = look(keyspace, key, Kind::SortedSet, replies)?;
     let taken = count.min(set.len());
-    if !may_take_out(taken, set.len()) {
+    if !may_take_out(keyspace, taken, set.len()) {
         TOO_MUCH_REMOVED.reply(replies);
         return None;
     }
@@ -545,7 +545,7 @@ fn zrandmember(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
         return;
     };
     let mut chance = keyspace.chance(keyspace.locate(args.get(1)).slot());
-    let Some(places) = draws.places(set.len(), &mut chance, replies) else {
+    let Some(places) = draws.places(keyspace, set.len(), &mut chance, replies) else {
         return;
     };
     keyspace.meter().on_places(places.len() as u64);

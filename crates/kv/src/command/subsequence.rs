@@ -123,7 +123,8 @@ impl Table {
         if cells * 4 > LCS_TABLE_BYTES_MAX {
             return Err(Refusal::new(
                 "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len",
-            ));
+            )
+            .stopping(keyspace));
         }
         Ok(Self {
             options,

@@ -14,9 +14,9 @@
 //! of other shards, watched ones too, are borrowed first ([`kvorum_keyspace::loans`]). A transaction whose
 //! commands name no key runs in the shard that gets it, as such a command does alone.
 //!
-//! All of it is one step on every replica, and nothing else happens meanwhile. So there is a most that a
-//! transaction may do ([`TRANSACTION_UNITS_MAX`]): the commands behind that are answered with an error, and
-//! not run. Thousands of short ones never get there.
+//! All of it is one step on every replica. Memory is checked before the first command, and a step that passes
+//! a limit is taken back whole ([`super::cost`]). Before [`Rule::WholeSteps`] the commands behind
+//! [`TRANSACTION_UNITS_MAX`] are answered with an error instead.
 //!
 //! A command of no words stands for one that is not about keys and was answered before (PING): its reply
 //! follows, in the stored form.
@@ -28,7 +28,7 @@
 
 use kvorum_base::Bug;
 use kvorum_base::name::{by_sign, is_its_own_name};
-use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::{Keyspace, Rule};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, ArgsBuf, Replies, is_one_reply, replay};
 
@@ -146,7 +146,7 @@ impl<'a> Transaction<'a> {
         find(words).or_else(|refusal| table::of_request(words).filter(is_signed).ok_or(refusal))
     }
 
-    /// Refuses commands about all keys: for a cluster client, and before [`Rule::Loans`](crate::Rule::Loans).
+    /// Refuses commands about all keys: for a cluster client, and before [`Rule::Loans`].
     ///
     /// # Errors
     /// The reply to give instead.
@@ -450,7 +450,13 @@ fn apply_exec(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
     let commands = commands_of(args);
     replies.array(commands.len());
     let mut kept_bytes = 0;
-    let spent_max = keyspace.meter().certain() + TRANSACTION_UNITS_MAX;
+    let spent_max = match keyspace.follows(Rule::WholeSteps) {
+        true => u64::MAX,
+        false => keyspace.meter().certain() + TRANSACTION_UNITS_MAX,
+    };
+    if !keyspace.is_full() {
+        keyspace.admit();
+    }
     for command in commands.iter() {
         match Logged::of(command) {
             Logged::Answered(decoded) => replay(decoded.args().get(0), replies),
@@ -461,6 +467,12 @@ fn apply_exec(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
                 kept_bytes += run_to_keep(spec, keyspace, decoded.args(), kept_bytes, replies);
             }
             Logged::Command(spec, decoded) => run(spec, keyspace, decoded.args(), replies),
+        }
+        if keyspace
+            .reply_room()
+            .is_some_and(|room| replies.size() > room)
+        {
+            keyspace.lacks_reply_room();
         }
     }
 }

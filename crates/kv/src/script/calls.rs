@@ -14,9 +14,11 @@ use kvorum_resp::number::{parse_integer, put_double};
 use kvorum_resp::{Args, ArgsBuf, Replies, Version};
 
 use crate::command::spec::{Flags, Group, Keys, NodeCommand, Run, Spec};
-use crate::command::{self, keys_of, table};
+use crate::command::{self, Refusal, keys_of, table};
 use crate::command::{listing, naming};
-use crate::limits::{COMMAND_UNITS, KEY_BYTES_MAX, SCRIPT_REPLY_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::limits::{
+    COMMAND_UNITS, KEY_BYTES_MAX, OUT_OF_MEMORY, SCRIPT_REPLY_BYTES_MAX, VALUE_BYTES_MAX,
+};
 use crate::rights::{IN_SCRIPT, Rights};
 use crate::script::guesses::Guesses;
 use crate::script::{Access, Asked, REDIS_VERSION, digest, values};
@@ -59,6 +61,9 @@ const BLOCKING: &[&str] = &[
     "bzpopmax",
     "wait",
 ];
+
+/// Work with which the interpreter ends a script at its next call or loop. No script can catch that.
+const BEYOND_ANY_LIMIT: u64 = 1 << 62;
 
 /// The library.
 pub(super) fn library(keyspace: &Keyspace) -> Vec<(&'static str, &'static str, Value)> {
@@ -156,22 +161,10 @@ impl<'a> Calls<'a> {
             return Err(error(text, heap));
         };
         match (*name, arguments) {
-            (name @ ("call" | "pcall"), _) => {
-                let before = self.keyspace().meter().certain();
-                let reply = self.run(arguments, heap);
-                let by_command = self.keyspace().meter().certain() - before;
-                self.spent += by_command;
-                *spent += by_command;
-                let value = match &reply {
-                    Ok(reply) => values::value(reply, self.version, heap),
-                    Err(text) => heap.new_record("err", Value::text(text)),
-                };
-                let is_error = reply.map_or(true, |reply| reply.first() == Some(&b'-'));
-                match is_error && name == "call" {
-                    true => Err(value),
-                    false => Ok(value),
-                }
-            }
+            (name @ ("call" | "pcall"), _) => match self.call_command(arguments, heap, spent) {
+                Err(error) if name == "pcall" => Ok(error),
+                result => result,
+            },
             ("error_reply", [Value::Text(text)]) => {
                 heap.take(text.len());
                 *spent += text.len() as u64 / 4;
@@ -214,16 +207,39 @@ impl<'a> Calls<'a> {
         }
     }
 
+    /// `redis.call`.
+    fn call_command(
+        &mut self,
+        arguments: &[Value],
+        heap: &mut Heap,
+        spent: &mut u64,
+    ) -> Result<Value, Value> {
+        let before = self.keyspace().meter().certain();
+        let reply = self.run(arguments, heap);
+        let mut by_command = self.keyspace().meter().certain() - before;
+        if self.keyspace().is_stopped() {
+            by_command = BEYOND_ANY_LIMIT;
+        }
+        self.spent += by_command;
+        *spent += by_command;
+        match &reply {
+            _ if self.keyspace().is_stopped() => Err(Value::Nil),
+            Ok(reply) if reply.starts_with(b"-") => Err(values::value(reply, self.version, heap)),
+            Ok(reply) => Ok(values::value(reply, self.version, heap)),
+            Err(text) => Err(heap.new_record("err", Value::text(text))),
+        }
+    }
+
     /// Runs a command and gives its stored reply.
     fn run(&mut self, arguments: &[Value], heap: &mut Heap) -> Result<Vec<u8>, Vec<u8>> {
         let is_of_72 = self.keyspace().follows(Rule::ScriptsOf72);
-        let words = words_of(arguments, is_of_72)?;
+        let words = words_of(self.keyspace(), arguments, is_of_72)?;
         heap.take(words.as_args().payload_bytes());
         self.keyspace().meter().add(COMMAND_UNITS);
         self.keyspace()
             .meter()
             .on_bytes(words.as_args().payload_bytes());
-        let spec = admitted(words.as_args(), self.keyspace().level())?;
+        let spec = admitted(words.as_args(), self.keyspace())?;
         self.check_rights(spec, words.as_args())?;
         if self.only_reads && (spec.is_write() || spec.is_message()) {
             let text = b"ERR Write commands are not allowed from read-only scripts.";
@@ -255,7 +271,7 @@ impl<'a> Calls<'a> {
 
     /// `redis.acl_check_cmd`.
     fn would_allow(&self, arguments: &[Value], spent: &mut u64) -> Result<Value, Vec<u8>> {
-        let words = words_of(arguments, true)?;
+        let words = words_of(self.keyspace(), arguments, true)?;
         let (words, level) = (words.as_args(), self.keyspace().level());
         let spec = table::of_request(words).filter(|spec| spec.is_known_at(level));
         let spec = spec.ok_or("ERR Invalid command passed to redis.acl_check_cmd()")?;
@@ -283,12 +299,18 @@ impl<'a> Calls<'a> {
             return Err([b"ERR ", name, text].concat());
         }
         let (mut reply, lacks) = (Vec::new(), self.keyspace().lacks());
-        let mut replies = Replies::stored_within(&mut reply, SCRIPT_REPLY_BYTES_MAX);
+        let mut replies = Replies::stored_within(
+            &mut reply,
+            self.keyspace()
+                .reply_room()
+                .unwrap_or(SCRIPT_REPLY_BYTES_MAX),
+        );
         match spec.run {
             Run::Node(command) => self.answer(command, words, &mut replies)?,
             _ => self.run_command(spec, words, &mut replies)?,
         }
         if replies.is_cut() {
+            self.keyspace().lacks_reply_room();
             let text =
                 b"ERR it was done, and its reply is longer than the 32 MiB that a script is told";
             return Err(text.to_vec());
@@ -329,7 +351,12 @@ impl<'a> Calls<'a> {
                 let unnamed: Vec<Vec<u8>> = unnamed.map(<[u8]>::to_vec).collect();
                 keyspace.aftermath_mut().touched.extend(unnamed);
                 // What is told of it goes by the command that it became.
+                let was_full = keyspace.is_full();
                 command::apply(keyspace, &encoded, replies);
+                // As in Redis, only the first write can be refused for memory.
+                if !was_full || replies.failure() != Some(OUT_OF_MEMORY.as_bytes()) {
+                    keyspace.admit();
+                }
             }
             (Access::Everything(keyspace), _) => command::run(spec, keyspace, words, replies),
         }
@@ -408,7 +435,7 @@ impl<'a> Calls<'a> {
 }
 
 /// The words of a command.
-fn words_of(arguments: &[Value], is_of_72: bool) -> Result<ArgsBuf, Vec<u8>> {
+fn words_of(keyspace: &Keyspace, arguments: &[Value], is_of_72: bool) -> Result<ArgsBuf, Vec<u8>> {
     if arguments.is_empty() {
         return Err(b"ERR Please specify at least one argument for this redis lib call".to_vec());
     }
@@ -417,7 +444,9 @@ fn words_of(arguments: &[Value], is_of_72: bool) -> Result<ArgsBuf, Vec<u8>> {
         _ => 0,
     };
     if arguments.iter().map(len).sum::<usize>() > VALUE_BYTES_MAX + KEY_BYTES_MAX {
-        return Err(b"ERR the arguments are longer than 32 MiB".to_vec());
+        return Err(Refusal::new("ERR the arguments are longer than 32 MiB")
+            .stopping(keyspace)
+            .into());
     }
     let mut words = ArgsBuf::new();
     for argument in arguments {
@@ -440,7 +469,8 @@ fn words_of(arguments: &[Value], is_of_72: bool) -> Result<ArgsBuf, Vec<u8>> {
 }
 
 /// The command of a request, if scripts may run it.
-fn admitted(words: Args<'_>, level: u32) -> Result<&'static Spec, Vec<u8>> {
+fn admitted(words: Args<'_>, keyspace: &Keyspace) -> Result<&'static Spec, Vec<u8>> {
+    let level = keyspace.level();
     let refuse = |text: &str| Err(text.as_bytes().to_vec());
     let is_of_72 = Rule::ScriptsOf72.holds_at(level);
     // The first release answers these two by itself.
@@ -458,7 +488,8 @@ fn admitted(words: Args<'_>, level: u32) -> Result<&'static Spec, Vec<u8>> {
     if is_too_new || !may_call(spec) {
         return refuse("ERR This Redis command is not allowed from script");
     }
-    command::find(words).map_err(|refusal| refusal.text().to_vec())
+    // Only a key can still be wrong, by its length.
+    command::find(words).map_err(|refusal| refusal.stopping(keyspace).into())
 }
 
 /// Whether scripts may run a command.

@@ -19,7 +19,7 @@
 //! committed. As an entry, a script needs no second kind of write, and its place in the log orders it.
 //!
 //! A script that reaches for a lent key, or for a key of another shard, is taken back and runs again when
-//! the key is there. A script that is stopped at its bound keeps its earlier writes, as in Redis.
+//! the key is there. A script that passes a limit is taken back too. One that fails by an error of its own keeps its earlier writes, as in Redis.
 
 mod calls;
 mod guesses;
@@ -30,7 +30,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
 use kvorum_base::Slot;
-use kvorum_keyspace::{Keyspace, Rule};
+use kvorum_keyspace::{Keyspace, Limit, Rule};
 use kvorum_lua::{Dialect, Ended, Failure, Heap, HostCall, Limits, Machine, Script, Value};
 use kvorum_resp::{Replies, replay_stored};
 use sha1::{Digest, Sha1};
@@ -38,12 +38,13 @@ use sha1::{Digest, Sha1};
 use crate::command::scripts::TOO_LONG;
 use crate::limits::{
     KEPT_SCRIPTS_BYTES_MAX, SCRIPT_BYTES_MAX, SCRIPT_CALL_VALUES_MAX, SCRIPT_LEVELS_MAX,
-    SCRIPT_TEXT_BYTES_MAX, SCRIPT_UNITS_MAX,
+    SCRIPT_REPLY_BYTES_MAX, SCRIPT_REPLY_ELEMENTS_MAX, SCRIPT_TEXT_BYTES_MAX, SCRIPT_UNITS_MAX,
 };
 use crate::script::calls::Calls;
 #[cfg(test)]
 pub(crate) use crate::script::calls::may_call;
 use crate::script::library::{Function, Registry};
+use crate::script::values::Failed;
 
 /// The version of Redis that HELLO, INFO and scripts tell: the latest whose commands on data are all here,
 /// since clients decide by it what they send. Scripts can store it, so another one needs a level.
@@ -217,8 +218,12 @@ fn says_it_only_reads(text: &[u8]) -> Result<bool, String> {
 
 fn limits(keyspace: &Keyspace, seed: u64) -> Limits {
     Limits {
-        units: SCRIPT_UNITS_MAX,
-        bytes: SCRIPT_BYTES_MAX,
+        units: keyspace.units_left().unwrap_or(SCRIPT_UNITS_MAX),
+        bytes: match keyspace.is_guarded() {
+            true => keyspace.catalog().limits().script_bytes as usize,
+            false => SCRIPT_BYTES_MAX,
+        },
+        collects: keyspace.is_guarded(),
         levels: SCRIPT_LEVELS_MAX,
         call_values: (keyspace.follows(Rule::ScriptsOf72)).then_some(SCRIPT_CALL_VALUES_MAX),
         seed,
@@ -253,13 +258,21 @@ pub(crate) fn run(mut access: Access<'_>, asked: &Asked<'_>, replies: &mut Repli
     // What commands did is counted already.
     keyspace.meter().add(spent.saturating_sub(by_commands));
     keyspace.end_script(interpreter);
+    // Work first: whatever else stopped the script, a longer run may end otherwise.
+    if keyspace.affords(0) {
+        match reply {
+            Err(Failed::Limit(_)) => keyspace.exceeds(Limit::ScriptMemory),
+            Err(Failed::LongReply) => keyspace.lacks_reply_room(),
+            _ => {}
+        }
+    }
     match reply {
         Ok(reply) => {
             if let Err(error) = replay_stored(&reply, replies) {
                 panic!("the reply of a script: {error}");
             }
         }
-        Err(text) => replies.error_bytes(&values::as_own(&text)),
+        Err(failed) => replies.error_bytes(&values::as_own(&failed.text())),
     }
 }
 
@@ -270,7 +283,8 @@ fn execute(
     (script, asked): (&Script, &Asked<'_>),
     limits: Limits,
     calls: &mut Calls<'_>,
-) -> (Result<Vec<u8>, Vec<u8>>, u64) {
+) -> (Result<Vec<u8>, Failed>, u64) {
+    let reply_room = calls.keyspace().reply_room();
     let (lists, version) = (calls::lists(asked), Cell::new(calls.version()));
     let registry = RefCell::new(asked.function.map(|_| Registry::default()));
     let mut host = |mut call: HostCall<'_>| {
@@ -283,11 +297,24 @@ fn execute(
     };
     let finish = |ended: Ended<'_>| {
         let mut reply = Vec::new();
+        let affordable =
+            (limits.units.saturating_sub(ended.spent) / REPLIED_ELEMENT_UNITS) as usize;
+        let room = reply_room.map_or(
+            (SCRIPT_REPLY_BYTES_MAX, SCRIPT_REPLY_ELEMENTS_MAX),
+            |bytes| (bytes, affordable),
+        );
         let done = match &ended.result {
-            Ok(value) => values::reply(value, ended.heap, version.get(), &mut reply),
-            Err(failure) => Err(text_of(failure, ended.heap, asked)),
+            Ok(value) => values::reply(value, ended.heap, (version.get(), room), &mut reply),
+            Err(failure) if failure.is_limit => {
+                Err(Failed::Limit(text_of(failure, ended.heap, asked)))
+            }
+            Err(failure) => Err(Failed::Error(text_of(failure, ended.heap, asked))),
         };
-        let elements = *done.as_ref().unwrap_or(&0) as u64;
+        let elements = match done {
+            Ok(elements) => elements,
+            Err(Failed::ManyElements) if reply_room.is_some() => affordable + 1,
+            Err(_) => 0,
+        } as u64;
         (
             done.map(|_| reply),
             ended.spent + elements * REPLIED_ELEMENT_UNITS,

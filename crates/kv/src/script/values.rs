@@ -10,10 +10,7 @@ use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Replies, Version};
 
 use crate::command::refusal::is_of_nodes;
-use crate::limits::{
-    SCRIPT_LINE_BYTES_MAX, SCRIPT_REPLY_BYTES_MAX, SCRIPT_REPLY_DEPTH_MAX,
-    SCRIPT_REPLY_ELEMENTS_MAX,
-};
+use crate::limits::{SCRIPT_LINE_BYTES_MAX, SCRIPT_REPLY_DEPTH_MAX, SCRIPT_REPLY_ELEMENTS_MAX};
 
 /// Reads a stored reply ([`Replies::stored`]) as a script sees it.
 pub(super) fn value(reply: &[u8], version: Version, heap: &mut Heap) -> Value {
@@ -150,49 +147,70 @@ impl<'a> Reader<'a> {
     }
 }
 
+/// Why a script has no reply.
+pub(super) enum Failed {
+    Error(Vec<u8>),
+    /// The interpreter has stopped it.
+    Limit(Vec<u8>),
+    LongReply,
+    ManyElements,
+}
+
+impl Failed {
+    /// What its client is told, unless the step is taken back.
+    pub(super) fn text(self) -> Vec<u8> {
+        match self {
+            Self::Error(text) | Self::Limit(text) => text,
+            Self::LongReply => b"ERR the reply of the script is longer than 32 MiB".to_vec(),
+            Self::ManyElements => format!(
+                "ERR the reply of the script has more than {SCRIPT_REPLY_ELEMENTS_MAX} elements"
+            )
+            .into(),
+        }
+    }
+}
+
 /// Appends what a script gave back as a stored reply, and says of how many elements it is.
 ///
 /// # Errors
-/// The text of the reply to give instead, if it is too long or lies too deep in itself.
+/// If it is too long or lies too deep in itself.
 pub(super) fn reply(
     value: &Value,
     heap: &Heap,
-    version: Version,
+    (version, (bytes_max, elements_max)): (Version, (usize, usize)),
     out: &mut Vec<u8>,
-) -> Result<usize, Vec<u8>> {
+) -> Result<usize, Failed> {
     let mut writer = Writer {
         heap,
         version,
         elements: 0,
+        elements_max,
     };
-    let mut replies = Replies::stored_within(out, SCRIPT_REPLY_BYTES_MAX);
+    let mut replies = Replies::stored_within(out, bytes_max);
     writer.write(value, 0, &mut replies)?;
     match replies.is_cut() {
-        true => Err(TOO_LONG.to_vec()),
+        true => Err(Failed::LongReply),
         false => Ok(writer.elements),
     }
 }
-
-const TOO_LONG: &[u8] = b"ERR the reply of the script is longer than 32 MiB";
 
 struct Writer<'a> {
     heap: &'a Heap,
     version: Version,
     /// Written so far.
     elements: usize,
+    elements_max: usize,
 }
 
 impl Writer<'_> {
     /// Counts elements that are about to be written.
-    fn count(&mut self, elements: usize, replies: &Replies<'_>) -> Result<(), Vec<u8>> {
+    fn count(&mut self, elements: usize, replies: &Replies<'_>) -> Result<(), Failed> {
         self.elements += elements;
-        if self.elements > SCRIPT_REPLY_ELEMENTS_MAX {
-            let most = SCRIPT_REPLY_ELEMENTS_MAX;
-            let text = format!("ERR the reply of the script has more than {most} elements");
-            return Err(text.into_bytes());
+        if self.elements > self.elements_max {
+            return Err(Failed::ManyElements);
         }
         match replies.is_cut() {
-            true => Err(TOO_LONG.to_vec()),
+            true => Err(Failed::LongReply),
             false => Ok(()),
         }
     }
@@ -202,12 +220,12 @@ impl Writer<'_> {
         value: &Value,
         depth: usize,
         replies: &mut Replies<'_>,
-    ) -> Result<(), Vec<u8>> {
+    ) -> Result<(), Failed> {
         if replies.is_cut() {
-            return Err(TOO_LONG.to_vec());
+            return Err(Failed::LongReply);
         }
         if depth > SCRIPT_REPLY_DEPTH_MAX {
-            return Err(b"ERR reached lua stack limit".to_vec());
+            return Err(Failed::Error(b"ERR reached lua stack limit".to_vec()));
         }
         match value {
             Value::Text(text) => replies.bulk(text),
@@ -225,7 +243,7 @@ impl Writer<'_> {
         id: TableId,
         depth: usize,
         replies: &mut Replies<'_>,
-    ) -> Result<(), Vec<u8>> {
+    ) -> Result<(), Failed> {
         let table = self.heap.table(id);
         let text = |name: &[u8]| table.get_text(name).to_text();
         if let Some(text) = text(b"err") {
@@ -264,7 +282,7 @@ impl Writer<'_> {
         is_map: bool,
         depth: usize,
         replies: &mut Replies<'_>,
-    ) -> Result<(), Vec<u8>> {
+    ) -> Result<(), Failed> {
         let table = self.heap.table(id);
         let count = table.pairs().count();
         self.count(2 * count, replies)?;
@@ -287,7 +305,7 @@ impl Writer<'_> {
         table: &Table,
         depth: usize,
         replies: &mut Replies<'_>,
-    ) -> Result<(), Vec<u8>> {
+    ) -> Result<(), Failed> {
         let value = |place: usize| table.get(&place.into());
         let is_there = |place: &usize| value(*place) != Value::Nil;
         let count = (1..).take_while(is_there).count();
@@ -325,11 +343,11 @@ pub(super) fn as_own(text: &[u8]) -> Vec<u8> {
 }
 
 /// What is told as one line, which others read as a whole.
-fn on_one_line(text: &[u8]) -> Result<String, Vec<u8>> {
+fn on_one_line(text: &[u8]) -> Result<String, Failed> {
     if text.len() > SCRIPT_LINE_BYTES_MAX {
         let text =
             format!("ERR a status in a script's reply has at most {SCRIPT_LINE_BYTES_MAX} bytes");
-        return Err(text.into_bytes());
+        return Err(Failed::Error(text.into_bytes()));
     }
     Ok(String::from_utf8_lossy(text).replace(['\r', '\n'], " "))
 }

@@ -165,6 +165,20 @@ fn random_bursts_answer_as_their_members_alone() {
 }
 
 #[test]
+fn a_watch_sees_that_an_earlier_member_has_removed_a_borrowed_key() {
+    for removal in ["DEL a b", "GETDEL b", "RENAME b c"] {
+        let mut cluster = Cluster::new(1, 0);
+        run(&mut cluster.shards[0], "SET b 1");
+        let watching = format!(
+            "KVORUM.EXEC 1 b {} 1 2 INCR a",
+            cluster.shards[0].version_of(b"b")
+        );
+        let replies = run_over_shards(&mut cluster, 2, &logged(&[removal, &watching].map(words)));
+        assert_eq!(replies.expect("run")[1], "*-1\r\n", "{removal}");
+    }
+}
+
+#[test]
 fn a_key_that_travels_is_not_tried() {
     let burst = logged(&["SET b 1", "COPY b a", "INCR b", "INCR c", "MGET a b c"].map(words));
     let replies = run_over_shards(&mut Cluster::new(1, 0), 2, &burst).expect("run");

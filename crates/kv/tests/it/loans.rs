@@ -172,6 +172,7 @@ impl Cluster {
             match result {
                 Ok(reply) => return reply,
                 Err(TakenBack::NoRoom) => return "no room".to_owned(),
+                Err(TakenBack::Long | TakenBack::Limit(_)) => unreachable!("it has no guard"),
                 Err(TakenBack::Abandoned) => return "abandoned".to_owned(),
                 Err(TakenBack::TooLarge) => return "too large".to_owned(),
                 Err(TakenBack::Wants(more)) => drop(wants.merge(more)),

@@ -171,7 +171,7 @@ def main():
     port = int(sys.argv[1])
     for protocol in (2, 3):
         handshake(port, protocol)
-        client = redis.Redis(port=port, protocol=protocol, retry=Retry(NoBackoff(), 0))
+        client = redis.Redis(port=port, protocol=protocol, retry=Retry(NoBackoff(), 0), socket_timeout=60)
         strings(client)
         expiry(client)
         many_keys(client)

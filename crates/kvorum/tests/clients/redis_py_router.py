@@ -102,7 +102,7 @@ def main():
     port = int(sys.argv[1])
     for protocol in (2, 3):
         handshake(port, protocol)
-        client = redis.Redis(port=port, protocol=protocol, retry=Retry(NoBackoff(), 0))
+        client = redis.Redis(port=port, protocol=protocol, retry=Retry(NoBackoff(), 0), socket_timeout=60)
         many_slots(client)
         values(client)
         transactions(client)

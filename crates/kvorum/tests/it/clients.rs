@@ -126,7 +126,8 @@ pub(crate) fn converse_and_kill(command: &mut Command, nodes: &mut [Node]) {
 /// One script against the primary of a cluster, one against all of its nodes.
 fn sessions(mut alone: Command, mut clustered: Command) {
     let dir = TempDir::new();
-    let mut nodes = cluster(&dir, 3);
+    // A client that stands alone cannot follow an election, and a large value stalls a debug build.
+    let mut nodes = cluster_of(&dir, 3, 1, |_| vec!["--election-ms=3000".to_owned()], &[]);
     let port = nodes[primary(&nodes)].port;
     converse_and_kill(alone.arg(port.to_string()), &mut nodes);
     for node in &nodes {

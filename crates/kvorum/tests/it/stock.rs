@@ -294,6 +294,12 @@ fn redis_benchmark_through_a_move_and_after_a_failover() {
             .spawn()
             .expect("started"),
     };
+    // Each move makes it warn, and a full pipe would stop it.
+    let (out, errors) = (running.child.stdout.take(), running.child.stderr.take());
+    let readers = [
+        std::thread::spawn(|| std::io::read_to_string(out.expect("a pipe"))),
+        std::thread::spawn(|| std::io::read_to_string(errors.expect("a pipe"))),
+    ];
     let status = loop {
         if let Some(status) = running.child.try_wait().expect("a status") {
             break status;
@@ -304,23 +310,9 @@ fn redis_benchmark_through_a_move_and_after_a_failover() {
         }
         std::thread::sleep(Duration::from_millis(20));
     };
-    let mut said = String::new();
-    for pipe in [
-        running
-            .child
-            .stdout
-            .as_mut()
-            .map(|pipe| pipe as &mut dyn std::io::Read),
-        running
-            .child
-            .stderr
-            .as_mut()
-            .map(|pipe| pipe as &mut dyn std::io::Read),
-    ] {
-        pipe.expect("a pipe")
-            .read_to_string(&mut said)
-            .expect("text");
-    }
+    let said = readers
+        .map(|reader| reader.join().expect("a reader").expect("text"))
+        .concat();
     assert!(status.success(), "{status}: {said}");
     good(&said);
     assert!(moves > 1, "the slots moved while it ran");

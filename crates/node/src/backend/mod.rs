@@ -61,17 +61,21 @@ impl Clients {
 }
 
 /// The reply of a step that may be taken back.
-#[derive(Default)]
+#[derive(Debug)]
 pub(crate) struct Draft {
     stored: Vec<u8>,
     is_cut: bool,
 }
 
 impl Draft {
-    pub(crate) fn write(&mut self, write: impl FnOnce(&mut Replies<'_>)) {
-        let mut replies = Replies::draft(&mut self.stored);
+    pub(crate) fn of(write: impl FnOnce(&mut Replies<'_>)) -> Self {
+        let mut stored = Vec::new();
+        let mut replies = Replies::draft(&mut stored);
         write(&mut replies);
-        self.is_cut = replies.is_cut();
+        Self {
+            is_cut: replies.is_cut(),
+            stored,
+        }
     }
 
     pub(crate) fn send(&self, to: ReplyTo, front: &mut Front) {

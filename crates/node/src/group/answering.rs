@@ -48,7 +48,10 @@ impl Group {
 
     pub(super) fn run_reads(&mut self, shared: &mut Shared, clients: &mut Clients) {
         if !self.reads.has_confirmed() {
-            return;
+            return self
+                .state
+                .iter_mut()
+                .for_each(|state| state.long_steps.forget_read());
         }
         if shared.budget.read_units == 0 {
             shared.budget.more_to_do = true;
@@ -60,6 +63,7 @@ impl Group {
         let since_clock_ms = now.get().saturating_sub(state.keyspace.clock().get());
         state.keyspace.set_since_clock(since_clock_ms);
         state.keyspace.note_calls(clients.front.wants_calls());
+        let mut long_steps = std::mem::take(&mut state.long_steps);
         let state = &*state;
         let spent_before = clients.spent(&state.keyspace);
         let at = Reading {
@@ -70,7 +74,7 @@ impl Group {
         let is_clock_late = since_clock_ms > EXPIRY_LATE_MS_MAX
             && (state.keyspace.next_deadline()).is_some_and(|deadline| deadline < now);
         let mut has_more = false;
-        let time = (shared.now_tick, shared.config.deadline_ticks);
+        let time = (shared.now_tick, shared.deadline_ticks());
         let run = |(to, since_tick): (ReplyTo, u64), spec: &'static Spec, args: Args<'_>| {
             let (mut waits_since, is_served) = (None, state.slot_not_served(spec, args).is_none());
             let checked = match is_served {
@@ -78,7 +82,7 @@ impl Group {
                     at,
                     (to, since_tick),
                     (spec, args),
-                    (shared, clients),
+                    (shared, clients, &mut long_steps),
                 ),
                 false => Checked::Free,
             };
@@ -112,6 +116,9 @@ impl Group {
         };
         let is_left = self.reads.run_ready(state.applied, &state.keyspace, run);
         let spent = clients.spent(&state.keyspace) - spent_before;
+        if let Some(state) = &mut self.state {
+            state.long_steps = long_steps;
+        }
         shared.budget.read_units = shared.budget.read_units.saturating_sub(spent);
         // A read that waits for a lock or for the clock needs no further turn: an entry brings one.
         shared.budget.more_to_do |= is_left && has_more;
@@ -119,9 +126,13 @@ impl Group {
 
     /// Answers what has waited too long: a write that was proposed may have happened, a read has not.
     pub(super) fn refuse_overdue(&mut self, shared: &mut Shared) {
-        (self.transactions.requests)
-            .refuse_overdue(shared.now_tick, |to, why| shared.notices.refuse(to, why));
-        let Some(tick) = shared.now_tick.checked_sub(shared.config.deadline_ticks) else {
+        (self.transactions.requests).refuse_overdue(
+            (shared.now_tick, shared.paused_ticks),
+            |to, why| {
+                shared.notices.refuse(to, why);
+            },
+        );
+        let Some(tick) = shared.now_tick.checked_sub(shared.deadline_ticks()) else {
             return;
         };
         let unknown = self.batches.take_overdue(tick);

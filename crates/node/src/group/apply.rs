@@ -58,6 +58,7 @@ pub(crate) struct State {
     /// Up to which place the commands of the next entry are in the keyspace already, or zero: there was no
     /// time for more in one turn.
     pub(crate) begun: usize,
+    pub(crate) long_steps: super::long_step::LongSteps,
 }
 
 /// A state that is exactly that of its applied index.
@@ -77,9 +78,9 @@ impl State {
         swept.or_else(|| slots.find(is_elsewhere))
     }
 
-    /// The state as of its applied index; `None` while the next entry is applied in parts.
+    /// The state as of its applied index; `None` while the next entry is applied in parts, and while the state is away.
     pub(crate) fn whole(&self) -> Option<Whole<'_>> {
-        (self.begun == 0).then_some(Whole(self))
+        (self.begun == 0 && !self.long_steps.is_away()).then_some(Whole(self))
     }
 }
 
@@ -114,9 +115,9 @@ impl Group {
             return false;
         };
         let before = state.applied;
-        let mut applied = before;
+        let (mut applied, units) = (before, shared.budget.apply_units);
         self.count_unapplied(before, commit);
-        while applied < commit && shared.budget.apply_units > 0 && !self.stands_still() {
+        while applied < commit && shared.budget.apply_units > 0 && self.may_apply() {
             let next = applied.next();
             let entry = self
                 .raft
@@ -131,7 +132,8 @@ impl Group {
             self.unapplied_bytes -= entry.data.len() as u64;
             self.applied_bytes += entry.data.len() as u64;
         }
-        shared.budget.more_to_do |= applied < commit && !self.stands_still();
+        shared.budget.more_to_do |= applied < commit && self.may_apply();
+        self.timing.count_work(units - shared.budget.apply_units);
         if applied == before {
             return false;
         }
@@ -225,7 +227,7 @@ impl Group {
             (shared.counters.commands_applied, state.keyspace.lookups());
         let (count, is_done) = run_commands(
             state,
-            ((entry.term, entry.index), left.clone()),
+            (entry, left.clone()),
             (waiting, &mut self.transactions.requests.unfinished),
             shared,
             clients,

@@ -6,7 +6,8 @@ use kvorum_base::{Bug, Slot};
 use kvorum_front::{Origin, Rejection, ReplyTo};
 use kvorum_kv::loans::LockedAt;
 use kvorum_kv::ranges::moves_boundary;
-use kvorum_kv::{Command, Keys, Keyspace, Reach, WARM_KEYS_MAX, warm_bytes};
+use kvorum_kv::{Command, Keys, Keyspace, Reach, TakenBack, Terms, WARM_KEYS_MAX, warm_bytes};
+use kvorum_raft::Entry;
 use kvorum_resp::Replies;
 
 use super::apply::State;
@@ -14,26 +15,30 @@ use crate::backend::admission::MOVING;
 use crate::backend::{Clients, cluster_commands};
 use crate::config::Config;
 use crate::format::entry::Commands;
-use crate::format::loans::{LoanStep, command_in, is_step, read_step};
+use crate::format::loans::{LoanStep, command_in, is_step};
+use crate::group::long_step::ApplyJob;
 use crate::moves::state::{Moves, Whereabouts};
 use crate::peers::Peers;
 use crate::shared::Shared;
 use crate::topology::Topology;
-use crate::transactions::apply::{apply_step, may_meet_lock, run_as_step};
+use crate::transactions::apply::{Ran, apply_step, may_meet_lock, run_as_step, step_of};
 use crate::transactions::requests::Unfinished;
 
 /// Read ahead for a group of small commands. Each length in an entry tells where the next one is, so a
 /// decoder would wait for one cache line after the other.
 const WARM_BYTES: usize = 128 * WARM_KEYS_MAX;
 
+/// The keys of a longer command are not fetched ahead.
+const WARMED_BYTES_MAX: usize = 64 << 10;
+
 /// Bytes of an entry, and the command that they are or carry.
 type Logged<'a> = (&'a [u8], Option<Command<'a>>);
 
-/// Runs commands until all are run or there is no time left in this turn; the first one is run in any case.
+/// Runs commands until all are run or there is no time left in this turn, or up to a long one.
 /// Says how many were run, and whether those are all.
 pub(crate) fn run_commands(
     state: &mut State,
-    (entry, mut commands): (LockedAt, Commands<'_>),
+    (entry, mut commands): (&Entry, Commands<'_>),
     (waiting, unfinished): (&[ReplyTo], &mut Vec<Unfinished>),
     shared: &mut Shared,
     clients: &mut Clients,
@@ -41,10 +46,21 @@ pub(crate) fn run_commands(
     // Empty when the deadline has answered the clients already.
     let mut waiting = waiting.iter();
     let State {
-        keyspace, moves, ..
+        keyspace,
+        moves,
+        long_steps,
+        ..
     } = state;
-    let spent_before = clients.spent(keyspace);
-    let spent_max = spent_before.saturating_add(shared.budget.apply_units);
+    let mut applying = Applying {
+        at: (entry.term, entry.index),
+        keyspace,
+        moves,
+        unfinished,
+        shared,
+        clients,
+    };
+    let spent_before = applying.spent();
+    let spent_max = spent_before.saturating_add(applying.shared.budget.apply_units);
     let is_over = |count: usize, spent: u64| count > 0 && spent >= spent_max;
     let mut group = Vec::with_capacity(WARM_KEYS_MAX);
     let mut count = 0;
@@ -52,41 +68,39 @@ pub(crate) fn run_commands(
         if commands.rest().is_empty() {
             break true;
         }
-        if is_over(count, clients.spent(keyspace)) {
+        if is_over(count, applying.spent()) {
             break false;
         }
         decode_group(&mut commands, &mut group);
-        let decoded = group.iter().flat_map(|(_, command)| command);
-        // A burst fetches its own keys.
-        keyspace.warm(decoded.filter(|command| !command.is_burst()), Command::keys);
-        keyspace.warm_slots();
+        // A burst fetches its own keys, and to list those of a large command takes long.
+        let small = group
+            .iter()
+            .filter(|(logged, _)| logged.len() <= WARMED_BYTES_MAX)
+            .flat_map(|(_, command)| command);
+        applying
+            .keyspace
+            .warm(small.filter(|command| !command.is_burst()), Command::keys);
+        applying.keyspace.warm_slots();
         for (logged, command) in &group {
-            if is_over(count, clients.spent(keyspace)) {
+            if is_over(count, applying.spent()) {
+                break 'all false;
+            }
+            let to = waiting.next().copied().filter(|to| to.is_awaited());
+            if let Err(terms) =
+                applying.run(logged, command.as_ref(), to, long_steps.take_applied())
+            {
+                long_steps.apply(ApplyJob {
+                    logged: entry.data.slice_ref(logged),
+                    entry: applying.at,
+                    terms,
+                });
                 break 'all false;
             }
             count += 1;
-            keyspace.leave_mark();
-            let to = waiting.next().filter(|to| to.is_awaited());
-            let Some(command) = command else {
-                apply_step(keyspace, step_of(logged), entry);
-                continue;
-            };
-            if moves_boundary(command.spec()) {
-                keyspace.set_leaving(moves.leaving());
-            } else if command.spec().is_write() {
-                clients.front.stir(|| command.keys());
-            }
-            run_command(
-                (logged, command),
-                (keyspace, moves),
-                (to, unfinished),
-                shared,
-                clients,
-            );
         }
     };
-    let spent = clients.spent(keyspace) - spent_before;
-    shared.budget.apply_units = shared.budget.apply_units.saturating_sub(spent);
+    let spent = applying.spent() - spent_before;
+    applying.shared.budget.apply_units = applying.shared.budget.apply_units.saturating_sub(spent);
     (count, is_done)
 }
 
@@ -108,75 +122,128 @@ fn decode_group<'a>(commands: &mut Commands<'a>, group: &mut Vec<Logged<'a>>) {
     group.truncate(len);
 }
 
-/// Entries have a checksum, and the level keeps steps away from programs that do not know them.
-fn step_of(logged: &[u8]) -> LoanStep<'_> {
-    read_step(logged).unwrap_or_else(|error| panic!("a logged step: {error}"))
+/// What the commands of an entry work on.
+struct Applying<'a> {
+    at: LockedAt,
+    keyspace: &'a mut Keyspace,
+    moves: &'a Moves,
+    unfinished: &'a mut Vec<Unfinished>,
+    shared: &'a mut Shared,
+    clients: &'a mut Clients,
 }
 
-/// Runs one command, and answers who waits for it.
-fn run_command(
-    (logged, command): (&[u8], &Command<'_>),
-    (keyspace, moves): (&mut Keyspace, &Moves),
-    (to, unfinished): (Option<&ReplyTo>, &mut Vec<Unfinished>),
-    shared: &mut Shared,
-    clients: &mut Clients,
-) {
-    shared.counters.commands_applied += command.count();
-    let (reach, fixed, trials, bytes) = match is_step(logged) {
-        true if let LoanStep::Run(fixed, trials, bytes) = step_of(logged) => {
-            (Reach::Cluster, fixed, trials, bytes)
-        }
-        _ => (Reach::Shard, None, Vec::new(), logged),
-    };
-    if let Some(refusal) = refusal_of(moves, keyspace, command, reach)
-        && !shared.config.planted.has(Bug::WriteAfterSealed)
-    {
-        shared.counters.refused_at_apply += 1;
-        if let Some(to) = to {
-            let rejection = rejection_of(
-                &refusal,
-                *to,
-                &shared.config,
-                &shared.peers,
-                &shared.topology,
-            );
-            clients.front.refuse(*to, rejection);
-        }
-        return;
+impl Applying<'_> {
+    fn spent(&self) -> u64 {
+        self.clients.spent(self.keyspace)
     }
-    match to {
-        _ if reach == Reach::Cluster || may_meet_lock(keyspace, command) => {
-            if let (Err(wants), Some(&to)) = (
-                run_as_step(
-                    keyspace,
-                    command,
-                    (reach, fixed, &trials),
-                    to.copied(),
-                    clients,
-                    &mut shared.manager.meetings,
-                ),
-                to,
-            ) {
-                let command = trials.is_empty().then(|| bytes.to_vec());
-                unfinished.push(Unfinished {
-                    to,
-                    command,
-                    reach,
-                    wants,
-                });
+
+    /// Runs one command, unless a long step has, and answers who waits for it. `Err`: it is long, and has left
+    /// no trace.
+    #[inline]
+    fn run(
+        &mut self,
+        logged: &[u8],
+        command: Option<&Command<'_>>,
+        to: Option<ReplyTo>,
+        ran: Option<Ran>,
+    ) -> Result<(), Option<Terms>> {
+        self.keyspace.leave_mark();
+        let patience = self.shared.config.patience_units;
+        let Some(command) = command else {
+            let is_done = ran.is_some() || apply_step(self.keyspace, logged, self.at, patience);
+            return is_done.then_some(()).ok_or(None);
+        };
+        if moves_boundary(command.spec()) {
+            self.keyspace.set_leaving(self.moves.leaving());
+        } else if command.spec().is_write() {
+            self.clients.front.stir(|| command.keys());
+        }
+        let reach = if is_step(logged) {
+            Reach::Cluster
+        } else {
+            Reach::Shard
+        };
+        if let Some(ran) = ran {
+            self.conclude(ran, (logged, command), to);
+        } else if let Some(refusal) = refusal_of(self.moves, self.keyspace, command, reach)
+            && !self.shared.config.planted.has(Bug::WriteAfterSealed)
+        {
+            self.refuse(&refusal, to);
+        } else {
+            let terms = Terms {
+                reach: (reach == Reach::Cluster || may_meet_lock(self.keyspace, command))
+                    .then_some(reach),
+                pace: command.pace(self.keyspace, patience),
+                is_awaited: to.is_some(),
+            };
+            match terms.reach.is_some() || terms.pace.is_some() {
+                true => match run_as_step(self.keyspace, (logged, command), terms) {
+                    ran if ran.is_long() => return Err(Some(terms)),
+                    ran => self.conclude(ran, (logged, command), to),
+                },
+                false => self.run_plain(command, to),
             }
         }
-        Some(to) => match command.begin(&*keyspace) {
-            Some(read) => clients.long_reads.begin(*to, read, &mut clients.front),
-            None => clients.front.answer(*to, |replies| {
-                command.apply(keyspace, replies);
-            }),
-        },
-        // What nobody waits for need not be read.
-        None if command.spec().is_read() => {}
-        None => command.apply(keyspace, &mut Replies::nobody()),
+        self.shared.counters.commands_applied += command.count();
+        self.clients.show_calls(to, self.keyspace);
+        Ok(())
     }
-    clients.show_calls(to.copied(), keyspace);
+
+    #[inline]
+    fn run_plain(&mut self, command: &Command<'_>, to: Option<ReplyTo>) {
+        let Clients { front, long_reads } = self.clients;
+        match to {
+            Some(to) => match command.begin(self.keyspace) {
+                Some(read) => long_reads.begin(to, read, front),
+                None => front.answer(to, |replies| command.apply(self.keyspace, replies)),
+            },
+            // What nobody waits for need not be read.
+            None if command.spec().is_read() => {}
+            None => command.apply(self.keyspace, &mut Replies::nobody()),
+        }
+    }
+
+    fn conclude(
+        &mut self,
+        ran: Ran,
+        (logged, command): (&[u8], &Command<'_>),
+        to: Option<ReplyTo>,
+    ) {
+        let Some(to) = to else { return };
+        if matches!(ran, Ran::TakenBack(TakenBack::TooLarge)) && !command.is_burst() {
+            self.shared.manager.meetings.count_too_large(command.keys());
+        }
+        if let Some(wants) = ran.answer((to, command.spec()), self.keyspace, self.clients) {
+            let (reach, command) = match is_step(logged).then(|| step_of(logged)) {
+                Some(LoanStep::Run(_, trials, bytes)) => {
+                    (Reach::Cluster, trials.is_empty().then(|| bytes.to_vec()))
+                }
+                _ => (Reach::Shard, Some(logged.to_vec())),
+            };
+            self.unfinished.push(Unfinished {
+                to,
+                command,
+                reach,
+                wants,
+            });
+        }
+    }
+
+    fn refuse(&mut self, refusal: &NotServed, to: Option<ReplyTo>) {
+        let Shared {
+            counters,
+            config,
+            peers,
+            topology,
+            ..
+        } = self.shared;
+        counters.refused_at_apply += 1;
+        if let Some(to) = to {
+            self.clients
+                .front
+                .refuse(to, rejection_of(refusal, to, config, peers, topology));
+        }
+    }
 }
 
 /// Why a command must not be applied: whose its slot is, as of this entry.

@@ -6,6 +6,7 @@
 //! - [`asking`]: what a follower asks its primary, so that it may answer reads;
 //! - [`propose`]: what a primary appends, and when;
 //! - [`apply`]: what every replica does with a committed entry; [`commands`]: with its commands;
+//! - [`long_step`]: work that leaves the event loop;
 //! - [`checkpoint`]: whether the replicas agree;
 //! - [`snapshot`]: storing whole states; [`snapshot_timing`]: when; [`snapshot_files`]: in what form;
 //! - [`snapshot_sending`], [`snapshot_receiving`]: whole states from a primary to a follower;
@@ -26,6 +27,7 @@ pub(crate) mod commands;
 mod gathering;
 mod level;
 pub(crate) mod loading;
+pub(crate) mod long_step;
 mod propose;
 pub(crate) mod reads;
 pub mod snapshot;
@@ -391,7 +393,9 @@ impl Group {
         self.propose_checkpoint(shared);
         self.drive_orders(shared);
         self.maybe_ask_for_state(shared.now_tick, &shared.config, &mut shared.peers);
-        self.keep_up(&mut shared.background);
+        if !self.is_away() {
+            self.keep_up(&mut shared.background);
+        }
         self.send_chunks(shared);
         self.awaits_whole = false;
         self.send_asked(shared);
@@ -430,7 +434,15 @@ impl Group {
     pub(crate) fn has_to_apply(&self) -> bool {
         let behind = |state: &State| state.applied < self.raft.commit();
         let is_behind = self.state.as_ref().is_some_and(behind);
-        is_behind && !self.stands_still() || self.reads.has_confirmed()
+        is_behind && self.may_apply() || self.reads.has_confirmed() && !self.is_away()
+    }
+
+    fn may_apply(&self) -> bool {
+        !self.stands_still()
+            && !self
+                .state
+                .as_ref()
+                .is_some_and(|state| state.long_steps.holds_up_apply())
     }
 
     /// Whether the state stays as it is for whoever needs it as of an index.
@@ -452,12 +464,16 @@ impl Group {
                 break;
             }
         }
+        if self.is_away() {
+            return;
+        }
         self.transactions.begin_reads();
         self.run_reads(shared, clients);
         self.recall_awaited(shared, &clients.front);
         if self.drive_moves(shared) | self.transactions.end_reads() {
             self.agree(shared, effects);
         }
+        self.maybe_begin_long_step(shared);
     }
 
     /// Carries out what consensus asks for; says whether there was anything.

@@ -5,6 +5,8 @@
 //! wait. A majority then has its disks for the log. The word is only a hint, and a replica whose log has
 //! grown by another quarter or more stops waiting.
 //!
+//! Work makes a file due as well: a few bytes of scripts can take minutes to apply again.
+//!
 //! While slots arrive at the node, large files wait for half as much log again. A snapshot must keep pace
 //! with the log, which the move fills, so beside a move it could not yield to clients.
 //!
@@ -16,6 +18,7 @@ use kvorum_kv::LEVEL_FIRST;
 
 use super::Group;
 use crate::background::Chore;
+use crate::limits::{SNAPSHOT_AFTER_UNITS, SNAPSHOT_AFTER_UNITS_PER_BYTE};
 use crate::shared::Shared;
 
 /// How due a file is, in percent.
@@ -45,6 +48,14 @@ pub(super) struct Timing {
     /// Since when nothing but its rank keeps it waiting.
     free_since_tick: Option<u64>,
     next_word_tick: u64,
+    /// The work of what was applied.
+    units: u64,
+}
+
+impl Timing {
+    pub(super) fn count_work(&mut self, units: u64) {
+        self.units += units;
+    }
 }
 
 impl Group {
@@ -81,7 +92,11 @@ impl Group {
             .snapshot_after_log_bytes
             .max(self.snapshot_bytes());
         let due_at = |enough: u64| DUE * shared.log.bytes_since_snapshot(self.id) / enough.max(1);
-        let due = due_at(enough).max(self.timing.crowding);
+        let enough_units =
+            SNAPSHOT_AFTER_UNITS.max(self.logical_bytes() * SNAPSHOT_AFTER_UNITS_PER_BYTE);
+        let due = due_at(enough)
+            .max(self.timing.crowding)
+            .max(self.timing.units / (enough_units / DUE));
         if self.timing.is_wanted || self.is_small(shared) {
             return self.timing.is_wanted || due >= DUE;
         }

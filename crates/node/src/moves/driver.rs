@@ -64,7 +64,7 @@ impl Group {
                 .as_ref()
                 .is_some_and(|state| state.applied_term == term)
         };
-        self.leading() && knows(self.raft.term())
+        self.leading() && knows(self.raft.term()) && !self.is_away()
     }
 
     /// The leadership is gone, or new: nothing is known of what this replica drove before.

@@ -2,20 +2,49 @@
 
 use kvorum_base::{Bug, SlotSet};
 use kvorum_front::{Rejection, ReplyTo};
-use kvorum_kv::loans::{LoanId, LockedAt, Wants};
+use kvorum_kv::loans::{LockedAt, Wants};
 use kvorum_kv::mark::is_of_marks;
 use kvorum_kv::{
-    Command, Fixed, Keyspace, OUT_OF_MEMORY, Reach, TakenBack, meets_all_locks, run_trial,
+    Command, Keys, Keyspace, OUT_OF_MEMORY, Spec, TakenBack, Terms, Work, meets_all_locks,
+    run_trial,
 };
-use kvorum_resp::Replies;
+use kvorum_resp::{Args, Replies};
 
 use super::bursts::DISSOLVED;
 use crate::backend::{Clients, Draft};
-use crate::format::loans::LoanStep;
-use crate::manager::meetings::Meetings;
+use crate::format::loans::{LoanStep, is_step, read_step};
+use crate::limits::LOAN_UNITS_PER_BYTE;
 
-/// Applies a step of the entry at this term and index.
-pub(crate) fn apply_step(keyspace: &mut Keyspace, step: LoanStep<'_>, entry: LockedAt) {
+/// Entries have a checksum, and the level keeps steps away from programs that do not know them.
+pub(crate) fn step_of(logged: &[u8]) -> LoanStep<'_> {
+    read_step(logged).unwrap_or_else(|error| panic!("a logged step: {error}"))
+}
+
+/// Applies a step of a loan, unless it would take more than so many units. Says whether it did.
+pub(crate) fn apply_step(
+    keyspace: &mut Keyspace,
+    logged: &[u8],
+    entry: LockedAt,
+    patience: u64,
+) -> bool {
+    if logged.len() as u64 * LOAN_UNITS_PER_BYTE > patience {
+        return false;
+    }
+    let step = step_of(logged);
+    let units = match &step {
+        LoanStep::Borrow(id, ..) | LoanStep::Close(id) | LoanStep::Return(id, ..) => {
+            keyspace.loan_units(*id)
+        }
+        LoanStep::Forget(ids) => ids
+            .iter()
+            .map(|id| keyspace.loan_units(*id))
+            .max()
+            .unwrap_or(0),
+        LoanStep::Lend(..) | LoanStep::Run(..) => 0,
+    };
+    if units > patience {
+        return false;
+    }
     match step {
         LoanStep::Lend(id, wants) if keyspace.has_planted(Bug::LateReturnApplied) => {
             keyspace.lend(id, LockedAt::default(), wants.into_owned(), run_trial);
@@ -29,6 +58,7 @@ pub(crate) fn apply_step(keyspace: &mut Keyspace, step: LoanStep<'_>, entry: Loc
         LoanStep::Forget(ids) => ids.into_iter().for_each(|id| keyspace.forget_loan(id)),
         LoanStep::Run(..) => unreachable!("a command is run"),
     }
+    true
 }
 
 /// Whether slots may be sealed. A move would lose their locks. And a shard keeps its last slots until its
@@ -52,33 +82,40 @@ pub(crate) fn may_meet_lock(keyspace: &Keyspace, command: &Command<'_>) -> bool 
         && !(keyspace.has_planted(Bug::MarkPassesLocks) && is_of_marks(command.spec()))
 }
 
-/// Runs a command as a step, and answers who waits for it.
-///
-/// # Errors
-/// What it needs first. It has changed nothing, and is not answered.
+/// What came of a step.
+#[derive(Default, Debug)]
+pub(crate) enum Ran {
+    /// Nobody waits for it here.
+    #[default]
+    Unseen,
+    Replied(Draft),
+    /// A read that goes on in later turns.
+    Begun(Box<dyn Work>),
+    TakenBack(TakenBack),
+}
+
+/// Runs a command of the log as a step.
 pub(crate) fn run_as_step(
     keyspace: &mut Keyspace,
-    command: &Command<'_>,
-    (reach, fixed, trials): (Reach, Option<Fixed>, &[LoanId]),
-    to: Option<ReplyTo>,
-    clients: &mut Clients,
-    meetings: &mut Meetings,
-) -> Result<(), Wants> {
-    if meets_all_locks(command.spec()) {
-        // Locks are all that makes it a step, and a pinned view could not be taken back.
-        return Err(Wants::default());
-    }
+    (logged, command): (&[u8], &Command<'_>),
+    terms: Terms,
+) -> Ran {
+    let (fixed, trials) = match is_step(logged).then(|| step_of(logged)) {
+        Some(LoanStep::Run(fixed, trials, _)) => (fixed, trials),
+        _ => (None, Vec::new()),
+    };
     let tried = trials
         .iter()
         .map(|id| keyspace.trial_replies(*id).map(<[u8]>::to_vec));
-    let Some(tried) = tried.collect::<Option<Vec<_>>>() else {
-        return match to.filter(|_| command.is_burst()) {
-            Some(to) => {
-                clients.front.refuse(to, Rejection::unavailable(DISSOLVED));
-                Ok(())
-            }
-            None => Err(Wants::default()),
-        };
+    // Locks are all that makes a command about all keys a step, and a pinned view could not be taken back.
+    let Some(tried) = tried
+        .collect::<Option<Vec<_>>>()
+        .filter(|_| !meets_all_locks(command.spec()))
+    else {
+        return Ran::TakenBack(match command.is_burst() {
+            true => TakenBack::Abandoned,
+            false => TakenBack::Wants(Wants::default()),
+        });
     };
     let apply = |keyspace: &mut Keyspace, replies: &mut Replies<'_>| match command.is_burst()
         && !tried.is_empty()
@@ -86,29 +123,64 @@ pub(crate) fn run_as_step(
         true => command.apply_with_trials(keyspace, &tried, replies),
         false => command.apply(keyspace, replies),
     };
-    let (mut draft, mut long) = (Draft::default(), None);
-    let ran = keyspace.step(reach, fixed, |keyspace| match to {
-        Some(_) if let Some(work) = command.begin(keyspace) => long = Some(work),
-        Some(_) => draft.write(|replies| apply(keyspace, replies)),
-        None if command.spec().is_read() => {}
-        None => apply(keyspace, &mut Replies::nobody()),
+    let mut ran = Ran::Unseen;
+    let counts = keyspace.step(terms, fixed, |keyspace| match terms.is_awaited {
+        true if let Some(work) = command.begin(keyspace) => ran = Ran::Begun(work),
+        true => ran = Ran::Replied(Draft::of(|replies| apply(keyspace, replies))),
+        false if command.spec().is_read() => {}
+        false => apply(keyspace, &mut Replies::nobody()),
     });
-    if ran.is_ok() {
-        trials.iter().for_each(|id| keyspace.end_trial(*id));
+    if let Err(why) = counts {
+        return Ran::TakenBack(why);
     }
-    match (ran, to, long) {
-        (Err(TakenBack::Wants(wants)), ..) => return Err(wants),
-        (_, None, _) => {}
-        (Err(TakenBack::NoRoom), Some(to), _) => {
-            clients.front.refuse(to, Rejection::error(OUT_OF_MEMORY));
-        }
-        (Err(TakenBack::TooLarge), Some(to), _) if !command.is_burst() => {
-            meetings.count_too_large(command.keys());
-            clients.front.refuse(to, Rejection::TOO_LARGE);
-        }
-        (Err(_), Some(to), _) => clients.front.refuse(to, Rejection::unavailable(DISSOLVED)),
-        (Ok(()), Some(to), Some(work)) => clients.long_reads.begin(to, work, &mut clients.front),
-        (Ok(()), Some(to), None) => draft.send(to, &mut clients.front),
+    trials.iter().for_each(|id| keyspace.end_trial(*id));
+    ran
+}
+
+/// Runs a read as a step.
+pub(crate) fn look(keyspace: &Keyspace, (spec, args): (&Spec, Args<'_>), terms: Terms) -> Ran {
+    let mut ran = Ran::Unseen;
+    let read = || {
+        ran = Ran::Replied(Draft::of(|replies| {
+            kvorum_kv::read(spec, args, keyspace, replies);
+        }))
+    };
+    keyspace
+        .look(terms, read)
+        .map_or_else(Ran::TakenBack, |()| ran)
+}
+
+impl Ran {
+    pub(crate) fn is_long(&self) -> bool {
+        matches!(self, Self::TakenBack(TakenBack::Long))
     }
-    Ok(())
+
+    /// Answers the request, or gives what it needs first.
+    pub(crate) fn answer(
+        self,
+        (to, spec): (ReplyTo, &Spec),
+        keyspace: &Keyspace,
+        clients: &mut Clients,
+    ) -> Option<Wants> {
+        let front = &mut clients.front;
+        match self {
+            Self::Unseen | Self::TakenBack(TakenBack::Long) => {
+                unreachable!("a request that has not run")
+            }
+            Self::Replied(draft) => draft.send(to, front),
+            Self::Begun(work) => clients.long_reads.begin(to, work, front),
+            Self::TakenBack(TakenBack::Wants(wants)) => return Some(wants),
+            Self::TakenBack(TakenBack::NoRoom) => front.refuse(to, Rejection::error(OUT_OF_MEMORY)),
+            Self::TakenBack(TakenBack::TooLarge) if spec.keys != Keys::Burst => {
+                front.refuse(to, Rejection::TOO_LARGE);
+            }
+            Self::TakenBack(TakenBack::Limit(limit)) if spec.keys != Keys::Burst => {
+                front.answer(to, |replies| {
+                    replies.error(&limit.text(keyspace.catalog().limits()));
+                });
+            }
+            Self::TakenBack(_) => front.refuse(to, Rejection::unavailable(DISSOLVED)),
+        }
+        None
+    }
 }

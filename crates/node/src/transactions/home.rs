@@ -21,6 +21,9 @@ use crate::limits::{
     LOAN_LOOK_TICKS,
 };
 
+/// An ask is repeated a tick later for so many keys: both ends take that long to write and to read it.
+pub(super) const ASKED_KEYS_PER_TICK: u64 = 1000;
+
 /// How far a loan is, proposed steps included.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Stage {
@@ -224,10 +227,12 @@ impl Primary<'_> {
             let needed_by = loan.needed_by.take();
             let goes_on = match (loan.stage, needed_by) {
                 (Stage::Asked, Some(age)) => {
-                    if loan
-                        .asked
-                        .is_none_or(|(told, tick)| age < told || self.is_overdue(tick))
-                    {
+                    if loan.asked.is_none_or(|(told, tick)| {
+                        age < told
+                            || self.is_overdue(
+                                tick + loan.wants.keys.len() as u64 / ASKED_KEYS_PER_TICK,
+                            )
+                    }) {
                         loan.is_slow |= loan.asked.is_some();
                         loan.asked = Some((age, now_tick));
                         self.tell(
@@ -345,9 +350,7 @@ impl Primary<'_> {
             .get(&id)
             .filter(|loan| loan.phase == Phase::Closed)
         {
-            self.send_parcel(id, (loan.lender, loan.since), || {
-                keyspace.pack_returned(Some(loan))
-            });
+            self.send_parcel(id, (loan.lender, loan.since));
         }
     }
 

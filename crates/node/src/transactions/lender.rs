@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use kvorum_base::{SlotSet, Term};
 use kvorum_kv::loans::{LoanId, LockedAt, Name, ParcelPiece, Wants, trial_of_burst};
-use kvorum_kv::{Keyspace, Rule, answer_question};
+use kvorum_kv::{Keyspace, Rule};
 
 use super::primary::{Primary, Proposed};
 use super::queue::Reserved;
@@ -201,11 +201,7 @@ impl Primary<'_> {
     }
 
     fn offer(&mut self, id: LoanId) {
-        let (keyspace, lock) = (self.keyspace, &self.keyspace.loans().locks()[&id]);
-        let answer = |question: &[u8]| answer_question(keyspace, &lock.wants, question);
-        self.send_parcel(id, (id.home, lock.since), || {
-            keyspace.pack_lent(lock, answer)
-        });
+        self.send_parcel(id, (id.home, self.keyspace.loans().locks()[&id].since));
     }
 
     /// A piece of a return has come.
@@ -254,10 +250,12 @@ impl Primary<'_> {
     /// Asks about locks that are not returned, and drops asks that their homes do not repeat.
     pub(super) fn look_at_locks(&mut self) {
         let now_tick = self.shared.now_tick;
-        self.work
-            .lender
-            .asks
-            .retain(|_, ask| now_tick < ask.heard_tick + 3 * LOAN_RETRY_TICKS);
+        self.work.lender.asks.retain(|_, ask| {
+            now_tick
+                < ask.heard_tick
+                    + 3 * (LOAN_RETRY_TICKS
+                        + ask.wants.keys.len() as u64 / super::home::ASKED_KEYS_PER_TICK)
+        });
         for (id, lock) in self.keyspace.loans().locks() {
             match self.is_retired(id.home) {
                 true => self.comes_back(*id, lock.since, self.no_changes(Term(NUMBER_MAX))),

@@ -49,6 +49,7 @@ pub(crate) mod reads;
 pub(crate) mod requests;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::mem::discriminant;
 
 use kvorum_base::{Bug, GroupId, Index, NodeId, SlotSet, Term};
 use kvorum_front::{Front, ReplyTo, Request};
@@ -59,9 +60,11 @@ use crate::format::entry;
 use crate::format::loans::{Age, LoanMessage, is_step};
 use crate::group::Group;
 use crate::group::batch::BatchNumber;
-use crate::limits::{LOAN_LOOK_TICKS, MOVE_PROPOSE_TICKS};
+use crate::limits::{AWAY_MESSAGES_MAX, LOAN_LOOK_TICKS, MOVE_PROPOSE_TICKS};
 use crate::shared::Shared;
 use primary::{Outgoing, Primary, Proposed};
+
+pub(crate) use primary::pack;
 
 /// What a replica remembers between two turns; but for waiting reads, only while it leads.
 #[derive(Debug, Default)]
@@ -95,6 +98,11 @@ impl Transactions {
     }
 
     #[inline]
+    /// Has all loans looked at in the next turn.
+    pub(crate) fn look_again(&mut self) {
+        self.looked_tick = 0;
+    }
+
     fn is_idle(&self) -> bool {
         self.requests.is_empty()
             && self.inbox.is_empty()
@@ -141,6 +149,12 @@ impl Group {
     pub(crate) fn loan_message(&mut self, from: NodeId, message: LoanMessage) {
         if self.may_drive() && self.lends() {
             self.transactions.inbox.push((from, message));
+        } else if self.is_away() && self.leading() && self.lends() {
+            let (inbox, kind) = (&mut self.transactions.inbox, |one: &LoanMessage| {
+                (one.id, discriminant(&one.note))
+            });
+            inbox.retain(|(_, earlier)| kind(earlier) != kind(&message));
+            inbox.extend((inbox.len() < AWAY_MESSAGES_MAX).then_some((from, message)));
         }
     }
 
@@ -230,7 +244,7 @@ impl Group {
         self.keyspace()
             .is_some_and(|keyspace| !keyspace.loans().locks().is_empty())
             || !self.transactions.lender.is_idle()
-            || self.inherits_steps()
+            || self.has_unseen_steps()
     }
 
     /// The same for a lock on this key.
@@ -239,22 +253,25 @@ impl Group {
             .is_some_and(|keyspace| keyspace.loans().lock_on(name).is_some())
             || self.transactions.lender.lending(name).is_some()
                 && !self.has_planted(Bug::ProposedLockUnknown)
-            || self.inherits_steps()
+            || self.has_unseen_steps()
     }
 
     #[inline]
-    fn inherits_steps(&self) -> bool {
+    /// Whether there may be locks that this primary cannot see.
+    fn has_unseen_steps(&self) -> bool {
         let (index, batch) = self.transactions.inherited;
         self.transactions.term != self.raft.term()
             || index > self.raft.applied()
             || batch > self.batches.resolved()
+            || self.is_away()
     }
 
     /// A move wants to seal these slots: their loans come back, and no new ones begin. Says whether it may
     /// now.
     pub(crate) fn clear_for_seal(&mut self, slots: &SlotSet, now_tick: u64) -> bool {
         self.calm(slots, now_tick, MOVE_PROPOSE_TICKS);
-        !self.is_lending(slots)
+        !self.is_away()
+            && !self.is_lending(slots)
             && self
                 .keyspace()
                 .is_some_and(|keyspace| apply::may_seal(keyspace, slots))

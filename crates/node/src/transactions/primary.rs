@@ -10,13 +10,14 @@ use std::convert::Infallible;
 use bytes::Bytes;
 use kvorum_base::{GroupId, Index, NodeId, Term};
 use kvorum_front::ReplyTo;
-use kvorum_kv::Keyspace;
 use kvorum_kv::loans::{LoanId, LockedAt, ParcelPiece};
+use kvorum_kv::{Keyspace, answer_question};
 
 use super::{Transactions, home};
 use crate::format::loans::{LoanMessage, LoanNote, LoanStep, put_step};
 use crate::group::Group;
 use crate::group::batch::{BatchNumber, Batches};
+use crate::group::long_step::LongSteps;
 use crate::limits::{LOAN_LOOK_TICKS, LOAN_PIECE_BYTES, LOAN_RETRY_TICKS};
 use crate::moves::driver::Driver;
 use crate::moves::state::{Moves, Whereabouts};
@@ -47,6 +48,7 @@ pub(super) struct Primary<'a> {
     pub(super) group: GroupId,
     pub(super) applied: Index,
     pub(super) keyspace: &'a Keyspace,
+    long_steps: &'a mut LongSteps,
     moves: &'a Moves,
     pub(super) driver: &'a Driver,
     pub(super) batches: &'a mut Batches,
@@ -57,11 +59,12 @@ pub(super) struct Primary<'a> {
 impl<'a> Primary<'a> {
     pub(super) fn of(group: &'a mut Group, shared: &'a mut Shared) -> Option<Self> {
         let may_act = group.may_drive() && group.transactions.term == group.raft.term();
-        let state = group.state.as_ref().filter(|_| may_act)?;
+        let state = group.state.as_mut().filter(|_| may_act)?;
         Some(Self {
             group: group.id,
             applied: state.applied,
             keyspace: &state.keyspace,
+            long_steps: &mut state.long_steps,
             moves: &state.moves,
             driver: &group.driver,
             batches: &mut group.batches,
@@ -178,12 +181,7 @@ impl<'a> Primary<'a> {
     }
 
     /// Sends a parcel, or its current piece again if that may be lost.
-    pub(super) fn send_parcel(
-        &mut self,
-        id: LoanId,
-        (to, since): (GroupId, LockedAt),
-        pack: impl FnOnce() -> Bytes,
-    ) {
+    pub(super) fn send_parcel(&mut self, id: LoanId, (to, since): (GroupId, LockedAt)) {
         match self
             .work
             .outgoing
@@ -193,7 +191,22 @@ impl<'a> Primary<'a> {
             Some(parcel) if !self.is_overdue(parcel.sent_tick) => return,
             Some(_) => {}
             None => {
-                let bytes = pack();
+                let values = self
+                    .keyspace
+                    .loans()
+                    .locks()
+                    .get(&id)
+                    .filter(|lock| lock.wants.trial.is_empty())
+                    .into_iter()
+                    .flat_map(|lock| self.keyspace.values_wanted(&lock.wants));
+                let patience = self.shared.config.patience_units;
+                let is_long = self.keyspace.loan_units(id) > patience
+                    || values.map(|(_, bytes)| bytes).sum::<u64>() > patience;
+                let packed = match is_long {
+                    true => self.long_steps.parcel((id, since)),
+                    false => pack(self.keyspace, (id, since)),
+                };
+                let Some(bytes) = packed else { return };
                 self.shared.counters.loan_bytes += bytes.len() as u64;
                 self.work.outgoing.insert(
                     id,
@@ -221,6 +234,7 @@ impl<'a> Primary<'a> {
             && offset < parcel.bytes.len()
             && std::mem::replace(&mut parcel.offset, offset) != offset
         {
+            self.shared.hauling_tick = Some(self.shared.now_tick);
             self.send_piece(id);
         }
     }
@@ -307,4 +321,24 @@ impl<'a> Primary<'a> {
         };
         (owner != self.group).then_some(owner)
     }
+}
+
+/// The parcel that this end of a loan sends; `None` if the loan is gone.
+pub(crate) fn pack(keyspace: &Keyspace, (id, since): (LoanId, LockedAt)) -> Option<Bytes> {
+    if let Some(lock) = keyspace
+        .loans()
+        .locks()
+        .get(&id)
+        .filter(|lock| lock.since == since)
+    {
+        return Some(keyspace.pack_lent(lock, |question| {
+            answer_question(keyspace, &lock.wants, question)
+        }));
+    }
+    let loan = keyspace
+        .loans()
+        .borrowed()
+        .get(&id)
+        .filter(|loan| loan.since == since)?;
+    Some(keyspace.pack_returned(Some(loan)))
 }

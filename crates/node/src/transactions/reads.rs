@@ -9,22 +9,27 @@
 use std::collections::BTreeMap;
 
 use kvorum_base::{Bug, GroupId, Index};
-use kvorum_front::{Origin, ReplyTo, RequestKey};
+use kvorum_front::{Origin, Rejection, ReplyTo, RequestKey};
+use kvorum_kv::command::spec::Flags;
 use kvorum_kv::loans::{LoanId, Wants};
-use kvorum_kv::{Keys, Keyspace, Reach, Rule, Spec, finds_keys, keys_of, meets_all_locks};
+use kvorum_kv::{
+    Keys, Keyspace, Reach, Rule, Spec, Terms, finds_keys, keys_of, meets_all_locks, pace_of,
+};
 use kvorum_resp::Args;
 
 use super::Transactions;
 use super::primary::Primary;
 use super::requests::{Obstacle, Unfinished};
+use crate::backend::Clients;
 use crate::backend::admission::encode;
 use crate::backend::cluster_commands::redirect;
-use crate::backend::{Clients, Draft};
 use crate::format::loans::Age;
 use crate::group::apply::State;
+use crate::group::long_step::{LongSteps, ReadJob};
 use crate::limits::LOCKED_AT_FOLLOWER_TICKS;
 use crate::shared::Shared;
 use crate::store::command_bytes_max;
+use crate::transactions::apply::{Ran, look};
 
 #[derive(Debug)]
 pub(crate) struct LockedRead {
@@ -88,7 +93,7 @@ impl LockedRead {
                 0
             }
             Keys::Burst => super::bursts::patience_ticks(&shared.config),
-            _ => shared.config.deadline_ticks,
+            _ => shared.deadline_ticks(),
         }
     }
 
@@ -131,27 +136,49 @@ impl Transactions {
         at: Reading<'_>,
         asked: (ReplyTo, u64),
         (spec, args): (&'static Spec, Args<'_>),
-        (shared, clients): (&Shared, &mut Clients),
+        (shared, clients, long_steps): (&Shared, &mut Clients, &mut LongSteps),
     ) -> Checked {
         let (keyspace, loans) = (&at.state.keyspace, at.state.keyspace.loans());
         let is_locked = || {
             meets_all_locks(spec) || keys_of(spec, args).any(|name| loans.lock_on(name).is_some())
         };
-        match finds_keys(spec) && keyspace.follows(Rule::Loans)
+        match is_step(keyspace, spec, args)
             || !loans.locks().is_empty() && is_locked() && !keyspace.has_planted(bug_of(spec, at))
         {
-            true => self.try_read(at, asked, (spec, args), (shared, clients)),
+            true => self.try_read(at, asked, (spec, args), (shared, clients, long_steps)),
             false => Checked::Free,
         }
     }
 
     #[inline(never)]
+    fn send_through_log(
+        &mut self,
+        to: ReplyTo,
+        (spec, args): (&'static Spec, Args<'_>),
+        wants: Wants,
+        shared: &Shared,
+    ) -> Result<(), Rejection> {
+        let mut command = Vec::new();
+        encode(
+            &kvorum_kv::Operation::plain(spec, args),
+            &mut command,
+            command_bytes_max(&shared.config),
+        )?;
+        self.requests.unfinished.push(Unfinished {
+            to,
+            command: Some(command),
+            reach: Reach::Cluster,
+            wants,
+        });
+        Ok(())
+    }
+
     fn try_read(
         &mut self,
         at: Reading<'_>,
         (to, since_tick): (ReplyTo, u64),
         (spec, args): (&'static Spec, Args<'_>),
-        (shared, clients): (&Shared, &mut Clients),
+        (shared, clients, long_steps): (&Shared, &mut Clients, &mut LongSteps),
     ) -> Checked {
         let (keyspace, known) = (&at.state.keyspace, self.reads.before.remove(&to.key()));
         let was_stirred = std::mem::replace(&mut self.is_stirred, true);
@@ -161,10 +188,15 @@ impl Transactions {
         });
         let mut needs_others = false;
         if read.locks(keyspace).next().is_none() {
-            if !finds_keys(spec) {
+            if !is_step(keyspace, spec, args) {
                 return Checked::Free;
             }
-            let Err(wants) = look(keyspace, to, (spec, args), clients) else {
+            let Some(ran) = run(keyspace, to, (spec, args), (shared, long_steps)) else {
+                self.reads.now.insert(to.key(), read);
+                return Checked::Waits;
+            };
+            let Some(wants) = ran.answer((to, spec), keyspace, clients) else {
+                clients.show_calls(Some(to), keyspace);
                 return Checked::Gone;
             };
             needs_others =
@@ -180,19 +212,8 @@ impl Transactions {
                 .front
                 .refuse(to, redirect(&shared.config, to.slot, primary));
         } else if needs_others {
-            let (mut command, reach, wants) = (Vec::new(), Reach::Cluster, read.wants);
-            match encode(
-                &kvorum_kv::Operation::plain(spec, args),
-                &mut command,
-                command_bytes_max(&shared.config),
-            ) {
-                Ok(()) => self.requests.unfinished.push(Unfinished {
-                    to,
-                    command: Some(command),
-                    reach,
-                    wants,
-                }),
-                Err(rejection) => clients.front.refuse(to, rejection),
+            if let Err(rejection) = self.send_through_log(to, (spec, args), read.wants, shared) {
+                clients.front.refuse(to, rejection);
             }
         } else if waited_ticks + 1 >= read.patience_ticks(spec, keyspace, shared) {
             let obstacle = read
@@ -219,25 +240,44 @@ fn bug_of(spec: &Spec, at: Reading<'_>) -> Bug {
     }
 }
 
-/// Answers a read that finds its keys, unless it needs one that it cannot use.
-fn look(
+/// Runs a read as a step. `None`: it waits for a long step.
+fn run(
     keyspace: &Keyspace,
     to: ReplyTo,
-    (spec, args): (&Spec, Args<'_>),
-    clients: &mut Clients,
-) -> Result<(), Wants> {
-    let reach = if to.origin == Origin::Client {
-        Reach::Shard
-    } else {
-        Reach::Cluster
+    (spec, args): (&'static Spec, Args<'_>),
+    (shared, long_steps): (&Shared, &mut LongSteps),
+) -> Option<Ran> {
+    let terms = Terms {
+        reach: Some(if to.origin == Origin::Client {
+            Reach::Shard
+        } else {
+            Reach::Cluster
+        }),
+        pace: pace_of(keyspace, spec, args, shared.config.patience_units),
+        is_awaited: true,
     };
-    let mut draft = Draft::default();
-    keyspace.look(reach, || {
-        draft.write(|replies| kvorum_kv::read(spec, args, keyspace, replies));
-    })?;
-    draft.send(to, &mut clients.front);
-    clients.show_calls(Some(to), keyspace);
-    Ok(())
+    let ran = long_steps
+        .take_read(to.key())
+        .unwrap_or_else(|| look(keyspace, (spec, args), terms));
+    if ran.is_long() {
+        long_steps.read(|| ReadJob {
+            request: to.key(),
+            spec,
+            args: args.into(),
+            terms,
+        });
+        return None;
+    }
+    Some(ran)
+}
+
+/// Whether a read may be taken back: it finds its keys, or may be long.
+#[inline]
+fn is_step(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> bool {
+    !spec.flags.has(Flags::FAST)
+        && spec.is_read()
+        && (finds_keys(spec) && keyspace.follows(Rule::Loans)
+            || pace_of(keyspace, spec, args, 0).is_some())
 }
 
 impl Primary<'_> {

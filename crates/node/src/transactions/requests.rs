@@ -108,6 +108,11 @@ pub(crate) struct Requests {
 }
 
 impl Request {
+    /// A burst does not wait for a busy shard: most of its members may not need that one.
+    fn is_overdue(&self, (now_tick, paused_ticks): (u64, u64)) -> bool {
+        self.deadline_tick + if self.is_burst { 0 } else { paused_ticks } <= now_tick
+    }
+
     fn names(&self) -> impl Iterator<Item = &[u8]> {
         self.wants.keys.keys().map(|name| &name[..])
     }
@@ -198,12 +203,11 @@ impl Requests {
     /// Refuses those that still wait at their deadline.
     pub(crate) fn refuse_overdue(
         &mut self,
-        now_tick: u64,
+        time: (u64, u64),
         mut refuse: impl FnMut(ReplyTo, Rejection),
     ) {
-        let is_overdue = |_: &Age, request: &mut Request| {
-            request.batch.is_none() && request.deadline_tick <= now_tick
-        };
+        let is_overdue =
+            |_: &Age, request: &mut Request| request.batch.is_none() && request.is_overdue(time);
         for (_, request) in self.all.extract_if(.., is_overdue) {
             self.bytes -= request.command.len();
             refuse(request.to, request.obstacle.rejection());
@@ -368,7 +372,7 @@ impl Primary<'_> {
             // Admission knows where the slot is.
             return Some(redirect(config, slot, Some(config.node)));
         }
-        if request.deadline_tick <= self.shared.now_tick {
+        if request.is_overdue((self.shared.now_tick, self.shared.paused_ticks)) {
             return Some(request.obstacle.rejection());
         }
         request

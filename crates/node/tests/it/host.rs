@@ -127,6 +127,7 @@ pub(crate) fn config(node: NodeId, nodes: u64, snapshot_after: u64, cache: u64) 
         election_ticks_max: 100,
         deadline_ticks: 500,
         checkpoint_ticks: 100,
+        patience_units: kvorum_node::limits::PATIENCE_UNITS,
         turn_units: kvorum_node::limits::TURN_UNITS,
         memory_bytes_max: None,
         clock_skew_ms_max: 1000,
@@ -303,6 +304,11 @@ impl Bench {
                 Effect::Front(front::Effect::Close(conn)) => {
                     let name = client_name(host, conn);
                     let _ = writeln!(self.trace, "{name}: closed");
+                }
+                Effect::RunLongStep(mut step) => {
+                    step.run();
+                    self.event(id, Event::LongStepEnded(step));
+                    self.turn(id);
                 }
                 Effect::Discard(discarded) => drop(discarded),
                 Effect::StoreSnapshot {

@@ -373,6 +373,7 @@ fn counters(counters: &Counters) -> BTreeMap<String, u64> {
         ("move_bytes", counters.move_bytes),
         ("loans", counters.loans),
         ("loan_bytes", counters.loan_bytes),
+        ("long_steps", counters.long_steps),
         ("taken_back", counters.taken_back),
         ("moves_broken", counters.moves_broken),
         ("truncations", counters.truncations),

@@ -316,6 +316,7 @@ fn node_config(
         election_ticks_max: ticks(2 * settings.election_ms),
         deadline_ticks: u64::from(ticks(DEADLINE_MS)),
         checkpoint_ticks: u64::from(ticks(CHECKPOINT_MS)),
+        patience_units: kvorum_node::limits::PATIENCE_UNITS,
         turn_units: kvorum_node::limits::TURN_UNITS,
         memory_bytes_max: settings.max_memory,
         clock_skew_ms_max: CLOCK_SKEW_MS_MAX,

@@ -103,6 +103,11 @@ const TOTALS: &[Figure<NodeStatus>] = &[
         |node| node.counted("taken_back"),
     ),
     (
+        "kvorum_long_steps_total",
+        "Times that a replica here ran a large request on a thread of its own.",
+        |node| node.counted("long_steps"),
+    ),
+    (
         "kvorum_moves_broken_total",
         "Streams of moves that arrived wrong and were begun anew.",
         |node| node.counted("moves_broken"),

@@ -51,6 +51,17 @@ impl Owners {
         self.have_loans
     }
 
+    /// Whether a rule holds for all slots.
+    #[must_use]
+    pub fn all_follow(&self, rule: kvorum_kv::Rule) -> bool {
+        let following = self
+            .groups
+            .values()
+            .filter(|(_, _, level)| rule.holds_at(*level));
+        following.map(|(_, slots, _)| slots.len()).sum::<u32>()
+            == u32::from(kvorum_base::slot::SLOT_COUNT)
+    }
+
     /// A replica of a group has applied this much, and then has this keyspace.
     ///
     /// # Errors

@@ -150,6 +150,10 @@ marks! {
     WaitedInVain = "deadlines passed waiting for keys",
     /// A step met a lock or lacked a key.
     TakenBack = "steps taken back",
+    /// A state left the event loop.
+    LongSteps = "long steps",
+    /// A script was taken back for good.
+    LimitsPassed = "scripts stopped at a limit",
     /// The shard manager brought slots together that requests had used together.
     BroughtTogether = "slots brought together",
     /// The slots were evened out while there were bundles.

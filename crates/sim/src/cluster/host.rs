@@ -61,6 +61,7 @@ pub(super) enum Incoming {
     SegmentRefused(SegmentId),
     SnapshotStored(GroupId, u64, Result<u64, String>),
     StateLoaded(GroupId, Box<Result<Loaded, String>>),
+    LongStepEnded(Box<kvorum_node::LongStep>),
     Tick,
     Wall,
     Control(Control),

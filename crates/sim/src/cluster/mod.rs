@@ -337,6 +337,7 @@ impl Cluster {
             (Mark::SnapshotInstalls, |of| of.snapshots_installed),
             (Mark::SnapshotPieces, |of| of.snapshot_pieces),
             (Mark::Expired, |of| of.expired_keys),
+            (Mark::LongSteps, |of| of.long_steps),
             (Mark::TakenBack, |of| of.taken_back),
             (Mark::Carries, |of| of.carries),
             (Mark::StreamsBegunAnew, |of| of.streams_anew),

@@ -368,6 +368,11 @@ impl Options {
             election_ticks_max: (1000 / self.tick_ms) as u32,
             deadline_ticks: self.deadline_ms / self.tick_ms,
             checkpoint_ticks: 1000 / self.tick_ms,
+            // Each replica hands over at another point.
+            patience_units: match self.seed.is_multiple_of(3) || self.themes == [Theme::Limits] {
+                true => [300, 6_000, 40_000][node % 3],
+                false => kvorum_node::limits::PATIENCE_UNITS,
+            },
             turn_units: match node {
                 // One is slow: it applies an entry over many turns.
                 1 => 2_000,

@@ -226,6 +226,10 @@ impl Remote {
                     .unwrap_or(Tag::Unknown);
                 Heard::Nothing
             }
+            wire::BUSY => {
+                env.pause.hear(elements.integer()?.try_into().ok()?);
+                Heard::Nothing
+            }
             wire::BURSTS => {
                 self[index].takes_bursts = elements.integer()? == 1;
                 self.follow_bursts(env);

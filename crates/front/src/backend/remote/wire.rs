@@ -35,6 +35,7 @@ pub(crate) const OUTCOME: &[u8] = b"kvorum.outcome";
 /// Those to routers: the catalog; the table of ranges; whether the cluster takes bursts.
 pub(crate) const CATALOG: &[u8] = b"kvorum.catalog";
 pub(crate) const RANGES: &[u8] = b"kvorum.ranges";
+pub(crate) const BUSY: &[u8] = b"kvorum.busy";
 pub(crate) const BURSTS: &[u8] = b"kvorum.bursts";
 
 /// An outcome without its text: a byte for the kind, then a slot (2 bytes) and an address if it has them.
@@ -87,7 +88,7 @@ impl Tag {
 
     /// The outcome of the answer with this reply.
     pub(crate) fn with(self, reply: &[u8]) -> Outcome<'_> {
-        let text = reply[1..].trim_ascii_end();
+        let text = reply[1..].strip_suffix(b"\r\n").unwrap_or(&reply[1..]);
         match self {
             Self::Done => Outcome::Done(reply),
             Self::Rejected(reason) => Rejection::new(reason, text).into(),

@@ -325,6 +325,7 @@ impl Command<'_> {
         match at_home.trials.iter_mut().all(holds) && at_home.run_next(keyspace, replies).is_some()
         {
             true => keyspace.note_carried_out(),
+            false if keyspace.is_stopped() => {}
             false => keyspace.abandon_step(),
         }
     }

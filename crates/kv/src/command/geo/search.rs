@@ -18,7 +18,7 @@ use crate::command::refusal::{Refusal, SYNTAX, fixed, printed};
 use crate::command::sorted::parse_score;
 use crate::command::spec::{Flags, Group, KeyHint, Keys, ONE_KEY, Spec, TWO_KEYS};
 use crate::command::stored_key;
-use crate::limits::COMBINED_ELEMENTS_MAX;
+use crate::limits::{COMBINED_ELEMENTS_MAX, PLACE_UNITS};
 
 const GEORADIUS: u16 = 213;
 const GEORADIUS_RO: u16 = 214;
@@ -410,7 +410,8 @@ impl Request {
             .map(|cell| cell.scores())
             .map(|scores| place_in_row(scores.start)..place_in_row(scores.end))
             .collect();
-        if runs.iter().map(|run| run.end - run.start).sum::<u64>() > COMBINED_ELEMENTS_MAX {
+        let around: u64 = runs.iter().map(|run| run.end - run.start).sum();
+        if !keyspace.permits(around <= COMBINED_ELEMENTS_MAX, around * PLACE_UNITS) {
             return Err(TOO_MANY_PLACES);
         }
         let elements = runs.iter().flat_map(|run| row.range(run.start, run.end));

@@ -17,7 +17,7 @@ use crate::command::encode::Encoder;
 use crate::command::lists::places_of;
 use crate::command::refusal::{Refusal, SYNTAX, fixed};
 use crate::command::spec::{Flags, Group, ONE_KEY, Resolve, Spec, TWO_KEYS};
-use crate::limits::COMBINED_ELEMENTS_MAX;
+use crate::limits::{COMBINED_ELEMENTS_MAX, PLACE_UNITS};
 
 const ZREMRANGEBYRANK: u16 = 176;
 const ZREMRANGEBYSCORE: u16 = 177;
@@ -398,7 +398,10 @@ fn apply_zrangestore(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Repl
         return;
     };
     let Range { start, end } = request.places(keyspace, set.row());
-    if end - start > COMBINED_ELEMENTS_MAX {
+    if !keyspace.permits(
+        end - start <= COMBINED_ELEMENTS_MAX,
+        (end - start) * PLACE_UNITS,
+    ) {
         return TOO_MUCH_AT_ONCE.reply(replies);
     }
     keyspace.meter().on_elements(end - start);
@@ -441,7 +444,7 @@ fn apply_removal<const BY: u8>(keyspace: &mut Keyspace, args: Args<'_>, replies:
         return;
     };
     let Range { start, end } = ends.places(keyspace, set.row(), false, 0);
-    if !may_take_out(end - start, set.len()) {
+    if !may_take_out(keyspace, end - start, set.len()) {
         return TOO_MUCH_REMOVED.reply(replies);
     }
     if start < end {

@@ -12,7 +12,7 @@ use super::{STREAMS, edit, stream_of};
 use crate::command::collections::{as_it_is, at_least, settle};
 use crate::command::refusal::{Refusal, SYNTAX, fixed};
 use crate::command::spec::{Flags, Group as Page, ONE_KEY, Spec};
-use crate::limits::REFERENCES_AT_ONCE;
+use crate::limits::{PLACE_UNITS, REFERENCES_AT_ONCE};
 
 const XDELEX: u16 = 316;
 const XACKDEL: u16 = 317;
@@ -192,7 +192,11 @@ fn delete(
     let ids = ids.iter().map(parse_id).collect::<Result<Vec<Id>, _>>()?;
     let (groups, len) = (references.groups(stream), stream.len());
     keyspace.meter().on_elements(groups.len() as u64);
-    if ids.len() > 1 && (ids.len() * groups.len()) as u64 > REFERENCES_AT_ONCE {
+    let looks = (ids.len() * groups.len()) as u64;
+    if !keyspace.permits(
+        ids.len() <= 1 || looks <= REFERENCES_AT_ONCE,
+        looks * PLACE_UNITS,
+    ) {
         return Err(TOO_MANY);
     }
     let told = edit(keyspace, keyspace.locate(key), |stream| {

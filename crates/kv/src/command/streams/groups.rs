@@ -15,7 +15,7 @@ use crate::command::encode::Encoder;
 use crate::command::introspect::help;
 use crate::command::refusal::{Refusal, fixed, shown, wrong_subcommand};
 use crate::command::spec::{Apply, Categories, Flags, Group as Page, Resolve, SECOND_KEY, Spec};
-use crate::limits::PENDING_LET_GO_MAX;
+use crate::limits::{PENDING_LET_GO_MAX, PLACE_UNITS};
 
 const CREATE: u16 = 268;
 const SETID: u16 = 269;
@@ -321,7 +321,7 @@ fn apply_delconsumer(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Repl
         return replies.integer(0);
     };
     let pending = stream.held_len(group.number, consumer.number);
-    if pending > PENDING_LET_GO_MAX {
+    if !keyspace.permits(pending <= PENDING_LET_GO_MAX, pending * PLACE_UNITS) {
         return TOO_MUCH_PENDING.reply(replies);
     }
     let at = keyspace.locate(key);

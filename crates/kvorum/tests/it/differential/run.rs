@@ -120,10 +120,6 @@ impl<'a> Run<'a> {
     }
 
     fn differs(&mut self, name: &[u8], request: &[u8], redis: &[u8], kvorum: &[u8]) {
-        if kvorum.starts_with(b"-ERR BITOP of ") {
-            // Of more bytes than kvorum looks at in one step.
-            return self.start_anew();
-        }
         let shown = |bytes: &[u8]| bytes[..bytes.len().min(400)].escape_ascii().to_string();
         let kind = |bytes: &[u8]| {
             let text = shown(&bytes[..bytes.len().min(24)]);

@@ -182,6 +182,7 @@ impl Host {
                     writer,
                     is_awaited: _,
                 } => self.store_snapshot(state, group, number, writer),
+                Effect::RunLongStep(step) => self.run_later(state, step),
                 Effect::Discard(discarded) => drop(discarded),
                 Effect::DropSnapshot { group, number } => {
                     let group = group.get();
@@ -213,6 +214,24 @@ impl Host {
             }
         }
         false
+    }
+
+    /// Most long steps take a moment, and some longer than an election.
+    fn run_later(self: &Rc<Self>, state: &mut State, mut step: Box<kvorum_node::LongStep>) {
+        let most_us = if state.prng.chance(1, 200) {
+            1_500_000
+        } else {
+            2_000
+        };
+        let (host, life, delay) = (
+            Rc::clone(self),
+            state.lives,
+            Duration::from_micros(state.prng.below(most_us)),
+        );
+        self.cluster().world.after(delay, move || {
+            step.run();
+            host.deliver(life, Incoming::LongStepEnded(step));
+        });
     }
 
     fn carry_out_at_sockets(
@@ -304,6 +323,7 @@ impl Process {
                 result,
             },
             Incoming::StateLoaded(group, result) => Event::StateLoaded { group, result },
+            Incoming::LongStepEnded(step) => Event::LongStepEnded(step),
             Incoming::Tick => Event::Tick,
             Incoming::Wall => Event::Wall(wall),
             Incoming::Control(control) => Event::Control(control),

@@ -13,6 +13,7 @@
 //! - [`ranges`]: in some seeds the keys are in an ordered database, whose boundaries walk all the time.
 
 mod appends;
+mod limits;
 mod marks;
 mod messages;
 mod ranges;
@@ -62,6 +63,8 @@ pub enum Theme {
     OwnKeys,
     /// They publish behind their writes.
     Messages,
+    /// Their scripts draw chance, and some pass a limit.
+    Limits,
     /// One takes marks while the others transfer money.
     Marks,
     /// Each has an ordered database of its own, and compares it with a sorted set.
@@ -79,6 +82,7 @@ impl Theme {
         Self::Appends,
         Self::OwnKeys,
         Self::Messages,
+        Self::Limits,
     ];
 
     /// Those for ordered databases. The histories of keys with deadlines are of database 0.
@@ -92,6 +96,7 @@ impl Theme {
         Self::Ranges,
         Self::OwnKeys,
         Self::Messages,
+        Self::Limits,
     ];
 }
 
@@ -265,6 +270,7 @@ impl Spanner {
                     Theme::Appends => self.appends().await,
                     Theme::Transfers => self.transfers().await,
                     Theme::Messages => self.announce().await,
+                    Theme::Limits => self.draw_or_overrun().await,
                     Theme::Chains => self.chains().await,
                     Theme::Deadlines => self.deadlines().await,
                     Theme::OwnKeys => self.own_keys().await,

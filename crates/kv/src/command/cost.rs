@@ -1,0 +1,168 @@
+//! Which commands may be large, and so run under a guard ([`Keyspace::affords`]).
+//!
+//! A guard costs an undo log and a copy of the reply, so requests that are surely small have none. That is
+//! judged from the command and the state alone: all replicas must agree on it.
+
+use kvorum_keyspace::{Keyspace, Limit, Pace, Rule};
+use kvorum_resp::{Args, Replies};
+
+use crate::command::refusal::Refusal;
+use crate::command::spec::{Flags, Group, Keys, Run, Spec};
+use crate::command::{Command, burst, finds_keys, keys_of_applied, session, transaction};
+use crate::limits::{COMMAND_UNITS, UNGUARDED_BYTES_MAX, UNGUARDED_WORDS_MAX};
+
+/// What the work of a command grows with, beside its words.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Cost {
+    Nothing,
+    /// Its reply, which is a part of its values.
+    Reply,
+    /// Its values; it asks the guard when it knows how much.
+    Values,
+    /// Its values, through which it may search from end to end.
+    Search,
+    Anything,
+}
+
+fn cost_of(spec: &Spec, args: Args<'_>) -> Cost {
+    match spec.name {
+        "set" | "mset" | "del" | "exists" => Cost::Nothing,
+        "spop" | "zpopmin" | "zpopmax" | "lpop" | "rpop" if args.len() > 1 => Cost::Values,
+        "srandmember" | "hrandfield" | "zrandmember" if args.len() > 2 => Cost::Anything,
+        "lrem" | "linsert" | "lpos" => Cost::Search,
+        "xdelex" | "xackdel" | "restore" => Cost::Anything,
+        "sinter"
+        | "sunion"
+        | "sdiff"
+        | "sintercard"
+        | "zinter"
+        | "zunion"
+        | "zdiff"
+        | "zintercard"
+        | "pfcount"
+        | "geosearch"
+        | "georadius_ro"
+        | "georadiusbymember_ro" => Cost::Values,
+        _ if spec.group == Group::Kvorum => Cost::Nothing,
+        _ if finds_keys(spec) => Cost::Anything,
+        _ if spec.is_read() => Cost::Reply,
+        _ if spec.flags.has(Flags::FAST) => Cost::Nothing,
+        _ => Cost::Values,
+    }
+}
+
+/// The logical bytes of a command's values. One of another shard may have any size.
+fn bytes_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> u64 {
+    let bytes = |name| keyspace.bytes_of(name).unwrap_or(0);
+    keys_of_applied(spec, args)
+        .map(|name| {
+            if keyspace.serves(name) {
+                bytes(name)
+            } else {
+                u64::MAX
+            }
+        })
+        .fold(0, u64::saturating_add)
+}
+
+/// About how many bytes a logged command may go through, beside its words.
+fn weight_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, is_queued: bool) -> u64 {
+    let (mut sum, mut count) = (0u64, 0);
+    match spec.keys {
+        _ if args.len() > UNGUARDED_WORDS_MAX
+            && (spec.group != Group::Kvorum || spec.keys == Keys::Transaction) =>
+        {
+            u64::MAX
+        }
+        Keys::Wrapped { .. } => weight_of(keyspace, session::wrapped(args).1, args.skip(1), true),
+        // It ends early by itself, so only single members count.
+        Keys::Burst => {
+            burst::each_logged(args, |spec, args| {
+                sum = sum.max(weight_of(keyspace, spec, args, false));
+            });
+            sum
+        }
+        Keys::Transaction => {
+            transaction::each_logged(args, |spec, args| {
+                sum = sum.saturating_add(weight_of(keyspace, spec, args, true));
+                count += u64::from(cost_of(spec, args) != Cost::Nothing);
+            });
+            // A command may meet all that those before it have written or copied.
+            sum.saturating_add(args.payload_bytes() as u64)
+                .saturating_mul(count.max(1))
+        }
+        Keys::None => {
+            if is_queued {
+                u64::MAX
+            } else {
+                0
+            }
+        }
+        _ => match cost_of(spec, args) {
+            Cost::Nothing => 0,
+            Cost::Reply if !is_queued => 0,
+            Cost::Reply if matches!(spec.run, Run::Long(_)) => u64::MAX,
+            Cost::Reply | Cost::Values | Cost::Search => bytes_of(keyspace, spec, args),
+            Cost::Anything => u64::MAX,
+        },
+    }
+}
+
+/// The guard of a read or of a logged command, where a step has patience for so many units. A burst is never
+/// long: its members can run one by one.
+#[must_use]
+pub fn pace_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, patience: u64) -> Option<Pace> {
+    let is_large =
+        |spec: &Spec, args: Args<'_>| weight_of(keyspace, spec, args, false) > UNGUARDED_BYTES_MAX;
+    match spec.keys {
+        _ if !keyspace.follows(Rule::WholeSteps) => None,
+        Keys::Burst if spec.is_read() => {
+            let mut reads = burst::members(args).filter(|member| member.spec.is_read());
+            (burst::has_long_reads(args) && reads.any(|read| is_large(read.spec, read.args())))
+                .then_some(Pace::Brief)
+        }
+        _ if !is_large(spec, args) => None,
+        Keys::Burst => Some(Pace::Brief),
+        _ if patience == u64::MAX => Some(Pace::Long),
+        _ => Some(Pace::Inline(patience)),
+    }
+}
+
+/// Whether a read may need a guard, by its words.
+pub(super) fn may_be_long(spec: &Spec, args: Args<'_>) -> bool {
+    !spec.flags.has(Flags::FAST) && !matches!(cost_of(spec, args), Cost::Nothing | Cost::Reply)
+}
+
+impl Command<'_> {
+    /// See [`pace_of`].
+    #[must_use]
+    pub fn pace(&self, keyspace: &Keyspace, patience: u64) -> Option<Pace> {
+        pace_of(keyspace, self.spec, self.decoded.args(), patience)
+    }
+}
+
+/// Whether a guarded step goes on with a command.
+pub(super) fn may_begin(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> bool {
+    let searched = match cost_of(spec, args) {
+        Cost::Search => keys_of_applied(spec, args)
+            .filter_map(|name| keyspace.bytes_of(name))
+            .sum(),
+        _ => 0,
+    };
+    keyspace.affords(0) && keyspace.has_time_for(args.len() as u64 * COMMAND_UNITS + searched / 2)
+}
+
+impl Refusal {
+    /// Redis would have run the command, so a guarded step does not go on without it.
+    pub(crate) fn stopping(self, keyspace: &Keyspace) -> Self {
+        keyspace.exceeds(Limit::Fixed(
+            String::from_utf8_lossy(self.text()).into_owned(),
+        ));
+        self
+    }
+}
+
+/// Fills the place of a reply in a step that is stopped. No client sees it.
+pub(crate) fn void(replies: &mut Replies<'_>) {
+    replies.error("ERR the step is stopped");
+}

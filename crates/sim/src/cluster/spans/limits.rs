@@ -1,0 +1,50 @@
+//! Scripts write one random number to keys of several shards, and some pass a limit halfway. The keys must
+//! stay equal. Replicas hand these steps over at different points, and must draw the same numbers.
+
+use kvorum_kv::Rule;
+
+use super::Spanner;
+use crate::cluster::client::Answer;
+use crate::cluster::coverage::Mark;
+use crate::cluster::reply::Reply;
+use crate::cluster::workload::request;
+
+/// Its arguments: rounds of work, and the length of a string that it makes between two writes.
+const SCRIPT: &str = "local drawn = math.random(1e9) \
+    for _, key in ipairs(KEYS) do \
+      redis.call('SET', key, drawn) for i = 1, ARGV[1] do end pcall(string.rep, 'x', ARGV[2]) \
+    end return drawn";
+
+impl Spanner {
+    pub(super) async fn draw_or_overrun(&self) {
+        let cluster = &self.cluster;
+        if !cluster.judge.borrow().owners().all_follow(Rule::WholeSteps) {
+            return;
+        }
+        let [one, other, third] = &self.shuffled("drawn", 3)[..] else {
+            unreachable!("three keys")
+        };
+        let (rounds, overruns) = (self.below(1000).to_string(), self.below(4) == 0);
+        let len = if overruns { "2000000000" } else { "1" };
+        let script = request(&["EVAL", SCRIPT, "3", one, other, third, &rounds, len]);
+        match self.routed().ask(&[script]).await.pop() {
+            Some(Answer::Done(Reply::Int(_))) if overruns => {
+                cluster.fail("transactions", "a script has caught its limit".to_owned());
+            }
+            Some(Answer::Done(_)) if overruns => cluster.hit(Mark::LimitsPassed),
+            _ => {}
+        }
+        if let Some(Answer::Done(Reply::Array(values))) = self
+            .routed()
+            .ask(&[request(&["MGET", one, other, third])])
+            .await
+            .pop()
+            && values.iter().any(|value| *value != values[0])
+        {
+            cluster.fail(
+                "transactions",
+                format!("a script on {one} is half done: {values:?}"),
+            );
+        }
+    }
+}
