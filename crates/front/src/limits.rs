@@ -229,3 +229,9 @@ pub(crate) const PAUSE_TELL_TICKS: u64 = 20;
 
 /// Deadlines pause for at most so many times `request-work-limit`, or its default if that is more.
 pub(crate) const PAUSE_WORK_LIMITS_MAX: u64 = 12;
+
+/// A request or a MULTI of so many bytes pauses deadlines before it runs.
+pub(crate) const LARGE_REQUEST_BYTES: usize = 8 << 20;
+
+/// For so many ticks.
+pub(crate) const LARGE_REQUEST_TICKS: u64 = 400;

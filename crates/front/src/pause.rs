@@ -1,10 +1,12 @@
 //! Deadlines pause while a shard is busy with a large request. In Redis other clients wait too.
 //!
 //! A node counts the ticks for which it was busy, and takes one off for each that it was not. It tells that
-//! to the other nodes and to its routers. Every deadline is later by the largest count that is known. A request
-//! may wait for any shard, through loans, so there is one count for all.
+//! to the other nodes and to its routers. Every deadline is later by the largest count that is known. A
+//! request may wait for any shard, through loans, so there is one count for all.
+//!
+//! A request of many megabytes stalls the event loops that it passes, so it is announced while it comes in.
 
-use crate::limits::PAUSE_TELL_TICKS;
+use crate::limits::{LARGE_REQUEST_TICKS, PAUSE_TELL_TICKS};
 
 #[derive(Default, Debug)]
 pub(crate) struct Pause {
@@ -16,6 +18,13 @@ pub(crate) struct Pause {
 impl Pause {
     pub(crate) fn note_busy(&mut self) {
         self.is_busy = true;
+    }
+
+    /// A large request is coming in. Says whether the other nodes should hear that at once.
+    pub(crate) fn expect_large(&mut self) -> bool {
+        let is_news = self.own_ticks < LARGE_REQUEST_TICKS / 2;
+        self.own_ticks = self.own_ticks.max(LARGE_REQUEST_TICKS);
+        is_news
     }
 
     pub(crate) fn tick(&mut self, ticks_max: u64) {

@@ -13,7 +13,8 @@
 //!
 //! *Memory.* The proposer writes into an entry how many logical bytes the keyspace may have. All replicas
 //! have the same number of them at the same place in the log, so all refuse the same commands: those that
-//! need memory, once there is as much. A command, a transaction or a script is let in as long as there is less, and may go beyond.
+//! need memory, once there is as much. A command, a transaction or a script is let in as long as there is
+//! less, and may go beyond.
 //!
 //! None of it is a part of the state.
 

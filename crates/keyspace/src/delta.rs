@@ -41,7 +41,7 @@ use crate::ranges::{Range, Ranges};
 use crate::session::{Recorded, SessionRow};
 use crate::slots::Slots;
 use crate::tree::{Row, Splice, splices};
-use crate::value::ValueRef;
+use crate::value::{Text, ValueRef};
 use crate::view::{KeyItem, SessionItem, SlotItem, key_item, session_item, slot_item};
 
 /// One thing that is not as it was.
@@ -62,7 +62,7 @@ pub enum Change<'a> {
     /// A key that is new or changed, as it is now. Its name or its range says in which slot. A collection
     /// is empty at first: its elements follow.
     Key(KeyItem<'a>),
-    /// A key whose collection is there already and changes by what follows.
+    /// A key whose collection or long string is there already and changes by what follows.
     Kept {
         /// The key.
         key: &'a [u8],
@@ -81,6 +81,15 @@ pub enum Change<'a> {
         removed: u64,
         /// Those that come, as they lie in memory.
         elements: &'a [u8],
+    },
+    /// A chunk of a long string.
+    Chunk {
+        /// The key.
+        key: &'a [u8],
+        /// Where it begins.
+        offset: u64,
+        /// Its bytes.
+        bytes: &'a [u8],
     },
     /// A key that is not there any more.
     KeyGone {
@@ -135,6 +144,8 @@ pub struct Delta {
     passages: VecDeque<Passage>,
     /// What is still to be said of the last key's collection.
     splices: VecDeque<Splice>,
+    /// The same for a long string: the offsets of chunks.
+    chunks: VecDeque<usize>,
     /// Items looked at in runs that were passed.
     looked_at: u64,
 }
@@ -199,6 +210,7 @@ impl Delta {
             old_slots,
             passages: passages.collect(),
             splices: VecDeque::new(),
+            chunks: VecDeque::new(),
             new,
             fences,
             fence: Bytes::new(),
@@ -215,6 +227,9 @@ impl Delta {
     pub fn next_change(&mut self) -> Option<Change<'_>> {
         if !self.splices.is_empty() {
             return self.next_splice();
+        }
+        if let Some(offset) = self.chunks.pop_front() {
+            return self.chunk_at(offset);
         }
         if std::mem::take(&mut self.catalog_is_due) {
             return Some(Change::Catalog(self.new.catalog.encoded()));
@@ -251,6 +266,15 @@ impl Delta {
                 let old = passage.keys.replaced().map(|item| &item.value);
                 match (side, entry.value()) {
                     (Side::Old, _) => Change::KeyGone { key: entry.key() },
+                    (Side::New, ValueRef::String(Text::Chunked(chunks))) => {
+                        let old = old
+                            .and_then(Entry::chunks)
+                            .filter(|old| old.len() <= chunks.len());
+                        self.chunks = chunks
+                            .changed_since(old.unwrap_or(&crate::Chunks::default()))
+                            .into();
+                        old.map_or(Change::Key(key_item(entry)), |_| kept(entry))
+                    }
                     (Side::New, ValueRef::String(_)) => Change::Key(key_item(entry)),
                     (Side::New, ValueRef::Collection(_)) => {
                         let (change, splices) = collection_change(old, entry);
@@ -259,6 +283,15 @@ impl Delta {
                     }
                 }
             }
+        })
+    }
+
+    fn chunk_at(&self, offset: usize) -> Option<Change<'_>> {
+        let entry = &self.passages.front()?.keys.item(Side::New).value;
+        Some(Change::Chunk {
+            key: entry.key(),
+            offset: offset as u64,
+            bytes: entry.chunks()?.piece_at(offset),
         })
     }
 
@@ -344,6 +377,14 @@ impl Passage {
     }
 }
 
+fn kept(entry: &Entry) -> Change<'_> {
+    Change::Kept {
+        key: entry.key(),
+        deadline: entry.deadline(),
+        version: entry.version(),
+    }
+}
+
 fn row_of(entry: &Entry) -> Option<Row<'_>> {
     match entry.value() {
         ValueRef::String(_) => None,
@@ -371,12 +412,7 @@ pub(crate) fn collection_change<'a>(
             _ => splices,
         };
         if goes < before.len() {
-            let kept = Change::Kept {
-                key: new.key(),
-                deadline: new.deadline(),
-                version: new.version(),
-            };
-            return (kept, splices);
+            return (kept(new), splices);
         }
     }
     (Change::Key(key_item(new)), splices(Row::EMPTY, row))

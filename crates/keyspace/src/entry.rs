@@ -17,10 +17,11 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use kvorum_base::UnixMillis;
 
+use crate::chunks::Chunks;
 use crate::collection::{Collection, CollectionRef, Kind};
 use crate::deadlines::Due;
 use crate::hash::{self, BLOCK_BYTES};
-use crate::limits::{INLINE_BYTES_MAX, INLINE_KEY_BYTES_MAX, KEY_OVERHEAD_BYTES};
+use crate::limits::{INLINE_BYTES_MAX, INLINE_KEY_BYTES_MAX, KEY_OVERHEAD_BYTES, VALUE_BYTES_MAX};
 use crate::tree::Node;
 use crate::value::{Fresh, Text, Value, ValueRef};
 use crate::view::KeyItem;
@@ -83,6 +84,9 @@ impl Entry {
         let text = match fresh {
             Fresh::Text(text) => text,
             Fresh::Value(Value::String(bytes)) => bytes,
+            Fresh::Value(value @ Value::Chunked(_)) => {
+                return Self::large(key, value.clone(), deadline, version);
+            }
             Fresh::Value(Value::Collection(collection)) => {
                 return Self::of_collection(key, Collection::clone(collection), deadline, version);
             }
@@ -91,9 +95,14 @@ impl Entry {
             return Self::Inline(inline(key, text, None, deadline, version));
         }
         let value = match fresh {
+            _ if text.len() > VALUE_BYTES_MAX => Value::Chunked(Box::new(Chunks::of(0, text))),
             Fresh::Text(text) => Value::String(Bytes::copy_from_slice(text)),
             Fresh::Value(value) => value.clone(),
         };
+        Self::large(key, value, deadline, version)
+    }
+
+    fn large(key: &[u8], value: Value, deadline: Option<UnixMillis>, version: u64) -> Self {
         Self::Large(Arc::new(Large {
             key: key.into(),
             version,
@@ -140,7 +149,7 @@ impl Entry {
                     let empty = Collection::new(collection.kind());
                     std::mem::replace(&mut **collection, empty)
                 }
-                Value::String(_) => panic!("the caller knows the type"),
+                _ => panic!("the caller knows the type"),
             },
         }
     }
@@ -169,7 +178,7 @@ impl Entry {
         }
     }
 
-    /// The entry that an item of a view, or a change, is about. A collection's elements follow.
+    /// The entry that an item of a view, or a change, is about. Elements and chunks follow.
     pub(crate) fn of_item(item: KeyItem<'_>) -> Self {
         let KeyItem {
             key,
@@ -180,6 +189,9 @@ impl Entry {
         match value {
             ValueRef::String(Text::Inline(bytes)) => {
                 Self::new(key, Fresh::Text(bytes), deadline, version)
+            }
+            ValueRef::String(Text::Chunked(_)) => {
+                Self::new(key, Fresh::Text(b""), deadline, version)
             }
             ValueRef::String(Text::Counted(bytes)) => {
                 let value = Value::String(bytes.clone());
@@ -358,11 +370,11 @@ impl Entry {
         let value = match (self, held) {
             (Self::Large(large), ValueRef::String(text)) => Weight {
                 hash: large.value_hash,
-                bytes: text.as_bytes().len() as u64,
+                bytes: text.len() as u64,
             },
             (Self::Inline(_), ValueRef::String(text)) => Weight {
-                hash: hash::value(text.as_bytes()),
-                bytes: text.as_bytes().len() as u64,
+                hash: hash::value(text.flat().unwrap_or_default()),
+                bytes: text.len() as u64,
             },
             (_, ValueRef::Collection(collection)) => collection.weight(),
         };
@@ -457,7 +469,39 @@ impl Entry {
         }
     }
 
-    /// Changes a string; a long one in place, if nobody else holds its bytes. What differs
+    /// The chunks of its string, if it has any.
+    pub(crate) fn chunks(&self) -> Option<&Chunks> {
+        match self.value() {
+            ValueRef::String(Text::Chunked(chunks)) => Some(chunks),
+            _ => None,
+        }
+    }
+
+    /// Writes into a string that has chunks, or gets them by this.
+    pub(crate) fn write_chunks(&mut self, offset: usize, bytes: &[u8]) {
+        if let ValueRef::String(text) = self.value()
+            && let Some(flat) = text.flat()
+        {
+            *self = Self::large(
+                self.key(),
+                Value::Chunked(Box::new(Chunks::of(0, flat))),
+                self.deadline(),
+                self.version(),
+            );
+        }
+        if let Self::Large(large) = self
+            && let Large {
+                value: Value::Chunked(chunks),
+                value_hash,
+                ..
+            } = Arc::make_mut(large)
+        {
+            chunks.write(offset, bytes);
+            *value_hash = chunks.hash();
+        }
+    }
+
+    /// Changes a string in one piece; a long one in place, if nobody else holds its bytes. What differs
     /// from before lies within the range, new and lost bytes included. Says how many bytes
     /// had to be copied because somebody does.
     pub(crate) fn edit(
@@ -552,6 +596,7 @@ fn value_start(bytes: &[u8]) -> usize {
 fn value_hash(value: &Value) -> u64 {
     match value {
         Value::String(text) => hash::value(text),
+        Value::Chunked(chunks) => chunks.hash(),
         Value::Collection(_) => 0,
     }
 }
@@ -560,6 +605,7 @@ impl Large {
     fn value(&self) -> ValueRef<'_> {
         match &self.value {
             Value::String(text) => ValueRef::String(Text::Counted(text)),
+            Value::Chunked(chunks) => ValueRef::String(Text::Chunked(chunks)),
             Value::Collection(collection) => ValueRef::Collection(collection.view()),
         }
     }

@@ -89,11 +89,17 @@ pub(crate) fn blocks(data: &[u8], numbers_of: Range<usize>) -> u64 {
         .enumerate()
         .take(numbers_of.end)
         .skip(numbers_of.start)
-        .map(|(number, block)| match number {
-            0 => bytes(block),
-            _ => numbers([number as u64, bytes(block)]),
-        })
+        .map(|(number, block)| share_of_block(number, bytes(block)))
         .fold(0, u64::wrapping_add)
+}
+
+/// What the block of this number and this hash adds to [`value`].
+pub(crate) fn share_of_block(number: usize, hash: u64) -> u64 {
+    if number == 0 {
+        hash
+    } else {
+        numbers([number as u64, hash])
+    }
 }
 
 /// The hash of some numbers in their order.

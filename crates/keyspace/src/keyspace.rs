@@ -10,10 +10,10 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
+
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use kvorum_base::name::parts_of;
 use kvorum_base::planted::{Bug, Planted};
 use kvorum_base::{SessionId, Slot, SlotSet, UnixMillis};
@@ -196,8 +196,8 @@ impl Keyspace {
         }
     }
 
-    /// What a node looks at while a long step has this keyspace: the same keys, slots and views, but no loans and
-    /// no index of deadlines. It copies no key. No command may run on it.
+    /// What a node looks at while a long step has this keyspace: the same keys, slots and views, but no loans
+    /// and no index of deadlines. It copies no key. No command may run on it.
     #[must_use]
     pub fn stand_in(&self) -> Self {
         let shared = |pinned: &Pinned| Pinned {
@@ -500,19 +500,6 @@ impl Keyspace {
         assert!(is_new, "a key at {:?} is put in twice", to.position);
     }
 
-    /// Changes a part of the string of a key that is there, and leaves its deadline.
-    pub fn edit(
-        &mut self,
-        at: Located<'_>,
-        changed: Range<usize>,
-        edit: impl FnOnce(&mut BytesMut),
-    ) {
-        self.save_bytes(at, changed.clone());
-        self.meter.on_bytes(changed.len());
-        let copied = self.change(at, |entry| entry.edit(changed, edit));
-        self.meter.on_own_copy(copied);
-    }
-
     /// Sets or takes away the deadline of a key that is there.
     pub fn set_deadline(&mut self, at: Located<'_>, deadline: Option<UnixMillis>) {
         self.save(at);
@@ -657,7 +644,7 @@ impl Keyspace {
         }
     }
 
-    fn change<R>(&mut self, at: Located<'_>, change: impl FnOnce(&mut Entry) -> R) -> R {
+    pub(crate) fn change<R>(&mut self, at: Located<'_>, change: impl FnOnce(&mut Entry) -> R) -> R {
         let version = self.next_version(at.position.slot());
         let order = |entry: &Entry| entry.compare(at.key);
         let Some(entry) = self.keys.find_mut(at.position, order) else {

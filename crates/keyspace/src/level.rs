@@ -55,6 +55,8 @@ pub enum Rule {
     Bursts,
     /// Transactions and scripts run whole or not at all, under limits that operators set.
     WholeSteps,
+    /// Strings grow to 512 MiB.
+    LongStrings,
 }
 
 impl Rule {
@@ -76,7 +78,7 @@ impl Rule {
             | Self::PayloadsOfRedis
             | Self::Marks
             | Self::Ranges => 2,
-            Self::Bursts | Self::WholeSteps => 3,
+            Self::Bursts | Self::WholeSteps | Self::LongStrings => 3,
         };
         level >= since
     }

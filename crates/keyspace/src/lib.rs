@@ -8,7 +8,7 @@
 //!
 //! - read a key ([`Keyspace::get`]) or many ([`Keyspace::keys_from`], [`Keyspace::walk`]);
 //! - write a key: [`Keyspace::locate`] and [`Keyspace::settled`] first, then [`Keyspace::put`],
-//!   [`Keyspace::edit`], [`Keyspace::edit_collection`], [`Keyspace::set_deadline`] or [`Keyspace::remove`].
+//!   [`Keyspace::write`], [`Keyspace::edit_collection`], [`Keyspace::set_deadline`] or [`Keyspace::remove`].
 //!   Only an applied command may write, or replicas would differ;
 //! - work on a [`collection`]: a hash, list, set, sorted set or stream;
 //! - run a request once ([`Once`]), pin a view ([`Keyspace::pin`]), keep replaced writers out ([`fences`]);
@@ -32,6 +32,7 @@ mod age;
 mod budget;
 pub mod catalog;
 mod chance;
+mod chunks;
 mod clock;
 pub mod collection;
 mod counted;
@@ -61,6 +62,7 @@ mod session;
 mod slots;
 mod stage;
 mod step;
+mod strings;
 mod sweep;
 mod tree;
 mod upkeep;
@@ -72,6 +74,7 @@ mod warm;
 pub use aftermath::Aftermath;
 pub use age::Versions;
 pub use budget::Meter;
+pub use chunks::Chunks;
 pub use delta::{Change, Delta, SessionChange};
 pub use events::KeyEvent;
 pub use frozen::Frozen;

@@ -6,9 +6,15 @@ use kvorum_base::slot::SLOT_COUNT;
 /// megabytes is a value in the wrong place. Refused with an error reply before anything is proposed.
 pub const KEY_BYTES_MAX: usize = 64 * 1024;
 
-/// The longest string value in bytes: what one entry of the log can carry without silencing a
+/// The longest string in one piece, in bytes: what one entry of the log can carry without silencing a
 /// 100 Mbit/s link for seconds. Refused with Redis's own text for too long strings.
 pub const VALUE_BYTES_MAX: usize = 32 * 1024 * 1024;
+
+/// How long a string may grow, as in Redis: 2^32 bits. Refused in its words.
+pub const STRING_BYTES_MAX: usize = 512 << 20;
+
+/// What a write under a view copies of a string that is longer than one piece.
+pub(crate) const CHUNK_BYTES: usize = 64 << 10;
 
 /// The longest key and value together that lie in an entry's one allocation. Such entries are
 /// copied with their bucket, so this bounds the first write under a view to a quarter of a MiB.

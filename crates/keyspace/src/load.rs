@@ -47,6 +47,8 @@ pub struct Loader {
     slot: Option<SlotItem>,
     /// The last key, if it holds a collection: elements follow.
     collection: Option<Vec<u8>>,
+    /// The last key, if it began as an empty string: chunks may follow.
+    string: Option<Vec<u8>>,
     /// The last keys, which the directory and the slot's sums do not have yet: they take many keys at the
     /// cost of one. Invariant: their positions rise, in the open slot.
     run: Vec<directory::Item<Entry>>,
@@ -66,6 +68,7 @@ impl Loader {
             has_meta: false,
             slot: None,
             collection: None,
+            string: None,
             run: Vec::new(),
             run_weight: Weight::default(),
             highest: None,
@@ -90,6 +93,7 @@ impl Loader {
             Item::Slot(slot) => self.load_slot(slot),
             Item::Session(session) => self.load_session(session),
             Item::Key(key) => self.load_key(key),
+            Item::Chunk(offset, bytes) => self.load_chunk(offset, bytes),
             Item::Elements(_) => unreachable!("seen above"),
         }
     }
@@ -223,6 +227,8 @@ impl Loader {
         let entry = Entry::of_item(item);
         let is_collection = matches!(item.value, ValueRef::Collection(_));
         self.collection = is_collection.then(|| item.key.to_vec());
+        self.string = matches!(entry.value(), ValueRef::String(text) if text.is_empty())
+            .then(|| item.key.to_vec());
         let is_last = self.highest < Some(at.position);
         self.highest = self.highest.max(Some(at.position));
         if is_collection || !is_last {
@@ -253,6 +259,21 @@ impl Loader {
         self.keyspace
             .count_new(first.position.slot(), self.run.len() as u64, weight);
         self.keyspace.keys.append(&mut self.run);
+    }
+
+    fn load_chunk(&mut self, offset: u64, bytes: &[u8]) -> Result<(), LoadError> {
+        self.end_run();
+        let slot = self.open_slot()?.slot;
+        match &self.string {
+            Some(key)
+                if self
+                    .keyspace
+                    .put_chunk(self.keyspace.locate_in(slot, key), offset, bytes) =>
+            {
+                Ok(())
+            }
+            _ => refuse("a chunk that fits no string"),
+        }
     }
 
     fn load_elements(&mut self, elements: &[u8]) -> Result<(), LoadError> {

@@ -42,7 +42,7 @@ use crate::warm::WARM_KEYS_MAX;
 pub use parcel::ParcelPiece;
 pub(crate) use parcel::{LentKey, Parcel};
 pub use trial::RunTrial;
-pub use wants::{Name, Wants, trial_of_burst};
+pub use wants::{ByName, Name, Wants, trial_of_burst};
 
 /// Names a loan for ever: a primary counts the loans of its term.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -105,9 +105,17 @@ pub struct Loans {
     locks: BTreeMap<LoanId, Lock>,
     pub(crate) borrowed: BTreeMap<LoanId, Borrowed>,
     /// The keys of all locks: derived.
-    pub(crate) locked: BTreeMap<Name, LoanId>,
+    pub(crate) locked: ByName<LoanId>,
     /// The keys of all open loans: derived.
-    pub(crate) open: BTreeMap<Name, LoanId>,
+    pub(crate) open: ByName<LoanId>,
+}
+
+/// Gives back the room that a large loan has left.
+pub fn shrink<T>(names: &mut ByName<T>) {
+    const KEPT: usize = 4096;
+    if names.capacity() > 8 * names.len().max(KEPT) {
+        names.shrink_to(KEPT);
+    }
 }
 
 impl Lock {
@@ -397,8 +405,9 @@ impl Keyspace {
         };
         if std::mem::replace(&mut loan.phase, Phase::Closed) == Phase::Open {
             for name in loan.parcel.keys.keys() {
-                self.loans.open.remove(name);
+                self.loans.open.swap_remove(name);
             }
+            shrink(&mut self.loans.open);
         }
         let garbage = loan.parcel.keep_only_changes();
         self.discard(garbage);
@@ -445,9 +454,10 @@ impl Keyspace {
             return;
         };
         self.each_due(&wants, |keyspace, name, at, due| {
-            keyspace.loans.locked.remove(name);
+            keyspace.loans.locked.swap_remove(name);
             keyspace.index_deadline(at, Due::default(), due);
         });
+        shrink(&mut self.loans.locked);
         self.follow_clock(returning.clock);
         if returning.is_confirmed || self.planted.has(Bug::UnconfirmedTrialRun) {
             self.run_trial((id, tried.0), &wants.trial, run);

@@ -57,6 +57,9 @@ impl Keyspace {
                 removed,
                 elements,
             } => place(self, key).is_some_and(|at| self.splice_as_is(at, first, removed, elements)),
+            Change::Chunk { key, offset, bytes } => {
+                place(self, key).is_some_and(|at| self.put_chunk(at, offset, bytes))
+            }
             Change::KeyGone { key } => place(self, key).map(|at| self.take_out(at)).is_some(),
             Change::Fence { end, name, number } => self.stage_fence(end, name, number),
             Change::Catalog(bytes) => self.take_catalog(bytes),

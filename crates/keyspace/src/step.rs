@@ -23,7 +23,7 @@ use kvorum_base::{Bug, UnixMillis};
 use crate::entry::Entry;
 use crate::keyspace::Keyspace;
 use crate::level::Rule;
-use crate::loans::{LoanId, Name, Parcel, Phase, Wants};
+use crate::loans::{ByName, LoanId, Name, Parcel, Phase, Wants};
 use crate::position::Located;
 use undo::Undo;
 
@@ -100,7 +100,7 @@ pub(crate) struct Step {
     undo: Undo,
     guard: guard::Guard,
     /// Keys of other shards in the directory, and the version of the slot when each came.
-    visitors: BTreeMap<Name, u64>,
+    visitors: ByName<u64>,
     /// The databases that it has emptied in all shards, as bits.
     flushed: u16,
 }
@@ -183,11 +183,7 @@ impl Keyspace {
     }
 
     /// Puts what became of the visitors into their loans, if the lenders have room for it.
-    fn keep_changes(
-        &mut self,
-        visitors: BTreeMap<Name, u64>,
-        flushed: u16,
-    ) -> Result<(), TakenBack> {
+    fn keep_changes(&mut self, visitors: ByName<u64>, flushed: u16) -> Result<(), TakenBack> {
         let (mut changes, mut growths) = (Vec::new(), BTreeMap::<LoanId, i64>::new());
         for (name, came_at) in visitors {
             let (at, id) = (self.locate(&name), self.loans.open[&name]);
@@ -319,31 +315,34 @@ impl Keyspace {
             .collect()
     }
 
-    /// The borrowed keys of a database that exist for the running step.
-    pub fn borrowed_keys(&self, database: u8) -> impl Iterator<Item = Located<'_>> {
+    /// The borrowed keys of a database that exist for the running step, and that `is_wanted`; in their order.
+    pub fn borrowed_keys(
+        &self,
+        database: u8,
+        is_wanted: impl Fn(Located<'_>) -> bool,
+    ) -> Vec<Located<'_>> {
         self.meter.on_places(self.loans.open.len() as u64);
         let names = self
             .loans
             .open
             .keys()
             .filter(move |name| database_of(name) == database);
-        names
+        let mut found: Vec<_> = names
             .map(|name| self.locate(name))
-            .filter(|at| self.found(*at).is_some())
+            .filter(|at| is_wanted(*at) && self.found(*at).is_some())
+            .collect();
+        found.sort_by_key(|at| at.key);
+        found
     }
 
     /// Empties a database in all other shards, or every database. [`Keyspace::ask_others`] comes first.
     pub fn flush_others(&mut self, database: Option<u8>) {
         self.step.flushed |= database.map_or(u16::MAX, |database| 1 << database);
         let is_meant = |name: &&Name| database.is_none_or(|database| database_of(name) == database);
-        for name in self
-            .loans
-            .open
-            .keys()
-            .filter(is_meant)
-            .cloned()
-            .collect::<Vec<_>>()
-        {
+        let mut names: Vec<Name> = self.loans.open.keys().filter(is_meant).cloned().collect();
+        // Replicas have them in different orders, and each removal gets a version.
+        names.sort();
+        for name in names {
             self.remove(self.locate(&name));
         }
     }
@@ -356,7 +355,8 @@ impl Keyspace {
             && !self.step.visitors.contains_key(at.key)
     }
 
-    /// The version of a borrowed key that the running step has removed. A later member of a burst may watch it.
+    /// The version of a borrowed key that the running step has removed. A later member of a burst may watch
+    /// it.
     pub(crate) fn removal_of_visitor(&self, at: Located<'_>) -> Option<u64> {
         let (came_at, removal) = (
             self.step.visitors.get(at.key)?,
@@ -382,8 +382,8 @@ impl Keyspace {
     }
 }
 
-/// Whether a step counts. One that lacks keys may have passed a limit only for that reason. A long one runs again
-/// all the same, to find the rest of its keys.
+/// Whether a step counts. One that lacks keys may have passed a limit only for that reason. A long one runs
+/// again all the same, to find the rest of its keys.
 fn verdict(stop: Option<TakenBack>, wants: Wants) -> Result<(), TakenBack> {
     match stop {
         Some(TakenBack::Long) => Err(TakenBack::Long),

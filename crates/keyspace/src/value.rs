@@ -1,7 +1,11 @@
 //! What a key can hold: a string, or a collection.
 
+use std::borrow::Cow;
+use std::ops::Range;
+
 use bytes::Bytes;
 
+use crate::chunks::Chunks;
 use crate::collection::{Collection, CollectionRef};
 
 /// A value of its own.
@@ -9,6 +13,8 @@ use crate::collection::{Collection, CollectionRef};
 pub enum Value {
     /// A byte string.
     String(Bytes),
+    /// One that is too long for one piece.
+    Chunked(Box<Chunks>),
     /// A hash, a list, a set, a sorted set or a stream.
     Collection(Box<Collection>),
 }
@@ -30,6 +36,8 @@ pub enum Text<'a> {
     Inline(&'a [u8]),
     /// In a buffer of its own.
     Counted(&'a Bytes),
+    /// In many.
+    Chunked(&'a Chunks),
 }
 
 /// A value about to be stored.
@@ -42,39 +50,118 @@ pub enum Fresh<'a> {
 }
 
 impl Fresh<'_> {
-    /// How long it is, if it is a string; else zero.
+    /// How long it is, if it is a string in one piece; else zero.
     pub(crate) fn string_len(self) -> usize {
         match self {
             Self::Text(text) => text.len(),
             Self::Value(Value::String(text)) => text.len(),
-            Self::Value(Value::Collection(_)) => 0,
+            Self::Value(Value::Collection(_) | Value::Chunked(_)) => 0,
         }
     }
 }
 
+impl Default for Text<'_> {
+    fn default() -> Self {
+        Self::Inline(b"")
+    }
+}
+
 impl<'a> Text<'a> {
-    /// The bytes.
-    #[must_use]
+    /// In bytes.
     #[inline]
-    pub fn as_bytes(self) -> &'a [u8] {
+    #[must_use]
+    pub fn len(self) -> usize {
         match self {
-            Text::Inline(bytes) => bytes,
-            Text::Counted(bytes) => bytes,
+            Text::Inline(bytes) => bytes.len(),
+            Text::Counted(bytes) => bytes.len(),
+            Text::Chunked(chunks) => chunks.len(),
         }
     }
 
-    /// The bytes to keep: only short ones are copied.
-    pub fn to_bytes(self) -> Bytes {
+    /// Whether it has no byte.
+    #[must_use]
+    pub fn is_empty(self) -> bool {
+        self.len() == 0
+    }
+
+    /// The bytes, unless they lie in chunks. Then they are no number, and equal to no argument.
+    #[inline]
+    #[must_use]
+    pub fn flat(self) -> Option<&'a [u8]> {
         match self {
-            Text::Inline(bytes) => Bytes::copy_from_slice(bytes),
-            Text::Counted(bytes) => bytes.clone(),
+            Text::Inline(bytes) => Some(bytes),
+            Text::Counted(bytes) => Some(bytes),
+            Text::Chunked(_) => None,
+        }
+    }
+
+    /// The bytes from here on, as far as they lie in one piece; none behind the end.
+    #[must_use]
+    pub fn piece_at(self, offset: usize) -> &'a [u8] {
+        match self {
+            Text::Chunked(chunks) => chunks.piece_at(offset),
+            _ => self
+                .flat()
+                .and_then(|bytes| bytes.get(offset..))
+                .unwrap_or_default(),
+        }
+    }
+
+    /// What it has of these bytes, piece by piece.
+    pub fn pieces(self, mut range: Range<usize>) -> impl Iterator<Item = &'a [u8]> {
+        std::iter::from_fn(move || {
+            let piece = self.piece_at(range.start);
+            let len = piece.len().min(range.len());
+            range.start += len;
+            (len > 0).then(|| &piece[..len])
+        })
+    }
+
+    /// The same as a whole. Several pieces are copied.
+    #[must_use]
+    pub fn part(self, range: Range<usize>) -> Cow<'a, [u8]> {
+        let mut pieces = self.pieces(range.clone());
+        match (pieces.next(), pieces.next()) {
+            (only, None) => only.unwrap_or_default().into(),
+            _ => self.pieces(range).collect::<Vec<_>>().concat().into(),
+        }
+    }
+
+    /// All bytes. Chunks are copied.
+    #[must_use]
+    pub fn whole(self) -> Cow<'a, [u8]> {
+        self.part(0..self.len())
+    }
+
+    /// The string to keep: only a short one is copied.
+    #[must_use]
+    pub fn to_value(self) -> Value {
+        match self {
+            Text::Inline(bytes) => Value::String(Bytes::copy_from_slice(bytes)),
+            Text::Counted(bytes) => Value::String(bytes.clone()),
+            Text::Chunked(chunks) => Value::Chunked(Box::new(chunks.clone())),
+        }
+    }
+}
+
+impl Value {
+    /// The string that it is; an empty one for a collection.
+    #[must_use]
+    pub fn text(&self) -> Text<'_> {
+        match self {
+            Self::String(bytes) => Text::Counted(bytes),
+            Self::Chunked(chunks) => Text::Chunked(chunks),
+            Self::Collection(_) => Text::default(),
         }
     }
 }
 
 impl PartialEq for Text<'_> {
     fn eq(&self, other: &Self) -> bool {
-        self.as_bytes() == other.as_bytes()
+        match (self, other) {
+            (Text::Chunked(one), Text::Chunked(other)) => one == other,
+            _ => self.flat() == other.flat(),
+        }
     }
 }
 

@@ -27,7 +27,7 @@ use crate::pinned::PinnedItem;
 use crate::ranges::Ranges;
 use crate::session::{Recorded, SessionRow};
 use crate::slots::{SlotState, Slots};
-use crate::value::ValueRef;
+use crate::value::{Text, ValueRef};
 
 /// One piece of the state. The order is: the meta item; the catalog and the ranges, if there are any; then
 /// for each slot that ever changed, in order, its slot item, its sessions, its keys; behind a key that holds
@@ -48,6 +48,8 @@ pub enum Item<'a> {
     Key(KeyItem<'a>),
     /// The next elements of the last key's collection: few, or one that is long.
     Elements(&'a [u8]),
+    /// A chunk of the last key's string, with its offset.
+    Chunk(u64, &'a [u8]),
 }
 
 /// What belongs to no slot.
@@ -107,7 +109,8 @@ pub struct SessionItem<'a> {
 pub struct KeyItem<'a> {
     /// The key.
     pub key: &'a [u8],
-    /// What it holds. Of a collection only the kind counts: its elements follow.
+    /// What it holds. Of a collection only the kind counts: its elements follow. So do the chunks of a
+    /// string.
     pub value: ValueRef<'a>,
     /// When it ends, if it does.
     pub deadline: Option<UnixMillis>,
@@ -128,7 +131,7 @@ impl KeyItem<'_> {
     /// Whether a keyspace can hold such a key, in a slot that is as new as it.
     pub(crate) fn is_holdable(&self) -> bool {
         let is_too_long = match self.value {
-            ValueRef::String(text) => text.as_bytes().len() > VALUE_BYTES_MAX,
+            ValueRef::String(text) => text.flat().is_some_and(|flat| flat.len() > VALUE_BYTES_MAX),
             ValueRef::Collection(_) => false,
         };
         key_of(self.key).len() <= KEY_BYTES_MAX && !is_too_long && self.version <= VERSION_MAX
@@ -155,6 +158,8 @@ pub struct View {
     elements: u64,
     /// Some of them, as they are handed out.
     packed: Vec<u8>,
+    /// The offsets of the last key's chunks that are still to come.
+    chunks: std::vec::IntoIter<usize>,
     rows: Passage<Arc<SessionRow>>,
     keys: Passage<Entry>,
     planted: Planted,
@@ -276,6 +281,7 @@ impl Keyspace {
             next_element: 0,
             elements: 0,
             packed: Vec::new(),
+            chunks: Vec::new().into_iter(),
             rows: Passage::new(rows.walk()),
             keys: Passage::new(keys.walk()),
             planted: *planted,
@@ -317,9 +323,18 @@ impl View {
             self.next_element += collection.row().pack(place, &mut self.packed);
             return Some(Item::Elements(&self.packed));
         }
+        if let Some(offset) = self.chunks.next() {
+            return Some(Item::Chunk(
+                offset as u64,
+                self.keys.current()?.chunks()?.piece_at(offset),
+            ));
+        }
         if self.keys_due > 0 {
             self.keys_due -= 1;
             let item = key_item(self.keys.advance());
+            if let ValueRef::String(Text::Chunked(chunks)) = item.value {
+                self.chunks = chunks.changed_since(&crate::Chunks::default()).into_iter();
+            }
             self.next_element = 0;
             self.elements = match item.value {
                 ValueRef::String(_) => 0,

@@ -68,7 +68,8 @@ pub struct Limits {
     pub units: u64,
     /// How many bytes it may have.
     pub bytes: usize,
-    /// Whether garbage is collected. If not, all that it has ever asked for counts. If so, the host must keep no table or function.
+    /// Whether garbage is collected. If not, all that it has ever asked for counts. If so, the host must keep
+    /// no table or function.
     pub collects: bool,
     /// How deep libraries, metatables and coroutines may call each other; see also [`Dialect::Shallow`]. Each
     /// level takes up to a kilobyte of the thread's stack.

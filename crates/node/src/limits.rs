@@ -351,6 +351,14 @@ pub(crate) const SNAPSHOT_AFTER_UNITS: u64 = 5_000_000_000;
 /// The same for each byte of a large state, so that snapshots take a small part of the time.
 pub(crate) const SNAPSHOT_AFTER_UNITS_PER_BYTE: u64 = 100;
 
-/// For so many seconds in a row a wall clock is off before that is believed. A stall of any node looks the same
-/// for a moment.
+/// For so many seconds in a row a wall clock is off before that is believed. A stall of any node looks the
+/// same for a moment.
 pub(crate) const SKEWED_SECONDS_MIN: u64 = 3;
+
+/// A request with more keys reserves all keys while it waits in the queue of loans. Each round of the queue
+/// would look at every one.
+pub(crate) const MANY_KEYS: usize = 20_000;
+
+/// While deadlines pause, a node may be silent for so many more election timeouts. To read, plan or answer
+/// a request of a million commands takes the event loop a second or two.
+pub(crate) const GRACE_ELECTIONS: u64 = 4;

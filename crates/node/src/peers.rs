@@ -494,7 +494,10 @@ impl Store {
                 .level
                 .map_or(all_greet, |level| u32::from(level) > LEVEL_FIRST);
             let silent_ticks = peers.silent_ticks(**node, *now_tick);
-            peer.lost || greets && silent_ticks > 2 * u64::from(config.election_ticks_max)
+            peer.lost
+                || greets
+                    && silent_ticks
+                        > 2 * u64::from(config.election_ticks_max) + self.shared.grace_ticks()
         };
         let failed = peers.peers.iter().filter(has_failed);
         failed.map(|(node, _)| *node).collect()

@@ -94,6 +94,12 @@ impl Shared {
         self.config.deadline_ticks + self.paused_ticks
     }
 
+    /// For how much longer than usual nodes and disks may be silent.
+    pub(crate) fn grace_ticks(&self) -> u64 {
+        (crate::limits::GRACE_ELECTIONS * u64::from(self.config.election_ticks_max))
+            .min(10 * self.paused_ticks)
+    }
+
     /// Time has gone on.
     pub(crate) fn tick(&mut self) {
         self.now_tick += 1;
@@ -151,7 +157,8 @@ impl Shared {
     /// Whether a group has a primary whose node is heard here.
     pub(crate) fn hears_primary_of(&self, group: GroupId) -> bool {
         let is_heard = |node| {
-            self.peers.silent_ticks(node, self.now_tick) <= self.config.election_ticks_max.into()
+            self.peers.silent_ticks(node, self.now_tick)
+                <= u64::from(self.config.election_ticks_max) + self.grace_ticks()
         };
         self.topology
             .primary_of(group, &self.peers)

@@ -275,7 +275,10 @@ impl Store {
     fn watch_disk(&mut self) {
         let now = self.shared.now_tick;
         let waited = self.append_since_tick.map_or(0, |since| now - since);
-        if !self.stalled && waited >= u64::from(self.shared.config.election_ticks_min) {
+        if !self.stalled
+            && waited
+                >= u64::from(self.shared.config.election_ticks_min) + self.shared.grace_ticks()
+        {
             self.stalled = true;
             let text = format!(
                 "the disk has not answered for {waited} ticks: this node hands over its primaries"

@@ -66,7 +66,21 @@ impl Raft {
         self.election_timeout = self.prng.range(low.into(), high.into()) as u32;
     }
 
+    /// Leader and followers may be silent for so much longer: their hosts are busy. A reset link counts at
+    /// once all the same.
+    pub fn set_grace(&mut self, ticks: u64) {
+        self.grace_ticks = ticks;
+    }
+
     pub(crate) fn tick_election(&mut self) {
+        if matches!(self.role, Role::Follower)
+            && self.leader.is_some()
+            && self
+                .leader_heard_at
+                .is_some_and(|at| self.now - at < self.grace_ticks)
+        {
+            return;
+        }
         self.election_elapsed += 1;
         if self.election_elapsed < self.election_timeout {
             if self
@@ -250,7 +264,7 @@ impl Raft {
                 leader.peers.get(&id).map_or(0, |peer| peer.heard_at)
             }
         });
-        if self.now - heard >= u64::from(self.config.election_ticks_max) {
+        if self.now - heard >= u64::from(self.config.election_ticks_max) + self.grace_ticks {
             self.become_follower(self.hard_state.term, None);
         }
     }

@@ -81,6 +81,7 @@ pub struct Raft {
     pub(crate) state_lost: bool,
     pub(crate) can_campaign: bool,
     pub(crate) can_vote: bool,
+    pub(crate) grace_ticks: u64,
     /// What the caller was last told by [`Effect::RoleChanged`].
     told: (Term, Option<ReplicaId>, bool),
 }
@@ -172,6 +173,7 @@ impl Raft {
             state_lost: false,
             can_campaign: true,
             can_vote: true,
+            grace_ticks: 0,
         };
         raft.reset_election_timer();
         raft

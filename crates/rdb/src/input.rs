@@ -12,13 +12,14 @@ use crc::{Digest, Table};
 
 use crate::Error;
 use crate::code::{CHECKSUM, NUMBER_32, NUMBER_64};
-use crate::limits::PIECE_BYTES_MAX;
+use crate::limits::{PIECE_BYTES_MAX, STRING_BYTES_MAX};
 
 pub(crate) struct Input<R> {
     from: R,
     pub(crate) offset: u64,
     /// How many more bytes compressed strings may expand to. Only a payload has this limit.
     pub(crate) allowance: Option<u64>,
+    bytes_max: u64,
     digest: Digest<'static, u64, Table<16>>,
 }
 
@@ -28,6 +29,7 @@ impl<R: BufRead> Input<R> {
             from,
             offset: 0,
             allowance: None,
+            bytes_max: PIECE_BYTES_MAX,
             digest: CHECKSUM.digest(),
         }
     }
@@ -71,10 +73,10 @@ impl<R: BufRead> Input<R> {
         if self.allowance.is_some() && len > self.from.fill_buf()?.len() as u64 {
             return Err(Error::Truncated(self.offset));
         }
-        if len > PIECE_BYTES_MAX {
+        if len > self.bytes_max {
             return self.skip(len).map(|()| None);
         }
-        let mut bytes = Vec::with_capacity(len as usize);
+        let mut bytes = Vec::with_capacity(len.min(PIECE_BYTES_MAX) as usize);
         self.pass(len, |more| bytes.extend_from_slice(more))?;
         Ok(Some(bytes))
     }
@@ -127,6 +129,14 @@ impl<R: BufRead> Input<R> {
         Ok(Some(integer.to_string().into_bytes()))
     }
 
+    /// The same for a string that is a whole value.
+    pub(crate) fn long_string(&mut self) -> Result<Option<Vec<u8>>, Error> {
+        self.bytes_max = STRING_BYTES_MAX;
+        let string = self.string();
+        self.bytes_max = PIECE_BYTES_MAX;
+        string
+    }
+
     fn compressed(&mut self) -> Result<Option<Vec<u8>>, Error> {
         let (compressed_len, len) = (self.number()?, self.number()?);
         if let Some(allowance) = &mut self.allowance {
@@ -134,7 +144,7 @@ impl<R: BufRead> Input<R> {
         }
         let compressed = self
             .bytes(compressed_len)?
-            .filter(|_| len <= PIECE_BYTES_MAX);
+            .filter(|_| len <= self.bytes_max);
         let wrong = self.damaged("a compressed string is malformed");
         compressed
             .map(|bytes| expand(&bytes, len as usize).ok_or(wrong))
@@ -144,7 +154,7 @@ impl<R: BufRead> Input<R> {
 
 /// Undoes LZF: runs of literal bytes, and copies of what came before.
 fn expand(mut rest: &[u8], len: usize) -> Option<Vec<u8>> {
-    let mut out = Vec::with_capacity(len);
+    let mut out = Vec::with_capacity(len.min(PIECE_BYTES_MAX as usize));
     while let Some(&control) = rest.split_off_first() {
         let (mut count, low) = (usize::from(control >> 5), usize::from(control & 0x1f));
         let room = len - out.len();

@@ -4,11 +4,14 @@
 /// The longest string, packed collection or command that is held: as much as a request to kvorum may have.
 pub const PIECE_BYTES_MAX: u64 = 64 << 20;
 
+/// The longest string that is a whole value in a file: as long as in Redis.
+pub const STRING_BYTES_MAX: u64 = 512 << 20;
+
 /// Words of one command or one entry of a stream: as many as a request to kvorum may have.
 pub const WORDS_MAX: u64 = 1 << 20;
 
 /// Pending entries of one group. The file names their consumers only after all of them, so they are held.
 pub const PENDING_MAX: u64 = 1 << 22;
 
-/// The most memory that a reader takes, whatever the input is. It follows from the limits above.
+/// The most memory that a reader takes, beside one such string. It follows from the limits above.
 pub const MEMORY_BYTES_MAX: usize = 512 << 20;

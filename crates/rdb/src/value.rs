@@ -109,7 +109,12 @@ impl Encoding {
         visit: Visit<'_, E>,
     ) -> Result<(), E> {
         match self.layout {
-            Layout::String => text(input, visit),
+            Layout::String => visit(
+                input
+                    .long_string()?
+                    .as_deref()
+                    .map_or(Part::TooLarge, Part::Text),
+            ),
             Layout::Row(element) => self.row(input, element, visit),
             Layout::Packed(packing) => self.packed(input, packing, visit),
             Layout::PackedEnds { has_earliest } => {

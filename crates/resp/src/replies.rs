@@ -78,6 +78,8 @@ pub struct Replies<'a> {
     failure: Option<Box<[u8]>>,
     /// It is stored only until it is known to count.
     is_draft: bool,
+    /// It has an element that the two versions write differently.
+    is_versioned: bool,
     size: usize,
 }
 
@@ -105,12 +107,12 @@ impl<'a> Replies<'a> {
         Self::new(Sink::Stored(out, bytes_max))
     }
 
-    /// The stored form for a reply that may turn out void, as long as a client's may be.
+    /// The stored form for a reply that may turn out void, up to so many bytes.
     #[must_use]
-    pub fn draft(out: &'a mut Vec<u8>) -> Self {
+    pub fn draft(out: &'a mut Vec<u8>, bytes_max: usize) -> Self {
         Self {
             is_draft: true,
-            ..Self::stored_within(out, crate::limits::OUTPUT_BYTES_MAX)
+            ..Self::stored_within(out, bytes_max)
         }
     }
 
@@ -127,6 +129,7 @@ impl<'a> Replies<'a> {
             missing: 1,
             failure: None,
             is_draft: false,
+            is_versioned: false,
             size: 0,
         }
     }
@@ -203,6 +206,22 @@ impl<'a> Replies<'a> {
         matches!(self.sink, Sink::Stored(_, 0))
     }
 
+    /// Whether its bytes are the same in the stored form and in both versions.
+    #[must_use]
+    pub fn is_plain(&self) -> bool {
+        !self.is_versioned && self.outcome == Outcome::Value
+    }
+
+    /// A whole reply that [is plain](Self::is_plain). A long one is not copied.
+    pub fn plain(&mut self, reply: &Bytes) {
+        let Sink::Client(out, _) = &mut self.sink else {
+            return self.encoded(reply);
+        };
+        out.put_shared(reply);
+        (self.missing, self.size, self.outcome) =
+            (self.missing - 1, self.size + reply.len(), Outcome::Value);
+    }
+
     /// Announces one more top-level element: SUBSCRIBE answers once per channel.
     pub fn expect_another(&mut self) {
         self.missing += 1;
@@ -220,7 +239,7 @@ impl<'a> Replies<'a> {
                 self.outcome = Outcome::NoList;
             }
         }
-        if let Some((out, _)) = self.element(reply.len()) {
+        if let Some((out, _)) = self.versioned_element(reply.len()) {
             out.extend_from_slice(reply);
         }
     }
@@ -309,10 +328,31 @@ impl<'a> Replies<'a> {
         }
     }
 
+    /// The same for a string of so many bytes in pieces.
+    pub fn bulk_in_pieces(&mut self, len: usize, pieces: impl Iterator<Item = Bytes>) {
+        let shared = if matches!(self.sink, Sink::Client(..)) {
+            len
+        } else {
+            0
+        };
+        self.size += shared;
+        let Some((out, _)) = self.element(len - shared + 32) else {
+            return;
+        };
+        put_header(out, b'$', len);
+        for piece in pieces.chain([Bytes::from_static(b"\r\n")]) {
+            match &mut self.sink {
+                Sink::Client(out, _) => out.put_shared(&piece),
+                Sink::Stored(out, _) => out.extend_from_slice(&piece),
+                Sink::Nobody => {}
+            }
+        }
+    }
+
     /// No value.
     #[inline]
     pub fn null(&mut self) {
-        if let Some((out, form)) = self.element(5) {
+        if let Some((out, form)) = self.versioned_element(5) {
             out.extend_from_slice(match form {
                 Form::Resp2 => b"$-1\r\n",
                 Form::Resp3 | Form::Stored => b"_\r\n",
@@ -325,7 +365,7 @@ impl<'a> Replies<'a> {
         if self.outcome == Outcome::Nothing {
             self.outcome = Outcome::NoList;
         }
-        if let Some((out, form)) = self.element(5) {
+        if let Some((out, form)) = self.versioned_element(5) {
             out.extend_from_slice(match form {
                 Form::Resp2 | Form::Stored => b"*-1\r\n",
                 Form::Resp3 => b"_\r\n",
@@ -357,7 +397,7 @@ impl<'a> Replies<'a> {
     /// list in version 2 (ZRANGE WITHSCORES, HRANDFIELD WITHVALUES, ...).
     pub fn pairs(&mut self, len: usize) {
         self.missing += len as i64;
-        if let Some((out, form)) = self.element(24) {
+        if let Some((out, form)) = self.versioned_element(24) {
             match form {
                 Form::Resp2 => put_header(out, b'*', len * 2),
                 Form::Resp3 => put_header(out, b'*', len),
@@ -369,7 +409,7 @@ impl<'a> Replies<'a> {
     /// One pair of [`Replies::pairs`]: two elements follow.
     pub fn pair(&mut self) {
         self.missing += 2;
-        if let Some((out, form)) = self.element(4) {
+        if let Some((out, form)) = self.versioned_element(4) {
             match form {
                 Form::Resp2 => {}
                 Form::Resp3 => out.extend_from_slice(b"*2\r\n"),
@@ -381,7 +421,7 @@ impl<'a> Replies<'a> {
     /// A map of `len` keys, each opened by [`Replies::row`], that version 2 writes as a list of lists: XREAD.
     pub fn table(&mut self, len: usize) {
         self.missing += len as i64;
-        if let Some((out, form)) = self.element(24) {
+        if let Some((out, form)) = self.versioned_element(24) {
             let kind = match form {
                 Form::Resp2 => b'*',
                 Form::Resp3 => b'%',
@@ -394,7 +434,7 @@ impl<'a> Replies<'a> {
     /// One key of [`Replies::table`], and its value: two elements follow.
     pub fn row(&mut self) {
         self.missing += 2;
-        if let Some((out, form)) = self.element(4) {
+        if let Some((out, form)) = self.versioned_element(4) {
             match form {
                 Form::Resp2 => out.extend_from_slice(b"*2\r\n"),
                 Form::Resp3 => {}
@@ -422,7 +462,7 @@ impl<'a> Replies<'a> {
 
     /// True or false.
     pub fn boolean(&mut self, value: bool) {
-        if let Some((out, form)) = self.element(4) {
+        if let Some((out, form)) = self.versioned_element(4) {
             out.extend_from_slice(match (form, value) {
                 (Form::Resp2, true) => b":1\r\n",
                 (Form::Resp2, false) => b":0\r\n",
@@ -441,7 +481,7 @@ impl<'a> Replies<'a> {
             format.len() == 3,
             "a verbatim format of 3 bytes, not {format:?}"
         );
-        if let Some((out, form)) = self.element(text.len() + 32) {
+        if let Some((out, form)) = self.versioned_element(text.len() + 32) {
             if form == Form::Resp2 {
                 put_bulk(out, b'$', text.as_bytes());
             } else {
@@ -455,7 +495,7 @@ impl<'a> Replies<'a> {
 
     /// A type that version 2 writes as a bulk and the others as a line.
     pub(crate) fn line_or_bulk(&mut self, kind: u8, text: &[u8]) {
-        if let Some((out, form)) = self.element(text.len() + 32) {
+        if let Some((out, form)) = self.versioned_element(text.len() + 32) {
             if form == Form::Resp2 {
                 put_bulk(out, b'$', text);
             } else {
@@ -467,12 +507,19 @@ impl<'a> Replies<'a> {
     fn aggregate(&mut self, kind: u8, len: usize, elements_each: usize) {
         let elements = len * elements_each;
         self.missing += elements as i64;
+        self.is_versioned |= kind != b'*';
         if let Some((out, form)) = self.element(24) {
             match form {
                 Form::Resp2 => put_header(out, b'*', elements),
                 Form::Resp3 | Form::Stored => put_header(out, kind, len),
             }
         }
+    }
+
+    #[inline]
+    fn versioned_element(&mut self, bytes: usize) -> Option<(&mut Vec<u8>, Form)> {
+        self.is_versioned = true;
+        self.element(bytes)
     }
 
     /// Counts an element and gives where it goes, with room for about so many bytes.

@@ -11,7 +11,7 @@ use crate::connection::held::Held;
 use crate::event::PortMode;
 use crate::fanout::sweeps::is_sweep;
 use crate::front::Front;
-use crate::limits::INPUT_LIMITS;
+use crate::limits::{INPUT_LIMITS, LARGE_REQUEST_BYTES};
 use crate::outcome::Rejection;
 use crate::pubsub::listeners;
 use crate::ranges::not_for_cluster_clients;
@@ -94,6 +94,16 @@ impl Front {
             self.settle();
         }
         self.scratch = scratch;
+        let (connection, env) = (&mut self.cx.clients[conn].connection, &mut self.cx.env);
+        let bytes =
+            connection.input_bytes() + connection.transaction().map_or(0, |queue| queue.bytes());
+        if bytes > LARGE_REQUEST_BYTES
+            && !env.is_router()
+            && !env.is_upgrading
+            && env.pause.expect_large()
+        {
+            self.pubsub.tell_of_pause(env.pause.own_ticks());
+        }
         data
     }
 

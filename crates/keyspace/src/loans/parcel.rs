@@ -27,7 +27,7 @@ use kvorum_base::cursor::{put_block, put_varint};
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{Malformed, Reader, SlotSet, Term, UnixMillis};
 
-use super::Name;
+use super::ByName;
 use crate::budget::Meter;
 use crate::collection::{Collection, Edit, Kind};
 use crate::delta::{Change, collection_change};
@@ -96,7 +96,8 @@ pub(crate) struct Parcel {
     /// The lender's slots, if all of their keys are locked.
     pub(crate) slots: Option<Box<SlotSet>>,
     pub(crate) answers: BTreeMap<Vec<u8>, Vec<u8>>,
-    pub(crate) keys: BTreeMap<Name, LentKey>,
+    /// In the order of their names, as senders pack them.
+    pub(crate) keys: ByName<LentKey>,
     /// The stream, and how many of its bytes have come.
     pub(super) received: (Term, u64),
     /// The beginning of a record.
@@ -116,7 +117,7 @@ impl LentKey {
         let Some(entry) = &self.entry else { return 0 };
         let size = match entry.value() {
             _ if !self.is_hollow => return entry.weight().bytes,
-            ValueRef::String(text) => text.as_bytes(),
+            ValueRef::String(text) => text.piece_at(0),
             ValueRef::Collection(hash) => hash.row().get(0).map_or(&[][..], |field| field.value),
         };
         Reader::new(size).u64("bytes").unwrap_or(0)
@@ -208,7 +209,7 @@ pub(super) fn put_key(out: &mut Vec<u8>, name: &[u8], key: &LentKey, known: Opti
         return put(ABSENT, b"");
     };
     let collection = match entry.value() {
-        ValueRef::String(text) => return put(STRING, text.as_bytes()),
+        ValueRef::String(text) => return put(STRING, &text.whole()),
         ValueRef::Collection(collection) => collection,
     };
     let (change, splices) = collection_change(known, entry);
@@ -329,7 +330,7 @@ impl Parcel {
             SPLICE => {
                 let entry = self
                     .keys
-                    .get_mut(reader.block("key")?)
+                    .get_mut::<[u8]>(reader.block("key")?)
                     .and_then(|key| key.entry.as_mut());
                 let (place, removed) = (reader.varint("place")?, reader.varint("removed")?);
                 let fits = |entry: &&mut Entry| match entry.value() {

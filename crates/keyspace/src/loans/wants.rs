@@ -12,6 +12,10 @@ use kvorum_base::{Malformed, Reader};
 /// The name of a key.
 pub type Name = Arc<[u8]>;
 
+/// A hash table by names: a loan may have a million. It goes over them in the order in which they came, so
+/// its random hasher decides nothing.
+pub type ByName<T> = indexmap::IndexMap<Name, T>;
+
 /// Keys, and questions about all keys.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Wants {
@@ -60,9 +64,13 @@ impl Wants {
     /// Adds others; says whether a key or a question is new.
     pub fn merge(&mut self, more: Self) -> bool {
         let before = self.keys.len() + self.questions.len();
-        for (name, needs_value) in more.keys {
-            *self.keys.entry(name).or_default() |= needs_value;
-        }
+        let mut keys: Vec<_> = std::mem::take(&mut self.keys)
+            .into_iter()
+            .chain(more.keys)
+            .collect();
+        // Of two with one name the later one stays.
+        keys.sort();
+        self.keys = keys.into_iter().collect();
         self.questions.extend(more.questions);
         self.all_here |= more.all_here;
         self.keys.len() + self.questions.len() > before
@@ -97,19 +105,15 @@ impl Wants {
     /// # Errors
     /// If [`Wants::put`] does not write such bytes.
     pub fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
-        let mut wants = Self::default();
+        let (mut wants, mut keys) = (Self::default(), Vec::<(Name, bool)>::new());
         for _ in 0..reader.varint("wanted keys")? {
             let (name, flag) = (reader.block("wanted key")?, reader.u8("with value")?);
-            if flag > 1
-                || wants
-                    .keys
-                    .last_key_value()
-                    .is_some_and(|(last, _)| **last >= *name)
-            {
+            if flag > 1 || keys.last().is_some_and(|(last, _)| **last >= *name) {
                 return Err(reader.malformed("wanted key"));
             }
-            wants.add(name, flag == 1);
+            keys.push((name.into(), flag == 1));
         }
+        wants.keys = keys.into_iter().collect();
         for _ in 0..reader.varint("questions")? {
             let question = reader.block("question")?.to_vec();
             if wants.questions.last() >= Some(&question) {

@@ -3,7 +3,6 @@
 //! A key is saved before its first write in the step. That costs a large collection one path of its tree, as
 //! under a view. Of a long string only the bytes are saved that are written over.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -27,7 +26,7 @@ pub(super) struct Undo {
     is_on: bool,
     records: Vec<Record>,
     /// The keys that are saved whole.
-    saved: BTreeSet<Name>,
+    saved: indexmap::IndexSet<Name>,
     /// How many events, calls and messages were noted before.
     noted: (usize, usize, usize),
     touched: (usize, bool),
@@ -111,10 +110,10 @@ impl Keyspace {
         }
         if let Some(entry) = self.entry(at).filter(|_| self.served.contains(at.slot()))
             && let ValueRef::String(text) = entry.value()
-            && let len = text.as_bytes().len()
+            && let len = text.len()
             && len > INLINE_BYTES_MAX
         {
-            let bytes = text.as_bytes()[changed.start.min(len)..changed.end.min(len)].to_vec();
+            let bytes = text.part(changed.clone()).into_owned();
             let version = entry.version();
             self.note_before(
                 at,
@@ -170,6 +169,7 @@ impl Keyspace {
     pub(crate) fn end_undo(&mut self, takes_back: bool) {
         self.step.undo.is_on = false;
         self.step.undo.saved.clear();
+        self.step.undo.saved.shrink_to(256);
         let mut garbage = Vec::new();
         while let Some(record) = self.step.undo.records.pop() {
             match record {

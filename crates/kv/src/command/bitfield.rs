@@ -9,7 +9,7 @@
 
 use std::ops::Range;
 
-use kvorum_keyspace::{Keyspace, Text};
+use kvorum_keyspace::{Keyspace, Located, Rule, Text};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
@@ -17,7 +17,7 @@ use crate::command::bits::{WRONG_OFFSET, bits, parse_offset};
 use crate::command::encode::{Encoder, number};
 use crate::command::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX};
 use crate::command::spec::{Flags, Group, ONE_KEY, Spec};
-use crate::command::strings::{put_made, text_or_reply};
+use crate::command::strings::{string_bytes_max, text, text_or_reply};
 use crate::limits::VALUE_BYTES_MAX;
 
 const BITFIELD: u16 = 25;
@@ -192,7 +192,7 @@ fn write(text: &mut [u8], offset: usize, width: u8, bits: u64) {
 }
 
 /// The steps of a request, in Redis's order of errors.
-fn parse(args: Args<'_>) -> Result<Vec<Step>, Refusal> {
+fn parse(args: Args<'_>, has_long_strings: bool) -> Result<Vec<Step>, Refusal> {
     let (mut steps, mut overflow, mut at) = (Vec::new(), Overflow::Wrap, 2);
     while at < args.len() {
         let left = args.len() - at - 1;
@@ -213,9 +213,9 @@ fn parse(args: Args<'_>) -> Result<Vec<Step>, Refusal> {
             _ => return Err(SYNTAX),
         };
         let (is_signed, width) = parse_type(args.get(at + 1))?;
-        let offset = parse_offset(args.get(at + 2), Some(width))?;
+        let offset = parse_offset(args.get(at + 2), Some(width), has_long_strings)?;
         let last_byte = (offset + u64::from(width) - 1) / 8;
-        if verb != Verb::Get && last_byte >= VALUE_BYTES_MAX as u64 {
+        if verb != Verb::Get && last_byte >= string_bytes_max(has_long_strings) as u64 {
             return Err(Refusal::new(WRONG_OFFSET));
         }
         let operand = match verb {
@@ -254,7 +254,7 @@ fn parse_type(text: &[u8]) -> Result<(bool, u8), Refusal> {
 
 fn resolve_bitfield(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     let mut steps = Vec::new();
-    for step in parse(args)? {
+    for step in parse(args, out.follows(Rule::LongStrings))? {
         step.put(&mut steps);
     }
     out.begin(BITFIELD, 2)
@@ -268,12 +268,27 @@ fn apply_bitfield(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies
         .map(Step::take)
         .collect();
     let at = keyspace.locate(args.get(0));
-    let reach = reach(&steps);
-    keyspace.meter().on_bytes(reach.len());
-    let Some(old) = text_or_reply(keyspace.settled(at), replies) else {
-        return;
-    };
-    let (is_there, old) = (old.is_some(), old.map_or(&b""[..], Text::as_bytes));
+    // What lies between two numbers of a long string is not to be copied.
+    let is_long = reach(&steps).end > VALUE_BYTES_MAX && keyspace.follows(Rule::LongStrings);
+    let runs = steps.chunks(if is_long { 1 } else { usize::MAX });
+    runs.clone()
+        .for_each(|steps| keyspace.meter().on_bytes(reach(steps).len()));
+    if text_or_reply(keyspace.settled(at), replies).is_some() {
+        tell(
+            &runs
+                .flat_map(|steps| run_together(keyspace, at, steps))
+                .collect::<Vec<_>>(),
+            replies,
+        );
+    }
+}
+
+/// Runs steps as one change of a string.
+fn run_together(keyspace: &mut Keyspace, at: Located<'_>, steps: &[Step]) -> Vec<Option<i64>> {
+    let (reach, old) = (
+        reach(steps),
+        text(keyspace.found(at)).ok().flatten().unwrap_or_default(),
+    );
     let writes = steps.iter().filter(|step| step.verb != Verb::Get);
     // The string reaches as far as anything is to be written, also if then nothing is.
     let len = writes.map(|step| step.bytes().1).max();
@@ -282,22 +297,13 @@ fn apply_bitfield(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies
         .map(|step| step.run(&mut window, begin))
         .collect();
     if let Some(len) = len {
-        let (old_len, len) = (old.len(), len.max(old.len()));
-        let end = len.min(begin + window.len());
+        let end = len.max(old.len()).min(begin + window.len());
         let new = &window[..end - begin];
-        let is_same = old.get(begin..end) == Some(new) && len == old_len;
-        if !is_there {
-            let mut text = vec![0; end];
-            text[begin..].copy_from_slice(new);
-            put_made(keyspace, at, text);
-        } else if !is_same {
-            keyspace.edit(at, begin.min(old_len)..end, |text| {
-                text.resize(len, 0);
-                text[begin..end].copy_from_slice(new);
-            });
+        if *old.part(begin..end) != *new {
+            keyspace.write(at, begin, new);
         }
     }
-    tell(&results, replies);
+    results
 }
 
 /// The bytes from the first to the last that any step touches.
@@ -308,9 +314,8 @@ fn reach(steps: &[Step]) -> Range<usize> {
 }
 
 /// Those bytes of a string, with zeros behind its end.
-fn window(reach: &Range<usize>, text: &[u8]) -> Vec<u8> {
-    let there = text.get(reach.start..reach.end.min(text.len()));
-    let mut window = there.unwrap_or_default().to_vec();
+fn window(reach: &Range<usize>, text: Text<'_>) -> Vec<u8> {
+    let mut window = text.part(reach.clone()).into_owned();
     window.resize(reach.len(), 0);
     window
 }
@@ -326,7 +331,7 @@ fn tell(results: &[Option<i64>], replies: &mut Replies<'_>) {
 }
 
 fn bitfield_ro(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
-    let steps = match parse(args) {
+    let steps = match parse(args, keyspace.follows(Rule::LongStrings)) {
         Ok(steps) => steps,
         Err(refusal) => return refusal.reply(replies),
     };
@@ -336,9 +341,12 @@ fn bitfield_ro(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let Some(text) = text_or_reply(keyspace.get(args.get(1)), replies) else {
         return;
     };
-    let text = text.map_or(&b""[..], Text::as_bytes);
+    let bytes_of = |step: &Step| {
+        text.unwrap_or_default()
+            .part(step.bytes().0..step.bytes().1)
+    };
     let results: Vec<_> = (steps.iter())
-        .map(|step| Some(step.signed(read(text, step.offset as usize, step.width))))
+        .map(|step| Some(step.signed(read(&bytes_of(step), step.offset as usize % 8, step.width))))
         .collect();
     tell(&results, replies);
 }

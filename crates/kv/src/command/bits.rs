@@ -3,15 +3,14 @@
 //! What is not there counts as zeros: a bit behind the end, the shorter ones of several strings, an absent
 //! key. Only BITPOS tells an absent key from an empty string, as Redis does.
 
-use bytes::Bytes;
-use kvorum_keyspace::{Keyspace, Rule, Text};
+use kvorum_keyspace::{Keyspace, Rule, Text, Value};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
 use crate::command::encode::{Encoder, number};
 use crate::command::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX, WRONG_TYPE};
 use crate::command::spec::{Categories, Flags, Group, Keys, ONE_KEY, Spec};
-use crate::command::strings::{put_made, text, text_or_reply};
+use crate::command::strings::{put_made, string_bytes_max, text, text_or_reply};
 use crate::limits::{BITOP_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::work::Work;
 
@@ -82,20 +81,24 @@ pub(super) const fn bits(spec: Spec) -> Spec {
 pub(super) const WRONG_OFFSET: &str = "ERR bit offset is not an integer or out of range";
 
 /// Where a bit is. `#N` is N times so many bits, where that may be said.
-pub(super) fn parse_offset(text: &[u8], width: Option<u8>) -> Result<u64, Refusal> {
+pub(super) fn parse_offset(
+    text: &[u8],
+    width: Option<u8>,
+    has_long_strings: bool,
+) -> Result<u64, Refusal> {
     let (digits, scale) = match (width, text.strip_prefix(b"#")) {
         (Some(width), Some(digits)) => (digits, i64::from(width)),
         _ => (text, 1),
     };
     parse_integer(digits)
         .map(|offset| offset.wrapping_mul(scale))
-        .filter(|offset| *offset >= 0 && offset >> 3 < VALUE_BYTES_MAX as i64)
+        .filter(|offset| *offset >= 0 && offset >> 3 < string_bytes_max(has_long_strings) as i64)
         .map(|offset| offset as u64)
         .ok_or_else(|| Refusal::new(WRONG_OFFSET))
 }
 
 fn resolve_setbit(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    let offset = parse_offset(args.get(2), None)?;
+    let offset = parse_offset(args.get(2), None, out.follows(Rule::LongStrings))?;
     let bit = match parse_integer(args.get(3)) {
         Some(bit @ 0..=1) => bit as u8,
         _ => {
@@ -116,22 +119,12 @@ fn apply_setbit(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'
     let Some(old) = text_or_reply(keyspace.settled(at), replies) else {
         return;
     };
-    let Some(old) = old.map(Text::as_bytes) else {
-        let mut text = vec![0; place + 1];
-        text[place] = if is_set { mask } else { 0 };
-        put_made(keyspace, at, text);
-        return replies.integer(0);
-    };
-    let (old_len, was_set) = (old.len(), bit_of(old, offset));
-    if was_set != is_set || place >= old_len {
-        keyspace.edit(at, place.min(old_len)..place + 1, |text| {
-            if text.len() <= place {
-                text.resize(place + 1, 0);
-            }
-            text[place] = text[place] & !mask | if is_set { mask } else { 0 };
-        });
+    let byte = old.unwrap_or_default().piece_at(place).first().copied();
+    let changed = byte.unwrap_or(0) & !mask | if is_set { mask } else { 0 };
+    if byte != Some(changed) {
+        keyspace.write(at, place, &[changed]);
     }
-    replies.integer(i64::from(was_set));
+    replies.integer(i64::from(byte.unwrap_or(0) & mask != 0));
 }
 
 fn bit_of(text: &[u8], offset: u64) -> bool {
@@ -140,13 +133,13 @@ fn bit_of(text: &[u8], offset: u64) -> bool {
 }
 
 fn getbit(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
-    let offset = match parse_offset(args.get(2), None) {
+    let offset = match parse_offset(args.get(2), None, keyspace.follows(Rule::LongStrings)) {
         Ok(offset) => offset,
         Err(refusal) => return refusal.reply(replies),
     };
     if let Some(text) = text_or_reply(keyspace.get(args.get(1)), replies) {
-        let text = text.map_or(&b""[..], Text::as_bytes);
-        replies.integer(i64::from(bit_of(text, offset)));
+        let piece = text.unwrap_or_default().piece_at((offset / 8) as usize);
+        replies.integer(i64::from(bit_of(piece, offset % 8)));
     }
 }
 
@@ -223,7 +216,7 @@ enum Wanted {
 /// A look at some bits of a string, byte by byte.
 #[derive(Debug)]
 struct Look {
-    text: Bytes,
+    string: Value,
     /// The first and the last bit.
     bits: (usize, usize),
     /// The next byte.
@@ -237,9 +230,9 @@ struct Look {
 const BYTES_PER_UNIT: u64 = 3;
 
 impl Look {
-    fn new(text: Bytes, bits: (usize, usize), wanted: Wanted, otherwise: i64) -> Self {
+    fn new(string: Value, bits: (usize, usize), wanted: Wanted, otherwise: i64) -> Self {
         let mut look = Self {
-            text,
+            string,
             bits,
             at: bits.0 / 8,
             wanted,
@@ -253,7 +246,9 @@ impl Look {
             } else {
                 &[first, last]
             };
-            let outside = edges.iter().map(|at| look.text[*at] & !look.mask(*at));
+            let outside = edges
+                .iter()
+                .map(|at| look.string.text().piece_at(*at)[0] & !look.mask(*at));
             look.result -= ones(&outside.collect::<Vec<u8>>());
         }
         look
@@ -282,10 +277,14 @@ impl Look {
         let is_plain =
             |block: &[u8]| block.iter().fold(0, |found, byte| found | (byte ^ other)) == 0;
         while self.at < end {
-            let block = &self.text[self.at..end.min(self.at + BLOCK)];
+            let block = self
+                .string
+                .text()
+                .pieces(self.at..end.min(self.at + BLOCK))
+                .next()?;
             if !is_plain(block) {
                 for at in self.at..self.at + block.len() {
-                    let hits = (self.text[at] ^ other) & self.mask(at);
+                    let hits = (block[at - self.at] ^ other) & self.mask(at);
                     if hits != 0 {
                         return Some(at * 8 + hits.leading_zeros() as usize);
                     }
@@ -315,7 +314,12 @@ impl Work for Look {
         let end = all.min(self.at + (units * BYTES_PER_UNIT) as usize);
         match self.wanted {
             Wanted::Count => {
-                self.result += ones(&self.text[self.at..end]);
+                self.result += self
+                    .string
+                    .text()
+                    .pieces(self.at..end)
+                    .map(ones)
+                    .sum::<i64>();
                 self.at = end;
             }
             Wanted::First { set } => {
@@ -337,7 +341,8 @@ impl Work for Look {
     }
 
     fn bytes(&self) -> u64 {
-        self.text.len() as u64
+        // Of chunks it keeps only those alive that are written meanwhile.
+        self.string.text().len().min(VALUE_BYTES_MAX) as u64
     }
 }
 
@@ -371,10 +376,10 @@ fn bitcount(keyspace: &Keyspace, args: Args<'_>) -> Box<dyn Work> {
     };
     // Two places before the start would both become the start.
     let is_backwards = part.start < 0 && part.end.is_some_and(|end| end < 0 && part.start > end);
-    let bits = text.and_then(|text| Some((text, part.within(text.as_bytes().len())?)));
+    let bits = text.and_then(|text| Some((text, part.within(text.len())?)));
     match bits {
         Some((text, bits)) if !is_backwards => {
-            Box::new(Look::new(text.to_bytes(), bits, Wanted::Count, 0))
+            Box::new(Look::new(text.to_value(), bits, Wanted::Count, 0))
         }
         _ => Box::new(Known(0)),
     }
@@ -404,7 +409,7 @@ fn bitpos(keyspace: &Keyspace, args: Args<'_>) -> Box<dyn Work> {
     let Some(text) = text else {
         return Box::new(Known(if set { -1 } else { 0 }));
     };
-    let len = text.as_bytes().len();
+    let len = text.len();
     let Some(bits) = part.within(len) else {
         return Box::new(Known(-1));
     };
@@ -414,7 +419,7 @@ fn bitpos(keyspace: &Keyspace, args: Args<'_>) -> Box<dyn Work> {
         _ => -1,
     };
     let wanted = Wanted::First { set };
-    Box::new(Look::new(text.to_bytes(), bits, wanted, otherwise))
+    Box::new(Look::new(text.to_value(), bits, wanted, otherwise))
 }
 
 /// How BITOP combines, as it stands in the log.
@@ -501,9 +506,9 @@ fn against_others(operation: u8, mut first: Vec<u8>, others: &[&[u8]]) -> Vec<u8
 fn combined(keyspace: &Keyspace, operation: u8, keys: Args<'_>) -> Result<Vec<u8>, Refusal> {
     let texts = keys.iter().map(|key| {
         let text = text(keyspace.get(key)).map_err(|_| WRONG_TYPE)?;
-        Ok(text.map_or(&b""[..], Text::as_bytes))
+        Ok(text.unwrap_or_default())
     });
-    let texts = texts.collect::<Result<Vec<&[u8]>, Refusal>>()?;
+    let mut texts = texts.collect::<Result<Vec<Text<'_>>, Refusal>>()?;
     let bytes: usize = texts.iter().map(|text| text.len()).sum();
     if !keyspace.permits(bytes <= BITOP_BYTES_MAX, bytes as u64 / 2) {
         return Err(Refusal::new(format!(
@@ -513,11 +518,33 @@ fn combined(keyspace: &Keyspace, operation: u8, keys: Args<'_>) -> Result<Vec<u8
     }
     let len = texts.iter().map(|text| text.len()).max().unwrap_or(0);
     keyspace.meter().on_bytes(bytes + len);
+    if operation > operation::NOT {
+        keyspace.meter().on_bytes(2 * len);
+    }
+    // Of the strings that have ended, one stands for all.
+    texts[1..].sort_by_key(|text| std::cmp::Reverse(text.len()));
+    let mut result = Vec::with_capacity(len);
+    for start in (0..len).step_by(COMBINED_BYTES) {
+        let range = start..len.min(start + COMBINED_BYTES);
+        texts.truncate(2 + texts[1..].partition_point(|text| text.len() > start));
+        let parts: Vec<_> = texts.iter().map(|text| text.part(range.clone())).collect();
+        result.extend(combined_parts(
+            operation,
+            &parts.iter().map(AsRef::as_ref).collect::<Vec<_>>(),
+            range.len(),
+        ));
+    }
+    Ok(result)
+}
+
+/// BITOP takes so many bytes of each string at a time.
+const COMBINED_BYTES: usize = 64 << 10;
+
+fn combined_parts(operation: u8, texts: &[&[u8]], len: usize) -> Vec<u8> {
     let mut result = texts[0].to_vec();
     result.resize(len, 0);
     if operation > operation::NOT {
-        keyspace.meter().on_bytes(2 * len);
-        return Ok(against_others(operation, result, &texts[1..]));
+        return against_others(operation, result, &texts[1..]);
     }
     if operation == operation::NOT {
         result.iter_mut().for_each(|byte| *byte = !*byte);
@@ -534,7 +561,7 @@ fn combined(keyspace: &Keyspace, operation: u8, keys: Args<'_>) -> Result<Vec<u8
         let shortest = texts.iter().map(|text| text.len()).min().unwrap_or(0);
         result[shortest..].fill(0);
     }
-    Ok(result)
+    result
 }
 
 #[cfg(test)]
@@ -568,7 +595,7 @@ mod tests {
                         ),
                     ] {
                         let none = if wanted == Wanted::Count { 0 } else { -1 };
-                        let text = Bytes::copy_from_slice(text);
+                        let text = Text::Inline(text).to_value();
                         let mut look = Look::new(text, (first, last), wanted, none);
                         let mut steps = 0;
                         while !look.step(1) {

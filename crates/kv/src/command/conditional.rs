@@ -2,7 +2,7 @@
 
 use kvorum_keyspace::{Fresh, Keyspace, Text};
 use kvorum_resp::{Args, Replies};
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::command::collections::{as_it_is, at_least};
 use crate::command::encode::{Encoder, Ends};
@@ -125,7 +125,7 @@ impl Comparison {
             (None, _) => false,
             (Some(old), Self::Equal | Self::Unequal) => {
                 keyspace.meter().on_bytes(operand.len());
-                old.as_bytes() == operand
+                old.flat() == Some(operand)
             }
             _ if operand.len() != DIGEST_DIGITS => return Err(NO_DIGEST),
             (Some(old), _) => operand.eq_ignore_ascii_case(digest_of(keyspace, old).as_bytes()),
@@ -135,8 +135,11 @@ impl Comparison {
 }
 
 fn digest_of(keyspace: &Keyspace, text: Text<'_>) -> String {
-    keyspace.meter().on_bytes(text.as_bytes().len());
-    format!("{:0DIGEST_DIGITS$x}", xxh3_64(text.as_bytes()))
+    keyspace.meter().on_bytes(text.len());
+    let mut hasher = Xxh3Default::new();
+    text.pieces(0..text.len())
+        .for_each(|piece| hasher.update(piece));
+    format!("{:0DIGEST_DIGITS$x}", hasher.digest())
 }
 
 fn digest(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {

@@ -6,10 +6,17 @@
 use kvorum_keyspace::{Keyspace, Limit, Pace, Rule};
 use kvorum_resp::{Args, Replies};
 
+use crate::command::encode::number;
 use crate::command::refusal::Refusal;
 use crate::command::spec::{Flags, Group, Keys, Run, Spec};
 use crate::command::{Command, burst, finds_keys, keys_of_applied, session, transaction};
 use crate::limits::{COMMAND_UNITS, UNGUARDED_BYTES_MAX, UNGUARDED_WORDS_MAX};
+
+/// A write at a larger offset may make much of few words.
+const GAP_BYTES_MAX: u64 = 4096;
+
+/// To copy a value into a reply is so many times quicker than to work on it.
+const COPIED_BYTES_PER_BYTE: u64 = 16;
 
 /// What the work of a command grows with, beside its words.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,7 +37,9 @@ fn cost_of(spec: &Spec, args: Args<'_>) -> Cost {
         "spop" | "zpopmin" | "zpopmax" | "lpop" | "rpop" if args.len() > 1 => Cost::Values,
         "srandmember" | "hrandfield" | "zrandmember" if args.len() > 2 => Cost::Anything,
         "lrem" | "linsert" | "lpos" => Cost::Search,
-        "xdelex" | "xackdel" | "restore" => Cost::Anything,
+        "setbit" if number(args.get(1)) / 8 > GAP_BYTES_MAX => Cost::Anything,
+        "setrange" if number(args.get(1)) > GAP_BYTES_MAX => Cost::Anything,
+        "bitfield" | "xdelex" | "xackdel" | "restore" => Cost::Anything,
         "sinter"
         | "sunion"
         | "sdiff"
@@ -49,6 +58,15 @@ fn cost_of(spec: &Spec, args: Args<'_>) -> Cost {
         _ if spec.flags.has(Flags::FAST) => Cost::Nothing,
         _ => Cost::Values,
     }
+}
+
+/// Whether a read may copy a whole collection into its reply.
+fn copies_elements(spec: &Spec) -> bool {
+    !spec.flags.has(Flags::FAST)
+        && matches!(
+            spec.group,
+            Group::Hash | Group::List | Group::Set | Group::SortedSet | Group::Stream
+        )
 }
 
 /// The logical bytes of a command's values. One of another shard may have any size.
@@ -100,7 +118,15 @@ fn weight_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, is_queued: bool) 
         }
         _ => match cost_of(spec, args) {
             Cost::Nothing => 0,
-            Cost::Reply if !is_queued => 0,
+            Cost::Reply
+                if !is_queued
+                    && (!copies_elements(spec)
+                        || keyspace.logical_bytes()
+                            < COPIED_BYTES_PER_BYTE * UNGUARDED_BYTES_MAX) =>
+            {
+                0
+            }
+            Cost::Reply if !is_queued => bytes_of(keyspace, spec, args) / COPIED_BYTES_PER_BYTE,
             Cost::Reply if matches!(spec.run, Run::Long(_)) => u64::MAX,
             Cost::Reply | Cost::Values | Cost::Search => bytes_of(keyspace, spec, args),
             Cost::Anything => u64::MAX,
@@ -130,7 +156,8 @@ pub fn pace_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, patience: u64) 
 
 /// Whether a read may need a guard, by its words.
 pub(super) fn may_be_long(spec: &Spec, args: Args<'_>) -> bool {
-    !spec.flags.has(Flags::FAST) && !matches!(cost_of(spec, args), Cost::Nothing | Cost::Reply)
+    !spec.flags.has(Flags::FAST)
+        && (copies_elements(spec) || !matches!(cost_of(spec, args), Cost::Nothing | Cost::Reply))
 }
 
 impl Command<'_> {
@@ -150,6 +177,14 @@ pub(super) fn may_begin(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> boo
         _ => 0,
     };
     keyspace.affords(0) && keyspace.has_time_for(args.len() as u64 * COMMAND_UNITS + searched / 2)
+}
+
+/// Stops a guarded step whose reply has grown too long.
+#[inline]
+pub(super) fn check_reply(keyspace: &Keyspace, replies: &Replies<'_>) {
+    if keyspace.is_guarded() && keyspace.reply_room() < Some(replies.size()) {
+        keyspace.lacks_reply_room();
+    }
 }
 
 impl Refusal {

@@ -104,7 +104,7 @@ fn apply_incrby(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'
     let Some(old) = text_or_reply(keyspace.settled(at), replies) else {
         return;
     };
-    let Some(old) = old.map_or(Some(0), |text| parse_integer(text.as_bytes())) else {
+    let Some(old) = old.map_or(Some(0), |text| parse_integer(text.flat()?)) else {
         return NOT_AN_INTEGER.reply(replies);
     };
     let Some(new) = old.checked_add(increment) else {
@@ -129,7 +129,7 @@ fn apply_incrbyfloat(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Repl
     let Some(old) = text_or_reply(keyspace.settled(at), replies) else {
         return;
     };
-    let old = old.map_or(Some(Decimal::ZERO), |text| Decimal::parse(text.as_bytes()));
+    let old = old.map_or(Some(Decimal::ZERO), |text| Decimal::parse(text.flat()?));
     let (Some(old), Some(increment)) = (old, Decimal::parse(args.get(1))) else {
         return NOT_A_FLOAT.reply(replies);
     };

@@ -75,7 +75,7 @@ fn dump(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
         false => VALUE_BYTES_MAX - first::AROUND_BYTES,
     };
     let payload = match found.value {
-        ValueRef::String(text) if text.as_bytes().len() > string_bytes_max => {
+        ValueRef::String(text) if text.len() > string_bytes_max => {
             return Refusal::new(format!( "ERR a string of more than {string_bytes_max} bytes cannot be dumped: RESTORE would not \
                  take it" )).stopping(keyspace).reply(replies);
         }

@@ -163,7 +163,14 @@ impl Listing<'_> {
         page.next = page.next.min(own.next);
         let (units_max, _) = self.bounds(keyspace);
         let mut units = units_max;
-        for at in keyspace.borrowed_keys(self.database) {
+        let cursors = if keyspace.is_guarded() {
+            self.from..=page.next
+        } else {
+            0..=END
+        };
+        for at in keyspace.borrowed_keys(self.database, |at| {
+            cursors.contains(&keyspace.cursor_at(self.database, at.position()))
+        }) {
             let (cursor, key) = (
                 keyspace.cursor_at(self.database, at.position()),
                 key_of(at.key()),
@@ -246,7 +253,7 @@ pub(super) fn count(keyspace: &Keyspace, database: u8) -> u64 {
         .ask_others(database, &[COUNT, database])
         .into_iter();
     let counts = answers.filter_map(|answer| Reader::new(answer).varint("count").ok());
-    counts.sum::<u64>() + keyspace.borrowed_keys(database).count() as u64
+    counts.sum::<u64>() + keyspace.borrowed_keys(database, |_| true).len() as u64
 }
 
 /// Empties a database in the other shards, or all; false, and nothing done, if one step cannot.

@@ -163,7 +163,7 @@ fn raised(old: Option<Text<'_>>, raises: &[u8]) -> Result<(Option<Counter>, u64)
     let (mut counter, mut is_changed) = match old {
         None => (Counter::new(count), true),
         Some(text) => {
-            let registers = Registers::of(text.as_bytes()).ok_or(NO_COUNTER)?;
+            let registers = text.flat().and_then(Registers::of).ok_or(NO_COUNTER)?;
             // Of a counter that has seen much, most elements change nothing: then nothing is copied.
             if registers.are_as_high(raises.clone()) {
                 return Ok((None, count as u64));
@@ -189,12 +189,12 @@ fn merged<'a>(
         let Some(text) = text(keyspace.get(key)).map_err(|_| WRONG_TYPE)? else {
             continue;
         };
-        let registers = Registers::of(text.as_bytes()).ok_or(NO_COUNTER)?;
-        bytes += text.as_bytes().len();
+        let registers = text.flat().and_then(Registers::of).ok_or(NO_COUNTER)?;
+        bytes += text.len();
         if !keyspace.permits(bytes <= BITOP_BYTES_MAX, 0) {
             return Err(TOO_MUCH_AT_ONCE);
         }
-        keyspace.meter().add(text.as_bytes().len() as u64);
+        keyspace.meter().add(text.len() as u64);
         registers.raise_all(&mut highest)?;
         is_dense |= registers.is_dense();
     }
@@ -218,7 +218,7 @@ fn counted(keyspace: &Keyspace, key: &[u8]) -> Result<i64, Refusal> {
     let Some(text) = text(keyspace.get(key)).map_err(|_| WRONG_TYPE)? else {
         return Ok(0);
     };
-    let registers = Registers::of(text.as_bytes()).ok_or(NO_COUNTER)?;
+    let registers = text.flat().and_then(Registers::of).ok_or(NO_COUNTER)?;
     if let Some(count) = registers.known_estimate() {
         return Ok(count);
     }
@@ -232,7 +232,7 @@ fn apply_pfmerge(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<
     let at = keyspace.locate(args.get(0));
     let old = match text_or_reply(keyspace.settled(at), replies) {
         None => return,
-        Some(old) => old.map(|text| text.to_bytes()),
+        Some(old) => old.map(|text| text.piece_at(0).to_vec()),
     };
     let counter = merged(keyspace, args.iter()).and_then(|(highest, is_dense)| {
         let raises = highest.iter().filter(|count| **count > 0).count();

@@ -249,6 +249,7 @@ pub fn read(spec: &Spec, args: Args<'_>, keyspace: &Keyspace, replies: &mut Repl
             replies.error(&format!("ERR '{}' is no read", spec.name));
         }
     }
+    cost::check_reply(keyspace, replies);
 }
 
 /// Begins a read that may take long; `None` for any other, which [`read`] answers at once.
@@ -416,6 +417,7 @@ pub(crate) fn run(spec: &Spec, keyspace: &mut Keyspace, args: Args<'_>, replies:
             panic!("'{}' is in the log", spec.name);
         }
     }
+    cost::check_reply(keyspace, replies);
 }
 
 /// By how much positions of encoded arguments differ from those of a request: a write has no name.

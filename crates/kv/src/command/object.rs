@@ -123,7 +123,7 @@ fn encoding(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
         return replies.null();
     };
     let text = match found.value {
-        ValueRef::String(text) => text.as_bytes(),
+        ValueRef::String(text) => text.piece_at(0),
         ValueRef::Collection(collection) => return replies.bulk(form_of(collection)),
     };
     replies.bulk(if parse_integer(text).is_some() {

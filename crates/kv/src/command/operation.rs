@@ -149,7 +149,7 @@ impl<'a> Operation<'a> {
 fn is_known_at(level: u32, spec: &Spec, args: Args<'_>) -> bool {
     match spec.name {
         "set" if args.len() == 3 => true,
-        "set" | "bitop" | "xadd" | "xtrim" | "xreadgroup" => {
+        "set" | "setbit" | "bitfield" | "bitop" | "xadd" | "xtrim" | "xreadgroup" => {
             resolve_at(level, spec, args).is_ok() || resolve_at(LEVEL_MAX, spec, args).is_err()
         }
         "restore" => Rule::PayloadsOfRedis.holds_at(level) || !kvorum_rdb::is_payload(args.get(3)),

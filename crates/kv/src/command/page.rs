@@ -7,6 +7,7 @@
 //! |---|---|
 //! | head | 1 to 6 for the kind, 7 for a hash with deadlines, 0 for a key that is gone; name; deadline |
 //! | part | 16 and up; its numbers, then its texts |
+//! | piece | 24; bytes of a long string, whose part has only the last ones |
 //!
 //! No page is stored, and only `ctl` reads them.
 
@@ -15,7 +16,7 @@ use std::ops::ControlFlow;
 use kvorum_base::cursor::{put_block, put_varint};
 use kvorum_base::name::key_of;
 use kvorum_base::{Malformed, Reader, Slot, UnixMillis};
-use kvorum_keyspace::{Keyspace, Position, StoredKey, ValueRef};
+use kvorum_keyspace::{Keyspace, Position, StoredKey, Text, ValueRef};
 use kvorum_rdb::{Counters, Id, Kind, Part};
 use kvorum_resp::{Args, Replies};
 
@@ -44,6 +45,7 @@ const COUNTERS: u8 = 20;
 const GROUP: u8 = 21;
 const CONSUMER: u8 = 22;
 const PENDING: u8 = 23;
+const PIECE: u8 = 24;
 
 /// A slot counts as so many keys, however few it has.
 const SLOT_KEYS: u64 = 16;
@@ -164,6 +166,9 @@ impl Filling<'_> {
             return Ok(());
         }
         let (mut place, out) = (begun.unwrap_or_default(), &mut self.bytes);
+        if let ValueRef::String(text @ Text::Chunked(_)) = key.value() {
+            return put_pieces(out, text, place);
+        }
         let told = parts::visit(key.value(), self.clock, &mut place, &mut |part| {
             (out.len() < PAGE_BYTES)
                 .then(|| put_part(out, part))
@@ -230,6 +235,23 @@ pub(super) fn dump(
     replies.array(2);
     replies.bulk_or_null(next.map(Beginning::encode).as_deref());
     replies.bulk(&page.bytes);
+}
+
+/// Here a place counts bytes.
+fn put_pieces(out: &mut Vec<u8>, text: Text<'_>, mut place: Place) -> Result<(), Place> {
+    for piece in text.pieces(place.step as usize..text.len()) {
+        if out.len() >= PAGE_BYTES {
+            return Err(place);
+        }
+        place.step += piece.len() as u64;
+        out.push(if place.step == text.len() as u64 {
+            TEXT
+        } else {
+            PIECE
+        });
+        put_block(out, piece);
+    }
+    Ok(())
 }
 
 fn put_numbers(out: &mut Vec<u8>, numbers: &[u64]) {
@@ -306,6 +328,14 @@ fn optional(reader: &mut Reader<'_>) -> Result<Option<u64>, Malformed> {
 #[must_use]
 pub fn is_at_part(page: &[u8]) -> bool {
     page.first().is_some_and(|code| *code >= TEXT)
+}
+
+/// Reads a piece, if one comes next.
+pub fn read_piece<'a>(reader: &mut Reader<'a>) -> Option<&'a [u8]> {
+    let mut behind = reader.clone();
+    let piece = (behind.u8("piece") == Ok(PIECE)).then(|| behind.block("piece").ok())??;
+    *reader = behind;
+    Some(piece)
 }
 
 /// Reads a head.

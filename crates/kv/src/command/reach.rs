@@ -93,16 +93,21 @@ impl Command<'_> {
             all_here: meets_all_locks(self.spec),
             ..Wants::default()
         };
-        self.keys().for_each(|name| wants.add(name, false));
+        let mut keys: Vec<(&[u8], bool)> = self.keys().map(|name| (name, false)).collect();
         each_plain(self.spec, self.decoded.args(), &mut |spec, args, _| {
-            for name in keys_of_applied(spec, args).filter(|_| reads_values(spec, args)) {
-                wants
-                    .keys
-                    .get_mut(name)
-                    .into_iter()
-                    .for_each(|needs_value| *needs_value = true);
-            }
+            keys.extend(
+                keys_of_applied(spec, args)
+                    .filter(|_| reads_values(spec, args))
+                    .map(|name| (self.decoded.lasting(name), true)),
+            );
         });
+        keys.sort_unstable();
+        let each_once = keys
+            .chunk_by(|one, next| one.0 == next.0)
+            .filter_map(<[_]>::last);
+        wants.keys = each_once
+            .map(|(name, needs_value)| ((*name).into(), *needs_value))
+            .collect();
         wants
     }
 

@@ -168,7 +168,7 @@ fn apply_rename(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'
     };
     if let (ValueRef::String(text), true) = (found.value, is_copy) {
         // Both share it, and the first of them that is changed copies it.
-        let bytes = text.as_bytes().len();
+        let bytes = text.len();
         keyspace.meter().on_bytes(bytes);
     }
     let is_met = keyspace.settled(to).is_none() || !if_absent;

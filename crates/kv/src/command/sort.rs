@@ -277,7 +277,12 @@ impl<'k> Looker<'k> {
             }
             _ => None,
         };
-        let len = found.map_or(0, |text| text.as_bytes().len());
+        if let Some(Text::Chunked(_)) = found {
+            return Err(
+                fixed("ERR SORT meets a string of more than 32 MiB").stopping(self.keyspace)
+            );
+        }
+        let len = found.map_or(0, Text::len);
         self.spend(0, len)?;
         Ok(found)
     }
@@ -398,7 +403,7 @@ fn sorted<'k>(
     for element in row.iter().map(|element| element_of(kind, element)) {
         let text = match request.by {
             None => Some(element),
-            Some(pattern) => looker.look(pattern, element)?.map(Text::as_bytes),
+            Some(pattern) => looker.look(pattern, element)?.and_then(Text::flat),
         };
         weighed.push(if request.is_text {
             Weighed::by_text(text, element)
@@ -501,7 +506,7 @@ fn apply_sort(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
     };
     let (mut elements, count) = (Vec::new(), results.len());
     for text in results {
-        put(&mut elements, b"", text.map_or(&b""[..], Text::as_bytes));
+        put(&mut elements, b"", &text.unwrap_or_default().whole());
     }
     let at = keyspace.locate(target);
     keyspace.put_elements(at, Kind::List, &elements);

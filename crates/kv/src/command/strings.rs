@@ -229,6 +229,7 @@ pub(super) fn reply_text(text: Option<Text<'_>>, replies: &mut Replies<'_>) {
         None => replies.null(),
         Some(Text::Inline(bytes)) => replies.bulk(bytes),
         Some(Text::Counted(bytes)) => replies.bulk_shared(bytes),
+        Some(text @ Text::Chunked(chunks)) => replies.bulk_in_pieces(text.len(), chunks.pieces()),
     }
 }
 
@@ -236,6 +237,15 @@ pub(super) fn reply_text(text: Option<Text<'_>>, replies: &mut Replies<'_>) {
 pub(super) fn put_made(keyspace: &mut Keyspace, at: Located<'_>, text: Vec<u8>) {
     let value = Value::String(text.into());
     keyspace.put(at, Fresh::Value(&value), Lifetime::Endless);
+}
+
+/// How long a string may grow, with [`Rule::LongStrings`] or without.
+pub(super) fn string_bytes_max(has_long_strings: bool) -> usize {
+    if has_long_strings {
+        kvorum_keyspace::limits::STRING_BYTES_MAX
+    } else {
+        VALUE_BYTES_MAX
+    }
 }
 
 pub(super) fn check_len(len: usize) -> Result<(), Refusal> {
@@ -261,7 +271,7 @@ fn mget(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
 
 fn strlen(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     if let Some(text) = text_or_reply(keyspace.get(args.get(1)), replies) {
-        replies.integer(text.map_or(0, |text| text.as_bytes().len() as i64));
+        replies.integer(text.map_or(0, |text| text.len() as i64));
     }
 }
 
@@ -272,15 +282,15 @@ fn getrange(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let Some(text) = text_or_reply(keyspace.get(args.get(1)), replies) else {
         return;
     };
-    let bytes = text.map_or(&b""[..], Text::as_bytes);
-    replies.bulk(part(bytes, start, end));
+    let text = text.unwrap_or_default();
+    replies.bulk(&text.part(part(text.len(), start, end)));
 }
 
 /// The bytes between two positions, both included; negative ones count from the end.
-fn part(bytes: &[u8], start: i64, end: i64) -> &[u8] {
-    let len = bytes.len() as i64;
+fn part(len: usize, start: i64, end: i64) -> std::ops::Range<usize> {
+    let len = len as i64;
     if start < 0 && end < 0 && start > end {
-        return b"";
+        return 0..0;
     }
     let from_end = |position: i64| {
         if position < 0 {
@@ -291,9 +301,9 @@ fn part(bytes: &[u8], start: i64, end: i64) -> &[u8] {
     };
     let (start, end) = (from_end(start), from_end(end).min(len - 1));
     if start > end {
-        return b"";
+        return 0..0;
     }
-    &bytes[start as usize..=end as usize]
+    start as usize..end as usize + 1
 }
 
 /// When a key is to be written, and what is replied.
@@ -641,15 +651,12 @@ fn apply_append(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'
     let Some(old) = text_or_reply(keyspace.settled(at), replies) else {
         return;
     };
-    let old_len = old.map(|text| text.as_bytes().len());
+    let old_len = old.map(Text::len);
     let len = old_len.unwrap_or(0) + more.len();
-    if let Err(refusal) = check_len(len) {
-        return refusal.reply(replies);
+    if len > string_bytes_max(keyspace.follows(Rule::LongStrings)) {
+        return STRING_TOO_LONG.reply(replies);
     }
-    match old_len {
-        Some(old_len) => keyspace.edit(at, old_len..len, |text| text.extend_from_slice(more)),
-        None => keyspace.put(at, Fresh::Text(more), Lifetime::Endless),
-    }
+    keyspace.write(at, len - more.len(), more);
     replies.integer(len as i64);
 }
 
@@ -672,26 +679,14 @@ fn apply_setrange(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies
     let Some(old) = text_or_reply(keyspace.settled(at), replies) else {
         return;
     };
-    let old_len = old.map(|text| text.as_bytes().len());
+    let old_len = old.map(Text::len);
     if piece.is_empty() {
         return replies.integer(old_len.unwrap_or(0) as i64);
     }
     let end = offset.saturating_add(piece.len());
-    if let Err(refusal) = check_len(end) {
-        return refusal.reply(replies);
+    if end > string_bytes_max(keyspace.follows(Rule::LongStrings)) {
+        return STRING_TOO_LONG.reply(replies);
     }
-    let Some(old_len) = old_len else {
-        let mut text = vec![0; end];
-        text[offset..].copy_from_slice(piece);
-        put_made(keyspace, at, text);
-        return replies.integer(end as i64);
-    };
-    // A gap that is filled with zeros is a change too.
-    keyspace.edit(at, offset.min(old_len)..end, |text| {
-        if text.len() < end {
-            text.resize(end, 0);
-        }
-        text[offset..end].copy_from_slice(piece);
-    });
-    replies.integer(end.max(old_len) as i64);
+    keyspace.write(at, offset, piece);
+    replies.integer(end.max(old_len.unwrap_or(0)) as i64);
 }

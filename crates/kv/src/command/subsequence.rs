@@ -6,7 +6,7 @@
 //! that Redis finds.
 
 use bytes::Bytes;
-use kvorum_keyspace::{Keyspace, Text};
+use kvorum_keyspace::Keyspace;
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
@@ -112,7 +112,7 @@ const UNITS_PER_PAIR: u64 = 2;
 impl Table {
     fn new(keyspace: &Keyspace, args: Args<'_>) -> Result<Self, Refusal> {
         let string = |at: usize| match text(keyspace.get(args.get(at))) {
-            Ok(text) => Ok(text.map_or(Bytes::new(), Text::to_bytes)),
+            Ok(text) => Ok(text.unwrap_or_default()),
             Err(_) => Err(Refusal::new(
                 "ERR The specified keys must contain string values",
             )),
@@ -126,6 +126,7 @@ impl Table {
             )
             .stopping(keyspace));
         }
+        let texts = texts.map(|text| Bytes::copy_from_slice(&text.whole()));
         Ok(Self {
             options,
             next: [0, 0],

@@ -468,12 +468,6 @@ fn apply_exec(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
             }
             Logged::Command(spec, decoded) => run(spec, keyspace, decoded.args(), replies),
         }
-        if keyspace
-            .reply_room()
-            .is_some_and(|room| replies.size() > room)
-        {
-            keyspace.lacks_reply_room();
-        }
     }
 }
 

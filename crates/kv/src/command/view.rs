@@ -283,8 +283,8 @@ fn put_value(
     replies: &mut Replies<'_>,
 ) {
     match value {
-        ValueRef::String(Text::Inline(bytes)) => replies.bulk(bytes),
-        ValueRef::String(Text::Counted(bytes)) => replies.bulk_shared(bytes),
+        ValueRef::String(Text::Chunked(_)) => replies.null(),
+        ValueRef::String(text) => super::strings::reply_text(Some(text), replies),
         ValueRef::Collection(collection) if is_short(collection) => {
             put_elements(keyspace, (collection, clock), replies);
         }

@@ -19,7 +19,8 @@
 //! committed. As an entry, a script needs no second kind of write, and its place in the log orders it.
 //!
 //! A script that reaches for a lent key, or for a key of another shard, is taken back and runs again when
-//! the key is there. A script that passes a limit is taken back too. One that fails by an error of its own keeps its earlier writes, as in Redis.
+//! the key is there. A script that passes a limit is taken back too. One that fails by an error of its own
+//! keeps its earlier writes, as in Redis.
 
 mod calls;
 mod guesses;

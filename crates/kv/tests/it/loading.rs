@@ -42,6 +42,7 @@ fn load(
             | Item::Catalog(_)
             | Item::Ranges(_)
             | Item::Key(_)
+            | Item::Chunk(..)
             | Item::Elements(_) => {}
         }
     }

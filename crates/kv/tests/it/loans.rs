@@ -68,7 +68,7 @@ fn step_with(
 ) -> Result<String, TakenBack> {
     let (mut reply, before) = (Vec::new(), keyspace.state_hash());
     let apply = |keyspace: &mut Keyspace| {
-        Command::decode(command).apply(keyspace, &mut Replies::draft(&mut reply));
+        Command::decode(command).apply(keyspace, &mut Replies::draft(&mut reply, usize::MAX));
     };
     let result = keyspace.step(Reach::Cluster, fixed, apply);
     assert!(

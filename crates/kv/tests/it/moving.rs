@@ -56,7 +56,7 @@ fn items(keyspace: &Keyspace, slots: &SlotSet) -> Vec<String> {
             // Texts of two kinds are equal, but do not look so.
             Item::Key(item) => {
                 let value = match item.value {
-                    ValueRef::String(text) => text.as_bytes().to_vec(),
+                    ValueRef::String(text) => text.whole().into_owned(),
                     ValueRef::Collection(collection) => format!("{collection:?}").into_bytes(),
                 };
                 format!("{:?}", (item.key, value, item.deadline, item.version))
@@ -323,7 +323,7 @@ fn one_change_that_is_lost_shows_in_the_hash() {
                 Change::Key(_) => 3,
                 Change::KeyGone { .. } => 4,
                 Change::Kept { .. } => 5,
-                Change::Splice { .. } => 6,
+                Change::Splice { .. } | Change::Chunk { .. } => 6,
                 Change::Fence { .. } | Change::Catalog(_) | Change::Ranges(_) => {
                     panic!("nobody has made one")
                 }

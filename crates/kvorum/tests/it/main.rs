@@ -22,6 +22,7 @@ mod import;
 mod init;
 mod kills;
 mod kubernetes;
+mod large;
 mod links;
 mod listening;
 mod load;

@@ -13,7 +13,7 @@ use crate::routers::Router;
 use crate::transactions::{connect, flat, say};
 
 /// No election is to send anything again.
-fn start(dir: &TempDir) -> Vec<Node> {
+pub(crate) fn start(dir: &TempDir) -> Vec<Node> {
     cluster_of(dir, 3, 3, |_| vec!["--election-ms=3000".to_owned()], &[])
 }
 
@@ -24,7 +24,7 @@ fn encoded(lines: &[String]) -> Vec<u8> {
     requests.collect::<Vec<_>>().concat()
 }
 
-fn pipeline(client: &mut Client, lines: &[String]) -> Vec<String> {
+pub(crate) fn pipeline(client: &mut Client, lines: &[String]) -> Vec<String> {
     client.send_bytes(&encoded(lines)).expect("sent");
     lines
         .iter()
@@ -33,7 +33,7 @@ fn pipeline(client: &mut Client, lines: &[String]) -> Vec<String> {
 }
 
 /// These commands for each number from 1 on, which stands for `#`.
-fn repeated(times: u64, commands: &str) -> Vec<String> {
+pub(crate) fn repeated(times: u64, commands: &str) -> Vec<String> {
     let lines = |number: u64| {
         commands
             .split(';')

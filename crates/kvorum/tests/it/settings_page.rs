@@ -69,13 +69,27 @@ struct Changeable {
     meaning: &'static str,
 }
 
-const CHANGEABLE: [Changeable; 8] = [
+const CHANGEABLE: [Changeable; 14] = [
     Changeable {
         name: "acllog-max-len",
         least: 0,
         most: Some(100_000),
         otherwise: "128",
         meaning: "Entries of `ACL LOG`",
+    },
+    Changeable {
+        name: "busy-reply-threshold",
+        least: 0,
+        most: None,
+        otherwise: "5000",
+        meaning: "Accepted, without effect: no client is told `BUSY`",
+    },
+    Changeable {
+        name: "lua-time-limit",
+        least: 0,
+        most: None,
+        otherwise: "5000",
+        meaning: "The same",
     },
     Changeable {
         name: "maxclients",
@@ -97,6 +111,34 @@ const CHANGEABLE: [Changeable; 8] = [
         most: None,
         otherwise: "`--move-bandwidth`",
         meaning: "The most bytes a second for slots that leave a node",
+    },
+    Changeable {
+        name: "multi-commands-limit",
+        least: 1,
+        most: Some(1 << 20),
+        otherwise: "1048576",
+        meaning: "Commands in one `MULTI`",
+    },
+    Changeable {
+        name: "request-reply-limit",
+        least: 1 << 20,
+        most: Some(512 << 20),
+        otherwise: "512 MiB",
+        meaning: "Bytes of the reply to a large request, or to a command in a script",
+    },
+    Changeable {
+        name: "request-work-limit",
+        least: 1,
+        most: Some(3_600_000),
+        otherwise: "10000",
+        meaning: "Milliseconds of counted work for one request",
+    },
+    Changeable {
+        name: "script-memory-limit",
+        least: 1 << 20,
+        most: Some(64 << 30),
+        otherwise: "1 GiB",
+        meaning: "Bytes that the variables of one script hold",
     },
     Changeable {
         name: "slowlog-log-slower-than",

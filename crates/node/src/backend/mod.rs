@@ -21,8 +21,8 @@ use kvorum_front::{
     Admission, Front, Groups, Order, Outcome, PortMode, Process, Rejection, ReplyTo, Request,
 };
 use kvorum_kv::{Keyspace, NO_VIEW, NodeCommand, Run, Spec};
-use kvorum_resp::limits::REPLY_TOO_LONG;
-use kvorum_resp::{Args, ArgsBuf, Replies, replay};
+use kvorum_resp::limits::{REPLY_BYTES_MAX, REPLY_TOO_LONG};
+use kvorum_resp::{Args, ArgsBuf, Replies, SHARED_BYTES_MIN, replay};
 
 use crate::limits::TOLD_BYTES_PER_UNIT;
 use crate::store::Store;
@@ -60,27 +60,39 @@ impl Clients {
     }
 }
 
+/// For the replies of a burst's trials, which no guard sees.
+const DRAFT_SPARE_BYTES: usize = 16 << 20;
+
 /// The reply of a step that may be taken back.
 #[derive(Debug)]
 pub(crate) struct Draft {
     stored: Vec<u8>,
     is_cut: bool,
+    is_plain: bool,
 }
 
 impl Draft {
-    pub(crate) fn of(write: impl FnOnce(&mut Replies<'_>)) -> Self {
+    /// `room` is that of a guard, which stops the step before the draft is cut.
+    pub(crate) fn of(room: Option<usize>, write: impl FnOnce(&mut Replies<'_>)) -> Self {
         let mut stored = Vec::new();
-        let mut replies = Replies::draft(&mut stored);
+        let mut replies = Replies::draft(
+            &mut stored,
+            room.map_or(REPLY_BYTES_MAX, |room| room + DRAFT_SPARE_BYTES),
+        );
         write(&mut replies);
         Self {
             is_cut: replies.is_cut(),
+            is_plain: replies.is_plain(),
             stored,
         }
     }
 
-    pub(crate) fn send(&self, to: ReplyTo, front: &mut Front) {
+    pub(crate) fn send(self, to: ReplyTo, front: &mut Front) {
         front.answer(to, |replies| match self.is_cut {
             true => replies.error(REPLY_TOO_LONG),
+            false if self.is_plain && self.stored.len() > SHARED_BYTES_MIN => {
+                replies.plain(&self.stored.into());
+            }
             false => replay(&self.stored, replies),
         });
     }

@@ -21,6 +21,7 @@
 //! | 12 | elements | block: some of the last collection's, as below |
 //! | 17 | catalog | block, as in the `keyspace` crate; behind the meta item, if there is one |
 //! | 18 | ranges | block, as in the `keyspace` crate; behind those two, if a database is ordered |
+//! | 19 | chunk | offset varint, block: of the last string, which is empty in its own item if it has chunks |
 //!
 //! Kinds 8, 9 and 13 to 16 are those of changes ([`delta`](super::delta)) and of a [`patch`](super::patch).
 //! An element is the deadline of a field, if it has one, the lengths of its key and its value (varints), its
@@ -135,7 +136,7 @@ impl ItemWriter {
                         version: key.version,
                     }
                 }
-                Item::Elements(_) => self.subject = Subject::Elements,
+                Item::Elements(_) | Item::Chunk(..) => self.subject = Subject::Elements,
                 Item::Meta(_) | Item::Catalog(_) | Item::Ranges(_) | Item::Session(_) => {}
             }
             put_item(&mut self.item, item);
@@ -259,6 +260,11 @@ pub(super) fn put_item(out: &mut Vec<u8>, item: Item<'_>) {
             out.push(18);
             put_block(out, ranges);
         }
+        Item::Chunk(offset, bytes) => {
+            out.push(19);
+            put_varint(out, offset);
+            put_block(out, bytes);
+        }
         Item::Elements(elements) => {
             out.push(12);
             put_block(out, elements);
@@ -281,7 +287,7 @@ fn put_key(out: &mut Vec<u8>, item: KeyItem<'_>) {
     match value {
         ValueRef::String(text) => {
             put_block(out, key);
-            put_block(out, text.as_bytes());
+            put_block(out, text.flat().unwrap_or_default());
         }
         ValueRef::Collection(collection) => {
             out.push(collection.kind().number());
@@ -467,6 +473,10 @@ impl Building {
             10 | 11 => self.take(Item::Key(read_collection(&mut reader, kind == 11)?))?,
             17 => self.take(Item::Catalog(reader.block("catalog")?))?,
             18 => self.take(Item::Ranges(reader.block("ranges")?))?,
+            19 => self.take(Item::Chunk(
+                reader.varint("offset")?,
+                reader.block("chunk")?,
+            ))?,
             12 => self.take(Item::Elements(reader.block("elements")?))?,
             7 => {
                 let items = reader.varint("item count")?;

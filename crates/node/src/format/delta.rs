@@ -22,6 +22,7 @@
 //! | 16 | fence | end varint, name block, number varint |
 //! | 17 | catalog | block |
 //! | 18 | ranges | block |
+//! | 19 | chunk of a string | offset varint, block, key block |
 //!
 //! Kinds 1, 2, 7 and 12 stand for what belongs to a snapshot as a whole, and are refused here. Slots are
 //! within the slots that there are; whether a keyspace can hold the rest, and where the slot is
@@ -82,6 +83,10 @@ pub fn put_change(out: &mut Vec<u8>, change: &Change<'_>) {
             put_varint(out, *place);
             put_varint(out, *removed);
             put_block(out, elements);
+        }
+        Change::Chunk { key, offset, bytes } => {
+            put_item(out, Item::Chunk(*offset, bytes));
+            put_block(out, key);
         }
         Change::KeyGone { key } => {
             out.push(8);
@@ -156,6 +161,11 @@ pub fn read_change<'a>(reader: &mut Reader<'a>) -> Result<Change<'a>, Malformed>
             end: UnixMillis(reader.varint("end of a fence")?),
             name: reader.block("name of a fence")?,
             number: reader.varint("number of a fence")?,
+        }),
+        19 => Ok(Change::Chunk {
+            offset: reader.varint("offset")?,
+            bytes: reader.block("chunk")?,
+            key: reader.block("key")?,
         }),
         17 => Ok(Change::Catalog(reader.block("catalog")?)),
         18 => Ok(Change::Ranges(reader.block("ranges")?)),

@@ -78,7 +78,8 @@ impl State {
         swept.or_else(|| slots.find(is_elsewhere))
     }
 
-    /// The state as of its applied index; `None` while the next entry is applied in parts, and while the state is away.
+    /// The state as of its applied index; `None` while the next entry is applied in parts, and while the
+    /// state is away.
     pub(crate) fn whole(&self) -> Option<Whole<'_>> {
         (self.begun == 0 && !self.long_steps.is_away()).then_some(Whole(self))
     }

@@ -137,8 +137,8 @@ impl Applying<'_> {
         self.clients.spent(self.keyspace)
     }
 
-    /// Runs one command, unless a long step has, and answers who waits for it. `Err`: it is long, and has left
-    /// no trace.
+    /// Runs one command, unless a long step has, and answers who waits for it. `Err`: it is long, and has
+    /// left no trace.
     #[inline]
     fn run(
         &mut self,

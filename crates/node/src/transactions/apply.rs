@@ -126,7 +126,11 @@ pub(crate) fn run_as_step(
     let mut ran = Ran::Unseen;
     let counts = keyspace.step(terms, fixed, |keyspace| match terms.is_awaited {
         true if let Some(work) = command.begin(keyspace) => ran = Ran::Begun(work),
-        true => ran = Ran::Replied(Draft::of(|replies| apply(keyspace, replies))),
+        true => {
+            ran = Ran::Replied(Draft::of(keyspace.reply_room(), |replies| {
+                apply(keyspace, replies);
+            }));
+        }
         false if command.spec().is_read() => {}
         false => apply(keyspace, &mut Replies::nobody()),
     });
@@ -141,9 +145,9 @@ pub(crate) fn run_as_step(
 pub(crate) fn look(keyspace: &Keyspace, (spec, args): (&Spec, Args<'_>), terms: Terms) -> Ran {
     let mut ran = Ran::Unseen;
     let read = || {
-        ran = Ran::Replied(Draft::of(|replies| {
+        ran = Ran::Replied(Draft::of(keyspace.reply_room(), |replies| {
             kvorum_kv::read(spec, args, keyspace, replies);
-        }))
+        }));
     };
     keyspace
         .look(terms, read)

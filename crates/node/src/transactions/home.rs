@@ -12,13 +12,13 @@ use std::sync::Arc;
 
 use kvorum_base::GroupId;
 use kvorum_front::ReplyTo;
-use kvorum_kv::loans::{LoanId, LockedAt, Name, ParcelPiece, Phase, Wants};
+use kvorum_kv::loans::{ByName, LoanId, LockedAt, Name, ParcelPiece, Phase, Wants, shrink};
 
 use super::primary::{Primary, Proposed};
 use crate::format::loans::{Age, LoanNote, LoanStep, put_step};
 use crate::limits::{
     BORROWED_BYTES_MAX, KEPT_LARGE_BYTES, KEPT_LARGE_TICKS, KEPT_SHARED_TICKS, KEPT_TICKS_MAX,
-    LOAN_LOOK_TICKS,
+    LOAN_LOOK_TICKS, MANY_KEYS,
 };
 
 /// An ask is repeated a tick later for so many keys: both ends take that long to write and to read it.
@@ -71,7 +71,7 @@ pub(super) struct Home {
     last_number: u64,
     loans: BTreeMap<LoanId, Loan>,
     /// The keys of those that can be shared.
-    by_key: BTreeMap<Name, LoanId>,
+    by_key: ByName<LoanId>,
     /// Loans whose closing is proposed.
     closing: BTreeSet<LoanId>,
     /// Closed loans that their lenders have taken back, and when it was proposed to forget each.
@@ -92,6 +92,7 @@ impl Loan {
                 .wants
                 .keys
                 .keys()
+                .take(MANY_KEYS)
                 .any(|name| !wants.keys.contains_key(name))
     }
 
@@ -174,9 +175,10 @@ impl Home {
             .flat_map(|loan| loan.wants.keys.keys())
         {
             if self.by_key.get(name) == Some(&id) {
-                self.by_key.remove(name);
+                self.by_key.swap_remove(name);
             }
         }
+        shrink(&mut self.by_key);
     }
 }
 

@@ -6,14 +6,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kvorum_base::{SlotSet, Term};
-use kvorum_kv::loans::{LoanId, LockedAt, Name, ParcelPiece, Wants, trial_of_burst};
+use kvorum_kv::loans::{
+    ByName, LoanId, LockedAt, Name, ParcelPiece, Wants, shrink, trial_of_burst,
+};
 use kvorum_kv::{Keyspace, Rule};
 
 use super::primary::{Primary, Proposed};
 use super::queue::Reserved;
 use crate::format::NUMBER_MAX;
 use crate::format::loans::{Age, LoanNote, LoanStep};
-use crate::limits::{HOME_AT_BYTES, LOAN_BYTES_MAX, LOAN_RETRY_TICKS};
+use crate::limits::{HOME_AT_BYTES, LOAN_BYTES_MAX, LOAN_RETRY_TICKS, MANY_KEYS};
 
 /// A home's wish that waits for its turn.
 #[derive(Debug)]
@@ -29,7 +31,7 @@ pub(super) struct Lender {
     asks: BTreeMap<LoanId, Ask>,
     /// Locks that are proposed, and their keys.
     lending: BTreeMap<LoanId, Arc<Wants>>,
-    lending_keys: BTreeMap<Name, LoanId>,
+    lending_keys: ByName<LoanId>,
     /// Locks of which a piece of the return is proposed, and whether it is the last.
     returning: BTreeMap<LoanId, bool>,
     /// For which age each lock was recalled, and when.
@@ -82,7 +84,9 @@ impl Primary<'_> {
         let Some(ask) = self.work.lender.asks.remove(&id) else {
             return;
         };
-        if !self.keyspace.can_lend(&ask.wants) || !self.may_try(&ask.wants) {
+        if ask.wants.keys.len() <= MANY_KEYS && !self.keyspace.can_lend(&ask.wants)
+            || !self.may_try(&ask.wants)
+        {
             return self.tell(id.home, id, LoanNote::NotHere);
         }
         let (mut bytes, mut large) = (0, Vec::new());
@@ -139,13 +143,17 @@ impl Primary<'_> {
         if lender.lending.is_empty() && !loans.locks().keys().any(stays) {
             return BTreeSet::new();
         }
-        if wants.is_all() {
-            return loans
-                .locks()
-                .keys()
-                .chain(lender.lending.keys())
-                .copied()
-                .filter(stays)
+        if wants.is_all() || wants.keys.len() > MANY_KEYS {
+            let locked = loans.locks().iter().map(|(id, lock)| (id, &lock.wants));
+            let all = locked.chain(lender.lending.iter().map(|(id, wants)| (id, &**wants)));
+            let meets = |other: &Wants| {
+                wants.is_all()
+                    || other.is_all()
+                    || other.keys.keys().any(|name| wants.keys.contains_key(name))
+            };
+            return all
+                .filter(|(id, other)| stays(id) && meets(other))
+                .map(|(id, _)| *id)
                 .collect();
         }
         let locks = wants
@@ -189,8 +197,9 @@ impl Primary<'_> {
             .iter()
             .flat_map(|wants| wants.keys.keys())
         {
-            lender.lending_keys.remove(name);
+            lender.lending_keys.swap_remove(name);
         }
+        shrink(&mut lender.lending_keys);
         if self.keyspace.loans().locks().contains_key(&id) {
             self.shared.counters.loans += 1;
             self.offer(id);

@@ -18,6 +18,8 @@ use kvorum_kv::loans::{LoanId, Name, Wants};
 use super::primary::Primary;
 use crate::format::loans::Age;
 
+use crate::limits::MANY_KEYS;
+
 /// Keys that older requests wait for.
 #[derive(Debug, Default)]
 pub(super) struct Reserved {
@@ -27,14 +29,18 @@ pub(super) struct Reserved {
 
 impl Reserved {
     pub(super) fn add(&mut self, wants: &Wants) {
-        self.is_all |= wants.is_all();
-        self.keys.extend(wants.keys.keys().cloned());
+        match wants.is_all() || wants.keys.len() > MANY_KEYS {
+            true => self.is_all = true,
+            false => self.keys.extend(wants.keys.keys().cloned()),
+        }
     }
 
     pub(super) fn meets(&self, wants: &Wants) -> bool {
         self.is_all
             || !self.keys.is_empty()
-                && (wants.is_all() || wants.keys.keys().any(|name| self.keys.contains(name)))
+                && (wants.is_all()
+                    || wants.keys.len() > MANY_KEYS
+                    || wants.keys.keys().any(|name| self.keys.contains(name)))
     }
 }
 

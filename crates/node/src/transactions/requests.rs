@@ -26,7 +26,7 @@ use super::queue::Reserved;
 use crate::backend::cluster_commands::redirect;
 use crate::format::loans::{Age, LoanStep, put_step};
 use crate::group::batch::BatchNumber;
-use crate::limits::{LOAN_LOOK_TICKS, WAITING_REQUESTS_MAX};
+use crate::limits::{LOAN_LOOK_TICKS, MANY_KEYS, WAITING_REQUESTS_MAX};
 
 /// After so many runs that found new keys a request guards its keys, gets a fixed time and chance, and keeps
 /// all younger scripts back.
@@ -358,7 +358,9 @@ impl Primary<'_> {
                 .for_each(|id| self.work.home.need(*id, age));
         }
         if request.findings + u32::from(request.is_burst) >= FINDINGS_TO_GUARD {
-            guarded.keys.extend(request.wants.keys.keys().cloned());
+            guarded
+                .keys
+                .extend(request.wants.keys.keys().take(MANY_KEYS).cloned());
             guarded.is_all |= request.findings >= FINDINGS_TO_EXCLUDE;
         }
         let request = &requests.all[&age];
@@ -430,16 +432,12 @@ impl Primary<'_> {
 
     /// The loans that a request needs: those that there are, and a new one at each lender for the rest.
     fn loans_for(&mut self, request: &Request, age: Age) -> Result<Vec<LoanId>, Obstacle> {
-        let (
-            Wants {
-                keys, questions, ..
-            },
-            mut loans,
-        ) = match &request.planned {
+        let (wanted, mut loans) = match &request.planned {
             Some(planned) => (&planned.wants, planned.trials.clone()),
             None => (&request.wants, Vec::new()),
         };
-        let mut missing = BTreeMap::<GroupId, Wants>::new();
+        let (keys, questions) = (&wanted.keys, &wanted.questions);
+        let mut missing = BTreeMap::<GroupId, Vec<_>>::new();
         for (name, needs_value) in keys {
             if self.keyspace.serves(name) {
                 continue;
@@ -463,7 +461,7 @@ impl Primary<'_> {
                     let wants = missing
                         .entry(self.owner_of(name).ok_or(Obstacle::Move)?)
                         .or_default();
-                    wants.keys.insert(name.clone(), *needs_value);
+                    wants.push((name.clone(), *needs_value));
                 }
             }
         }
@@ -481,8 +479,12 @@ impl Primary<'_> {
         if let Some(lender) = missing.keys().find(|lender| !self.is_reachable(**lender)) {
             return Err(Obstacle::Lender(*lender));
         }
-        for (lender, mut wants) in missing {
-            wants.questions.clone_from(questions);
+        for (lender, keys) in missing {
+            let wants = Wants {
+                keys: keys.into_iter().collect(),
+                questions: questions.clone(),
+                ..Wants::default()
+            };
             let is_too_large = wants.bytes() > self.step_bytes_max();
             let knows_sizes = request
                 .large

@@ -174,3 +174,38 @@ fn everybody_is_answered_once() {
     bench.tick(1);
     assert_eq!(replies(&mut bench), [format!(":{COMMANDS}")]);
 }
+
+/// It takes four times the deadline of a request.
+#[test]
+fn a_long_step_costs_no_election_and_no_error() {
+    let mut bench = Bench::new();
+    bench.make(3);
+    let primary = primary(&mut bench);
+    let term = group(&bench, primary).term;
+    bench.trace.clear();
+    bench.held_steps = Some(Vec::new());
+    bench.send(
+        "c",
+        primary,
+        &["EVAL redis.call('INCR','n')return#('x'):rep(3e7) 1 n".to_owned()],
+    );
+    bench.tick(20);
+    bench.send("d", primary, &["GET n".to_owned()]);
+    bench.send("c", primary, &["INCR n".to_owned()]);
+    bench.tick(2000);
+    assert!(replies(&mut bench).is_empty());
+    let held = bench.held_steps.take().expect("set above");
+    assert_eq!(held.len(), 3);
+    for (id, mut step) in held {
+        step.run();
+        bench.event(id, Event::LongStepEnded(step));
+    }
+    come_together(&mut bench);
+    assert!(!bench.trace.contains("CLUSTERDOWN"), "{}", bench.trace);
+    let replies = replies(&mut bench);
+    assert!(
+        replies[0] == ":30000000" && replies.contains(&":2".to_owned()),
+        "{replies:?}"
+    );
+    assert_eq!(group(&bench, primary).term, term);
+}

@@ -73,6 +73,8 @@ pub(crate) struct Bench {
     /// The most logical bytes of each node.
     pub(crate) memory: Option<u64>,
     pub(crate) turn_units: u64,
+    /// While present, long steps wait here.
+    pub(crate) held_steps: Option<Vec<(NodeId, Box<kvorum_node::LongStep>)>>,
     /// A turn that leaves work for the next one has to wait for it until something happens.
     pub(crate) is_patient: bool,
     /// A second shard has this slot.
@@ -181,6 +183,7 @@ impl Bench {
             cache: 1 << 20,
             preferred: None,
             memory: None,
+            held_steps: None,
             turn_units: kvorum_node::limits::TURN_UNITS,
             is_patient: false,
             second_shard: None,
@@ -304,6 +307,9 @@ impl Bench {
                 Effect::Front(front::Effect::Close(conn)) => {
                     let name = client_name(host, conn);
                     let _ = writeln!(self.trace, "{name}: closed");
+                }
+                Effect::RunLongStep(step) if let Some(held) = &mut self.held_steps => {
+                    held.push((id, step));
                 }
                 Effect::RunLongStep(mut step) => {
                     step.run();

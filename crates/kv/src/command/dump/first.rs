@@ -45,7 +45,7 @@ pub(super) fn dumped(keyspace: &Keyspace, value: ValueRef<'_>) -> Option<Vec<u8>
         payload_of(value.type_number() as u8, bytes)
     };
     match value {
-        ValueRef::String(text) => Some(sealed(text.as_bytes())),
+        ValueRef::String(text) => Some(sealed(text.flat()?)),
         ValueRef::Collection(collection) => {
             let len = collection.len().min(COMBINED_ELEMENTS_MAX);
             keyspace.meter().on_places(len);

@@ -46,7 +46,7 @@ pub(in crate::command) fn visit<E>(
     each: Visit<'_, E>,
 ) -> Result<(), E> {
     let collection = match value {
-        ValueRef::String(text) => return each(Part::Text(text.as_bytes())),
+        ValueRef::String(text) => return each(Part::Text(&text.whole())),
         ValueRef::Collection(collection) => collection,
     };
     if collection.kind() == Kind::Stream {

@@ -14,7 +14,7 @@
 use kvorum_base::name::{name_of, parts_of};
 use kvorum_base::{Bug, Slot, SlotSet};
 use kvorum_keyspace::ranges::{Bounds, Place};
-use kvorum_keyspace::{Keyspace, Position, StoredKey, Text, ValueRef};
+use kvorum_keyspace::{Keyspace, Position, StoredKey, ValueRef};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, ArgsBuf, Replies};
 
@@ -222,8 +222,7 @@ pub(super) fn part(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_
         replies.bulk(key);
         match value {
             _ if !query.has_values => {}
-            ValueRef::String(Text::Inline(bytes)) => replies.bulk(bytes),
-            ValueRef::String(Text::Counted(bytes)) => replies.bulk_shared(bytes),
+            ValueRef::String(text) => crate::command::strings::reply_text(Some(text), replies),
             ValueRef::Collection(_) => replies.null(),
         }
     }

@@ -4,6 +4,7 @@
 //! Redis loads: no member comes twice, and no group of a stream is ahead of the stream.
 
 use kvorum_rdb::{Counters, Id, Part};
+use kvorum_resp::answer::Elements;
 
 use super::fields;
 use super::kind::{Kind, words_of};
@@ -26,7 +27,7 @@ pub(super) fn is_replaced(error: &str) -> bool {
         .any(|text| error.starts_with(text))
 }
 
-/// Reads a collection of about so many `bytes`. Tells whether a client changed it meanwhile.
+/// Reads a large value of about so many `bytes`. Tells whether a client changed it meanwhile.
 pub(super) fn read(
     store: &mut impl Store,
     (key, kind): (&[u8], kvorum_rdb::Kind),
@@ -41,6 +42,7 @@ pub(super) fn read(
     };
     reading.version = reading.ask(&[b"KVORUM.VERSIONS", key])?;
     match Kind::of_file(kind) {
+        Some(Kind::String) => visit(Part::Text(&reading.string()?))?,
         Some(kind) => reading.collection(kind, visit)?,
         None => reading.stream(visit)?,
     }
@@ -79,6 +81,19 @@ struct Reading<'a, S> {
 impl<S: Store> Reading<'_, S> {
     fn ask(&mut self, words: &[&[u8]]) -> Result<Vec<u8>, String> {
         self.store.ask(Request::new(self.key, words))
+    }
+
+    fn string(&mut self) -> Result<Vec<u8>, String> {
+        let mut text = Vec::new();
+        loop {
+            let [first, last] =
+                [text.len(), text.len() + PART_BYTES as usize - 1].map(|end| end.to_string());
+            let reply = self.ask(&[b"GETRANGE", self.key, first.as_bytes(), last.as_bytes()])?;
+            match Elements::new(&reply).text().ok_or(NO_REPLY)? {
+                [] => return Ok(text),
+                piece => text.extend_from_slice(piece),
+            }
+        }
     }
 
     fn has_changed(&mut self) -> Result<bool, String> {

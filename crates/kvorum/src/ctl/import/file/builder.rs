@@ -66,6 +66,11 @@ impl<'a> Builder<'a> {
     pub(super) fn put(&mut self, part: Part<'_>) -> Result<(), String> {
         let name = self.name;
         let command = match part {
+            Part::Text(text) if self.kind == Some(Kind::String) => {
+                return text
+                    .chunks(PART_BYTES as usize)
+                    .try_for_each(|piece| self.hold(&[piece]));
+            }
             Part::Text(text) => return self.hold(&[text]),
             Part::Field(field, value, end) => {
                 self.held_ends.push(end.map_or(NO_END, |end| end.max(0)));

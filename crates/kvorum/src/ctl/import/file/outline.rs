@@ -101,13 +101,14 @@ impl Outline {
     }
 
     fn count(&mut self, words: &[&[u8]], more: impl Hash) {
-        if is_too_long(words) {
+        let is_string = self.kind == Some(Kind::String);
+        if is_too_long(words) && !is_string {
             return self.add(Part::TooLarge);
         }
         self.parts += 1;
         self.bytes += words.iter().map(|word| word.len() as u64).sum::<u64>();
         self.digest = self.digest.wrapping_add(digest_of((words, more)));
-        let is_small = self.kind == Some(Kind::String) || self.bytes <= PART_BYTES;
+        let is_small = is_string && !is_too_long(words) || self.bytes <= PART_BYTES;
         match &mut self.words {
             Some(held) if is_small && held.len() < WORDS_MAX => {
                 held.extend(words.iter().map(|word| word.to_vec()));

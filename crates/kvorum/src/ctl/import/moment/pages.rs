@@ -4,7 +4,7 @@ use std::thread::sleep;
 use std::time::Instant;
 
 use kvorum_base::Reader;
-use kvorum_kv::page::{Head, is_at_part, read_head, read_part};
+use kvorum_kv::page::{Head, is_at_part, read_head, read_part, read_piece};
 use kvorum_rdb::Part;
 use kvorum_resp::answer::Elements;
 
@@ -71,6 +71,7 @@ impl<'a, 'r> Pages<'a, 'r> {
         &mut self,
         mut take: impl FnMut(Part<'_>) -> Result<(), String>,
     ) -> Result<(), String> {
+        let mut begun = Vec::new();
         loop {
             while self.taken == self.page.len() && !self.runs.is_empty() {
                 self.turn()?;
@@ -79,7 +80,17 @@ impl<'a, 'r> Pages<'a, 'r> {
             if !is_at_part(reader.rest()) {
                 return Ok(());
             }
-            read_part(&mut reader, &mut take).map_err(|_| NO_REPLY)??;
+            match read_piece(&mut reader) {
+                Some(piece) => begun.extend_from_slice(piece),
+                None => read_part(&mut reader, |part| match part {
+                    Part::Text(last) if !begun.is_empty() => {
+                        begun.extend_from_slice(last);
+                        take(Part::Text(&begun))
+                    }
+                    part => take(part),
+                })
+                .map_err(|_| NO_REPLY)??,
+            }
             self.taken += reader.position();
         }
     }

@@ -1,0 +1,157 @@
+//! A string that is longer than one request can bring: mostly a bitmap.
+//!
+//! It lies in chunks that views share, so a write copies one chunk and a move sends only those that have
+//! changed. Chunks of zeros take no memory and are never sent.
+
+use bytes::{Bytes, BytesMut};
+
+use crate::hash::{self, BLOCK_BYTES};
+use crate::limits::CHUNK_BYTES;
+
+static ZEROS: [u8; CHUNK_BYTES] = [0; CHUNK_BYTES];
+
+/// Invariant: all chunks have [`CHUNK_BYTES`], with zeros behind `len`, and the last one has a byte before
+/// it.
+#[derive(Clone, Default, Debug)]
+pub struct Chunks {
+    /// `None` stands for zeros.
+    chunks: Vec<Option<Bytes>>,
+    len: usize,
+    /// As [`hash::value`] of the whole.
+    hash: u64,
+}
+
+impl Chunks {
+    /// These bytes behind so many zeros.
+    #[must_use]
+    pub fn of(offset: usize, bytes: &[u8]) -> Self {
+        let mut chunks = Self::default();
+        chunks.write(offset, bytes);
+        chunks
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.len
+    }
+
+    pub(crate) fn hash(&self) -> u64 {
+        self.hash
+    }
+
+    /// The bytes from here to the end of their chunk.
+    pub(crate) fn piece_at(&self, offset: usize) -> &[u8] {
+        if offset >= self.len {
+            return &[];
+        }
+        let rest = &self.chunks[offset / CHUNK_BYTES]
+            .as_deref()
+            .unwrap_or(&ZEROS)[offset % CHUNK_BYTES..];
+        &rest[..rest.len().min(self.len - offset)]
+    }
+
+    /// All of it, without a copy.
+    pub fn pieces(&self) -> impl Iterator<Item = Bytes> {
+        self.chunks.iter().enumerate().map(|(number, chunk)| {
+            let len = CHUNK_BYTES.min(self.len - number * CHUNK_BYTES);
+            chunk
+                .as_ref()
+                .map_or(Bytes::from_static(&ZEROS[..len]), |chunk| {
+                    chunk.slice(..len)
+                })
+        })
+    }
+
+    /// The offsets of the chunks that make this string of one that is no longer, the last one first. That one
+    /// is always among them, since it tells the length.
+    pub(crate) fn changed_since(&self, old: &Self) -> Vec<usize> {
+        let address = |of: &Self, number: usize| Some(of.chunks.get(number)?.as_ref()?.as_ptr());
+        let differs = |number: &usize| {
+            number + 1 == self.chunks.len() || address(self, *number) != address(old, *number)
+        };
+        (0..self.chunks.len())
+            .rev()
+            .filter(differs)
+            .map(|number| number * CHUNK_BYTES)
+            .collect()
+    }
+
+    /// Writes bytes, and fills a gap before them with zeros.
+    pub(crate) fn write(&mut self, mut offset: usize, mut bytes: &[u8]) {
+        let (from, end) = (offset.min(self.len), offset + bytes.len());
+        let before = self.hash_between(from, end);
+        self.len = self.len.max(end);
+        self.chunks.resize(self.len.div_ceil(CHUNK_BYTES), None);
+        while !bytes.is_empty() {
+            let within = offset % CHUNK_BYTES;
+            let (piece, rest) = bytes.split_at(bytes.len().min(CHUNK_BYTES - within));
+            if !self.piece_at(offset).starts_with(piece) {
+                let place = &mut self.chunks[offset / CHUNK_BYTES];
+                let mut chunk = place
+                    .take()
+                    .map_or_else(|| BytesMut::zeroed(CHUNK_BYTES), BytesMut::from);
+                chunk[within..][..piece.len()].copy_from_slice(piece);
+                *place = Some(chunk.freeze());
+            }
+            (offset, bytes) = (offset + piece.len(), rest);
+        }
+        self.hash = self
+            .hash
+            .wrapping_sub(before)
+            .wrapping_add(self.hash_between(from, end));
+    }
+
+    /// The share in the hash of the blocks that these bytes lie in.
+    fn hash_between(&self, from: usize, end: usize) -> u64 {
+        let mut of_zeros = None;
+        let shares = (from / BLOCK_BYTES..end.min(self.len).div_ceil(BLOCK_BYTES)).map(|number| {
+            let piece = self.piece_at(number * BLOCK_BYTES);
+            let block = &piece[..piece.len().min(BLOCK_BYTES)];
+            hash::share_of_block(
+                number,
+                match self.chunks[number * BLOCK_BYTES / CHUNK_BYTES] {
+                    None if block.len() == BLOCK_BYTES => {
+                        *of_zeros.get_or_insert_with(|| hash::bytes(block))
+                    }
+                    _ => hash::bytes(block),
+                },
+            )
+        });
+        shares.fold(0, u64::wrapping_add)
+    }
+}
+
+impl PartialEq for Chunks {
+    fn eq(&self, other: &Self) -> bool {
+        self.hash == other.hash && self.pieces().eq(other.pieces())
+    }
+}
+
+impl Eq for Chunks {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn it_is_the_flat_string_and_its_changes_make_it_again() {
+        let mut prng = kvorum_base::Prng::new(1);
+        let (mut chunks, mut flat, mut copy) = (Chunks::default(), Vec::new(), Chunks::default());
+        for round in 1..60 {
+            let offset =
+                prng.index(round * 3) * BLOCK_BYTES + prng.index(2) * prng.index(BLOCK_BYTES);
+            let piece = vec![prng.below(3) as u8; [1, BLOCK_BYTES, 70_000][prng.index(3)]];
+            let old = chunks.clone();
+            chunks.write(offset, &piece);
+            flat.resize(flat.len().max(offset + piece.len()), 0);
+            flat[offset..][..piece.len()].copy_from_slice(&piece);
+            assert!(chunks.pieces().collect::<Vec<_>>().concat() == flat);
+            assert_eq!(chunks.hash(), hash::value(&flat));
+            let changed = chunks.changed_since(&old);
+            assert!(changed.len() <= 4, "{changed:?}");
+            changed
+                .into_iter()
+                .for_each(|offset| copy.write(offset, chunks.piece_at(offset)));
+            assert!(copy == chunks);
+        }
+    }
+}

@@ -1,0 +1,282 @@
+//! A guarded step leaves all of its changes, events and messages, or none. Where it is handed over makes no
+//! difference.
+
+use kvorum_base::{Prng, UnixMillis};
+use kvorum_kv::catalog::{RequestLimits, Rows};
+use kvorum_kv::{
+    Command, KeyEvent, Keyspace, Limit, Pace, Part, TakenBack, Terms, Transaction, find, resolve,
+};
+use kvorum_resp::{ArgsBuf, Replies};
+
+use crate::bursts::words;
+use crate::support::{Requests, keyspace_at, keyspace_of_level, request, run};
+
+fn set_limits(keyspace: &mut Keyspace, limits: &[(&str, u64)]) {
+    let rows = limits
+        .iter()
+        .map(|(name, value)| (format!("s{name}").into(), value.to_string().into()));
+    assert!(keyspace.revise_catalog(&rows.collect::<Rows>()));
+}
+
+fn logged(request: &ArgsBuf) -> Vec<u8> {
+    let mut logged = Vec::new();
+    resolve(
+        find(request.as_args()).expect("a command"),
+        request.as_args(),
+        &mut logged,
+    )
+    .expect("resolved");
+    logged
+}
+
+/// Runs a request as a node does: again, if it turns out long.
+fn guarded(keyspace: &mut Keyspace, request: &ArgsBuf, pace: Pace) -> Result<String, Limit> {
+    let (mut reply, terms) = (
+        Vec::new(),
+        Terms {
+            reach: None,
+            pace: Some(pace),
+            is_awaited: true,
+        },
+    );
+    match keyspace.step(terms, None, |keyspace| {
+        kvorum_kv::apply(
+            keyspace,
+            &logged(request),
+            &mut Replies::draft(&mut reply, usize::MAX),
+        )
+    }) {
+        Ok(()) => Ok(String::from_utf8_lossy(&reply).into_owned()),
+        Err(TakenBack::Long) => guarded(keyspace, request, Pace::Long),
+        Err(TakenBack::Limit(limit)) => Err(limit),
+        Err(other) => panic!("{other:?}"),
+    }
+}
+
+fn multi(commands: &[ArgsBuf]) -> ArgsBuf {
+    let parts = commands
+        .iter()
+        .map(|words| Part::Command(words.as_args()))
+        .collect();
+    Transaction {
+        versions: Vec::new(),
+        parts,
+    }
+    .words()
+}
+
+fn eval(script: &str) -> ArgsBuf {
+    ["EVAL", script, "0"].into_iter().collect()
+}
+
+/// What can be seen of the last step.
+fn traces(keyspace: &mut Keyspace) -> (u64, Vec<KeyEvent>, String) {
+    (
+        keyspace.state_hash(),
+        keyspace.take_events(),
+        format!("{:?}", keyspace.take_aftermath()),
+    )
+}
+
+/// Lua that takes time, memory and chance, and sends a message.
+fn draw_burden(prng: &mut Prng) -> String {
+    format!(
+        "pcall(function() for i = 1, {} do end local s = ('x'):rep({}) end) \
+         redis.call('PUBLISH', 'news', math.random(99)) redis.call('SET', 'drawn', math.random(99)) ",
+        prng.below(20_000),
+        prng.below(40_000)
+    )
+}
+
+fn draw_step(prng: &mut Prng, requests: &mut Requests) -> ArgsBuf {
+    let (mut commands, mut script) = (Vec::new(), String::new());
+    for _ in 0..=prng.below(8) {
+        let command = match prng.below(30) {
+            0 => words(&format!("SETBIT far {} 1", (1 << 31) + prng.below(9))),
+            1 => words("DEL far"),
+            _ => requests.draw_any(prng),
+        };
+        let burden = draw_burden(prng);
+        if !command.as_args().get(0).starts_with(b"KVORUM") {
+            let quoted: Vec<_> = command
+                .as_args()
+                .iter()
+                .map(|word| format!("'{}'", word.escape_ascii()))
+                .collect();
+            script += &format!("redis.pcall(unpack({{{}}})) {burden}", quoted.join(","));
+            commands.push(command);
+        }
+        commands.push(eval(&burden));
+    }
+    if prng.chance(1, 2) {
+        multi(&commands)
+    } else {
+        eval(&script)
+    }
+}
+
+#[test]
+fn random_steps_at_random_limits_leave_all_or_nothing() {
+    let mut endings = std::collections::BTreeSet::new();
+    for seed in 0..6 {
+        let (prng, mut requests) = (&mut Prng::new(seed), Requests::new(12));
+        // Two replicas, and a keyspace that runs only the steps that count, without a guard.
+        let mut all = [(); 3].map(|()| keyspace_at(1000));
+        for clock in (1010..2000).step_by(10).map(UnixMillis) {
+            let limits = [
+                (RequestLimits::WORK, prng.range(1, 4)),
+                (RequestLimits::REPLY, prng.range(50, 2000)),
+                (RequestLimits::SCRIPT_MEMORY, prng.range(20_000, 400_000)),
+            ];
+            let ceiling = prng
+                .chance(1, 2)
+                .then(|| all[0].logical_bytes() + prng.below(3) * 50);
+            for keyspace in &mut all {
+                keyspace.note_events(true);
+                keyspace.advance_clock(clock);
+                keyspace.remove_expired(1);
+                keyspace.set_ceiling(ceiling);
+                set_limits(keyspace, &limits);
+                traces(keyspace);
+            }
+            let (step, [one, other, free]) = (draw_step(prng, &mut requests), &mut all);
+            let ending = guarded(one, &step, Pace::Long);
+            assert_eq!(
+                guarded(other, &step, Pace::Inline(1 << prng.below(23))),
+                ending,
+                "seed {seed}"
+            );
+            if let Ok(reply) = &ending {
+                let unguarded = Terms {
+                    reach: None,
+                    pace: None,
+                    is_awaited: true,
+                };
+                free.step(unguarded, None, |free| {
+                    assert_eq!(String::from_utf8_lossy(&request(free, &step)), *reply);
+                })
+                .expect("run");
+            }
+            let expected = traces(free);
+            assert_eq!(
+                [traces(one), traces(other)],
+                [expected.clone(), expected],
+                "seed {seed}: {ending:?}"
+            );
+            endings.insert(format!("{:?}", ending.err()));
+        }
+        all.iter().for_each(Keyspace::check);
+    }
+    assert_eq!(
+        Vec::from_iter(endings),
+        [
+            "None",
+            "Some(Memory)",
+            "Some(Reply)",
+            "Some(ScriptMemory)",
+            "Some(Work)"
+        ]
+    );
+}
+
+#[test]
+fn memory_is_checked_at_the_start_or_at_the_first_write() {
+    let transfer = multi(&["DECRBY from 10", "SETRANGE filler 9999 x", "INCRBY to 10"].map(words));
+    let script = eval(
+        "redis.call('DECRBY','from',10) redis.call('SETRANGE','filler',9999,'x') redis.call('INCRBY','to',10)",
+    );
+    for (step, level, ceiling, keys) in [
+        (&transfer, 3, 500, 3),
+        (&script, 3, 500, 3),
+        (&transfer, 3, 0, 0),
+        (&script, 3, 0, 0),
+        (&transfer, 2, 500, 2),
+        (&script, 2, 500, 2),
+        (
+            &eval("redis.call('DEL', 'a') redis.call('SET', 'b', 1)"),
+            3,
+            0,
+            1,
+        ),
+        (
+            &eval("redis.pcall('SET', 'a', 1) redis.call('SET', 'b', 1)"),
+            3,
+            0,
+            0,
+        ),
+    ] {
+        let mut keyspace = keyspace_of_level(level, 1000);
+        keyspace.set_ceiling(Some(ceiling));
+        request(&mut keyspace, step);
+        assert_eq!(
+            keyspace.len(),
+            keys,
+            "level {level}, ceiling {ceiling}: {step:?}"
+        );
+        assert!(run(&mut keyspace, "SET later 1").starts_with("-OOM"));
+    }
+}
+
+#[test]
+fn a_scripts_own_error_keeps_its_writes_and_a_limit_does_not() {
+    for (rest, is_kept) in [
+        ("error('mine')", true),
+        ("redis.call('LPUSH', 'a', 1)", true),
+        (
+            "while true do pcall(function() while true do end end) end",
+            false,
+        ),
+        ("redis.pcall('SET', ('k'):rep(70000), 1)", false),
+        (
+            "redis.call('SADD', 's', 1) redis.pcall('SRANDMEMBER', 's', -1e12)",
+            false,
+        ),
+        (
+            "local t = {} for i = 1, 40 do t = {t, t} end return t",
+            false,
+        ),
+    ] {
+        let mut keyspace = keyspace_at(1000);
+        set_limits(&mut keyspace, &[(RequestLimits::WORK, 5)]);
+        let ending = guarded(
+            &mut keyspace,
+            &eval(&format!("redis.call('SET', 'a', 1) {rest}")),
+            Pace::Inline(9999),
+        );
+        assert_eq!(
+            (ending.is_ok(), keyspace.len()),
+            (is_kept, is_kept.into()),
+            "{rest}: {ending:?}"
+        );
+    }
+}
+
+#[test]
+fn only_what_may_be_large_has_a_guard_and_only_at_level_3() {
+    for level in 1..=3 {
+        let mut keyspace = keyspace_of_level(level, 1000);
+        run(&mut keyspace, "SETRANGE long 2000000 x");
+        run(&mut keyspace, "SADD few 1 2");
+        for (request, is_large) in [
+            (words("SET long 1"), false),
+            (words("SUNIONSTORE other few few"), false),
+            (
+                multi(&["INCR a", "SMEMBERS few", "DEL long"].map(words)),
+                false,
+            ),
+            (words("BITOP NOT other long"), true),
+            (words("SETBIT other 99999999 1"), true),
+            (multi(&["INCR a", "GET long"].map(words)), true),
+            (multi(&vec![words("INCR a"); 9000]), true),
+            (eval("return 1"), true),
+        ] {
+            let pace = Command::decode(&logged(&request)).pace(&keyspace, 7);
+            assert_eq!(
+                pace,
+                (is_large && level == 3).then_some(Pace::Inline(7)),
+                "{:?}",
+                request.as_args().part(0, 3)
+            );
+        }
+    }
+}
