@@ -174,7 +174,10 @@ pub(crate) const REMOVAL_PARTS: usize = 256;
 /// Units of work that count as a millisecond.
 pub const UNITS_PER_MS: u64 = 1_000_000;
 
-/// The work of a burst or a trial. Beyond it the commands run one by one, or where the values are.
+/// The work of a transaction's trial. Beyond it the value travels.
+pub(crate) const TRIAL_UNITS_MAX: u64 = 200 * UNITS_PER_MS;
+
+/// The work of a burst. Beyond it the commands run one by one.
 pub(crate) const BRIEF_UNITS_MAX: u64 = 60 * UNITS_PER_MS;
 
 /// Bytes of a reply that a guarded step makes on the event loop. With more it is handed over.

@@ -362,3 +362,6 @@ pub(crate) const MANY_KEYS: usize = 20_000;
 /// While deadlines pause, a node may be silent for so many more election timeouts. To read, plan or answer
 /// a request of a million commands takes the event loop a second or two.
 pub(crate) const GRACE_ELECTIONS: u64 = 4;
+
+/// A state that was away at so many ticks in a row stays for the next one, before another long step.
+pub(crate) const AWAY_TICKS_MAX: u64 = 10;

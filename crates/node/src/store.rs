@@ -296,7 +296,7 @@ impl Store {
             .full_since_tick
             .is_some_and(|since| now - since >= u64::from(self.shared.config.election_ticks_max));
         for group in &mut self.groups {
-            group.set_disk_fit(!self.stalled && !long_full);
+            group.candidacy.set_disk_fit(!self.stalled && !long_full);
         }
     }
 
@@ -322,7 +322,7 @@ impl Store {
         };
         let fit = self.skewed_seconds < SKEWED_SECONDS_MIN;
         for group in &mut self.groups {
-            group.set_clock_fit(fit);
+            group.candidacy.set_clock_fit(fit);
         }
         if !fit {
             let text = format!(

@@ -46,8 +46,9 @@ impl Keyspace {
         }
         let bytes_max = self.memory.ceiling().max(self.logical_bytes());
         self.step.room_for_trial = bytes_max - self.logical_bytes();
+        let pace = super::trial_of_burst(trial).map_or(Pace::Trial, |_| Pace::Brief);
         self.begin_undo();
-        self.begin_guard(self.follows(Rule::WholeSteps).then_some(Pace::Brief));
+        self.begin_guard(self.follows(Rule::WholeSteps).then_some(pace));
         let replies = self.run_trial((id, self.clock), trial, run);
         let counts = self.end_guard().is_none() && self.logical_bytes() <= bytes_max;
         self.end_undo(true);

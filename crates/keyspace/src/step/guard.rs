@@ -11,15 +11,18 @@ use std::cell::{Cell, RefCell};
 use crate::catalog::RequestLimits;
 use crate::keyspace::Keyspace;
 use crate::limits::{
-    BRIEF_UNITS_MAX, FINDING_UNITS_MIN, INLINE_REPLY_BYTES_MAX, UNITS_PER_MS, overdraft_of,
+    BRIEF_UNITS_MAX, FINDING_UNITS_MIN, INLINE_REPLY_BYTES_MAX, TRIAL_UNITS_MAX, UNITS_PER_MS,
+    overdraft_of,
 };
 use crate::step::TakenBack;
 
 /// How long a guarded step may take.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Pace {
-    /// A moment, the same on every replica: a burst or a trial, whose commands can run in another way.
+    /// A moment, the same on every replica: a burst, whose commands can run one by one.
     Brief,
+    /// Somewhat more: the trial of a transaction on a large value, which must travel otherwise.
+    Trial,
     /// On the event loop, with patience for so many units.
     Inline(u64),
     /// Up to the limits.
@@ -95,6 +98,7 @@ impl Keyspace {
         let units = self.catalog.limits().work_ms.saturating_mul(UNITS_PER_MS);
         let (units, patience) = match pace {
             Pace::Brief => (units.min(BRIEF_UNITS_MAX), u64::MAX),
+            Pace::Trial => (units.min(TRIAL_UNITS_MAX), u64::MAX),
             Pace::Inline(patience) => (units, patience),
             Pace::Long => (units, u64::MAX),
         };
@@ -182,11 +186,11 @@ impl Keyspace {
     }
 
     /// Whether a command may do so much work at once. Without a guard it may only if that `is_small`. So it
-    /// is at [`Pace::Brief`], since the second run of a trial has no guard.
+    /// is in bursts and trials, since the second run of a trial has no guard.
     pub fn permits(&self, is_small: bool, units: u64) -> bool {
         match self.step.guard.pace.get() {
             None => is_small,
-            Some(Pace::Brief) if !is_small => self.affords(u64::MAX),
+            Some(Pace::Brief | Pace::Trial) if !is_small => self.affords(u64::MAX),
             Some(_) => self.affords(units),
         }
     }
@@ -210,7 +214,7 @@ impl Keyspace {
         let most = self.catalog.limits().reply_bytes;
         self.step.guard.pace.get().map(|pace| match pace {
             Pace::Brief | Pace::Inline(_) => most.min(INLINE_REPLY_BYTES_MAX) as usize,
-            Pace::Long => most as usize,
+            Pace::Trial | Pace::Long => most as usize,
         })
     }
 

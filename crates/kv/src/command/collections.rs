@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 
-use kvorum_base::{Prng, UnixMillis};
+use kvorum_base::Prng;
 use kvorum_keyspace::collection::order::hash_in;
 use kvorum_keyspace::collection::{
     CollectionRef, Element, Finder, HASH_BYTES, Kind, SMALL_ELEMENTS_MAX, score,
@@ -298,8 +298,7 @@ pub(super) fn scan(keyspace: &Keyspace, args: Args<'_>, kind: Kind, replies: &mu
             keyspace
                 .meter()
                 .on_elements(looked_at.min(collection.len()));
-            let clock = keyspace.expiry_clock();
-            walk((collection, clock), is_listed, cursor, &options, replies);
+            walk((keyspace, collection), is_listed, cursor, &options, replies);
         }
         Err(refusal) => refusal.reply(replies),
     }
@@ -349,7 +348,7 @@ impl<'a> Options<'a> {
 }
 
 fn walk(
-    (collection, clock): (CollectionRef<'_>, UnixMillis),
+    (keyspace, collection): (&Keyspace, CollectionRef<'_>),
     is_listed: bool,
     cursor: u64,
     options: &Options<'_>,
@@ -394,14 +393,14 @@ fn walk(
             member_of(element)
         };
         let is_match = match options.pattern {
-            _ if element.has_ended(clock) => Some(false),
+            _ if element.has_ended(keyspace.expiry_clock()) => Some(false),
             Some(pattern) => glob::matches_within(pattern, member, &mut steps),
             None => Some(true),
         };
         match is_match {
             Some(true) => found.push((member, element)),
             Some(false) => {}
-            None => return SLOW_PATTERN.reply(replies),
+            None => return SLOW_PATTERN.stopping(keyspace).reply(replies),
         }
     }
     replies.array(2);

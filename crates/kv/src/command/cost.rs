@@ -103,7 +103,9 @@ fn weight_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, is_queued: bool) 
         Keys::Transaction => {
             transaction::each_logged(args, |spec, args| {
                 sum = sum.saturating_add(weight_of(keyspace, spec, args, true));
-                count += u64::from(cost_of(spec, args) != Cost::Nothing);
+                if cost_of(spec, args) != Cost::Nothing {
+                    count += keys_of_applied(spec, args).count() as u64;
+                }
             });
             // A command may meet all that those before it have written or copied.
             sum.saturating_add(args.payload_bytes() as u64)

@@ -203,20 +203,19 @@ const SPLIT: &str = "Atomic over any keys, up to 32 MiB of arguments and 16 MiB 
      command is split by slot, and so is every command during an upgrade from 0.1.0. \
      If a part fails, the reply is `-UNKNOWN` and names the keys.";
 const IN_STEPS: &str = "On a long string the command runs in steps beside other commands, and answers \
-     for the moment when it began. In `MULTI` or a session it is refused if it needs \
-     more than one step.";
+     for the moment when it began.";
 
 /// Commands that are here and differ from Redis, and how.
 pub const DIFFERENT: &[(&[&str], &str)] = &[
     (&["del", "unlink", "exists", "touch", "mget", "mset"], SPLIT),
     (
         &["rename", "renamenx", "copy"],
-        "Between shards the value travels; see the limits in [Transactions](transactions.md#limits).",
+        "Between shards the value travels; see [Limits](limits.md).",
     ),
     (&["bitcount", "bitpos"], IN_STEPS),
     (
         &["set", "append", "setrange"],
-        "A value has at most 32 MiB.",
+        "One write has at most 32 MiB, and a string grows to 512 MiB.",
     ),
     (
         &["hgetall", "hkeys", "hvals", "hscan", "smembers", "sscan"],
@@ -261,17 +260,9 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
          answer, `HLEN` too.",
     ),
     (
-        &["xdelex", "xackdel"],
-        "With `DELREF` or `ACKED`, the ids times the stream's groups are at most 200000.",
-    ),
-    (
         &["lcs"],
         "On long strings the command runs in steps beside other commands, and is refused in `MULTI` or a \
          session.",
-    ),
-    (
-        &["bitop"],
-        "The strings together have at most 32 MiB: every replica does it in one step.",
     ),
     (
         &["incrbyfloat"],
@@ -310,9 +301,8 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     (
         &["sort", "sort_ro"],
         "For a cluster client a pattern of `BY` or `GET` has the sorted key's `{tag}` before its `*`. \
-         Texts are sorted by their bytes, and no number is hexadecimal. At most 2000000 elements and named \
-         keys, and 128 MiB of them. `SORT` goes through the log even if it keeps nothing; `SORT_RO` does \
-         not.",
+         Texts are sorted by their bytes, and no number is hexadecimal. `SORT` goes through the log even if \
+         it keeps nothing; `SORT_RO` does not.",
     ),
     (
         &["pfcount"],
@@ -355,10 +345,6 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
         &["xclaim", "xautoclaim"],
         "One request claims at most 32 MiB of entries; `COUNT` is at most 10000. Where memory is full a new \
          consumer is refused.",
-    ),
-    (
-        &["xgroup|delconsumer"],
-        "A consumer with more than 100000 pending entries is not taken away.",
     ),
     (
         &["xinfo|stream"],
@@ -438,8 +424,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
         &["multi", "exec", "watch"],
         "`WATCH` on a missing key can report a false conflict if another key in its slot is deleted. \
          Commands about all keys (`DBSIZE`, `KEYS`, `FLUSHDB`) lock all shards, and a cluster client \
-         cannot queue them. After a fifth of a second of work, the remaining commands get an error and do \
-         not run.",
+         cannot queue them. At [a limit](limits.md) nothing is written.",
     ),
     (
         &[
@@ -490,8 +475,8 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["eval", "eval_ro", "evalsha", "evalsha_ro"],
-        "Each replica runs the script, with the same result. A script is stopped after about a fifth of a \
-         second of work or 512 MiB, and its writes stay. It may use undeclared keys; a cluster client's \
+        "Each replica runs the script, with the same result. A script that passes \
+         [a limit](limits.md) writes nothing. It may use undeclared keys; a cluster client's \
          script only those of its shard. `TIME` is the clock of the log, whose microseconds only tell \
          scripts apart. `PUBLISH` and `WAIT` reply 0, blocking commands do not wait, and commands about \
          the node or the connection (`INFO`) are missing. An error that begins like a node's (`MOVED`, \

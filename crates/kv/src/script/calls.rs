@@ -443,7 +443,12 @@ fn words_of(keyspace: &Keyspace, arguments: &[Value], is_of_72: bool) -> Result<
         Value::Text(text) => text.len(),
         _ => 0,
     };
-    if arguments.iter().map(len).sum::<usize>() > VALUE_BYTES_MAX + KEY_BYTES_MAX {
+    if arguments.iter().map(len).sum::<usize>() > VALUE_BYTES_MAX + KEY_BYTES_MAX
+        || keyspace.is_guarded()
+            && arguments
+                .iter()
+                .any(|argument| len(argument) > VALUE_BYTES_MAX)
+    {
         return Err(Refusal::new("ERR the arguments are longer than 32 MiB")
             .stopping(keyspace)
             .into());

@@ -257,7 +257,10 @@ pub(crate) fn run(mut access: Access<'_>, asked: &Asked<'_>, replies: &mut Repli
     let (reply, spent) = execute(machine, (&kept.script, asked), limits, &mut calls);
     let (keyspace, by_commands) = (calls.keyspace(), calls.spent());
     // What commands did is counted already.
-    keyspace.meter().add(spent.saturating_sub(by_commands));
+    // What it asked for and was refused may be any number.
+    keyspace
+        .meter()
+        .add(spent.saturating_sub(by_commands).min(limits.units + 1));
     keyspace.end_script(interpreter);
     // Work first: whatever else stopped the script, a longer run may end otherwise.
     if keyspace.affords(0) {

@@ -25,9 +25,7 @@ commands with Redis 8 and Valkey 9.
 - **Errors** have Redis's texts. `TRYAGAIN`, `CLUSTERDOWN`, `MOVED`, `OOM` and `MISCONF` mean that the
   command did not happen. After [`-UNKNOWN`](retries.md) a write may have happened, and kvorum does not
   retry it.
-- **Limits.** A key has at most 64 KiB, a value 32 MiB, a request 64 MiB. The server reads a larger request
-  of up to 512 MiB, drops it and answers with an error. A command that would delay all others runs in steps,
-  or is refused with the reason. A transaction skips its remaining commands after a fifth of a second of work.
+- **Limits.** A key has at most 64 KiB, and one write 32 MiB. [Limits](limits.md) has all others.
 - **Overload.** A node that is behind with its writes holds further ones until it has room, so a pipeline
   keeps its order. If the shard makes no progress until the deadline, the reply is `CLUSTERDOWN`.
 - **Pipelines.** At ports 7151 and 7379, the commands of a connection [keep their order](pipelines.md) and

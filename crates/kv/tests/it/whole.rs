@@ -44,7 +44,7 @@ fn guarded(keyspace: &mut Keyspace, request: &ArgsBuf, pace: Pace) -> Result<Str
             keyspace,
             &logged(request),
             &mut Replies::draft(&mut reply, usize::MAX),
-        )
+        );
     }) {
         Ok(()) => Ok(String::from_utf8_lossy(&reply).into_owned()),
         Err(TakenBack::Long) => guarded(keyspace, request, Pace::Long),
@@ -183,7 +183,8 @@ fn random_steps_at_random_limits_leave_all_or_nothing() {
 fn memory_is_checked_at_the_start_or_at_the_first_write() {
     let transfer = multi(&["DECRBY from 10", "SETRANGE filler 9999 x", "INCRBY to 10"].map(words));
     let script = eval(
-        "redis.call('DECRBY','from',10) redis.call('SETRANGE','filler',9999,'x') redis.call('INCRBY','to',10)",
+        "redis.call('DECRBY','from',10) redis.call('SETRANGE','filler',9999,'x') \
+         redis.call('INCRBY','to',10)",
     );
     for (step, level, ceiling, keys) in [
         (&transfer, 3, 500, 3),
@@ -221,6 +222,7 @@ fn memory_is_checked_at_the_start_or_at_the_first_write() {
 fn a_scripts_own_error_keeps_its_writes_and_a_limit_does_not() {
     for (rest, is_kept) in [
         ("error('mine')", true),
+        ("return ('xxxxx'):rep(4e18)", false),
         ("redis.call('LPUSH', 'a', 1)", true),
         (
             "while true do pcall(function() while true do end end) end",
@@ -269,6 +271,16 @@ fn only_what_may_be_large_has_a_guard_and_only_at_level_3() {
             (multi(&["INCR a", "GET long"].map(words)), true),
             (multi(&vec![words("INCR a"); 9000]), true),
             (eval("return 1"), true),
+            (
+                multi(
+                    &[
+                        format!("SET a {}", "x".repeat(9999)),
+                        format!("BITOP OR b{}", " a".repeat(4000)),
+                    ]
+                    .map(|line| words(&line)),
+                ),
+                true,
+            ),
         ] {
             let pace = Command::decode(&logged(&request)).pace(&keyspace, 7);
             assert_eq!(

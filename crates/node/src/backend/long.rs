@@ -151,6 +151,16 @@ impl LongReads {
 }
 
 impl Clients {
+    /// Whether a read waits until its client has read earlier replies.
+    #[inline]
+    pub(crate) fn holds_back(
+        &self,
+        (to, since_tick): (ReplyTo, u64),
+        (now_tick, deadline_ticks): (u64, u64),
+    ) -> bool {
+        now_tick + 1 < since_tick + deadline_ticks && self.front.is_choked(to)
+    }
+
     /// Answers a read of a round, which waits since that tick, from a state, or begins to. If it is to wait
     /// on, gives since when: then it is to be tried again in the next turn.
     #[inline]
@@ -163,7 +173,7 @@ impl Clients {
     ) -> Option<u64> {
         // With the next tick it would be said that no majority answers.
         let has_time = now_tick + 1 < since_tick + deadline_ticks;
-        if has_time && self.front.is_choked(to) {
+        if self.holds_back((to, since_tick), (now_tick, deadline_ticks)) {
             return Some(since_tick);
         }
         let Run::Long(begin) = spec.run else {

@@ -51,7 +51,10 @@ impl Store {
         } else if request.was_held && request.to.origin == Origin::Client && group.admits_held {
             None
         } else {
-            Some(Admission::Later(self.overload(group)?, group.applied_tick))
+            Some(Admission::Later(
+                self.overload(group)?,
+                group.progress.applied_tick(),
+            ))
         }
     }
 
@@ -72,7 +75,7 @@ impl Store {
         } else if self.shared.log.pending_bytes() as u64 >= unsynced_bytes_max {
             Some(DISK_BEHIND)
         } else {
-            (group.unapplied_bytes >= UNAPPLIED_BYTES_MAX).then_some(APPLY_BEHIND)
+            (group.progress.unapplied_bytes() >= UNAPPLIED_BYTES_MAX).then_some(APPLY_BEHIND)
         }
     }
 

@@ -2,6 +2,7 @@
 
 use kvorum_base::UnixMillis;
 use kvorum_front::{Outcome, Rejection, ReplyTo};
+use kvorum_kv::command::spec::Flags;
 use kvorum_kv::{Keyspace, REFUSAL, Rule, Spec, finds_nothing, keys_of};
 use kvorum_resp::Args;
 
@@ -10,6 +11,7 @@ use super::reads::{By, Ran};
 use crate::backend::Clients;
 use crate::backend::Notices;
 use crate::backend::reach::rejection_for_level;
+use crate::group::long_step::LongSteps;
 use crate::limits::{EXPIRY_LATE_MS_MAX, EXPIRY_WAIT_MS_MAX};
 use crate::shared::Shared;
 use crate::status::Counters;
@@ -64,7 +66,18 @@ impl Group {
         state.keyspace.set_since_clock(since_clock_ms);
         state.keyspace.note_calls(clients.front.wants_calls());
         let mut long_steps = std::mem::take(&mut state.long_steps);
-        let state = &*state;
+        self.run_ready_reads((now, since_clock_ms), (shared, clients, &mut long_steps));
+        if let Some(state) = &mut self.state {
+            state.long_steps = long_steps;
+        }
+    }
+
+    fn run_ready_reads(
+        &mut self,
+        (now, since_clock_ms): (UnixMillis, u64),
+        (shared, clients, long_steps): (&mut Shared, &mut Clients, &mut LongSteps),
+    ) {
+        let Some(state) = &self.state else { return };
         let spent_before = clients.spent(&state.keyspace);
         let at = Reading {
             group: self.id,
@@ -77,12 +90,20 @@ impl Group {
         let time = (shared.now_tick, shared.deadline_ticks());
         let run = |(to, since_tick): (ReplyTo, u64), spec: &'static Spec, args: Args<'_>| {
             let (mut waits_since, is_served) = (None, state.slot_not_served(spec, args).is_none());
-            let checked = match is_served {
+            let is_early = is_clock_late
+                && spec.is_read()
+                && shows_ended(&state.keyspace, (spec, args), now, since_tick, shared);
+            // The check itself answers a read that runs as a step.
+            let is_held = is_early
+                || !spec.flags.has(Flags::FAST)
+                    && spec.is_read()
+                    && clients.holds_back((to, since_tick), time);
+            let checked = match is_served && !is_held {
                 true => self.transactions.check_read(
                     at,
                     (to, since_tick),
                     (spec, args),
-                    (shared, clients, &mut long_steps),
+                    (shared, clients, long_steps),
                 ),
                 false => Checked::Free,
             };
@@ -98,9 +119,7 @@ impl Group {
                 clients.front.give_back(to, spec, args, since_tick);
             } else if spec.is_write() {
                 clients.front.answer(to, |replies| replies.null_array());
-            } else if is_clock_late
-                && shows_ended(&state.keyspace, (spec, args), now, since_tick, shared)
-            {
+            } else if is_early {
                 waits_since = Some(since_tick);
             } else {
                 waits_since =
@@ -116,9 +135,6 @@ impl Group {
         };
         let is_left = self.reads.run_ready(state.applied, &state.keyspace, run);
         let spent = clients.spent(&state.keyspace) - spent_before;
-        if let Some(state) = &mut self.state {
-            state.long_steps = long_steps;
-        }
         shared.budget.read_units = shared.budget.read_units.saturating_sub(spent);
         // A read that waits for a lock or for the clock needs no further turn: an entry brings one.
         shared.budget.more_to_do |= is_left && has_more;
@@ -140,7 +156,7 @@ impl Group {
         for read in self.reads.take_overdue(tick) {
             shared.notices.refuse(read, UNREAD);
         }
-        let is_stuck = !self.leading() || self.applied_tick <= tick;
+        let is_stuck = !self.leading() || self.progress.applied_tick() <= tick;
         if is_stuck && self.batches.open_since().is_some_and(|since| since <= tick) {
             self.refuse_unproposed(&shared.config, &mut shared.notices, &mut shared.counters);
         }

@@ -8,7 +8,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use kvorum_base::crc::crc32c;
-use kvorum_base::{Bug, Index, ReplicaId, Slot, Term};
+use kvorum_base::{Bug, Index, Slot, Term};
 use kvorum_cluster::Request;
 use kvorum_front::Front;
 use kvorum_kv::{Keyspace, Spec};
@@ -16,21 +16,16 @@ use kvorum_raft::{Entry, Membership, Payload};
 use kvorum_resp::Args;
 
 use super::Group;
-use super::checkpoint::Verdict;
 use super::commands::run_commands;
 use crate::backend::Clients;
-use crate::effect::Level;
 use crate::format::entry::{self, Content, put_taken};
 use crate::format::moves::{MoveEntry, put_moves};
 use crate::limits::{ENTRY_UNITS, ENTRY_UNITS_PER_BYTE, EXPIRED_PER_ENTRY, EXPIRED_UNITS};
 use crate::manager::MANAGER;
 use crate::moves::state::Moves;
-use crate::peers::Peers;
 use crate::replicas::Taken;
 use crate::replicas::evidence::members_of;
 use crate::shared::Shared;
-use crate::status::Counters;
-use crate::turn::Outbox;
 
 /// The replicated state of a group at one applied index. Everything in it is in every snapshot.
 ///
@@ -108,7 +103,65 @@ impl Whole<'_> {
     }
 }
 
+/// How far a replica is with what is committed.
+#[derive(Default, Debug)]
+pub(crate) struct Progress {
+    /// When it last applied an entry, or a part of one.
+    applied_tick: u64,
+    /// Bytes of entries that are committed and not applied, as of the last look.
+    unapplied_bytes: u64,
+    /// Up to where `unapplied_bytes` has the entries.
+    counted_commit: Index,
+    /// The last entry that came from this node's own disk at the start: applying those is no replication.
+    last_recovered: Index,
+    /// Somebody needs the state as of an index, and it was between two: until the next tick no entry is
+    /// begun.
+    awaits_whole: bool,
+}
+
+impl Progress {
+    pub(super) fn new(last_recovered: Index) -> Self {
+        Self {
+            last_recovered,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn applied_tick(&self) -> u64 {
+        self.applied_tick
+    }
+
+    pub(crate) fn unapplied_bytes(&self) -> u64 {
+        self.unapplied_bytes
+    }
+
+    pub(super) fn await_whole(&mut self, awaits: bool) {
+        self.awaits_whole = awaits;
+    }
+}
+
 impl Group {
+    /// Whether entries are to be applied, or reads to be run.
+    pub(crate) fn has_to_apply(&self) -> bool {
+        let behind = |state: &State| state.applied < self.raft.commit();
+        let is_behind = self.state.as_ref().is_some_and(behind);
+        is_behind && self.may_apply() || self.reads.has_confirmed() && !self.is_away()
+    }
+
+    fn may_apply(&self) -> bool {
+        !self.stands_still()
+            && !self
+                .state
+                .as_ref()
+                .is_some_and(|state| state.long_steps.holds_up_apply())
+    }
+
+    /// Whether the state stays as it is for whoever needs it as of an index.
+    pub(super) fn stands_still(&self) -> bool {
+        let whole = self.state.as_ref().and_then(State::whole);
+        self.progress.awaits_whole && whole.is_some()
+    }
+
     /// Applies what is committed, as much as a turn may; says whether there was any entry.
     pub(crate) fn apply_committed(&mut self, shared: &mut Shared, clients: &mut Clients) -> bool {
         let commit = self.raft.commit();
@@ -125,13 +178,13 @@ impl Group {
                 .entry(next)
                 .expect("a committed entry after the applied one");
             let entry = entry.clone();
-            self.applied_tick = shared.now_tick;
+            self.progress.applied_tick = shared.now_tick;
             if !self.apply(&entry, shared, clients) {
                 break;
             }
             applied = next;
-            self.unapplied_bytes -= entry.data.len() as u64;
-            self.applied_bytes += entry.data.len() as u64;
+            self.progress.unapplied_bytes -= entry.data.len() as u64;
+            self.cache.applied(entry.data.len() as u64);
         }
         shared.budget.more_to_do |= applied < commit && self.may_apply();
         self.timing.count_work(units - shared.budget.apply_units);
@@ -139,15 +192,7 @@ impl Group {
             return false;
         }
         self.raft.applied_to(applied);
-        if let Some(index) = self.checkpoint_due.take() {
-            self.judge_checkpoint(
-                index,
-                &mut shared.peers,
-                &mut shared.outbox,
-                &mut shared.counters,
-            );
-            self.hear_learners(index, &mut shared.peers);
-        }
+        self.maybe_judge_checkpoint(shared);
         shared.log.hint_commit(self.id, applied);
         self.trim_log(&shared.config, &mut shared.outbox);
         true
@@ -155,15 +200,15 @@ impl Group {
 
     /// Counts the entries that were committed since it was last asked.
     fn count_unapplied(&mut self, applied: Index, commit: Index) {
-        let from = self.counted_commit.max(applied);
+        let from = self.progress.counted_commit.max(applied);
         let fresh = self.raft.entries(from.next()..=commit);
-        self.unapplied_bytes += fresh.map(|entry| entry.data.len() as u64).sum::<u64>();
-        self.counted_commit = commit;
+        self.progress.unapplied_bytes += fresh.map(|entry| entry.data.len() as u64).sum::<u64>();
+        self.progress.counted_commit = commit;
     }
 
     /// The state is another one, or none: what is to be applied is counted anew.
     pub(super) fn forget_unapplied(&mut self) {
-        (self.unapplied_bytes, self.counted_commit) = (0, Index::ZERO);
+        (self.progress.unapplied_bytes, self.progress.counted_commit) = (0, Index::ZERO);
     }
 
     /// Applies an entry, or as many of its commands as there is time for; says whether all of it is applied.
@@ -241,7 +286,7 @@ impl Group {
         if !self.raft.is_leader() {
             state.keyspace.reset_lookups(lookups);
         }
-        if !self.raft.is_leader() && entry.index > self.last_recovered {
+        if !self.raft.is_leader() && entry.index > self.progress.last_recovered {
             shared.counters.replicated +=
                 (shared.counters.commands_applied - applied_before).max(count as u64);
         }
@@ -260,7 +305,7 @@ impl Group {
         let Some(state) = &mut self.state else { return };
         match content {
             Content::Empty => {}
-            Content::Commands(_) => self.unchanged = false,
+            Content::Commands(_) => self.checkpoints.note_change(),
             Content::Membership => {
                 if let Payload::Membership(membership) = &entry.payload {
                     apply_members(state, membership);
@@ -273,7 +318,7 @@ impl Group {
                     "an entry of a newer program"
                 );
                 state.keyspace.raise_level(u32::from(level));
-                self.unchanged = false;
+                self.checkpoints.note_change();
             }
             Content::Move(step) => self.apply_move(entry.term, step, shared),
             Content::Order(taken) => {
@@ -282,7 +327,7 @@ impl Group {
             }
             Content::Request(request) => {
                 apply_request(state, entry.term, &request, shared);
-                self.unchanged = false;
+                self.checkpoints.note_change();
             }
         }
     }
@@ -336,7 +381,7 @@ impl Group {
         }
         let planted = shared.config.planted;
         let fits = Arc::make_mut(&mut state.moves).apply(&mut state.keyspace, step, planted);
-        self.unchanged = false;
+        self.checkpoints.note_change();
         if !fits {
             return;
         }
@@ -354,95 +399,6 @@ impl Group {
             && self.raft.term() == term
         {
             self.begin_stream(id, shared.now_tick);
-        }
-    }
-
-    /// Notes this replica's hash, and tells the primary or is the primary.
-    fn note_checkpoint(&mut self, index: Index, peers: &mut Peers) {
-        self.unchanged = true;
-        let Some(state) = self.state.as_ref().and_then(State::whole) else {
-            return;
-        };
-        let hash = state.hash();
-        self.checkpoints.report(index, self.replica, hash);
-        if self.raft.is_leader() {
-            // What it leads to must not happen between two entries.
-            self.checkpoint_due = Some(index);
-        } else if let Some(primary) = self.primary() {
-            peers.report_checkpoint(primary, self.id, self.replica, index, hash);
-        }
-    }
-
-    /// Another replica has this hash at that checkpoint.
-    pub(crate) fn checkpoint_reported(
-        &mut self,
-        index: Index,
-        replica: ReplicaId,
-        hash: u64,
-        shared: &mut Shared,
-    ) {
-        if self.raft.membership().is_voter(replica) {
-            self.checkpoints.report(index, replica, hash);
-            self.judge_checkpoint(
-                index,
-                &mut shared.peers,
-                &mut shared.outbox,
-                &mut shared.counters,
-            );
-        } else {
-            self.learner_reported(index, replica, hash, &mut shared.peers);
-        }
-    }
-
-    fn judge_checkpoint(
-        &mut self,
-        index: Index,
-        peers: &mut Peers,
-        outbox: &mut Outbox,
-        counters: &mut Counters,
-    ) {
-        let membership = self.raft.membership();
-        if membership.is_joint() {
-            // Two hashes could each have a majority of one half.
-            return;
-        }
-        match self.checkpoints.judge(index, &membership.voters) {
-            Verdict::Open => {}
-            Verdict::Undecided => {
-                counters.divergences += 1;
-                let text =
-                    format!("replicas disagree at checkpoint {index}, and no majority agrees");
-                outbox.note(Level::Error, Some(self.id), text);
-            }
-            Verdict::Wrong(replicas) => {
-                counters.divergences += replicas.len() as u64;
-                let text = format!("replicas {replicas:?} disagree with a majority at {index}");
-                outbox.note(Level::Error, Some(self.id), text);
-                self.replace_states(&replicas, index, peers, outbox);
-            }
-        }
-    }
-
-    /// The wrong ones drop their state. A primary among them leads no more.
-    fn replace_states(
-        &mut self,
-        wrong: &[ReplicaId],
-        index: Index,
-        peers: &mut Peers,
-        outbox: &mut Outbox,
-    ) {
-        if wrong.contains(&self.replica) {
-            // Its clients must not see more of this state; whoever leads next sends it the right one.
-            self.raft.step_down();
-            self.drop_state(outbox);
-            return;
-        }
-        for replica in wrong {
-            if let Some(node) = self.raft.membership().nodes.get(replica)
-                && let Some(hash) = self.checkpoints.hash_of(index, *replica)
-            {
-                peers.report_divergence(*node, self.id, *replica, index, hash);
-            }
         }
     }
 }

@@ -9,6 +9,34 @@ use crate::effect::{Discarded, Effect};
 use crate::limits::{CARRY_BYTES_MAX, SNAPSHOT_CACHE_FACTOR};
 use crate::turn::Outbox;
 
+#[derive(Debug)]
+pub(super) struct Cache {
+    /// At least the bytes of the entries in memory; counted anew when it is too much.
+    cached_bytes: u64,
+    /// Not counted anew before there are more than so many.
+    trim_above: u64,
+    /// Bytes of entries applied since it was last tried to let some go from memory.
+    applied_bytes: u64,
+}
+
+impl Cache {
+    pub(super) fn new(cached_bytes: u64) -> Self {
+        Self {
+            cached_bytes,
+            trim_above: 0,
+            applied_bytes: 0,
+        }
+    }
+
+    pub(super) fn appended(&mut self, bytes: u64) {
+        self.cached_bytes += bytes;
+    }
+
+    pub(super) fn applied(&mut self, bytes: u64) {
+        self.applied_bytes += bytes;
+    }
+}
+
 impl Group {
     /// The entries of a range, if all are in memory and small enough to be carried.
     pub(crate) fn live_entries(&self, first: Index, last: Index) -> Option<Vec<Entry>> {
@@ -19,11 +47,12 @@ impl Group {
     /// Lets old entries go from memory once there are more than the configured bytes.
     pub(super) fn trim_log(&mut self, config: &Config, outbox: &mut Outbox) {
         let limit = config.log_cache_bytes;
-        let may_trim = self.cached_bytes > self.trim_above || self.applied_bytes > limit / 8;
-        if self.cached_bytes <= limit || !may_trim {
+        let may_trim =
+            self.cache.cached_bytes > self.cache.trim_above || self.cache.applied_bytes > limit / 8;
+        if self.cache.cached_bytes <= limit || !may_trim {
             return;
         }
-        self.applied_bytes = 0;
+        self.cache.applied_bytes = 0;
         let (base, applied) = (self.raft.base_index(), self.raft.applied());
         let durable = applied.min(self.raft.persisted_index());
         let all = self.raft.entries(base.next()..=self.raft.last_index());
@@ -39,7 +68,7 @@ impl Group {
             bytes -= entry.data.len() as u64;
             upto = entry.index;
         }
-        self.cached_bytes = bytes;
+        self.cache.cached_bytes = bytes;
         if bytes > limit * SNAPSHOT_CACHE_FACTOR {
             // What is kept for the receivers of snapshots is too much by now.
             let sending = std::mem::take(&mut self.snapshots.sending);
@@ -49,7 +78,7 @@ impl Group {
             outbox.later(Effect::Discard(Discarded::new(sending)));
         }
         // Where little could go there is no use in counting all over at each entry.
-        self.trim_above = bytes + limit / 8;
+        self.cache.trim_above = bytes + limit / 8;
         if upto > base {
             self.raft.compact(upto);
         }

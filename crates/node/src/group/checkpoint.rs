@@ -10,6 +10,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_base::{Index, ReplicaId};
 
+use super::Group;
+use super::apply::State;
+use crate::effect::Level;
+use crate::format::entry::encode_checkpoint;
+use crate::peers::Peers;
+use crate::shared::Shared;
+use crate::status::Counters;
+use crate::turn::Outbox;
+
 /// How many checkpoints are remembered; later ones will tell as much as older ones.
 const KEPT: usize = 4;
 
@@ -30,9 +39,24 @@ pub(crate) struct Checkpoints {
     reports: BTreeMap<Index, BTreeMap<ReplicaId, u64>>,
     /// The last checkpoint judged wrong or undecided, so that one alarm is raised for each.
     judged: Index,
+    /// One that this primary has applied, and is to judge.
+    due: Option<Index>,
+    next_tick: u64,
+    /// Something was applied since the last one.
+    has_changed: bool,
 }
 
 impl Checkpoints {
+    pub(super) fn note_change(&mut self) {
+        self.has_changed = true;
+    }
+
+    /// A new primary logs its first one at this tick.
+    pub(super) fn begin_term(&mut self, tick: u64) {
+        self.clear();
+        self.next_tick = tick;
+    }
+
     /// A replica, this one or another, applied the checkpoint at `index` and has this hash.
     pub(crate) fn report(&mut self, index: Index, replica: ReplicaId, hash: u64) {
         self.reports.entry(index).or_default().insert(replica, hash);
@@ -92,6 +116,123 @@ impl Checkpoints {
     /// Forgets everything: the state was replaced.
     pub(crate) fn clear(&mut self) {
         self.reports.clear();
+    }
+}
+
+impl Group {
+    /// Logs a checkpoint now and then, if anything has changed.
+    pub(super) fn propose_checkpoint(&mut self, shared: &Shared) {
+        let now = shared.now_tick;
+        if !self.leading() || !self.checkpoints.has_changed || now < self.checkpoints.next_tick {
+            return;
+        }
+        if !shared.log.writable() {
+            return;
+        }
+        self.checkpoints.next_tick = now + shared.config.checkpoint_ticks;
+        // A refused one is made up for by the next.
+        let _ = self.propose_entry(shared.now_tick, &shared.clocks, encode_checkpoint);
+    }
+
+    /// Notes this replica's hash, and tells the primary or is the primary.
+    pub(super) fn note_checkpoint(&mut self, index: Index, peers: &mut Peers) {
+        self.checkpoints.has_changed = false;
+        let Some(state) = self.state.as_ref().and_then(State::whole) else {
+            return;
+        };
+        let hash = state.hash();
+        self.checkpoints.report(index, self.replica, hash);
+        if self.raft.is_leader() {
+            // What it leads to must not happen between two entries.
+            self.checkpoints.due = Some(index);
+        } else if let Some(primary) = self.primary() {
+            peers.report_checkpoint(primary, self.id, self.replica, index, hash);
+        }
+    }
+
+    /// Another replica has this hash at that checkpoint.
+    pub(crate) fn checkpoint_reported(
+        &mut self,
+        index: Index,
+        replica: ReplicaId,
+        hash: u64,
+        shared: &mut Shared,
+    ) {
+        if self.raft.membership().is_voter(replica) {
+            self.checkpoints.report(index, replica, hash);
+            self.judge_checkpoint(
+                index,
+                &mut shared.peers,
+                &mut shared.outbox,
+                &mut shared.counters,
+            );
+        } else {
+            self.learner_reported(index, replica, hash, &mut shared.peers);
+        }
+    }
+
+    fn judge_checkpoint(
+        &mut self,
+        index: Index,
+        peers: &mut Peers,
+        outbox: &mut Outbox,
+        counters: &mut Counters,
+    ) {
+        let membership = self.raft.membership();
+        if membership.is_joint() {
+            // Two hashes could each have a majority of one half.
+            return;
+        }
+        match self.checkpoints.judge(index, &membership.voters) {
+            Verdict::Open => {}
+            Verdict::Undecided => {
+                counters.divergences += 1;
+                let text =
+                    format!("replicas disagree at checkpoint {index}, and no majority agrees");
+                outbox.note(Level::Error, Some(self.id), text);
+            }
+            Verdict::Wrong(replicas) => {
+                counters.divergences += replicas.len() as u64;
+                let text = format!("replicas {replicas:?} disagree with a majority at {index}");
+                outbox.note(Level::Error, Some(self.id), text);
+                self.replace_states(&replicas, index, peers, outbox);
+            }
+        }
+    }
+
+    /// The wrong ones drop their state. A primary among them leads no more.
+    fn replace_states(
+        &mut self,
+        wrong: &[ReplicaId],
+        index: Index,
+        peers: &mut Peers,
+        outbox: &mut Outbox,
+    ) {
+        if wrong.contains(&self.replica) {
+            // Its clients must not see more of this state; whoever leads next sends it the right one.
+            self.raft.step_down();
+            self.drop_state(outbox);
+            return;
+        }
+        for replica in wrong {
+            if let Some(node) = self.raft.membership().nodes.get(replica)
+                && let Some(hash) = self.checkpoints.hash_of(index, *replica)
+            {
+                peers.report_divergence(*node, self.id, *replica, index, hash);
+            }
+        }
+    }
+
+    pub(super) fn maybe_judge_checkpoint(&mut self, shared: &mut Shared) {
+        if let Some(index) = self.checkpoints.due.take() {
+            self.judge_checkpoint(
+                index,
+                &mut shared.peers,
+                &mut shared.outbox,
+                &mut shared.counters,
+            );
+            self.hear_learners(index, &mut shared.peers);
+        }
     }
 }
 

@@ -90,12 +90,6 @@ impl Group {
         false
     }
 
-    /// Whether it should stand for election in order to pass its log on.
-    pub(super) fn stands_in(&self) -> bool {
-        let is_able = self.disk_fit && self.is_wanted && !self.is_ending;
-        self.loading.is_some() && self.raft.leader().is_none() && is_able
-    }
-
     /// If it was elected for that, it hands over: to this replica, or to one after the other.
     pub(super) fn pass_on(&mut self, to: Option<ReplicaId>) {
         if self.loading.is_some() && (to.is_some() || !self.raft.transferring()) {

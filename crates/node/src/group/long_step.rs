@@ -18,6 +18,7 @@ use kvorum_resp::ArgsBuf;
 use crate::effect::{Discarded, Effect};
 use crate::format::loans::command_in;
 use crate::group::Group;
+use crate::limits::AWAY_TICKS_MAX;
 use crate::shared::Shared;
 use crate::transactions::apply::{Ran, apply_step, look, run_as_step};
 use crate::transactions::pack;
@@ -70,6 +71,8 @@ struct Results {
 pub(crate) struct LongSteps {
     /// The ticket of the one that has the keyspace.
     away: Option<u64>,
+    /// The last tick at which the state was here.
+    home_tick: u64,
     jobs: Jobs,
     results: Results,
 }
@@ -87,13 +90,15 @@ impl LongStep {
             parcel,
             apply,
         } = std::mem::take(&mut self.jobs);
-        results.read = read.map(|job| {
-            (
+        if let Some(job) = read {
+            results.read = Some((
                 job.request,
                 look(keyspace, (job.spec, job.args.as_args()), long(job.terms)),
-            )
-        });
-        results.parcel = parcel.and_then(|lock| Some((lock, pack(keyspace, lock)?)));
+            ));
+        }
+        if let Some(lock) = parcel {
+            results.parcel = pack(keyspace, lock).map(|bytes| (lock, bytes));
+        }
         let spent = keyspace.spent();
         results.apply = apply.map(|job| match command_in(&job.logged).zip(job.terms) {
             Some((command, terms)) => run_as_step(
@@ -113,6 +118,17 @@ impl LongStep {
 impl LongSteps {
     pub(crate) fn is_away(&self) -> bool {
         self.away.is_some()
+    }
+
+    pub(super) fn tick_at_home(&mut self, now_tick: u64) {
+        self.home_tick = now_tick;
+    }
+
+    pub(crate) fn has_read(&self, request: RequestKey) -> bool {
+        self.jobs
+            .read
+            .as_ref()
+            .is_some_and(|job| job.request == request)
     }
 
     /// Whether apply has to wait for one.
@@ -167,12 +183,22 @@ impl Group {
                  parcel,
                  apply,
              }: &Jobs| read.is_some() || parcel.is_some() || apply.is_some();
-        let may_go = !self.stands_still();
-        let Some(state) = self.state.as_mut().filter(|state| {
-            may_go && has_jobs(&state.long_steps.jobs) && state.long_steps.results.apply.is_none()
-        }) else {
+        let (stands_still, now_tick) = (self.stands_still(), shared.now_tick);
+        let Some(state) = &mut self.state else { return };
+        let LongSteps {
+            jobs,
+            results,
+            home_tick,
+            ..
+        } = &state.long_steps;
+        // Expiry, upkeep and snapshots happen at ticks, and need the state.
+        if !has_jobs(jobs)
+            || results.apply.is_some()
+            || stands_still
+            || now_tick > home_tick + AWAY_TICKS_MAX
+        {
             return;
-        };
+        }
         shared.counters.long_steps += 1;
         let (ticket, stand_in) = (shared.counters.long_steps, state.keyspace.stand_in());
         state.long_steps.away = Some(ticket);
@@ -181,7 +207,7 @@ impl Group {
             ticket,
             keyspace: std::mem::replace(&mut state.keyspace, stand_in),
             jobs: std::mem::take(&mut state.long_steps.jobs),
-            results: Results::default(),
+            results: std::mem::take(&mut state.long_steps.results),
         })));
     }
 

@@ -4,6 +4,7 @@
 //! - [`batch`]: writes on their way into the log; [`gathering`]: whether they wait for more;
 //! - [`reads`]: reads on their way to a linearizable answer;
 //! - [`asking`]: what a follower asks its primary, so that it may answer reads;
+//! - [`candidacy`]: whether this replica should lead;
 //! - [`propose`]: what a primary appends, and when;
 //! - [`apply`]: what every replica does with a committed entry; [`commands`]: with its commands;
 //! - [`long_step`]: work that leaves the event loop;
@@ -22,6 +23,7 @@ pub(crate) mod apply;
 mod asking;
 pub(crate) mod batch;
 mod cache;
+mod candidacy;
 pub(crate) mod checkpoint;
 pub(crate) mod commands;
 mod gathering;
@@ -45,10 +47,9 @@ use kvorum_raft::{self as raft, Entry, Persist, Raft, RoleName};
 
 use crate::backend::Clients;
 use crate::background::{Background, Chore};
-use crate::config::Config;
 use crate::effect::{Discarded, Effect, Level};
 use crate::format::entry;
-use crate::limits::{HOME_ENTRIES_BEHIND_MAX, UPKEEP_STEPS_PER_TICK};
+use crate::limits::UPKEEP_STEPS_PER_TICK;
 use crate::log::Log;
 use crate::moves::driver::Driver;
 use crate::ranges::tending::Tending;
@@ -75,10 +76,11 @@ pub(crate) struct Group {
     pub(crate) replica: ReplicaId,
     /// The slots that it served at its beginning: what is known of it while it has no state.
     slots: Arc<SlotSet>,
-    /// Where its primary should be when all are well.
-    preferred: Option<NodeId>,
     pub(crate) raft: Raft,
+    pub(crate) candidacy: candidacy::Candidacy,
+    cache: cache::Cache,
     pub(crate) state: Option<State>,
+    pub(crate) progress: apply::Progress,
     pub(crate) loading: Option<loading::Loading>,
     pub(crate) batches: Batches,
     pub(crate) reads: Reads,
@@ -98,54 +100,18 @@ pub(crate) struct Group {
     /// Where replicas live that wrote to this one and are no members as far as its log knows: its log may
     /// be behind, or know nothing yet, and they wait for answers.
     strangers: BTreeMap<ReplicaId, NodeId>,
-    /// Whether the shard manager knows of this replica. If not it was let go, or its group is gone.
-    is_wanted: bool,
     /// The last node heard to lead, for redirects; never used for a decision.
     pub(crate) primary_hint: Option<NodeId>,
-    next_checkpoint_tick: u64,
     /// The highest level of its state and of any entry in its log: who cannot apply that is sent neither.
     pub(crate) level: u32,
     /// Where this replica has proposed a higher level last, as primary.
     level_proposed: Option<(Term, Index)>,
-    /// When it last applied an entry, or a part of one.
-    pub(crate) applied_tick: u64,
     /// Whether there was room when the held requests were last tried: then all of them are let in.
     pub(crate) admits_held: bool,
-    /// Bytes of entries that are committed and not applied, as of the last look.
-    pub(crate) unapplied_bytes: u64,
-    /// Somebody needs the state as of an index, and it was between two: until the next tick no entry is
-    /// begun.
-    awaits_whole: bool,
-    /// A checkpoint was applied by this primary and is to be judged.
-    checkpoint_due: Option<Index>,
-    /// This node's wall clock is near the median.
-    clock_fit: bool,
-    /// The disk answers, and has room.
-    disk_fit: bool,
-    /// Since when no leader is known.
-    pub(crate) leaderless_since_tick: Option<u64>,
     /// Not before this tick is it said again that no majority is there.
     pub(crate) next_lost_note_tick: u64,
-    /// Not before this tick is a hand-over tried again.
-    next_hand_over_tick: u64,
-    /// The node is ending.
-    is_ending: bool,
-    /// It led when the node began to end.
-    owes_successor: bool,
-    /// Nothing was applied since the last checkpoint.
-    unchanged: bool,
     /// When a snapshot was last asked of the primary.
     state_wanted_tick: Option<u64>,
-    /// At least the bytes of the entries in memory; counted anew when it is too much.
-    cached_bytes: u64,
-    /// Not counted anew before there are more than so many.
-    trim_above: u64,
-    /// Bytes of entries applied since it was last tried to let some go from memory.
-    applied_bytes: u64,
-    /// Up to where `unapplied_bytes` has the entries.
-    counted_commit: Index,
-    /// The last entry that came from this node's own disk at the start: applying those is no replication.
-    last_recovered: Index,
     /// For the counters.
     last_recorded: Index,
     last_term: Term,
@@ -173,9 +139,11 @@ impl Group {
             id,
             replica: raft.id(),
             slots,
-            preferred,
             raft,
             state,
+            candidacy: candidacy::Candidacy::new(preferred),
+            cache: cache::Cache::new(cached_bytes),
+            progress: apply::Progress::new(last_recorded),
             loading: None,
             batches: Batches::new(batch_bytes),
             reads: Reads::default(),
@@ -188,31 +156,13 @@ impl Group {
             tending: Tending::default(),
             changing: Changing::default(),
             strangers: BTreeMap::new(),
-            is_wanted: true,
             primary_hint: None,
-            next_checkpoint_tick: 0,
             level,
             level_proposed: None,
-            applied_tick: 0,
             admits_held: false,
-            unapplied_bytes: 0,
-            awaits_whole: false,
-            checkpoint_due: None,
-            clock_fit: true,
-            disk_fit: true,
-            leaderless_since_tick: None,
             next_lost_note_tick: 0,
-            next_hand_over_tick: 0,
-            is_ending: false,
-            owes_successor: false,
-            unchanged: true,
             state_wanted_tick: None,
             raft_effects: Vec::new(),
-            cached_bytes,
-            trim_above: 0,
-            applied_bytes: 0,
-            counted_commit: Index::ZERO,
-            last_recovered: last_recorded,
             last_recorded,
             last_term,
         }
@@ -260,128 +210,6 @@ impl Group {
         true
     }
 
-    /// Where the primary should be when all are well, as the shard manager has it.
-    pub(crate) fn set_preferred(&mut self, node: Option<NodeId>) {
-        self.preferred = node;
-    }
-
-    /// Whether the shard manager knows of this replica. One that was let go may not have heard of it, and
-    /// must not stand for election time and again; it is deleted when that is ordered.
-    pub(crate) fn set_wanted(&mut self, is_wanted: bool) {
-        self.is_wanted = is_wanted;
-    }
-
-    /// Whether this node's wall clock is near enough to the median to lead by it.
-    pub(crate) fn set_clock_fit(&mut self, fit: bool) {
-        self.clock_fit = fit;
-    }
-
-    /// Whether the disk answers and has room.
-    pub(crate) fn set_disk_fit(&mut self, fit: bool) {
-        self.disk_fit = fit;
-    }
-
-    /// The node is ending: leads no more.
-    pub(crate) fn prepare_to_end(&mut self) {
-        self.owes_successor |= self.raft.is_leader();
-        self.is_ending = true;
-        self.update_can_campaign();
-        // A refusal means that there is nothing to hand over, or nobody to: the ticks try again.
-        let _ = self.raft.transfer(None);
-    }
-
-    /// Whether it gave the leadership up and nobody is known to have it. Its own vote may be the one that
-    /// is missing, and is not durable yet: a node that ended now would take it along.
-    pub(crate) fn awaits_successor(&self) -> bool {
-        let raft = &self.raft;
-        self.owes_successor && raft.leader().is_none() && raft.membership().voters.len() > 1
-    }
-
-    /// Whether this replica should lead if others can. With a wrong clock it may after a while
-    /// without any leader: no time to live is told by one clock, and a group without a primary helps
-    /// nobody.
-    fn fit_to_lead(&self, now_tick: u64, patience_ticks: u64) -> bool {
-        let leaderless = self
-            .leaderless_since_tick
-            .is_some_and(|since| now_tick >= since + patience_ticks);
-        self.may_lead() && self.disk_fit && (self.clock_fit || leaderless)
-    }
-
-    /// Whether this replica can lead at all.
-    fn may_lead(&self) -> bool {
-        self.state.is_some() && !self.is_ending && self.is_wanted
-    }
-
-    /// To be called when this changes. The next tick looks at disk and clock, too.
-    pub(super) fn update_can_campaign(&mut self) {
-        self.raft.set_can_campaign(self.may_lead());
-    }
-
-    /// Leads only while it should: else hands over, again and again until somebody takes it.
-    fn watch_fitness(&mut self, now_tick: u64, config: &Config) {
-        let election_ticks = u64::from(config.election_ticks_max);
-        self.leaderless_since_tick = match self.raft.leader() {
-            Some(_) => None,
-            None => self.leaderless_since_tick.or(Some(now_tick)),
-        };
-        let fit = self.fit_to_lead(now_tick, 5 * election_ticks);
-        self.raft.set_can_campaign(fit || self.stands_in());
-        self.pass_on(None);
-        let should_go =
-            self.raft.is_leader() && !(self.clock_fit && self.disk_fit && !self.is_ending);
-        if should_go && !self.raft.transferring() && now_tick >= self.next_hand_over_tick {
-            // With nobody to take it, it stays. Others are given some time before the next try.
-            let pause = if self.is_ending {
-                1
-            } else {
-                10 * election_ticks
-            };
-            self.next_hand_over_tick = now_tick + pause;
-            let _ = self.raft.transfer(None);
-        }
-    }
-
-    /// Asks to lead, now and then, where the primary should be here. Only this replica knows whether it is
-    /// fit to, and whether it has applied what is committed: after a restart everybody would wait while it
-    /// does.
-    fn maybe_ask_to_lead(&mut self, shared: &mut Shared) {
-        let (own, now_tick) = (shared.config.node, shared.now_tick);
-        if self.preferred != Some(own) || now_tick < self.next_hand_over_tick || !self.follows(own)
-        {
-            return;
-        }
-        let applied = self
-            .state
-            .as_ref()
-            .map_or(Index::ZERO, |state| state.applied);
-        let is_behind = applied + HOME_ENTRIES_BEHIND_MAX < self.raft.commit();
-        if self.may_lead() && self.disk_fit && self.clock_fit && !is_behind {
-            self.next_hand_over_tick = now_tick + 2 * u64::from(shared.config.election_ticks_max);
-            self.ask_home(shared);
-        }
-    }
-
-    /// The replica where the primary should be asks to lead.
-    pub(super) fn asked_home(&mut self, replica: ReplicaId, config: &Config) {
-        // A stream would begin anew.
-        let is_free = self.driver.is_idle() && !self.raft.transferring();
-        if is_free && self.can_take_over(replica, config) {
-            // A refusal changes nothing; it asks again.
-            let _ = self.raft.transfer(Some(replica));
-        }
-    }
-
-    /// Whether a follower was heard just now and holds what is committed. Nothing is proposed while another
-    /// one waits to take over, so asking a dead one would cost its clients an election timeout.
-    pub(crate) fn can_take_over(&self, replica: ReplicaId, config: &Config) -> bool {
-        let commit = self.raft.commit();
-        let status = self.raft.status();
-        status.peers.iter().any(|peer| {
-            let is_heard = peer.silent_ticks <= u64::from(config.heartbeat_ticks);
-            peer.id == replica && is_heard && peer.matched >= commit
-        })
-    }
-
     pub(crate) fn tick(&mut self, shared: &mut Shared, effects: &mut Vec<Effect>) {
         self.raft.set_grace(shared.grace_ticks());
         self.raft.tick();
@@ -394,11 +222,16 @@ impl Group {
         self.propose_checkpoint(shared);
         self.drive_orders(shared);
         self.maybe_ask_for_state(shared.now_tick, &shared.config, &mut shared.peers);
-        if !self.is_away() {
+        if let Some(state) = self
+            .state
+            .as_mut()
+            .filter(|state| !state.long_steps.is_away())
+        {
+            state.long_steps.tick_at_home(shared.now_tick);
             self.keep_up(&mut shared.background);
         }
         self.send_chunks(shared);
-        self.awaits_whole = false;
+        self.progress.await_whole(false);
         self.send_asked(shared);
         self.maybe_count_snapshot(&mut shared.log, effects);
         self.maybe_store_snapshot(shared, effects);
@@ -429,27 +262,6 @@ impl Group {
                 break;
             }
         }
-    }
-
-    /// Whether entries are to be applied, or reads to be run.
-    pub(crate) fn has_to_apply(&self) -> bool {
-        let behind = |state: &State| state.applied < self.raft.commit();
-        let is_behind = self.state.as_ref().is_some_and(behind);
-        is_behind && self.may_apply() || self.reads.has_confirmed() && !self.is_away()
-    }
-
-    fn may_apply(&self) -> bool {
-        !self.stands_still()
-            && !self
-                .state
-                .as_ref()
-                .is_some_and(|state| state.long_steps.holds_up_apply())
-    }
-
-    /// Whether the state stays as it is for whoever needs it as of an index.
-    fn stands_still(&self) -> bool {
-        let whole = self.state.as_ref().and_then(State::whole);
-        self.awaits_whole && whole.is_some()
     }
 
     /// Brings what came in this turn as far as it goes without new events.
@@ -556,7 +368,7 @@ impl Group {
                     .iter()
                     .map(|entry| entry.data.len() as u64)
                     .sum::<u64>();
-                self.cached_bytes += bytes;
+                self.cache.appended(bytes);
                 self.snapshots.pile_up(bytes);
                 self.count_truncation(entries, counters);
                 0
@@ -600,8 +412,8 @@ impl Group {
         if leading {
             self.batches.begin_term();
             shared.counters.elected += 1;
-            self.checkpoints.clear();
-            self.next_checkpoint_tick = shared.now_tick + shared.config.checkpoint_ticks;
+            self.checkpoints
+                .begin_term(shared.now_tick + shared.config.checkpoint_ticks);
         }
         self.forget_driven();
         self.follow_role(shared);

@@ -1,4 +1,4 @@
-//! What a primary appends, and when: batches of writes, clock advances, checkpoints.
+//! What a primary appends, and when: batches of writes, and advances of the clock.
 
 use bytes::Bytes;
 use kvorum_base::{Index, Term, UnixMillis};
@@ -11,7 +11,7 @@ use crate::backend::Notices;
 use crate::backend::cluster_commands;
 use crate::clock::Clocks;
 use crate::config::Config;
-use crate::format::entry::{EntryBuilder, encode_checkpoint, encode_request};
+use crate::format::entry::{EntryBuilder, encode_request};
 use crate::limits::UNCOMMITTED_BYTES_MAX;
 use crate::log::Log;
 use crate::peers::Peers;
@@ -137,20 +137,6 @@ impl Group {
             // A refusal means that others are being appended: they carry the time as well.
             let _ = self.propose(EntryBuilder::new(), shared);
         }
-    }
-
-    /// Logs a checkpoint now and then, if anything has changed.
-    pub(super) fn propose_checkpoint(&mut self, shared: &Shared) {
-        let now = shared.now_tick;
-        if !self.leading() || self.unchanged || now < self.next_checkpoint_tick {
-            return;
-        }
-        if !shared.log.writable() {
-            return;
-        }
-        self.next_checkpoint_tick = now + shared.config.checkpoint_ticks;
-        // A refused one is made up for by the next.
-        let _ = self.propose_entry(shared.now_tick, &shared.clocks, encode_checkpoint);
     }
 
     /// Whether nothing is on its way through the log.

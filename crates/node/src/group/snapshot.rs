@@ -122,7 +122,7 @@ impl Group {
             return;
         }
         let Some(state) = self.state.as_ref().and_then(State::whole) else {
-            self.awaits_whole = true;
+            self.progress.await_whole(true);
             return;
         };
         self.timing = Timing::default();

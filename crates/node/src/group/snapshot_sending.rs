@@ -80,7 +80,7 @@ impl Group {
         };
         let Some(state) = state.whole() else {
             self.snapshots.asked.insert(to);
-            self.awaits_whole = true;
+            self.progress.await_whole(true);
             return;
         };
         let mut header = header_of(self.id, state);

@@ -64,7 +64,7 @@ impl Group {
                 .as_ref()
                 .is_some_and(|state| state.applied_term == term)
         };
-        self.leading() && knows(self.raft.term()) && !self.is_away()
+        self.leading() && knows(self.raft.term())
     }
 
     /// The leadership is gone, or new: nothing is known of what this replica drove before.
@@ -82,7 +82,7 @@ impl Group {
 
     /// Brings the moves of this group as far as they go; says whether anything was proposed.
     pub(crate) fn drive_moves(&mut self, shared: &mut Shared) -> bool {
-        if !self.may_drive() {
+        if !self.may_drive() || self.is_away() {
             return false;
         }
         let moves = self.moves();

@@ -172,7 +172,7 @@ impl Store {
         for group in &mut self.groups {
             let shard = cluster.shards().get(&group.id);
             if let Some(shard) = shard {
-                group.set_preferred(shard.preferred_node());
+                group.candidacy.set_preferred(shard.preferred_node());
             }
             let is_wanted = match shard {
                 Some(shard) => {
@@ -180,7 +180,7 @@ impl Store {
                 }
                 None => !cluster.is_gone(group.id),
             };
-            group.set_wanted(is_wanted);
+            group.candidacy.set_wanted(is_wanted);
             if shard.is_some_and(|shard| shard.has_let_go(group.replica)) {
                 group.let_go();
             }

@@ -126,9 +126,7 @@ impl Group {
     pub(crate) fn watch_majority(&mut self, shared: &mut Shared) {
         let patience = LOST_ELECTIONS * u64::from(shared.config.election_ticks_max);
         let now = shared.now_tick;
-        let is_long = self
-            .leaderless_since_tick
-            .is_some_and(|since| now >= since + patience);
+        let is_long = self.candidacy.is_leaderless_for(patience, now);
         let members = self.raft.membership();
         let is_voter = members.is_voter(self.replica);
         if !is_long || !is_voter || now < self.next_lost_note_tick {

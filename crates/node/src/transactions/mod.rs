@@ -147,9 +147,12 @@ impl Group {
     /// Another primary says something about a loan. A replica that may not act for its group says nothing:
     /// the sender repeats it.
     pub(crate) fn loan_message(&mut self, from: NodeId, message: LoanMessage) {
-        if self.may_drive() && self.lends() {
+        if !self.may_drive() || !self.lends() {
+            return;
+        }
+        if !self.is_away() {
             self.transactions.inbox.push((from, message));
-        } else if self.is_away() && self.leading() && self.lends() {
+        } else {
             let (inbox, kind) = (&mut self.transactions.inbox, |one: &LoanMessage| {
                 (one.id, discriminant(&one.note))
             });

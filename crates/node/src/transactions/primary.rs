@@ -58,7 +58,8 @@ pub(super) struct Primary<'a> {
 
 impl<'a> Primary<'a> {
     pub(super) fn of(group: &'a mut Group, shared: &'a mut Shared) -> Option<Self> {
-        let may_act = group.may_drive() && group.transactions.term == group.raft.term();
+        let may_act =
+            group.may_drive() && !group.is_away() && group.transactions.term == group.raft.term();
         let state = group.state.as_mut().filter(|_| may_act)?;
         Some(Self {
             group: group.id,

@@ -247,6 +247,9 @@ fn run(
     (spec, args): (&'static Spec, Args<'_>),
     (shared, long_steps): (&Shared, &mut LongSteps),
 ) -> Option<Ran> {
+    if long_steps.has_read(to.key()) {
+        return None;
+    }
     let terms = Terms {
         reach: Some(if to.origin == Origin::Client {
             Reach::Shard
