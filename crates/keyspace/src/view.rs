@@ -153,9 +153,8 @@ pub struct View {
     /// What of the current slot is still to come.
     sessions_due: u64,
     keys_due: u64,
-    /// Of the last key's collection: the next element, and how many there are.
-    next_element: u64,
-    elements: u64,
+    /// Of the last key's collection: the places of the elements that are still to come.
+    elements: std::ops::Range<u64>,
     /// Some of them, as they are handed out.
     packed: Vec<u8>,
     /// The offsets of the last key's chunks that are still to come.
@@ -278,8 +277,7 @@ impl Keyspace {
             next_slot: 0,
             sessions_due: 0,
             keys_due: 0,
-            next_element: 0,
-            elements: 0,
+            elements: 0..0,
             packed: Vec::new(),
             chunks: Vec::new().into_iter(),
             rows: Passage::new(rows.walk()),
@@ -313,14 +311,14 @@ impl View {
             self.sessions_due -= 1;
             return Some(Item::Session(session_item(self.rows.advance())));
         }
-        if self.next_element < self.elements {
-            let place = self.next_element;
+        if !self.elements.is_empty() {
+            let place = self.elements.start;
             let Some(ValueRef::Collection(collection)) = self.keys.current().map(Entry::value)
             else {
                 unreachable!("the last key has elements");
             };
             self.packed.clear();
-            self.next_element += collection.row().pack(place, &mut self.packed);
+            self.elements.start += collection.row().pack(place, &mut self.packed);
             return Some(Item::Elements(&self.packed));
         }
         if let Some(offset) = self.chunks.next() {
@@ -335,8 +333,7 @@ impl View {
             if let ValueRef::String(Text::Chunked(chunks)) = item.value {
                 self.chunks = chunks.changed_since(&crate::Chunks::default()).into_iter();
             }
-            self.next_element = 0;
-            self.elements = match item.value {
+            self.elements = 0..match item.value {
                 ValueRef::String(_) => 0,
                 ValueRef::Collection(collection) => collection.len(),
             };

@@ -76,8 +76,11 @@ fn dump(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     };
     let payload = match found.value {
         ValueRef::String(text) if text.len() > string_bytes_max => {
-            return Refusal::new(format!( "ERR a string of more than {string_bytes_max} bytes cannot be dumped: RESTORE would not \
-                 take it" )).stopping(keyspace).reply(replies);
+            let text = format!(
+                "ERR a string of more than {string_bytes_max} bytes cannot be dumped: RESTORE would not \
+                 take it"
+            );
+            return Refusal::new(text).stopping(keyspace).reply(replies);
         }
         value if is_of_redis => redis::dumped(keyspace, value),
         value => first::dumped(keyspace, value),

@@ -5,7 +5,7 @@ use kvorum_kv::command::table;
 use kvorum_kv::{Command, Keyspace, OUT_OF_MEMORY, find, resolve};
 use kvorum_resp::{ArgsBuf, Replies};
 
-use crate::support::{keyspace_at, request, view_and_load};
+use crate::support::{keyspace_at, keyspace_of_level, request, view_and_load};
 
 fn ask(keyspace: &mut Keyspace, text: &str) -> String {
     let reply = request(keyspace, &text.split(' ').collect());
@@ -123,8 +123,8 @@ fn a_session_remembers_no_refusal_for_want_of_memory() {
 }
 
 #[test]
-fn a_transaction_that_runs_out_of_memory_goes_on_without() {
-    let mut keyspace = keyspace_at(1);
+fn at_level_2_a_transaction_that_runs_out_of_memory_goes_on_without() {
+    let mut keyspace = keyspace_of_level(2, 1);
     let grow = "4 SETRANGE {t}a 9999 x 4 SETRANGE {t}b 9999 x 2 DEL {t}a 4 SETRANGE {t}c 9999 x";
     let text = format!("KVORUM.EXEC 0 4 {grow}");
     keyspace.set_ceiling(Some(5000));
@@ -174,7 +174,7 @@ fn long_strings_are_counted_and_shared_ones_are_not() {
 fn long_elements_count_for_what_they_take_to_compare() {
     const LONG: usize = 64 << 10;
     const MANY: usize = 100;
-    let mut keyspace = keyspace_at(1);
+    let mut keyspace = keyspace_of_level(2, 1);
     let element = |last: &str| format!("{}{last}", "x".repeat(LONG - 1));
     let elements = format!(" {}", element("a")).repeat(MANY);
     ask(&mut keyspace, &format!("RPUSH {{t}}list{elements}"));
@@ -216,9 +216,9 @@ fn long_elements_count_for_what_they_take_to_compare() {
 
 /// All replicas end it at the same command: what one of them had to do besides does not count.
 #[test]
-fn a_transaction_has_so_much_time_and_no_more() {
+fn at_level_2_a_transaction_has_so_much_time_and_no_more() {
     const COMMANDS: usize = 160;
-    let mut keyspace = keyspace_at(1);
+    let mut keyspace = keyspace_of_level(2, 1);
     ask(&mut keyspace, "SETRANGE {t}a 4194303 x");
     let mut text = format!("KVORUM.EXEC 0 {}", COMMANDS + 1);
     for _ in 0..COMMANDS / 2 {

@@ -220,8 +220,8 @@ fn large_and_strange_keys_come_back() {
 }
 
 #[test]
-fn too_long_keys_and_values_are_refused() {
-    let mut keyspace = keyspace_at(0);
+fn at_level_2_too_long_keys_and_values_are_refused() {
+    let mut keyspace = keyspace_of_level(2, 0);
     let long = "x".repeat(64 * 1024 + 1);
     let reply = request(&mut keyspace, &["GET", &long].iter().collect());
     assert_eq!(
@@ -268,8 +268,8 @@ fn sessions_are_limited_until_some_end() {
 
 /// Whatever makes a string longer, it gets no longer than what a snapshot may hold.
 #[test]
-fn the_longest_strings_are_loaded_again() {
-    let mut keyspace = keyspace_at(1_000);
+fn at_level_2_the_longest_strings_are_loaded_again() {
+    let mut keyspace = keyspace_of_level(2, 1_000);
     let mut ask = |line: &str| request(&mut keyspace, &line.split(' ').collect());
     let is_refused = |reply: &[u8]| reply.starts_with(b"-ERR");
     let last_bit = 8 * VALUE_BYTES_MAX - 1;

@@ -179,6 +179,7 @@ fn an_endless_script_holds_up_neither_other_shards_nor_a_restart() {
         pipeline(&mut other, &repeated(1, "MSET b 1 c 2;MGET b c")),
         ["OK", "1 2"]
     );
+    nodes[2].signal("-TERM");
     assert!(nodes[2].end().success());
     nodes[2].spawn();
     let port = nodes[2].redis_port();

@@ -187,7 +187,7 @@ fn a_long_step_costs_no_election_and_no_error() {
     bench.send(
         "c",
         primary,
-        &["EVAL redis.call('INCR','n')return#('x'):rep(3e7) 1 n".to_owned()],
+        &["EVAL \"redis.call('INCR','n') return #('x'):rep(3e7)\" 1 n".to_owned()],
     );
     bench.tick(20);
     bench.send("d", primary, &["GET n".to_owned()]);

@@ -161,7 +161,7 @@ fn what_is_no_change_is_refused() {
         &[2, 0, 0, 0],
         &[7, 0, 0, 0],
         &[12, 0, 0, 0],
-        &[19, 0, 0, 0],
+        &[20, 0, 0, 0],
         // A fence without the number at which it stands.
         &[16, 0, 0],
         // No slot is so high.

@@ -281,10 +281,14 @@ impl Host {
         cluster.send(self.index, to, &frame);
     }
 
-    /// A node that lost its promises may say so, and nothing else.
+    /// A node that lost its promises may say so and pass on its clients' messages, and nothing else.
     fn check_silence(&self, messages: &[PeerMessage]) {
-        let is_harmless =
-            |message: &PeerMessage| matches!(message, PeerMessage::Lost | PeerMessage::Gone { .. });
+        let is_harmless = |message: &PeerMessage| {
+            matches!(
+                message,
+                PeerMessage::Lost | PeerMessage::Gone { .. } | PeerMessage::Published(_)
+            )
+        };
         if let Some(message) = messages.iter().find(|message| !is_harmless(message)) {
             self.cluster().fail(
                 "silence",
