@@ -106,8 +106,8 @@ pub struct Loans {
     pub(crate) borrowed: BTreeMap<LoanId, Borrowed>,
     /// The keys of all locks: derived.
     pub(crate) locked: ByName<LoanId>,
-    /// The keys of all open loans: derived.
-    pub(crate) open: ByName<LoanId>,
+    /// The keys of all open loans, each with its place in its parcel: derived.
+    pub(crate) open: ByName<(LoanId, usize)>,
 }
 
 /// Gives back the room that a large loan has left.
@@ -206,7 +206,8 @@ impl Loans {
 
     /// A borrowed key that commands may use.
     pub(crate) fn key(&self, name: &[u8]) -> Option<&LentKey> {
-        self.borrowed[self.open.get(name)?].parcel.keys.get(name)
+        let (id, place) = self.open.get(name)?;
+        Some(&self.borrowed[id].parcel.keys[*place])
     }
 }
 
@@ -387,7 +388,13 @@ impl Keyspace {
             return self.close_loan(id);
         }
         loan.phase = Phase::Open;
-        open.extend(loan.parcel.keys.keys().map(|name| (Arc::clone(name), id)));
+        open.extend(
+            loan.parcel
+                .keys
+                .keys()
+                .enumerate()
+                .map(|(place, name)| (Arc::clone(name), (id, place))),
+        );
         let clock = loan.parcel.clock;
         self.follow_clock(clock);
     }

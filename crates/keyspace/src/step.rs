@@ -186,20 +186,20 @@ impl Keyspace {
     fn keep_changes(&mut self, visitors: ByName<u64>, flushed: u16) -> Result<(), TakenBack> {
         let (mut changes, mut growths) = (Vec::new(), BTreeMap::<LoanId, i64>::new());
         for (name, came_at) in visitors {
-            let (at, id) = (self.locate(&name), self.loans.open[&name]);
+            let (at, (id, place)) = (self.locate(&name), self.loans.open[&name]);
             let (entry, parcel) = (self.entry(at), &self.loans.borrowed[&id].parcel);
             let version = entry.map_or(self.slots.get(at.slot()).last_removal, Entry::version);
             if version > came_at {
                 let bytes = entry.map_or(0, |entry| entry.weight().bytes);
                 *growths.entry(id).or_default() +=
-                    bytes.wrapping_sub(parcel.keys[&name].bytes()) as i64;
-                changes.push((id, entry.cloned(), version, name));
+                    bytes.wrapping_sub(parcel.keys[place].bytes()) as i64;
+                changes.push((id, entry.cloned(), version, place));
             }
         }
         self.loans
             .check_growth(&growths, self.follows(Rule::WholeSteps))?;
         let mut garbage = Vec::new();
-        for (id, entry, version, name) in changes {
+        for (id, entry, version, place) in changes {
             let parcel = &mut self
                 .loans
                 .borrowed
@@ -209,7 +209,7 @@ impl Keyspace {
             parcel.growth = parcel
                 .growth
                 .saturating_add_signed(growths.remove(&id).unwrap_or(0));
-            let key = parcel.keys.get_mut(&name).expect("a key of its loan");
+            let key = &mut parcel.keys[place];
             match std::mem::replace(&mut key.entry, entry) {
                 // The lender does not have a hollow value, so no difference may rest on one.
                 Some(before) if key.is_changed || key.is_hollow => {
@@ -315,12 +315,12 @@ impl Keyspace {
             .collect()
     }
 
-    /// The borrowed keys of a database that exist for the running step, and that `is_wanted`; in their order.
+    /// The borrowed keys of a database that exist for the running step, and that `is_wanted`, with their types; in their order.
     pub fn borrowed_keys(
         &self,
         database: u8,
         is_wanted: impl Fn(Located<'_>) -> bool,
-    ) -> Vec<Located<'_>> {
+    ) -> Vec<(Located<'_>, &'static str)> {
         self.meter.on_places(self.loans.open.len() as u64);
         let names = self
             .loans
@@ -329,9 +329,10 @@ impl Keyspace {
             .filter(move |name| database_of(name) == database);
         let mut found: Vec<_> = names
             .map(|name| self.locate(name))
-            .filter(|at| is_wanted(*at) && self.found(*at).is_some())
+            .filter(|at| is_wanted(*at))
+            .filter_map(|at| Some((at, self.found(at)?.value.type_name())))
             .collect();
-        found.sort_by_key(|at| at.key);
+        found.sort_by_key(|(at, _)| at.key);
         found
     }
 
@@ -367,9 +368,11 @@ impl Keyspace {
 
     /// Puts a key of another shard into the directory, in place of what a move may have staged there.
     fn visit(&mut self, at: Located<'_>, name: Name) {
-        self.need(at.key, false);
         self.take_out(at);
         let lent = self.loans.key(at.key);
+        if lent.is_none() {
+            self.need(at.key, false);
+        }
         let (entry, version) = lent.map_or((None, 0), |key| (key.entry.clone(), key.version));
         let state = self.slots.get_mut(at.slot());
         state.version = state.version.max(version);

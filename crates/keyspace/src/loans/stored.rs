@@ -118,8 +118,18 @@ impl Keyspace {
             3 => Phase::Closed,
             _ => return Err(unfit),
         };
-        for name in parcel.keys.keys().filter(|_| phase == Phase::Open) {
-            if self.loans.open.insert(Arc::clone(name), id).is_some() {
+        for (place, name) in parcel
+            .keys
+            .keys()
+            .enumerate()
+            .filter(|_| phase == Phase::Open)
+        {
+            if self
+                .loans
+                .open
+                .insert(Arc::clone(name), (id, place))
+                .is_some()
+            {
                 return Err(unfit);
             }
         }

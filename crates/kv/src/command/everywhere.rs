@@ -168,24 +168,22 @@ impl Listing<'_> {
         } else {
             0..=END
         };
-        for at in keyspace.borrowed_keys(self.database, |at| {
+        for (at, kind) in keyspace.borrowed_keys(self.database, |at| {
             cursors.contains(&keyspace.cursor_at(self.database, at.position()))
         }) {
             let (cursor, key) = (
                 keyspace.cursor_at(self.database, at.position()),
                 key_of(at.key()),
             );
-            match (
-                glob::matches_within(self.pattern, key, &mut units),
-                keyspace.found(at),
-            ) {
-                (None, _) => page.next = self.from,
-                (Some(true), Some(found)) => {
-                    keyspace.need(at.key(), needs_types);
-                    page.keys
-                        .push((cursor, key, found.value.type_name().as_bytes()));
+            match glob::matches_within(self.pattern, key, &mut units) {
+                None => page.next = self.from,
+                Some(true) => {
+                    if needs_types {
+                        keyspace.need(at.key(), true);
+                    }
+                    page.keys.push((cursor, key, kind.as_bytes()));
                 }
-                _ => {}
+                Some(false) => {}
             }
         }
         keyspace.meter().add(units_max - units);
