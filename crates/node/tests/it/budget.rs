@@ -209,3 +209,16 @@ fn a_long_step_costs_no_election_and_no_error() {
     );
     assert_eq!(group(&bench, primary).term, term);
 }
+
+/// The script asks for more than the limit at once, so it counts as an endless one and takes no time.
+#[test]
+fn applied_work_makes_a_snapshot_due() {
+    let mut bench = Bench::new();
+    bench.make(3);
+    let primary = primary(&mut bench);
+    for (script, snapshots) in [("return 1", 0), ("return ('x'):rep(1e15)", 1)] {
+        bench.send("c", primary, &[format!("EVAL \"{script}\" 1 n")]);
+        bench.tick(30);
+        assert_eq!(NODES.map(|id| bench.snapshots_of(id)), [snapshots; 3]);
+    }
+}
