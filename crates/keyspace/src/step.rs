@@ -315,7 +315,8 @@ impl Keyspace {
             .collect()
     }
 
-    /// The borrowed keys of a database that exist for the running step, and that `is_wanted`, with their types; in their order.
+    /// The borrowed keys of a database that exist for the running step, and that `is_wanted`, with their
+    /// types; in their order.
     pub fn borrowed_keys(
         &self,
         database: u8,

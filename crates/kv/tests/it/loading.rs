@@ -270,7 +270,15 @@ fn sessions_are_limited_until_some_end() {
 #[test]
 fn at_level_2_the_longest_strings_are_loaded_again() {
     let mut keyspace = keyspace_of_level(2, 1_000);
-    let mut ask = |line: &str| request(&mut keyspace, &line.split(' ').collect());
+    // As a primary does, which logs only what is known at its level.
+    let mut ask = |line: &str| {
+        let words: kvorum_resp::ArgsBuf = line.split(' ').collect();
+        let spec = kvorum_kv::find(words.as_args()).unwrap();
+        match kvorum_kv::Operation::plain(spec, words.as_args()).is_known_at(2) {
+            true => request(&mut keyspace, &words),
+            false => b"-ERR".to_vec(),
+        }
+    };
     let is_refused = |reply: &[u8]| reply.starts_with(b"-ERR");
     let last_bit = 8 * VALUE_BYTES_MAX - 1;
     assert!(!is_refused(&ask(&format!("SETBIT a {last_bit} 1"))));

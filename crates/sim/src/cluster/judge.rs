@@ -319,7 +319,7 @@ impl Judge {
             // It is like no other replica's, and clients see it all the same.
             if id != MANAGER {
                 self.clock.applied(id, keyspace.clock(), self.now);
-                // No command changes whose a slot is, and a state may be away from one whole entry to the next.
+                // No command changes whose a slot is, and a state may be away between whole entries.
                 let moves = replica.moves.expect("a state has its moves");
                 self.owners
                     .observe(id, applied, keyspace, moves)

@@ -15,8 +15,9 @@ const OFFSETS: &[&str] = &[
     "100",
     "1000",
     "-1",
-    "268435391",
-    "268435456",
+    // Long, but with room for APPEND below the limit that Redis is given here.
+    "268000000",
+    "4294967296",
     "#1",
     "#7",
     "x",

@@ -4,7 +4,7 @@
 //! time by everything that follows from it.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::collections::TYPED;
 use super::newer;
@@ -26,6 +26,8 @@ pub(super) struct Run<'a> {
     maker: Maker,
     seed: u64,
     sent: u64,
+    /// The longest that a pipeline has taken: the servers may have begun a lifetime so far apart.
+    longest: Duration,
     /// By kind, so that a thousand of one do not hide another.
     differences: BTreeMap<String, String>,
 }
@@ -38,6 +40,7 @@ impl<'a> Run<'a> {
             maker: Maker::new(seed, servers.is_one_redis),
             seed,
             sent: 0,
+            longest: Duration::ZERO,
             differences: BTreeMap::new(),
         };
         run.start_anew();
@@ -153,6 +156,7 @@ impl<'a> Run<'a> {
             .iter()
             .flat_map(|request| encoded(&request.args))
             .collect();
+        let began = Instant::now();
         for link in &mut self.links {
             link.send(&bytes);
         }
@@ -162,6 +166,13 @@ impl<'a> Run<'a> {
             let (Came::Reply(redis), Came::Reply(kvorum)) = (&redis, &kvorum) else {
                 let came = [&redis, &kvorum].map(|came| format!("{came:?}").into_bytes());
                 return self.differs(&args[0], &encoded(args), &came[0], &came[1]);
+            };
+            self.longest = self.longest.max(began.elapsed());
+            let agree = match *agree {
+                Agree::Within(distance) => {
+                    Agree::Within(distance * (1 + self.longest.as_secs() as i64))
+                }
+                other => other,
             };
             if !agree.holds(redis, kvorum) {
                 println!("seed {} after {}:", self.seed, self.sent);

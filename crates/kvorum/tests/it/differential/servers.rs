@@ -147,7 +147,7 @@ pub(crate) fn start_server(dir: &TempDir, program: &str, port: u16, more: &[&str
             "",
         ])
         .args(more)
-        // The longest value of kvorum, so that one limit says no in both.
+        // The longest argument of kvorum, so that one limit says no in both.
         .args(["--proto-max-bulk-len", "33554432"])
         // SORT goes by the bytes of texts, as kvorum's does.
         .env("LC_ALL", "C")

@@ -394,7 +394,7 @@ fn a_replay_knows_what_has_ended_and_names_what_it_cannot_do() {
         "JSON.SET deleted $ 1",
         "DEL deleted",
         "SET long 1",
-        "SETRANGE long 40000000 x",
+        "SETRANGE long 600000000 x",
         "APPEND long y",
         "SWAPDB 1 2",
         "SELECT 1",
