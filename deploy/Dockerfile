@@ -15,6 +15,6 @@ WORKDIR /data
 VOLUME /data
 ENV KVORUM_DIR=/data/node
 # Cluster clients, replica reads, other nodes, one Redis, HTTP; of a router: clients and HTTP.
-EXPOSE 7001 7051 7101 7151 7201 7379 7380
+EXPOSE 7001 7051 7101 7151 7201 7251 7379 7380
 ENTRYPOINT ["kvorum"]
 CMD ["node"]

@@ -14,6 +14,7 @@ spec:
     - { name: replica-reads, port: 7051 }
     - { name: peers, port: 7101 }
     - { name: http, port: 7201 }
+    - { name: sentinel, port: 7251 }
 ---
 # The cluster as one Redis, at any node that is ready: redis://:PASSWORD@kvorum-redis:7151
 apiVersion: v1
@@ -66,6 +67,8 @@ spec:
             # A pod with an empty volume joins the cluster, or waits for init.yaml while there is none.
             - --join=kvorum-nodes:7201
             - --secret-file=/etc/kvorum/secret
+            # Clients in Sentinel mode ask kvorum-0.kvorum-nodes:7251 and the others for mymaster.
+            - --sentinel
           env:
             - name: POD
               valueFrom: { fieldRef: { fieldPath: metadata.name } }

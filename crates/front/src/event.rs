@@ -13,6 +13,8 @@ pub enum PortMode {
     /// One Redis for any key, at a node or a router.
     #[default]
     Redis,
+    /// A Redis Sentinel, which names a one-Redis port.
+    Sentinel,
 }
 
 /// A connection to a node: a place in the table of links, and how often it was dialled before.

@@ -14,7 +14,7 @@ use crate::config::Config;
 use crate::connection::Clients;
 use crate::context::Context;
 use crate::env::Env;
-use crate::event::{Effect, LinkId};
+use crate::event::{Effect, LinkId, PortMode};
 use crate::fanout::Fanout;
 use crate::monitor::Monitors;
 use crate::pipeline::Pipelines;
@@ -23,6 +23,7 @@ use crate::pubsub::listeners::Message;
 use crate::request::ReplyTo;
 use crate::router::Router;
 use crate::scripts::Scripts;
+use crate::sentinel::Sentinel;
 use crate::settings::Tuning;
 use crate::statistics::counters::Rates;
 use crate::users::Users;
@@ -38,6 +39,7 @@ pub struct Front {
     pub(crate) acl: Acl,
     pub(crate) monitors: Monitors,
     pub(crate) scripts: Scripts,
+    pub(crate) sentinel: Option<Sentinel>,
     pub(crate) changes: Changes,
     pub(crate) rates: Rates,
     pub(crate) scratch: Scratch,
@@ -198,8 +200,12 @@ impl Front {
 
     /// Another node has sent this message.
     pub fn told_by_peer(&mut self, message: &Message) {
-        self.pubsub
-            .told_by_peer(&mut self.cx, message, &mut self.scripts);
+        self.pubsub.told_by_peer(
+            &mut self.cx,
+            message,
+            &mut self.scripts,
+            self.sentinel.as_mut(),
+        );
     }
 
     /// Whether a client of any node wants to know what becomes of keys.
@@ -222,6 +228,22 @@ impl Front {
     /// Shows what the scripts of a request have called.
     pub fn show_calls(&mut self, to: ReplyTo, calls: Vec<ScriptCall>) {
         self.monitors.show_calls(&mut self.cx, to, calls);
+    }
+
+    /// Closes each one-Redis client once it has its answers.
+    pub(crate) fn close_redis_clients(&mut self) {
+        for conn in self.redis_clients().collect::<Vec<_>>() {
+            let client = self.cx.clients.touch(conn).expect("an open connection");
+            client.has_ended = true;
+            if client.profile.is_blocked {
+                self.blocking.kill(&mut self.cx, conn);
+            }
+        }
+    }
+
+    pub(crate) fn redis_clients(&self) -> impl Iterator<Item = ConnId> {
+        let all = self.cx.clients.seen_at(PortMode::Redis);
+        all.filter_map(|one| (one.mode == PortMode::Redis).then_some(one.conn))
     }
 
     /// Verifies the invariants; for tests.

@@ -12,7 +12,7 @@
 //! | `router` | sub-requests in flight, retries, deadlines |
 //! | `connection` | protocol state, login, database, MULTI queue, order of replies |
 //! | `backend` | delivery: to the groups here, or over links |
-//! | `env`, `catalog`, `users`, `scripts` | what is known of the process and the cluster |
+//! | `env`, `catalog`, `users`, `scripts`, `sentinel` | what is known of the process and the cluster |
 //! | `request`, `outcome`, `ranges`, `settings` | values |
 //! | `statistics`, `pause`, `config` | counts and start-up settings |
 //! | `event`, `limits`, `planted`, `proof`, `merge`, `info` | the ground |
@@ -56,6 +56,7 @@ mod request;
 mod router;
 mod router_core;
 mod scripts;
+mod sentinel;
 mod settings;
 mod statistics;
 pub mod status;
@@ -77,6 +78,7 @@ pub use pubsub::listeners;
 pub use ranges::{RangeNote, RangeTable, not_for_cluster_clients};
 pub use request::{Origin, ReplyTo, RequestKey};
 pub use router_core::RouterCore;
+pub use sentinel::{Health, Observation, SentinelConfig};
 pub use settings::{RESTORER, RESTORING_ROW, Setting, Tuning};
 pub use statistics::Stamp;
 pub use status::Status;

@@ -289,18 +289,7 @@ impl Front {
     fn shut_down(&mut self) {
         self.stopping.get_or_insert(self.cx.env.now_tick);
         self.acl.offer_users(None);
-        for conn in self.redis_clients().collect::<Vec<_>>() {
-            let client = self.cx.clients.touch(conn).expect("an open connection");
-            client.has_ended = true;
-            if client.profile.is_blocked {
-                self.blocking.kill(&mut self.cx, conn);
-            }
-        }
-    }
-
-    fn redis_clients(&self) -> impl Iterator<Item = ConnId> {
-        let all = self.cx.clients.seen_at(PortMode::Redis);
-        all.filter_map(|one| (one.mode == PortMode::Redis).then_some(one.conn))
+        self.close_redis_clients();
     }
 
     /// Whether all one-Redis clients are closed, and no sub-request is on its way.

@@ -15,7 +15,8 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use kvorum_server::config::{
-    HTTP_PORT_OFFSET, PEER_PORT_OFFSET, REDIS_PORT_OFFSET, REPLICA_PORT_OFFSET,
+    HTTP_PORT_OFFSET, PEER_PORT_OFFSET, REDIS_PORT_OFFSET, REPLICA_PORT_OFFSET, SENTINEL_NAME,
+    SENTINEL_PORT_OFFSET,
 };
 use kvorum_server::control::client::get;
 use kvorum_server::control::status::ProcessStatus;
@@ -83,6 +84,9 @@ pub(crate) struct Options {
         value_parser = clap::value_parser!(u16).range(0..=65534)
     )]
     router_port: u16,
+    /// Open a Sentinel port for node i on PORT + 250 + i, with the master name mymaster
+    #[arg(long)]
+    sentinel: bool,
     /// Restart a node or the router when its process dies
     #[arg(long)]
     supervise: bool,
@@ -113,6 +117,7 @@ impl Options {
             dir,
             port,
             router_port: 0,
+            sentinel: false,
             supervise: false,
             tls: false,
             node_arguments,
@@ -135,6 +140,9 @@ impl Options {
         let redis_port = self.port + number + REDIS_PORT_OFFSET;
         if [self.router_port, self.router_port + 1].contains(&redis_port) {
             arguments.push("--redis-listen=off".to_owned());
+        }
+        if self.sentinel {
+            arguments.push(format!("--sentinel-name={SENTINEL_NAME}"));
         }
         arguments.extend(self.tls_arguments());
         arguments.extend_from_slice(&self.node_arguments);
@@ -211,13 +219,14 @@ async fn asked_to_stop() {
 /// What can be refused before anything is started.
 pub(crate) fn check(options: &Options) -> Result<(), String> {
     options.shape().check(usize::from(options.nodes))?;
-    if options
-        .port
-        .checked_add(HTTP_PORT_OFFSET + options.nodes)
-        .is_none()
-    {
+    let offset = if options.sentinel {
+        SENTINEL_PORT_OFFSET
+    } else {
+        HTTP_PORT_OFFSET
+    };
+    if options.port.checked_add(offset + options.nodes).is_none() {
         return Err(format!(
-            "--port {} is too large: the cluster uses ports up to --port + 200 + --nodes",
+            "--port {} is too large: the cluster uses ports up to --port + {offset} + --nodes",
             options.port
         ));
     }
@@ -344,6 +353,14 @@ impl Cluster {
         let statuses: Vec<_> = self.nodes.iter().filter_map(Node::status).collect();
         if let Some(line) = one_redis_line(statuses.iter()) {
             println!("{line}");
+        }
+        if self.options.sentinel {
+            let address = |node: &Node| format!("127.0.0.1:{}", node.port + SENTINEL_PORT_OFFSET);
+            let all: Vec<_> = self.nodes.iter().map(address).collect();
+            println!(
+                "Sentinel, for the master name {SENTINEL_NAME}: {}",
+                all.join(", ")
+            );
         }
         protection::check(&self.options.dir, self.options.tls, &client).await?;
         println!("ready");

@@ -25,6 +25,7 @@ pub mod effect;
 pub mod event;
 pub mod format;
 pub mod group;
+mod health;
 pub mod inspect;
 pub mod limits;
 pub mod log;

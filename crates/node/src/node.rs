@@ -94,6 +94,7 @@ impl Node {
                 store.share_catalog(front);
                 front.take_ranges(&store.shared.ranges);
                 front.set_bursts(store.takes_bursts());
+                store.tell_sentinel(front);
                 self.go_on_stopping(effects);
             }
             Event::Wall(wall) => {

@@ -7,6 +7,7 @@
 //! loopback needs a password for its clients and a secret for its peers, and does not start without.
 
 mod options;
+mod sentinel;
 mod values;
 
 use std::net::SocketAddr;
@@ -20,6 +21,7 @@ use crate::sockets::access::Access;
 use kvorum_secret::Secret;
 use kvorum_tls::Tls;
 pub use options::NodeOptions;
+pub use sentinel::SentinelPort;
 pub use values::{Interval, Listen, LogFormat, LogLevel, RedisListen, Size, SyncMode};
 
 /// Distance from a node's client port to its port for replica reads, where not said otherwise.
@@ -29,6 +31,10 @@ pub const PEER_PORT_OFFSET: u16 = 100;
 pub use kvorum_front::limits::REDIS_PORT_OFFSET;
 /// Distance from a node's client port to its HTTP port, where not said otherwise.
 pub const HTTP_PORT_OFFSET: u16 = 200;
+/// Distance from a node's client port to its Sentinel port, where not said otherwise.
+pub const SENTINEL_PORT_OFFSET: u16 = 250;
+/// The name that Sentinel clients ask for, where not said otherwise.
+pub const SENTINEL_NAME: &str = "mymaster";
 
 /// The settings of one node, complete and checked.
 #[derive(Clone, Debug)]
@@ -41,6 +47,8 @@ pub struct Settings {
     pub replica_listen: SocketAddr,
     /// For clients to whom the cluster is one Redis.
     pub redis_listen: RedisListen,
+    /// For clients in Sentinel mode.
+    pub sentinel: Option<SentinelPort>,
     /// For the other nodes.
     pub peer_listen: SocketAddr,
     /// For HTTP.
@@ -100,6 +108,7 @@ impl Settings {
             ("listen", Some(self.listen)),
             ("replica-listen", Some(self.replica_listen)),
             ("redis-listen", self.redis_listen.chosen()),
+            ("sentinel-listen", self.sentinel_listen()),
         ] {
             if let Some(address) = address.filter(|address| !address.ip().is_loopback())
                 && self.password.is_none()
@@ -154,11 +163,18 @@ impl Settings {
             self.peer_listen,
             self.http,
         ];
-        always.into_iter().chain(self.redis_listen.chosen())
+        always
+            .into_iter()
+            .chain(self.redis_listen.chosen())
+            .chain(self.sentinel_listen())
     }
 
-    /// Where clients reach the one-Redis port that is bound to this address.
-    pub(crate) fn redis_address(&self, bound: SocketAddr) -> String {
+    pub(crate) fn sentinel_listen(&self) -> Option<SocketAddr> {
+        self.sentinel.as_ref().map(|port| port.listen)
+    }
+
+    /// Where clients reach the one-Redis or Sentinel port that is bound to this address.
+    pub(crate) fn address_of(&self, bound: SocketAddr) -> String {
         let is_beside = bound.ip() == self.listen.ip() || bound.ip().is_unspecified();
         match self.advertised.client.rsplit_once(':') {
             Some((host, _)) if is_beside => format!("{host}:{}", bound.port()),

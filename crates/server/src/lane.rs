@@ -66,6 +66,8 @@ pub struct Parts {
     pub replicas: Bound,
     /// For clients to whom the cluster is one Redis.
     pub redis: Option<Bound>,
+    /// For clients in Sentinel mode.
+    pub sentinel: Option<Bound>,
     /// For the other nodes.
     pub peers: Bound,
     /// Most client connections at a time.
@@ -182,6 +184,9 @@ impl Lane {
         accept_clients(&lane, parts.replicas, PortMode::Replica)?;
         if let Some(bound) = parts.redis {
             lane.core().redis_listener = Some(accept_clients(&lane, bound, PortMode::Redis)?);
+        }
+        if let Some(bound) = parts.sentinel {
+            accept_clients(&lane, bound, PortMode::Sentinel)?;
         }
         tokio::task::spawn_local(accept_peers(lane.clone(), listener));
         tokio::task::spawn_local(tick(lane.clone()));

@@ -10,6 +10,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use kvorum_front::SentinelConfig;
 use kvorum_node::Node;
 use kvorum_tls::Tls;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -26,7 +27,7 @@ use crate::disk::bulk::SNAPSHOT_DIR;
 use crate::disk::faults::Faults;
 use crate::disk::segments::SegmentFiles;
 use crate::disk::{Disk, DiskOptions, startup};
-use crate::identity::{KeptManifest, MANIFEST_FILE, Manifest, State};
+use crate::identity::{KeptManifest, MANIFEST_FILE, Manifest, State, split_address};
 use crate::lane::{End, Parts, run};
 use crate::lock::{DirectoryLock, LOCK_FILE};
 use crate::logs::Logs;
@@ -171,6 +172,7 @@ struct Ports {
     peers: Bound,
     /// If the operator chose it.
     redis: Option<Bound>,
+    sentinel: Option<Bound>,
 }
 
 impl Ports {
@@ -181,6 +183,10 @@ impl Ports {
             replicas: bind(settings.replica_listen, "replica-listen")?,
             peers: bind(settings.peer_listen, "peer-listen")?,
             redis: redis.map(|at| bind(at, "redis-listen")).transpose()?,
+            sentinel: settings
+                .sentinel_listen()
+                .map(|at| bind(at, "sentinel-listen"))
+                .transpose()?,
         })
     }
 }
@@ -292,6 +298,12 @@ fn run_lane(
     shared.announce_itself(manifest)?;
     let (publish_to, answer_to) = (shared.clone(), shared.clone());
     let redis = take_redis_port(shared, manifest, &started.node, ports.redis);
+    if let Some((port, bound)) = settings.sentinel.as_ref().zip(ports.sentinel.as_ref()) {
+        started
+            .node
+            .front()
+            .open_sentinel(sentinel_config(shared, manifest, &port.name, bound)?);
+    }
     let allocator =
         Allocator::start().map_err(|error| format!("cannot start a thread: {error}"))?;
     let parts = Parts {
@@ -303,6 +315,7 @@ fn run_lane(
         clients: ports.clients,
         replicas: ports.replicas,
         redis,
+        sentinel: ports.sentinel,
         peers: ports.peers,
         max_clients,
         aclfile: settings.aclfile.clone(),
@@ -325,6 +338,23 @@ fn run_lane(
         managed: Box::new(move |token, answer| answer_to.managed(token, answer)),
     };
     run(parts).map_err(|error| format!("cannot start the node's event loop: {error}"))
+}
+
+fn sentinel_config(
+    shared: &Shared,
+    manifest: &Manifest,
+    name: &str,
+    bound: &Bound,
+) -> Result<SentinelConfig, String> {
+    let endpoint =
+        |address: &str| split_address(address).map(|(host, port)| (host.to_owned(), port));
+    let no_port = "the Sentinel port needs a one-Redis port: give --redis-listen a free address";
+    Ok(SentinelConfig {
+        name: name.to_owned(),
+        node: kvorum_base::NodeId(manifest.node),
+        redis: endpoint(shared.redis.get().ok_or(no_port)?)?,
+        sentinel: endpoint(&shared.settings.address_of(bound.address))?,
+    })
 }
 
 /// Reads the directory, and starts the threads that write it.
@@ -383,6 +413,6 @@ fn take_redis_port(
     } else {
         chosen?
     };
-    let _ = shared.redis.set(settings.redis_address(bound.address));
+    let _ = shared.redis.set(settings.address_of(bound.address));
     Some(bound)
 }

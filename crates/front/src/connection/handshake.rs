@@ -64,6 +64,7 @@ pub(crate) fn welcome(mode: PortMode, (serial, version): (u64, u8), replies: &mu
         PortMode::Primary => ("cluster", "master"),
         PortMode::Replica => ("cluster", "replica"),
         PortMode::Redis => ("standalone", "master"),
+        PortMode::Sentinel => ("sentinel", "sentinel"),
     };
     replies.map(7);
     replies.texts(&["server", "redis", "version", REDIS_VERSION, "proto"]);

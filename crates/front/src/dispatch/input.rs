@@ -16,6 +16,7 @@ use crate::outcome::Rejection;
 use crate::pubsub::listeners;
 use crate::ranges::not_for_cluster_clients;
 use crate::request::{Asked, Call, Cause, Ran};
+use crate::sentinel::commands::is_common;
 use crate::settings::{LOADING, RESTORER};
 use crate::statistics::Stamp;
 
@@ -90,7 +91,15 @@ impl Front {
                 break;
             };
             self.cx.env.counters.commands += 1;
-            self.permit(conn, &request, groups);
+            let args = request.args;
+            if client.profile.mode == PortMode::Sentinel
+                && !is_common(args)
+                && !is_http(args.get(0))
+            {
+                self.answer_as_sentinel(conn, &request);
+            } else {
+                self.permit(conn, &request, groups);
+            }
             self.settle();
         }
         self.scratch = scratch;

@@ -42,6 +42,7 @@ impl Front {
         match call.mode {
             PortMode::Redis => self.route(call, groups),
             PortMode::Primary | PortMode::Replica => self.submit(call, groups),
+            PortMode::Sentinel => unreachable!("a Sentinel port has let {} in", call.spec.name),
         }
     }
 

@@ -14,6 +14,7 @@ use crate::outcome::SYNTAX;
 use crate::pipeline::keeps_order;
 use crate::request::{Asked, Call};
 use crate::router::table::Owner;
+use crate::sentinel::Sentinel;
 use crate::settings::PIPELINE_ORDERS;
 
 const NO_WAIT: &str = "ERR a router does not support WAIT: every acknowledged write is already on \
@@ -195,6 +196,14 @@ impl Front {
 
     fn answer_as_one_redis(&self, command: Is, replies: &mut Replies<'_>) {
         match command {
+            // A Sentinel client checks the role when it connects, and then asks for another master.
+            Is::Role if self.sentinel.as_ref().is_some_and(Sentinel::is_cut_off) => {
+                replies.array(5);
+                replies.texts(&["slave", "?"]);
+                replies.integer(0);
+                replies.bulk(b"connect");
+                replies.integer(-1);
+            }
             Is::Role => {
                 replies.array(3);
                 replies.bulk(b"master");

@@ -3,6 +3,7 @@
 //! - [`input`]: from bytes to a permitted request; then [`Front::run`] chooses among:
 //! - [`keys`]: commands for shards; [`transaction`], [`messages`], [`catalog`], [`config`], [`users`],
 //!   [`info`] and [`local`]: the others; [`link`]: what other front ends send;
+//! - [`sentinel`]: what a Sentinel port answers in their place;
 //! - [`outcomes`]: the way back.
 
 mod catalog;
@@ -14,6 +15,7 @@ mod link;
 mod local;
 mod messages;
 mod outcomes;
+mod sentinel;
 mod transaction;
 mod users;
 

@@ -26,18 +26,28 @@ use kvorum_kv::{KeyEvent, NodeCommand, Run, ScriptCommand};
 use kvorum_resp::Outcome as ReplyKind;
 
 use crate::context::Context;
+use crate::event::PortMode;
 use crate::limits::KEY_EVENTS_TICKS;
 use crate::request::{Asked, Call, Cause, Ran};
 use crate::router::table::Owner;
 use crate::scripts::Scripts;
+use crate::sentinel::Sentinel;
 use ear::Ear;
 use listeners::{Kind, Listeners, Message, TOO_MUCH};
 
-/// The channels on which nodes tell each other. No client hears them.
+/// The channels on which nodes tell each other. No client hears that, or can send it.
 const WANTS_KEY_EVENTS: &[u8] = b"__kvorum__:wants-key-events";
 const BUSY: &[u8] = b"__kvorum__:busy";
 const SCRIPT_LOADED: &[u8] = b"__kvorum__:script-loaded";
 const SCRIPTS_FLUSHED: &[u8] = b"__kvorum__:scripts-flushed";
+const SENTINEL_HELLO: &[u8] = b"__kvorum__:sentinel";
+const INTERNAL: [&[u8]; 5] = [
+    WANTS_KEY_EVENTS,
+    BUSY,
+    SCRIPT_LOADED,
+    SCRIPTS_FLUSHED,
+    SENTINEL_HELLO,
+];
 
 #[derive(Default, Debug)]
 pub(crate) struct PubSub {
@@ -116,13 +126,18 @@ impl PubSub {
     /// Tells a message here and at the other nodes. Says how many clients hear it here.
     pub(crate) fn publish(&mut self, cx: &mut Context, message: Message) -> i64 {
         let reached = self.deliver(cx, &message);
-        self.for_peers.push(message);
+        if !INTERNAL.contains(&&message.channel[..]) {
+            self.for_peers.push(message);
+        }
         reached
     }
 
     fn deliver(&mut self, cx: &mut Context, message: &Message) -> i64 {
         let mut reached = 0;
         self.listeners.each(message, |conn, pattern| {
+            if is_of_sentinel(cx, conn) {
+                return;
+            }
             // A router counts its clients itself.
             reached += i64::from(!cx.clients.is_link(conn));
             cx.clients
@@ -142,11 +157,17 @@ impl PubSub {
         cx: &mut Context,
         message: &Message,
         scripts: &mut Scripts,
+        sentinel: Option<&mut Sentinel>,
     ) {
         match &message.channel[..] {
             WANTS_KEY_EVENTS => self.wanted_until_tick = cx.env.now_tick + KEY_EVENTS_TICKS,
             SCRIPT_LOADED => drop(scripts.learn(&message.text)),
             SCRIPTS_FLUSHED => scripts.forget(),
+            SENTINEL_HELLO => {
+                if let Some(sentinel) = sentinel {
+                    sentinel.hear(&message.text, cx.env.wall.get());
+                }
+            }
             BUSY => cx
                 .env
                 .pause
@@ -203,6 +224,22 @@ impl PubSub {
             .push(Message::new(BUSY, &(ticks as u32).to_le_bytes()));
     }
 
+    pub(crate) fn send_sentinel_hello(&mut self, text: &str) {
+        self.for_peers
+            .push(Message::new(SENTINEL_HELLO, text.as_bytes()));
+    }
+
+    /// They hear nothing else.
+    pub(crate) fn tell_sentinel_clients(&self, cx: &mut Context, channel: &str, text: &str) {
+        let message = Message::new(channel.as_bytes(), text.as_bytes());
+        self.listeners.each(&message, |conn, pattern| {
+            if is_of_sentinel(cx, conn) {
+                cx.clients
+                    .notice(conn, |replies| message.tell(pattern, replies));
+            }
+        });
+    }
+
     /// Tells all listeners what has become of keys.
     pub(crate) fn tell_of_keys(&mut self, cx: &mut Context, events: Vec<KeyEvent>) {
         for KeyEvent { event, name } in events {
@@ -226,4 +263,10 @@ impl PubSub {
     pub(crate) fn listeners(&self) -> &Listeners {
         &self.listeners
     }
+}
+
+fn is_of_sentinel(cx: &Context, conn: ConnId) -> bool {
+    cx.clients
+        .get(conn)
+        .is_some_and(|client| client.profile.mode == PortMode::Sentinel)
 }

@@ -58,6 +58,7 @@ mod routers;
 mod s3;
 mod scripting;
 mod secrets;
+mod sentinel;
 mod settings;
 mod settings_page;
 mod several_addresses;

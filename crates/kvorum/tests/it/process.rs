@@ -42,6 +42,11 @@ impl Drop for TempDir {
 /// again must find its own still free. Other processes of these tests are kept away by a port beside
 /// them, which this process holds to its end.
 pub(crate) fn free_port(count: u16) -> u16 {
+    free_port_in(count, 1)
+}
+
+/// The same in several blocks that follow each other: Sentinel ports lie in the second.
+pub(crate) fn free_port_in(count: u16, blocks: u16) -> u16 {
     static CLAIMS: Mutex<Vec<TcpListener>> = Mutex::new(Vec::new());
     assert!(count <= ROW - 2, "a row of ports has room for fewer nodes");
     let free = |port: u16| TcpListener::bind(("127.0.0.1", port)).ok();
@@ -50,13 +55,14 @@ pub(crate) fn free_port(count: u16) -> u16 {
     let begin = std::process::id() as usize * 7;
     for row in (begin..begin + usize::from(rows)).map(|row| row as u16 % rows) {
         let port = 10_000 + row / (50 / ROW) * 250 + row % (50 / ROW) * ROW;
-        let Some(claim) = free(port + ROW - 1) else {
+        let claim = (0..blocks).map(|block| free(port + block * 250 + ROW - 1));
+        let Some(claim) = claim.collect::<Option<Vec<_>>>() else {
             continue;
         };
         let mut all =
-            (0..=count).flat_map(|node| [0, 50, 100, 150, 200].map(|offset| port + node + offset));
+            (0..=count).flat_map(|node| (0..blocks * 5).map(move |kind| port + node + kind * 50));
         if all.all(|port| free(port).is_some()) {
-            claims.push(claim);
+            claims.extend(claim);
             return port;
         }
     }

@@ -13,7 +13,9 @@ use kvorum_tls::Mode;
 use serde::Deserialize;
 
 use super::values::{Interval, Listen, LogFormat, LogLevel, RedisListen, Size, SyncMode};
-use super::{Advertised, HTTP_PORT_OFFSET, PEER_PORT_OFFSET, REPLICA_PORT_OFFSET, Settings};
+use super::{
+    Advertised, HTTP_PORT_OFFSET, PEER_PORT_OFFSET, REPLICA_PORT_OFFSET, SentinelPort, Settings,
+};
 use crate::control::backups::Schedule;
 use crate::memory;
 
@@ -45,6 +47,18 @@ pub struct NodeOptions {
     /// or `off` [default: --listen with port + 150, if that port is free]
     #[arg(long, env = "KVORUM_REDIS_LISTEN", value_name = "HOST:PORT")]
     pub redis_listen: Option<RedisListen>,
+
+    /// Open a port for clients in Redis Sentinel mode. It names the one-Redis port of a healthy node
+    #[arg(long, env = "KVORUM_SENTINEL")]
+    pub sentinel: bool,
+
+    /// Address of the Sentinel port; implies --sentinel [default: --listen with port + 250]
+    #[arg(long, env = "KVORUM_SENTINEL_LISTEN", value_name = "HOST:PORT")]
+    pub sentinel_listen: Option<Listen>,
+
+    /// Master name that Sentinel clients ask for; implies --sentinel [default: mymaster]
+    #[arg(long, env = "KVORUM_SENTINEL_NAME", value_name = "NAME")]
+    pub sentinel_name: Option<String>,
 
     /// Address for the other nodes [default: --listen with port + 100]
     #[arg(long, env = "KVORUM_PEER_LISTEN", value_name = "HOST:PORT")]
@@ -208,10 +222,7 @@ impl NodeOptions {
     /// contradict each other.
     pub fn settle(self) -> Result<Settings, String> {
         let options = match &self.config {
-            Some(path) => {
-                let file = read_file(path)?;
-                self.over(file)
-            }
+            Some(path) => read_file(path).map(|file| self.over(file))?,
             None => self,
         };
         let listen = options
@@ -233,6 +244,7 @@ impl NodeOptions {
         let secret = options.secret_file.as_deref().map(Secret::read);
         let advertised = options.advertised([&listen, &replica_listen, &peer_listen, &http])?;
         let backups = options.schedule()?;
+        let sentinel = SentinelPort::of(&options, &listen)?;
         let files = [options.tls_ca, options.tls_cert, options.tls_key];
         let tls = kvorum_tls::settings::for_server(files, options.tls_mode)?;
         let all = &advertised;
@@ -246,6 +258,7 @@ impl NodeOptions {
             listen: listen.address,
             replica_listen: replica_listen.address,
             redis_listen: options.redis_listen.unwrap_or_default(),
+            sentinel,
             peer_listen: peer_listen.address,
             http: http.address,
             advertised,
@@ -324,6 +337,9 @@ impl NodeOptions {
             listen: self.listen.or(file.listen),
             replica_listen: self.replica_listen.or(file.replica_listen),
             redis_listen: self.redis_listen.or(file.redis_listen),
+            sentinel: self.sentinel || file.sentinel,
+            sentinel_listen: self.sentinel_listen.or(file.sentinel_listen),
+            sentinel_name: self.sentinel_name.or(file.sentinel_name),
             peer_listen: self.peer_listen.or(file.peer_listen),
             http: self.http.or(file.http),
             advertise: self.advertise.or(file.advertise),

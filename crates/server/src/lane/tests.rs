@@ -90,6 +90,7 @@ fn rig_in(dir: TempDir, max_clients: u32, segment_bytes: u32) -> Rig {
         clients,
         replicas: any(),
         redis: None,
+        sentinel: None,
         peers: any(),
         max_clients,
         aclfile: None,

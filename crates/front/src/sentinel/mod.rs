@@ -1,0 +1,229 @@
+//! Which node the Sentinel ports name as the master.
+//!
+//! Any healthy node is a correct answer, so there is no election. Each node tells the others since when it
+//! has been healthy, and each names the one that has been so for longest. Nodes that hear each other agree,
+//! and a node that comes back moves no client.
+
+pub(crate) mod commands;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use kvorum_base::NodeId;
+
+pub(crate) const SWITCH_MASTER: &str = "+switch-master";
+
+/// A host and a port.
+type Endpoint = (String, u16);
+
+/// The settings of a node's Sentinel port.
+#[derive(Clone, Debug)]
+pub struct SentinelConfig {
+    /// The name that clients ask for.
+    pub name: String,
+    /// This node.
+    pub node: NodeId,
+    /// Its one-Redis port.
+    pub redis: Endpoint,
+    /// Its Sentinel port.
+    pub sentinel: Endpoint,
+}
+
+/// Whether a node should get clients.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Health {
+    /// It should.
+    Healthy,
+    /// It serves, but will not for long. It is named only if no other node is healthy.
+    Leaving,
+    /// It hears too few other nodes to serve.
+    CutOff,
+}
+
+/// What a node sees of the cluster.
+#[derive(Clone, Debug)]
+pub struct Observation {
+    /// Its own health.
+    pub health: Health,
+    /// The other members, and for how many milliseconds each was not heard.
+    pub silent_ms: BTreeMap<NodeId, u64>,
+    /// After how much silence a node is down.
+    pub down_after_ms: u64,
+}
+
+/// What a node tells the others.
+#[derive(Clone, PartialEq, Eq, Debug)]
+struct Hello {
+    node: NodeId,
+    healthy_since_ms: Option<u64>,
+    redis: Endpoint,
+    sentinel: Endpoint,
+}
+
+impl Hello {
+    fn id(&self) -> String {
+        format!("{:040x}", self.node.0)
+    }
+
+    /// Words that a later version adds are ignored.
+    fn parse(text: &[u8]) -> Option<Self> {
+        let mut words = std::str::from_utf8(text).ok()?.split(' ');
+        Some(Self {
+            node: NodeId(words.next()?.parse().ok()?),
+            healthy_since_ms: words.next()?.parse().ok(),
+            redis: (words.next()?.to_owned(), words.next()?.parse().ok()?),
+            sentinel: (words.next()?.to_owned(), words.next()?.parse().ok()?),
+        })
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Sentinel {
+    name: String,
+    own: Hello,
+    /// With the time at which each came.
+    others: BTreeMap<NodeId, (Hello, u64)>,
+    /// Those of them that are heard.
+    up: Vec<NodeId>,
+    master: Hello,
+    seen: Observation,
+    seen_at_ms: u64,
+}
+
+/// A node that is heard, but sends no hello, was restarted without a Sentinel port. Full links drop hellos,
+/// so this is much longer than the silence of a node.
+const HELLO_KEEP_MS: u64 = 10_000;
+
+impl Sentinel {
+    pub(crate) fn new(config: SentinelConfig) -> Self {
+        let SentinelConfig {
+            name,
+            node,
+            redis,
+            sentinel,
+        } = config;
+        let own = Hello {
+            node,
+            healthy_since_ms: None,
+            redis,
+            sentinel,
+        };
+        Self {
+            name,
+            master: own.clone(),
+            own,
+            others: BTreeMap::new(),
+            up: Vec::new(),
+            seen: Observation {
+                health: Health::Healthy,
+                silent_ms: BTreeMap::new(),
+                down_after_ms: 0,
+            },
+            seen_at_ms: 0,
+        }
+    }
+
+    pub(crate) fn hello(&self) -> String {
+        let Hello {
+            node,
+            healthy_since_ms,
+            redis,
+            sentinel,
+        } = &self.own;
+        let since = healthy_since_ms.map_or("-".to_owned(), |ms| ms.to_string());
+        format!(
+            "{} {since} {} {}",
+            node.0,
+            words_of(redis),
+            words_of(sentinel)
+        )
+    }
+
+    pub(crate) fn hear(&mut self, text: &[u8], now_ms: u64) {
+        if let Some(hello) = Hello::parse(text) {
+            self.others.insert(hello.node, (hello, now_ms));
+        }
+    }
+
+    /// Chooses the master anew. Gives the channels and texts of the events to publish.
+    pub(crate) fn observe(
+        &mut self,
+        seen: Observation,
+        now_ms: u64,
+    ) -> Vec<(&'static str, String)> {
+        let old = words_of(&self.master.redis);
+        self.choose(seen, now_ms);
+        let (name, new) = (&self.name, words_of(&self.master.redis));
+        let mut events = Vec::new();
+        if old != new {
+            // node-redis listens only for the first.
+            events.push(("+sdown", format!("master {name} {old}")));
+            events.push((SWITCH_MASTER, format!("{name} {old} {new}")));
+        }
+        let up: Vec<_> = self
+            .others()
+            .filter(|other| !self.is_down(other.node))
+            .collect();
+        for other in up.iter().filter(|other| !self.up.contains(&other.node)) {
+            let (id, at) = (other.id(), words_of(&other.sentinel));
+            events.push(("+sentinel", format!("sentinel {id} {at} @ {name} {new}")));
+        }
+        self.up = up.iter().map(|other| other.node).collect();
+        events
+    }
+
+    fn choose(&mut self, seen: Observation, now_ms: u64) {
+        // The others have given up a process that was frozen for so long.
+        let was_frozen = now_ms.saturating_sub(self.seen_at_ms) > seen.down_after_ms;
+        let since_ms = self
+            .own
+            .healthy_since_ms
+            .filter(|_| !was_frozen)
+            .unwrap_or(now_ms);
+        self.own.healthy_since_ms = (seen.health == Health::Healthy).then_some(since_ms);
+        (self.seen, self.seen_at_ms) = (seen, now_ms);
+        self.others
+            .retain(|node, _| self.seen.silent_ms.contains_key(node));
+        for (node, (hello, heard_ms)) in &mut self.others {
+            let is_stale = now_ms.saturating_sub(*heard_ms) > HELLO_KEEP_MS;
+            if is_stale || self.seen.silent_ms[node] > self.seen.down_after_ms {
+                hello.healthy_since_ms = None;
+            }
+        }
+
+        let healthy = self
+            .others()
+            .chain([&self.own])
+            .filter(|node| node.healthy_since_ms.is_some());
+        let eldest = healthy.min_by_key(|node| (node.healthy_since_ms, node.node));
+        match eldest.or((!self.is_cut_off()).then_some(&self.own)) {
+            Some(next) => self.master = next.clone(),
+            None => self.master.healthy_since_ms = None,
+        }
+    }
+
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.seen.health == Health::CutOff
+    }
+
+    /// Whether clients had better ask another node.
+    fn knows_no_master(&self) -> bool {
+        self.is_cut_off() && self.master.healthy_since_ms.is_none()
+    }
+
+    fn others(&self) -> impl Iterator<Item = &Hello> {
+        self.others.values().map(|(hello, _)| hello)
+    }
+
+    fn is_down(&self, node: NodeId) -> bool {
+        self.seen
+            .silent_ms
+            .get(&node)
+            .is_some_and(|ms| *ms > self.seen.down_after_ms)
+    }
+}
+
+fn words_of((host, port): &Endpoint) -> String {
+    format!("{host} {port}")
+}
