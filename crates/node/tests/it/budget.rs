@@ -179,7 +179,9 @@ fn everybody_is_answered_once() {
 #[test]
 fn a_long_step_costs_no_election_and_no_error() {
     let mut bench = Bench::new();
+    bench.program = kvorum_node::LEVEL_MAX;
     bench.make(3);
+    bench.tick(300);
     let primary = primary(&mut bench);
     let term = group(&bench, primary).term;
     bench.trace.clear();
@@ -214,7 +216,9 @@ fn a_long_step_costs_no_election_and_no_error() {
 #[test]
 fn applied_work_makes_a_snapshot_due() {
     let mut bench = Bench::new();
+    bench.program = kvorum_node::LEVEL_MAX;
     bench.make(3);
+    bench.tick(300);
     let primary = primary(&mut bench);
     for (script, snapshots) in [("return 1", 0), ("return ('x'):rep(1e15)", 1)] {
         bench.send("c", primary, &[format!("EVAL \"{script}\" 1 n")]);
