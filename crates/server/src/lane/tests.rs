@@ -103,9 +103,8 @@ fn rig_in(dir: TempDir, max_clients: u32, segment_bytes: u32) -> Rig {
         publish: Box::new(|_| {}),
         managed: Box::new(|_, _| ()),
     };
-    let lane = runtime
-        .block_on(async { Lane::start(parts) })
-        .expect("a lane");
+    let start = async { Lane::start(parts) };
+    let lane = runtime.block_on(start).expect("a lane");
     let driver = lane.clone();
     runtime.spawn_local(async move { driver.drive().await });
     Rig {
