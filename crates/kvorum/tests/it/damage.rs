@@ -72,11 +72,8 @@ fn a_node_whose_log_is_damaged_is_silent_and_says_why() {
             reason.contains("out of service") && reason.contains("damaged"),
             "{reason}"
         );
-        let said = nodes[damaged].said();
-        assert!(
-            said.contains("move the whole directory aside and replace"),
-            "{said}"
-        );
+        let advice = "move the whole directory aside and replace";
+        wait_for(advice, || nodes[damaged].said().find(advice));
         match ask(nodes[damaged].port, &["GET", "key-0"]).expect("a reply") {
             Reply::Error(text) => {
                 assert!(text.starts_with("CLUSTERDOWN this node is out"), "{text}");

@@ -34,7 +34,9 @@ fn those_who_are_left_out_are_named_locked_out_and_can_be_brought_in() {
     nodes[0].kill();
     nodes[0].arguments = vec![format!("--secret-file={old}")];
     nodes[0].restart();
-    assert!(nodes[0].said().contains("holds a retired secret"));
+    wait_for("its warning", || {
+        nodes[0].said().find("holds a retired secret")
+    });
     nodes[2].restart();
     wait_for("the reason in a log", || {
         nodes[1].said().find("does not know the cluster's secret")
