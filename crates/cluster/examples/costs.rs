@@ -45,7 +45,7 @@ fn plan(nodes: u64, shards: u64) -> Plan {
             replica: address(id, 7051),
             peer: address(id, 7101),
             http: address(id, 7201),
-            other_names: Vec::new(),
+            labels: Vec::new(),
         },
         capacity: Capacity::default(),
     };

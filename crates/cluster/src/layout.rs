@@ -87,7 +87,7 @@ ids! {
 
 fields! {
     Address { host, port }
-    Addresses { client, replica, peer, http, other_names }
+    Addresses { client, replica, peer, http, labels }
     Bundle { slots, reason }
     Capacity { memory_bytes, disk_bytes }
     Change { add, remove, order }

@@ -48,7 +48,7 @@
 //!         replica: address(7051),
 //!         peer: address(7101),
 //!         http: address(7201),
-//!         other_names: Vec::new(),
+//!         labels: Vec::new(),
 //!     },
 //!     capacity: Capacity::default(),
 //! };
@@ -132,6 +132,7 @@ mod sharding;
 pub mod shards;
 mod state;
 mod together;
+mod zones;
 
 pub use codec::{VERSION, fuzz};
 pub use command::{Command, NewShard, Request, Settings, ShardRef, Witness};
@@ -152,3 +153,4 @@ pub use runs::{SlotRuns, SlotTable};
 pub use shards::{Change, MANAGER, Members, Replica, Role, Shard, Stage};
 pub use state::State;
 pub use together::{Bundle, Mode, Reason, Together};
+pub use zones::far_apart;

@@ -43,8 +43,8 @@ pub struct Addresses {
     pub peer: Address,
     /// The HTTP interface.
     pub http: Address,
-    /// Other names of the host that clients may use.
-    pub other_names: Vec<String>,
+    /// Texts that say where the node stands: `zone=NAME`. Programs before 0.3.0 keep them unread.
+    pub labels: Vec<String>,
 }
 
 impl Addresses {
@@ -53,7 +53,7 @@ impl Addresses {
         [&self.client, &self.replica, &self.peer, &self.http]
             .into_iter()
             .map(|address| address.host.as_str())
-            .chain(self.other_names.iter().map(String::as_str))
+            .chain(self.labels.iter().map(String::as_str))
     }
 }
 

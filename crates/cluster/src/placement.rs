@@ -1,16 +1,17 @@
 //! On which nodes replicas live: for new shards, after a loss, before a removal, with a new node.
 //!
-//! Replicas of one group live on different nodes, and every node has as many as every other, give or
-//! take one. A shard never has fewer replicas than before to come nearer to that: a new one is put
+//! Replicas of one group live on different nodes, spread over zones and then over hosts (`zones.rs`). As far
+//! as that allows, every node has as many as every other, give or take one.
+//!
+//! A shard never has fewer replicas than before to come nearer to that: a new one is put
 //! somewhere first. With no node to put it on, the old one stays, dead or draining as its node may be,
 //! since a group of two with one lost is worse than one of three with one lost. A group without a majority
 //! is left alone: it can change nothing until its nodes are back or an operator decides.
 //!
 //! In this order: changes that lead nowhere are given up; one node that should be empty is emptied;
-//! missing replicas are added, surplus ones taken away; and when nothing of that is left to do, replicas
-//! move from full nodes to empty ones. Such a step pays only between nodes that are two or more apart,
-//! and then there always is a shard that the one has and the other has not; so it ends, and moves no more
-//! than needed.
+//! missing replicas are added, surplus ones taken away. When nothing of that is left to do, replicas leave
+//! crowded zones and hosts, and then move from full nodes to empty ones. The second kind of step crowds no
+//! group more, and is taken only between nodes that are two or more apart. So the steps end.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,9 +23,10 @@ use crate::nodes::{Node, NodeState};
 use crate::orders::{Addressee, Task};
 use crate::shards::{MANAGER, Shard, Stage};
 use crate::state::State;
+use crate::zones::{Crowding, far_apart};
 
-/// Nodes for so many new shards with so many replicas each: those with the fewest replicas; first
-/// of each the one that is preferred primary of the fewest shards. Fewer if there are not so many.
+/// Nodes for so many new shards with so many replicas each: far apart, and with the fewest replicas;
+/// first of each the one that is preferred primary of the fewest shards. Fewer if there are not so many.
 #[must_use]
 pub fn place(state: &State, shards: usize, replicas: usize) -> Vec<Vec<NodeId>> {
     let nothing = Hearsay::default();
@@ -43,7 +45,14 @@ pub fn place(state: &State, shards: usize, replicas: usize) -> Vec<Vec<NodeId>> 
     for _ in 0..shards {
         let mut nodes: Vec<NodeId> = board.load.keys().copied().collect();
         nodes.sort_by_key(|node| (board.load[node], *node));
-        nodes.truncate(replicas);
+        let ranked = nodes
+            .iter()
+            .map(|node| (*node, &state.nodes()[node].addresses))
+            .collect();
+        nodes = far_apart(ranked, replicas)
+            .into_iter()
+            .map(|(node, _)| node)
+            .collect();
         nodes.sort_by_key(|node| (leading.get(node).copied().unwrap_or(0), *node));
         for node in &nodes {
             *board.load.get_mut(node).expect("it is a node") += 1;
@@ -64,6 +73,7 @@ pub(crate) fn replica_changes(state: &State, hearsay: &Hearsay) -> Vec<Command> 
     board.fill_up();
     board.take_away();
     if board.commands.is_empty() && state.node_being_replaced().is_none() {
+        board.spread();
         board.even_out();
     }
     board.commands
@@ -163,12 +173,28 @@ impl<'a> Board<'a> {
         !is_full && !self.taken.contains(&(node, group)) && self.fits(node, group)
     }
 
-    /// The best node for one more replica of a group.
-    fn candidate(&self, group: GroupId) -> Option<NodeId> {
+    /// How near a node is to the replicas of a group, without the one that leaves.
+    fn crowding(&self, node: NodeId, group: GroupId, leaving: Option<ReplicaId>) -> Crowding {
+        let (nodes, replicas) = (self.state.nodes(), &self.state.shards()[&group].replicas);
+        let others = replicas.iter().filter(|(id, _)| Some(**id) != leaving);
+        nodes[&node]
+            .addresses
+            .crowding(others.map(|(_, replica)| &nodes[&replica.node].addresses))
+    }
+
+    /// The best node for one more replica of a group, or for one in the place of another.
+    fn candidate(&self, group: GroupId, leaving: Option<ReplicaId>) -> Option<NodeId> {
         self.load
             .iter()
             .filter(|(node, _)| self.may_host(**node, group))
-            .min_by_key(|(node, load)| (**load, **node))
+            .min_by_key(|(node, load)| {
+                (
+                    self.hearsay.silent.contains(node),
+                    self.crowding(**node, group, leaving),
+                    **load,
+                    **node,
+                )
+            })
             .map(|(node, _)| *node)
     }
 
@@ -248,7 +274,7 @@ impl<'a> Board<'a> {
     }
 
     fn replace(&mut self, group: GroupId, shard: &Shard, replica: ReplicaId) {
-        match self.candidate(group) {
+        match self.candidate(group, Some(replica)) {
             Some(node) => self.change(group, shard, Some(node), Some(replica)),
             None if shard.replicas.len() > usize::from(shard.wanted) => {
                 self.change(group, shard, None, Some(replica));
@@ -261,15 +287,15 @@ impl<'a> Board<'a> {
         for (group, shard) in self.idle() {
             if shard.replicas.len() < usize::from(shard.wanted)
                 && self.has_room()
-                && let Some(node) = self.candidate(group)
+                && let Some(node) = self.candidate(group, None)
             {
                 self.change(group, shard, Some(node), None);
             }
         }
     }
 
-    /// Takes a replica from each shard that has too many: from the node with the most, and rather not
-    /// the preferred primary. Those on nodes that are to be emptied come by another way.
+    /// Takes a replica from each shard that has too many: the most crowded, rather not the preferred
+    /// primary, from the node with the most. Those on nodes that are to be emptied come by another way.
     fn take_away(&mut self) {
         for (group, shard) in self.idle() {
             if shard.replicas.len() <= usize::from(shard.wanted) || !self.has_room() {
@@ -281,10 +307,39 @@ impl<'a> Board<'a> {
                 .filter(|(_, replica)| self.load.contains_key(&replica.node))
                 .max_by_key(|(id, replica)| {
                     let load = self.load[&replica.node];
-                    (shard.preferred != Some(**id), load, **id)
+                    (
+                        self.crowding(replica.node, group, Some(**id)),
+                        shard.preferred != Some(**id),
+                        load,
+                        **id,
+                    )
                 });
             if let Some((id, _)) = surplus {
                 self.change(group, shard, None, Some(*id));
+            }
+        }
+    }
+
+    /// Moves one replica of each group to where it is farther from the others.
+    fn spread(&mut self) {
+        for (group, shard) in self.idle() {
+            let steps = shard.replicas.iter().filter_map(|(id, replica)| {
+                let now = Some(self.crowding(replica.node, group, Some(*id)))
+                    .filter(|now| *now > (0, 0))?;
+                let to = self
+                    .candidate(group, Some(*id))
+                    .filter(|to| !self.hearsay.silent.contains(to))?;
+                let rank = (
+                    now,
+                    *self.load.get(&replica.node)?,
+                    shard.preferred != Some(*id),
+                );
+                (self.crowding(to, group, Some(*id)) < now).then_some((rank, *id, to))
+            });
+            if self.has_room()
+                && let Some((_, replica, to)) = steps.max()
+            {
+                self.change(group, shard, Some(to), Some(replica));
             }
         }
     }
@@ -315,7 +370,8 @@ impl<'a> Board<'a> {
                 let movable = idle.iter().filter(|(group, _)| *group != MANAGER);
                 let mut movable = movable.filter_map(|(group, shard)| {
                     let replica = shard.replica_on(*full)?;
-                    let may = self.may_host(*empty, *group);
+                    let crowding = |node| self.crowding(node, *group, Some(replica));
+                    let may = self.may_host(*empty, *group) && crowding(*empty) <= crowding(*full);
                     may.then_some((*group, *shard, replica, *empty))
                 });
                 // Rather one that is not the preferred primary, or that role has to move, too.

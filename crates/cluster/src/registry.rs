@@ -12,13 +12,13 @@ use crate::reply::{Refusal, Reply};
 use crate::shards::MANAGER;
 use crate::state::State;
 
-/// The most names that a node may have beside its address.
-const OTHER_NAMES_MAX: usize = 16;
+/// The most labels that a node may have.
+const LABELS_MAX: usize = 16;
 
 /// Whether addresses can be told to others.
 pub(crate) fn addresses_are_sound(addresses: &Addresses) -> bool {
     let short = |text: &str| !text.is_empty() && text.len() <= NAME_BYTES_MAX;
-    addresses.other_names.len() <= OTHER_NAMES_MAX && addresses.texts().all(short)
+    addresses.labels.len() <= LABELS_MAX && addresses.texts().all(short)
 }
 
 impl State {
@@ -83,6 +83,27 @@ impl State {
             self.touch();
         }
         Ok(Reply::Done)
+    }
+
+    /// The same state with other addresses for some nodes. It is for finding them, and no replica has it.
+    #[must_use]
+    pub fn with_addresses(&self, moved: impl Iterator<Item = (NodeId, Addresses)>) -> Self {
+        let mut state = self.clone();
+        for (id, addresses) in moved {
+            if let Some(node) = state.nodes.get_mut(&id) {
+                node.addresses = addresses.in_zone(node.addresses.zone());
+            }
+        }
+        state
+    }
+
+    /// Whether these addresses of a node, its zone aside, are still to be recorded.
+    #[must_use]
+    pub fn lacks_addresses(&self, id: NodeId, addresses: &Addresses) -> bool {
+        match self.nodes.get(&id) {
+            Some(node) => node.addresses != addresses.clone().in_zone(node.addresses.zone()),
+            None => self.node_state(id).is_none(),
+        }
     }
 
     /// The rule for a death: of the groups that have a voter on the node, a majority brings a primary,

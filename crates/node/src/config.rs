@@ -136,7 +136,7 @@ impl From<&Addresses> for Member {
             replica,
             peer,
             http,
-            other_names: _,
+            labels: _,
         } = addresses;
         Self {
             host: client.host.clone(),

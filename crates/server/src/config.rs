@@ -233,7 +233,7 @@ impl Advertised {
             replica: address(&self.replica)?,
             peer: address(&self.peer)?,
             http: address(&self.http)?,
-            other_names: Vec::new(),
+            labels: Vec::new(),
         })
     }
 

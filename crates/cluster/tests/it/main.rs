@@ -10,3 +10,4 @@ mod rebalancing;
 mod support;
 mod together;
 mod walk;
+mod zones;

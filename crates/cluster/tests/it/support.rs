@@ -22,7 +22,7 @@ pub(crate) fn addresses(host: &str) -> Addresses {
         replica: address(7051),
         peer: address(7101),
         http: address(7201),
-        other_names: Vec::new(),
+        labels: Vec::new(),
     }
 }
 

@@ -30,7 +30,7 @@ pub(crate) fn addresses(node: u64) -> Addresses {
         replica: at(port + 50),
         peer: at(port + 100),
         http: at(port + 200),
-        other_names: Vec::new(),
+        labels: Vec::new(),
     }
 }
 

@@ -474,6 +474,6 @@ pub fn addresses_of(node: NodeId) -> Addresses {
         replica: at(port + 50),
         peer: at(port + 100),
         http: at(port + 200),
-        other_names: Vec::new(),
+        labels: Vec::new(),
     }
 }
