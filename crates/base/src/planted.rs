@@ -179,6 +179,16 @@ bugs! {
     HandOverLeavesTrace = "hand-over-leaves-trace",
     /// A lender runs its trial for good although the home has not run the burst.
     UnconfirmedTrialRun = "unconfirmed-trial-run",
+    /// A write runs in a later term than the one that it was sent to.
+    WriteOutlivesTerm = "write-outlives-term",
+    /// A primary says that a write did not happen, and runs its late copy.
+    DeniedWriteRuns = "denied-write-runs",
+    /// A front end asks the slot's new owner for a receipt.
+    NewOwnerAsked = "new-owner-asked",
+    /// A replica that began from a snapshot says that a write without a receipt did not happen.
+    ReceiptsTakenForComplete = "receipts-taken-for-complete",
+    /// A front end waits for a primary although another has a higher term.
+    HigherTermIgnored = "higher-term-ignored",
 }
 
 /// Which bug one has, if any: a replica one of these, others one of their own kinds.

@@ -25,6 +25,10 @@ pub struct Config {
     pub http_port: u16,
     /// Its name for INFO: 40 hexadecimal digits.
     pub run_id: String,
+    /// Tells this start of the process from all other front ends, past and present: a random number.
+    pub incarnation: u64,
+    /// The ids of its clients begin above this number, far from those of other processes.
+    pub client_ids_above: u64,
     /// Its bug, in a build for tests.
     pub planted: Planted,
     /// The bug of all nodes, in a build for the simulator.

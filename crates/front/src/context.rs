@@ -55,7 +55,7 @@ impl Context {
             let is_passed_on = matches!(owner, Owner::Client | Owner::Part(_) | Owner::Reads(..));
             request.at_replica = client.is_readonly && request.class == Class::Read && is_passed_on;
         }
-        self.router.push(request);
+        self.router.push(request, self.env.now_tick);
     }
 
     /// A sub-request has ended, so its client has room for more.

@@ -43,6 +43,8 @@ pub struct Front {
     pub(crate) changes: Changes,
     pub(crate) rates: Rates,
     pub(crate) scratch: Scratch,
+    /// The log of a group that is led here has grown since the links were told.
+    pub(crate) has_untold_index: bool,
     /// Since when it finishes what it has taken.
     pub(crate) stopping: Option<u64>,
 }
@@ -91,15 +93,6 @@ impl Front {
     #[must_use]
     pub fn retries_held(&self) -> bool {
         self.cx.clients.retries_held
-    }
-
-    /// Nodes have come, or are reached elsewhere: takes the addresses and ports of these settings.
-    pub fn readdress(&mut self, config: &Config) {
-        self.cx
-            .router
-            .remote
-            .learn(config.own_address.as_deref(), &config.seeds);
-        (self.cx.env.config.port, self.cx.env.config.http_port) = (config.port, config.http_port);
     }
 
     /// Whether the commands of a connection can keep their order over all keys.
@@ -195,7 +188,7 @@ impl Front {
 
     /// The messages that the other nodes are to tell.
     pub fn take_published(&mut self) -> Vec<Message> {
-        self.pubsub.take_published()
+        self.pubsub.take_published(&self.cx.env)
     }
 
     /// Another node has sent this message.

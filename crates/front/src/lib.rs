@@ -15,13 +15,13 @@
 //! | `env`, `catalog`, `users`, `scripts`, `sentinel` | what is known of the process and the cluster |
 //! | `request`, `outcome`, `ranges`, `settings` | values |
 //! | `statistics`, `pause`, `config` | counts and start-up settings |
-//! | `event`, `limits`, `planted`, `proof`, `merge`, `info` | the ground |
+//! | `event`, `receipt`, `limits`, `planted`, `proof`, `merge`, `info` | the ground |
 //!
 //! A one-Redis client is promised this:
 //!
-//! - *Three outcomes.* A request is done; refused, which means that it did not happen; or unknown. What was
-//!   handed to a socket whose link then broke is unknown, unless it is a read or has a session: those are
-//!   sent again. Nothing else is sent twice, except after a refusal.
+//! - *Three outcomes.* A request is done; refused, which means that it did not happen; or unknown. If an
+//!   answer is lost, a read or a command in a session is sent again, and for a write its shard is asked for
+//!   the receipt. Nothing else is sent twice, except after a refusal.
 //! - *Order.* The requests of a connection take effect in their order, over all shards.
 //! - *Whole walks.* DBSIZE, FLUSHALL and SCAN cover every slot, also those that move meanwhile.
 //! - *Waiting outlives failovers,* and no client waits for the request of another client.
@@ -52,6 +52,7 @@ pub mod planted;
 mod proof;
 mod pubsub;
 mod ranges;
+mod receipt;
 mod request;
 mod router;
 mod router_core;
@@ -67,6 +68,7 @@ pub use acl::first::FirstUsers;
 pub use backend::legacy::outcome_of;
 pub use backend::local::{Admission, Groups, Order, Request};
 pub use backend::remote::map::parse_slots;
+pub use backend::remote::wire::put_slots;
 pub use backend::wait_queues::is_nothing;
 pub use config::{Config, LinkKeys, address};
 pub use event::{Effect, Event, LinkId, PortMode, Process};
@@ -76,6 +78,7 @@ pub use outcome::{Outcome, Reason, Rejection};
 pub use proof::proof;
 pub use pubsub::listeners;
 pub use ranges::{RangeNote, RangeTable, not_for_cluster_clients};
+pub use receipt::{Leadership, Led, Question, ReceiptId, Verdict};
 pub use request::{Origin, ReplyTo, RequestKey};
 pub use router_core::RouterCore;
 pub use sentinel::{Health, Observation, SentinelConfig};

@@ -106,6 +106,10 @@ pub const DIAL_TICKS_MAX: u64 = 50;
 /// deadline, at which it answers whatever it has.
 pub const LINK_SILENCE_TICKS: u64 = 800;
 
+/// The same for a link with receipts whose sub-requests have all gone elsewhere. TCP retries ever more
+/// slowly, so after a partition a new link works seconds before the old one would.
+pub(crate) const UNUSED_LINK_SILENCE_TICKS: u64 = 150;
+
 /// Ticks without a word on a link that owes replies, after which others are asked for the map: the node may
 /// be stopped. What is on the link stays there, but for reads of slots that have another owner by then.
 pub const LINK_DOUBT_TICKS: u64 = 50;
@@ -235,3 +239,16 @@ pub(crate) const LARGE_REQUEST_BYTES: usize = 8 << 20;
 
 /// For so many ticks.
 pub(crate) const LARGE_REQUEST_TICKS: u64 = 400;
+
+/// Ticks between two words to links about how long the logs are. A replica that has begun from a snapshot can
+/// give a verdict only on writes that were sent with a later index.
+pub(crate) const LED_INDEX_TICKS: u64 = 10;
+
+/// Ticks that a node waits for its routers' rows about their clients. A silent router is left out.
+pub(crate) const RELAY_TICKS_MAX: u64 = SURVEY_TICKS_MAX / 2;
+
+/// Seconds without a word from a node after which PUBLISH no longer counts its listeners.
+pub(crate) const CENSUS_SECONDS_MAX: u32 = 2;
+
+/// Bytes of names in one message about listeners. More go in further messages.
+pub(crate) const CENSUS_MESSAGE_BYTES: usize = 256 << 10;

@@ -7,12 +7,17 @@ use kvorum_kv::CrossSlot;
 use kvorum_resp::Replies;
 
 use crate::config::address;
+use crate::receipt::Leadership;
 
 pub(crate) const SYNTAX: &str = "ERR syntax error";
 
 /// The text of [`Reason::RunAt`], before the slot.
 pub(crate) const RUN_AT: &str =
     "TRYAGAIN nothing was done; this request is to run beside a large value in slot ";
+
+/// The text of [`Reason::Misaddressed`], before the numbers.
+pub(crate) const MISADDRESSED: &str =
+    "TRYAGAIN nothing was done; the shard, its term and its last index are ";
 
 /// The end of the text of [`Rejection::over_an_entry`].
 pub(crate) const OVER_AN_ENTRY: &str = "more than one entry can hold";
@@ -35,6 +40,8 @@ pub enum Reason {
     Moved(Slot, Box<str>),
     /// It is to be sent again, with this slot as its home.
     RunAt(Slot),
+    /// Its id names the wrong group or term. It is to be sent again with this leadership, or without an id.
+    Misaddressed(Leadership),
     /// It may succeed later, or at another node.
     Unavailable,
     /// Its keys lie in several slots, which its client or the cluster's level does not allow.
@@ -121,6 +128,15 @@ impl Rejection {
     #[must_use]
     pub fn run_at(slot: Slot) -> Self {
         Self::new(Reason::RunAt(slot), format!("{RUN_AT}{slot}"))
+    }
+
+    /// See [`Reason::Misaddressed`].
+    #[must_use]
+    pub fn misaddressed(right: Leadership) -> Self {
+        Self::new(
+            Reason::Misaddressed(right),
+            format!("{MISADDRESSED}{}", right.text()),
+        )
     }
 
     /// A command of so many bytes does not fit the log.

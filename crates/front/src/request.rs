@@ -5,6 +5,7 @@ use kvorum_kv::Spec;
 use kvorum_resp::{Args, ArgsBuf};
 
 use crate::event::PortMode;
+use crate::receipt::ReceiptId;
 use crate::statistics::Stamp;
 
 /// Names a request: its connection, its number there, and what it is counted as.
@@ -32,6 +33,8 @@ pub(crate) struct Call<'a> {
     pub(crate) was_held: bool,
     /// See [`crate::Request::home`].
     pub(crate) home: Option<Slot>,
+    /// See [`crate::Request::receipt`].
+    pub(crate) receipt: Option<ReceiptId>,
 }
 
 impl<'a> Call<'a> {
@@ -49,6 +52,7 @@ impl<'a> Call<'a> {
             deadline_tick,
             was_held: false,
             home: None,
+            receipt: None,
         }
     }
 

@@ -160,6 +160,7 @@ impl Front {
             Heard::Ready(number) => self.blocking.woken(&mut self.cx, Via::Link(link), number),
             Heard::Catalog(encoded) => self.hear_catalog(encoded),
             Heard::Ranges(report) => self.hear_ranges(report),
+            Heard::AboutClients(words) => self.answer_node(link, words.as_args()),
             Heard::Called(line) => {
                 self.monitors
                     .show(&mut self.cx, None, &String::from_utf8_lossy(line));
@@ -222,6 +223,7 @@ impl Front {
             self.rates
                 .second(&self.cx.env.counters, &self.cx.env.process);
             self.pubsub.ask_for_key_events(&self.cx);
+            self.pubsub.keep_census(&self.cx.env);
             self.close_idle();
             self.cx.router.remote.renew_links(&self.cx.env);
             self.tell_routers_of_ranges();
@@ -231,13 +233,14 @@ impl Front {
         self.acl.tick_first_users(&mut self.cx);
         self.blocking.tick_waits(&mut self.cx);
         self.pubsub.tick_ear(&mut self.cx);
+        self.fanout.tick_relays(&mut self.cx);
     }
 
     fn opened(&mut self, profile: Profile) {
         let (conn, is_one_redis) = (profile.conn, profile.mode == PortMode::Redis);
         self.cx
             .clients
-            .open(profile)
+            .open(profile, self.cx.env.config.client_ids_above)
             .log_out(self.acl.users().default_user());
         self.cx.router.remote.are_needed |= is_one_redis;
         if is_one_redis && self.stopping.is_some() {

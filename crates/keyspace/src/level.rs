@@ -57,6 +57,8 @@ pub enum Rule {
     WholeSteps,
     /// Strings grow to 512 MiB.
     LongStrings,
+    /// Writes carry ids under which replicas keep their replies. WAITAOF is a command.
+    Receipts,
 }
 
 impl Rule {
@@ -78,7 +80,7 @@ impl Rule {
             | Self::PayloadsOfRedis
             | Self::Marks
             | Self::Ranges => 2,
-            Self::Bursts | Self::WholeSteps | Self::LongStrings => 3,
+            Self::Bursts | Self::WholeSteps | Self::LongStrings | Self::Receipts => 3,
         };
         level >= since
     }

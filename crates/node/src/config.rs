@@ -13,6 +13,9 @@ use crate::backend::cluster_commands::node_name;
 pub const LEVEL_MAX: u16 = kvorum_kv::LEVEL_MAX as u16;
 pub use kvorum_kv::LEVEL_FIRST;
 
+/// A client's id begins with its node's number, and stays exact as a double.
+const CLIENT_IDS_PER_NODE: u64 = 100_000_000_000;
+
 /// Everything that a node is told at its start. Times are in ticks.
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -35,6 +38,8 @@ pub struct Config {
     pub founding: Option<Arc<kvorum_cluster::Plan>>,
     /// The shard manager's state that this node knew in its last life. As good as told late.
     pub known: Option<Arc<kvorum_cluster::State>>,
+    /// Addresses that replace those of the shard manager's state, each until that state has them.
+    pub moved: BTreeMap<NodeId, Addresses>,
     /// How long a node may be silent before its replicas are put elsewhere.
     pub node_dead_ticks: u64,
     /// The password of the default user; `None` for none.
@@ -96,6 +101,9 @@ impl Config {
     pub(crate) fn of_front(&self) -> kvorum_front::Config {
         let address = |member: &Member| kvorum_front::address(&member.host, member.port);
         let own = &self.members[&self.node];
+        // The salt is secret, and the same at every start in the simulator.
+        let life = [self.node.0, self.incarnation].map(u64::to_le_bytes);
+        let drawn = kvorum_front::proof(&self.links.salt, life.as_flattened());
         kvorum_front::Config {
             seeds: self.members.values().map(address).collect(),
             own_address: Some(address(own)),
@@ -106,6 +114,8 @@ impl Config {
             port: own.port,
             http_port: own.http_port,
             run_id: node_name(self.cluster, self.node),
+            incarnation: u64::from_le_bytes(std::array::from_fn(|at| drawn[at])),
+            client_ids_above: self.node.0 * CLIENT_IDS_PER_NODE,
             planted_in_nodes: self.planted,
             ..kvorum_front::Config::default()
         }

@@ -1,4 +1,4 @@
-//! What a node tells its Sentinel port about itself and the other nodes.
+//! What a node tells its front end about the health of itself and the other nodes.
 
 use kvorum_base::NodeId;
 use kvorum_front::{Front, Health, Observation};
@@ -7,14 +7,13 @@ use crate::config::LEVEL_FIRST;
 use crate::store::Store;
 
 impl Store {
-    pub(crate) fn tell_sentinel(&self, front: &mut Front) {
+    pub(crate) fn tell_health(&self, front: &mut Front) {
         let (shared, config) = (&self.shared, &self.shared.config);
         let every_ticks = u64::from(config.election_ticks_min).div_ceil(5);
-        if !front.has_sentinel() || !shared.now_tick.is_multiple_of(every_ticks) {
+        if !shared.now_tick.is_multiple_of(every_ticks) {
             return;
         }
-        let down_after_ms =
-            (u64::from(config.election_ticks_max) + shared.grace_ticks()) * config.tick_ms;
+        let down_after_ms = shared.silent_ticks_max() * config.tick_ms;
         let silent_ms =
             |node: NodeId| shared.peers.silent_ticks(node, shared.now_tick) * config.tick_ms;
         let members = config.members.keys().copied();
@@ -34,6 +33,12 @@ impl Store {
         } else {
             Health::Healthy
         };
+        if health == Health::CutOff && shared.now_tick.is_multiple_of(5 * every_ticks) {
+            front.close_listening_links();
+        }
+        if !front.has_sentinel() {
+            return;
+        }
         let others = members.filter(|node| *node != config.node);
         let silent_ms = others.map(|node| (node, silent_ms(node))).collect();
         front.observe(Observation {

@@ -14,8 +14,8 @@ pub const ENTRY_BYTES_TARGET: usize = 1 << 20;
 /// The largest entry: one command with the largest key and value, and room for what goes around it.
 pub const ENTRY_BYTES_MAX: usize = VALUE_BYTES_MAX + KEY_BYTES_MAX + (64 << 10);
 
-/// What an entry has besides its commands: its header, the length of a command, and a step around it.
-pub const ENTRY_OVERHEAD_BYTES: usize = 64;
+/// What an entry has besides its commands: its header, and a command's length, id and step.
+pub const ENTRY_OVERHEAD_BYTES: usize = 128;
 
 /// An open batch is sealed beside an unacknowledged one when this many bytes wait in it: on a slow
 /// link waiting for the acknowledgement would cost more than it saves.
@@ -365,3 +365,16 @@ pub(crate) const GRACE_ELECTIONS: u64 = 4;
 
 /// A state that was away at so many ticks in a row stays for the next one, before another long step.
 pub(crate) const AWAY_TICKS_MAX: u64 = 10;
+
+/// Bytes of the receipts of one replica. Beyond it the front end with the most loses its oldest ones, and is
+/// told "unknown" if it asks for them.
+pub const RECEIPTS_BYTES_MAX: usize = 16 << 20;
+
+/// A longer reply is not kept in its receipt.
+pub const RECEIPT_REPLY_BYTES_MAX: usize = RECEIPTS_BYTES_MAX / 2;
+
+/// What a receipt counts for beside its reply.
+pub const RECEIPT_BYTES: usize = 48;
+
+/// The receipts of a front end are dropped when it has not written for so many deadlines of requests.
+pub const RECEIPT_DEADLINES: u64 = 12;

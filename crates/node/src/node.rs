@@ -47,6 +47,7 @@ impl Node {
     pub(crate) fn new(store: Store) -> Self {
         let mut clients = Clients::new(&store.shared.config);
         clients.front.set_bursts(store.takes_bursts());
+        clients.front.set_led(Vec::new());
         Self {
             store,
             clients,
@@ -94,7 +95,8 @@ impl Node {
                 store.share_catalog(front);
                 front.take_ranges(&store.shared.ranges);
                 front.set_bursts(store.takes_bursts());
-                store.tell_sentinel(front);
+                front.set_led(store.leaderships());
+                store.tell_health(front);
                 self.go_on_stopping(effects);
             }
             Event::Wall(wall) => {

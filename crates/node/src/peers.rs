@@ -38,6 +38,8 @@ struct Peer {
     heard_tick: Option<u64>,
     /// The highest level that it can apply, once heard.
     level: Option<u16>,
+    /// The highest count of its starts that was heard.
+    incarnation: u64,
     lost: bool,
     /// Whether a frame was sent to it since the last round of greetings.
     is_spoken_to: bool,
@@ -271,6 +273,7 @@ impl Peers {
             peer.memory_limit = header.memory_limit;
             peer.memory_used = header.memory_used;
             peer.level = Some(header.level);
+            peer.incarnation = peer.incarnation.max(header.incarnation);
             self.was_any_full |= is_full(header);
         }
     }
@@ -350,6 +353,7 @@ impl Peers {
             node: *node,
             silent_ticks: self.silent_ticks(*node, now_tick),
             level_max: peer.level,
+            incarnation: peer.incarnation,
         });
         peers.collect()
     }

@@ -100,6 +100,11 @@ impl Shared {
             .min(10 * self.paused_ticks)
     }
 
+    /// For how long a node may be silent before it counts as down.
+    pub(crate) fn silent_ticks_max(&self) -> u64 {
+        u64::from(self.config.election_ticks_max) + self.grace_ticks()
+    }
+
     /// Time has gone on.
     pub(crate) fn tick(&mut self) {
         self.now_tick += 1;
@@ -135,9 +140,17 @@ impl Shared {
     /// Where nodes are reached changes, and nodes come and go.
     fn learn_nodes(&mut self, cluster: &kvorum_cluster::State) {
         let own = self.config.node;
-        let nodes = cluster.nodes().iter();
+        self.config
+            .moved
+            .retain(|id, addresses| cluster.lacks_addresses(*id, addresses));
+        let moved = &self.config.moved;
+        let nodes = cluster
+            .nodes()
+            .iter()
+            .map(|(id, node)| (*id, moved.get(id).unwrap_or(&node.addresses)));
         let mut members: BTreeMap<NodeId, Member> = nodes
-            .map(|(id, node)| (*id, Member::from(&node.addresses)))
+            .clone()
+            .map(|(id, addresses)| (id, addresses.into()))
             .collect();
         if let Some(itself) = self.config.members.get(&own) {
             // It may not be registered yet, for all that this state knows.
@@ -149,17 +162,16 @@ impl Shared {
         self.peers.set_nodes(members.keys().copied(), self.now_tick);
         self.config.members = members;
         self.notices.members_changed = true;
-        let others = cluster.nodes().iter().filter(|(id, _)| **id != own);
-        let reached = others.map(|(id, node)| (*id, node.addresses.peer.to_string()));
+        let reached = nodes
+            .filter(|(id, _)| *id != own)
+            .map(|(id, addresses)| (id, addresses.peer.to_string()));
         self.outbox.later(Effect::Peers(reached.collect()));
     }
 
     /// Whether a group has a primary whose node is heard here.
     pub(crate) fn hears_primary_of(&self, group: GroupId) -> bool {
-        let is_heard = |node| {
-            self.peers.silent_ticks(node, self.now_tick)
-                <= u64::from(self.config.election_ticks_max) + self.grace_ticks()
-        };
+        let is_heard =
+            |node| self.peers.silent_ticks(node, self.now_tick) <= self.silent_ticks_max();
         self.topology
             .primary_of(group, &self.peers)
             .is_some_and(is_heard)

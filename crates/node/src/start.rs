@@ -294,6 +294,7 @@ fn empty_state(
         taken: Taken::default(),
         moves: Arc::default(),
         begun: 0,
+        receipts: crate::group::receipts::Receipts::default(),
         long_steps: crate::group::long_step::LongSteps::default(),
     }
 }

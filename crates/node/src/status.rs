@@ -67,6 +67,8 @@ pub struct PeerStatus {
     pub silent_ticks: u64,
     /// The highest level that it can apply; `None` if it was never heard.
     pub level_max: Option<u16>,
+    /// How often it has started, as far as was heard.
+    pub incarnation: u64,
 }
 
 /// How large the batches of writes were.

@@ -263,9 +263,7 @@ impl Store {
         self.shared.log.ask_again();
         self.watch_clock();
         for group in self.groups.iter().filter(|group| group.leading()) {
-            let members: Vec<_> = group.raft.membership().nodes.values().copied().collect();
-            let term = group.raft.term();
-            self.shared.peers.announce(group.id, term, &members);
+            group.announce(&mut self.shared.peers);
         }
     }
 

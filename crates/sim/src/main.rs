@@ -9,6 +9,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use kvorum_base::Bug;
 use kvorum_sim::cluster::coverage::{Coverage, Mark};
+use kvorum_sim::cluster::drills::Drill;
 use kvorum_sim::cluster::options::Options;
 use kvorum_sim::cluster::scenario::{self, Report};
 use kvorum_sim::planted;
@@ -32,6 +33,7 @@ kvorum-sim --seed S [--trace]                               one seed, told as it
 kvorum-sim --loans ...                                      either, with nearly all requests over shards
 kvorum-sim --marks ...                                      either, with marks for backups among transfers
 kvorum-sim --ranges ...                                     either, with ordered databases
+kvorum-sim --failovers ...                                  either, with single faults and no error allowed
 kvorum-sim --seed S --dangers-of NAME [--trace]             one seed as that bug is hunted, without the bug
 kvorum-sim --planted NAME|all [--first-seed S] [--jobs J]   is the judge any good? (feature `planted`)
 
@@ -77,7 +79,7 @@ fn parse() -> Result<Args, String> {
             parsed.is_traced = true;
             continue;
         }
-        if let Some(about) = [" --loans", " --marks", " --ranges"]
+        if let Some(about) = [" --loans", " --marks", " --ranges", " --failovers"]
             .into_iter()
             .find(|flag| flag[1..] == arg)
         {
@@ -153,6 +155,7 @@ fn judge(args: &Args) -> ExitCode {
                         (_, " --loans") => Options::draw(seed).about_loans(),
                         (_, " --marks") => Options::draw(seed).about_marks(),
                         (_, " --ranges") => Options::draw(seed).about_ranges(),
+                        (_, " --failovers") => Options::draw(seed).about_drills(Drill::FAILOVERS),
                         _ => Options::draw(seed),
                     };
                     let report = scenario::run(options, args.is_traced);

@@ -5,6 +5,7 @@
 
 use kvorum_base::Bug;
 
+use crate::cluster::drills::Drill;
 use crate::cluster::options::{Danger, Options};
 use crate::cluster::spans::Theme;
 use crate::world::ms;
@@ -82,7 +83,7 @@ pub fn meant_for(bug: Bug) -> &'static [&'static str] {
     }
 }
 
-/// The same for the bugs of loans and ranges. A bug without a checker is never caught, and its hunt says so.
+/// The same for the bugs of loans, ranges and receipts. A bug without a checker is never caught.
 fn meant_for_loans(bug: Bug) -> &'static [&'static str] {
     match bug {
         Bug::LockIgnored | Bug::ReturnShownEarly => &["conservation"],
@@ -90,10 +91,9 @@ fn meant_for_loans(bug: Bug) -> &'static [&'static str] {
         Bug::FollowerReadsLocked | Bug::WatchedKeyNotLent | Bug::LateReturnApplied => {
             &["serializability"]
         }
-        Bug::PipelineUnordered
-        | Bug::ReadsUnchecked
-        | Bug::UnknownBurstRepeated
-        | Bug::UnconfirmedTrialRun => &["serializability"],
+        Bug::PipelineUnordered | Bug::ReadsUnchecked | Bug::UnconfirmedTrialRun => {
+            &["serializability"]
+        }
         Bug::ReturnKeepsVersion => &["transactions"],
         Bug::ScanPassesLocks => &["scan"],
         Bug::MarkSurvivesWrites | Bug::MarkPassesLocks => &["marks"],
@@ -104,7 +104,13 @@ fn meant_for_loans(bug: Bug) -> &'static [&'static str] {
         | Bug::LendsAtFirstLevel => &["loans"],
         Bug::LockStaysBehind => &["loans", "assertion"],
         Bug::QueuedByRange | Bug::MessageOvertakes => &["pipeline-order"],
-        Bug::WalkLeavesReplies => &["exactly-once"],
+        Bug::WalkLeavesReplies
+        | Bug::WriteOutlivesTerm
+        | Bug::DeniedWriteRuns
+        | Bug::NewOwnerAsked
+        | Bug::ReceiptsTakenForComplete
+        | Bug::UnknownBurstRepeated => &["exactly-once"],
+        Bug::HigherTermIgnored => &["failover"],
         Bug::HandOverLeavesTrace => &["replica-equality"],
         Bug::WalkLeavesRemovals => &["transactions"],
         Bug::RangeInForeignSlot => &["ranges", "liveness"],
@@ -143,7 +149,7 @@ pub fn needs(bug: Bug) -> &'static [Danger] {
         Bug::ClockStepsBack | Bug::LoanWithoutClock => &[Danger::ClockJump],
         Bug::LateReturnApplied => &[Danger::Weather],
         Bug::StaleOrderExecuted => &[Danger::Kill, Danger::FallingLeaders],
-        Bug::DeletedReplicaMadeAgain | Bug::UnknownBurstRepeated => &[Danger::Kill],
+        Bug::DeletedReplicaMadeAgain => &[Danger::Kill],
         Bug::WipedNodeReturns => &[Danger::Wipe],
         Bug::ManagerNotInSnapshot | Bug::ViewTakenAnew => &[Danger::Snapshot, Danger::Kill],
         _ => &[],
@@ -160,7 +166,6 @@ fn themes(bug: Bug) -> &'static [Theme] {
         | Bug::LateReturnApplied
         | Bug::PipelineUnordered
         | Bug::ReadsUnchecked
-        | Bug::UnknownBurstRepeated
         | Bug::UnconfirmedTrialRun
         | Bug::WatchedKeyNotLent => &[Theme::Appends],
         Bug::LockIgnored
@@ -205,10 +210,25 @@ pub fn named(name: &str) -> Result<Bug, String> {
     })
 }
 
+/// The drills that stage the harm of a bug of receipts.
+fn drills(bug: Bug) -> Option<&'static [Drill]> {
+    Some(match bug {
+        Bug::WriteOutlivesTerm => &[Drill::WritesOfAnOldTerm],
+        Bug::DeniedWriteRuns => &[Drill::LateWrites],
+        Bug::NewOwnerAsked => &[Drill::LostAnswers],
+        Bug::ReceiptsTakenForComplete | Bug::UnknownBurstRepeated => &[Drill::LostReceipts],
+        Bug::HigherTermIgnored => &[Drill::Freeze],
+        _ => return None,
+    })
+}
+
 /// What seed `seed` is about when it hunts for `bug`.
 #[must_use]
 pub fn options(seed: u64, bug: Bug) -> Options {
     let mut options = Options::draw(seed);
+    if let Some(drills) = drills(bug) {
+        return options.about_drills(drills);
+    }
     // Misfortunes get deepest where nothing else happens.
     (options.changes, options.spares) = (false, 0);
     (options.is_seated, options.routers) = (false, 0);
@@ -252,8 +272,7 @@ pub fn options(seed: u64, bug: Bug) -> Options {
         Bug::OrderRepeated | Bug::ManagerNotInSnapshot | Bug::MoveClosedTooEarly => {
             (options.is_seated, options.shards) = (true, options.shards.max(2));
         }
-        // A node must die between a commit and its reply.
-        Bug::UnknownBurstRepeated => (options.calm_max, options.round_activities) = (ms(500), 60),
+
         Bug::ReturnShownEarly => options.segment_bytes = 32 << 10,
         // A late lock stands for one way to its home and back, and the copy of the return must come then.
         Bug::LateReturnApplied => (options.calm_max, options.latency) = (ms(2_000), ms(10)),

@@ -9,7 +9,8 @@ use kvorum_resp::limits::REPLY_TOO_LONG;
 
 use super::remote::wire::parse_slot;
 use crate::config::address;
-use crate::outcome::{OVER_AN_ENTRY, Outcome, RUN_AT, Reason, Rejection};
+use crate::outcome::{MISADDRESSED, OVER_AN_ENTRY, Outcome, RUN_AT, Reason, Rejection};
+use crate::receipt::Leadership;
 
 /// The outcome that a reply to this command stands for.
 #[must_use]
@@ -27,6 +28,12 @@ pub fn outcome_of<'a>(spec: &Spec, reply: &'a [u8]) -> Outcome<'a> {
         b"CROSSSLOT" => Reason::CrossSlot,
         _ if let Some(home) = text.strip_prefix(RUN_AT.as_bytes()).and_then(parse_slot) => {
             Reason::RunAt(home)
+        }
+        _ if let Some(right) = text
+            .strip_prefix(MISADDRESSED.as_bytes())
+            .and_then(Leadership::parse) =>
+        {
+            Reason::Misaddressed(right)
         }
         word if NOT_DONE.contains(&word) || text == TOO_MANY_CLIENTS => Reason::Unavailable,
         word if word == ORDERED.as_bytes() => Reason::Ordered,
@@ -72,6 +79,7 @@ mod tests {
             Rejection::moved(Slot(16383), "::1", 7001),
             Rejection::moved(Slot(0), "node", 1),
             Rejection::run_at(Slot(300)),
+            Rejection::misaddressed(Leadership::parse(b"2 3 400").expect("three numbers")),
             Rejection::over_an_entry(5),
             Rejection::NO_PRIMARY,
             Rejection::CROSS_SLOT,

@@ -10,6 +10,7 @@ use kvorum_resp::{Args, Replies};
 
 use crate::event::{PortMode, Process};
 use crate::outcome::Rejection;
+use crate::receipt::ReceiptId;
 use crate::request::ReplyTo;
 
 /// What a Redis that stands alone says to everything about clusters.
@@ -32,6 +33,8 @@ pub struct Request<'a> {
     pub waits: bool,
     /// The slot whose shard is to run it, if not that of its first key.
     pub home: Option<Slot>,
+    /// The id under which replicas are to keep its reply.
+    pub receipt: Option<ReceiptId>,
     /// Whether it was held before.
     pub was_held: bool,
     /// Whether its connection has no other request on its way, and sends none before the reply.
@@ -100,7 +103,7 @@ pub trait Groups {
     }
 
     /// The redirect for a slot, if a cluster client is known to be wrong at this port.
-    fn redirection(&mut self, _door: PortMode, _slot: Slot) -> Option<Rejection> {
+    fn redirection(&mut self, _mode: PortMode, _slot: Slot) -> Option<Rejection> {
         None
     }
 

@@ -6,11 +6,13 @@
 //! command tried again.
 //!
 //! So between two tries nothing can have happened: a link that breaks, or a primary that falls, is only a
-//! reason to try elsewhere. A try is a write like any other; if its link breaks before it is answered, its
-//! outcome is unknown. What was popped for a client just when it went is lost; BLMOVE keeps it.
+//! reason to try elsewhere. A try is a write like any other, with a receipt, and neither the client's timeout
+//! nor CLIENT UNBLOCK ends a try that may have happened. What was popped for a client just when it went is
+//! lost; BLMOVE keeps it.
 //!
-//! Over several slots even a try that finds nothing is a write, so idle workers meet that outcome. Their
-//! connection is closed instead, which says the same: workers connect again, but Celery's ends at an error.
+//! Over several slots even a try that finds nothing is a write, so an idle worker can meet an unknown
+//! outcome. Its connection is closed instead, which says the same: workers connect again, but Celery's ends
+//! at an error.
 //!
 //! A primary that falls silent never says the number. So the map is asked for more often while a client
 //! waits, and now and then a node is asked whether its waiters are still queued.

@@ -19,6 +19,7 @@ use crate::limits::{
     CLIENT_REQUEST_BYTES_MAX, CLIENT_REQUESTS_MAX, CONNECTION_REQUESTS_MAX, OUTPUT_BYTES_MAX,
     OUTPUT_BYTES_PAUSE,
 };
+use crate::receipt::ReceiptId;
 use crate::request::{Asked, Origin};
 use crate::statistics::Stamp;
 use crate::users::DEFAULT;
@@ -47,8 +48,8 @@ pub(crate) struct Client {
     pub(crate) at_file: Option<Asked>,
     /// It has asked for a challenge, which no router of the first release does.
     pub(crate) is_challenged: bool,
-    /// It is a link that is told outcomes by tags, or has asked to become one.
-    pub(crate) is_tagged: bool,
+    /// Of a front end from 0.3.0 on, once it has asked for a challenge: see [`crate::Config::incarnation`].
+    pub(crate) incarnation: Option<u64>,
     /// Of a link that has proved the secret: by which key. It has no user.
     pub(crate) link_key: Option<[u8; 32]>,
     /// Of a router's link: the port of its HTTP interface.
@@ -61,6 +62,8 @@ pub(crate) struct Client {
     pub(crate) orders_by_key: Option<bool>,
     /// Of a link: what the members of its unanswered bursts are counted as.
     pub(crate) bursts: BTreeMap<u32, Vec<Stamp>>,
+    /// Of a link: the ids of its waiters' unanswered tries, which a group may give back.
+    pub(crate) tries: BTreeMap<u32, ReceiptId>,
     /// The names of the keys that it watches, with the version that each had.
     pub(crate) watched: Vec<(Vec<u8>, i64)>,
     pub(crate) order: Order,
@@ -86,6 +89,16 @@ pub(crate) struct Client {
 impl Client {
     pub(crate) fn is_link(&self) -> bool {
         self.origin != Origin::Client
+    }
+
+    /// Whether it is a link from a front end of 0.3.0 or later.
+    pub(crate) fn is_current_link(&self) -> bool {
+        self.is_link() && self.incarnation.is_some()
+    }
+
+    /// Whether it is a link that is told outcomes by tags.
+    pub(crate) fn is_tagged(&self) -> bool {
+        self.origin == Origin::NumberedLink && self.incarnation.is_some()
     }
 
     /// Whether it gets something without asking again.

@@ -92,7 +92,7 @@ pub(crate) fn setinfo(profile: &mut Profile, args: Args<'_>, replies: &mut Repli
 type Filter<'a> = Box<dyn Fn(&Profile) -> bool + 'a>;
 
 /// The filter of an option of CLIENT KILL or LIST that the client `own` has sent.
-fn filter<'a>(option: &[u8], value: &'a [u8], own: ConnId) -> Result<Filter<'a>, Vec<u8>> {
+fn filter<'a>(option: &[u8], value: &'a [u8], own: Option<ConnId>) -> Result<Filter<'a>, Vec<u8>> {
     let unknown = |what: &[u8]| Err([b"ERR ", what, b" '", printed(value), b"'"].concat());
     Ok(match (option, &value.to_ascii_lowercase()[..]) {
         (b"id", _) => match parse_integer(value) {
@@ -108,13 +108,13 @@ fn filter<'a>(option: &[u8], value: &'a [u8], own: ConnId) -> Result<Filter<'a>,
         (b"type", _) => return unknown(b"Unknown client type"),
         (b"user", _) => Box::new(move |other| other.user == value),
         (b"skipme", b"no") => Box::new(|_| true),
-        (b"skipme", b"yes") => Box::new(move |other| other.conn != own),
+        (b"skipme", b"yes") => Box::new(move |other| Some(other.conn) != own),
         _ => return Err(SYNTAX.into()),
     })
 }
 
 /// The clients that CLIENT LIST means.
-pub(crate) fn listed(own: ConnId, args: Args<'_>) -> Result<Filter<'_>, Vec<u8>> {
+pub(crate) fn listed(own: Option<ConnId>, args: Args<'_>) -> Result<Filter<'_>, Vec<u8>> {
     match args.len() {
         2 => Ok(Box::new(|_| true)),
         4 if args.get(2).eq_ignore_ascii_case(b"type") => filter(b"type", args.get(3), own),
@@ -129,7 +129,7 @@ pub(crate) fn listed(own: ConnId, args: Args<'_>) -> Result<Filter<'_>, Vec<u8>>
 
 /// The clients that CLIENT KILL means. As in Redis, errors come pair by pair, and the last option counts.
 pub(crate) fn killed<'a>(
-    own: ConnId,
+    own: Option<ConnId>,
     args: Args<'a>,
     users: &Users,
     now_tick: u64,

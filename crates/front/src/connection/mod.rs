@@ -43,6 +43,8 @@ pub(crate) struct Clients {
     pub(crate) retries_held: bool,
     /// Clients that got a reply, and have more that waited for it.
     pub(crate) resumed: BTreeSet<ConnId>,
+    /// The links of other front ends.
+    pub(crate) links: BTreeSet<ConnId>,
     pub(crate) pause: Pause,
     /// Replies that the other parts have not heard of yet.
     answered: VecDeque<Answered>,
@@ -52,7 +54,7 @@ pub(crate) struct Clients {
 }
 
 impl Clients {
-    pub(crate) fn open(&mut self, profile: Profile) -> &mut Client {
+    pub(crate) fn open(&mut self, profile: Profile, ids_above: u64) -> &mut Client {
         let at = profile.conn.index as usize;
         if self.table.len() <= at {
             self.table.resize_with(at + 1, || None);
@@ -62,13 +64,14 @@ impl Clients {
         self.opened += 1;
         let client = self.table[at].insert(Box::default());
         client.profile = profile;
-        client.profile.serial = self.opened;
+        client.profile.serial = ids_above + self.opened;
         client
     }
 
     pub(crate) fn close(&mut self, conn: ConnId) -> Option<Box<Client>> {
         self.get(conn)?;
         self.count -= 1;
+        self.links.remove(&conn);
         self.table[conn.index as usize].take()
     }
 
@@ -103,7 +106,9 @@ impl Clients {
 
     /// The connections that a client at this port sees: one Redis has no links.
     pub(crate) fn seen_at(&self, mode: PortMode) -> impl Iterator<Item = &Profile> {
-        let is_seen = move |client: &&Client| mode != PortMode::Redis || !client.is_link();
+        let is_seen = move |client: &&Client| {
+            mode != PortMode::Redis || !client.is_link() && client.incarnation.is_none()
+        };
         self.iter().filter(is_seen).map(|client| &client.profile)
     }
 
@@ -178,7 +183,9 @@ impl Clients {
     /// The links of the routers that can read pushes.
     pub(crate) fn routers(&self) -> Vec<ConnId> {
         let routers = self
+            .links
             .iter()
+            .map(|conn| &self[*conn])
             .filter(|client| client.router_http.is_some() && client.is_challenged);
         routers.map(|client| client.profile.conn).collect()
     }

@@ -13,7 +13,7 @@ const TICKS_PER_SECOND: u64 = 100;
 pub(crate) struct Profile {
     /// The connection.
     pub(crate) conn: ConnId,
-    /// Its number for CLIENT ID; never given to another while the process lives.
+    /// Its number for CLIENT ID; no other client in the cluster has it.
     pub(crate) serial: u64,
     pub(crate) mode: PortMode,
     /// Where it comes from, and where it came to.

@@ -66,6 +66,7 @@ impl Clients {
         let connection = &mut client.connection;
         let before = connection.output_bytes();
         let written = (connection.reply(seq, write), client.bursts.remove(&seq));
+        client.tries.remove(&seq);
         let bytes = connection.output_bytes().saturating_sub(before);
         if client.awaits == Some(seq) {
             (client.awaits, client.profile.is_blocked) = (None, false);
@@ -87,8 +88,9 @@ impl Clients {
 
     /// Answers a request with its outcome.
     pub(crate) fn conclude(&mut self, asked: Asked, outcome: &Outcome<'_>) {
-        let has_tags = |link: &Client| link.is_tagged && link.is_link();
-        if !matches!(outcome, Outcome::Done(_)) && self.get(asked.conn).is_some_and(has_tags) {
+        if !matches!(outcome, Outcome::Done(_))
+            && self.get(asked.conn).is_some_and(Client::is_tagged)
+        {
             self.push_on_link(asked.conn, wire::OUTCOME, |replies| {
                 replies.bulk(&Tag::encode(outcome));
             });

@@ -183,6 +183,7 @@ impl Front {
         }
         self.push_ranges(conn);
         self.push_bursts(conn);
+        self.push_members(conn);
     }
 
     fn push_catalog(&mut self, conn: ConnId) {

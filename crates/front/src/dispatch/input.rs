@@ -15,6 +15,7 @@ use crate::limits::{INPUT_LIMITS, LARGE_REQUEST_BYTES};
 use crate::outcome::Rejection;
 use crate::pubsub::listeners;
 use crate::ranges::not_for_cluster_clients;
+use crate::receipt::ReceiptId;
 use crate::request::{Asked, Call, Cause, Ran};
 use crate::sentinel::commands::is_common;
 use crate::settings::{LOADING, RESTORER};
@@ -119,7 +120,11 @@ impl Front {
     /// Refuses a request that is wrong or not allowed, and passes any other on.
     #[inline]
     fn permit(&mut self, conn: ConnId, request: &Request<'_>, groups: &mut dyn Groups) {
-        let Request { seq, args } = *request;
+        let Request { seq, mut args } = *request;
+        let (receipt, _) = ReceiptId::split(args.get(0));
+        if receipt.is_some() && args.len() > 1 && self.cx.clients.is_link(conn) {
+            args = args.skip(1);
+        }
         let spec = match kvorum_kv::find(args) {
             Ok(spec) => spec,
             Err(refusal) => return self.reject_unknown(conn, request, refusal.text()),
@@ -171,7 +176,8 @@ impl Front {
             Err(refusal) => return self.cx.clients.reject(asked, args, refusal.text()),
         };
         let args = named.as_ref().map_or(args, ArgsBuf::as_args);
-        let call = Call::new(asked, mode, (spec, args), self.cx.env.deadline_tick());
+        let mut call = Call::new(asked, mode, (spec, args), self.cx.env.deadline_tick());
+        call.receipt = receipt;
         if let Err(cause) = self.prepare(&call, groups) {
             self.cx.clients.hold_call(&call, cause);
         }
@@ -242,7 +248,9 @@ impl Front {
         };
         match client.profile.mode {
             mode if client.is_link() => mode,
-            _ if ranges::is_routed(spec) => PortMode::Redis,
+            _ if ranges::is_routed(spec) || matches!(spec.run, Run::Node(NodeCommand::Waitaof)) => {
+                PortMode::Redis
+            }
             _ if client.is_routed && self.cx.env.ranges.ordered() != 0 && is_of_keys() => {
                 PortMode::Redis
             }
@@ -295,6 +303,10 @@ impl Front {
             deadline_tick: held.deadline_tick,
             was_held: true,
             home: None,
+            receipt: self.cx.clients[held.asked.conn]
+                .tries
+                .get(&held.asked.seq)
+                .copied(),
         };
         held.cause = match held.cause {
             // CLIENT KILL has dropped the transaction that it may belong to.

@@ -44,7 +44,11 @@ impl Front {
             (b"challenge", _) => {
                 let challenge = challenge();
                 let client = &mut self.cx.clients[asked.conn];
-                (client.is_challenged, client.is_tagged) = (true, word == b"TAGGED");
+                let incarnation = args
+                    .iter()
+                    .nth(3)
+                    .and_then(|text| str::from_utf8(text).ok()?.parse().ok());
+                (client.is_challenged, client.incarnation) = (true, incarnation);
                 self.cx
                     .clients
                     .reply(asked, |replies| replies.bulk(&challenge));
@@ -65,15 +69,13 @@ impl Front {
                 self.cx.clients[asked.conn].link_key = proved();
                 self.cx.clients.reply_ok(asked, Ok(()));
             }
-            (b"scripts", true) => {
-                let hashes = args.iter().skip(2);
-                let texts: Vec<_> = hashes.map(|hash| self.scripts.find(hash)).collect();
-                self.cx.clients.reply(asked, |replies| {
-                    replies.array(texts.len());
-                    for text in texts {
-                        replies.bulk_or_null(text.as_deref());
-                    }
-                });
+            (b"scripts", true) => self.tell_scripts(call),
+            (b"receipt" | b"copies", true) => return self.submit(call, groups),
+            (b"clients", true) if args.len() > 3 => self.answer_front_end(call),
+            (b"rows", true) if args.len() == 4 => {
+                self.fanout
+                    .router_answered(&mut self.cx, asked.conn, word, args.get(3));
+                self.cx.clients.reply_ok(asked, Ok(()));
             }
             (b"at", true) if args.len() > 3 => self.run_at_home(call, groups),
             (b"forget", true) => {
@@ -88,6 +90,17 @@ impl Front {
             _ => self.cx.clients.reply_error(asked, NO_KIND),
         }
         Ok(())
+    }
+
+    fn tell_scripts(&mut self, call: &Call<'_>) {
+        let hashes = call.args.iter().skip(2);
+        let texts: Vec<_> = hashes.map(|hash| self.scripts.find(hash)).collect();
+        self.cx.clients.reply(call.asked, |replies| {
+            replies.array(texts.len());
+            for text in texts {
+                replies.bulk_or_null(text.as_deref());
+            }
+        });
     }
 
     fn run_at_home(&mut self, call: &Call<'_>, groups: &mut dyn Groups) {
@@ -130,8 +143,10 @@ impl Front {
         if port.is_some() && self.cx.clients[call.asked.conn].is_challenged {
             self.brief(call.asked.conn);
         }
-        let is_tagged =
-            self.cx.clients[call.asked.conn].is_tagged && origin == Origin::NumberedLink;
+        self.cx.clients.links.insert(call.asked.conn);
+        self.push_led(call.asked.conn, true);
+        let is_tagged = self.cx.clients[call.asked.conn].incarnation.is_some()
+            && origin == Origin::NumberedLink;
         self.cx
             .clients
             .reply(call.asked, |replies| match is_tagged {
@@ -143,7 +158,7 @@ impl Front {
             client.trust(key);
         }
         (client.origin, client.router_http) = (origin, port.flatten());
-        client.is_tagged = is_tagged;
+
         if origin == Origin::NumberedLink {
             client.connection.number_replies();
         }
@@ -200,6 +215,9 @@ impl Front {
                     .router
                     .wait_queues
                     .enter(waiter, asked.seq, spec, args);
+                self.cx.clients[asked.conn]
+                    .tries
+                    .extend(call.receipt.map(|id| (asked.seq, id)));
                 self.run_or_hold(&call, groups);
             }
             Ok((_, None)) => self

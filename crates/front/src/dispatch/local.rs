@@ -1,11 +1,10 @@
 //! Commands that the front end answers by itself.
 
 use kvorum_base::ConnId;
-use kvorum_kv::{NodeCommand as Is, Run};
+use kvorum_kv::NodeCommand as Is;
 use kvorum_resp::{Args, Replies, replay};
 
 use crate::backend::local::{Groups, NO_CLUSTER};
-use crate::blocking::unblock;
 use crate::connection::held::Pause;
 use crate::connection::{command, handshake};
 use crate::event::PortMode;
@@ -16,9 +15,6 @@ use crate::request::{Asked, Call};
 use crate::router::table::Owner;
 use crate::sentinel::Sentinel;
 use crate::settings::PIPELINE_ORDERS;
-
-const NO_WAIT: &str = "ERR a router does not support WAIT: every acknowledged write is already on \
-     the disks of a majority";
 
 impl Front {
     /// Runs such a command. Those named here change how the connection is answered, or have long replies.
@@ -118,16 +114,14 @@ impl Front {
             Is::ClientSetinfo => command::setinfo(profile, args, replies),
             Is::ClientInfo => replies.verbatim("txt", &(profile.line(self.cx.env.now_tick) + "\n")),
             Is::ClientNoEvict | Is::ClientNoTouch => command::on_or_off(args, replies),
-            Is::ClientList | Is::ClientKill | Is::ClientUnblock | Is::ClientPause => {
-                if let Err(text) = self.about_clients(call, replies) {
-                    replies.error_bytes(&text);
-                }
+            Is::ClientList | Is::ClientKill | Is::ClientUnblock | Is::Listen(_) => {
+                self.answer_about_clients(call, replies);
             }
+            Is::ClientPause => self.pause_clients(args, replies),
             Is::ClientUnpause => {
                 (self.cx.clients.pause, self.cx.clients.retries_held) = (Pause::default(), true);
                 replies.ok();
             }
-            Is::Listen(command) => self.pubsub.listeners().answer(command, args, replies),
             Is::Slow(command) => self.cx.clients.statistics.answer(command, args, replies),
             Is::Script(command) => {
                 let findings = self.fanout.findings(conn);
@@ -147,42 +141,9 @@ impl Front {
         }
     }
 
-    fn about_clients(&mut self, call: &Call<'_>, replies: &mut Replies<'_>) -> Result<(), Vec<u8>> {
-        let (own, args) = (call.asked.conn, call.args);
-        let mut all: Vec<_> = self.cx.clients.seen_at(call.mode).collect();
-        match call.spec.run {
-            Run::Node(Is::ClientList) => {
-                let is_meant = command::listed(own, args)?;
-                all.retain(|other| is_meant(other));
-                let lines = all
-                    .iter()
-                    .map(|other| other.line(self.cx.env.now_tick) + "\n");
-                replies.verbatim("txt", &lines.collect::<String>());
-            }
-            Run::Node(Is::ClientKill) => {
-                let is_meant = command::killed(own, args, self.acl.users(), self.cx.env.now_tick)?;
-                all.retain(|other| is_meant(other));
-                match (args.len(), all.len()) {
-                    (3, 0) => replies.error("ERR No such client"),
-                    (3, _) => replies.ok(),
-                    (_, count) => replies.integer(count as i64),
-                }
-                let killed: Vec<_> = all.iter().map(|other| other.conn).collect();
-                killed
-                    .into_iter()
-                    .for_each(|conn| self.blocking.kill(&mut self.cx, conn));
-            }
-            Run::Node(Is::ClientUnblock) => {
-                let (id, end) = unblock(args)?;
-                let found = all.iter().find(|other| other.serial as i64 == id);
-                let conn = found.map(|profile| profile.conn);
-                replies.integer(
-                    conn.is_some_and(|conn| self.blocking.end_wait(&mut self.cx, conn, end))
-                        .into(),
-                );
-            }
-            _ => {
-                let (ms, holds_reads) = command::pause(args)?;
+    fn pause_clients(&mut self, args: Args<'_>, replies: &mut Replies<'_>) {
+        match command::pause(args) {
+            Ok((ms, holds_reads)) => {
                 let ticks = ms.div_ceil(self.cx.env.config.tick_ms);
                 self.cx
                     .clients
@@ -190,8 +151,8 @@ impl Front {
                     .extend(self.cx.env.now_tick, ticks, holds_reads);
                 replies.ok();
             }
+            Err(text) => replies.error(text),
         }
-        Ok(())
     }
 
     fn answer_as_one_redis(&self, command: Is, replies: &mut Replies<'_>) {
@@ -212,7 +173,6 @@ impl Front {
             }
             // Every write that was acknowledged until now is on disks.
             Is::Lastsave => replies.integer((self.cx.env.wall.get() / 1000) as i64),
-            Is::Wait => replies.error(NO_WAIT),
             Is::Link | Is::Await => {
                 replies.error("ERR this port takes no links: use a node's --listen port");
             }

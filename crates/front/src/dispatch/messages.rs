@@ -84,7 +84,8 @@ impl Front {
         if messages.is_empty() {
             return Ok(false);
         }
-        let count = |words: &Args<'_>| format!(":{}\r\n", self.pubsub.listeners().reached(*words));
+        let count =
+            |words: &Args<'_>| format!(":{}\r\n", self.pubsub.reached(&self.cx, call, *words));
         let counts: Vec<String> = messages.iter().map(count).collect();
         let mut rest = transaction;
         let places = rest.parts.iter_mut();

@@ -2,11 +2,13 @@
 //!
 //! - [`input`]: from bytes to a permitted request; then [`Front::run`] chooses among:
 //! - [`keys`]: commands for shards; [`transaction`], [`messages`], [`catalog`], [`config`], [`users`],
-//!   [`info`] and [`local`]: the others; [`link`]: what other front ends send;
+//!   [`info`], [`clients`] and [`local`]: the others;
+//! - [`link`]: what other front ends send; [`topology`]: what they are told;
 //! - [`sentinel`]: what a Sentinel port answers in their place;
 //! - [`outcomes`]: the way back.
 
 mod catalog;
+mod clients;
 mod config;
 mod info;
 mod input;
@@ -16,6 +18,7 @@ mod local;
 mod messages;
 mod outcomes;
 mod sentinel;
+mod topology;
 mod transaction;
 mod users;
 
@@ -65,10 +68,13 @@ impl Front {
             {
                 return Err(Cause::Users);
             }
-            Run::Node(NodeCommand::Range) if self.cx.clients.is_link(asked.conn) => {
-                self.cx
-                    .clients
-                    .reply_error(asked, b"ERR a link does not carry KVORUM.RANGE");
+            Run::Node(NodeCommand::Range | NodeCommand::Waitaof)
+                if self.cx.clients.is_link(asked.conn) =>
+            {
+                self.cx.clients.reply_error(
+                    asked,
+                    format!("ERR a link does not carry {}", spec.name.to_uppercase()),
+                );
             }
             Run::Node(NodeCommand::Range) => return self.fanout.read_in_order(&mut self.cx, call),
             Run::Node(NodeCommand::Listen(_)) => return self.listen(call, groups),
@@ -80,6 +86,9 @@ impl Front {
             }
             Run::Node(NodeCommand::Wait) if call.mode != PortMode::Redis => {
                 return self.submit(call, groups);
+            }
+            Run::Node(NodeCommand::Wait | NodeCommand::Waitaof) => {
+                return self.fanout.count_copies(&mut self.cx, call);
             }
             Run::Node(command) => self.run_local(call, command, groups),
             Run::Container => unreachable!("{} was found without a subcommand", spec.name),

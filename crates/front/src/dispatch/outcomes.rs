@@ -39,7 +39,9 @@ impl Front {
             Origin::SubRequest => match self.cx.router.take_attempt(to.seq) {
                 None => return write(&mut Replies::nobody()),
                 Some((ticket, request))
-                    if request.owner == Owner::Client && request.spec.keys != Keys::None =>
+                    if request.owner == Owner::Client
+                        && request.spec.keys != Keys::None
+                        && request.open_question().is_none() =>
                 {
                     let request = self.cx.router.finish(ticket);
                     self.cx.release(&request);
@@ -84,7 +86,7 @@ impl Front {
             self.cx.router.given_back(&mut self.cx.env, to.seq);
             return self.settle();
         }
-        if to.origin != Origin::Client && spec.is_read() {
+        if to.origin != Origin::Client && !spec.is_write() {
             // Later reads of its client may have run: its own front end recalls those.
             return self.refuse(
                 to,
@@ -104,6 +106,8 @@ impl Front {
     }
 
     pub(crate) fn attempt_ended(&mut self, ticket: Ticket, outcome: &Outcome<'_>) {
+        let verdict = self.cx.router.verdict_in(&mut self.cx.env, ticket, outcome);
+        let outcome = verdict.as_ref().unwrap_or(outcome);
         if let Some(request) = self.cx.router.answered(&mut self.cx.env, ticket, outcome) {
             self.tell_owner(&request, outcome);
         }
@@ -149,10 +153,13 @@ impl Front {
             {
                 cx.clients.reply_error(asked, SEVERAL_SLOTS);
             }
-            // The node counts its own clients, and no routers.
+            // A node before 0.3.0 counts only its own clients.
             Owner::Message { heard }
-                if let Some(there) =
-                    Elements::new(outcome.value().unwrap_or_default()).integer() =>
+                if request
+                    .via()
+                    .is_some_and(|via| cx.router.remote.led_at(via).is_none())
+                    && let Some(there) =
+                        Elements::new(outcome.value().unwrap_or_default()).integer() =>
             {
                 cx.clients
                     .reply(asked, |replies| replies.integer(there + heard as i64));
@@ -169,6 +176,7 @@ impl Front {
                 .watch_answered(asked, request.args.as_args(), outcome),
             Owner::Part(part) => self.fanout.part_answered(cx, request, part, outcome),
             Owner::Sweep => self.fanout.sweep_answered(cx, request, outcome),
+            Owner::Copies => self.fanout.copies_answered(cx, request, outcome),
             Owner::InOrder => self.fanout.range_answered(cx, request, outcome),
             Owner::Survey(_) => {
                 self.fanout

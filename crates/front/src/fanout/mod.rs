@@ -1,10 +1,13 @@
 //! Requests that need the answers of several shards or nodes.
 //!
 //! - [`gather`]: keys of several slots; [`sweeps`]: all keys; [`in_order`]: a range of ordered keys;
-//! - [`survey`]: what all nodes know.
+//! - [`survey`]: what all nodes know; [`rows`]: what nodes and routers know of their clients;
+//! - [`copies`]: how many disks have the logs of all shards.
 
+mod copies;
 pub(crate) mod gather;
 mod in_order;
+pub(crate) mod rows;
 mod survey;
 pub(crate) mod sweeps;
 
@@ -26,6 +29,8 @@ pub(crate) struct Fanout {
     in_order: BTreeMap<ConnId, InOrder>,
     /// What the nodes were asked for each client's present request.
     findings: BTreeMap<ConnId, Findings>,
+    relays: rows::Relays,
+    copies: BTreeMap<ConnId, copies::Copies>,
     totals: Totals,
     /// The chance in what clients are told (RANDOMKEY); it decides nothing.
     chance: Prng,

@@ -2,7 +2,7 @@
 //!
 //! INFO needs what the nodes have counted. A script that this front end does not know may have come through
 //! another one, so the nodes are asked before the client is told 0 or NOSCRIPT. And SCRIPT FLUSH must reach
-//! them before the next such question does.
+//! them before the next such question does. Commands about clients need the [rows](super::rows) of all.
 //!
 //! A node that is away is left out: an operator who asks how things are must get an answer.
 
@@ -16,6 +16,8 @@ use kvorum_resp::answer::{Element, Elements};
 use kvorum_resp::{Args, ArgsBuf};
 
 use super::Fanout;
+use super::rows::{Rows, needs_routers};
+use crate::backend::remote::map::NodeAt;
 use crate::connection::client::Client;
 use crate::context::Context;
 use crate::info::{field, number, sections};
@@ -54,9 +56,25 @@ pub(crate) struct Findings {
     pub(crate) keys: Option<BTreeMap<i64, i64>>,
     /// Hashes of scripts that a node of the first release knows: it does not give their texts.
     scripts: BTreeSet<Vec<u8>>,
+    /// For each command about clients, the rows of the other processes that have answered.
+    rows: BTreeMap<Words, Rows>,
+}
+
+type Words = Vec<Vec<u8>>;
+
+fn words_of(command: Args<'_>) -> Words {
+    command.iter().map(<[u8]>::to_vec).collect()
 }
 
 impl Findings {
+    pub(super) fn add_rows(&mut self, command: Args<'_>, rows: Rows) {
+        self.rows.entry(words_of(command)).or_default().add(rows);
+    }
+
+    pub(crate) fn rows(&self, command: Args<'_>) -> Option<&Rows> {
+        self.rows.get(&words_of(command))
+    }
+
     pub(crate) fn has_script(&self, hash: &[u8]) -> bool {
         self.scripts.contains(hash)
     }
@@ -68,6 +86,8 @@ struct Needs {
     keys: bool,
     totals: bool,
     forgetting: bool,
+    /// Commands about clients, and whether routers must run each.
+    rows: BTreeMap<Words, bool>,
     scripts: BTreeSet<Vec<u8>>,
 }
 
@@ -85,7 +105,11 @@ impl Needs {
             }
             "script|exists" => args.iter().skip(2).take(usize::MAX),
             "evalsha" | "evalsha_ro" => args.iter().skip(1).take(1),
-            _ => return,
+            _ => {
+                return self
+                    .rows
+                    .extend(needs_routers(spec).map(|needs| (words_of(args), needs)));
+            }
         };
         let unknown = hashes.filter(|hash| hash.len() == 40 && !is_known(hash));
         let room = SURVEYED_SCRIPTS_MAX - self.scripts.len();
@@ -112,6 +136,7 @@ impl Fanout {
     pub(crate) fn survey(&mut self, cx: &mut Context, call: &Call<'_>, scripts: &Scripts) -> Ran {
         let spec = call.spec;
         let may_need = spec.group == Group::Scripting
+            || needs_routers(spec).is_some()
             || matches!(spec.keys, Keys::Wrapped { .. })
             || matches!(spec.run, Run::Node(NodeCommand::Info | NodeCommand::Exec));
         match !may_need || self.is_surveyed(cx, call, scripts) {
@@ -149,8 +174,44 @@ impl Fanout {
         }
         let findings = self.findings.entry(conn).or_default();
         findings.seq = seq;
-        findings.awaited = questions.len() * nodes.len() + usize::from(needs.keys);
-        findings.awaited == 0
+        findings.awaited =
+            (questions.len() + needs.rows.len()) * nodes.len() + usize::from(needs.keys);
+        for (command, needs_routers) in needs.rows {
+            self.ask_for_rows(
+                cx,
+                &call.with(call.spec, &command.iter().collect()),
+                needs_routers,
+                &nodes,
+            );
+        }
+        self.findings[&conn].awaited == 0
+    }
+
+    /// A node asks the routers itself, and a router has the first node do that.
+    fn ask_for_rows(
+        &mut self,
+        cx: &mut Context,
+        call: &Call<'_>,
+        needs_routers: bool,
+        nodes: &[NodeAt],
+    ) {
+        for (at, node) in nodes.iter().enumerate() {
+            let whose = if needs_routers && at == 0 && cx.env.is_router() {
+                "ROUTERS"
+            } else {
+                "NODE"
+            };
+            cx.ask(
+                call,
+                &call.args.behind(&["KVORUM.LINK", "CLIENTS", whose]),
+                Slot::default(),
+                Owner::Survey(*node),
+            );
+        }
+        if needs_routers && !cx.env.is_router() {
+            self.findings.entry(call.asked.conn).or_default().awaited += 1;
+            self.relay(cx, call.asked, call.args, Rows::default());
+        }
     }
 
     pub(crate) fn survey_answered(
@@ -163,7 +224,13 @@ impl Fanout {
         let args = sub_request.args.as_args();
         let mut elements = Elements::new(outcome.value().unwrap_or_default());
         let mut found = Vec::new();
-        if sub_request.spec.name == "info" {
+        if args.get(1) == b"CLIENTS" {
+            let rows = outcome.value().ok().and_then(Rows::parse);
+            return self.found(cx, sub_request.asked, |findings| {
+                rows.into_iter()
+                    .for_each(|rows| findings.add_rows(args.skip(3), rows));
+            });
+        } else if sub_request.spec.name == "info" {
             let text = String::from_utf8_lossy(elements.text().unwrap_or_default());
             if let Some(name) = field(&text, "run_id").filter(|name| *name != cx.env.config.run_id)
             {
@@ -223,6 +290,10 @@ fn needs_of(client: &mut Client, call: &Call<'_>, scripts: &Scripts) -> Needs {
         (Some(_), Keys::None) => {}
         (_, Keys::Wrapped { at }) if call.args.len() > at + 2 => add(call.args.skip(at)),
         _ => add(call.args),
+    }
+    // Other processes must not kill clients for a command that will be refused.
+    if matches!(call.spec.keys, Keys::Wrapped { .. }) {
+        needs.rows.clear();
     }
     needs
 }

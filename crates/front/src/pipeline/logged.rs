@@ -232,7 +232,7 @@ impl Pipelines {
 }
 
 /// A key of the most used slot, which is then never locked. If no slot stands out, one that is led here:
-/// that saves a link, and the unknown outcome if it breaks.
+/// that saves a link.
 fn home_of<'a>(
     ranges: &RangeTable,
     members: impl Iterator<Item = &'a Member>,

@@ -1,11 +1,12 @@
-//! How a router hears messages: over a link of its own it listens to all that its clients want, to each name
-//! once. Every node has every message, so any node will do.
+//! How a router hears messages: over a link of its own it listens to all that its clients want. It subscribes
+//! once for each client, so that the node can count them, and hears a message once. Any node will do.
 //!
 //! A client is told that it listens when the node has said so: what is published from then on comes to it. If
 //! the link breaks, another node is taken, and what is published meanwhile is missed.
 
 use std::collections::BTreeMap;
 
+use kvorum_base::ConnId;
 use kvorum_resp::Args;
 use kvorum_resp::answer::Elements;
 
@@ -20,61 +21,101 @@ type Name = (Kind, Vec<u8>);
 
 #[derive(Default, Debug)]
 pub(crate) struct Ear {
-    /// What the node was asked to tell, each with its place among the subscriptions on this link.
-    names: BTreeMap<Name, u64>,
+    /// What the node was asked to tell for each client, with its place among the subscriptions on this link.
+    places: BTreeMap<ConnId, BTreeMap<Name, u64>>,
+    /// For how many clients each name was asked for.
+    counts: BTreeMap<Name, u64>,
     /// How many subscriptions were sent, and how many the node has confirmed.
     asked: u64,
     confirmed: u64,
-    /// A client waits for a confirmation until this tick at least.
-    wanted_until_tick: u64,
     /// Whose turn it is to be listened to.
     turn: usize,
 }
 
+impl Ear {
+    /// The names that a client listens to, or waits to.
+    pub(super) fn names_of(&self, conn: ConnId) -> Vec<Name> {
+        self.places
+            .get(&conn)
+            .into_iter()
+            .flat_map(BTreeMap::keys)
+            .cloned()
+            .collect()
+    }
+
+    /// The place of a client's subscription, which is sent if it is new.
+    fn subscribe(&mut self, cx: &mut Context, conn: ConnId, name: Name) -> u64 {
+        *self
+            .places
+            .entry(conn)
+            .or_default()
+            .entry(name)
+            .or_insert_with_key(|name| {
+                cx.router
+                    .remote
+                    .touch(EAR)
+                    .say([name.0.word(true).as_bytes(), &name.1].into_iter());
+                *self.counts.entry(name.clone()).or_default() += 1;
+                self.asked += 1;
+                self.asked
+            })
+    }
+}
+
 impl PubSub {
-    /// Whether a node tells this router of all these names. It is asked for those that it does not.
-    pub(crate) fn hears_all(&mut self, cx: &mut Context, kind: Kind, names: Args<'_>) -> bool {
-        self.ear.wanted_until_tick = cx.env.now_tick + 1;
+    /// Whether a node has confirmed all these names for a client. It is asked for those that are new.
+    pub(crate) fn hears_all(
+        &mut self,
+        cx: &mut Context,
+        (conn, kind): (ConnId, Kind),
+        names: Args<'_>,
+    ) -> bool {
         if !cx.router.remote[EAR].is_up() {
             self.maybe_dial_ear(cx);
             return false;
         }
         let places = names
             .iter()
-            .map(|name| self.hear(cx, (kind, name.to_vec())));
+            .map(|name| self.ear.subscribe(cx, conn, (kind, name.to_vec())));
         places.max() <= Some(self.ear.confirmed)
-    }
-
-    /// The place of a name's subscription, which is sent if it is new.
-    fn hear(&mut self, cx: &mut Context, name: Name) -> u64 {
-        let (link, entry) = (cx.router.remote.touch(EAR), self.ear.names.entry(name));
-        *entry.or_insert_with_key(|(kind, name)| {
-            link.say([kind.word(true).as_bytes(), name].into_iter());
-            self.ear.asked += 1;
-            self.ear.asked
-        })
     }
 
     /// The link is up: the node is asked for everything.
     pub(crate) fn hear_anew(&mut self, cx: &mut Context) {
-        (self.ear.names, self.ear.asked, self.ear.confirmed) = (BTreeMap::new(), 0, 0);
+        self.ear = Ear {
+            turn: self.ear.turn,
+            ..Ear::default()
+        };
         for name in self.listeners.all() {
-            self.hear(cx, name);
+            for conn in self.listeners.of(name.0, &name.1) {
+                self.ear.subscribe(cx, conn, name.clone());
+            }
         }
         cx.clients.retries_held = true;
     }
 
-    /// Listens no more to those of these names that no client listens to.
-    pub(crate) fn stop_hearing(&mut self, cx: &mut Context, names: impl IntoIterator<Item = Name>) {
-        for name in names {
-            if self.listeners.of(name.0, &name.1).next().is_none()
-                && self.ear.names.remove(&name).is_some()
-                && cx.router.remote[EAR].is_up()
-            {
-                let words = [name.0.word(false).as_bytes(), &name.1];
-                cx.router.remote.touch(EAR).say(words.into_iter());
+    /// A client no longer listens to these names.
+    pub(crate) fn stop_hearing(&mut self, cx: &mut Context, conn: ConnId, names: Vec<Name>) {
+        let Some(mut places) = self.ear.places.remove(&conn) else {
+            return;
+        };
+        for name in names
+            .into_iter()
+            .filter(|name| places.remove(name).is_some())
+        {
+            let (link, left) = (
+                cx.router.remote.touch(EAR),
+                self.ear.counts.remove(&name).map_or(0, |count| count - 1),
+            );
+            // A node before 0.3.0 does not count subscriptions: it would stop for all clients.
+            if link.is_up() && (left == 0 || link.led.is_some()) {
+                link.say([name.0.word(false).as_bytes(), &name.1].into_iter());
             }
+            self.ear.counts.extend((left > 0).then_some((name, left)));
         }
+        self.ear
+            .places
+            .extend((!places.is_empty()).then_some((conn, places)));
     }
 
     /// The node pushes a message or a confirmation.
@@ -118,27 +159,23 @@ impl PubSub {
     /// Nothing is outstanding on the link, so the node is asked whether it is there.
     pub(crate) fn tick_ear(&mut self, cx: &mut Context) {
         let now_tick = cx.env.now_tick;
-        if !cx.env.is_router() || self.listeners.is_empty() && self.ear.names.is_empty() {
-            return;
-        }
-        if !cx.router.remote[EAR].is_up() {
-            self.maybe_dial_ear(cx);
-        } else if cx.router.remote[EAR].is_silent(now_tick, EAR_SILENCE_TICKS) {
+        if cx.router.remote[EAR].is_silent(now_tick, EAR_SILENCE_TICKS) {
             cx.router.hang_up(
                 &mut cx.env,
                 EAR,
                 "the node that sends messages to this router is silent",
             );
+        }
+        if !cx.env.is_router() || self.listeners.is_empty() && self.ear.places.is_empty() {
+            return;
+        }
+        if !cx.router.remote[EAR].is_up() {
+            self.maybe_dial_ear(cx);
         } else if now_tick.is_multiple_of(EAR_PING_TICKS) {
             cx.router
                 .remote
                 .touch(EAR)
                 .put_text(&["PING"], Awaited::Nobody, now_tick);
-            // A client may have gone before its names were confirmed.
-            let listened: u64 = self.listeners.totals().iter().sum();
-            if self.ear.wanted_until_tick < now_tick && self.ear.names.len() as u64 > listened {
-                self.stop_hearing(cx, self.ear.names.keys().cloned().collect::<Vec<_>>());
-            }
         }
     }
 }

@@ -106,11 +106,27 @@ fn with_kinds<'a>(names: [impl Iterator<Item = &'a Vec<u8>>; 3]) -> Vec<(Kind, V
     all.collect()
 }
 
+/// Whether a listener to this pattern hears a channel.
+fn covers(pattern: &[u8], channel: &[u8]) -> bool {
+    (!channel.starts_with(OF_KEYS) || pattern.starts_with(OF_KEYS)) && matches(pattern, channel)
+}
+
+/// What a connection that listens stands for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Weight {
+    /// No client of the store: it listens at a Sentinel port.
+    Nobody,
+    /// One client.
+    One,
+    /// The clients of a router, which subscribes and unsubscribes once for each of them.
+    Counted,
+}
+
 /// All who listen.
 #[derive(Default, Debug)]
 pub struct Listeners {
-    /// By kind and name.
-    names: [BTreeMap<Vec<u8>, BTreeSet<ConnId>>; 3],
+    /// By kind and name: the connections, and for how many clients each stands.
+    names: [BTreeMap<Vec<u8>, BTreeMap<ConnId, u64>>; 3],
     clients: BTreeMap<ConnId, Listener>,
 }
 
@@ -155,7 +171,14 @@ impl Listeners {
     /// Who listens to this very name.
     pub fn of(&self, kind: Kind, name: &[u8]) -> impl Iterator<Item = ConnId> {
         let listeners = self.names[kind as usize].get(name);
-        listeners.into_iter().flatten().copied()
+        listeners.into_iter().flatten().map(|(conn, _)| *conn)
+    }
+
+    /// How many clients listen to this very name.
+    pub(super) fn count(&self, kind: Kind, name: &[u8]) -> u64 {
+        self.names[kind as usize]
+            .get(name)
+            .map_or(0, |listeners| listeners.values().sum())
     }
 
     /// Whether a client may listen to what this request names as well.
@@ -165,13 +188,22 @@ impl Listeners {
     }
 
     /// A client listens to a name from now on, or no more.
-    fn set(&mut self, conn: ConnId, (kind, listens): (Kind, bool), name: &[u8]) {
+    fn set(&mut self, conn: ConnId, (kind, listens): (Kind, bool), weight: Weight, name: &[u8]) {
         let listener = self.clients.entry(conn).or_default();
         let others = self.names[kind as usize].entry(name.to_vec()).or_default();
-        if listens && others.insert(conn) {
+        if let Some(count) = others
+            .get_mut(&conn)
+            .filter(|count| weight == Weight::Counted && (listens || **count > 1))
+        {
+            *count = if listens { *count + 1 } else { *count - 1 };
+        } else if listens
+            && others
+                .insert(conn, (weight != Weight::Nobody).into())
+                .is_none()
+        {
             listener.names[kind as usize].insert(name.to_vec());
             listener.bytes += name.len() + NAME_BYTES;
-        } else if !listens && others.remove(&conn) {
+        } else if !listens && others.remove(&conn).is_some() {
             listener.names[kind as usize].remove(name);
             listener.bytes -= name.len() + NAME_BYTES;
         }
@@ -186,7 +218,7 @@ impl Listeners {
     /// SUBSCRIBE, UNSUBSCRIBE and their relatives, with their reply. Gives the names that they were about.
     pub fn change(
         &mut self,
-        conn: ConnId,
+        (conn, weight): (ConnId, Weight),
         (kind, begins): (Kind, bool),
         args: Args<'_>,
         replies: &mut Replies<'_>,
@@ -200,7 +232,7 @@ impl Listeners {
             replies.push(3);
             replies.bulk(kind.word(begins).as_bytes());
             if let Some(name) = names.get(at) {
-                self.set(conn, (kind, begins), name);
+                self.set(conn, (kind, begins), weight, name);
             }
             replies.bulk_or_null(names.get(at).map(Vec::as_slice));
             replies.integer(match (kind, self.counts(conn)) {
@@ -221,7 +253,7 @@ impl Listeners {
     pub(crate) fn leave(&mut self, conn: ConnId) -> Vec<(Kind, Vec<u8>)> {
         let left = self.names_of(conn);
         for (kind, name) in &left {
-            self.set(conn, (*kind, false), name);
+            self.set(conn, (*kind, false), Weight::One, name);
         }
         left
     }
@@ -236,19 +268,17 @@ impl Listeners {
         }
         self.of(Kind::Channel, channel)
             .for_each(|conn| tell(conn, None));
-        let is_of_keys = channel.starts_with(OF_KEYS);
+
         for (pattern, listeners) in &self.names[Kind::Pattern as usize] {
-            if (!is_of_keys || pattern.starts_with(OF_KEYS)) && matches(pattern, channel) {
-                listeners.iter().for_each(|conn| tell(*conn, Some(pattern)));
+            if covers(pattern, channel) {
+                listeners.keys().for_each(|conn| tell(*conn, Some(pattern)));
             }
         }
     }
 
-    /// How many a PUBLISH or SPUBLISH with these words would be told to.
+    /// How many clients a PUBLISH or SPUBLISH with these words would reach from here.
     pub(crate) fn reached(&self, args: Args<'_>) -> u64 {
-        let mut reached = 0;
-        self.each(&Message::of(args), |_, _| reached += 1);
-        reached
+        reached_in(&self.names, args, |listeners| listeners.values().sum())
     }
 
     /// How many names of each kind are listened to.
@@ -256,35 +286,72 @@ impl Listeners {
         self.names.each_ref().map(|names| names.len() as u64)
     }
 
-    /// PUBSUB.
-    pub(crate) fn answer(&self, command: ListenCommand, args: Args<'_>, replies: &mut Replies<'_>) {
-        match command {
-            ListenCommand::Channels => self.list(Kind::Channel, args, replies),
-            ListenCommand::Shardchannels => self.list(Kind::Shard, args, replies),
-            ListenCommand::Numsub => self.count_each(Kind::Channel, args, replies),
-            ListenCommand::Shardnumsub => self.count_each(Kind::Shard, args, replies),
-            ListenCommand::Numpat => replies.integer(self.totals()[Kind::Pattern as usize] as i64),
-            other => panic!("{other:?} is not about who listens"),
-        }
+    /// The names that a subcommand of PUBSUB is about, with how many clients listen to each.
+    pub(crate) fn counts_for(
+        &self,
+        command: ListenCommand,
+        args: Args<'_>,
+    ) -> BTreeMap<Vec<u8>, u64> {
+        let kind = match command {
+            ListenCommand::Numpat => Kind::Pattern,
+            ListenCommand::Shardchannels | ListenCommand::Shardnumsub => Kind::Shard,
+            _ => Kind::Channel,
+        };
+        let all = self.names[kind as usize].keys().map(Vec::as_slice);
+        let names: Vec<_> = match (command, args.iter().nth(2)) {
+            (ListenCommand::Numsub | ListenCommand::Shardnumsub, _) => {
+                args.iter().skip(2).collect()
+            }
+            (_, Some(pattern)) => all.filter(|name| matches(pattern, name)).collect(),
+            (_, None) => all.collect(),
+        };
+        let counted = names
+            .into_iter()
+            .map(|name| (name.to_vec(), self.count(kind, name)));
+        counted.filter(|(_, count)| *count > 0).collect()
     }
+}
 
-    fn list(&self, kind: Kind, args: Args<'_>, replies: &mut Replies<'_>) {
-        if args.len() > 3 {
-            return wrong_subcommand(args).reply(replies);
-        }
-        let pattern = args.iter().nth(2).unwrap_or(b"*");
-        let names = self.names[kind as usize].keys();
-        let names: Vec<&Vec<u8>> = names.filter(|name| matches(pattern, name)).collect();
-        replies.array(names.len());
-        names.iter().for_each(|name| replies.bulk(name));
+/// Adds up the counts of all names, by kind, that a PUBLISH or SPUBLISH with these words would reach.
+pub(super) fn reached_in<T>(
+    names: &[BTreeMap<Vec<u8>, T>; 3],
+    args: Args<'_>,
+    count: impl Fn(&T) -> u64,
+) -> u64 {
+    let ([channels, patterns, of_shards], channel) = (names, args.get(1));
+    if args.get(0).eq_ignore_ascii_case(b"spublish") {
+        return of_shards.get(channel).map_or(0, count);
     }
+    let patterns = patterns
+        .iter()
+        .filter(|(pattern, _)| covers(pattern, channel));
+    patterns
+        .map(|(_, listeners)| listeners)
+        .chain(channels.get(channel))
+        .map(count)
+        .sum()
+}
 
-    fn count_each(&self, kind: Kind, args: Args<'_>, replies: &mut Replies<'_>) {
-        let names = args.iter().skip(2);
-        replies.array(names.len() * 2);
-        for name in names {
-            replies.bulk(name);
-            replies.integer(self.of(kind, name).count() as i64);
+/// Answers PUBSUB from what [`Listeners::counts_for`] has given.
+pub(crate) fn tell_counts(
+    command: ListenCommand,
+    args: Args<'_>,
+    counts: &BTreeMap<Vec<u8>, u64>,
+    replies: &mut Replies<'_>,
+) {
+    match command {
+        ListenCommand::Numpat => replies.integer(counts.len() as i64),
+        ListenCommand::Numsub | ListenCommand::Shardnumsub => {
+            replies.array(2 * (args.len() - 2));
+            for name in args.iter().skip(2) {
+                replies.bulk(name);
+                replies.integer(counts.get(name).map_or(0, |count| *count as i64));
+            }
+        }
+        _ if args.len() > 3 => wrong_subcommand(args).reply(replies),
+        _ => {
+            replies.array(counts.len());
+            counts.keys().for_each(|name| replies.bulk(name));
         }
     }
 }
@@ -338,11 +405,11 @@ mod tests {
     #[test]
     fn a_message_comes_by_name_and_by_each_pattern() {
         let mut listeners = Listeners::default();
-        listeners.set(conn(1), (Kind::Channel, true), b"news");
-        listeners.set(conn(1), (Kind::Channel, true), b"news");
-        listeners.set(conn(2), (Kind::Pattern, true), b"n*");
-        listeners.set(conn(1), (Kind::Pattern, true), b"*s");
-        listeners.set(conn(3), (Kind::Shard, true), b"news");
+        listeners.set(conn(1), (Kind::Channel, true), Weight::One, b"news");
+        listeners.set(conn(1), (Kind::Channel, true), Weight::One, b"news");
+        listeners.set(conn(2), (Kind::Pattern, true), Weight::One, b"n*");
+        listeners.set(conn(1), (Kind::Pattern, true), Weight::One, b"*s");
+        listeners.set(conn(3), (Kind::Shard, true), Weight::One, b"news");
         let by = |index: u32, pattern: &str| (index, pattern.to_owned());
         let expected = [by(1, ""), by(1, "*s"), by(2, "n*")];
         assert_eq!(reached(&listeners, "PUBLISH news x"), expected);
@@ -356,11 +423,11 @@ mod tests {
     fn who_leaves_leaves_nothing_behind() {
         let mut listeners = Listeners::default();
         for index in [1, 2] {
-            listeners.set(conn(index), (Kind::Channel, true), b"a");
-            listeners.set(conn(index), (Kind::Pattern, true), b"a");
+            listeners.set(conn(index), (Kind::Channel, true), Weight::One, b"a");
+            listeners.set(conn(index), (Kind::Pattern, true), Weight::One, b"a");
         }
-        listeners.set(conn(2), (Kind::Pattern, false), b"a");
-        listeners.set(conn(2), (Kind::Shard, false), b"a");
+        listeners.set(conn(2), (Kind::Pattern, false), Weight::One, b"a");
+        listeners.set(conn(2), (Kind::Shard, false), Weight::One, b"a");
         assert_eq!(listeners.counts(conn(2)), [1, 0, 0]);
         assert_eq!(listeners.leave(conn(1)).len(), 2);
         assert_eq!(listeners.counts(conn(1)), [0; 3]);

@@ -2,7 +2,8 @@
 //!
 //! A node tells a message to its own listeners and sends it once to every other node. A router sends it to a
 //! node, and hears it back ([`ear`]). No process keeps or repeats a message. Channels of shards
-//! go to all nodes as well, so a listener need not follow a slot that moves.
+//! go to all nodes as well, so a listener need not follow a slot that moves. Each node also knows how many
+//! clients listen elsewhere ([`census`]).
 //!
 //! A message waits until the earlier requests of its connection are answered, and one in a transaction until
 //! that is applied. Otherwise a listener that is told of a write could read the old value.
@@ -14,6 +15,7 @@
 //! A node drops a message for another node if much waits on that link already: entries must not wait behind
 //! messages.
 
+mod census;
 mod ear;
 pub mod listeners;
 
@@ -23,17 +25,20 @@ use kvorum_base::ConnId;
 use kvorum_base::name::parts_of;
 use kvorum_base::slot::slot_of_key;
 use kvorum_kv::{KeyEvent, NodeCommand, Run, ScriptCommand};
-use kvorum_resp::Outcome as ReplyKind;
+use kvorum_resp::{Args, Outcome as ReplyKind};
 
+use crate::connection::client::Client;
 use crate::context::Context;
+use crate::env::Env;
 use crate::event::PortMode;
 use crate::limits::KEY_EVENTS_TICKS;
 use crate::request::{Asked, Call, Cause, Ran};
 use crate::router::table::Owner;
 use crate::scripts::Scripts;
 use crate::sentinel::Sentinel;
+use census::Census;
 use ear::Ear;
-use listeners::{Kind, Listeners, Message, TOO_MUCH};
+use listeners::{Kind, Listeners, Message, TOO_MUCH, Weight};
 
 /// The channels on which nodes tell each other. No client hears that, or can send it.
 const WANTS_KEY_EVENTS: &[u8] = b"__kvorum__:wants-key-events";
@@ -41,7 +46,11 @@ const BUSY: &[u8] = b"__kvorum__:busy";
 const SCRIPT_LOADED: &[u8] = b"__kvorum__:script-loaded";
 const SCRIPTS_FLUSHED: &[u8] = b"__kvorum__:scripts-flushed";
 const SENTINEL_HELLO: &[u8] = b"__kvorum__:sentinel";
-const INTERNAL: [&[u8]; 5] = [
+const CENSUS: &[u8] = b"__kvorum__:listeners";
+const WANTS_CENSUS: &[u8] = b"__kvorum__:wants-listeners";
+const INTERNAL: [&[u8]; 7] = [
+    CENSUS,
+    WANTS_CENSUS,
     WANTS_KEY_EVENTS,
     BUSY,
     SCRIPT_LOADED,
@@ -53,6 +62,7 @@ const INTERNAL: [&[u8]; 5] = [
 pub(crate) struct PubSub {
     listeners: Listeners,
     ear: Ear,
+    census: Census,
     /// The messages of transactions that are on their way.
     unsent: BTreeMap<(ConnId, u32), Vec<Message>>,
     for_peers: Vec<Message>,
@@ -72,10 +82,29 @@ impl PubSub {
                 Owner::Message { heard },
             );
         } else {
-            let reached = self.publish(cx, Message::of(call.args));
+            let reached = self.reached(cx, call, call.args) as i64;
+            self.publish(cx, Message::of(call.args));
             cx.clients
                 .reply(call.asked, |replies| replies.integer(reached));
         }
+    }
+
+    /// At a node: the reply to a message with these words. A cluster client is told only of this node's own
+    /// clients, as in a Redis Cluster. So is a router before 0.3.0, which adds its own.
+    pub(crate) fn reached(&self, cx: &Context, call: &Call<'_>, words: Args<'_>) -> u64 {
+        if call.mode == PortMode::Redis
+            || cx
+                .clients
+                .get(call.asked.conn)
+                .is_some_and(Client::is_current_link)
+        {
+            return self.listeners.reached(words) + self.census.reached(words);
+        }
+        let mut reached = 0;
+        self.listeners.each(&Message::of(words), |conn, _| {
+            reached += u64::from(!cx.clients.is_link(conn) && !is_of_sentinel(cx, conn));
+        });
+        reached
     }
 
     pub(crate) fn change_listening(
@@ -91,17 +120,27 @@ impl PubSub {
             cx.clients.reply_error(call.asked, TOO_MUCH);
             return Ok(());
         }
-        if begins && cx.env.is_router() && !self.hears_all(cx, kind, args.skip(1)) {
+        if begins && cx.env.is_router() && !self.hears_all(cx, (conn, kind), args.skip(1)) {
             return Err(Cause::Ear);
         }
         let (client, listeners) = (&mut cx.clients[conn], &mut self.listeners);
+        let weight = match client.profile.mode {
+            PortMode::Sentinel => Weight::Nobody,
+            _ if client.is_current_link() => Weight::Counted,
+            _ => Weight::One,
+        };
         let mut names = Vec::new();
         client.connection.confirm(seq, |replies| {
-            names = listeners.change(conn, (kind, begins), args, replies);
+            names = listeners.change((conn, weight), (kind, begins), args, replies);
         });
         client.profile.listens = listeners.counts(conn);
         cx.clients.statistics.answered(stamp, ReplyKind::Value);
-        self.stop_hearing(cx, names.into_iter().map(|name| (kind, name)));
+        let names = names.into_iter().map(|name| (kind, name)).collect();
+        if !cx.env.is_router() {
+            self.census.note(names);
+        } else if !begins {
+            self.stop_hearing(cx, conn, names);
+        }
         if begins {
             self.ask_for_key_events(cx);
         }
@@ -111,7 +150,10 @@ impl PubSub {
     /// A client is gone, or listens to nothing any more.
     pub(crate) fn stop_listening(&mut self, cx: &mut Context, conn: ConnId) {
         let left = self.listeners.leave(conn);
-        self.stop_hearing(cx, left);
+        match cx.env.is_router() {
+            true => self.stop_hearing(cx, conn, self.ear.names_of(conn)),
+            false => self.census.note(left),
+        }
     }
 
     /// A request has ended: if it is a transaction that was run, its messages are sent.
@@ -123,32 +165,44 @@ impl PubSub {
         }
     }
 
-    /// Tells a message here and at the other nodes. Says how many clients hear it here.
-    pub(crate) fn publish(&mut self, cx: &mut Context, message: Message) -> i64 {
-        let reached = self.deliver(cx, &message);
+    /// Tells a message here and at the other nodes.
+    pub(crate) fn publish(&mut self, cx: &mut Context, message: Message) {
+        self.deliver(cx, &message);
         if !INTERNAL.contains(&&message.channel[..]) {
             self.for_peers.push(message);
         }
-        reached
     }
 
-    fn deliver(&mut self, cx: &mut Context, message: &Message) -> i64 {
-        let mut reached = 0;
+    fn deliver(&self, cx: &mut Context, message: &Message) {
         self.listeners.each(message, |conn, pattern| {
-            if is_of_sentinel(cx, conn) {
-                return;
+            if !is_of_sentinel(cx, conn) {
+                cx.clients
+                    .notice(conn, |replies| message.tell(pattern, replies));
             }
-            // A router counts its clients itself.
-            reached += i64::from(!cx.clients.is_link(conn));
-            cx.clients
-                .notice(conn, |replies| message.tell(pattern, replies));
         });
-        reached
     }
 
     /// The messages that the other nodes are to tell.
-    pub(crate) fn take_published(&mut self) -> Vec<Message> {
+    pub(crate) fn take_published(&mut self, env: &Env) -> Vec<Message> {
+        let reports = self
+            .census
+            .take_reports(env.config.incarnation, &self.listeners);
+        // An older node would pass them on to its clients.
+        let reports = reports.iter().filter(|_| !env.is_upgrading);
+        self.for_peers
+            .extend(reports.map(|report| Message::new(CENSUS, report)));
         std::mem::take(&mut self.for_peers)
+    }
+
+    /// Once a second: asks for the counts of listeners that were missed.
+    pub(crate) fn keep_census(&mut self, env: &Env) {
+        let missed = self
+            .census
+            .second(&self.listeners)
+            .into_iter()
+            .filter(|_| !env.is_upgrading);
+        self.for_peers
+            .extend(missed.map(|node| Message::new(WANTS_CENSUS, &node.to_le_bytes())));
     }
 
     /// Another node has sent this message.
@@ -163,6 +217,11 @@ impl PubSub {
             WANTS_KEY_EVENTS => self.wanted_until_tick = cx.env.now_tick + KEY_EVENTS_TICKS,
             SCRIPT_LOADED => drop(scripts.learn(&message.text)),
             SCRIPTS_FLUSHED => scripts.forget(),
+            CENSUS => drop(self.census.hear(&message.text)),
+            WANTS_CENSUS if message.text[..] == cx.env.config.incarnation.to_le_bytes() => {
+                self.census.repeat_all(&self.listeners);
+            }
+            WANTS_CENSUS => {}
             SENTINEL_HELLO => {
                 if let Some(sentinel) = sentinel {
                     sentinel.hear(&message.text, cx.env.wall.get());
@@ -172,7 +231,7 @@ impl PubSub {
                 .env
                 .pause
                 .hear(message.text[..].try_into().map_or(0, u32::from_le_bytes)),
-            _ => drop(self.deliver(cx, message)),
+            _ => self.deliver(cx, message),
         }
     }
 
@@ -229,7 +288,7 @@ impl PubSub {
             .push(Message::new(SENTINEL_HELLO, text.as_bytes()));
     }
 
-    /// They hear nothing else.
+    /// Tells the clients of the Sentinel port, which hear no message of the store.
     pub(crate) fn tell_sentinel_clients(&self, cx: &mut Context, channel: &str, text: &str) {
         let message = Message::new(channel.as_bytes(), text.as_bytes());
         self.listeners.each(&message, |conn, pattern| {

@@ -1,17 +1,23 @@
 //! What becomes of sub-requests when their link breaks, falls silent, or leads to the wrong node.
 
 use super::Router;
-use super::table::{Class, Owner};
+use super::table::Owner;
+use crate::backend::remote::wire::is_other_lead;
 use crate::env::Env;
 use crate::event::{Effect, LinkId};
-use crate::limits::{LINK_DOUBT_TICKS, LINK_SILENCE_TICKS};
+use crate::limits::{LINK_DOUBT_TICKS, LINK_SILENCE_TICKS, UNUSED_LINK_SILENCE_TICKS};
+use crate::receipt::Led;
 
 impl Router {
     pub(crate) fn link_down(&mut self, env: &mut Env, id: LinkId, reason: &str) {
         let lost = self.remote.link_down(env, id, reason);
         self.routes_changed |= lost.is_some();
         for (ticket, was_sent) in lost.into_iter().flatten() {
-            self.link_lost(env, ticket, was_sent);
+            match self.table.holder(ticket) {
+                Some(_) if was_sent => self.doubt(env, ticket.id),
+                Some(_) => self.table.recall(ticket.id),
+                None => {}
+            }
         }
     }
 
@@ -25,6 +31,17 @@ impl Router {
         self.remote
             .indexes()
             .for_each(|index| self.recall_astray(env, index));
+    }
+
+    /// The node of this process says which groups it leads. Returns whether more than indexes has changed.
+    pub(crate) fn follow_own_lead(&mut self, env: &Env, led: Vec<Led>) -> bool {
+        let is_news = is_other_lead(&led, self.remote.own_led.as_deref().unwrap_or_default());
+        if is_news && let Some(own) = self.remote.own.filter(|_| self.remote.are_needed) {
+            self.remote.follow_lead(own, &led, env.now_tick);
+            self.follow_map(env, true);
+        }
+        self.remote.own_led = Some(led);
+        is_news
     }
 
     /// The table of ranges has changed.
@@ -41,8 +58,8 @@ impl Router {
         self.link_down(env, id, reason);
     }
 
-    /// Recalls what a link has for slots that its node does not own: the backlog, and reads if the node says
-    /// nothing.
+    /// Recalls what a link has for slots that its node does not own: the backlog, and if the node says
+    /// nothing, what changes nothing there.
     fn recall_astray(&mut self, env: &Env, index: u32) {
         let link = &self.remote[index];
         let is_silent = link.is_silent(env.now_tick, LINK_DOUBT_TICKS);
@@ -51,7 +68,7 @@ impl Router {
         for (ticket, is_handed) in handed.chain(link.backlog.iter().map(|ticket| (*ticket, false)))
         {
             if let Some(request) = self.table.holder(ticket)
-                && (!is_handed || request.class == Class::Read)
+                && (!is_handed || request.is_harmless())
                 && !matches!(request.owner, Owner::Survey(_))
                 && self.remote.map.owner(request.target()) != Some(link.node)
             {
@@ -67,7 +84,15 @@ impl Router {
         let now_tick = env.now_tick;
         for index in self.remote.indexes() {
             let link = &self.remote[index];
-            if link.is_silent(now_tick, LINK_SILENCE_TICKS + env.pause.ticks()) {
+            let is_silent = |ticks| link.is_silent(now_tick, ticks + env.pause.ticks());
+            let mut is_unused = || {
+                link.led.is_some()
+                    && link
+                        .tickets()
+                        .all(|(ticket, _)| self.table.holder(ticket).is_none())
+            };
+            if is_silent(LINK_SILENCE_TICKS) || is_silent(UNUSED_LINK_SILENCE_TICKS) && is_unused()
+            {
                 self.hang_up(env, index, "the node does not answer pending requests");
             } else if link.is_silent(now_tick, LINK_DOUBT_TICKS) {
                 if self.remote.is_optional(link) {

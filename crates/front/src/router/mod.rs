@@ -6,8 +6,10 @@
 //! Sub-requests have no order among each other. An owner that needs one sends the next after an outcome.
 //!
 //! - [`table`]: those on their way; [`sending`]: to which back end they go;
-//! - [`retries`]: what an outcome or a deadline means for one; [`links`]: what a link's trouble does.
+//! - [`retries`]: what an outcome or a deadline means for one; [`links`]: what a link's trouble does;
+//! - [`doubts`]: what becomes of one whose answer may be lost.
 
+mod doubts;
 mod links;
 mod retries;
 mod sending;
@@ -34,6 +36,8 @@ pub(crate) struct Router {
     ended: VecDeque<(SubRequest, Outcome<'static>)>,
     /// A link has ended, or a key has another owner, since the clients that wait for keys were told.
     pub(crate) routes_changed: bool,
+    /// Room for the encoded id of the write that is being sent.
+    id_bytes: Vec<u8>,
     pub(crate) remote: Remote,
     pub(crate) wait_queues: WaitQueues,
 }
@@ -46,9 +50,14 @@ impl Router {
         }
     }
 
-    pub(crate) fn push(&mut self, request: SubRequest) {
+    /// One that has waited before waits again, twice as long.
+    pub(crate) fn push(&mut self, request: SubRequest, now_tick: u64) {
         self.remote.are_needed |= request.mode == PortMode::Redis;
-        self.table.push(request);
+        let has_waited = request.waits > 0;
+        let id = self.table.push(request);
+        if has_waited {
+            self.table.park(id, now_tick);
+        }
     }
 
     #[inline]
@@ -64,6 +73,7 @@ impl Router {
     pub(crate) fn tick(&mut self, env: &mut Env) {
         self.table.wake(env.now_tick);
         if env.now_tick.is_multiple_of(DEADLINE_LOOK_TICKS) {
+            self.follow_terms(env);
             self.give_up_overdue(env);
         }
         self.wait_queues.drop_absent(env.now_tick);

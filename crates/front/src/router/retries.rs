@@ -1,7 +1,7 @@
 //! Whether an outcome goes to its owner, or the sub-request is sent again.
 //!
 //! A rejected one is sent again until its deadline. One that may have happened is sent again only if it is a
-//! read or has a session.
+//! read or has a session; see [`super::doubts`] for a write.
 
 use kvorum_base::ConnId;
 use kvorum_kv::Keys;
@@ -13,16 +13,12 @@ use crate::env::Env;
 use crate::event::PortMode;
 use crate::limits::{ANSWER_GRACE_TICKS, REDIRECTS_AT_ONCE};
 use crate::outcome::{Outcome, Reason, Rejection};
-use crate::planted::Bug;
 
 const REDIRECTED: Rejection = Rejection::unavailable(
     "CLUSTERDOWN the nodes send this request to each other; nothing was done",
 );
 const LATE: Rejection =
     Rejection::unavailable("TRYAGAIN it was not answered in time; nothing was changed");
-const LINK_BROKE: Outcome<'_> = Outcome::Unknown(
-    b"UNKNOWN it may or may not have happened, now or later: the link to the node broke before it answered",
-);
 const UNANSWERED: Outcome<'_> = Outcome::Unknown(
     b"UNKNOWN it may or may not have happened, now or later: no answer came in time",
 );
@@ -53,6 +49,18 @@ impl Router {
     ) -> Option<SubRequest> {
         let (id, request) = (ticket.id, self.table.holder(ticket)?);
         match (outcome, outcome.reason()) {
+            _ if request.open_question().is_some() => {
+                self.try_later(env, id, Rejection::NO_PRIMARY);
+            }
+            (Outcome::Unknown(_), _)
+                if request.question.is_some() && !env.has_passed(request.last_tick()) =>
+            {
+                self.doubt(env, id);
+            }
+            (_, Some(Reason::Misaddressed(right))) => {
+                request.correction = Some(Box::new(*right));
+                self.try_at_once(env, id, REDIRECTED);
+            }
             (_, Some(Reason::Moved(slot, address))) if request.mode == PortMode::Redis => {
                 let node = self.remote.node_at(address, false);
                 if let Owner::Manager(named) = &mut request.owner {
@@ -72,7 +80,7 @@ impl Router {
             (Outcome::Rejected(rejection), Some(Reason::Unavailable)) => {
                 self.try_later(env, id, rejection.clone());
             }
-            (Outcome::Unknown(text), _) if request.class != Class::Write => {
+            (Outcome::Unknown(text), _) if matches!(request.class, Class::Read | Class::Once) => {
                 request.is_in_doubt |= request.class == Class::Once;
                 self.try_later(env, id, Rejection::new(Reason::Unavailable, *text));
             }
@@ -102,7 +110,7 @@ impl Router {
         self.table.recall(id);
         self.remote.want_map();
         let request = &mut self.table[id];
-        if request.spec.keys == Keys::Burst {
+        if request.spec.keys == Keys::Burst && !request.is_in_doubt {
             // Only the members that need this shard are to wait.
             return self.end(id, rejection);
         }
@@ -111,24 +119,11 @@ impl Router {
             // That node may be gone, and any other knows who leads now.
             *node = None;
         }
-        if env.has_passed(request.deadline_tick) {
+        if env.has_passed(request.last_tick()) {
             return self.give_up(env, id);
         }
         self.table.park(id, env.now_tick);
         env.counters.parked += 1;
-    }
-
-    /// The link of an attempt has broken, before or after its socket took the last byte.
-    pub(super) fn link_lost(&mut self, env: &Env, ticket: Ticket, was_sent: bool) {
-        let Some(request) = self.table.holder(ticket) else {
-            return;
-        };
-        if was_sent && request.class == Class::Write && !env.config.planted.has(Bug::UnknownResent)
-        {
-            return self.end(ticket.id, LINK_BROKE);
-        }
-        request.is_in_doubt |= was_sent && request.class == Class::Once;
-        self.table.recall(ticket.id);
     }
 
     /// What a back end has may still be answered for a while. A group ends what it has taken, and a cluster
@@ -137,9 +132,9 @@ impl Router {
         let overdue = self.table.select(|request| match request.is_handed() {
             true => {
                 request.mode == PortMode::Redis
-                    && env.has_passed(request.deadline_tick + ANSWER_GRACE_TICKS)
+                    && env.has_passed(request.last_tick() + ANSWER_GRACE_TICKS)
             }
-            false => env.has_passed(request.deadline_tick),
+            false => env.has_passed(request.last_tick()),
         });
         overdue.into_iter().for_each(|id| self.give_up(env, id));
     }
@@ -152,7 +147,7 @@ impl Router {
 
     fn give_up(&mut self, env: &mut Env, id: Id) {
         let request = &mut self.table[id];
-        if (request.is_handed() || request.is_in_doubt) && request.class != Class::Read {
+        if (request.is_handed() || request.is_in_doubt) && !request.is_harmless() {
             return self.end(id, UNANSWERED);
         }
         let rejection = request.rejection.take().map_or(LATE, |last| *last);

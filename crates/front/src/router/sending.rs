@@ -2,18 +2,22 @@
 
 use kvorum_base::ConnId;
 use kvorum_kv::Operation;
+use kvorum_resp::Version;
 
 use super::Router;
+use super::doubts::{MANAGER, words_of};
 use super::table::{Id, Owner, Stage, SubRequest};
 use crate::backend::Via;
 use crate::backend::local::{Admission, Groups, Request};
 use crate::backend::remote::link::{Awaited, Way};
+use crate::backend::remote::map::NodeAt;
 use crate::connection::Clients;
 use crate::env::Env;
 use crate::event::PortMode;
 use crate::outcome::{Reason, Rejection};
 use crate::request::{Asked, Call, Origin, ReplyTo};
 
+const NO_PRIMARY: &str = "CLUSTERDOWN no primary of this shard is known";
 const WITHDRAWN: Rejection =
     Rejection::unavailable("TRYAGAIN the client waits no more; nothing was done");
 
@@ -28,9 +32,13 @@ impl Router {
     ) {
         while let Some(id) = self.table.next_due() {
             let SubRequest {
-                asked, owner, spec, ..
+                asked,
+                owner,
+                spec,
+                is_in_doubt,
+                ..
             } = self.table[id];
-            if matches!(owner, Owner::Wait(_)) && waits_no_more(asked.conn)
+            if matches!(owner, Owner::Wait(_)) && !is_in_doubt && waits_no_more(asked.conn)
                 || spec.is_read() && clients.get(asked.conn).is_none()
             {
                 self.end(id, WITHDRAWN);
@@ -58,11 +66,19 @@ impl Router {
         if let Owner::Survey(node) = request.owner {
             return self.remote.link_to(node, kind, now_tick).map(Via::Link);
         }
-        if let Owner::Manager(Some(node)) = request.owner {
-            return match Some(node) == self.remote.own {
-                true => Ok(Via::Groups),
-                false => self.remote.link_to(node, kind, now_tick).map(Via::Link),
-            };
+        if request.open_question().is_some() {
+            let node = self.node_with_receipt(env, id).ok_or(NO_PRIMARY)?;
+            return self.way_to(node, kind, now_tick);
+        }
+        if let Owner::Manager(named) = request.owner
+            && let Some(node) = self
+                .remote
+                .primary_of(MANAGER)
+                .map(|(_, node)| node)
+                .filter(|_| request.redirects == 0)
+                .or(named)
+        {
+            return self.way_to(node, kind, now_tick);
         }
         if request.mode != PortMode::Redis {
             return Ok(Via::Groups);
@@ -76,9 +92,14 @@ impl Router {
         if groups.leads(request.target()) {
             return Ok(Via::Groups);
         }
-        match self.remote.to_ask(request.target())? {
-            node if Some(node) == self.remote.own => Ok(Via::Groups),
-            node => self.remote.link_to(node, kind, now_tick).map(Via::Link),
+        let node = self.remote.to_ask(request.target())?;
+        self.way_to(node, kind, now_tick)
+    }
+
+    fn way_to(&mut self, node: NodeAt, kind: (Way, Version), now_tick: u64) -> Result<Via, String> {
+        match Some(node) == self.remote.own {
+            true => Ok(Via::Groups),
+            false => self.remote.link_to(node, kind, now_tick).map(Via::Link),
         }
     }
 
@@ -90,14 +111,28 @@ impl Router {
         groups: &mut dyn Groups,
     ) {
         let ticket = self.table.attempt(id, Via::Groups);
+        let receipt = self.address(env, id, Via::Groups);
         let request = &self.table[id];
-        let (call, conn) = (request.call(&request.args), request.asked.conn);
+        let (mut call, conn) = (
+            Call {
+                receipt,
+                ..request.call(&request.args)
+            },
+            request.asked.conn,
+        );
+        let question = request.open_question().map(words_of);
+        if let Some(words) = &question {
+            call = call.with(
+                kvorum_kv::find(words.as_args()).expect("a command of the table"),
+                words,
+            );
+        }
         let outcome = if let Owner::Post(number) = request.owner {
             self.wait_queues.post((conn, number), &call, groups)
         } else {
             let seq = self.at_groups.push(ticket);
             let to = ReplyTo::new(Asked { seq, ..call.asked }, Origin::SubRequest);
-            if let (Owner::Wait(number), None) = (request.owner, request.home) {
+            if let (Owner::Wait(number), None, None) = (request.owner, request.home, &question) {
                 self.wait_queues
                     .enter((conn, number), seq, call.spec, call.args);
             }
@@ -147,6 +182,7 @@ impl Router {
             reads_at_replicas: is_readonly || mode == PortMode::Replica,
             waits: self.wait_queues.trying(to).is_some(),
             home: call.home,
+            receipt: call.receipt,
             was_held: call.was_held,
             is_alone: client.as_ref().is_some_and(|client| {
                 client.awaits == Some(to.seq) && client.connection.is_next(to.seq)
@@ -164,21 +200,29 @@ impl Router {
 
     /// Puts on a link what waits for it, as far as it has room.
     pub(crate) fn pump_link(&mut self, env: &mut Env, index: u32) {
-        let wants_calls = self.remote.wants_calls;
-        let link = self.remote.touch(index);
-        while link.has_room()
-            && let Some(ticket) = link.backlog.pop_front()
+        let (wants_calls, via) = (
+            self.remote.wants_calls,
+            Via::Link(self.remote.touch(index).id),
+        );
+        while self.remote[index].has_room()
+            && let Some(ticket) = self.remote[index].backlog.pop_front()
         {
             let Some(request) = self.table.holder(ticket) else {
                 continue;
             };
             request.stage = Stage::Sent {
-                via: Via::Link(link.id),
+                via,
                 is_handed: true,
             };
+            self.id_bytes.clear();
+            if let Some(receipt) = self.address(env, ticket.id, via) {
+                receipt.put(&mut self.id_bytes);
+            }
+            let (request, link) = (&self.table[ticket.id], &mut self.remote[index]);
             link.ask_for_calls(wants_calls, env.now_tick);
             let args = request.args.as_args();
             let words = match (request.home, request.owner) {
+                _ if let Some(question) = request.open_question() => &words_of(question),
                 (Some(home), _) => &args.behind(&["KVORUM.LINK", "AT", &home.to_string()]),
                 (_, Owner::Wait(number)) => &args.behind(&["KVORUM.AWAIT", &number.to_string()]),
                 (_, Owner::Post(number)) => {
@@ -186,11 +230,10 @@ impl Router {
                 }
                 _ => &request.args,
             };
-            link.put(
-                words.as_args().iter(),
-                Awaited::Request(ticket, request.spec),
-                env.now_tick,
-            );
+            let (words, id) = (words.as_args(), &self.id_bytes[..]);
+            let places = usize::from(id.is_empty())..words.len() + 1;
+            let words = places.map(|at| at.checked_sub(1).map_or(id, |at| words.get(at)));
+            link.put(words, Awaited::Request(ticket, request.spec), env.now_tick);
             env.counters.sent += 1;
         }
     }

@@ -1,9 +1,9 @@
 //! The sub-requests that are on their way.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::{Index, IndexMut};
 
-use kvorum_base::Slot;
+use kvorum_base::{GroupId, Slot, Term};
 use kvorum_kv::{Keys, Spec};
 use kvorum_resp::{ArgsBuf, Version};
 
@@ -12,6 +12,7 @@ use crate::backend::{Ticket, Via};
 use crate::event::PortMode;
 use crate::limits::BACK_OFF_TICKS_MAX;
 use crate::outcome::Rejection;
+use crate::receipt::{Leadership, Question, ReceiptId};
 use crate::request::{Asked, Call};
 
 /// A sub-request's place in the table; used again after its end.
@@ -24,8 +25,10 @@ pub(crate) enum Class {
     Read,
     /// Send it again: the shard knows whether it happened.
     Once,
-    /// Only say so: it may have happened.
+    /// Ask its shard for the receipt. Without one, only say that it may have happened.
     Write,
+    /// Take it for lost: a message is delivered at most once.
+    Message,
 }
 
 /// Who gets the answer.
@@ -40,6 +43,8 @@ pub(crate) enum Owner {
     /// A request that was split, as its part of this number.
     Part(u32),
     Sweep,
+    /// WAIT or WAITAOF.
+    Copies,
     /// A request for keys in order.
     InOrder,
     /// A change of the catalog, and the node that was named as the shard manager's primary.
@@ -92,9 +97,19 @@ pub(crate) struct SubRequest {
     attempt: u64,
     /// How often it was sent elsewhere since it last had to wait, and how often it had to.
     pub(super) redirects: u32,
-    waits: u32,
+    pub(crate) waits: u32,
     /// An earlier attempt may have happened.
     pub(super) is_in_doubt: bool,
+    /// How to ask for the outcome of a write's last attempt.
+    pub(super) question: Option<Question>,
+    /// The group and term that its present attempt went to, if known.
+    pub(super) sent_to: Option<(GroupId, Term)>,
+    /// That group had a higher term at the last look.
+    pub(super) is_outdated: bool,
+    /// What a node has told it to use at its next attempt: see [`crate::Reason::Misaddressed`].
+    pub(super) correction: Option<Box<Leadership>>,
+    /// Until when a write's outcome is waited for, if that is later than its deadline.
+    pub(super) patient_until_tick: u64,
     /// What its client is told at the deadline.
     pub(super) rejection: Option<Box<Rejection>>,
 }
@@ -107,7 +122,8 @@ impl SubRequest {
             _ if matches!(owner, Owner::Post(_)) || kvorum_kv::is_repeatable(call.spec) => {
                 Class::Read
             }
-            _ if call.spec.is_write() || call.spec.is_message() => Class::Write,
+            _ if call.spec.is_message() => Class::Message,
+            _ if call.spec.is_write() => Class::Write,
             _ => Class::Read,
         };
         Self {
@@ -129,6 +145,11 @@ impl SubRequest {
             redirects: 0,
             waits: 0,
             is_in_doubt: false,
+            question: None,
+            sent_to: None,
+            is_outdated: false,
+            correction: None,
+            patient_until_tick: 0,
             rejection: None,
         }
     }
@@ -143,12 +164,35 @@ impl SubRequest {
             deadline_tick: self.deadline_tick,
             was_held: self.waits > 0,
             home: self.home,
+            receipt: None,
         }
     }
 
     /// The slot whose owner gets it.
     pub(crate) fn target(&self) -> Slot {
         self.home.or(self.range).unwrap_or(self.slot)
+    }
+
+    /// The question that is sent in its place: it is a write that may have happened.
+    #[inline]
+    pub(crate) fn open_question(&self) -> Option<&Question> {
+        self.question.as_ref().filter(|_| self.is_in_doubt)
+    }
+
+    /// Whether its last attempt can change nothing: a read, or a write whose id names no term.
+    pub(super) fn is_harmless(&self) -> bool {
+        self.class == Class::Read
+            || self
+                .question
+                .is_some_and(|question| question.id.term == Term::ZERO)
+    }
+
+    /// When it is given up.
+    pub(super) fn last_tick(&self) -> u64 {
+        match self.is_in_doubt || self.is_handed() {
+            true => self.deadline_tick.max(self.patient_until_tick),
+            false => self.deadline_tick,
+        }
     }
 
     pub(super) fn is_handed(&self) -> bool {
@@ -169,6 +213,13 @@ impl SubRequest {
     }
 }
 
+/// Rising numbers, each open until it is closed.
+#[derive(Debug, Default)]
+struct OpenNumbers {
+    oldest: u64,
+    are_open: VecDeque<bool>,
+}
+
 /// Invariant: each one is due, parked or at a back end.
 #[derive(Debug, Default)]
 pub(super) struct Table {
@@ -177,11 +228,13 @@ pub(super) struct Table {
     due: VecDeque<Id>,
     parked: BTreeSet<(u64, Id)>,
     attempts: u64,
+    /// For each group, the numbers of the receipts that may still be asked for.
+    receipts: BTreeMap<GroupId, OpenNumbers>,
     bytes: usize,
 }
 
 impl Table {
-    pub(super) fn push(&mut self, request: SubRequest) {
+    pub(super) fn push(&mut self, request: SubRequest) -> Id {
         let id = self.free.pop().unwrap_or_else(|| {
             self.places.push(None);
             self.places.len() as Id - 1
@@ -189,6 +242,7 @@ impl Table {
         self.bytes += request.args.memory_bytes();
         self.places[id as usize] = Some(request);
         self.due.push_back(id);
+        id
     }
 
     pub(super) fn has_due(&self) -> bool {
@@ -207,6 +261,41 @@ impl Table {
         let (attempt, is_handed) = (self.attempts, via == Via::Groups);
         (self[id].attempt, self[id].stage) = (attempt, Stage::Sent { via, is_handed });
         Ticket { id, attempt }
+    }
+
+    /// Gives the next attempt of a write a new id.
+    pub(super) fn open_receipt(&mut self, id: Id, sender: u64, to: Leadership) -> ReceiptId {
+        let Leadership {
+            group,
+            term,
+            index: behind,
+        } = to;
+        let OpenNumbers { oldest, are_open } = self.receipts.entry(group).or_default();
+        let receipt = ReceiptId {
+            sender,
+            number: *oldest + are_open.len() as u64,
+            oldest: *oldest,
+            group,
+            term,
+        };
+        are_open.push_back(true);
+        self[id].question = Some(Question {
+            id: receipt,
+            behind,
+        });
+        receipt
+    }
+
+    /// The receipt of its last attempt will not be asked for.
+    pub(super) fn close_receipt(&mut self, id: Id) {
+        if let Some(Question { id: receipt, .. }) = self[id].question.take()
+            && let Some(OpenNumbers { oldest, are_open }) = self.receipts.get_mut(&receipt.group)
+        {
+            are_open[(receipt.number - *oldest) as usize] = false;
+            while are_open.pop_front_if(|is_open| !*is_open).is_some() {
+                *oldest += 1;
+            }
+        }
     }
 
     /// That of a ticket, unless it has ended or was recalled.
@@ -242,6 +331,7 @@ impl Table {
     }
 
     pub(super) fn remove(&mut self, id: Id) -> SubRequest {
+        self.close_receipt(id);
         let request = self.places[id as usize].take().expect("a sub-request");
         self.free.push(id);
         self.bytes -= request.args.memory_bytes();

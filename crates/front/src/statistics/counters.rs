@@ -25,6 +25,8 @@ pub struct Counters {
     pub unknown: u64,
     /// Requests, and parts, that were refused since they were not done in time.
     pub timeouts: u64,
+    /// Writes whose answers were lost, and whose shards have said what they know of them.
+    pub receipts: u64,
     /// Maps of the cluster that were learnt.
     pub maps: u64,
     /// Links that broke.

@@ -8,7 +8,7 @@ use kvorum_base::slot::slot_of;
 use kvorum_base::{ConnId, Prng, Slot, SlotSet};
 use kvorum_front::LinkId;
 use kvorum_front::is_nothing;
-use kvorum_front::listeners::{Kind, Listeners, Message};
+use kvorum_front::listeners::{Kind, Listeners, Message, Weight};
 use kvorum_kv::{
     CrossSlot, Delta, Keyspace, Part, Run, Transaction, apply, find, go_on_waiting, keys_of,
     narrow_sweep, read, resolve, slot_of_keys, swept_slots,
@@ -247,7 +247,12 @@ impl Cluster {
             _ => {
                 connection.reply(seq, |replies| match Kind::of(&name) {
                     Some(change) => {
-                        drop(self.listeners.change(conn_of(link), change, args, replies));
+                        drop(self.listeners.change(
+                            (conn_of(link), Weight::One),
+                            change,
+                            args,
+                            replies,
+                        ));
                     }
                     None => self.data((node, is_replica), args, replies, prng),
                 });

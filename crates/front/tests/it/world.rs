@@ -92,6 +92,8 @@ impl World {
             port: 7379,
             http_port: 7380,
             run_id: "0".repeat(40),
+            incarnation: 1,
+            client_ids_above: 0,
             planted,
             planted_in_nodes: kvorum_base::Planted::default(),
         };

@@ -1,6 +1,7 @@
 //! Commands about the connection, the node and the cluster: answered by the client layer, and in the
 //! table for their arity, their flags and COMMAND.
 
+use kvorum_keyspace::Rule;
 use kvorum_resp::{Args, Replies};
 
 use crate::command::introspect::help;
@@ -19,7 +20,7 @@ const NONDETERMINISTIC: &[&str] = &["nondeterministic_output"];
 
 /// The commands.
 pub(super) const SPECS: &[Spec] = &[
-    Spec::node("kvorum.order", -1, NodeCommand::Order)
+    Spec::node("kvorum.order", -1, NodeCommand::Order).needs(Rule::Bursts)
         .flags(Flags::FAST.with(Flags::NOSCRIPT))
         .categories(Categories::CONNECTION)
         .docs(
@@ -102,7 +103,10 @@ pub(super) const SPECS: &[Spec] = &[
             "3.0.0",
             "Counts the replicas that hold this connection's writes.",
         ),
-    Spec::container("cluster", CLUSTER).docs(
+    connection(Spec::node("waitaof", 4, NodeCommand::Waitaof)).needs(Rule::Receipts).flags(Flags::NOSCRIPT)
+.tips(&["request_policy:all_shards", "response_policy:agg_min"])
+.docs(Group::Generic, "7.2.0", "Counts the disks that hold this connection's writes."),
+Spec::container("cluster", CLUSTER).docs(
         Group::Cluster,
         "3.0.0",
         "Commands about the cluster.",

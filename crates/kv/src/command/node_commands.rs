@@ -37,6 +37,7 @@ pub enum NodeCommand {
     Monitor,
     MemoryStats,
     Wait,
+    Waitaof,
     Readonly,
     Readwrite,
     ClusterSlots,
@@ -209,6 +210,7 @@ impl NodeCommand {
             | Self::Role
             | Self::Monitor
             | Self::Wait
+            | Self::Waitaof
             | Self::Readonly
             | Self::Readwrite
             | Self::ClusterSlots

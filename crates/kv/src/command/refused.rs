@@ -39,11 +39,6 @@ pub const REFUSED: &[Refused] = &[
         "move slots with 'kvorum ctl shards move', while clients use them",
     ),
     refused(
-        Group::Generic.name(),
-        &["waitaof"],
-        "every acknowledged write is on the disks of a majority already; WAIT counts them",
-    ),
-    refused(
         Group::Hyperloglog.name(),
         &["pfdebug", "pfselftest"],
         "this command serves only the development of Redis",
@@ -371,9 +366,9 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (&["swapdb"], "Refused, as in a cluster."),
     (
-        &["wait"],
+        &["wait", "waitaof"],
         "Every acknowledged write is on the disks of a majority already. The reply counts how many more \
-         replicas have it. Refused by a router.",
+         replicas have it on disk: at a one-Redis port, the least over all shards.",
     ),
     (
         &["config|get", "config|set"],
@@ -443,8 +438,9 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["publish"],
-        "Reaches the subscribers of all nodes and routers. The reply counts only those of the answering \
-         node and router. The message waits until the earlier requests of its connection are answered.",
+        "Reaches the subscribers of all nodes and routers. The reply counts them all; for a cluster \
+         client, those of its node. The message waits until the earlier requests of its connection are \
+         answered.",
     ),
     (
         &["spublish", "ssubscribe"],
@@ -460,13 +456,15 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &[
+            "client|kill",
+            "client|list",
             "pubsub|channels",
             "pubsub|numpat",
             "pubsub|numsub",
             "pubsub|shardchannels",
             "pubsub|shardnumsub",
         ],
-        "Covers only the subscribers of this node or router.",
+        "Covers all nodes and routers that answer within a second; for a cluster client, its node.",
     ),
     (
         &["monitor"],
@@ -507,7 +505,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["client|unblock"],
-        "Unblocks clients that wait for keys. A router unblocks only its own clients.",
+        "Unblocks clients that wait for keys, wherever `CLIENT LIST` finds them.",
     ),
     (
         &["readonly"],

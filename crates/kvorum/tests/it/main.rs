@@ -16,6 +16,7 @@ mod cuts;
 mod damage;
 mod dashboard;
 mod differential;
+mod failovers;
 mod faults;
 mod goodbye;
 mod import;
@@ -37,6 +38,7 @@ mod moves;
 mod nodes;
 mod once;
 mod one_redis;
+mod one_view;
 mod oversize;
 #[path = "../../../mapreduce/tests/it/packages.rs"]
 mod packages;

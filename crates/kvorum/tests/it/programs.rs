@@ -56,8 +56,7 @@ fn runs(scripts: &[&str], program: &Command) {
 
 /// How far the change of the cluster is.
 ///
-/// The primary dies while jobs are unfinished, but not at a random moment: a write on its way would be
-/// answered with UNKNOWN, which these programs hand to their callers. [`crate::transactions`] has such kills.
+/// The primary dies while jobs are unfinished. [`crate::failovers`] has faults at random moments.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stage {
     Calm,

@@ -123,12 +123,8 @@ fn nothing_acknowledged_is_lost_behind_routers_when_primaries_are_killed() {
     load.wait_for_more(200);
     let told = load.finish();
     assert!(
-        told.complaints().iter().all(|kind| *kind == "UNKNOWN"),
+        told.complaints().is_empty() && told.unknown() == 0,
         "{told:?}"
-    );
-    assert!(
-        told.unknown() > 0,
-        "kills leave some outcomes open: {told:?}"
     );
     told.judge(&ports);
     wait_for_one_state(&nodes);

@@ -115,6 +115,9 @@ impl Store {
                 None => NO_PRIMARY_YET,
             };
         }
+        if let Some(rejection) = request.receipt.and_then(|id| group.refusal_of_id(id)) {
+            return Admission::Refused(rejection);
+        }
         let way = match way {
             Ok(way) => way,
             Err(Admission::Refused(rejection)) if request.is_routed => {
@@ -202,7 +205,7 @@ impl Store {
             return Admission::Taken;
         }
         if is_write && !only_looks || is_behind_write && !may_overtake {
-            return self.log((request.operation, way), to, order, at);
+            return self.log((request, way), to, order, at);
         }
         if let Some(order) = order.filter(|order| !order.reads.contains(&group.id)) {
             order.reads.push(group.id);
@@ -218,7 +221,7 @@ impl Store {
     /// they take their places before it in the log.
     fn log(
         &mut self,
-        (operation, way): (&Operation<'_>, Way),
+        (request, way): (&Request<'_>, Way),
         to: ReplyTo,
         mut order: Option<&mut Order>,
         at: usize,
@@ -233,6 +236,7 @@ impl Store {
         let mut add = |operation: &Operation<'_>, to: ReplyTo| {
             let builder = batches.open(now_tick);
             builder.push_command(|out| {
+                request.receipt.iter().for_each(|id| id.put(out));
                 if way == Way::Finding {
                     put_step(out, &LoanStep::Run(None, Vec::new(), b""));
                 }
@@ -255,7 +259,7 @@ impl Store {
                 }
             });
         }
-        add(operation, to).map_or_else(Admission::Refused, |()| Admission::Taken)
+        add(request.operation, to).map_or_else(Admission::Refused, |()| Admission::Taken)
     }
 
     /// Where a slot is that no group here serves.

@@ -3,6 +3,7 @@
 //! - [`admission`]: which group takes a request; [`keyless`]: if it names no key; [`room`]: if it has room;
 //! - [`reach`]: whether it needs other shards, or may meet a lock;
 //! - [`long`]: reads that take long, a little in each turn; [`bursts`]: the commands of pipelines;
+//! - [`questions`]: what front ends ask about logs;
 //! - [`cluster_commands`], [`info`], [`wait_command`]: what cluster clients ask about node and cluster.
 
 pub(crate) mod admission;
@@ -11,6 +12,7 @@ pub(crate) mod cluster_commands;
 mod info;
 mod keyless;
 pub(crate) mod long;
+pub(crate) mod questions;
 pub(crate) mod reach;
 mod room;
 mod slot_stats;
@@ -22,9 +24,9 @@ use kvorum_front::{
 };
 use kvorum_kv::{Keyspace, NO_VIEW, NodeCommand, Run, Spec};
 use kvorum_resp::limits::{REPLY_BYTES_MAX, REPLY_TOO_LONG};
-use kvorum_resp::{Args, ArgsBuf, Replies, SHARED_BYTES_MIN, replay};
+use kvorum_resp::{Args, ArgsBuf, Replies, replay};
 
-use crate::limits::TOLD_BYTES_PER_UNIT;
+use crate::limits::{RECEIPT_REPLY_BYTES_MAX, TOLD_BYTES_PER_UNIT};
 use crate::store::Store;
 use admission::Elsewhere;
 use long::LongReads;
@@ -63,7 +65,7 @@ impl Clients {
 /// For the replies of a burst's trials, which no guard sees.
 const DRAFT_SPARE_BYTES: usize = 16 << 20;
 
-/// The reply of a step that may be taken back.
+/// A reply that is not sent at once: its step may be taken back, or it is kept as a receipt.
 #[derive(Debug)]
 pub(crate) struct Draft {
     stored: Vec<u8>,
@@ -74,11 +76,20 @@ pub(crate) struct Draft {
 impl Draft {
     /// `room` is that of a guard, which stops the step before the draft is cut.
     pub(crate) fn of(room: Option<usize>, write: impl FnOnce(&mut Replies<'_>)) -> Self {
-        let mut stored = Vec::new();
-        let mut replies = Replies::draft(
-            &mut stored,
+        Self::within(
             room.map_or(REPLY_BYTES_MAX, |room| room + DRAFT_SPARE_BYTES),
-        );
+            write,
+        )
+    }
+
+    /// One that no client waits for here.
+    pub(crate) fn for_receipt(write: impl FnOnce(&mut Replies<'_>)) -> Self {
+        Self::within(RECEIPT_REPLY_BYTES_MAX, write)
+    }
+
+    fn within(bytes_max: usize, write: impl FnOnce(&mut Replies<'_>)) -> Self {
+        let mut stored = Vec::new();
+        let mut replies = Replies::draft(&mut stored, bytes_max);
         write(&mut replies);
         Self {
             is_cut: replies.is_cut(),
@@ -87,14 +98,21 @@ impl Draft {
         }
     }
 
-    pub(crate) fn send(self, to: ReplyTo, front: &mut Front) {
-        front.answer(to, |replies| match self.is_cut {
-            true => replies.error(REPLY_TOO_LONG),
-            false if self.is_plain && self.stored.len() > SHARED_BYTES_MIN => {
-                replies.plain(&self.stored.into());
+    /// Answers a client, if there is one. Gives the stored reply back, unless it is too long for a receipt.
+    pub(crate) fn send(self, to: Option<ReplyTo>, front: &mut Front) -> Option<Vec<u8>> {
+        match to {
+            None => {}
+            Some(to) if self.is_cut => front.answer(to, |replies| replies.error(REPLY_TOO_LONG)),
+            Some(to) if !self.is_plain => front.answer(to, |replies| replay(&self.stored, replies)),
+            Some(to) if self.stored.len() <= RECEIPT_REPLY_BYTES_MAX => {
+                front.answer(to, |replies| replies.encoded(&self.stored));
             }
-            false => replay(&self.stored, replies),
-        });
+            Some(to) => {
+                front.answer(to, |replies| replies.plain(&self.stored.into()));
+                return None;
+            }
+        }
+        (!self.is_cut).then_some(self.stored)
     }
 }
 
@@ -182,6 +200,7 @@ impl Groups for Store {
 
     fn submit(&mut self, request: &Request<'_>, order: Option<&mut Order>) -> Admission {
         match request.operation.spec.run {
+            Run::Node(NodeCommand::Link) => self.admit_question(request),
             Run::Node(_) => self.begin_wait(request, order.as_deref()),
             _ => self.admit(request, order),
         }

@@ -34,7 +34,8 @@
 //! not know is proposed only once every node of the cluster knows it; kind 9 is the first of them, and makes
 //! sure that an older program cannot take part by mistake. Kind 5 was never written.
 //!
-//! What a command's bytes mean is not known here. Some are steps of [`loans`](super::loans).
+//! What a command's bytes mean is not known here. Some are steps of [`loans`](super::loans). From level 3 on,
+//! a command may begin with a [`kvorum_front::ReceiptId`], or be a [`kvorum_front::Question`].
 
 use std::sync::Arc;
 

@@ -32,6 +32,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kvorum_base::cursor::{put_block, put_varint};
 use kvorum_base::{GroupId, Index, Malformed, Reader, Term, UnixMillis};
+use kvorum_front::Question;
 use kvorum_kv::Fixed;
 use kvorum_kv::loans::{LoanId, LockedAt, Name, ParcelPiece, Wants};
 
@@ -194,7 +195,7 @@ pub fn is_step(logged: &[u8]) -> bool {
     logged.starts_with(&MARK)
 }
 
-/// The client's command in a command of an entry, if there is one.
+/// The client's command in a command of an entry without its id, if there is one.
 #[must_use]
 #[inline]
 pub fn command_in(logged: &[u8]) -> Option<&[u8]> {
@@ -202,7 +203,7 @@ pub fn command_in(logged: &[u8]) -> Option<&[u8]> {
         [255, 255, 1, ..] if let Ok(LoanStep::Run(.., command)) = read_step(logged) => {
             Some(command)
         }
-        _ => (!is_step(logged)).then_some(logged),
+        _ => (!is_step(logged) && Question::decode(logged).is_none()).then_some(logged),
     }
 }
 

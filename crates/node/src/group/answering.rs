@@ -3,13 +3,14 @@
 use kvorum_base::UnixMillis;
 use kvorum_front::{Outcome, Rejection, ReplyTo};
 use kvorum_kv::command::spec::Flags;
-use kvorum_kv::{Keyspace, REFUSAL, Rule, Spec, finds_nothing, keys_of};
+use kvorum_kv::{Keyspace, REFUSAL, Rule, Run, Spec, finds_nothing, keys_of};
 use kvorum_resp::Args;
 
 use super::Group;
 use super::reads::{By, Ran};
 use crate::backend::Clients;
 use crate::backend::Notices;
+use crate::backend::questions::tell_copies;
 use crate::backend::reach::rejection_for_level;
 use crate::group::long_step::LongSteps;
 use crate::limits::{EXPIRY_LATE_MS_MAX, EXPIRY_WAIT_MS_MAX};
@@ -113,6 +114,8 @@ impl Group {
             let is_refusal = std::ptr::eq(spec, &raw const REFUSAL);
             if checked != Checked::Free {
                 waits_since = (checked == Checked::Waits).then_some(since_tick);
+            } else if matches!(spec.run, Run::Node(_)) {
+                tell_copies(at, &self.raft, (to, args), &mut clients.front);
             } else if is_refusal && !state.keyspace.follows(Rule::Loans) {
                 clients.front.refuse(to, rejection_for_level(args));
             } else if is_refusal || !is_served || has_found() {

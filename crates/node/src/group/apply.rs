@@ -2,7 +2,7 @@
 //!
 //! Apply is deterministic and cannot fail: it sees the entry and the state and nothing else, and a
 //! refusal is a reply like any other. The replica at which the commands were proposed also answers its
-//! clients; the others compute the same replies and drop them.
+//! clients; the others compute the same replies, and keep those that have an id as receipts.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -17,6 +17,7 @@ use kvorum_resp::Args;
 
 use super::Group;
 use super::commands::run_commands;
+use super::receipts::Receipts;
 use crate::backend::Clients;
 use crate::format::entry::{self, Content, put_taken};
 use crate::format::moves::{MoveEntry, put_moves};
@@ -54,6 +55,7 @@ pub(crate) struct State {
     /// time for more in one turn.
     pub(crate) begun: usize,
     pub(crate) long_steps: super::long_step::LongSteps,
+    pub(crate) receipts: Receipts,
 }
 
 /// A state that is exactly that of its applied index.
@@ -350,8 +352,7 @@ impl Group {
         if let Some(ours) = self.batches.take_applied(entry.index, entry.term) {
             self.batches.recycle(ours.replies);
         }
-        while let Some(replaced) = self.batches.take_replaced(entry.index) {
-            // Another entry is committed at its index, so it never will be.
+        while let Some(replaced) = self.batches.take_replaced(entry.index, entry.term) {
             self.refuse(
                 &replaced.replies,
                 &shared.config,
@@ -415,6 +416,9 @@ fn tell_clients(keyspace: &mut Keyspace, is_primary: bool, front: &mut Front) {
 fn apply_members(state: &mut State, membership: &Arc<Membership>) {
     let is_recovery = membership.floor > state.membership.floor;
     state.membership = Arc::clone(membership);
+    if is_recovery {
+        state.receipts = Receipts::after((state.applied_term, state.applied));
+    }
     if is_recovery && let Some(manager) = &mut state.manager {
         let record = kvorum_cluster::Command::RecordRecovery {
             group: MANAGER,

@@ -259,9 +259,9 @@ impl Batches {
         Some(self.orphans.swap_remove(at))
     }
 
-    /// A batch with this index that was not applied there: another entry has its place for good.
-    pub(crate) fn take_replaced(&mut self, index: Index) -> Option<PendingBatch> {
-        self.take_where(|batch| batch.index == index)
+    /// A batch that can no longer be committed: the applied entry has its index, or a later term.
+    pub(crate) fn take_replaced(&mut self, index: Index, term: Term) -> Option<PendingBatch> {
+        self.take_where(|batch| batch.index == index || batch.index > index && batch.term < term)
     }
 
     /// A batch that a snapshot up to `index` has jumped over: its outcome is unknown.

@@ -3,7 +3,7 @@
 
 use kvorum_base::name::database_of;
 use kvorum_base::{Bug, Slot};
-use kvorum_front::{Origin, Rejection, ReplyTo};
+use kvorum_front::{Origin, Question, ReceiptId, Rejection, ReplyTo};
 use kvorum_kv::loans::LockedAt;
 use kvorum_kv::ranges::moves_boundary;
 use kvorum_kv::{Command, Keys, Keyspace, Reach, TakenBack, Terms, WARM_KEYS_MAX, warm_bytes};
@@ -11,8 +11,9 @@ use kvorum_raft::Entry;
 use kvorum_resp::Replies;
 
 use super::apply::State;
+use super::receipts::{Receipts, TOO_LATE};
 use crate::backend::admission::MOVING;
-use crate::backend::{Clients, cluster_commands};
+use crate::backend::{Clients, Draft, cluster_commands};
 use crate::config::Config;
 use crate::format::entry::Commands;
 use crate::format::loans::{LoanStep, command_in, is_step};
@@ -31,8 +32,14 @@ const WARM_BYTES: usize = 128 * WARM_KEYS_MAX;
 /// The keys of a longer command are not fetched ahead.
 const WARMED_BYTES_MAX: usize = 64 << 10;
 
-/// Bytes of an entry, and the command that they are or carry.
-type Logged<'a> = (&'a [u8], Option<Command<'a>>);
+/// One command of an entry.
+#[derive(Default)]
+struct Logged<'a> {
+    id: Option<ReceiptId>,
+    /// Its bytes behind the id, and the client's command that they are or carry.
+    bytes: &'a [u8],
+    command: Option<Command<'a>>,
+}
 
 /// Runs commands until all are run or there is no time left in this turn, or up to a long one.
 /// Says how many were run, and whether those are all.
@@ -49,12 +56,14 @@ pub(crate) fn run_commands(
         keyspace,
         moves,
         long_steps,
+        receipts,
         ..
     } = state;
     let mut applying = Applying {
         at: (entry.term, entry.index),
         keyspace,
         moves,
+        receipts,
         unfinished,
         shared,
         clients,
@@ -72,25 +81,16 @@ pub(crate) fn run_commands(
             break false;
         }
         decode_group(&mut commands, &mut group);
-        // A burst fetches its own keys, and to list those of a large command takes long.
-        let small = group
-            .iter()
-            .filter(|(logged, _)| logged.len() <= WARMED_BYTES_MAX)
-            .flat_map(|(_, command)| command);
-        applying
-            .keyspace
-            .warm(small.filter(|command| !command.is_burst()), Command::keys);
-        applying.keyspace.warm_slots();
-        for (logged, command) in &group {
+        warm_keys(applying.keyspace, &group);
+        for logged in &group {
             if is_over(count, applying.spent()) {
                 break 'all false;
             }
             let to = waiting.next().copied().filter(|to| to.is_awaited());
-            if let Err(terms) =
-                applying.run(logged, command.as_ref(), to, long_steps.take_applied())
-            {
+            if let Err(terms) = applying.run(logged, to, long_steps.take_applied()) {
                 long_steps.apply(ApplyJob {
-                    logged: entry.data.slice_ref(logged),
+                    logged: entry.data.slice_ref(logged.bytes),
+                    has_id: logged.id.is_some(),
                     entry: applying.at,
                     terms,
                 });
@@ -109,17 +109,29 @@ fn decode_group<'a>(commands: &mut Commands<'a>, group: &mut Vec<Logged<'a>>) {
     let (rest, mut len) = (commands.rest(), 0);
     warm_bytes(&rest[..rest.len().min(WARM_BYTES)]);
     for logged in commands.take(WARM_KEYS_MAX) {
-        match (group.get_mut(len), command_in(logged)) {
-            (Some((place, Some(command))), Some(bytes)) => {
-                *place = logged;
-                command.decode_again(bytes);
-            }
-            (Some(place), bytes) => *place = (logged, bytes.map(Command::decode)),
-            (None, bytes) => group.push((logged, bytes.map(Command::decode))),
+        if group.len() == len {
+            group.push(Logged::default());
+        }
+        let place = &mut group[len];
+        (place.id, place.bytes) = ReceiptId::split(logged);
+        match (&mut place.command, command_in(place.bytes)) {
+            (Some(command), Some(bytes)) => command.decode_again(bytes),
+            (command, bytes) => *command = bytes.map(Command::decode),
         }
         len += 1;
     }
     group.truncate(len);
+}
+
+/// Fetches keys into the cache. A burst fetches its own, and to list those of a large command takes long.
+#[inline]
+fn warm_keys(keyspace: &mut Keyspace, group: &[Logged<'_>]) {
+    let small = group
+        .iter()
+        .filter(|logged| logged.bytes.len() <= WARMED_BYTES_MAX)
+        .flat_map(|logged| &logged.command);
+    keyspace.warm(small.filter(|command| !command.is_burst()), Command::keys);
+    keyspace.warm_slots();
 }
 
 /// What the commands of an entry work on.
@@ -127,6 +139,7 @@ struct Applying<'a> {
     at: LockedAt,
     keyspace: &'a mut Keyspace,
     moves: &'a Moves,
+    receipts: &'a mut Receipts,
     unfinished: &'a mut Vec<Unfinished>,
     shared: &'a mut Shared,
     clients: &'a mut Clients,
@@ -142,17 +155,30 @@ impl Applying<'_> {
     #[inline]
     fn run(
         &mut self,
-        logged: &[u8],
-        command: Option<&Command<'_>>,
+        &Logged {
+            id,
+            bytes: logged,
+            ref command,
+        }: &Logged<'_>,
         to: Option<ReplyTo>,
         ran: Option<Ran>,
     ) -> Result<(), Option<Terms>> {
         self.keyspace.leave_mark();
         let patience = self.shared.config.patience_units;
+        let planted = self.shared.config.planted;
         let Some(command) = command else {
+            if let Some(question) = Question::decode(logged) {
+                self.answer_question(&question, to);
+                return Ok(());
+            }
             let is_done = ran.is_some() || apply_step(self.keyspace, logged, self.at, patience);
             return is_done.then_some(()).ok_or(None);
         };
+        if id.is_some_and(|id| id.term != self.at.0) && !planted.has(Bug::WriteOutlivesTerm) {
+            to.iter()
+                .for_each(|to| self.clients.front.refuse(*to, TOO_LATE));
+            return Ok(());
+        }
         if moves_boundary(command.spec()) {
             self.keyspace.set_leaving(self.moves.leaving());
         } else if command.spec().is_write() {
@@ -164,9 +190,9 @@ impl Applying<'_> {
             Reach::Shard
         };
         if let Some(ran) = ran {
-            self.conclude(ran, (logged, command), to);
+            self.conclude(ran, (logged, command), (to, id));
         } else if let Some(refusal) = refusal_of(self.moves, self.keyspace, command, reach)
-            && !self.shared.config.planted.has(Bug::WriteAfterSealed)
+            && !planted.has(Bug::WriteAfterSealed)
         {
             self.refuse(&refusal, to);
         } else {
@@ -177,10 +203,11 @@ impl Applying<'_> {
                 is_awaited: to.is_some(),
             };
             match terms.reach.is_some() || terms.pace.is_some() {
-                true => match run_as_step(self.keyspace, (logged, command), terms) {
+                true => match run_as_step(self.keyspace, (logged, command), terms, id.is_some()) {
                     ran if ran.is_long() => return Err(Some(terms)),
-                    ran => self.conclude(ran, (logged, command), to),
+                    ran => self.conclude(ran, (logged, command), (to, id)),
                 },
+                false if id.is_some() => self.run_for_receipt(command, (to, id)),
                 false => self.run_plain(command, to),
             }
         }
@@ -203,12 +230,47 @@ impl Applying<'_> {
         }
     }
 
+    #[inline]
+    fn run_for_receipt(
+        &mut self,
+        command: &Command<'_>,
+        (to, id): (Option<ReplyTo>, Option<ReceiptId>),
+    ) {
+        let apply = |replies: &mut Replies<'_>| command.apply(self.keyspace, replies);
+        let draft = match to {
+            Some(_) => Draft::of(None, apply),
+            None => Draft::for_receipt(apply),
+        };
+        self.reply(draft, (to, id));
+    }
+
+    fn answer_question(&mut self, question: &Question, to: Option<ReplyTo>) {
+        if let Some(to) = to {
+            let verdict = self.receipts.verdict(question, self.shared.config.planted);
+            self.clients
+                .front
+                .answer(to, |replies| verdict.tell(replies));
+        }
+    }
+
+    #[inline]
+    fn reply(&mut self, draft: Draft, (to, id): (Option<ReplyTo>, Option<ReceiptId>)) {
+        let stored = draft.send(to, &mut self.clients.front);
+        if let Some(id) = id {
+            self.receipts
+                .keep(id, stored, self.at, self.shared.now_tick);
+        }
+    }
+
     fn conclude(
         &mut self,
         ran: Ran,
         (logged, command): (&[u8], &Command<'_>),
-        to: Option<ReplyTo>,
+        (to, id): (Option<ReplyTo>, Option<ReceiptId>),
     ) {
+        if let Ran::Replied(draft) = ran {
+            return self.reply(draft, (to, id));
+        }
         let Some(to) = to else { return };
         if matches!(ran, Ran::TakenBack(TakenBack::TooLarge)) && !command.is_burst() {
             self.shared.manager.meetings.count_too_large(command.keys());
@@ -222,6 +284,7 @@ impl Applying<'_> {
             };
             self.unfinished.push(Unfinished {
                 to,
+                id,
                 command,
                 reach,
                 wants,

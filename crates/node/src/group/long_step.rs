@@ -37,6 +37,8 @@ pub struct LongStep {
 #[derive(Debug)]
 pub(crate) struct ApplyJob {
     pub(crate) logged: Bytes,
+    /// Its reply is kept as a receipt.
+    pub(crate) has_id: bool,
     pub(crate) entry: LockedAt,
     /// `None` for a step of a loan.
     pub(crate) terms: Option<Terms>,
@@ -105,6 +107,7 @@ impl LongStep {
                 keyspace,
                 (&job.logged, &Command::decode(command)),
                 long(terms),
+                job.has_id,
             ),
             None => {
                 apply_step(keyspace, &job.logged, job.entry, u64::MAX);

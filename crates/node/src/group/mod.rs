@@ -7,6 +7,7 @@
 //! - [`candidacy`]: whether this replica should lead;
 //! - [`propose`]: what a primary appends, and when;
 //! - [`apply`]: what every replica does with a committed entry; [`commands`]: with its commands;
+//! - [`receipts`]: replies that are kept for front ends that may lose them;
 //! - [`long_step`]: work that leaves the event loop;
 //! - [`checkpoint`]: whether the replicas agree;
 //! - [`snapshot`]: storing whole states; [`snapshot_timing`]: when; [`snapshot_files`]: in what form;
@@ -32,6 +33,7 @@ pub(crate) mod loading;
 pub(crate) mod long_step;
 mod propose;
 pub(crate) mod reads;
+pub(crate) mod receipts;
 pub mod snapshot;
 mod snapshot_files;
 mod snapshot_receiving;
@@ -49,9 +51,10 @@ use crate::backend::Clients;
 use crate::background::{Background, Chore};
 use crate::effect::{Discarded, Effect, Level};
 use crate::format::entry;
-use crate::limits::UPKEEP_STEPS_PER_TICK;
+use crate::limits::{RECEIPT_DEADLINES, UPKEEP_STEPS_PER_TICK};
 use crate::log::Log;
 use crate::moves::driver::Driver;
+use crate::peers::Peers;
 use crate::ranges::tending::Tending;
 use crate::replicas::members::Changing;
 use crate::shared::Shared;
@@ -83,6 +86,7 @@ pub(crate) struct Group {
     pub(crate) progress: apply::Progress,
     pub(crate) loading: Option<loading::Loading>,
     pub(crate) batches: Batches,
+    pub(crate) refusals: receipts::Refusals,
     pub(crate) reads: Reads,
     /// What it asks its primary while it follows.
     asking: Asking,
@@ -146,6 +150,7 @@ impl Group {
             progress: apply::Progress::new(last_recorded),
             loading: None,
             batches: Batches::new(batch_bytes),
+            refusals: receipts::Refusals::default(),
             reads: Reads::default(),
             asking: Asking::default(),
             checkpoints: Checkpoints::default(),
@@ -228,6 +233,11 @@ impl Group {
             .filter(|state| !state.long_steps.is_away())
         {
             state.long_steps.tick_at_home(shared.now_tick);
+            state.receipts.forget_idle(
+                shared
+                    .now_tick
+                    .saturating_sub(RECEIPT_DEADLINES * shared.deadline_ticks()),
+            );
             self.keep_up(&mut shared.background);
         }
         self.send_chunks(shared);
@@ -386,6 +396,12 @@ impl Group {
         self.last_recorded = last.index;
     }
 
+    /// Tells the nodes without a replica that this one leads.
+    pub(crate) fn announce(&self, peers: &mut Peers) {
+        let members: Vec<_> = self.raft.membership().nodes.values().copied().collect();
+        peers.announce(self.id, self.raft.term(), &members);
+    }
+
     fn role_changed(
         &mut self,
         term: Term,
@@ -411,6 +427,7 @@ impl Group {
         }
         if leading {
             self.batches.begin_term();
+            self.announce(&mut shared.peers);
             shared.counters.elected += 1;
             self.checkpoints
                 .begin_term(shared.now_tick + shared.config.checkpoint_ticks);

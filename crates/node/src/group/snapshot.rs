@@ -268,6 +268,7 @@ impl State {
             moves,
             manager,
             begun: 0,
+            receipts: super::receipts::Receipts::after((term, index)),
             long_steps: crate::group::long_step::LongSteps::default(),
         }
     }

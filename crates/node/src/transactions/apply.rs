@@ -94,11 +94,12 @@ pub(crate) enum Ran {
     TakenBack(TakenBack),
 }
 
-/// Runs a command of the log as a step.
+/// Runs a command of the log as a step. One with an id has a reply on every replica.
 pub(crate) fn run_as_step(
     keyspace: &mut Keyspace,
     (logged, command): (&[u8], &Command<'_>),
     terms: Terms,
+    has_id: bool,
 ) -> Ran {
     let (fixed, trials) = match is_step(logged).then(|| step_of(logged)) {
         Some(LoanStep::Run(fixed, trials, _)) => (fixed, trials),
@@ -132,6 +133,9 @@ pub(crate) fn run_as_step(
             }));
         }
         false if command.spec().is_read() => {}
+        false if has_id => {
+            ran = Ran::Replied(Draft::for_receipt(|replies| apply(keyspace, replies)));
+        }
         false => apply(keyspace, &mut Replies::nobody()),
     });
     if let Err(why) = counts {
@@ -171,7 +175,7 @@ impl Ran {
             Self::Unseen | Self::TakenBack(TakenBack::Long) => {
                 unreachable!("a request that has not run")
             }
-            Self::Replied(draft) => draft.send(to, front),
+            Self::Replied(draft) => drop(draft.send(Some(to), front)),
             Self::Begun(work) => clients.long_reads.begin(to, work, front),
             Self::TakenBack(TakenBack::Wants(wants)) => return Some(wants),
             Self::TakenBack(TakenBack::NoRoom) => front.refuse(to, Rejection::error(OUT_OF_MEMORY)),

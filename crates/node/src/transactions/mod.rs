@@ -234,7 +234,7 @@ impl Group {
         let age = self.transactions.next_age(self.id);
         self.transactions.requests.add(
             age,
-            to,
+            (to, request.receipt),
             (command, kvorum_kv::Reach::Cluster),
             (request.deadline_tick, request.home.is_some()),
         );

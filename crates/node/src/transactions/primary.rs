@@ -18,6 +18,7 @@ use crate::format::loans::{LoanMessage, LoanNote, LoanStep, put_step};
 use crate::group::Group;
 use crate::group::batch::{BatchNumber, Batches};
 use crate::group::long_step::LongSteps;
+use crate::group::receipts::Refusals;
 use crate::limits::{LOAN_LOOK_TICKS, LOAN_PIECE_BYTES, LOAN_RETRY_TICKS};
 use crate::moves::driver::Driver;
 use crate::moves::state::{Moves, Whereabouts};
@@ -52,6 +53,7 @@ pub(super) struct Primary<'a> {
     moves: &'a Moves,
     pub(super) driver: &'a Driver,
     pub(super) batches: &'a mut Batches,
+    pub(super) refusals: &'a Refusals,
     pub(super) work: &'a mut Transactions,
     pub(super) shared: &'a mut Shared,
 }
@@ -69,6 +71,7 @@ impl<'a> Primary<'a> {
             moves: &state.moves,
             driver: &group.driver,
             batches: &mut group.batches,
+            refusals: &group.refusals,
             work: &mut group.transactions,
             shared,
         })

@@ -166,6 +166,7 @@ impl Transactions {
         )?;
         self.requests.unfinished.push(Unfinished {
             to,
+            id: None,
             command: Some(command),
             reach: Reach::Cluster,
             wants,

@@ -14,7 +14,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use kvorum_base::{GroupId, Slot};
-use kvorum_front::{Origin, Reason, Rejection, ReplyTo};
+use kvorum_front::{Origin, Reason, ReceiptId, Rejection, ReplyTo};
 use kvorum_kv::loans::{LoanId, Wants};
 use kvorum_kv::{Command, Fixed, Operation, Reach};
 
@@ -26,6 +26,7 @@ use super::queue::Reserved;
 use crate::backend::cluster_commands::redirect;
 use crate::format::loans::{Age, LoanStep, put_step};
 use crate::group::batch::BatchNumber;
+use crate::group::receipts::TOO_LATE;
 use crate::limits::{LOAN_LOOK_TICKS, MANY_KEYS, WAITING_REQUESTS_MAX};
 
 /// After so many runs that found new keys a request guards its keys, gets a fixed time and chance, and keeps
@@ -63,6 +64,7 @@ impl Obstacle {
 #[derive(Debug)]
 pub(crate) struct Unfinished {
     pub(crate) to: ReplyTo,
+    pub(crate) id: Option<ReceiptId>,
     /// `None` if the log had the replies of trials in place of the client's commands.
     pub(crate) command: Option<Vec<u8>>,
     pub(crate) reach: Reach,
@@ -72,6 +74,7 @@ pub(crate) struct Unfinished {
 #[derive(Debug)]
 pub(super) struct Request {
     pub(super) to: ReplyTo,
+    id: Option<ReceiptId>,
     pub(super) command: Vec<u8>,
     reach: Reach,
     pub(super) deadline_tick: u64,
@@ -145,7 +148,7 @@ impl Requests {
     pub(super) fn add(
         &mut self,
         age: Age,
-        to: ReplyTo,
+        (to, id): (ReplyTo, Option<ReceiptId>),
         (command, reach): (Vec<u8>, Reach),
         (deadline_tick, has_moved): (u64, bool),
     ) {
@@ -160,6 +163,7 @@ impl Requests {
         let request = Request {
             is_burst,
             planned: None,
+            id,
             to: ReplyTo { is_read, ..to },
             command,
             reach,
@@ -266,6 +270,7 @@ impl Primary<'_> {
             .collect();
         for Unfinished {
             to,
+            id,
             command,
             reach,
             wants,
@@ -283,7 +288,7 @@ impl Primary<'_> {
                     };
                     let (age, deadline_tick) = (work.next_age(self.group), now_tick + ticks);
                     work.requests
-                        .add(age, to, (command, reach), (deadline_tick, false));
+                        .add(age, (to, id), (command, reach), (deadline_tick, false));
                     age
                 }
                 (None, _) => {
@@ -370,6 +375,9 @@ impl Primary<'_> {
     /// Why a request cannot wait here any longer.
     fn refusal_of(&self, request: &Request, age: Age) -> Option<Rejection> {
         let (config, slot) = (&self.shared.config, request.to.slot);
+        if request.id.is_some_and(|id| self.refusals.has(id)) {
+            return Some(TOO_LATE);
+        }
         if !self.keyspace.served().contains(slot) {
             // Admission knows where the slot is.
             return Some(redirect(config, slot, Some(config.node)));
@@ -526,9 +534,12 @@ impl Primary<'_> {
             .loans
             .iter()
             .for_each(|id| self.work.home.used(*id, age, self.shared.now_tick));
-        let batch = self.log(request.to, |out| match request.reach {
-            Reach::Cluster => put_step(out, &LoanStep::Run(request.fixed, trials, command)),
-            Reach::Shard => out.extend_from_slice(command),
+        let batch = self.log(request.to, |out| {
+            request.id.iter().for_each(|id| id.put(out));
+            match request.reach {
+                Reach::Cluster => put_step(out, &LoanStep::Run(request.fixed, trials, command)),
+                Reach::Shard => out.extend_from_slice(command),
+            }
         });
         request.batch = Some(batch);
         request.batch

@@ -114,6 +114,7 @@ pub(crate) fn config(node: NodeId, nodes: u64, snapshot_after: u64, cache: u64) 
         announces_replicas: true,
         founding: None,
         known: None,
+        moved: Default::default(),
         node_dead_ticks: 1000,
         meeting_ticks: kvorum_node::limits::MEETING_TICKS,
         meetings_min: kvorum_node::limits::MEETINGS_MIN,

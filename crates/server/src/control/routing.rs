@@ -53,6 +53,7 @@ impl From<&Status> for Routing {
             ("unknown", counters.unknown),
             ("timeouts", counters.timeouts),
             ("maps", counters.maps),
+            ("receipts", counters.receipts),
             ("links_broken", counters.links_broken),
         ];
         Self {

@@ -300,6 +300,7 @@ fn node_config(
         groups,
         founding: Some(Arc::new(founding)),
         known: recall(&settings.dir, manifest.cluster()),
+        moved: BTreeMap::new(),
         level_max: kvorum_node::LEVEL_MAX,
         meeting_ticks: kvorum_node::limits::MEETING_TICKS,
         meetings_min: kvorum_node::limits::MEETINGS_MIN,

@@ -92,6 +92,11 @@ const TOTALS: &[(&str, &str, &str)] = &[
         "timeouts",
         "Requests, and parts of them, refused at their deadline.",
     ),
+    (
+        "receipts",
+        "receipts",
+        "Writes whose answers were lost, and whose shards were asked for them.",
+    ),
     ("maps", "maps", "Maps of the cluster learnt."),
     ("links_broken", "links_broken", "Links to nodes that broke."),
 ];

@@ -22,6 +22,7 @@ use crate::process::{die_of_panics, install_tls, raise_descriptors, refuse, warn
 use crate::secrets::{Secrets, fingerprint};
 use crate::sockets::accept::bind;
 use crate::sockets::{TICK, link_keys};
+use kvorum_secret::random_id;
 
 pub use options::{RouterOptions, RouterSettings};
 
@@ -67,6 +68,9 @@ fn start(settings: &RouterSettings, logs: &Logs) -> Result<(), String> {
         port: clients.address.port(),
         http_port: http.address.port(),
         run_id: run_id(),
+        incarnation: random_id(),
+        // Above those of nodes, and exact as doubles. Two routers are almost certainly far apart.
+        client_ids_above: (1 << 51) + (random_id() >> 12),
         ..Config::default()
     });
     let shared = Arc::new(http::Shared::new(settings.stop_with_stdin));

@@ -149,7 +149,8 @@ impl StateMachine {
 
     fn note_sessions(&mut self, commands: Commands<'_>) {
         for command in commands {
-            if let Some(command) = kvorum_node::format::loans::command_in(command)
+            if let Some(command) =
+                kvorum_node::format::loans::command_in(kvorum_front::ReceiptId::split(command).1)
                 && Command::decode(command).spec().name == "kvorum.once"
                 && let Ok(name) = name_of_once(command)
                 && !self.once.insert(name)

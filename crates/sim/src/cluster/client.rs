@@ -56,6 +56,8 @@ pub struct Connection {
     /// Who reads, if it is not a client that waits for replies.
     listener: Option<Listener>,
     is_broken: Cell<bool>,
+    /// What the node writes is lost.
+    pub(super) is_deaf: Cell<bool>,
     exchanges: Cell<u64>,
     /// The time between two requests of a pipeline.
     pace: Cell<Duration>,
@@ -82,6 +84,7 @@ impl Connection {
             waiting: RefCell::default(),
             listener,
             is_broken: Cell::new(false),
+            is_deaf: Cell::new(false),
             exchanges: Cell::new(0),
             pace: Cell::default(),
         }
@@ -101,6 +104,12 @@ impl Connection {
         let due = (self.world.now() + Duration::from_micros(travel)).max(last.get());
         last.set(due);
         due - self.world.now()
+    }
+
+    /// What the client sends in this time arrives at its end.
+    pub(super) fn stall(&self, time: Duration) {
+        self.to_node
+            .set(self.to_node.get().max(self.world.now() + time));
     }
 
     /// Sends bytes, cut at random places.
@@ -125,7 +134,7 @@ impl Connection {
 
     /// The node writes.
     pub(super) fn answered(self: &Rc<Self>, bytes: Vec<u8>) {
-        if bytes.is_empty() {
+        if bytes.is_empty() || self.is_deaf.get() {
             return;
         }
         let connection = Rc::clone(self);

@@ -56,7 +56,9 @@ impl Options {
     fn replicas_at(&self, place: u64) -> BTreeMap<ReplicaId, NodeId> {
         let nodes = self.nodes as u64;
         let replica = |node: u64| (ReplicaId(place * nodes + node), NodeId(node));
-        (1..=nodes.min(REPLICAS_MAX as u64)).map(replica).collect()
+        // With zones, all groups begin with their majority in the first.
+        let most = self.zone_of(0).map_or(REPLICAS_MAX as u64, |_| 3);
+        (1..=nodes.min(most)).map(replica).collect()
     }
 
     /// The cluster as it begins.
@@ -64,7 +66,7 @@ impl Options {
         let nodes = (0..self.nodes).map(|machine| {
             let node = PlannedNode {
                 directory: directory_of(machine),
-                addresses: addresses_of(node_id(machine)),
+                addresses: addresses_of(node_id(machine)).in_zone(self.zone_of(machine)),
                 capacity: Capacity::default(),
             };
             (node_id(machine), node)

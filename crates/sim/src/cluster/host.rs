@@ -441,6 +441,16 @@ impl Host {
         Some(connection)
     }
 
+    /// The connections that its process has accepted.
+    pub(super) fn connections(&self) -> Vec<Rc<Connection>> {
+        let state = self.state.borrow();
+        state
+            .process
+            .iter()
+            .flat_map(|process| process.sockets.connections.values().cloned())
+            .collect()
+    }
+
     /// Breaks some connection under its client.
     pub(super) fn disconnect_one(self: &Rc<Self>) -> bool {
         let connection = {

@@ -10,6 +10,7 @@
 //! - [`workload`]: what clients ask for; `transactions` and `jobs` are parts of it;
 //! - [`spans`]: clients whose requests span shards;
 //! - [`schedule`]: what goes wrong, and when;
+//! - [`drills`]: one fault at a time, which no client may notice;
 //! - `upgrades`: two programs in one cluster;
 //! - [`judge`]: what is checked meanwhile;
 //! - [`manager`]: slots move, replicas, shards and nodes come and go;
@@ -47,6 +48,7 @@
 pub mod client;
 mod collections;
 pub mod coverage;
+pub mod drills;
 pub mod founding;
 pub mod host;
 mod jobs;

@@ -14,6 +14,7 @@ use kvorum_node::limits::{LARGE_STATE_BYTES, MEETING_TICKS, MEETINGS_MIN};
 use kvorum_node::log::LogOptions;
 use kvorum_node::{Config, Member, RangeLimits};
 
+use super::drills::Drill;
 use super::founding::CLUSTER;
 use super::spans::{ROUND_MS, Theme};
 use crate::world::ms;
@@ -154,6 +155,8 @@ pub struct Options {
     pub routers: usize,
     /// The dangers that it meets.
     pub dangers: Vec<Danger>,
+    /// If there are any, it meets these in place of a storm.
+    pub drills: &'static [Drill],
     /// How long the storm lasts at least.
     pub storm: Duration,
     /// How many operations clients ask for at least.
@@ -225,6 +228,7 @@ impl Options {
             orders_by_key: seed % 11 < 2,
             routers: draw_routers(seed),
             dangers,
+            drills: &[],
             storm: Duration::from_secs(60),
             operations_min: 2_000,
             clients: prng.range(4, 8) as usize,
@@ -326,6 +330,39 @@ impl Options {
         }
     }
 
+    /// The same seed with these drills, for clients of a router. Six nodes stand in three zones if one is
+    /// lost.
+    #[must_use]
+    pub fn about_drills(self, drills: &'static [Drill]) -> Self {
+        let has_zones = drills.contains(&Drill::LoseZone);
+        Self {
+            nodes: if has_zones { 6 } else { 3 },
+            spares: 0,
+            changes: false,
+            shards: 3,
+            is_seated: has_zones,
+            upgrades: false,
+            is_eager: false,
+            is_ordered: false,
+            routers: 1,
+            dangers: Vec::new(),
+            drills,
+            clients: 6,
+            themes: &[],
+            deadline_ms: 5_000,
+            // A follower that takes a snapshot for every few entries has no receipts.
+            log_cache_bytes: 1 << 20,
+            ..self
+        }
+    }
+
+    /// The zone of a machine.
+    pub(super) fn zone_of(&self, machine: usize) -> Option<&'static str> {
+        self.drills
+            .contains(&Drill::LoseZone)
+            .then(|| ["a", "b", "c"][machine / 2])
+    }
+
     /// Whether this danger is met.
     #[must_use]
     pub fn has(&self, danger: Danger) -> bool {
@@ -354,6 +391,7 @@ impl Options {
             announces_replicas: true,
             founding: self.seats().then(|| Arc::new(self.plan())),
             known: None,
+            moved: Default::default(),
             node_dead_ticks: NODE_DEAD_MS / self.tick_ms,
             move_bytes_per_tick: None,
             meeting_ticks,
@@ -368,8 +406,10 @@ impl Options {
             election_ticks_max: (1000 / self.tick_ms) as u32,
             deadline_ticks: self.deadline_ms / self.tick_ms,
             checkpoint_ticks: 1000 / self.tick_ms,
-            // Each replica hands over at another point.
-            patience_units: match self.seed.is_multiple_of(3) || self.themes == [Theme::Limits] {
+            // Each replica hands over at another point. That delays elections, which a drill has no time for.
+            patience_units: match self.seed.is_multiple_of(3) && self.drills.is_empty()
+                || self.themes == [Theme::Limits]
+            {
                 true => [300, 6_000, 40_000][node % 3],
                 false => kvorum_node::limits::PATIENCE_UNITS,
             },

@@ -77,6 +77,9 @@ async fn play(cluster: Rc<Cluster>) {
         router.start();
         router.meet_misfortunes();
     }
+    if !cluster.options.drills.is_empty() {
+        return super::drills::play(&cluster).await;
+    }
     let mut clients = workload::start(&cluster);
     clients.extend(spans::start(&cluster));
     schedule::start(&cluster);
@@ -203,7 +206,7 @@ async fn write_succeeds(cluster: &Rc<Cluster>) -> bool {
 }
 
 /// Waits until it is so; false if that takes too long, or if something else failed.
-async fn wait(cluster: &Rc<Cluster>, what: &str, is_so: impl Fn() -> bool) -> bool {
+pub(super) async fn wait(cluster: &Rc<Cluster>, what: &str, is_so: impl Fn() -> bool) -> bool {
     let end = cluster.world.now() + PATIENCE;
     while cluster.failure().is_none() {
         if is_so() {

@@ -437,7 +437,7 @@ impl Strike {
     }
 }
 
-fn leads(host: &Host, group: GroupId) -> bool {
+pub(super) fn leads(host: &Host, group: GroupId) -> bool {
     let leads = host.with_node(|node| {
         let replica = node.inspect(group);
         replica.is_some_and(|replica| replica.raft.is_leader())

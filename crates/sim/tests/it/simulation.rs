@@ -2,6 +2,7 @@
 
 use kvorum_base::Bug;
 use kvorum_sim::cluster::coverage::{Coverage, Mark};
+use kvorum_sim::cluster::drills::Drill;
 use kvorum_sim::cluster::options::{Danger, Options};
 use kvorum_sim::cluster::scenario::run;
 use kvorum_sim::world::ms;
@@ -157,4 +158,34 @@ fn a_deposed_primary_refuses_nothing_for_its_old_level() {
 #[test]
 fn a_new_primary_admits_scripts_by_the_level_in_its_log() {
     passes(Options::draw(201_781));
+}
+
+#[test]
+fn clients_do_not_notice_a_failover() {
+    on_seeds(3, |seed| {
+        passes(Options::draw(seed).about_drills(Drill::FAILOVERS));
+    });
+}
+
+#[test]
+fn six_nodes_in_three_zones_lose_a_zone_and_no_shard() {
+    on_seeds(2, |seed| {
+        passes(Options::draw(seed).about_drills(&[Drill::LoseZone; 2]));
+    });
+}
+
+#[test]
+fn each_rule_of_receipts_is_needed() {
+    for bug in [
+        Bug::WriteOutlivesTerm,
+        Bug::DeniedWriteRuns,
+        Bug::NewOwnerAsked,
+        Bug::ReceiptsTakenForComplete,
+        Bug::HigherTermIgnored,
+    ] {
+        assert_eq!(
+            planted::hunt(bug.name(), 1, 1, |line| println!("{line}")),
+            Ok(())
+        );
+    }
 }

@@ -1,5 +1,6 @@
 //! The life of a link at the end that dials: its greeting, what comes over it, and its end.
 
+use kvorum_resp::ArgsBuf;
 use kvorum_resp::answer::Elements;
 
 use super::link::{Awaited, State};
@@ -25,6 +26,8 @@ pub(crate) enum Heard<'a> {
     Ready(u64),
     Catalog(&'a [u8]),
     Ranges(&'a [u8]),
+    /// A number, and a command about the clients of this router.
+    AboutClients(ArgsBuf),
     /// A line for MONITOR.
     Called(&'a [u8]),
     /// A message or the confirmation of a subscription: its first word, and the rest.
@@ -41,7 +44,12 @@ impl Remote {
         let link = self.touch(id.index);
         link.state = State::Greeting;
         link.put_text(
-            &["KVORUM.LINK", "CHALLENGE", "TAGGED"],
+            &[
+                "KVORUM.LINK",
+                "CHALLENGE",
+                "TAGGED",
+                &env.config.incarnation.to_string(),
+            ],
             Awaited::Challenge,
             env.now_tick,
         );
@@ -225,6 +233,26 @@ impl Remote {
                     .and_then(Tag::decode)
                     .unwrap_or(Tag::Unknown);
                 Heard::Nothing
+            }
+            wire::LEADS => {
+                let before = self[index].led.take().unwrap_or_default();
+                let led = wire::read_led(&mut elements, &before)?;
+                let is_news = wire::is_other_lead(&led, &before);
+                if is_news {
+                    self.follow_lead(self[index].node, &led, env.now_tick);
+                }
+                self[index].led = Some(led);
+                is_news.then_some(Heard::Map { has_changed: true })?
+            }
+            wire::MEMBERS => {
+                let texts = (0..elements.array()?)
+                    .map(|_| String::from_utf8(elements.text()?.to_vec()).ok());
+                self.learn_members(&texts.collect::<Option<Vec<_>>>()?, &env.config.seeds);
+                Heard::Nothing
+            }
+            wire::CLIENTS => {
+                let words = (0..elements.array()?).map(|_| elements.text());
+                Heard::AboutClients(words.collect::<Option<_>>()?)
             }
             wire::BUSY => {
                 env.pause.hear(elements.integer()?.try_into().ok()?);

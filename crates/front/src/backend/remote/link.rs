@@ -11,6 +11,7 @@ use super::wire::{ReplyReader, Tag};
 use crate::backend::{Numbered, Ticket};
 use crate::event::LinkId;
 use crate::limits::{DIAL_TICKS_MAX, LINK_BYTES_MAX, LINK_DOUBT_TICKS, LINK_REQUESTS_MAX};
+use crate::receipt::Led;
 
 /// Which of the links to a node a request goes over.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -79,6 +80,8 @@ pub(crate) struct Link {
     pub(crate) backlog: VecDeque<Ticket>,
     pub(super) is_numbered: bool,
     pub(super) takes_bursts: bool,
+    /// The groups that its node leads; `None` for a node before 0.3.0.
+    pub(crate) led: Option<Vec<Led>>,
     /// Why the node did not take the password. The secret may open the link all the same.
     pub(super) login_error: Option<String>,
     /// What the node wants proofs of, the key that it has had one by, and the last key that was offered.

@@ -14,6 +14,7 @@
 //! a whole peer frame for one unknown message. A front end that proves the cluster's secret gets a numbered
 //! link. A link to a node of the first release, or from a router without the secret, has only the password.
 
+mod leaders;
 pub(crate) mod life;
 pub(crate) mod link;
 pub(crate) mod map;
@@ -27,6 +28,7 @@ use kvorum_resp::Version;
 use crate::config::Config;
 use crate::event::{Effect, LinkId};
 use crate::limits::{LINK_DOUBT_TICKS, MAP_TICKS_MAX, MAP_TICKS_MIN, NODES_MAX};
+use crate::receipt::Led;
 use link::{Awaited, Link, State, Way};
 use map::{Map, NodeAt, parse_slots};
 
@@ -41,6 +43,8 @@ struct Node {
     address: String,
     /// It is a port for replicas, or no member any more: it is dialled only for a request.
     is_optional: bool,
+    /// It is a seed that the cluster knows by another address, if at all.
+    is_alias: bool,
 }
 
 /// A node as a front end sees it.
@@ -60,6 +64,8 @@ pub(crate) struct Remote {
     nodes: Vec<Node>,
     /// The node of this process, to which there is no link.
     pub(crate) own: Option<NodeAt>,
+    /// The groups that it leads, once it has said so.
+    pub(crate) own_led: Option<Vec<Led>>,
     /// A node dials no other before its first one-Redis client.
     pub(crate) are_needed: bool,
     /// A link has been up, so a router has been told of the users.
@@ -106,6 +112,14 @@ impl Remote {
         self.want_map();
     }
 
+    /// A node has told this router of all nodes.
+    fn learn_members(&mut self, members: &[String], seeds: &[String]) {
+        self.learn(None, &[members, seeds].concat());
+        for node in &mut self.nodes {
+            node.is_alias = !members.contains(&node.address);
+        }
+    }
+
     fn add_link(&mut self, node: NodeAt, way: Way, version: Version) {
         let mut link = Link {
             node,
@@ -128,6 +142,7 @@ impl Remote {
         self.nodes.push(Node {
             address,
             is_optional,
+            is_alias: false,
         });
         for way in [Way::Quick, Way::Long, Way::Keys] {
             self.add_link(node, way, Version::Resp2);
@@ -197,7 +212,10 @@ impl Remote {
         let is_there =
             |link: &&Link| link.failures == 0 && !link.is_silent(now_tick, LINK_DOUBT_TICKS);
         let there = self.main_links().filter(is_there);
-        there.map(|link| link.node).collect()
+        there
+            .map(|link| link.node)
+            .filter(|node| !self.nodes[usize::from(node.0)].is_alias)
+            .collect()
     }
 
     /// A link to a node that is up or being made. `Err`: why there is none now.

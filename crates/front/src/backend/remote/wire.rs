@@ -1,7 +1,7 @@
 //! What both ends of a link say.
 //!
 //! ```text
-//! KVORUM.LINK CHALLENGE [TAGGED]               -> bytes that no other connection gets
+//! KVORUM.LINK CHALLENGE [TAGGED incarnation]   -> bytes that no other connection gets
 //! KVORUM.LINK NUMBERED|ORDERED proof [port]    -> OK; the proof is the MAC of the challenge
 //! KVORUM.LINK ROUTER [port]                    -> OK; as a user with all rights, answered in order
 //! KVORUM.LINK TOOL proof                       -> OK; no link, but a client with all rights and no user
@@ -11,6 +11,11 @@
 //! KVORUM.LINK BURST|READS ...                  -> many commands: see `kvorum_kv::burst`
 //! KVORUM.LINK AT slot command ...              -> the command, with this slot as its home
 //! KVORUM.LINK CALLS ON|OFF                     -> OK; pushes of what the link's scripts call
+//! id command ...                               -> the command, with a receipt: see `crate::receipt`
+//! KVORUM.LINK RECEIPT question                 -> the verdict
+//! KVORUM.LINK COPIES slot group index          -> how many disks have a shard's log: see `fanout/copies.rs`
+//! KVORUM.LINK CLIENTS NODE|ROUTERS command ... -> rows about clients: see `dispatch/clients.rs`
+//! KVORUM.LINK ROWS number rows                 -> OK; a router's answer to a push with such a command
 //! KVORUM.AWAIT number [command ... | STILL]    -> a try of a waiter, a question, or its end
 //! KVORUM.AWAIT number POST command ...         -> a place in the queue of its key, without a try
 //! ```
@@ -18,27 +23,36 @@
 //! The secret needs no user. The port is that of a router's HTTP interface, and a router is told the catalog.
 //!
 //! A numbered link that has asked for it is *tagged*, and its opening has the reply 1. On such a link a push
-//! with a [`Tag`] comes before each answer whose request has not run, or may have.
+//! with a [`Tag`] comes before each answer whose request has not run, or may have. Any link that has asked is
+//! told which groups the node leads. That push also says that the node knows ids, COPIES and CLIENTS.
 
-use kvorum_base::Slot;
 use kvorum_base::slot::SLOT_COUNT;
-use kvorum_resp::answer::Scanner;
+use kvorum_base::{Slot, SlotSet};
+use kvorum_resp::Replies;
+use kvorum_resp::answer::{Elements, Scanner};
 use kvorum_resp::number::parse_integer;
 
+use super::map::slot_number;
 use crate::limits::REPLY_BYTES_MAX;
 use crate::outcome::{Outcome, Reason, Rejection};
+use crate::receipt::{Leadership, Led};
 
 /// The pushes: a waiter is to be tried again; a script has called a command; the next answer has this tag.
 pub(crate) const READY: &[u8] = b"kvorum.ready";
 pub(crate) const CALLED: &[u8] = b"kvorum.called";
 pub(crate) const OUTCOME: &[u8] = b"kvorum.outcome";
-/// Those to routers: the catalog; the table of ranges; whether the cluster takes bursts.
+/// The groups that the node leads: see [`put_led`].
+pub(crate) const LEADS: &[u8] = b"kvorum.leads";
+/// Those to routers: the addresses of all nodes; a command about clients; the catalog; the table of ranges;
+/// the pause of deadlines; whether the cluster takes bursts.
+pub(crate) const MEMBERS: &[u8] = b"kvorum.members";
+pub(crate) const CLIENTS: &[u8] = b"kvorum.clients";
 pub(crate) const CATALOG: &[u8] = b"kvorum.catalog";
 pub(crate) const RANGES: &[u8] = b"kvorum.ranges";
 pub(crate) const BUSY: &[u8] = b"kvorum.busy";
 pub(crate) const BURSTS: &[u8] = b"kvorum.bursts";
 
-/// An outcome without its text: a byte for the kind, then a slot (2 bytes) and an address if it has them.
+/// An outcome without its text: a byte for the kind, then a slot (2 bytes) and a text if it has them.
 #[derive(Clone, Default, Debug)]
 pub(crate) enum Tag {
     #[default]
@@ -61,6 +75,7 @@ impl Tag {
             Some(Reason::TooLarge) => vec![6],
             Some(Reason::Ordered) => vec![7],
             Some(Reason::Final) => vec![8],
+            Some(Reason::Misaddressed(right)) => [&[9], right.text().as_bytes()].concat(),
         }
     }
 
@@ -82,6 +97,7 @@ impl Tag {
             [6] => Reason::TooLarge,
             [7] => Reason::Ordered,
             [8] => Reason::Final,
+            [9, ref text @ ..] => Reason::Misaddressed(Leadership::parse(text)?),
             _ => return None,
         }))
     }
@@ -100,6 +116,58 @@ impl Tag {
 pub(crate) fn parse_slot(text: &[u8]) -> Option<Slot> {
     let slot = u16::try_from(parse_integer(text)?).ok()?;
     (slot < SLOT_COUNT).then_some(Slot(slot))
+}
+
+/// Writes a set of slots: the first and the last slot of each run.
+pub fn put_slots(slots: &SlotSet, replies: &mut Replies<'_>) {
+    replies.array(2 * slots.runs().count());
+    slots
+        .runs()
+        .flat_map(<[u16; 2]>::from)
+        .for_each(|slot| replies.integer(slot.into()));
+}
+
+pub(crate) fn read_slots(elements: &mut Elements<'_>) -> Option<SlotSet> {
+    let mut slots = SlotSet::none();
+    for _ in 0..elements.array()? / 2 {
+        let first = slot_number(elements)?;
+        slots.insert_run(first, slot_number(elements).filter(|last| first <= *last)?);
+    }
+    Some(slots)
+}
+
+/// Writes the leadership and the slots of each group. If only indexes are new, a null stands for the slots.
+pub(crate) fn put_led(all: &[Led], has_slots: bool, replies: &mut Replies<'_>) {
+    replies.array(2 * all.len());
+    for led in all {
+        replies.bulk(led.leadership.text().as_bytes());
+        match has_slots {
+            true => put_slots(&led.slots, replies),
+            false => replies.null(),
+        }
+    }
+}
+
+/// Reads that; `before` is what the same link has told last.
+pub(crate) fn read_led(elements: &mut Elements<'_>, before: &[Led]) -> Option<Vec<Led>> {
+    let places = 0..elements.array()? / 2;
+    let read = places.map(|at| {
+        let leadership = Leadership::parse(elements.text()?)?;
+        let slots = match read_slots(elements) {
+            Some(slots) => slots.into(),
+            None => before.get(at)?.slots.clone(),
+        };
+        Some(Led { leadership, slots })
+    });
+    read.collect()
+}
+
+/// Whether two lists differ in more than their indexes.
+pub(crate) fn is_other_lead(one: &[Led], other: &[Led]) -> bool {
+    fn essence(led: &Led) -> impl PartialEq {
+        (led.leadership.group, led.leadership.term, &led.slots)
+    }
+    one.iter().map(essence).ne(other.iter().map(essence))
 }
 
 /// Cuts the bytes of a link into replies.

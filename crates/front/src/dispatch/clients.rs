@@ -1,0 +1,142 @@
+//! CLIENT LIST, KILL and UNBLOCK, and PUBSUB.
+//!
+//! At a one-Redis port they cover the clients of all nodes and routers ([`crate::fanout::rows`]). At the
+//! other ports they cover this node, as in a Redis Cluster.
+
+use kvorum_base::ConnId;
+use kvorum_kv::{NodeCommand as Is, Run, Spec};
+use kvorum_resp::{Args, Replies};
+
+use crate::backend::remote::link::Awaited;
+use crate::blocking::unblock;
+use crate::connection::command;
+use crate::connection::profile::Profile;
+use crate::event::{LinkId, PortMode};
+use crate::fanout::rows::{Rows, needs_routers};
+use crate::front::Front;
+use crate::pubsub::listeners::tell_counts;
+use crate::request::Call;
+
+impl Front {
+    /// Answers a client's command.
+    pub(super) fn answer_about_clients(&mut self, call: &Call<'_>, replies: &mut Replies<'_>) {
+        let Call {
+            asked,
+            mode,
+            spec,
+            args,
+            ..
+        } = *call;
+        let mut rows = match self.run_on_clients((Some(asked.conn), mode), spec, args) {
+            Ok(rows) => rows,
+            Err(text) => return replies.error_bytes(&text),
+        };
+        let findings = self
+            .fanout
+            .findings(asked.conn)
+            .filter(|_| mode == PortMode::Redis);
+        match findings.and_then(|findings| findings.rows(args)).cloned() {
+            // A node has counted the listeners of this router.
+            Some(all) if self.cx.env.is_router() && needs_routers(spec) == Some(false) => {
+                rows = all;
+            }
+            others => rows.add(others.unwrap_or_default()),
+        }
+        match (spec.run, args.len(), rows.0.len()) {
+            (Run::Node(Is::Listen(command)), ..) => tell_counts(command, args, &rows.0, replies),
+            (Run::Node(Is::ClientList), ..) => {
+                let lines = rows
+                    .0
+                    .keys()
+                    .map(|line| String::from_utf8_lossy(line) + "\n");
+                replies.verbatim("txt", &lines.collect::<String>());
+            }
+            (Run::Node(Is::ClientKill), 3, 0) => replies.error("ERR No such client"),
+            (Run::Node(Is::ClientKill), 3, _) => replies.ok(),
+            (.., count) => replies.integer(count as i64),
+        }
+    }
+
+    /// KVORUM.LINK CLIENTS.
+    pub(super) fn answer_front_end(&mut self, call: &Call<'_>) {
+        let command = call.args.skip(3);
+        let rows = self.run_for_other(command);
+        match call.args.get(2) {
+            b"ROUTERS" => self.fanout.relay(&mut self.cx, call.asked, command, rows),
+            _ => self
+                .cx
+                .clients
+                .reply(call.asked, |replies| rows.tell(replies)),
+        }
+    }
+
+    /// A node has pushed a number and a command to this router.
+    pub(crate) fn answer_node(&mut self, link: LinkId, words: Args<'_>) {
+        if words.len() > 1 {
+            let mut rows = Vec::new();
+            self.run_for_other(words.skip(1))
+                .tell(&mut Replies::stored(&mut rows));
+            let answer: [&[u8]; 4] = [b"KVORUM.LINK", b"ROWS", words.get(0), &rows];
+            self.cx.router.remote.touch(link.index).put(
+                answer.into_iter(),
+                Awaited::Nobody,
+                self.cx.env.now_tick,
+            );
+        }
+    }
+
+    /// The asker's own front end tells it what is wrong with a command.
+    fn run_for_other(&mut self, command: Args<'_>) -> Rows {
+        let spec = kvorum_kv::find(command)
+            .ok()
+            .filter(|spec| needs_routers(spec).is_some());
+        spec.and_then(|spec| {
+            self.run_on_clients((None, PortMode::Redis), spec, command)
+                .ok()
+        })
+        .unwrap_or_default()
+    }
+
+    /// Runs a command on the clients of this process; `own` is the one that has sent it. `Err` is its reply.
+    fn run_on_clients(
+        &mut self,
+        (own, mode): (Option<ConnId>, PortMode),
+        spec: &Spec,
+        args: Args<'_>,
+    ) -> Result<Rows, Vec<u8>> {
+        let (now_tick, mut end) = (self.cx.env.now_tick, None);
+        let is_meant = match spec.run {
+            Run::Node(Is::Listen(command)) => {
+                return Ok(Rows(self.pubsub.listeners().counts_for(command, args)));
+            }
+            Run::Node(Is::ClientList) => command::listed(own, args)?,
+            Run::Node(Is::ClientKill) => command::killed(own, args, self.acl.users(), now_tick)?,
+            _ => {
+                let (id, how) = unblock(args)?;
+                end = Some(how);
+                Box::new(move |other: &Profile| other.serial as i64 == id)
+            }
+        };
+        let meant = self
+            .cx
+            .clients
+            .seen_at(mode)
+            .filter(|other| is_meant(other));
+        let mut meant: Vec<_> = meant
+            .map(|other| (other.conn, other.line(now_tick)))
+            .collect();
+        if let Some(end) = end {
+            meant.retain(|(conn, _)| self.blocking.end_wait(&mut self.cx, *conn, end));
+        } else if matches!(spec.run, Run::Node(Is::ClientKill)) {
+            meant
+                .iter()
+                .for_each(|(conn, _)| self.blocking.kill(&mut self.cx, *conn));
+        }
+        Ok(Rows(
+            meant
+                .into_iter()
+                .map(|(_, line)| (line.into_bytes(), 1))
+                .collect(),
+        ))
+    }
+}

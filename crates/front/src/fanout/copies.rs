@@ -1,0 +1,156 @@
+//! WAIT and WAITAOF at a one-Redis port: how many replicas have all writes so far on their disks.
+//!
+//! As in Redis, a replica counts only if it also has the earlier writes of other clients. So the answer is
+//! the least count over all shards. They are asked one after the other, until their slots cover all slots.
+//!
+//! No request waits at a primary. Its first answer names the index to wait for, and it is asked again, after
+//! ever longer pauses, until enough disks have that index.
+
+use kvorum_base::{Slot, SlotSet};
+use kvorum_resp::answer::Elements;
+use kvorum_resp::number::parse_integer;
+use kvorum_resp::{Args, ArgsBuf, Replies};
+
+use super::Fanout;
+use crate::backend::remote::wire::read_slots;
+use crate::context::Context;
+use crate::limits::SURVEY_TICKS_MAX;
+use crate::outcome::Outcome;
+use crate::request::{Call, Ran};
+use crate::router::table::{Owner, SubRequest};
+
+const NOT_UPGRADED: &str = "ERR this command works here once all nodes run this version (see 'kvorum ctl \
+    status'); every acknowledged write is already on the disks of a majority";
+
+/// One such request.
+#[derive(Debug)]
+pub(super) struct Copies {
+    is_of_aof: bool,
+    /// How many disks besides one are wanted, and the least that a shard has had.
+    wanted: u64,
+    least: u64,
+    timeout_ms: u64,
+    since_tick: u64,
+    left: SlotSet,
+}
+
+impl Copies {
+    /// `Err` is the reply to a wrong request.
+    fn of(args: Args<'_>, since_tick: u64) -> Result<Self, &'static str> {
+        let is_of_aof = args.len() == 4;
+        if is_of_aof {
+            match (parse_integer(args.get(1)), parse_integer(args.get(2))) {
+                (Some(0 | 1), Some(0..)) => {}
+                (None, _) => return Err("ERR value is not an integer or out of range"),
+                (Some(0 | 1), _) => return Err("ERR value is out of range, must be positive"),
+                _ => return Err("ERR value is out of range, value must between 0 and 1"),
+            }
+        }
+        let (wanted, timeout_ms) = kvorum_kv::wait_numbers(args.skip(is_of_aof.into()))?;
+        Ok(Self {
+            is_of_aof,
+            wanted,
+            least: u64::MAX,
+            timeout_ms,
+            since_tick,
+            left: SlotSet::all(),
+        })
+    }
+
+    fn tell(&self, replies: &mut Replies<'_>) {
+        if self.is_of_aof {
+            replies.array(2);
+            replies.integer(1);
+        }
+        replies.integer(self.least as i64);
+    }
+}
+
+/// A shard's answer: its slots, its group and an index, and the disks besides one that have that index.
+fn parse(reply: &[u8]) -> Option<(SlotSet, [i64; 2], u64)> {
+    let mut elements = Elements::new(reply);
+    elements.array()?;
+    let (slots, place) = (
+        read_slots(&mut elements)?,
+        [elements.integer()?, elements.integer()?],
+    );
+    Some((
+        slots,
+        place,
+        u64::try_from(elements.integer()?).ok()?.saturating_sub(1),
+    ))
+}
+
+/// Asks the owner of a slot, after a pause if it has been asked before.
+fn ask(cx: &mut Context, call: &Call<'_>, (slot, [group, index]): (Slot, [i64; 2]), waits: u32) {
+    let words: ArgsBuf = format!("KVORUM.LINK COPIES {slot} {group} {index}")
+        .split(' ')
+        .collect();
+    let spec = kvorum_kv::find(words.as_args()).expect("a command of the table");
+    let call = Call {
+        spec,
+        deadline_tick: cx.env.now_tick + SURVEY_TICKS_MAX,
+        ..*call
+    };
+    let mut request = SubRequest::new(&call, words, slot, Owner::Copies);
+    request.waits = waits;
+    cx.send_request(request);
+}
+
+impl Fanout {
+    pub(crate) fn count_copies(&mut self, cx: &mut Context, call: &Call<'_>) -> Ran {
+        match Copies::of(call.args, cx.env.now_tick) {
+            Ok(copies) => {
+                cx.clients.go_alone(call)?;
+                self.copies.insert(call.asked.conn, copies);
+                ask(cx, call, (Slot::default(), [0; 2]), 0);
+            }
+            Err(text) => cx.clients.reply_error(call.asked, text),
+        }
+        Ok(())
+    }
+
+    pub(crate) fn copies_answered(
+        &mut self,
+        cx: &mut Context,
+        request: &SubRequest,
+        outcome: &Outcome<'_>,
+    ) {
+        let (call, conn) = (request.call(&request.args), request.asked.conn);
+        let (Some(mut copies), Some(client)) = (self.copies.remove(&conn), cx.clients.get(conn))
+        else {
+            return;
+        };
+        let (slots, place, count) = match outcome.value().ok().and_then(parse) {
+            Some(answer) => answer,
+            None if outcome.is_definite() => {
+                return cx.clients.reply_error(call.asked, NOT_UPGRADED);
+            }
+            None => (SlotSet::all(), [0; 2], 0),
+        };
+        let waited_ms = (cx.env.now_tick - copies.since_tick) * cx.env.config.tick_ms;
+        let is_over = (1..waited_ms).contains(&copies.timeout_ms)
+            || client.has_ended
+            || client.connection.is_closing();
+        if count < copies.wanted && !is_over {
+            // A healthy replica is less than a round trip behind, so the second question needs no pause.
+            let is_first = call.args.get(3) == b"0" && outcome.is_definite();
+            ask(
+                cx,
+                &call,
+                (request.slot, place),
+                request.waits.max((!is_first).into()),
+            );
+        } else {
+            copies.least = copies.least.min(count);
+            copies.left.remove_all(&slots);
+            match copies.left.next_from(0) {
+                Some(slot) => ask(cx, &call, (slot, [0; 2]), 0),
+                None => {
+                    return cx.clients.reply(call.asked, |replies| copies.tell(replies));
+                }
+            }
+        }
+        self.copies.insert(conn, copies);
+    }
+}

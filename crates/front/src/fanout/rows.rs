@@ -1,0 +1,159 @@
+//! What other processes say about their clients, for CLIENT LIST, KILL and UNBLOCK, and for PUBSUB.
+//!
+//! Each process runs the command on its own clients, and answers with *rows*. A [survey](super::survey) asks
+//! the nodes. Nobody dials a router, but each has a link to every node. So one node *relays* the command to
+//! the routers, as a push. PUBSUB needs no relay: a router's listeners are counted by the node that it hears.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kvorum_base::ConnId;
+use kvorum_kv::{NodeCommand, Run, Spec};
+use kvorum_resp::answer::Elements;
+use kvorum_resp::number::parse_integer;
+use kvorum_resp::{Args, ArgsBuf, Replies};
+
+use super::Fanout;
+use crate::backend::remote::wire;
+use crate::context::Context;
+use crate::limits::RELAY_TICKS_MAX;
+use crate::request::Asked;
+
+/// Texts with a count for each: channels with their listeners, or the lines of clients.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Rows(pub(crate) BTreeMap<Vec<u8>, u64>);
+
+/// A command that routers are yet to answer.
+#[derive(Debug)]
+struct Relay {
+    /// The request of a client here, or of another front end.
+    asked: Asked,
+    command: ArgsBuf,
+    rows: Rows,
+    awaited: BTreeSet<ConnId>,
+    until_tick: u64,
+}
+
+#[derive(Default, Debug)]
+pub(super) struct Relays {
+    all: BTreeMap<i64, Relay>,
+    last_number: i64,
+}
+
+/// Whether a command is one of these, and if so whether routers must run it too.
+pub(crate) fn needs_routers(spec: &Spec) -> Option<bool> {
+    match spec.run {
+        Run::Node(
+            NodeCommand::ClientList | NodeCommand::ClientKill | NodeCommand::ClientUnblock,
+        ) => Some(true),
+        Run::Node(NodeCommand::Listen(_)) if spec.name.starts_with("pubsub|") => Some(false),
+        _ => None,
+    }
+}
+
+impl Rows {
+    pub(crate) fn add(&mut self, other: Self) {
+        for (text, count) in other.0 {
+            let sum = self.0.entry(text).or_default();
+            *sum = sum.saturating_add(count);
+        }
+    }
+
+    pub(crate) fn tell(&self, replies: &mut Replies<'_>) {
+        replies.array(2 * self.0.len());
+        for (text, count) in &self.0 {
+            replies.bulk(text);
+            replies.integer(*count as i64);
+        }
+    }
+
+    pub(super) fn parse(reply: &[u8]) -> Option<Self> {
+        let mut elements = Elements::new(reply);
+        let rows = (0..elements.array()? / 2).map(|_| {
+            Some((
+                elements.text()?.to_vec(),
+                elements.integer()?.try_into().ok()?,
+            ))
+        });
+        rows.collect::<Option<_>>().map(Self)
+    }
+}
+
+impl Fanout {
+    /// Has every router but the asker run a command. Their rows and these then go to the asker.
+    pub(crate) fn relay(&mut self, cx: &mut Context, asked: Asked, command: Args<'_>, rows: Rows) {
+        let asker = cx.clients[asked.conn].incarnation;
+        let mut links = cx.clients.routers();
+        // A router has several links, and an old one may be dead.
+        links.sort_by_key(|conn| cx.clients[*conn].profile.active_tick);
+        let by_router: BTreeMap<_, _> = links
+            .into_iter()
+            .map(|conn| (cx.clients[conn].incarnation, conn))
+            .collect();
+        let others = by_router
+            .into_iter()
+            .filter(|(router, _)| router.is_some() && *router != asker);
+        let awaited: BTreeSet<_> = others.map(|(_, conn)| conn).collect();
+        self.relays.last_number += 1;
+        let number = self.relays.last_number;
+        for conn in &awaited {
+            cx.clients.push_on_link(*conn, wire::CLIENTS, |replies| {
+                replies.array(1 + command.len());
+                replies.bulk(number.to_string().as_bytes());
+                command.iter().for_each(|word| replies.bulk(word));
+            });
+        }
+        let until_tick = cx.env.now_tick + RELAY_TICKS_MAX;
+        self.relays.all.insert(
+            number,
+            Relay {
+                asked,
+                command: command.into(),
+                rows,
+                awaited,
+                until_tick,
+            },
+        );
+        self.tick_relays(cx);
+    }
+
+    /// KVORUM.LINK ROWS.
+    pub(crate) fn router_answered(
+        &mut self,
+        cx: &mut Context,
+        conn: ConnId,
+        number: &[u8],
+        rows: &[u8],
+    ) {
+        if let Some(relay) =
+            parse_integer(number).and_then(|number| self.relays.all.get_mut(&number))
+            && relay.awaited.remove(&conn)
+        {
+            relay.rows.add(Rows::parse(rows).unwrap_or_default());
+            self.tick_relays(cx);
+        }
+    }
+
+    /// Ends the relays that have all answers, or have waited long enough.
+    pub(crate) fn tick_relays(&mut self, cx: &mut Context) {
+        let is_over = |_: &i64, relay: &mut Relay| {
+            relay.awaited.is_empty() || relay.until_tick <= cx.env.now_tick
+        };
+        for (
+            _,
+            Relay {
+                asked,
+                command,
+                rows,
+                ..
+            },
+        ) in self.relays.all.extract_if(.., is_over).collect::<Vec<_>>()
+        {
+            match cx.clients.is_link(asked.conn) {
+                true => cx.clients.reply(asked, |replies| rows.tell(replies)),
+                false => self.found(cx, asked, |findings| {
+                    findings.add_rows(command.as_args(), rows);
+                }),
+            }
+        }
+    }
+}

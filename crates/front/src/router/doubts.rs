@@ -1,0 +1,149 @@
+//! Sub-requests whose answer may never come: their link has broken, or their shard has another primary.
+//!
+//! A write then becomes the question for its receipt ([`crate::receipt`]), and is retried as such until there
+//! is a verdict. A refusal of the question says nothing about the write.
+
+use kvorum_base::{Bug, GroupId};
+use kvorum_resp::ArgsBuf;
+
+use super::Router;
+use super::table::{Class, Id, Owner};
+use crate::backend::remote::map::NodeAt;
+use crate::backend::wait_queues::is_nothing;
+use crate::backend::{Ticket, Via, legacy};
+use crate::env::Env;
+use crate::event::PortMode;
+use crate::outcome::{Outcome, Rejection};
+use crate::receipt::{Question, ReceiptId, Verdict};
+
+pub(super) const MANAGER: GroupId = GroupId(0);
+
+const NOT_RUN: Rejection =
+    Rejection::unavailable("TRYAGAIN the primary or its link has failed; nothing was done");
+const LINK_BROKE: Outcome<'_> = Outcome::Unknown(
+    b"UNKNOWN it may or may not have happened, now or later: the link to the node broke before it answered",
+);
+const RECEIPT_GONE: Outcome<'_> = Outcome::Unknown(
+    b"UNKNOWN it may or may not have happened: its reply was lost, and its shard has no copy of it",
+);
+const NOT_HEARD: Outcome<'_> = Outcome::Done(b":0\r\n");
+
+pub(super) fn words_of(question: &Question) -> ArgsBuf {
+    [&b"KVORUM.LINK"[..], b"RECEIPT", &question.encode()]
+        .into_iter()
+        .collect()
+}
+
+impl Router {
+    /// Notes which primary an attempt is handed to. Gives the id that it is to carry, if it is a write.
+    #[inline]
+    pub(super) fn address(&mut self, env: &Env, id: Id, via: Via) -> Option<ReceiptId> {
+        let request = &mut self.table[id];
+        let led = self
+            .remote
+            .led_at(via)
+            .filter(|_| request.mode == PortMode::Redis);
+        let asked = request.open_question().map(|question| question.id.group);
+        let found = led
+            .into_iter()
+            .flatten()
+            .find(|led| match (asked, request.owner) {
+                (Some(group), _) => led.leadership.group == group,
+                (_, Owner::Manager(_)) => led.leadership.group == MANAGER,
+                (_, Owner::Survey(_)) => false,
+                _ => led.slots.contains(request.target()),
+            });
+        let correction = request.correction.take().map(|right| *right);
+        let to = correction
+            .or(found.map(|led| led.leadership))
+            .unwrap_or_default();
+        (request.sent_to, request.is_outdated) =
+            (to.is_some().then_some((to.group, to.term)), false);
+        if request.class != Class::Write || asked.is_some() {
+            return None;
+        }
+        // An id with term 0 runs nowhere, and the primary's refusal tells the right one.
+        let has_id = led.is_some() && (to.is_some() || correction.is_none() && !env.is_upgrading);
+        if has_id && matches!(request.owner, Owner::Wait(_)) {
+            // The client's timeout must not end a try that may have popped something.
+            request.patient_until_tick = env.deadline_tick();
+        }
+        self.table.close_receipt(id);
+        has_id.then(|| self.table.open_receipt(id, env.config.incarnation, to))
+    }
+
+    /// The node that can answer the open question of a write.
+    pub(super) fn node_with_receipt(&mut self, env: &Env, id: Id) -> Option<NodeAt> {
+        let request = &mut self.table[id];
+        let receipt = request.open_question()?.id;
+        let (_, node) = self
+            .remote
+            .primary_of(receipt.group)
+            .filter(|(term, _)| *term >= receipt.term)?;
+        match env.config.planted_in_nodes.has(Bug::NewOwnerAsked) {
+            true => self.remote.map.owner(request.target()),
+            false => Some(node),
+        }
+    }
+
+    /// Stops waiting for the answer to an attempt that a node may have.
+    pub(super) fn doubt(&mut self, env: &Env, id: Id) {
+        let request = &mut self.table[id];
+        match (request.class, request.question) {
+            (Class::Read, _) => {}
+            (Class::Once, _) => request.is_in_doubt = true,
+            (Class::Message, _) => return self.end(id, NOT_HEARD),
+            (Class::Write, Some(_)) => request.is_in_doubt = !request.is_harmless(),
+            (Class::Write, None) if env.config.planted.has(crate::planted::Bug::UnknownResent) => {}
+            (Class::Write, None) => return self.end(id, LINK_BROKE),
+        }
+        self.table.recall(id);
+    }
+
+    /// Doubts the attempts at primaries that have been replaced. They get until the next look to answer: one
+    /// that has handed over in good order does.
+    pub(super) fn follow_terms(&mut self, env: &Env) {
+        if self.table.len() == 0 || env.config.planted_in_nodes.has(Bug::HigherTermIgnored) {
+            return;
+        }
+        let terms = self.remote.terms();
+        let is_replaced = |(group, term)| terms.get(&group).is_some_and(|highest| *highest > term);
+        for id in self
+            .table
+            .select(|request| request.is_handed() && request.sent_to.is_some_and(is_replaced))
+        {
+            if std::mem::replace(&mut self.table[id].is_outdated, true) {
+                self.doubt(env, id);
+            }
+        }
+    }
+
+    /// The outcome of a write, if this answer is the verdict on it.
+    pub(crate) fn verdict_in<'a>(
+        &mut self,
+        env: &mut Env,
+        ticket: Ticket,
+        answer: &Outcome<'a>,
+    ) -> Option<Outcome<'a>> {
+        let request = self
+            .table
+            .holder(ticket)
+            .filter(|request| request.open_question().is_some())?;
+        let Outcome::Done(reply) = *answer else {
+            return None;
+        };
+        let outcome = match Verdict::parse(reply)? {
+            // Only a new try puts the client into the wait queues of the new primary.
+            Verdict::Ran(reply) if matches!(request.owner, Owner::Wait(_)) && is_nothing(reply) => {
+                NOT_RUN.into()
+            }
+            Verdict::Ran(reply) => legacy::outcome_of_run(request.spec, reply),
+            Verdict::NotRun => NOT_RUN.into(),
+            Verdict::Gone => RECEIPT_GONE,
+        };
+        (request.is_in_doubt, request.waits) = (false, 0);
+        self.table.close_receipt(ticket.id);
+        env.counters.receipts += 1;
+        Some(outcome)
+    }
+}

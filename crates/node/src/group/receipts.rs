@@ -1,0 +1,255 @@
+//! The replies to recent writes, which every replica keeps so that it can answer for a dead primary.
+//!
+//! A front end that has lost an answer asks the write's group ([`kvorum_front::Question`]). The question goes
+//! through the log, behind every copy of the write that can still run, and is answered when it is applied.
+//! Without any of these rules, a write could run twice:
+//!
+//! | rule | otherwise |
+//! |---|---|
+//! | A write runs only in the term that its id names | an old primary leads again, and finds a late copy |
+//! | A primary that was asked refuses the write from then on | a late copy arrives behind the question |
+//! | The question goes to the same group | the slot has moved, and its new owner has no receipt |
+//! | "Not run" needs all receipts since the write was sent | a snapshot has the write, but not its receipt |
+//!
+//! Receipts are no part of the replicated state: they are not hashed or stored, and apply does not read them.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use kvorum_base::{Bug, Index, Planted, Term};
+use kvorum_front::{Question, ReceiptId, Rejection, Verdict};
+
+use crate::limits::{RECEIPT_BYTES, RECEIPT_REPLY_BYTES_MAX, RECEIPTS_BYTES_MAX};
+
+/// Said of a write that one of the first two rules stops.
+pub(crate) const TOO_LATE: Rejection =
+    Rejection::unavailable("TRYAGAIN the write has reached its shard too late; nothing was done");
+
+/// A place in the log. Terms are compared first, since an operator's recovery may use an index again.
+type Position = (Term, Index);
+
+/// The receipts of one front end.
+#[derive(Default, Debug)]
+struct Sender {
+    /// By rising number. A reply that was too long is `None`.
+    receipts: VecDeque<(u64, Option<Vec<u8>>)>,
+    /// Receipts with lower numbers may have been dropped.
+    complete_from: u64,
+    bytes: usize,
+    /// Where and when its last write was applied.
+    last: Position,
+    last_tick: u64,
+}
+
+/// The receipts of one replica.
+#[derive(Default, Debug)]
+pub(crate) struct Receipts {
+    senders: BTreeMap<u64, Sender>,
+    /// Every write behind this place has left a receipt here.
+    complete_after: Position,
+    bytes: usize,
+}
+
+/// The writes that a primary must no longer propose: for each front end that has asked, the highest term and
+/// number. Its other writes below that number are refused too, and are simply sent again.
+#[derive(Default, Debug)]
+pub(crate) struct Refusals(BTreeMap<u64, (Term, u64)>);
+
+fn bytes_of(reply: Option<&Vec<u8>>) -> usize {
+    RECEIPT_BYTES + reply.map_or(0, Vec::len)
+}
+
+impl Sender {
+    /// Drops the receipts below a number, and says how many bytes they had.
+    fn drop_below(&mut self, number: u64) -> usize {
+        let before = self.bytes;
+        self.complete_from = self.complete_from.max(number);
+        while let Some((_, reply)) = self.receipts.pop_front_if(|(own, _)| *own < number) {
+            self.bytes -= bytes_of(reply.as_ref());
+        }
+        before - self.bytes
+    }
+}
+
+impl Receipts {
+    /// Those of a replica that knows nothing of the writes up to this place.
+    pub(crate) fn after(position: Position) -> Self {
+        Self {
+            complete_after: position,
+            ..Self::default()
+        }
+    }
+
+    /// Keeps the reply of a write that has run; `None` if that was cut.
+    pub(crate) fn keep(
+        &mut self,
+        id: ReceiptId,
+        reply: Option<Vec<u8>>,
+        at: Position,
+        now_tick: u64,
+    ) {
+        let reply = reply.filter(|reply| reply.len() <= RECEIPT_REPLY_BYTES_MAX);
+        let (sender, bytes) = (
+            self.senders.entry(id.sender).or_default(),
+            bytes_of(reply.as_ref()),
+        );
+        self.bytes = self.bytes + bytes - sender.drop_below(id.oldest);
+        (sender.bytes, sender.last, sender.last_tick) = (sender.bytes + bytes, at, now_tick);
+        let earlier = sender
+            .receipts
+            .iter()
+            .rposition(|(number, _)| *number < id.number);
+        sender
+            .receipts
+            .insert(earlier.map_or(0, |at| at + 1), (id.number, reply));
+        // A front end that is cut off has few receipts, and needs them most.
+        while self.bytes > RECEIPTS_BYTES_MAX
+            && let Some(largest) = self.senders.values_mut().max_by_key(|sender| sender.bytes)
+            && let Some(next) = largest.receipts[0].0.checked_add(1)
+        {
+            self.bytes -= largest.drop_below(next);
+        }
+    }
+
+    /// Forgets the front ends that have not written since a tick.
+    pub(crate) fn forget_idle(&mut self, since_tick: u64) {
+        for (_, sender) in self
+            .senders
+            .extract_if(.., |_, sender| sender.last_tick < since_tick)
+        {
+            self.bytes -= sender.bytes;
+            self.complete_after = self.complete_after.max(sender.last);
+        }
+    }
+
+    /// The answer to a question that is being applied.
+    pub(crate) fn verdict(
+        &self,
+        &Question { id, behind }: &Question,
+        planted: Planted,
+    ) -> Verdict<'_> {
+        let sender = self.senders.get(&id.sender);
+        if let Some(Sender { receipts, .. }) = sender
+            && let Ok(at) = receipts.binary_search_by_key(&id.number, |(number, _)| *number)
+        {
+            return receipts[at]
+                .1
+                .as_deref()
+                .map_or(Verdict::Gone, Verdict::Ran);
+        }
+        let is_complete = (id.term, behind) >= self.complete_after
+            && sender.is_none_or(|sender| id.number >= sender.complete_from);
+        match is_complete || planted.has(Bug::ReceiptsTakenForComplete) {
+            true => Verdict::NotRun,
+            false => Verdict::Gone,
+        }
+    }
+}
+
+impl Refusals {
+    /// The primary of this term is asked about a write.
+    pub(crate) fn add(&mut self, id: ReceiptId, term: Term) {
+        self.0.retain(|_, (own, _)| *own == term);
+        let highest = self.0.entry(id.sender).or_default();
+        *highest = (id.term, id.number).max(*highest);
+    }
+
+    #[inline]
+    pub(crate) fn has(&self, id: ReceiptId) -> bool {
+        self.0
+            .get(&id.sender)
+            .is_some_and(|(term, number)| id.term == *term && id.number <= *number)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kvorum_base::GroupId;
+
+    use super::*;
+
+    fn id(sender: u64, number: u64, oldest: u64) -> ReceiptId {
+        ReceiptId {
+            sender,
+            number,
+            oldest,
+            group: GroupId(1),
+            term: Term(2),
+        }
+    }
+
+    fn keep(receipts: &mut Receipts, id: ReceiptId, reply: &[u8]) {
+        receipts.keep(id, Some(reply.to_vec()), (Term(2), Index(20)), 5);
+    }
+
+    fn ask(receipts: &Receipts, sender: u64, number: u64, behind: u64) -> Verdict<'_> {
+        receipts.verdict(
+            &Question {
+                id: id(sender, number, 0),
+                behind: Index(behind),
+            },
+            Planted::default(),
+        )
+    }
+
+    #[test]
+    fn a_receipt_stays_until_a_later_write_releases_it() {
+        let mut receipts = Receipts::default();
+        keep(&mut receipts, id(1, 2, 0), b"two");
+        keep(&mut receipts, id(1, 0, 0), b"zero");
+        assert_eq!(
+            [0, 1, 2].map(|number| ask(&receipts, 1, number, 9)),
+            [Verdict::Ran(b"zero"), Verdict::NotRun, Verdict::Ran(b"two")]
+        );
+        keep(&mut receipts, id(1, 3, 3), b"three");
+        assert_eq!(
+            (ask(&receipts, 1, 2, 9), receipts.bytes),
+            (Verdict::Gone, RECEIPT_BYTES + 5)
+        );
+    }
+
+    #[test]
+    fn not_run_is_said_only_of_writes_sent_after_a_snapshot_or_a_recovery() {
+        let receipts = Receipts::after((Term(2), Index(10)));
+        assert_eq!(
+            [9, 10].map(|behind| ask(&receipts, 1, 0, behind)),
+            [Verdict::Gone, Verdict::NotRun]
+        );
+        assert_eq!(
+            ask(&Receipts::after((Term(1000), Index(3))), 1, 0, 10),
+            Verdict::Gone
+        );
+    }
+
+    #[test]
+    fn a_dropped_receipt_is_gone_and_the_largest_sender_loses_first() {
+        let mut receipts = Receipts::default();
+        keep(&mut receipts, id(1, 0, 0), b"small");
+        keep(
+            &mut receipts,
+            id(1, 1, 0),
+            &vec![0; RECEIPT_REPLY_BYTES_MAX + 1],
+        );
+        (0..10).for_each(|number| {
+            keep(
+                &mut receipts,
+                id(2, number, 0),
+                &vec![0; RECEIPTS_BYTES_MAX / 8],
+            );
+        });
+        assert!(receipts.bytes <= RECEIPTS_BYTES_MAX);
+        assert_eq!(ask(&receipts, 1, 0, 9), Verdict::Ran(b"small"));
+        assert_eq!(
+            [ask(&receipts, 1, 1, 9), ask(&receipts, 2, 0, 9)],
+            [Verdict::Gone; 2]
+        );
+        receipts.forget_idle(6);
+        assert_eq!(
+            (
+                ask(&receipts, 1, 0, 9),
+                ask(&receipts, 1, 2, 20),
+                receipts.bytes
+            ),
+            (Verdict::Gone, Verdict::NotRun, 0)
+        );
+    }
+}
