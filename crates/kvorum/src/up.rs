@@ -14,6 +14,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use kvorum_server::addresses::known_nodes;
 use kvorum_server::config::{
     HTTP_PORT_OFFSET, PEER_PORT_OFFSET, REDIS_PORT_OFFSET, REPLICA_PORT_OFFSET, SENTINEL_NAME,
     SENTINEL_PORT_OFFSET,
@@ -263,10 +264,9 @@ pub(crate) fn check(options: &Options) -> Result<(), String> {
                 options.dir.display()
             ));
         }
-        let client = manifest
-            .plan
-            .member(manifest.node)
-            .map(|member| member.addresses.client.clone());
+        let client = known_nodes(&dir, &manifest)?
+            .remove(&manifest.node)
+            .map(|known| known.client);
         let now = format!("127.0.0.1:{}", options.port + number);
         if client.as_deref() != Some(&now) {
             return Err(format!(

@@ -122,6 +122,14 @@ impl Settings {
                 ));
             }
         }
+        let is_plain = |letter: char| letter.is_alphanumeric() || "-_.:/".contains(letter);
+        if let Some(zone) = &self.advertised.zone
+            && (zone.len() > 63 || !zone.chars().all(is_plain))
+        {
+            return Err(format!(
+                "--zone {zone:?} is no name: use up to 63 letters, digits and -_.:/"
+            ));
+        }
         if !(50..=60_000).contains(&self.election_ms) {
             return Err(format!(
                 "--election-ms {} is out of range: 50 to 60000",
@@ -213,9 +221,18 @@ pub struct Advertised {
     pub peer: String,
     /// For HTTP.
     pub http: String,
+    /// Its zone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
 }
 
 impl Advertised {
+    /// The addresses for clients, readers, peers and HTTP.
+    #[must_use]
+    pub fn all(&self) -> [&str; 4] {
+        [&self.client, &self.replica, &self.peer, &self.http]
+    }
+
     /// The same, as the shard manager keeps it.
     ///
     /// # Errors
@@ -234,7 +251,8 @@ impl Advertised {
             peer: address(&self.peer)?,
             http: address(&self.http)?,
             labels: Vec::new(),
-        })
+        }
+        .in_zone(self.zone.as_deref()))
     }
 
     /// What the shard manager keeps, as text again.
@@ -245,6 +263,7 @@ impl Advertised {
             replica: addresses.replica.to_string(),
             peer: addresses.peer.to_string(),
             http: addresses.http.to_string(),
+            zone: addresses.zone().map(str::to_owned),
         }
     }
 }

@@ -35,7 +35,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::Advertised;
 use crate::disk::replace_file;
-use crate::peers::dial::PeerAddress;
 use kvorum_secret::{Secret, from_hex, random, random_id, to_hex};
 
 /// Name of the manifest in the data directory.
@@ -57,6 +56,9 @@ const fn format_of(level: u32) -> u32 {
 pub struct Plan {
     /// The cluster's id; drawn at random, so it also names the attempt to make it.
     pub cluster: u64,
+    /// Of a copy that was made a cluster of its own: its id for peers and operators. Its logs keep `cluster`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy: Option<u64>,
     /// The key of the keyspace's hash, in hexadecimal digits.
     pub hash_key: String,
     /// Its nodes.
@@ -134,46 +136,75 @@ impl Shape {
     }
 
     /// The replicas of the shard manager, on as many nodes as make it survive one or two of them.
-    fn manager(self, nodes: u64) -> Vec<PlannedReplica> {
-        let count = match nodes {
-            0..=4 => nodes.min(3),
-            _ => 5,
-        };
-        let first = u64::from(self.shards) * u64::from(self.replicas) + 1;
-        (0..count)
-            .map(|number| PlannedReplica {
-                replica: first + number,
-                node: number + 1,
-            })
-            .collect()
+    fn manager(self, ring: &Ring<'_>) -> Vec<PlannedReplica> {
+        let count = if ring.len() < 5 { 3 } else { 5 };
+        replicas_from(
+            ring,
+            0,
+            count,
+            u64::from(self.shards) * u64::from(self.replicas) + 1,
+        )
     }
 
     /// Replicas and primaries as even as the numbers allow.
-    fn shards(self, nodes: u64) -> Vec<PlannedShard> {
-        let (shards, replicas) = (u32::from(self.shards), u64::from(self.replicas));
-        let of_shard = |shard: u32| PlannedShard {
-            group: u64::from(shard) + 1,
-            replicas: (0..replicas)
-                .map(|number| PlannedReplica {
-                    replica: u64::from(shard) * replicas + number + 1,
-                    node: (u64::from(shard) + number) % nodes + 1,
-                })
-                .collect(),
-            preferred: (shards > 1).then_some(u64::from(shard) % nodes + 1),
+    fn shards(self, ring: &Ring<'_>) -> Vec<PlannedShard> {
+        let of_shard = |shard: u16| {
+            let first_id = u64::from(shard) * u64::from(self.replicas) + 1;
+            let replicas = replicas_from(ring, shard.into(), self.replicas.into(), first_id);
+            let preferred = replicas
+                .first()
+                .filter(|_| self.shards > 1)
+                .map(|first| first.node);
+            PlannedShard {
+                group: u64::from(shard) + 1,
+                replicas,
+                preferred,
+            }
         };
-        (0..shards).map(of_shard).collect()
+        (0..self.shards).map(of_shard).collect()
     }
+}
+
+/// The nodes of a new cluster, in an order in which neighbours have different zones and hosts.
+type Ring<'a> = [(u64, &'a founding::Addresses)];
+
+/// So many replicas on the nodes from one place of the ring on, with rising ids.
+fn replicas_from(
+    ring: &Ring<'_>,
+    place: usize,
+    count: usize,
+    first_id: u64,
+) -> Vec<PlannedReplica> {
+    let nodes = ring
+        .iter()
+        .cycle()
+        .skip(place)
+        .take(ring.len())
+        .copied()
+        .collect();
+    let chosen = founding::far_apart(nodes, count)
+        .into_iter()
+        .zip(first_id..);
+    chosen
+        .map(|((node, _), replica)| PlannedReplica { replica, node })
+        .collect()
 }
 
 impl Plan {
     /// A new cluster of these nodes.
     #[must_use]
     pub fn draw(nodes: Vec<Advertised>, shape: Shape) -> Self {
+        let places: Vec<_> = nodes
+            .iter()
+            .map(|node| node.to_cluster().unwrap_or_default())
+            .collect();
+        let ring = founding::far_apart((1..).zip(&places).collect(), places.len());
         Self {
             cluster: random_id(),
+            copy: None,
             hash_key: to_hex(&random::<16>()),
-            manager: shape.manager(nodes.len() as u64),
-            shards: shape.shards(nodes.len() as u64),
+            manager: shape.manager(&ring),
+            shards: shape.shards(&ring),
             members: (1..)
                 .zip(nodes)
                 .map(|(node, addresses)| PlannedNode {
@@ -218,12 +249,7 @@ impl Plan {
             return Err("the plan places the shard manager on an invalid set of nodes".to_owned());
         }
         for member in &self.members {
-            for address in [
-                &member.addresses.client,
-                &member.addresses.replica,
-                &member.addresses.peer,
-                &member.addresses.http,
-            ] {
+            for address in member.addresses.all() {
                 split_address(address)?;
             }
         }
@@ -283,7 +309,13 @@ impl Plan {
     /// The cluster's id in the form that operators see.
     #[must_use]
     pub fn cluster_name(&self) -> String {
-        format!("{:016x}", self.cluster)
+        format!("{:016x}", self.outward_id().get())
+    }
+
+    /// The id by which nodes tell their own cluster from others.
+    #[must_use]
+    pub fn outward_id(&self) -> ClusterId {
+        ClusterId(self.copy.unwrap_or(self.cluster))
     }
 }
 
@@ -461,26 +493,10 @@ impl Manifest {
         Secret::from_hex(&self.secret).expect("a manifest's secret has 64 hexadecimal digits")
     }
 
-    /// The cluster's id.
+    /// The cluster's id in the shard manager's state.
     #[must_use]
     pub fn cluster(&self) -> ClusterId {
         ClusterId(self.plan.cluster)
-    }
-
-    /// All other nodes and where they are.
-    #[must_use]
-    pub fn peers(&self) -> Vec<PeerAddress> {
-        let others = self
-            .plan
-            .members
-            .iter()
-            .filter(|member| member.node != self.node);
-        others
-            .map(|member| PeerAddress {
-                node: NodeId(member.node),
-                address: member.addresses.peer.clone(),
-            })
-            .collect()
     }
 
     /// The cluster's groups, and what its shard manager begins with: that says which slots each has.
@@ -593,8 +609,6 @@ mod tests {
         let manifest = manifest();
         manifest.store(dir.path()).expect("stored");
         assert_eq!(Manifest::load(dir.path()), Ok(Some(manifest.clone())));
-        assert_eq!(manifest.peers().len(), 1);
-        assert_eq!(manifest.peers()[0].address, "127.0.0.1:7101");
     }
 
     #[test]

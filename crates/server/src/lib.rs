@@ -19,6 +19,7 @@
 //! another word to anybody. Nothing waits without a bound: queues drop or refuse. And a message to the
 //! operator says what to do.
 
+pub mod addresses;
 mod allocator;
 pub mod config;
 pub mod control;

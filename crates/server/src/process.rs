@@ -6,19 +6,23 @@
 
 mod redis_port;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use kvorum_base::NodeId;
 use kvorum_front::SentinelConfig;
 use kvorum_node::Node;
 use kvorum_tls::Tls;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::Notify;
 
+use crate::addresses::known_nodes;
 use crate::allocator::Allocator;
-use crate::config::{NodeOptions, RedisListen, Settings, warn_of_placeholder};
+use crate::config::{Advertised, NodeOptions, RedisListen, Settings, warn_of_placeholder};
 use crate::control::backups::{self, BackUp, Backups};
+use crate::control::copies::check_not_stale;
 use crate::control::jobs::ReadJobs;
 use crate::control::status::NodeStatus;
 use crate::control::{Shared, http, join};
@@ -32,6 +36,7 @@ use crate::lane::{End, Parts, run};
 use crate::lock::{DirectoryLock, LOCK_FILE};
 use crate::logs::Logs;
 use crate::mail::Mailbox;
+use crate::peers::dial::PeerAddress;
 use crate::peers::handshake::Identity;
 use crate::secrets::Secrets;
 use crate::sockets::accept::{Bound, bind};
@@ -137,6 +142,7 @@ fn start(
     let clients_max = raise_descriptors(settings.max_clients);
 
     let (shared, starts) = Shared::new(settings, manifest.clone());
+    shared.load_moved()?;
     http::start(shared.clone(), http_port, logs.clone(), jobs)
         .map_err(|error| format!("cannot start the HTTP interface: {error}"))?;
     if manifest.is_none() && !shared.settings.join.is_empty() {
@@ -285,10 +291,12 @@ fn run_lane(
 ) -> Result<End, String> {
     let settings = &shared.settings;
     let secrets = Secrets::clone(&credentials::secrets().expect("a member has a secret"));
-    shared.check_no_duplicate(manifest)?;
+    let nodes = known_nodes(&shared.dir, manifest)?;
+    let others = shared.check_place(manifest, &nodes)?;
     let mail_wake = Arc::new(Notify::new());
     let (mailbox, mail) = Mailbox::new(mail_wake.clone());
     let (mut started, disk) = recover(shared, manifest, &secrets, &mailbox)?;
+    check_not_stale(&started.node.status(), &others)?;
     started.node.front().take_catalog(&access.catalog);
     if let Some(users) = access.first_users {
         started.node.front().offer_users(users);
@@ -297,7 +305,7 @@ fn run_lane(
     shared.lane_runs(&mailbox);
     shared.announce_itself(manifest)?;
     let (publish_to, answer_to) = (shared.clone(), shared.clone());
-    let redis = take_redis_port(shared, manifest, &started.node, ports.redis);
+    let redis = take_redis_port(shared, &nodes, ports.redis);
     if let Some((port, bound)) = settings.sentinel.as_ref().zip(ports.sentinel.as_ref()) {
         started
             .node
@@ -320,11 +328,11 @@ fn run_lane(
         max_clients,
         aclfile: settings.aclfile.clone(),
         identity: Identity {
-            cluster: manifest.cluster(),
-            node: kvorum_base::NodeId(manifest.node),
+            cluster: manifest.plan.outward_id(),
+            node: NodeId(manifest.node),
             secrets,
         },
-        members: manifest.peers(),
+        members: peers_of(manifest, &nodes),
         publish: Box::new(move |node: &Node| {
             let status = node.status();
             allocator.follow(&status);
@@ -340,6 +348,16 @@ fn run_lane(
     run(parts).map_err(|error| format!("cannot start the node's event loop: {error}"))
 }
 
+fn peers_of(manifest: &Manifest, nodes: &BTreeMap<u64, Advertised>) -> Vec<PeerAddress> {
+    let others = nodes.iter().filter(|(node, _)| **node != manifest.node);
+    others
+        .map(|(node, addresses)| PeerAddress {
+            node: NodeId(*node),
+            address: addresses.peer.clone(),
+        })
+        .collect()
+}
+
 fn sentinel_config(
     shared: &Shared,
     manifest: &Manifest,
@@ -351,7 +369,7 @@ fn sentinel_config(
     let no_port = "the Sentinel port needs a one-Redis port: give --redis-listen a free address";
     Ok(SentinelConfig {
         name: name.to_owned(),
-        node: kvorum_base::NodeId(manifest.node),
+        node: NodeId(manifest.node),
         redis: endpoint(shared.redis.get().ok_or(no_port)?)?,
         sentinel: endpoint(&shared.settings.address_of(bound.address))?,
     })
@@ -401,14 +419,12 @@ fn recover(
 /// The one-Redis port, if the node has one. Its status names it from now on.
 fn take_redis_port(
     shared: &Shared,
-    manifest: &Manifest,
-    node: &Node,
+    nodes: &BTreeMap<u64, Advertised>,
     chosen: Option<Bound>,
 ) -> Option<Bound> {
     let settings = &shared.settings;
     let bound = if settings.redis_listen == RedisListen::Beside {
-        let members = http::members(node.cluster(), Some(manifest.plan.clone()));
-        let members: Vec<_> = members.into_iter().map(|member| member.addresses).collect();
+        let members: Vec<_> = nodes.values().cloned().collect();
         redis_port::take_default(settings, &members)?
     } else {
         chosen?

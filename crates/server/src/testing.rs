@@ -41,6 +41,7 @@ pub(crate) fn addresses(port: u16) -> Advertised {
         replica: format!("127.0.0.1:{}", port + 50),
         peer: format!("127.0.0.1:{}", port + 100),
         http: format!("127.0.0.1:{}", port + 200),
+        zone: None,
     }
 }
 

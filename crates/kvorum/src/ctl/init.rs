@@ -222,6 +222,7 @@ mod tests {
             replica: at(50),
             peer: at(100),
             http: at(200),
+            zone: None,
         };
         let node = plan.and_then(|plan| {
             plan.members

@@ -7,6 +7,7 @@ pub(crate) mod init;
 mod nodes;
 pub(crate) mod picture;
 pub(crate) mod ranges;
+mod readdress;
 mod recover;
 mod secret;
 mod status;
@@ -151,6 +152,12 @@ enum Command {
     /// cluster empty. With --match, the cluster keeps serving clients and the command restores only
     /// keys.
     Restore(import::backup::restore::Options),
+    /// Give all nodes new addresses, or make a copy of the data directories a cluster of its own
+    ///
+    /// This command works on the directories of stopped nodes. Run it with the same --to on every
+    /// directory, and then start the nodes at their new addresses. Without --to, it shows the addresses
+    /// that a directory knows.
+    Readdress(readdress::Options),
     /// Inspect a node's write-ahead log
     #[command(subcommand)]
     Wal(WalCommand),
@@ -230,6 +237,7 @@ pub(crate) fn run(options: Options) -> Result<(), String> {
         Command::Export(options) => import::export::run(&named, &options),
         Command::Backup(options) => import::backup::run(&named, &options),
         Command::Restore(options) => import::backup::restore::run(&named, &options),
+        Command::Readdress(options) => readdress::run(&options),
         Command::Wal(WalCommand::Dump { dir }) => wal::dump(&dir),
     }
 }

@@ -55,8 +55,13 @@ fn list(survey: &Survey, access: &Access) -> Result<(), String> {
             .and_then(|member| survey.down(member));
         let down = down.map_or_else(String::new, |down| format!("  {down}"));
         println!(
-            "  node {}  {}  {} replicas  clients {}  http {}{down}",
-            node.node, node.state, node.replicas, node.client, node.http
+            "  node {}  {}  {} replicas  clients {}  http {}{}{down}",
+            node.node,
+            node.state,
+            node.replicas,
+            node.client,
+            node.http,
+            super::picture::zone_of(node)
         );
     }
     Ok(())

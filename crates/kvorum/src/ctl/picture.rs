@@ -1,6 +1,6 @@
 //! The cluster on one screen: the shard manager, the shards, the nodes.
 
-use kvorum_server::control::cluster::Picture;
+use kvorum_server::control::cluster::{NodePicture, Picture};
 use kvorum_server::control::status::{FollowerStatus, GroupStatus, ProcessStatus};
 
 use super::MANAGER;
@@ -26,6 +26,38 @@ pub(super) fn print(survey: &Survey) {
     if let Some(line) = one_redis_line(members.filter_map(|(_, member)| member.status.as_ref())) {
         println!("  {line}");
     }
+    if let Some(line) = survey.picture.as_ref().and_then(survival_note) {
+        println!("  {line}");
+    }
+}
+
+/// The single zones and hosts that the cluster cannot do without. That may be as the operator wants it.
+fn survival_note(picture: &Picture) -> Option<String> {
+    let zones = picture
+        .vital_zones
+        .iter()
+        .map(|zone| format!("zone {zone}"));
+    let all: Vec<_> = zones
+        .chain(
+            picture
+                .vital_hosts
+                .iter()
+                .map(|host| format!("host {host}")),
+        )
+        .collect();
+    (!all.is_empty()).then(|| {
+        format!(
+            "Note: the cluster would not survive the loss of {}.",
+            all.join(" or ")
+        )
+    })
+}
+
+/// A node's zone, for the end of its line.
+pub(super) fn zone_of(node: &NodePicture) -> String {
+    node.zone
+        .as_ref()
+        .map_or_else(String::new, |zone| format!("  zone {zone}"))
 }
 
 /// The one-Redis ports of these nodes, if they have any.
@@ -96,6 +128,7 @@ pub(super) fn member_line(survey: &Survey, node: u64, member: &Answer) -> String
         Some(known) if known.state != "in" => format!("  {}", known.state),
         _ => String::new(),
     };
+    let state = survey.known(node).map(zone_of).unwrap_or_default() + &state;
     let Some(status) = &member.status else {
         let down = survey.down(member).unwrap_or_default();
         return format!("node {node}  http {}{state}  {down}", member.http);

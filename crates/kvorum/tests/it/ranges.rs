@@ -187,7 +187,7 @@ fn three_shards_begin_with_the_alphabet_and_an_operator_changes_that() {
     let status = cluster.ctl(succeeds, "status");
     let told: Vec<&str> = status
         .lines()
-        .filter_map(|line| line.split(": ").nth(1)?.get(..8))
+        .filter_map(|line| line.split("database 0: ").nth(1)?.get(..8))
         .collect();
     assert!(
         told.ends_with(&["A-H, a-h", "I-P, i-p", "Q-Z, q-z"]),

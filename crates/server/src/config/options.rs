@@ -85,6 +85,10 @@ pub struct NodeOptions {
     #[arg(long, env = "KVORUM_ADVERTISE_HTTP", value_name = "HOST[:PORT]")]
     pub advertise_http: Option<String>,
 
+    /// Zone or rack of this node. The cluster spreads each shard's replicas over zones, and then over hosts
+    #[arg(long, env = "KVORUM_ZONE", value_name = "NAME")]
+    pub zone: Option<String>,
+
     /// Do not announce replicas to clients. All reads go to the primaries, unless a client connects
     /// to --replica-listen directly
     #[arg(long, env = "KVORUM_HIDE_REPLICAS")]
@@ -247,8 +251,7 @@ impl NodeOptions {
         let sentinel = SentinelPort::of(&options, &listen)?;
         let files = [options.tls_ca, options.tls_cert, options.tls_key];
         let tls = kvorum_tls::settings::for_server(files, options.tls_mode)?;
-        let all = &advertised;
-        for address in [&all.client, &all.replica, &all.peer, &all.http] {
+        for address in advertised.all() {
             tls.serve_at(address)?;
         }
         let settings = Settings {
@@ -326,6 +329,7 @@ impl NodeOptions {
                 http,
                 "advertise-http",
             )?,
+            zone: self.zone.clone().filter(|zone| !zone.is_empty()),
         })
     }
 
@@ -346,6 +350,7 @@ impl NodeOptions {
             advertise_replica: self.advertise_replica.or(file.advertise_replica),
             advertise_peer: self.advertise_peer.or(file.advertise_peer),
             advertise_http: self.advertise_http.or(file.advertise_http),
+            zone: self.zone.or(file.zone),
             hide_replicas: self.hide_replicas || file.hide_replicas,
             password: self.password.or(file.password),
             secret_file: self.secret_file.or(file.secret_file),

@@ -3,8 +3,8 @@
 //! After a restart with other addresses, or another memory limit, the links may lead nowhere: nodes with
 //! lower ids dial this one, at its old address. So it asks the other nodes over HTTP, whose addresses it
 //! remembers, to have the shard manager note the new ones; from there every node learns them, and dials
-//! again. It needs a majority of the manager's replicas in its place: nodes move one after the other, not
-//! all at once.
+//! again. It needs a majority of the manager's replicas in its place: nodes move one after the other, or
+//! all at once by [`crate::addresses`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,6 +27,8 @@ const LOOK: Duration = Duration::from_secs(1);
 /// Where a node is reached, and what it takes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Announcement {
+    /// Its cluster's name, from 0.3.0 on: a copy of a cluster has the same secret and the same nodes.
+    pub cluster: Option<String>,
     /// The node.
     pub node: u64,
     /// The number of its directory.
@@ -50,6 +52,10 @@ impl Shared {
     /// # Errors
     /// If nobody knows whether it has.
     pub async fn note_announced(&self, said: &Announcement) -> Result<Announced, Failure> {
+        let own = self.init_state().plan.map(|plan| plan.cluster_name());
+        if said.cluster.is_some() && said.cluster != own {
+            return Err("this node belongs to another cluster".to_owned().into());
+        }
         let command = Command::UpdateNode {
             node: NodeId(said.node),
             directory: said.directory,
@@ -75,6 +81,7 @@ impl Shared {
             return Ok(());
         };
         let said = Announcement {
+            cluster: Some(manifest.plan.cluster_name()),
             node: manifest.node,
             directory: member.directory,
             addresses: self.settings.advertised.clone(),
@@ -94,6 +101,9 @@ impl Shared {
         let mut complaint = String::new();
         loop {
             std::thread::sleep(LOOK);
+            if let Err(error) = self.forget_recorded(manifest) {
+                tracing::warn!("{error}");
+            }
             let state = self.cluster();
             match self.standing(state.as_deref(), manifest) {
                 Standing::Member => {}
@@ -111,7 +121,7 @@ impl Shared {
             let is_known = state.nodes().get(&node).is_none_or(|known| {
                 known.addresses == *addresses && known.capacity == capacity(said.memory)
             });
-            if is_known {
+            if is_known && !self.is_unrecorded(said.node) {
                 continue;
             }
             let others = state.nodes().iter().filter(|(id, _)| **id != node);
@@ -137,8 +147,7 @@ impl Shared {
                 Err(error) if error != complaint => {
                     tracing::warn!(
                         "cannot tell the cluster this node's addresses, retrying: {error}. If most \
-                         nodes have new addresses, start them at their old addresses and move one \
-                         node at a time. Nodes that --advertise a host name may all move at once"
+                         nodes have new addresses, stop them all and run `kvorum ctl readdress`"
                     );
                     complaint = error;
                 }

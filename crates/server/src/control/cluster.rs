@@ -442,6 +442,10 @@ pub struct Picture {
     pub recoveries: Vec<RecoveryPicture>,
     /// The slots that are kept together.
     pub together: TogetherPicture,
+    /// The zones without any one of which a shard or the shard manager has no majority.
+    pub vital_zones: Vec<String>,
+    /// The same for hosts.
+    pub vital_hosts: Vec<String>,
 }
 
 /// A group that went on with one replica.
@@ -468,6 +472,8 @@ pub struct NodePicture {
     pub http: String,
     /// Replicas on it, those of the shard manager not counted.
     pub replicas: usize,
+    /// Its zone.
+    pub zone: Option<String>,
 }
 
 /// A shard.
@@ -581,6 +587,8 @@ impl From<&State> for Picture {
                 .collect(),
             moves: state.moves().iter().map(move_picture).collect(),
             together: TogetherPicture::from(state),
+            vital_zones: state.vital_zones().into_iter().map(str::to_owned).collect(),
+            vital_hosts: state.vital_hosts().into_iter().map(str::to_owned).collect(),
             orders: state
                 .orders()
                 .iter()
@@ -605,6 +613,7 @@ fn node_picture(id: NodeId, node: &cluster::Node, shares: &Shares) -> NodePictur
         state: node.state().to_string(),
         client: node.addresses.client.to_string(),
         http: node.addresses.http.to_string(),
+        zone: node.addresses.zone().map(str::to_owned),
         replicas: shares.replicas.get(&id).copied().unwrap_or(0),
     }
 }

@@ -103,7 +103,7 @@ impl Shared {
             .plan
             .member(request.node)
             .ok_or("the plan of the new cluster does not include this node")?;
-        if member.addresses != self.settings.advertised {
+        if member.addresses.all() != self.settings.advertised.all() {
             return Err(format!(
                 "the plan of the new cluster has this node at {}, but the node is at {}",
                 member.addresses.client, self.settings.advertised.client

@@ -13,6 +13,7 @@ pub mod benchmarks;
 mod blocking;
 pub mod client;
 pub mod cluster;
+pub(crate) mod copies;
 pub mod dashboard;
 pub mod http;
 pub mod init;
@@ -46,6 +47,7 @@ use kvorum_node::Control;
 use kvorum_node::format::manager::Answer;
 use tokio::sync::{Semaphore, oneshot};
 
+use crate::addresses::Moved;
 use crate::config::Settings;
 use crate::identity::{Manifest, State};
 use crate::mail::{Mail, Mailbox};
@@ -79,6 +81,7 @@ pub struct Shared {
     cluster: Mutex<Option<Arc<kvorum_cluster::State>>>,
     /// What is kept for the next life; from when this node takes part.
     memory: OnceLock<Memory>,
+    moved: Mutex<Moved>,
     /// What to tell the operator, once this node has learned that it was removed.
     removal: OnceLock<String>,
     /// Why the last scheduled backup of this node has failed, if it has.
@@ -145,6 +148,7 @@ impl Shared {
             cluster: Mutex::default(),
             redis: OnceLock::new(),
             memory: OnceLock::new(),
+            moved: Mutex::default(),
             removal: OnceLock::new(),
             backup_failure: Mutex::default(),
             history: Mutex::default(),
@@ -170,7 +174,7 @@ impl Shared {
         if let (Some(memory), Some(cluster)) = (self.memory.get(), cluster) {
             memory.keep(cluster);
         }
-        *lock(&self.cluster) = cluster.cloned();
+        *lock(&self.cluster) = cluster.map(|state| self.with_moved(state));
         lock(&self.history).keep(Instant::now(), &status);
         *lock(&self.published) = Some((Instant::now(), Arc::new(status)));
     }

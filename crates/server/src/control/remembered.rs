@@ -165,6 +165,7 @@ mod tests {
             replica: at(2),
             peer: at(3),
             http: at(4),
+            zone: None,
         };
         let (shards, replicas) = (1, 1);
         let plan = Plan::draw(vec![addresses], Shape { shards, replicas });

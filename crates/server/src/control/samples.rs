@@ -41,6 +41,7 @@ fn address(node: u64) -> Advertised {
         replica: at(7050),
         peer: at(7100),
         http: at(7200),
+        zone: None,
     }
 }
 

@@ -9,8 +9,8 @@ use kvorum_base::NodeId;
 use kvorum_cluster::{NodeState, State};
 
 use super::cluster::Picture;
+use super::copies::already_runs;
 use super::ports::STATUS_PATH;
-use super::remembered::recall;
 use super::status::ProcessStatus;
 use super::{Shared, client};
 use crate::identity::Manifest;
@@ -29,21 +29,6 @@ impl Shared {
     /// Fails, with the addresses of the other nodes, once this node has learned that it was removed.
     pub(super) fn check_member(&self) -> Result<(), String> {
         self.removal.get().cloned().map_or(Ok(()), Err)
-    }
-
-    /// Checks before a start that the node does not still run where its directory last knew it. Two processes
-    /// with one id could vote twice in one term.
-    ///
-    /// # Errors
-    /// If it does.
-    pub fn check_no_duplicate(&self, manifest: &Manifest) -> Result<(), String> {
-        let remembered = recall(&self.dir, manifest.cluster());
-        let planned = manifest.plan.member(manifest.node);
-        let http = remembered
-            .and_then(|state| http_of(&state, manifest))
-            .or_else(|| planned.map(|member| member.addresses.http.clone()));
-        let duplicate = http.and_then(|http| self.duplicate_at(&http, manifest));
-        duplicate.map_or(Ok(()), Err)
     }
 
     /// Finds out what this process is to the cluster; `state` is the newest that the links have brought.
@@ -123,13 +108,8 @@ impl Shared {
         }
         let other = process_at(http, manifest)?;
         // An old address may still lead to this process.
-        (other.node() == Some(manifest.node) && other.addresses != *own).then(|| {
-            format!(
-                "node {} already runs at {} (pid {}): one of the two directories is a copy. Run only the \
-                 original. To add a node, start it with an empty directory and --join",
-                manifest.node, other.addresses.client, other.pid
-            )
-        })
+        (other.node() == Some(manifest.node) && other.addresses != *own)
+            .then(|| already_runs(manifest, &other))
     }
 }
 
@@ -143,7 +123,7 @@ fn picture_at(http: &str) -> Option<Picture> {
 }
 
 /// The process at an address, if it belongs to this cluster.
-fn process_at(http: &str, manifest: &Manifest) -> Option<ProcessStatus> {
+pub(super) fn process_at(http: &str, manifest: &Manifest) -> Option<ProcessStatus> {
     let status: ProcessStatus = client::get_soon(http, STATUS_PATH).ok()?;
     (status.cluster == Some(manifest.plan.cluster_name())).then_some(status)
 }

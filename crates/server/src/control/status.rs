@@ -88,6 +88,9 @@ pub struct PeerStatus {
     pub silent_ms: u64,
     /// The highest level that its program can apply; `None` if it was never heard.
     pub level_max: Option<u32>,
+    /// How often it has started, as far as was heard.
+    #[serde(default)]
+    pub incarnation: u64,
 }
 
 /// The latest news that these processes have of another node.
@@ -296,6 +299,7 @@ impl From<&Status> for NodeStatus {
             node: peer.node.get(),
             silent_ms: peer.silent_ticks * tick_ms,
             level_max: peer.level_max.map(u32::from),
+            incarnation: peer.incarnation,
         });
         Self {
             node: status.node.get(),

@@ -29,6 +29,7 @@ use super::bulk::{self, SnapshotFile};
 use super::direct::{Aligned, read_whole};
 use super::late::LateLoad;
 use super::segments::SegmentFiles;
+use crate::addresses::{Moved, known_nodes};
 use crate::config::Settings;
 use crate::control::remembered::recall;
 use crate::identity::Manifest;
@@ -287,12 +288,12 @@ fn node_config(
     let ticks = |ms: u64| u32::try_from(ms.div_ceil(tick_ms)).unwrap_or(u32::MAX);
     let heartbeat_ms = HEARTBEAT_MS.min(settings.election_ms / HEARTBEATS_MIN);
     let (groups, founding) = manifest.groups()?;
-    let nodes = founding.nodes.iter();
-    let members = nodes.map(|(id, node)| (*id, Member::from(&node.addresses)));
-    let members = members.collect();
+    let nodes = known_nodes(&settings.dir, manifest)?.into_iter();
+    let members = nodes.map(|(id, node)| Ok((NodeId(id), Member::from(&node.to_cluster()?))));
+    let members = members.collect::<Result<_, String>>()?;
     Ok(Config {
         node: NodeId(manifest.node),
-        cluster: manifest.cluster(),
+        cluster: manifest.plan.outward_id(),
         incarnation: 0,
         hash_key: hash_key(manifest),
         members,
@@ -300,7 +301,7 @@ fn node_config(
         groups,
         founding: Some(Arc::new(founding)),
         known: recall(&settings.dir, manifest.cluster()),
-        moved: BTreeMap::new(),
+        moved: Moved::load(&settings.dir)?.addresses().collect(),
         level_max: kvorum_node::LEVEL_MAX,
         meeting_ticks: kvorum_node::limits::MEETING_TICKS,
         meetings_min: kvorum_node::limits::MEETINGS_MIN,

@@ -99,7 +99,7 @@ fn rig_in(dir: TempDir, max_clients: u32, segment_bytes: u32) -> Rig {
             node: NodeId(1),
             secrets,
         },
-        members: manifest.peers(),
+        members: Vec::new(),
         publish: Box::new(|_| {}),
         managed: Box::new(|_, _| ()),
     };
