@@ -69,6 +69,10 @@ pub struct Hearsay {
     pub silent: BTreeSet<NodeId>,
     /// Pairs of slots that belong together, the lower first.
     pub meetings: BTreeMap<(Slot, Slot), Reason>,
+    /// The nodes' present limits on memory, which CONFIG SET may have changed; 0 for none.
+    pub memory_limits: BTreeMap<NodeId, u64>,
+    /// The operator wants shards to be added as nodes join.
+    pub grows: bool,
 }
 
 impl Hearsay {
@@ -128,6 +132,8 @@ impl Hearsay {
             .extend(other.slot_bytes.iter().map(|(slot, bytes)| (*slot, *bytes)));
         self.full.extend(&other.full);
         self.silent.extend(&other.silent);
+        self.memory_limits.extend(&other.memory_limits);
+        self.grows |= other.grows;
         self.meetings.extend(&other.meetings);
     }
 

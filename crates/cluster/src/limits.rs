@@ -73,3 +73,16 @@ pub const BYTES_OVER_MEAN_FREE: u64 = 512 << 20;
 const _: () = assert!(MOVES_OPEN_DEFAULT <= MOVES_OPEN_MAX);
 const _: () = assert!(SHARDS_AT_ONCE_MAX <= SHARDS_MAX);
 const _: () = assert!(CONFIG_ITEMS_KEPT_MAX > SLOT_COUNT as usize);
+
+/// From this percentage of its memory limit on, a node is nearly full, and the plan takes data off it.
+pub const NEARLY_FULL_PERCENT: u64 = 85;
+
+/// Data is moved for room only if that gains so many percent, so that it does not swing.
+pub const RELIEF_PERCENT_MIN: u64 = 5;
+
+/// A node with both shards of a move has the slots twice for a moment. For that it may pass its limit by the
+/// limit divided by this; otherwise no slot could move in a full cluster.
+pub const MOVE_OVERDRAFT_DIVISOR: u64 = 8;
+
+/// A primary reports the size of each slot that has to move and has more than so many times the mean.
+pub const REPORTED_SLOT_FACTOR: u64 = 8;

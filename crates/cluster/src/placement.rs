@@ -10,8 +10,8 @@
 //!
 //! In this order: changes that lead nowhere are given up; one node that should be empty is emptied;
 //! missing replicas are added, surplus ones taken away. When nothing of that is left to do, replicas leave
-//! crowded zones and hosts, and then move from full nodes to empty ones. The second kind of step crowds no
-//! group more, and is taken only between nodes that are two or more apart. So the steps end.
+//! crowded zones and hosts, then nodes that have two replicas more than another, then nodes whose memory is
+//! nearly full. The second kind of step fills no node nearly, and no step crowds a group more. So they end.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,8 +19,10 @@ use kvorum_base::{GroupId, NodeId, ReplicaId};
 
 use crate::command::Command;
 use crate::hearsay::Hearsay;
+use crate::limits::{NEARLY_FULL_PERCENT, RELIEF_PERCENT_MIN};
 use crate::nodes::{Node, NodeState};
 use crate::orders::{Addressee, Task};
+use crate::room::Room;
 use crate::shards::{MANAGER, Shard, Stage};
 use crate::state::State;
 use crate::zones::{Crowding, far_apart};
@@ -75,6 +77,7 @@ pub(crate) fn replica_changes(state: &State, hearsay: &Hearsay) -> Vec<Command> 
     if board.commands.is_empty() && state.node_being_replaced().is_none() {
         board.spread();
         board.even_out();
+        board.relieve();
     }
     board.commands
 }
@@ -85,8 +88,7 @@ struct Board<'a> {
     hearsay: &'a Hearsay,
     /// Replicas of shards on each node that is in, as they will be.
     load: BTreeMap<NodeId, usize>,
-    /// Bytes of replicas on each node, those on their way included.
-    bytes: BTreeMap<NodeId, u64>,
+    memory: Room<'a>,
     /// Where a replica is, will be, or is not deleted yet.
     taken: BTreeSet<(NodeId, GroupId)>,
     /// Groups that are changing, or will be.
@@ -103,7 +105,7 @@ impl<'a> Board<'a> {
             state,
             hearsay,
             load: state.nodes().iter().filter_map(is_in).collect(),
-            bytes: BTreeMap::new(),
+            memory: Room::new(state, hearsay),
             taken: BTreeSet::new(),
             changing: BTreeSet::new(),
             room: (state.settings().changes_open_max as usize).saturating_sub(state.changes_open()),
@@ -116,7 +118,7 @@ impl<'a> Board<'a> {
             let leaving = shard.change.and_then(|change| change.remove);
             for (id, replica) in &shard.replicas {
                 board.taken.insert((replica.node, *group));
-                *board.bytes.entry(replica.node).or_default() += board.size(*group);
+
                 if *group != MANAGER && Some(*id) != leaving {
                     board.count(replica.node, 1);
                 }
@@ -131,10 +133,6 @@ impl<'a> Board<'a> {
             }
         }
         board
-    }
-
-    fn size(&self, group: GroupId) -> u64 {
-        self.hearsay.group_bytes.get(&group).copied().unwrap_or(0)
     }
 
     fn count(&mut self, node: NodeId, more: isize) {
@@ -160,17 +158,14 @@ impl<'a> Board<'a> {
         self.room > 0
     }
 
-    fn fits(&self, node: NodeId, group: GroupId) -> bool {
-        let capacity = self.state.nodes()[&node].capacity;
-        let after = self.bytes.get(&node).copied().unwrap_or(0) + self.size(group);
-        [capacity.memory_bytes, capacity.disk_bytes]
-            .iter()
-            .all(|limit| *limit == 0 || after <= *limit)
-    }
-
     fn may_host(&self, node: NodeId, group: GroupId) -> bool {
         let is_full = self.hearsay.full.contains(&node);
-        !is_full && !self.taken.contains(&(node, group)) && self.fits(node, group)
+        !is_full && !self.taken.contains(&(node, group)) && self.percent_with(node, group) <= 100
+    }
+
+    /// How full a node's memory would be with a replica of a group.
+    fn percent_with(&self, node: NodeId, group: GroupId) -> u64 {
+        self.memory.percent_with(node, self.memory.size(group))
     }
 
     /// How near a node is to the replicas of a group, without the one that leaves.
@@ -191,6 +186,7 @@ impl<'a> Board<'a> {
                 (
                     self.hearsay.silent.contains(node),
                     self.crowding(**node, group, leaving),
+                    self.percent_with(**node, group).max(NEARLY_FULL_PERCENT),
                     **load,
                     **node,
                 )
@@ -207,11 +203,11 @@ impl<'a> Board<'a> {
     ) {
         self.changing.insert(group);
         self.room -= 1;
-        let size = self.size(group);
+
         let counts = isize::from(group != MANAGER);
         if let Some(node) = add {
             self.taken.insert((node, group));
-            *self.bytes.entry(node).or_default() += size;
+            self.memory.add(node, self.memory.size(group));
             self.count(node, counts);
         }
         if let Some(replica) = remove.and_then(|id| shard.replicas.get(&id)) {
@@ -344,7 +340,49 @@ impl<'a> Board<'a> {
         }
     }
 
-    /// Moves replicas from full nodes to empty ones.
+    /// Whether a replica can go from its node to another without crowding its group more.
+    fn may_move(&self, (group, replica): (GroupId, ReplicaId), from: NodeId, to: NodeId) -> bool {
+        let crowding = |node| self.crowding(node, group, Some(replica));
+        self.may_host(to, group) && crowding(to) <= crowding(from)
+    }
+
+    /// Moves the largest replica that it can from a nearly full node to one that then has clearly less. Sizes
+    /// are known only while nothing else moves.
+    fn relieve(&mut self) {
+        if !self.changing.is_empty() || !self.state.moves().is_empty() {
+            return;
+        }
+        let step = self
+            .memory
+            .nearly_full()
+            .into_iter()
+            .find_map(|(percent, from)| {
+                let steps = self.idle().into_iter().filter_map(|(group, shard)| {
+                    let replica = shard.replica_on(from).filter(|_| {
+                        group != MANAGER && self.percent_with(from, group) > percent + 1
+                    })?;
+                    let targets = self.load.keys().filter(|to| {
+                        !self.hearsay.silent.contains(to)
+                            && self.may_move((group, replica), from, **to)
+                    });
+                    let (after, to) = targets
+                        .map(|to| (self.percent_with(*to, group), *to))
+                        .min()?;
+                    (after + RELIEF_PERCENT_MIN <= percent).then_some((
+                        self.memory.size(group),
+                        group,
+                        replica,
+                        to,
+                    ))
+                });
+                steps.max()
+            });
+        if let Some((_, group, replica, to)) = step.filter(|_| self.has_room()) {
+            self.change(group, &self.state.shards()[&group], Some(to), Some(replica));
+        }
+    }
+
+    /// Moves replicas from nodes with many to nodes with few, unless that nearly fills their memory.
     fn even_out(&mut self) {
         while self.has_room() {
             let Some((group, shard, replica, to)) = self.step_to_evenness() else {
@@ -370,8 +408,9 @@ impl<'a> Board<'a> {
                 let movable = idle.iter().filter(|(group, _)| *group != MANAGER);
                 let mut movable = movable.filter_map(|(group, shard)| {
                     let replica = shard.replica_on(*full)?;
-                    let crowding = |node| self.crowding(node, *group, Some(replica));
-                    let may = self.may_host(*empty, *group) && crowding(*empty) <= crowding(*full);
+                    let may = self.may_move((*group, replica), *full, *empty)
+                        && self.percent_with(*empty, *group) + RELIEF_PERCENT_MIN
+                            < NEARLY_FULL_PERCENT;
                     may.then_some((*group, *shard, replica, *empty))
                 });
                 // Rather one that is not the preferred primary, or that role has to move, too.

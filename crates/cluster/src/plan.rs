@@ -6,20 +6,23 @@
 //! replicated, and a new primary simply plans from what the state says.
 //!
 //! A plan moves the state towards four aims: the actual map equals the desired one, every group has its
-//! replicas on living nodes, all is even, and slots that meet are on one shard. Where nothing can be done, it
-//! proposes nothing, and [`State::under_replicated`] says so. The same state and hearsay give the same plan.
+//! replicas on living nodes, all is even and fits, and slots that meet are on one shard. Where nothing can be
+//! done, it proposes nothing, and [`State::under_replicated`] says so. The same state and hearsay give the
+//! same plan.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_base::{GroupId, Slot};
 
 use crate::command::Command;
+use crate::growth;
 use crate::hearsay::Hearsay;
 use crate::limits::{MOVE_BYTES_MAX, MOVE_SLOTS_MAX};
 use crate::meetings::bringing_together;
 use crate::numbers::MoveId;
 use crate::placement::replica_changes;
 use crate::primaries::transfers;
+use crate::room::Room;
 use crate::runs::SlotRuns;
 use crate::shards::{MANAGER, Stage};
 use crate::state::State;
@@ -34,7 +37,40 @@ pub fn next_commands(state: &State, hearsay: &Hearsay) -> Vec<Command> {
     commands.extend(moves(state, hearsay));
     commands.extend(transfers(state, hearsay));
     commands.extend(bringing_together(state, hearsay));
+    if commands.is_empty() {
+        commands.extend(growth::next_step(state, hearsay));
+    }
     commands
+}
+
+/// Why slots that have to move do not, if no move is open and that is for lack of room.
+#[must_use]
+pub fn wait_for_room(state: &State, hearsay: &Hearsay) -> Option<String> {
+    let room = Room::new(state, hearsay);
+    let mut waiting = state
+        .moves()
+        .is_empty()
+        .then(|| misplaced(state))?
+        .into_iter();
+    waiting.find_map(|((from, to), slots)| {
+        let (from, count) = (from?, slots.len());
+        let (bytes, node) = room.for_move(from, to)?;
+        let what = if hearsay.full.contains(&node) {
+            "disk space"
+        } else {
+            "memory"
+        };
+        slots
+            .into_iter()
+            .map(room.bytes_max_in(from))
+            .all(|least| least >= bytes)
+            .then(|| {
+                format!(
+                    "node {node} lacks the {what} for {count} slots that move \
+                 from shard {from} to shard {to}"
+                )
+            })
+    })
 }
 
 /// Shards that had to leave and have nothing left.
@@ -55,19 +91,26 @@ fn retirements(state: &State) -> Vec<Command> {
 /// in the order of the slots, so that runs stay long.
 fn moves(state: &State, hearsay: &Hearsay) -> Vec<Command> {
     let max = state.settings().moves_open_max as usize;
-    let room = max.saturating_sub(state.moves_at_work());
-    if room == 0 {
+    let count = max.saturating_sub(state.moves_at_work());
+    if count == 0 {
         return Vec::new();
     }
     let mut busy: BTreeMap<GroupId, u32> = BTreeMap::new();
+    let mut room = Room::new(state, hearsay);
     for open in state.moves().values() {
+        if let Some(from) = open.from {
+            room.add_to_shard(
+                open.to,
+                open.slots.slots().map(room.bytes_max_in(from)).sum(),
+            );
+        }
         for group in open.from.iter().chain([&open.to]) {
             *busy.entry(*group).or_default() += 1;
         }
     }
     let mut waiting = misplaced(state);
     let mut commands = Vec::new();
-    while commands.len() < room {
+    while commands.len() < count {
         let load = |group: &GroupId| busy.get(group).copied().unwrap_or(0);
         let calmest = waiting
             .iter()
@@ -80,9 +123,15 @@ fn moves(state: &State, hearsay: &Hearsay) -> Vec<Command> {
             break;
         };
         let slots = waiting.get_mut(&(from, to)).expect("it was found there");
-        let taken = take(from.is_some(), slots, hearsay);
+        let taken = match from {
+            Some(from) => take((from, to), slots, hearsay, &mut room),
+            None => SlotRuns::of_slots(slots.drain(..).rev()),
+        };
         if slots.is_empty() {
             waiting.remove(&(from, to));
+        }
+        if taken.is_empty() {
+            continue;
         }
         for group in from.iter().chain([&to]) {
             *busy.entry(*group).or_default() += 1;
@@ -123,24 +172,32 @@ fn misplaced(state: &State) -> Waiting {
     waiting
 }
 
-/// As many slots from the end as one move takes along.
-fn take(has_source: bool, slots: &mut Vec<Slot>, hearsay: &Hearsay) -> SlotRuns {
-    let most = if has_source {
-        MOVE_SLOTS_MAX as usize
-    } else {
-        slots.len()
-    };
-    let mut bytes = 0;
-    let mut taken = Vec::new();
-    while taken.len() < most {
-        let Some(slot) = slots.last() else {
-            break;
-        };
-        bytes += hearsay.slot_bytes.get(slot).copied().unwrap_or(0);
-        if has_source && bytes > MOVE_BYTES_MAX && !taken.is_empty() {
+/// As many slots from the end as one move takes along. Those that do not fit are dropped from the list.
+fn take(
+    (from, to): (GroupId, GroupId),
+    slots: &mut Vec<Slot>,
+    hearsay: &Hearsay,
+    room: &mut Room<'_>,
+) -> SlotRuns {
+    let (free, bytes_max_of) = (
+        room.for_move(from, to).map_or(u64::MAX, |(bytes, _)| bytes),
+        room.bytes_max_in(from),
+    );
+    let (mut taken, mut bytes, mut bytes_max) = (Vec::new(), 0, 0);
+    while taken.len() < MOVE_SLOTS_MAX as usize
+        && let Some(slot) = slots.last().copied()
+    {
+        let known = hearsay.slot_bytes.get(&slot).copied().unwrap_or(0);
+        let fits = bytes_max + bytes_max_of(slot) < free;
+        if !taken.is_empty() && (!fits || bytes + known > MOVE_BYTES_MAX) {
             break;
         }
-        taken.extend(slots.pop());
+        slots.pop();
+        if fits {
+            (bytes, bytes_max) = (bytes + known, bytes_max + bytes_max_of(slot));
+            taken.push(slot);
+        }
     }
+    room.add_to_shard(to, bytes_max);
     SlotRuns::of_slots(taken)
 }

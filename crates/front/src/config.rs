@@ -29,6 +29,8 @@ pub struct Config {
     pub incarnation: u64,
     /// The ids of its clients begin above this number, far from those of other processes.
     pub client_ids_above: u64,
+    /// While unanswered requests have more bytes, each client may have only a few; `None` for any number.
+    pub buffer_bytes: Option<usize>,
     /// Its bug, in a build for tests.
     pub planted: Planted,
     /// The bug of all nodes, in a build for the simulator.

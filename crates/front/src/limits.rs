@@ -20,6 +20,9 @@ pub const CLIENT_REQUESTS_MAX: u32 = 4096;
 /// request may be larger than this; then it is the only one.
 pub const CLIENT_REQUEST_BYTES_MAX: usize = 4 << 20;
 
+/// The same while all clients together have more than [`crate::Config::buffer_bytes`].
+pub(crate) const RATIONED_BYTES_MAX: usize = 32 << 10;
+
 /// Bytes of input that one client may have waiting behind its unanswered requests. Beyond it its connection
 /// is not read.
 pub const CLIENT_HELD_BYTES_MAX: usize = 1 << 20;

@@ -43,7 +43,7 @@ pub struct PinnedItem {
 #[derive(Debug)]
 pub(crate) struct Pinned {
     pub(crate) item: PinnedItem,
-    /// `None` at a replica that has the view from a snapshot.
+    /// `None` at a replica that has the view from a snapshot, or had no memory for it.
     pub(crate) content: Option<Directory<Entry>>,
 }
 
@@ -125,6 +125,14 @@ impl Keyspace {
         let Pinned { item, content } = self.pinned.get(view)?;
         let anew = self.planted.has(Bug::ViewTakenAnew).then_some(&self.keys);
         Some((item, PinnedKeys(content.as_ref().or(anew)?)))
+    }
+
+    /// Gives up what the views show, to be freed. They stay known by name, as after a snapshot.
+    pub fn take_view_contents(&mut self) -> impl Send + use<> {
+        self.pinned
+            .values_mut()
+            .filter_map(|pinned| pinned.content.take())
+            .collect::<Vec<_>>()
     }
 
     /// Takes a view of these slots as they are now. Only in apply.

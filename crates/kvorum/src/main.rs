@@ -6,6 +6,7 @@ mod environment;
 mod link;
 mod mr;
 mod places;
+mod shards;
 mod up;
 
 use std::process::ExitCode;

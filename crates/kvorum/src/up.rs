@@ -34,11 +34,8 @@ use crate::ctl::init::make_cluster;
 use crate::ctl::picture::one_redis_line;
 use crate::ctl::ranges::{self, Keys};
 use crate::ctl::survey::Survey;
+use crate::shards::{Shards, shape};
 
-/// Shards of a new cluster: with three nodes each is primary of one.
-pub(crate) const SHARDS_DEFAULT: u16 = 3;
-/// Replicas of a shard, where there are as many nodes: one may be lost without being missed.
-pub(crate) const REPLICAS_DEFAULT: u16 = 3;
 /// How long the nodes may take to answer at all.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(60);
 /// How long until there is a primary; loading a large directory takes its time.
@@ -59,9 +56,9 @@ pub(crate) struct Options {
     /// Number of nodes; each node is a separate process
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=49))]
     nodes: u16,
-    /// Number of shards of a new cluster [default: 3]
+    /// Number of shards of a new cluster; with auto, one at first and more as nodes join [default: 3]
     #[arg(long, value_name = "N")]
-    shards: Option<u16>,
+    shards: Option<Shards>,
     /// Number of replicas of each shard, each on a different node [default: 3, or the number of
     /// nodes if that is smaller]
     #[arg(long, value_name = "N")]
@@ -112,7 +109,7 @@ impl Options {
     ) -> Self {
         Self {
             nodes,
-            shards: Some(nodes),
+            shards: Some(Shards::Count(nodes)),
             replicas: None,
             keys: None,
             dir,
@@ -151,20 +148,18 @@ impl Options {
     }
 
     fn shape(&self) -> Shape {
-        Shape {
-            shards: self.shards.unwrap_or(SHARDS_DEFAULT),
-            replicas: self.replicas.unwrap_or(self.nodes.min(REPLICAS_DEFAULT)),
-        }
+        shape(self.shards, self.replicas, self.nodes)
     }
 
     /// What a directory was made with and these options say differently.
     fn contradicts(&self, plan: &Plan) -> Option<String> {
-        let shards = plan.shards.len();
+        let shards = if plan.grows {
+            "a growing number of".to_owned()
+        } else {
+            plan.shards.len().to_string()
+        };
         let replicas = plan.shards.first().map_or(0, |shard| shard.replicas.len());
-        if self
-            .shards
-            .is_some_and(|asked| usize::from(asked) != shards)
-        {
+        if self.shards.is_some_and(|asked| asked != Shards::of(plan)) {
             return Some(format!("{shards} shards: start it without --shards"));
         }
         let other = |asked: u16| usize::from(asked) != replicas;

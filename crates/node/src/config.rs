@@ -81,6 +81,10 @@ pub struct Config {
     pub chunk_bytes: usize,
     /// Replaces [`crate::limits::LOG_CACHE_BYTES`].
     pub log_cache_bytes: u64,
+    /// What each kind of buffer may take, for all replicas together: see [`crate::limits::BUFFER_DIVISOR`].
+    pub buffer_bytes: u64,
+    /// Whether the shard manager adds shards as nodes join.
+    pub adds_shards: bool,
     /// How many bytes of moves are sent in a tick by all groups here; `None` for as many as clients leave.
     pub move_bytes_per_tick: Option<u64>,
     /// Replaces [`crate::limits::MEETING_TICKS`].
@@ -116,6 +120,7 @@ impl Config {
             run_id: node_name(self.cluster, self.node),
             incarnation: u64::from_le_bytes(std::array::from_fn(|at| drawn[at])),
             client_ids_above: self.node.0 * CLIENT_IDS_PER_NODE,
+            buffer_bytes: usize::try_from(self.buffer_bytes).ok(),
             planted_in_nodes: self.planted,
             ..kvorum_front::Config::default()
         }

@@ -40,6 +40,10 @@ pub enum Event<'a> {
         /// The batch.
         batch: BatchSeq,
     },
+    /// So many bytes of the disk are free for this node.
+    DiskSpace(u64),
+    /// Whether the process nearly has all the memory that the system gives it.
+    MemoryExhausted(bool),
     /// The segment asked for by `Effect::PrepareSegment` can be written: the file exists in its full
     /// size and its directory entry is durable.
     SegmentReady {

@@ -21,6 +21,7 @@ mod backend;
 mod background;
 mod clock;
 pub mod config;
+mod disk_space;
 pub mod effect;
 pub mod event;
 pub mod format;

@@ -378,3 +378,16 @@ pub const RECEIPT_BYTES: usize = 48;
 
 /// The receipts of a front end are dropped when it has not written for so many deadlines of requests.
 pub const RECEIPT_DEADLINES: u64 = 12;
+
+/// In a cluster that has got a further shard, ranges are split until there are so many for each shard.
+pub const RANGES_PER_SHARD: u64 = 4;
+
+/// A range with at most so many bytes is not split for that.
+pub const RANGE_BYTES_MIN: u64 = 256 << 10;
+
+/// The recent entries of all replicas may take the process's memory divided by this. So may the writes that
+/// wait for replicas, those that wait to be applied, and the requests of clients. Beyond it clients wait.
+pub const BUFFER_DIVISOR: u64 = 32;
+
+/// Ticks between two words to the other nodes that this one's disk is short of space.
+pub const SHORT_OF_DISK_TICKS: u64 = 10;

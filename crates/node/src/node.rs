@@ -67,6 +67,8 @@ impl Node {
             Event::PeerReset { node } => store.peer_reset(node),
             Event::Synced { upto } => store.synced(upto, effects),
             Event::NoRoom { batch } => store.shared.log.no_room_for(batch),
+            Event::DiskSpace(bytes) => store.shared.disk_space.free_bytes = Some(bytes),
+            Event::MemoryExhausted(is_so) => store.set_memory_exhausted(is_so, effects),
             Event::SegmentReady { segment } => store.shared.log.segment_ready(segment),
             Event::SegmentRefused { segment } => store.shared.log.segment_refused(segment),
             Event::SnapshotStored {

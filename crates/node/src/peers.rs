@@ -157,6 +157,18 @@ impl Peers {
         }
     }
 
+    /// Tells all nodes that this one's disk is short of space.
+    pub(crate) fn tell_short_of_disk(&mut self) {
+        let least = level_of(&PeerMessage::ShortOfDisk);
+        for peer in self
+            .peers
+            .values_mut()
+            .filter(|peer| peer.level.map(u32::from) >= Some(least))
+        {
+            peer.urgent.push(PeerMessage::ShortOfDisk);
+        }
+    }
+
     /// Asks the primary for a snapshot.
     pub(crate) fn want_state(&mut self, node: NodeId, group: GroupId, replica: ReplicaId) {
         self.push(
@@ -296,12 +308,19 @@ impl Peers {
         self.header.memory_used = bytes;
     }
 
+    /// How many bytes a node holds, and its limit or 0; `None` if it was never heard.
+    pub(crate) fn memory_at(&self, node: NodeId) -> Option<(u64, u64)> {
+        match self.peers.get(&node) {
+            Some(peer) => peer
+                .heard_tick
+                .map(|_| (peer.memory_used, peer.memory_limit)),
+            None => Some((self.header.memory_used, self.header.memory_limit)),
+        }
+    }
+
     /// How many bytes more a node can hold, as far as was heard; `None` for any number.
     pub(crate) fn room_at(&self, node: NodeId) -> Option<u64> {
-        let (limit, used) = match self.peers.get(&node) {
-            Some(peer) => (peer.memory_limit, peer.memory_used),
-            None => (self.header.memory_limit, self.header.memory_used),
-        };
+        let (used, limit) = self.memory_at(node)?;
         (limit > 0).then(|| limit.saturating_sub(used))
     }
 
@@ -309,11 +328,6 @@ impl Peers {
     #[inline]
     pub(crate) fn may_lack_room(&self) -> bool {
         self.was_any_full || is_full(&self.header)
-    }
-
-    /// Whether a node can hold so many bytes more, as far as was heard.
-    pub(crate) fn has_room(&self, node: NodeId, bytes: u64) -> bool {
-        self.room_at(node).is_none_or(|room| bytes < room)
     }
 
     /// Sends something about a move to the node that leads the other group.
@@ -427,6 +441,7 @@ fn level_of(message: &PeerMessage) -> u32 {
             | ManagerMessage::Catalog(_)
             | ManagerMessage::Ranges(_),
         ) => Some(LEVEL_FIRST + 1),
+        PeerMessage::ShortOfDisk => Some(LEVEL_FIRST + 2),
         PeerMessage::Move(message) => match message.note {
             MoveNote::Piece { level, .. } => Some(level),
             _ => None,
@@ -557,6 +572,7 @@ impl Store {
                 self.raft_message(from, group, replica, to, message);
             }
             PeerMessage::Lost => self.peer_lost(from),
+            PeerMessage::ShortOfDisk => self.shared.disk_space.hear(from),
             PeerMessage::Storing(group) => self.stored_elsewhere(group),
             // A leader goes on: the members are what its log says, and replicas come and go by order.
             PeerMessage::Gone { .. } => {}
@@ -651,7 +667,10 @@ impl Store {
             self.shared.counters.frames_malformed += 1;
             return;
         }
-        if message_entries(&message).next().is_some() && !self.shared.log.writable() {
+        let bytes: usize = message_entries(&message)
+            .map(|entry| entry.data.len())
+            .sum();
+        if bytes > 0 && !self.shared.log.takes(bytes) {
             // No room for entries: as if the message had been lost. What is left of the log is for
             // elections.
             return;

@@ -28,7 +28,7 @@ use crate::start::{Hosted, Snapshots, start_group};
 /// The bytes of entries that each group keeps in the first reading, for followers that are a little behind.
 #[must_use]
 pub fn kept_bytes(config: &Config) -> u64 {
-    config.log_cache_bytes / 8
+    config.log_cache_bytes.min(config.buffer_bytes) / 8
 }
 
 /// Marks the replicas whose states are loaded after the start, and gives what a [`Replay`] needs of them.
@@ -166,6 +166,13 @@ impl Replay {
                         is_whole,
                         "entry {} with all the time that it needs",
                         entry.index
+                    );
+                    // A view could double the memory, and nothing watches that yet.
+                    drop(
+                        group
+                            .state
+                            .as_mut()
+                            .map(|state| state.keyspace.take_view_contents()),
                     );
                 } else {
                     // A replica without a state still has promised its entries.

@@ -10,6 +10,7 @@ use crate::backend::Notices;
 use crate::background::Background;
 use crate::clock::Clocks;
 use crate::config::{Config, Member};
+use crate::disk_space::DiskSpace;
 use crate::effect::Effect;
 use crate::format::moves::MoveMessage;
 use crate::log::Log;
@@ -32,6 +33,11 @@ pub(crate) struct Shared {
     /// When a parcel of several pieces last made progress.
     pub(crate) hauling_tick: Option<u64>,
     pub(crate) log: Log,
+    pub(crate) disk_space: DiskSpace,
+    /// The process nearly has all the memory that the system gives it.
+    pub(crate) is_memory_exhausted: bool,
+    /// A replica's share of [`Config::buffer_bytes`].
+    pub(crate) buffer_bytes: u64,
     pub(crate) peers: Peers,
     pub(crate) clocks: Clocks,
     pub(crate) topology: Topology,
@@ -64,6 +70,9 @@ impl Shared {
         let mut shared = Self {
             now_tick: 0,
             paused_ticks: 0,
+            disk_space: DiskSpace::default(),
+            is_memory_exhausted: false,
+            buffer_bytes: config.buffer_bytes,
             hauling_tick: None,
             peers: Peers::new(&config, log.incarnation()),
             clocks: Clocks::new(config.tick_ms, clock_keep_ticks),
@@ -103,6 +112,11 @@ impl Shared {
     /// For how long a node may be silent before it counts as down.
     pub(crate) fn silent_ticks_max(&self) -> u64 {
         u64::from(self.config.election_ticks_max) + self.grace_ticks()
+    }
+
+    /// How many bytes of entries a replica keeps in memory.
+    pub(crate) fn log_cache_bytes(&self) -> u64 {
+        self.config.log_cache_bytes.min(self.buffer_bytes)
     }
 
     /// Time has gone on.

@@ -26,6 +26,14 @@ pub struct Status {
     pub stopping: bool,
     /// Whether writes are refused because the log has no room.
     pub disk_full: bool,
+    /// The free space of its disk, once known.
+    pub disk_free_bytes: Option<u64>,
+    /// With less free space it takes no more data.
+    pub disk_reserve_bytes: u64,
+    /// It takes no more data, since the process nearly has all the memory that the system gives it.
+    pub is_memory_exhausted: bool,
+    /// As the shard manager's primary: why slots do not move.
+    pub waits_for_room: Option<String>,
     /// Ticks for which the oldest sync has been outstanding.
     pub sync_outstanding_ticks: u64,
     /// The memory limit in logical bytes.

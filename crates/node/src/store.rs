@@ -222,7 +222,17 @@ impl Store {
     pub(crate) fn tick(&mut self, effects: &mut Vec<Effect>) {
         self.shared.tick();
         let used = self.logical_bytes();
-        self.shared.peers.set_memory_used(used);
+        let at_limit = self
+            .shared
+            .config
+            .memory_bytes_max
+            .filter(|_| self.shared.is_memory_exhausted);
+        self.shared
+            .peers
+            .set_memory_used(used.max(at_limit.unwrap_or(0)));
+        let share = self.shared.config.buffer_bytes / self.shards().count().max(1) as u64;
+        self.shared.buffer_bytes = share.max(2 * ENTRY_BYTES_TARGET as u64);
+        self.watch_disk_space(used);
         let ticks_per_second = (1000 / self.shared.config.tick_ms).max(1);
         if self.shared.now_tick.is_multiple_of(ticks_per_second) {
             self.every_second();
@@ -261,6 +271,7 @@ impl Store {
             }
         }
         self.shared.log.ask_again();
+
         self.watch_clock();
         for group in self.groups.iter().filter(|group| group.leading()) {
             group.announce(&mut self.shared.peers);
@@ -294,7 +305,11 @@ impl Store {
             .full_since_tick
             .is_some_and(|since| now - since >= u64::from(self.shared.config.election_ticks_max));
         for group in &mut self.groups {
-            group.candidacy.set_disk_fit(!self.stalled && !long_full);
+            let has_better = self.shared.disk_space.is_long_short()
+                && group.has_majority_with_space(&self.shared);
+            group
+                .candidacy
+                .set_disk_fit(!self.stalled && !long_full && !has_better);
         }
     }
 
@@ -532,7 +547,11 @@ impl Store {
             uptime_ms: self.shared.now_tick * config.tick_ms,
             lost: self.lost.clone(),
             stopping: self.stopping.is_some(),
-            disk_full: !log.writable(),
+            disk_full: self.is_disk_full(),
+            disk_free_bytes: self.shared.disk_space.free_bytes,
+            disk_reserve_bytes: self.shared.disk_space.reserve_bytes,
+            is_memory_exhausted: self.shared.is_memory_exhausted,
+            waits_for_room: self.wait_for_room(),
             log_bytes: log.bytes(),
             unsynced_bytes: log.pending_bytes() as u64,
             sync_outstanding_ticks: self

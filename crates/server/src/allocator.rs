@@ -7,17 +7,22 @@
 //!
 //! So a node keeps what it frees while clients use it, within a bound. A thread of its own gives the memory
 //! back beyond that bound, and when the node rests.
+//!
+//! Views and fragments are not counted as data, and can take as much again. So near the end of what the
+//! system gives the process, the thread tells the node to take no more data: `OOM` is better than being
+//! killed.
 
 use std::ffi::c_long;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use kvorum_node::Status;
 use kvorum_node::limits::LOG_CACHE_BYTES;
 use libmimalloc_sys::{mi_collect, mi_option_set_default, mi_option_t};
 
-use crate::usage;
+use crate::mail::{Mail, Mailbox};
+use crate::{memory, usage};
 
 /// `mi_option_purge_delay` of `mimalloc.h`, which the bindings do not name.
 const PURGE_DELAY: mi_option_t = 15;
@@ -31,6 +36,12 @@ const BUSY_COMMANDS: u64 = 100;
 /// A node rests after so many quiet seconds. The system takes minutes to join the huge pages again, so a
 /// shorter pause between two bursts of writes must not count.
 const REST_SECONDS: u32 = 300;
+/// With so many percent of the available memory the process keeps nothing that is free, and takes no more
+/// data.
+const TIGHT_PERCENT: u64 = 75;
+const EXHAUSTED_PERCENT: u64 = 88;
+/// No process grows faster than this.
+const GROWTH_BYTES_PER_MS: u64 = 4 << 20;
 
 /// What the lane has told last.
 #[derive(Clone, Copy, Default, Debug)]
@@ -53,22 +64,31 @@ struct Policy {
 pub(crate) struct Allocator(Arc<Mutex<Demand>>);
 
 impl Allocator {
-    #[allow(unsafe_code, reason = "mimalloc has only C functions for this")]
-    pub(crate) fn start() -> io::Result<Self> {
+    #[allow(unsafe_code, reason = "mimalloc has only a C function for this")]
+    pub(crate) fn start(mailbox: Mailbox) -> io::Result<Self> {
         // SAFETY: The option exists, and nothing else sets one. Other threads read the word as it was or is.
         unsafe { mi_option_set_default(PURGE_DELAY, PURGE_DELAY_MS) };
         let demand = Arc::new(Mutex::new(Demand::default()));
         let (told, mut policy) = (Arc::downgrade(&demand), Policy::default());
         let thread = std::thread::Builder::new().name("kvorum-memory".to_owned());
         thread.spawn(move || {
+            let (available, mut is_exhausted) = (memory::available().unwrap_or(u64::MAX), false);
             while let Some(told) = told.upgrade() {
                 let demand = *told.lock().unwrap_or_else(PoisonError::into_inner);
                 // Asking for the usage allocates. mimalloc ignores a thread that never has.
                 if policy.gives_back(demand, usage::now().memory_bytes) {
-                    // SAFETY: Any thread may call it at any time. It touches only memory that is free.
-                    unsafe { mi_collect(true) };
+                    give_back();
                 }
-                std::thread::sleep(Duration::from_secs(1));
+                let second = Instant::now();
+                while second.elapsed() < Duration::from_secs(1) {
+                    let (percent, pause) = look(available);
+                    if std::mem::replace(&mut is_exhausted, percent >= EXHAUSTED_PERCENT)
+                        != is_exhausted
+                    {
+                        mailbox.send(Mail::MemoryExhausted(is_exhausted));
+                    }
+                    std::thread::sleep(pause);
+                }
             }
         })?;
         Ok(Self(demand))
@@ -82,6 +102,27 @@ impl Allocator {
             state_bytes_max: status.memory_bytes_max,
         };
     }
+}
+
+#[allow(unsafe_code, reason = "mimalloc has only a C function for this")]
+fn give_back() {
+    // SAFETY: Any thread may call it at any time. It touches only memory that is free.
+    unsafe { mi_collect(true) };
+}
+
+/// How many percent of the available memory the process needs, and when to look again.
+fn look(available: u64) -> (u64, Duration) {
+    let percent = |resident: u64| resident / (available / 100).max(1);
+    let mut resident = usage::now().memory_bytes;
+    if percent(resident) >= TIGHT_PERCENT {
+        give_back();
+        resident = usage::now().memory_bytes;
+    }
+    let pause_ms = available.saturating_sub(resident) / GROWTH_BYTES_PER_MS;
+    (
+        percent(resident),
+        Duration::from_millis(pause_ms.clamp(20, 1000)),
+    )
 }
 
 impl Policy {
@@ -136,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    #[allow(unsafe_code, reason = "mimalloc has only C functions for this")]
+    #[allow(unsafe_code, reason = "mimalloc has only a C function for this")]
     fn the_option_has_the_default_of_the_delay() {
         // SAFETY: The option exists, and no test here sets one.
         assert_eq!(unsafe { libmimalloc_sys::mi_option_get(PURGE_DELAY) }, 1000);

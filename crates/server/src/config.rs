@@ -75,6 +75,8 @@ pub struct Settings {
     pub max_clients: u32,
     /// Most bytes of data; `None` for any number.
     pub max_memory: Option<u64>,
+    /// How many nodes share this machine's memory and disk.
+    pub nodes_here: u32,
     /// Shortest election timeout, in milliseconds.
     pub election_ms: u64,
     /// Whom a new node asks to be taken in; nobody, if it waits to be made part of a new cluster.

@@ -67,6 +67,9 @@ pub struct Plan {
     pub manager: Vec<PlannedReplica>,
     /// Its shards; each is one group.
     pub shards: Vec<PlannedShard>,
+    /// Whether it gets more shards as nodes join.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub grows: bool,
 }
 
 /// One node of a plan.
@@ -107,6 +110,8 @@ pub struct Shape {
     pub shards: u16,
     /// Replicas of each, on different nodes.
     pub replicas: u16,
+    /// See [`Plan::grows`].
+    pub grows: bool,
 }
 
 impl Shape {
@@ -202,6 +207,7 @@ impl Plan {
         Self {
             cluster: random_id(),
             copy: None,
+            grows: shape.grows,
             hash_key: to_hex(&random::<16>()),
             manager: shape.manager(&ring),
             shards: shape.shards(&ring),
@@ -608,7 +614,7 @@ mod tests {
         assert_eq!(Manifest::load(dir.path()), Ok(None));
         let manifest = manifest();
         manifest.store(dir.path()).expect("stored");
-        assert_eq!(Manifest::load(dir.path()), Ok(Some(manifest.clone())));
+        assert_eq!(Manifest::load(dir.path()), Ok(Some(manifest)));
     }
 
     #[test]
@@ -646,7 +652,11 @@ mod tests {
         for (nodes, shards, replicas) in [(1, 1, 1), (3, 1, 3), (3, 3, 3), (5, 7, 3), (4, 1024, 2)]
         {
             let addresses = (0..nodes).map(|node| addresses(7001 + node)).collect();
-            let shape = Shape { shards, replicas };
+            let shape = Shape {
+                shards,
+                replicas,
+                grows: false,
+            };
             shape.check(usize::from(nodes)).expect("fits");
             let plan = Plan::draw(addresses, shape);
             plan.check().expect("good");
@@ -669,11 +679,13 @@ mod tests {
         let none = Shape {
             shards: 0,
             replicas: 1,
+            grows: false,
         };
         none.check(3).expect_err("refused");
         let many = Shape {
             shards: 1,
             replicas: 4,
+            grows: false,
         };
         many.check(3).expect_err("refused");
     }

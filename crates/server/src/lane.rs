@@ -326,6 +326,8 @@ impl Core {
                 self.disk.reported();
                 return self.synced(upto);
             }
+            Mail::MemoryExhausted(is_so) => Event::MemoryExhausted(is_so),
+            Mail::Disk(DiskReport::Space(bytes)) => Event::DiskSpace(bytes),
             Mail::Disk(DiskReport::NoRoom(batch)) => Event::NoRoom { batch },
             Mail::Disk(DiskReport::SegmentReady(segment)) => Event::SegmentReady { segment },
             Mail::Disk(DiskReport::SegmentRefused(segment)) => {

@@ -23,6 +23,8 @@ pub enum Mail {
     Control(Control),
     /// Publish the status now instead of at the next second.
     Publish,
+    /// See [`kvorum_node::Event::MemoryExhausted`].
+    MemoryExhausted(bool),
 }
 
 /// What a disk thread has done.
@@ -32,6 +34,8 @@ pub enum DiskReport {
     Synced(BatchSeq),
     /// This batch found no room; `Synced` follows when there is some.
     NoRoom(BatchSeq),
+    /// So many bytes are free for this node.
+    Space(u64),
     /// The segment's file is there and durable.
     SegmentReady(SegmentId),
     /// There is no room for the segment's file.

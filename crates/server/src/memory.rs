@@ -8,23 +8,40 @@
 use std::fs;
 use std::path::Path;
 
+use kvorum_node::limits::BUFFER_DIVISOR;
+
 use crate::usage;
 
 /// The limit is a multiple of this: the cluster is told of a limit that has changed, and a machine's memory
 /// differs by a few kilobytes from start to start.
 const STEP_BYTES: u64 = 64 << 20;
 
-/// The most bytes of data of one of so many nodes on this machine; `None` if nothing is known of its memory.
-pub(crate) fn share(nodes_here: u32) -> Option<u64> {
+/// What a small node needs beside its data: the program, its buffers, and one segment of the log at a start.
+const BASE_BYTES: u64 = 128 << 20;
+
+/// The memory that the system gives this process; `None` if nothing is known of it.
+pub(crate) fn available() -> Option<u64> {
     let machine = Some(usage::now().machine_memory_bytes).filter(|bytes| *bytes > 0);
     let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let allowed = allowed(&groups, |file| fs::read_to_string(file).ok());
-    let bytes = machine.into_iter().chain(allowed).min()?;
-    Some(part(bytes, nodes_here))
+    machine.into_iter().chain(allowed).min()
+}
+
+/// The most bytes of data of one of so many nodes on this machine.
+pub(crate) fn share(nodes_here: u32) -> Option<u64> {
+    Some(part(available()?, nodes_here))
+}
+
+/// See [`kvorum_node::Config::buffer_bytes`].
+pub(crate) fn buffer_bytes(nodes_here: u32) -> u64 {
+    available().map_or(u64::MAX, |bytes| {
+        bytes / u64::from(nodes_here) / BUFFER_DIVISOR
+    })
 }
 
 fn part(bytes: u64, nodes_here: u32) -> u64 {
-    let part = bytes / 2 / u64::from(nodes_here.max(1));
+    let own = bytes / u64::from(nodes_here.max(1));
+    let part = (own / 2).min(own.saturating_sub(BASE_BYTES) / 9 * 5);
     (part / STEP_BYTES).max(1) * STEP_BYTES
 }
 
@@ -80,6 +97,7 @@ mod tests {
     fn nodes_of_one_machine_share_half_of_it() {
         assert_eq!(part(8 << 30, 1), 4 << 30);
         assert_eq!(part((8 << 30) + 12_345, 2), 2 << 30);
+        assert_eq!(part(512 << 20, 1), 192 << 20);
         assert_eq!(part(100 << 20, 3), STEP_BYTES);
         assert!(share(1).is_some_and(|bytes| bytes >= STEP_BYTES));
     }

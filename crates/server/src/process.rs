@@ -313,7 +313,7 @@ fn run_lane(
             .open_sentinel(sentinel_config(shared, manifest, &port.name, bound)?);
     }
     let allocator =
-        Allocator::start().map_err(|error| format!("cannot start a thread: {error}"))?;
+        Allocator::start(mailbox).map_err(|error| format!("cannot start a thread: {error}"))?;
     let parts = Parts {
         started,
         disk,
@@ -398,6 +398,7 @@ fn recover(
         sync: settings.sync,
         snapshot_bandwidth: settings.snapshot_bandwidth,
         faults,
+        nodes_here: Some(settings.nodes_here),
     };
     let kept = KeptManifest::new(&settings.dir, manifest.clone());
     let disk = Disk::start(

@@ -50,6 +50,7 @@ pub(crate) fn manifest() -> Manifest {
     let shape = Shape {
         shards: 3,
         replicas: 2,
+        grows: false,
     };
     let plan = Plan::draw(vec![addresses(7001), addresses(7002)], shape);
     Manifest::prepared(2, plan, &Secret::new([7; 32]))

@@ -7,6 +7,7 @@ mod moving;
 mod ordering;
 mod placing;
 mod rebalancing;
+mod room;
 mod support;
 mod together;
 mod walk;

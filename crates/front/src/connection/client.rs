@@ -17,7 +17,7 @@ use crate::backend::local::Order;
 use crate::event::PortMode;
 use crate::limits::{
     CLIENT_REQUEST_BYTES_MAX, CLIENT_REQUESTS_MAX, CONNECTION_REQUESTS_MAX, OUTPUT_BYTES_MAX,
-    OUTPUT_BYTES_PAUSE,
+    OUTPUT_BYTES_PAUSE, RATIONED_BYTES_MAX,
 };
 use crate::receipt::ReceiptId;
 use crate::request::{Asked, Origin};
@@ -77,6 +77,8 @@ pub(crate) struct Client {
 
     /// The bytes of its pipeline and its sub-requests.
     pub(crate) request_bytes: usize,
+    /// The front end was over its [`crate::Config::buffer_bytes`] when it last read this client.
+    pub(crate) is_rationed: bool,
     pub(crate) backlog: Backlog,
     /// It is closed once all that it has sent is answered.
     pub(crate) has_ended: bool,
@@ -118,7 +120,12 @@ impl Client {
     fn has_enough_requests(&self) -> bool {
         self.profile.mode == PortMode::Redis
             && (self.connection.outstanding() >= CLIENT_REQUESTS_MAX
-                || self.request_bytes >= CLIENT_REQUEST_BYTES_MAX)
+                || self.request_bytes
+                    >= if self.is_rationed {
+                        RATIONED_BYTES_MAX
+                    } else {
+                        CLIENT_REQUEST_BYTES_MAX
+                    })
     }
 
     /// Whether it has more output than is kept for a client. It is closed at the end of the turn, and gets no

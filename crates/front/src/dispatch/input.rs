@@ -79,6 +79,13 @@ impl Front {
         mut data: &'a [u8],
         groups: &mut dyn Groups,
     ) -> &'a [u8] {
+        let bytes = self.cx.router.bytes() + self.pipelines.bytes();
+        self.cx.clients[conn].is_rationed = self
+            .cx
+            .env
+            .config
+            .buffer_bytes
+            .is_some_and(|most| bytes > most);
         let mut scratch = std::mem::take(&mut self.scratch);
         while !data.is_empty() {
             let client = &mut self.cx.clients[conn];

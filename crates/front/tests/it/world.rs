@@ -93,6 +93,7 @@ impl World {
             http_port: 7380,
             run_id: "0".repeat(40),
             incarnation: 1,
+            buffer_bytes: None,
             client_ids_above: 0,
             planted,
             planted_in_nodes: kvorum_base::Planted::default(),

@@ -10,7 +10,7 @@ use kvorum_server::control::cluster::{Carried, ConfigPicture, Given, Issuer, Ord
 use kvorum_server::control::status::{MoveStatus, ProcessStatus};
 
 use super::survey::entrances;
-use crate::up::REPLICAS_DEFAULT;
+use crate::shards::REPLICAS_DEFAULT;
 
 #[derive(Subcommand)]
 pub(super) enum Shards {

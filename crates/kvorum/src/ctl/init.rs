@@ -213,6 +213,7 @@ mod tests {
     const SHAPE: Shape = Shape {
         shards: 1,
         replicas: 1,
+        grows: false,
     };
 
     fn state(port: u16, state: &str, plan: Option<&Plan>) -> InitState {

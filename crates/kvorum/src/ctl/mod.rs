@@ -21,12 +21,12 @@ use clap::{Args, Subcommand};
 use kvorum_secret::Secret;
 use kvorum_server::control::ports::http_address;
 use kvorum_server::credentials;
-use kvorum_server::identity::Shape;
+
 use kvorum_server::secrets::Secrets;
 
 pub(crate) use self::import::backup::on_schedule as back_up_on_schedule;
 use self::survey::entrances;
-use crate::up::{REPLICAS_DEFAULT, SHARDS_DEFAULT};
+use crate::shards::{Shards, shape};
 
 /// The group of the shard manager.
 pub(crate) const MANAGER: u64 = 0;
@@ -168,9 +168,9 @@ struct InitOptions {
     /// Client or HTTP addresses of all nodes of the new cluster
     #[arg(long, value_name = "ADDR,...", value_delimiter = ',', required = true)]
     nodes: Vec<String>,
-    /// Number of shards of the new cluster
-    #[arg(long, value_name = "N", default_value_t = SHARDS_DEFAULT)]
-    shards: u16,
+    /// Number of shards of the new cluster; with auto, one at first and more as nodes join [default: 3]
+    #[arg(long, value_name = "N")]
+    shards: Option<Shards>,
     /// Number of replicas of each shard, each on a different node [default: 3, or the number of
     /// nodes if that is smaller]
     #[arg(long, value_name = "N")]
@@ -249,10 +249,7 @@ fn init(options: &InitOptions) -> Result<(), String> {
         .map(Secret::read)
         .transpose()?;
     let nodes = u16::try_from(options.nodes.len()).unwrap_or(u16::MAX);
-    let shape = Shape {
-        shards: options.shards,
-        replicas: options.replicas.unwrap_or(nodes.min(REPLICAS_DEFAULT)),
-    };
+    let shape = shape(options.shards, options.replicas, nodes);
     let http: Vec<String> = options
         .nodes
         .iter()

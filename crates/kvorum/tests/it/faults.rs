@@ -188,9 +188,8 @@ fn a_full_disk_refuses_writes_serves_reads_and_passes() {
     }
     node.fault("more-disk-bytes 100000000");
     node.wait_until_ready();
-    assert_eq!(
-        ask(node.port, &["SET", "after", "x"]).expect("a reply"),
-        ok()
-    );
+    wait_for("a write", || {
+        (ask(node.port, &["SET", "after", "x"]).ok()? == ok()).then_some(())
+    });
     assert_eq!(reads(&node), bulk(&value));
 }

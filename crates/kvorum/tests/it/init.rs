@@ -11,6 +11,7 @@ use crate::process::{TempDir, free_port, refused, succeeds};
 const SHAPE: Shape = Shape {
     shards: 1,
     replicas: 3,
+    grows: false,
 };
 
 fn three(dir: &TempDir) -> Vec<Node> {

@@ -18,6 +18,7 @@ mod dashboard;
 mod differential;
 mod failovers;
 mod faults;
+mod full;
 mod goodbye;
 mod import;
 mod init;

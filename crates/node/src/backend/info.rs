@@ -40,7 +40,7 @@ impl Store {
                 "rdb_bgsave_in_progress": u8::from(groups().any(|group| group.snapshot_running)),
                 "rdb_last_save_time": snapshot.at.get() / 1000,
                 "rdb_last_bgsave_status": if snapshot.has_failed { "err" } else { "ok" },
-                "aof_last_write_status": if self.shared.log.writable() { "ok" } else { "err" },
+                "aof_last_write_status": if self.is_disk_full() { "err" } else { "ok" },
                 "aof_delayed_fsync": 0,
             ),
             "Stats" => info_lines!(text,

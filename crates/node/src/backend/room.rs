@@ -10,9 +10,10 @@
 //! The front end of a one-Redis client keeps the order itself, so a link is told TRYAGAIN at once.
 
 use kvorum_front::{Admission, Origin, Request};
-use kvorum_kv::OUT_OF_MEMORY;
+use kvorum_kv::{OUT_OF_MEMORY, Operation};
 
 use super::reach::Way;
+use crate::effect::{Discarded, Effect, Level};
 use crate::group::Group;
 use crate::limits::{
     UNAPPLIED_BYTES_MAX, UNCOMMITTED_BYTES_MAX, UNSYNCED_CACHE_FACTOR, WAITING_REQUESTS_MAX,
@@ -21,6 +22,8 @@ use crate::store::Store;
 
 const DISK_FULL: &str = "MISCONF the disk of this node has no room for the log; reads go on, and writes \
      will once there is room";
+const DISK_SHORT: &str = "MISCONF the disk of a node is down to its reserve, so no data can be added: \
+    delete keys or free some space (see 'kvorum ctl status')";
 const REPLICAS_BEHIND: &str = "TRYAGAIN too many bytes of writes wait for the replicas";
 const DISK_BEHIND: &str = "TRYAGAIN too many bytes of writes wait for the disk of this node";
 const APPLY_BEHIND: &str = "TRYAGAIN too many bytes of writes wait to be carried out";
@@ -44,8 +47,12 @@ impl Store {
             Some(Admission::Later(KEYS_AWAITED, 0))
         } else if !request.operation.is_write() {
             (!group.reads.has_room()).then_some(Admission::Later(READS_BEHIND, 0))
-        } else if !self.shared.log.writable() {
+        } else if self.log_is_full(group, request.operation) {
             Some(Admission::error(DISK_FULL))
+        } else if (self.shared.disk_space.is_short() || group.lacks_space_elsewhere(&self.shared))
+            && request.operation.needs_memory()
+        {
+            Some(Admission::error(DISK_SHORT))
         } else if self.memory_is_full(group) && request.operation.needs_memory() {
             Some(Admission::error(OUT_OF_MEMORY))
         } else if request.was_held && request.to.origin == Origin::Client && group.admits_held {
@@ -58,6 +65,22 @@ impl Store {
         }
     }
 
+    /// Pinned views keep the values that clients delete, so they go when the process runs out of memory.
+    pub(crate) fn set_memory_exhausted(&mut self, is_exhausted: bool, effects: &mut Vec<Effect>) {
+        self.shared.is_memory_exhausted = is_exhausted;
+        if is_exhausted {
+            let text =
+                "this process is nearly out of memory: it drops its views, and takes no more data";
+            self.shared.outbox.note(Level::Warn, None, text.to_owned());
+            let states = self.groups.iter_mut().flat_map(|group| &mut group.state);
+            effects.extend(
+                states.map(|state| {
+                    Effect::Discard(Discarded::new(state.keyspace.take_view_contents()))
+                }),
+            );
+        }
+    }
+
     /// Notes which groups have room, before held requests are tried. Such a group takes all of them: they are
     /// in memory already, and else the first few connections could take the room every time.
     pub(crate) fn look_for_room(&mut self) {
@@ -66,16 +89,30 @@ impl Store {
         }
     }
 
+    /// Without a next segment, the rest of the log is kept for what certainly adds no data.
+    #[inline]
+    fn log_is_full(&self, group: &Group, operation: &Operation<'_>) -> bool {
+        let log = &self.shared.log;
+        !log.writable()
+            || log.lacks_room()
+                && (operation.needs_memory()
+                    || operation.finds_keys()
+                    || operation.session.is_some()
+                    || !log
+                        .takes(operation.args.payload_bytes() + group.batches.unproposed_bytes()))
+    }
+
     /// What a group's writes wait for, if too many do.
     fn overload(&self, group: &Group) -> Option<&'static str> {
         let uncommitted = group.batches.unproposed_bytes() + group.raft.uncommitted_bytes();
-        let unsynced_bytes_max = self.shared.config.log_cache_bytes * UNSYNCED_CACHE_FACTOR;
-        if uncommitted as u64 >= UNCOMMITTED_BYTES_MAX {
+        let unsynced_bytes_max = self.shared.log_cache_bytes() * UNSYNCED_CACHE_FACTOR;
+        if uncommitted as u64 >= UNCOMMITTED_BYTES_MAX.min(self.shared.buffer_bytes) {
             Some(REPLICAS_BEHIND)
         } else if self.shared.log.pending_bytes() as u64 >= unsynced_bytes_max {
             Some(DISK_BEHIND)
         } else {
-            (group.progress.unapplied_bytes() >= UNAPPLIED_BYTES_MAX).then_some(APPLY_BEHIND)
+            (group.progress.unapplied_bytes() >= UNAPPLIED_BYTES_MAX.min(self.shared.buffer_bytes))
+                .then_some(APPLY_BEHIND)
         }
     }
 
@@ -87,6 +124,6 @@ impl Store {
         let mut members = group.raft.membership().nodes.values();
         own.is_some_and(|limit| self.logical_bytes() >= limit)
             || self.shared.peers.may_lack_room()
-                && members.any(|node| !self.shared.peers.has_room(*node, 0))
+                && members.any(|node| self.shared.peers.room_at(*node) == Some(0))
     }
 }

@@ -30,6 +30,7 @@
 //! | 12, 13 | message to whoever listens, in a channel of a shard | channel, text, each as length and bytes |
 //! | 14 | loan | as in `loans` |
 //! | 15 | writes a snapshot | group |
+//! | 16 | is short of disk space | - |
 //!
 //! | body kind | | |
 //! |---|---|---|
@@ -164,6 +165,8 @@ pub enum PeerMessage {
     Loan(LoanMessage),
     /// The sender writes a large snapshot of this group: other replicas should wait with theirs.
     Storing(GroupId),
+    /// The sender has only its reserve of disk space left. From level 3 on.
+    ShortOfDisk,
 }
 
 /// Names what a replica asked, in the question and in the answer.
@@ -286,6 +289,7 @@ fn put_message(head: &mut Vec<u8>, body: &mut Vec<Bytes>, message: &PeerMessage)
             head.extend_from_slice(&hash.to_le_bytes());
         }
         PeerMessage::StateWanted { group, replica } => put_kind(head, 5, &[group.0, replica.0]),
+        PeerMessage::ShortOfDisk => head.push(16),
         PeerMessage::Storing(group) => put_kind(head, 15, &[group.0]),
         PeerMessage::Leads { group, term } => put_kind(head, 7, &[group.0, term.0]),
         PeerMessage::Move(message) => {
@@ -528,6 +532,7 @@ fn read_message(head: &mut Reader<'_>, body: &mut FrameBody<'_>) -> Result<PeerM
         }),
         14 => PeerMessage::Loan(loans::read_message(head)?),
         15 => PeerMessage::Storing(GroupId(head.varint("group")?)),
+        16 => PeerMessage::ShortOfDisk,
         _ => return Err(head.malformed("message kind")),
     })
 }

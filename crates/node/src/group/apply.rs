@@ -196,7 +196,7 @@ impl Group {
         self.raft.applied_to(applied);
         self.maybe_judge_checkpoint(shared);
         shared.log.hint_commit(self.id, applied);
-        self.trim_log(&shared.config, &mut shared.outbox);
+        self.trim_log(shared.log_cache_bytes(), &mut shared.outbox);
         true
     }
 

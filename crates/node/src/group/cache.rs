@@ -4,7 +4,7 @@ use kvorum_base::Index;
 use kvorum_raft::Entry;
 
 use super::Group;
-use crate::config::Config;
+
 use crate::effect::{Discarded, Effect};
 use crate::limits::{CARRY_BYTES_MAX, SNAPSHOT_CACHE_FACTOR};
 use crate::turn::Outbox;
@@ -44,9 +44,8 @@ impl Group {
         (count_to_carry(entries())? == last - first + 1).then(|| entries().cloned().collect())
     }
 
-    /// Lets old entries go from memory once there are more than the configured bytes.
-    pub(super) fn trim_log(&mut self, config: &Config, outbox: &mut Outbox) {
-        let limit = config.log_cache_bytes;
+    /// Lets old entries go from memory once there are more than so many bytes.
+    pub(super) fn trim_log(&mut self, limit: u64, outbox: &mut Outbox) {
         let may_trim =
             self.cache.cached_bytes > self.cache.trim_above || self.cache.applied_bytes > limit / 8;
         if self.cache.cached_bytes <= limit || !may_trim {

@@ -14,10 +14,9 @@ use crate::config::Config;
 use crate::format::entry::{EntryBuilder, encode_request};
 use crate::limits::UNCOMMITTED_BYTES_MAX;
 use crate::log::Log;
-use crate::peers::Peers;
+
 use crate::shared::Shared;
 use crate::status::Counters;
-use crate::topology::Topology;
 
 impl Group {
     /// Proposes every batch that is due, or refuses them all if this replica does not lead.
@@ -61,7 +60,7 @@ impl Group {
     }
 
     fn propose(&mut self, builder: EntryBuilder, shared: &Shared) -> Result<Index, ProposeRefused> {
-        let ceiling = self.ceiling(&shared.peers, &shared.topology);
+        let ceiling = self.ceiling(shared);
         self.propose_entry(shared.now_tick, &shared.clocks, |term, index, clock| {
             builder.seal(term, index, clock, ceiling)
         })
@@ -73,8 +72,15 @@ impl Group {
     /// What a node has free is there for all of its replicas, and clients may ask for all of it in each of
     /// them before one has told. So each gets its part, and the next entry gets a part of what is left
     /// then. Admission refuses what comes when nothing is ([`crate::backend`]).
-    fn ceiling(&self, peers: &Peers, topology: &Topology) -> Option<u64> {
+    fn ceiling(&self, shared: &Shared) -> Option<u64> {
+        let Shared {
+            peers, topology, ..
+        } = shared;
         let held = self.state.as_ref()?.keyspace.logical_bytes();
+        if shared.disk_space.is_long_short() || self.lacks_space_elsewhere(shared) {
+            // Admission cannot tell whether a script adds data.
+            return Some(held);
+        }
         let nodes = self.raft.membership().nodes.values();
         let parts =
             nodes.filter_map(|node| Some(peers.room_at(*node)? / topology.replicas_on(*node)));

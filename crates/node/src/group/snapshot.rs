@@ -23,7 +23,7 @@ pub use super::snapshot_files::SnapshotWriter;
 use super::snapshot_files::{Files, Form};
 use super::snapshot_receiving::{Install, Staging};
 use super::snapshot_sending::Sending;
-use super::snapshot_timing::Timing;
+
 use crate::config::Config;
 use crate::effect::{Effect, Level};
 use crate::format::chunk::{Loaded, SnapshotHeader};
@@ -113,6 +113,7 @@ impl Group {
         if self.snapshots.is_storing() {
             return self.claim_turn(shared);
         }
+        self.maybe_free_deleted(shared);
         let has_news = self
             .state
             .as_ref()
@@ -125,7 +126,7 @@ impl Group {
             self.progress.await_whole(true);
             return;
         };
-        self.timing = Timing::default();
+        self.timing.restart();
         let number = shared.new_snapshot_number();
         let mut header = header_of(self.id, state);
         if shared.config.planted.has(Bug::StagingNotInSnapshot) {
@@ -188,6 +189,7 @@ impl Group {
                 shared.outbox.note(Level::Warn, Some(self.id), text);
                 self.snapshots.files.forget_base();
                 self.snapshots.retry_tick = shared.now_tick + SNAPSHOT_RETRY_TICKS;
+                self.timing.failed();
                 if let Some(install) = storing.install {
                     self.raft.install_failed(install.id);
                 }

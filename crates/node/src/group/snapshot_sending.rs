@@ -148,7 +148,7 @@ impl Group {
             return;
         };
         // Once the entries for the receiver pile up, a slow transfer would be given up again and again.
-        let is_urgent = sending.piled_bytes > shared.config.log_cache_bytes / 4;
+        let is_urgent = sending.piled_bytes > shared.log_cache_bytes() / 4;
         let may_send = is_urgent || shared.background.has_room(Chore::CatchUp);
         let Some(seq) = sending.wanted.take_if(|_| may_send) else {
             return;

@@ -50,9 +50,24 @@ pub(super) struct Timing {
     next_word_tick: u64,
     /// The work of what was applied.
     units: u64,
+    /// The most bytes that the state has had since a file was made to free space. It outlasts other files.
+    peak_bytes: u64,
 }
 
 impl Timing {
+    /// A file is begun.
+    pub(super) fn restart(&mut self) {
+        *self = Self {
+            peak_bytes: self.peak_bytes,
+            ..Self::default()
+        };
+    }
+
+    /// The file could not be written. It may have been the one to free space, so that is tried again.
+    pub(super) fn failed(&mut self) {
+        self.peak_bytes = u64::MAX;
+    }
+
     pub(super) fn count_work(&mut self, units: u64) {
         self.units += units;
     }
@@ -73,11 +88,22 @@ impl Group {
     /// It keeps the oldest segment of a log that is above its target. The log may grow to the size of all
     /// snapshots of the node: with a fixed size a large node would write them back to back.
     pub(crate) fn keeps_oldest_segment(&mut self, shared: &Shared, all_snapshots_bytes: u64) {
-        if shared.log.lacks_room() || self.is_small(shared) {
+        if shared.disk_space.is_tight || self.is_small(shared) {
             self.want_snapshot();
         } else if !self.snapshots.is_storing() {
             self.timing.crowding =
                 DUE * shared.log.bytes() / shared.config.log.target_bytes.max(all_snapshots_bytes);
+        }
+    }
+
+    /// On a tight disk, deleted keys give their space back at once: by a whole snapshot, since
+    /// a patch keeps its base.
+    pub(super) fn maybe_free_deleted(&mut self, shared: &Shared) {
+        let bytes = self.logical_bytes();
+        self.timing.peak_bytes = self.timing.peak_bytes.max(bytes);
+        if shared.disk_space.is_tight && bytes < self.timing.peak_bytes / 8 * 7 {
+            self.snapshots.files.forget_base();
+            (self.timing.is_wanted, self.timing.peak_bytes) = (true, bytes);
         }
     }
 

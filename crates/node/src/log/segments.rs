@@ -23,10 +23,10 @@
 //! # A full disk
 //!
 //! One segment is made ahead. A disk can be full only where a segment is made, so that is the only
-//! place where it is noticed: then there is [`Room::None`] and clients' writes are refused, while what
-//! is left of the present segment serves elections, memberships, and what frees space. Asking again
-//! changes nothing of that; only a segment that was made does. Making one takes its time on any disk,
-//! and where writers are faster than that they have to wait ([`Room::Soon`]), but nobody is refused.
+//! place where it is noticed: then there is [`Room::None`] and writes that add data are refused. What
+//! is left of the present segment serves deletions, and its end only elections, memberships and cleaning.
+//! Asking again changes nothing of that; only a segment that was made does. Making one takes its time on any
+//! disk, and where writers are faster than that they have to wait ([`Room::Soon`]), but nobody is refused.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -175,6 +175,8 @@ pub struct Log {
     pub(super) ahead: Ahead,
     /// The last segment asked for was refused, and none has been ready since.
     pub(super) refused: bool,
+    /// See [`Self::set_tight`].
+    is_tight: bool,
     pub(super) scratch: Vec<u8>,
 }
 
@@ -223,6 +225,7 @@ impl Log {
             next_segment: resume.next_segment,
             ahead: Ahead::Wanted,
             refused: false,
+            is_tight: false,
             scratch: Vec::new(),
             options,
         };
@@ -322,20 +325,40 @@ impl Log {
         if self.refused || self.waits_for_room || self.closed {
             return Room::None;
         }
-        let written = self.current.map_or(self.options.segment_bytes, |c| c.at) as usize;
-        let enough =
-            written + self.pending_bytes + self.reserve() <= self.options.segment_bytes as usize;
-        if self.ahead == Ahead::Ready || enough {
+        if self.ahead == Ahead::Ready || self.fits_segment(0) {
             Room::Ready
         } else {
             Room::Soon
         }
     }
 
-    /// Whether the disk is not known to be full.
+    /// The bytes of the present segment that are taken, with what is queued.
+    pub(crate) fn written_bytes(&self) -> usize {
+        self.current
+            .map_or(self.options.segment_bytes, |current| current.at) as usize
+            + self.pending_bytes
+    }
+
+    fn fits_segment(&self, bytes: usize) -> bool {
+        self.written_bytes() + bytes + self.reserve() <= self.options.segment_bytes as usize
+    }
+
+    /// Whether entries of so many bytes may be recorded. Without a next segment they must fit the present
+    /// one.
+    #[inline]
+    pub(crate) fn takes(&self, bytes: usize) -> bool {
+        !self.waits_for_room && !self.closed && (!self.refused || self.fits_segment(bytes))
+    }
+
+    /// Whether any entry may be recorded.
     #[must_use]
     pub fn writable(&self) -> bool {
-        self.room() != Room::None
+        self.takes(0)
+    }
+
+    /// Says whether old segments should go as soon as they can, since the disk has little room.
+    pub(crate) fn set_tight(&mut self, is_tight: bool) {
+        self.is_tight = is_tight;
     }
 
     /// Whether the disk is known to be full: a log that has not started yet has not asked.
@@ -356,7 +379,8 @@ impl Log {
     /// made: whether a carry has a place is known when that is.
     #[must_use]
     pub fn blockers(&self) -> Vec<Blocker> {
-        let above = self.bytes() > self.options.target_bytes && self.ahead == Ahead::Ready;
+        let above = (self.is_tight || self.bytes() > self.options.target_bytes)
+            && self.ahead == Ahead::Ready;
         let oldest = match self.segments.front() {
             Some(oldest) if (above || self.refused) && self.segments.len() > 1 => *oldest,
             _ => return Vec::new(),

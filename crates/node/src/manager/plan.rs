@@ -4,7 +4,9 @@
 //! was refused, the next waits longer and longer: what it was made of has not changed.
 
 use kvorum_base::NodeId;
-use kvorum_cluster::{Command, Health, Hearsay, Mode, Reply, State, Witness, next_commands};
+use kvorum_cluster::{
+    Command, Health, Hearsay, Mode, Reply, Room, State, Witness, next_commands, wait_for_room,
+};
 use kvorum_kv::Rule;
 
 use super::MANAGER;
@@ -31,6 +33,8 @@ pub(super) struct Planner {
     is_open: bool,
     /// When there was last something to do, or the balance of ranges was looked at.
     busy_tick: u64,
+    /// Why slots do not move.
+    wait: Option<String>,
 }
 
 impl Planner {
@@ -80,19 +84,33 @@ impl Store {
         let mut commands = self.health_commands(&cluster, since);
         let hearsay = self.hearsay(&cluster);
         commands.extend(next_commands(&cluster, &hearsay));
+        let limits = self.shared.range_limits();
         let planner = &mut self.shared.manager.planner;
+        planner.wait = commands
+            .is_empty()
+            .then(|| wait_for_room(&cluster, &hearsay))
+            .flatten();
         if !commands.is_empty() || !cluster.moves().is_empty() {
             planner.busy_tick = now;
         } else if now >= planner.busy_tick.max(since) + RANGE_BALANCE_TICKS {
             planner.busy_tick = now;
-            let (table, limits) = (&self.shared.ranges, &self.shared.config.ranges);
-            commands.extend(balance::command(&cluster, table, limits));
+            commands.extend(balance::command(
+                &cluster,
+                &Room::new(&cluster, &hearsay),
+                &self.shared.ranges,
+                &limits,
+            ));
         }
         commands.truncate(PLAN_COMMANDS_MAX);
         self.shared.manager.planner.is_open = !commands.is_empty();
         for command in commands {
             self.manage(command.into(), Who::Planner);
         }
+    }
+
+    /// As primary: why slots wait for room, if they do.
+    pub(crate) fn wait_for_room(&self) -> Option<String> {
+        self.shared.manager.planner.wait.clone()
     }
 
     /// Whether all nodes that work have reported to this primary, or had the time to: a plan that knows no
@@ -128,6 +146,12 @@ impl Store {
             .filter(|node| **node != self.shared.config.node);
         let silent = others.filter(|node| peers.silent_ticks(**node, now) >= 2 * REPORT_TICKS);
         hearsay.silent.extend(silent);
+        hearsay.memory_limits = cluster
+            .nodes()
+            .keys()
+            .filter_map(|node| Some((*node, peers.memory_at(*node)?.1)))
+            .collect();
+        hearsay.grows = self.shared.config.adds_shards;
         let since_tick = now.saturating_sub(2 * self.shared.config.meeting_ticks);
         let meetings = &self.shared.manager.meetings;
         let reports = self.shared.manager.reports.iter();

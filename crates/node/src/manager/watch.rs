@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use kvorum_base::{Index, NodeId, Slot, SlotSet};
-use kvorum_cluster::Mode;
 use kvorum_cluster::limits::{MOVE_BYTES_MAX, MOVE_SLOTS_MAX};
+use kvorum_cluster::{Mode, reported_slot_bytes};
 
 use super::MANAGER;
 use crate::format::manager::{Led, ManagerMessage, Report};
@@ -158,11 +158,11 @@ impl Store {
         report.silent = silent.into_iter().collect();
         report.slots = self.large_slots();
         report.lost = shared.peers.lost().collect();
-        report.is_full = shared.log.is_full();
+        report.is_full = shared.log.is_full() || shared.disk_space.is_short();
         report
     }
 
-    /// Slots of groups led here that have to move, and of which few make a move; and the heavy ones.
+    /// Slots of groups led here that have to move, and are much larger than most; and the heavy ones.
     fn large_slots(&self) -> Vec<(Slot, u64)> {
         let Some(cluster) = &self.shared.topology.cluster else {
             return Vec::new();
@@ -183,11 +183,13 @@ impl Store {
             }
             let state = group.state.as_ref().expect("a primary has a state");
             let sizes = state.keyspace.bytes_by_slot(&leaving);
-            large.extend(sizes.filter(|(_, bytes)| *bytes > LARGE));
+            let least =
+                reported_slot_bytes(state.keyspace.logical_bytes(), group.served().len().into());
+            large.extend(sizes.filter(|(_, bytes)| *bytes > least));
         }
         large.sort_unstable();
         large.truncate(LARGE_SLOTS_MAX);
-        if cluster.together().mode == Mode::On {
+        if cluster.together().mode != Mode::NotBegun {
             let heavy = self.heavy_slots().into_iter();
             large.extend(heavy.take(LARGE_SLOTS_MAX - large.len()));
         }
@@ -196,7 +198,7 @@ impl Store {
     }
 
     /// Large slots with more than twice the usual bytes of their shard, the largest first. When slots are
-    /// brought together, the others should go to them.
+    /// brought together, the others should go to them. A full node gives them away first.
     fn heavy_slots(&self) -> Vec<(Slot, u64)> {
         let mut heavy = Vec::new();
         for group in self.groups.iter().filter(|group| group.leading()) {

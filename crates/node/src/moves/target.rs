@@ -5,11 +5,11 @@
 
 use bytes::Bytes;
 use kvorum_base::{Bug, GroupId, Index, MoveId, NodeId, Reader};
+use kvorum_cluster::limits::MOVE_OVERDRAFT_DIVISOR;
 
 use crate::format::moves::{MoveEntry, MoveNote, Progress, StreamSummary, read_piece};
 use crate::group::Group;
 use crate::limits::MOVE_UNCOMMITTED_BYTES;
-use crate::peers::Peers;
 use crate::shared::Shared;
 
 /// One stream that arrives here.
@@ -74,7 +74,7 @@ impl Group {
         // What is staged is refused nothing when it is applied: it has to be what the source has. So it is
         // looked at before each piece whether there is any room, since the slots grow while they are sent.
         let needed = if number == 0 { room } else { 0 };
-        let has_room = self.has_room_for(needed, &shared.peers);
+        let has_room = self.has_room_for(needed, source, shared);
         let entry = match has_room {
             true => MoveEntry::Stage(piece),
             false => MoveEntry::Refused { id },
@@ -94,10 +94,18 @@ impl Group {
         self.driver.targets.insert(id, target);
     }
 
-    /// Whether every node of this group can hold so many bytes more.
-    fn has_room_for(&self, bytes: u64, peers: &Peers) -> bool {
-        let mut nodes = self.raft.membership().nodes.values();
-        nodes.all(|node| peers.has_room(*node, bytes))
+    /// Whether every node of this group can hold so many bytes more. One that also has the source gets them
+    /// back.
+    fn has_room_for(&self, bytes: u64, source: GroupId, shared: &Shared) -> bool {
+        let source = shared.topology.shards.get(&source);
+        self.raft.membership().nodes.values().all(|node| {
+            let has_both =
+                source.is_some_and(|shard| shard.replicas.values().any(|other| other == node));
+            let (used, limit) = shared.peers.memory_at(*node).unwrap_or_default();
+            limit == 0
+                || used.saturating_add(bytes)
+                    < limit.saturating_add(u64::from(has_both) * (limit / MOVE_OVERDRAFT_DIVISOR))
+        })
     }
 
     pub(super) fn finish_arrived(

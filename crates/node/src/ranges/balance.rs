@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 
 use kvorum_base::{GroupId, Slot};
-use kvorum_cluster::{Command, MANAGER, ShardRef, SlotRuns, Stage, State};
+use kvorum_cluster::{Command, MANAGER, Room, ShardRef, SlotRuns, Stage, State};
 use kvorum_front::{RangeNote, RangeTable};
 
 use super::RangeLimits;
@@ -19,6 +19,7 @@ use crate::limits::RANGE_SMALL_DIVISOR;
 /// What the shard manager's primary is to propose for the ranges, if anything.
 pub(crate) fn command(
     cluster: &State,
+    room: &Room<'_>,
     table: &RangeTable,
     limits: &RangeLimits,
 ) -> Option<Command> {
@@ -37,6 +38,9 @@ pub(crate) fn command(
     });
     let shards: Vec<GroupId> = shards.map(|(group, _)| *group).collect();
     let (slot, to) = choose(&table.notes().collect::<Vec<_>>(), &shards, limits)?;
+    table
+        .notes()
+        .find(|note| note.slot == slot && room.has_plenty_for(note.group, to, note.bytes))?;
     Some(Command::Assign {
         slots: SlotRuns::of_slots([slot]),
         shard: ShardRef::Group(to),

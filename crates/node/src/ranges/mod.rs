@@ -19,7 +19,11 @@ use kvorum_front::RangeTable;
 use kvorum_kv::ranges::Place;
 
 use crate::format::manager::ManagerMessage;
-use crate::limits::{RANGE_BUSY_PER_SECOND, RANGE_BYTES_MAX, RANGE_QUIET_SECONDS, WALK_KEYS};
+use crate::limits::{
+    RANGE_BUSY_PER_SECOND, RANGE_BYTES_MAX, RANGE_BYTES_MIN, RANGE_QUIET_SECONDS, RANGES_PER_SHARD,
+    WALK_KEYS,
+};
+use crate::shared::Shared;
 use crate::store::Store;
 
 /// When ranges are split and joined.
@@ -43,6 +47,21 @@ impl Default for RangeLimits {
             quiet_seconds: RANGE_QUIET_SECONDS,
             walk_keys: WALK_KEYS,
         }
+    }
+}
+
+impl Shared {
+    /// Once the cluster has got a further shard, ranges are small enough for each shard to have several. A
+    /// few ranges of the full size could not be divided, and the new shard would stay empty.
+    pub(crate) fn range_limits(&self) -> RangeLimits {
+        let (mut limits, shards) = (self.config.ranges, &self.topology.shards);
+        let last_founded = self.config.groups.iter().map(|spec| &spec.group).max();
+        if shards.keys().next_back() > last_founded {
+            let bytes: u64 = self.ranges.notes().map(|note| note.bytes).sum();
+            let share = bytes / (RANGES_PER_SHARD * shards.len() as u64);
+            limits.bytes_max = limits.bytes_max.min(share.max(RANGE_BYTES_MIN));
+        }
+        limits
     }
 }
 

@@ -179,7 +179,7 @@ impl Group {
             return;
         };
         let (keyspace, tending, limits) =
-            (&state.keyspace, &mut self.tending, &shared.config.ranges);
+            (&state.keyspace, &mut self.tending, &shared.range_limits());
         let is_second = shared
             .now_tick
             .is_multiple_of((1000 / shared.config.tick_ms).max(1));

@@ -42,7 +42,7 @@ impl Store {
                 order.task,
                 Task::CreateReplica { .. } | Task::Recover { .. }
             );
-            if writes && !self.shared.log.writable() {
+            if writes && (!self.shared.log.writable() || self.shared.log.lacks_room()) {
                 return;
             }
             let is_loading = |group: &crate::group::Group| group.loading.is_some();

@@ -114,6 +114,8 @@ pub(crate) fn config(node: NodeId, nodes: u64, snapshot_after: u64, cache: u64) 
         announces_replicas: true,
         founding: None,
         known: None,
+        buffer_bytes: u64::MAX,
+        adds_shards: false,
         moved: Default::default(),
         node_dead_ticks: 1000,
         meeting_ticks: kvorum_node::limits::MEETING_TICKS,

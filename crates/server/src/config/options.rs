@@ -279,6 +279,7 @@ impl NodeOptions {
                 Some(Size(bytes)) => Some(bytes),
                 None => memory::share(options.nodes_here.unwrap_or(1)),
             },
+            nodes_here: options.nodes_here.unwrap_or(1).max(1),
             election_ms: options.election_ms.unwrap_or(500),
             join: options.join,
             node_dead_ms: options.node_dead_ms.unwrap_or(300_000),

@@ -217,27 +217,11 @@ fn new_shards(
     names: &[Option<String>],
     replicas: u8,
 ) -> Result<Vec<NewShard>, String> {
-    let mut taken: Vec<String> = state
-        .shards()
-        .values()
-        .map(|shard| shard.founding.name.clone())
-        .chain(names.iter().flatten().cloned())
-        .collect();
-    let mut next = state
-        .shards()
-        .keys()
-        .last()
-        .map_or(1, |last| last.get() + 1);
-    let mut name_of = |given: &Option<String>| {
-        given.clone().unwrap_or_else(|| {
-            while taken.contains(&format!("shard-{next}")) {
-                next += 1;
-            }
-            let name = format!("shard-{next}");
-            taken.push(name.clone());
-            name
-        })
-    };
+    let mut free = state
+        .free_names()
+        .filter(|name| names.iter().flatten().all(|given| given != name));
+    let mut name_of =
+        |given: &Option<String>| given.clone().or_else(|| free.next()).unwrap_or_default();
     let places = cluster::place(state, names.len(), usize::from(replicas));
     if let Some(few) = places
         .iter()

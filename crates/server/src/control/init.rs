@@ -215,6 +215,7 @@ mod tests {
                 Shape {
                     shards: 1,
                     replicas: 1,
+                    grows: false,
                 },
             ),
             secret: Some("07".repeat(32)),

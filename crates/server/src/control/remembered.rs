@@ -168,7 +168,14 @@ mod tests {
             zone: None,
         };
         let (shards, replicas) = (1, 1);
-        let plan = Plan::draw(vec![addresses], Shape { shards, replicas });
+        let plan = Plan::draw(
+            vec![addresses],
+            Shape {
+                shards,
+                replicas,
+                grows: false,
+            },
+        );
         State::initial(&plan.founding().expect("sound")).expect("sound")
     }
 

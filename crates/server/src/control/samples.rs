@@ -51,6 +51,7 @@ fn state() -> State {
     let shape = Shape {
         shards: 3,
         replicas: 3,
+        grows: false,
     };
     let mut plan = Plan::draw((1..=3).map(address).collect(), shape);
     plan.cluster = 0x3c5d_8b82_112e_956f;

@@ -29,6 +29,7 @@ use super::direct::{Aligned, PAGE_BYTES, READ_BYTES, Reading, uncache};
 use super::faults::Faults;
 use super::pages::Pages;
 use super::removal::Remover;
+use super::space::{keep_ballast, maybe_drop_ballast};
 use super::{make_dir, spawn, sync_dir};
 use crate::mail::{DiskReport, Mail, Mailbox};
 use crate::metrics::{Counter, Metrics};
@@ -88,6 +89,7 @@ impl Bulk {
                 std::fs::remove_file(path)?;
             } else if let Ok(when) = entry.metadata().and_then(|metadata| metadata.modified()) {
                 metrics.snapshot_from(when);
+                let _ = faults.take_room(entry.metadata()?.len());
             }
         }
         let (jobs, queue) = channel();
@@ -243,6 +245,7 @@ struct Worker {
 
 impl Worker {
     fn run(&self, jobs: &Receiver<Job>) {
+        keep_ballast(&self.dir);
         while let Ok(job) = jobs.recv() {
             match job {
                 Job::Store {
@@ -252,7 +255,9 @@ impl Worker {
                     is_awaited,
                 } => {
                     self.writing.store(true, Ordering::Relaxed);
+                    maybe_drop_ballast(&self.dir);
                     let result = self.store(group, number, self.pieces_of(group, &mut writer));
+                    keep_ballast(&self.dir);
                     self.writing.store(false, Ordering::Relaxed);
                     self.awaited
                         .fetch_sub(usize::from(is_awaited), Ordering::Relaxed);

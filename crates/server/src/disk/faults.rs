@@ -97,15 +97,24 @@ impl Faults {
         let Some(room) = &self.room else {
             return Ok(());
         };
-        let more = self
-            .text()
-            .and_then(|text| number_in(&text, "more-disk-bytes "));
-        let more = more.map_or(0, signed);
+        let more = self.more_room();
         room.fetch_update(Ordering::AcqRel, Ordering::Acquire, |left| {
             Some(left - signed(bytes)).filter(|left| left.saturating_add(more) >= 0)
         })
         .map(drop)
         .map_err(|_| io::Error::from(io::ErrorKind::StorageFull))
+    }
+
+    /// The room that is left, if it is limited.
+    pub(super) fn room(&self) -> Option<u64> {
+        let left = self.room.as_ref()?.load(Ordering::Acquire);
+        Some(left.saturating_add(self.more_room()).max(0) as u64)
+    }
+
+    fn more_room(&self) -> i64 {
+        self.text()
+            .and_then(|text| number_in(&text, "more-disk-bytes "))
+            .map_or(0, signed)
     }
 
     /// Gives room back.

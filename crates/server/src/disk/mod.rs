@@ -18,6 +18,7 @@ pub mod late;
 mod pages;
 mod removal;
 pub mod segments;
+mod space;
 pub mod startup;
 pub mod sync_policy;
 mod writer;
@@ -108,6 +109,11 @@ impl Disk {
         spawn("kvorum-log", move || {
             log_writer.run(&log_jobs, &log_mailbox);
         })?;
+        if let Some(nodes) = options.nodes_here {
+            let watch = space::Watch::new(files.clone(), snapshots, options.faults.clone(), nodes);
+            let mailbox = mailbox.clone();
+            spawn("kvorum-space", move || watch.run(&mailbox))?;
+        }
         let remover = files.remover().clone();
         let segment_mailbox = mailbox.clone();
         spawn("kvorum-segments", move || {
@@ -253,6 +259,8 @@ impl Disk {
 /// How the disk is used.
 #[derive(Clone, Debug)]
 pub struct DiskOptions {
+    /// How many nodes share the free space; `None` if it is not to be watched.
+    pub nodes_here: Option<u32>,
     /// Where the log is synced.
     pub sync: SyncMode,
     /// Bytes a second for snapshots.
@@ -373,6 +381,7 @@ mod tests {
         let files = SegmentFiles::open(dir.path(), 0, BYTES, faults.clone()).expect("open");
         let (mailbox, mail) = Mailbox::new(Arc::new(Notify::new()));
         let options = DiskOptions {
+            nodes_here: None,
             sync,
             snapshot_bandwidth: 1 << 30,
             faults,

@@ -226,9 +226,9 @@ impl SegmentFiles {
 
     /// Gives the room of one file that is kept for another use back to the disk, if there is such a file.
     pub fn remove_a_free_file(&self) {
-        let is_removed =
-            |old: &mut SegmentId| std::fs::remove_file(self.path("free", *old)).is_ok();
-        if self.lock().free.pop_if(is_removed).is_some() {
+        // The log thread needs the lock, so it is not held meanwhile.
+        let old = self.lock().free.pop();
+        if old.is_some_and(|old| std::fs::remove_file(self.path("free", old)).is_ok()) {
             self.faults.give_room(self.segment_bytes);
         }
     }

@@ -326,6 +326,8 @@ fn node_config(
         snapshot_after_log_bytes: kvorum_node::limits::SNAPSHOT_AFTER_LOG_BYTES,
         large_state_bytes: kvorum_node::limits::LARGE_STATE_BYTES,
         always_patches: false,
+        buffer_bytes: crate::memory::buffer_bytes(settings.nodes_here),
+        adds_shards: manifest.plan.grows,
         append_bytes_max: kvorum_node::limits::ENTRY_BYTES_TARGET,
         chunk_bytes: kvorum_node::limits::CHUNK_BYTES,
         log_cache_bytes: kvorum_node::limits::LOG_CACHE_BYTES,

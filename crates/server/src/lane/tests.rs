@@ -57,6 +57,7 @@ fn rig_in(dir: TempDir, max_clients: u32, segment_bytes: u32) -> Rig {
     let shape = Shape {
         shards: 1,
         replicas: 1,
+        grows: false,
     };
     let plan = Plan::draw(vec![settings.advertised.clone()], shape);
     let manifest = Manifest::prepared(1, plan, &Secret::new([1; 32]));
@@ -71,6 +72,7 @@ fn rig_in(dir: TempDir, max_clients: u32, segment_bytes: u32) -> Rig {
     let secrets = crate::secrets::Secrets::new(manifest.secret(), None);
     let started = startup::start(&settings, &manifest, &secrets, log, &files, &snapshots);
     let options = DiskOptions {
+        nodes_here: None,
         sync: SyncMode::Auto,
         snapshot_bandwidth: 1 << 30,
         faults,

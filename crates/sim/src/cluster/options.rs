@@ -391,6 +391,8 @@ impl Options {
             announces_replicas: true,
             founding: self.seats().then(|| Arc::new(self.plan())),
             known: None,
+            buffer_bytes: u64::MAX,
+            adds_shards: false,
             moved: Default::default(),
             node_dead_ticks: NODE_DEAD_MS / self.tick_ms,
             move_bytes_per_tick: None,

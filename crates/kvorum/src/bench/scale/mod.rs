@@ -26,7 +26,8 @@ use super::RunOptions;
 use super::keys::Distribution;
 use super::run::measure;
 use super::tally::Totals;
-use crate::up::{self, Cluster, REPLICAS_DEFAULT};
+use crate::shards::REPLICAS_DEFAULT;
+use crate::up::{self, Cluster};
 
 /// The shortest election timeout of a node with a whole processor, in milliseconds.
 const ELECTION_MS: u64 = 500;

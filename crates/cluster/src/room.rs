@@ -1,0 +1,146 @@
+//! How full the nodes' memory is, and whether slots fit where they are wanted.
+//!
+//! All sizes are hearsay, about a second old. A target checks again when a move begins, but a refused move
+//! would be planned again and again. So the plan counts a slot of unknown size as the largest that it can be.
+
+use std::collections::BTreeMap;
+
+use kvorum_base::{GroupId, NodeId, Slot};
+
+use crate::hearsay::Hearsay;
+use crate::limits::{
+    MOVE_BYTES_MAX, MOVE_OVERDRAFT_DIVISOR, MOVE_SLOTS_MAX, NEARLY_FULL_PERCENT,
+    REPORTED_SLOT_FACTOR,
+};
+use crate::state::State;
+
+/// The size above which a primary reports a slot that has to move, in a shard of so many bytes and slots.
+#[must_use]
+pub fn reported_slot_bytes(bytes: u64, slots: u64) -> u64 {
+    (REPORTED_SLOT_FACTOR * bytes.div_ceil(slots.max(1)))
+        .min(MOVE_BYTES_MAX / u64::from(MOVE_SLOTS_MAX))
+}
+
+/// The bytes on each node, with those of replicas that are on their way to it.
+#[derive(Debug)]
+pub struct Room<'a> {
+    state: &'a State,
+    hearsay: &'a Hearsay,
+    bytes: BTreeMap<NodeId, u64>,
+}
+
+impl<'a> Room<'a> {
+    /// As the shards' primaries have told.
+    #[must_use]
+    pub fn new(state: &'a State, hearsay: &'a Hearsay) -> Self {
+        let mut room = Self {
+            state,
+            hearsay,
+            bytes: BTreeMap::new(),
+        };
+        for group in state.shards().keys() {
+            room.add_to_shard(*group, room.size(*group));
+        }
+        room
+    }
+
+    pub(crate) fn size(&self, group: GroupId) -> u64 {
+        self.hearsay.group_bytes.get(&group).copied().unwrap_or(0)
+    }
+
+    fn nodes_of(&self, group: GroupId) -> impl Iterator<Item = NodeId> + use<'a> {
+        let shard = self.state.shards().get(&group);
+        shard
+            .into_iter()
+            .flat_map(|shard| shard.replicas.values().map(|replica| replica.node))
+    }
+
+    pub(crate) fn hosts(&self, node: NodeId, group: GroupId) -> bool {
+        self.nodes_of(group).any(|other| other == node)
+    }
+
+    pub(crate) fn add(&mut self, node: NodeId, bytes: u64) {
+        *self.bytes.entry(node).or_default() += bytes;
+    }
+
+    pub(crate) fn add_to_shard(&mut self, group: GroupId, bytes: u64) {
+        self.nodes_of(group).for_each(|node| self.add(node, bytes));
+    }
+
+    /// A node's bytes and its limit, if it has one.
+    fn usage(&self, node: NodeId) -> Option<(u64, u64)> {
+        let capacity = self.state.nodes().get(&node)?.capacity;
+        let memory = self
+            .hearsay
+            .memory_limits
+            .get(&node)
+            .map_or(capacity.memory_bytes, |limit| *limit);
+        let limit = [memory, capacity.disk_bytes]
+            .into_iter()
+            .filter(|limit| *limit > 0)
+            .min()?;
+        Some((self.bytes.get(&node).copied().unwrap_or(0), limit))
+    }
+
+    /// How many percent of its limit a node would have with so many bytes more, rounded up.
+    pub(crate) fn percent_with(&self, node: NodeId, more: u64) -> u64 {
+        self.usage(node).map_or(0, |(bytes, limit)| {
+            (bytes + more).saturating_mul(100).div_ceil(limit)
+        })
+    }
+
+    /// The nodes that are in and nearly full, with their percentages, the fullest first.
+    pub(crate) fn nearly_full(&self) -> Vec<(u64, NodeId)> {
+        let nodes = self.state.nodes().iter().filter(|(_, node)| node.is_in());
+        let mut nodes: Vec<_> = nodes
+            .map(|(id, _)| (self.percent_with(*id, 0), *id))
+            .collect();
+        nodes.retain(|(percent, _)| *percent >= NEARLY_FULL_PERCENT);
+        nodes.sort_unstable_by(|one, other| other.cmp(one));
+        nodes
+    }
+
+    /// How many bytes a move between two shards may carry now, and the node that has no more room.
+    pub(crate) fn for_move(&self, from: GroupId, to: GroupId) -> Option<(u64, NodeId)> {
+        let room_at = |node| {
+            let (bytes, limit) = self.usage(node)?;
+            let overdraft = u64::from(self.hosts(node, from)) * (limit / MOVE_OVERDRAFT_DIVISOR);
+            Some((limit.saturating_add(overdraft).saturating_sub(bytes), node))
+        };
+        let full = self
+            .nodes_of(to)
+            .filter(|node| self.hearsay.full.contains(node));
+        full.map(|node| (0, node))
+            .chain(self.nodes_of(to).filter_map(room_at))
+            .min()
+    }
+
+    /// The highest percentage among the nodes that would gain the bytes of a move; `None` if it does not fit.
+    pub(crate) fn percent_after_move(&self, from: GroupId, to: GroupId, bytes: u64) -> Option<u64> {
+        let gaining = self.nodes_of(to).filter(|node| !self.hosts(*node, from));
+        let fits = self.for_move(from, to).is_none_or(|(room, _)| bytes < room);
+        fits.then(|| {
+            gaining
+                .map(|node| self.percent_with(node, bytes))
+                .max()
+                .unwrap_or(0)
+        })
+    }
+
+    /// Whether so many bytes can move between two shards without making a node nearly full.
+    #[must_use]
+    pub fn has_plenty_for(&self, from: GroupId, to: GroupId, bytes: u64) -> bool {
+        self.percent_after_move(from, to, bytes)
+            .is_some_and(|percent| percent < NEARLY_FULL_PERCENT)
+    }
+
+    /// Gives the most bytes that a slot of this shard can have, if it has to move.
+    pub(crate) fn bytes_max_in(&self, group: GroupId) -> impl Fn(Slot) -> u64 + use<'a> {
+        let unreported = match self.size(group) {
+            0 => 0,
+            bytes => reported_slot_bytes(bytes, self.state.slots_of(group).len().into()),
+        };
+        let known = &self.hearsay.slot_bytes;
+        move |slot| known.get(&slot).copied().unwrap_or(unreported)
+    }
+}

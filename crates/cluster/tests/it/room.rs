@@ -1,0 +1,117 @@
+//! Full nodes: one more node brings room to all, and what does not fit waits with a reason.
+
+use kvorum_base::{GroupId, NodeId, Slot};
+use kvorum_cluster::{Command, ShardRef, SlotRuns, next_commands, wait_for_room};
+
+use crate::support::{World, plan, register};
+
+const SLOTS: u16 = 1024;
+
+/// Gives the bytes of the fullest node. Slots have a thousand bytes, unless another size was heard.
+fn weigh(world: &mut World) -> u64 {
+    let (state, hearsay) = (&world.state, &mut world.hearsay);
+    for group in state.shards().keys() {
+        let bytes = state
+            .slots_of(*group)
+            .slots()
+            .map(|slot| hearsay.slot_bytes.get(&slot).unwrap_or(&1000))
+            .sum();
+        hearsay.group_bytes.insert(*group, bytes);
+    }
+    let on = |node: &NodeId| {
+        let shards = state
+            .shards()
+            .iter()
+            .filter(|(_, shard)| shard.replica_on(*node).is_some());
+        shards.map(|(group, _)| hearsay.group_bytes[group]).sum()
+    };
+    state.nodes().keys().map(on).max().unwrap()
+}
+
+fn settle(world: &mut World) -> u64 {
+    for _ in 0..2000 {
+        world.elect();
+        let fullest = weigh(world);
+        let commands = next_commands(&world.state, &world.hearsay);
+        let has_planned = !commands.is_empty();
+        commands
+            .into_iter()
+            .for_each(|command| drop(world.apply(command)));
+        if !(world.obey() | world.receive() | has_planned) {
+            return fullest;
+        }
+    }
+    panic!("it never comes to rest");
+}
+
+/// Sets all limits to what the fullest node has.
+fn fill(world: &mut World) -> u64 {
+    let limit = settle(world);
+    world.hearsay.memory_limits = (1..20).map(|node| (NodeId(node), limit)).collect();
+    limit
+}
+
+#[test]
+fn one_more_node_brings_room_to_every_node() {
+    for (nodes, shards, shards_after) in [(3, 1, 4), (3, 3, 4), (4, 4, 5), (3, 8, 8), (6, 2, 7)] {
+        let mut world = World::new(&plan(SLOTS, nodes, shards, 3));
+        let limit = fill(&mut world);
+        assert_eq!(
+            (settle(&mut world), world.state.newest().shards.len() as u64),
+            (limit, shards)
+        );
+        world.apply(register(777, "new"));
+        let fullest = settle(&mut world);
+        assert!(
+            fullest <= limit * nodes / (nodes + 1) * 101 / 100,
+            "{nodes} nodes, {shards} shards: {fullest} of {limit}"
+        );
+        assert_eq!(world.state.newest().shards.len(), shards_after);
+    }
+}
+
+#[test]
+fn heavy_slots_leave_a_full_node() {
+    let mut world = World::new(&plan(SLOTS, 4, 4, 3));
+    world.hearsay.slot_bytes = (0..20).map(|slot| (Slot(slot), 1 << 20)).collect();
+    let limit = fill(&mut world);
+    assert!(settle(&mut world) < limit * 85 / 100);
+}
+
+#[test]
+fn slots_that_do_not_fit_wait_and_the_plan_says_why() {
+    let mut world = World::new(&plan(SLOTS, 2, 2, 1));
+    fill(&mut world);
+    world.apply(Command::Assign {
+        slots: SlotRuns::of_runs([(0, 9)]),
+        shard: ShardRef::Group(GroupId(2)),
+    });
+    assert_eq!(next_commands(&world.state, &world.hearsay), []);
+    let why = "node 2 lacks the memory for 10 slots that move from shard 1 to shard 2";
+    assert_eq!(
+        wait_for_room(&world.state, &world.hearsay).as_deref(),
+        Some(why)
+    );
+    world.hearsay.memory_limits.clear();
+    settle(&mut world);
+    assert_eq!(
+        (
+            world.state.owner(Slot(9)),
+            wait_for_room(&world.state, &world.hearsay)
+        ),
+        (Some(GroupId(2)), None)
+    );
+}
+
+#[test]
+fn only_a_cluster_that_is_to_grow_gets_shards_while_it_has_room() {
+    for (grows, counts) in [(false, [1, 1, 1]), (true, [1, 4, 5])] {
+        let mut world = World::new(&plan(SLOTS, 3, 1, 3));
+        world.hearsay.grows = grows;
+        for (directory, count) in (777..).zip(counts) {
+            settle(&mut world);
+            assert_eq!(world.state.newest().shards.len(), count);
+            world.apply(register(directory, &format!("host-{directory}")));
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! The flag `--shards` of `up` and `ctl init`.
+
+use std::str::FromStr;
+
+use kvorum_server::identity::{Plan, Shape};
+
+/// Shards of a new cluster: with three nodes each is primary of one.
+const SHARDS_DEFAULT: u16 = 3;
+/// Replicas of a shard, where there are as many nodes: one may be lost without being missed.
+pub(crate) const REPLICAS_DEFAULT: u16 = 3;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Shards {
+    Count(u16),
+    /// One while every node has all the data anyway, and then one for each node.
+    Auto,
+}
+
+impl FromStr for Shards {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text.eq_ignore_ascii_case("auto") {
+            true => Ok(Self::Auto),
+            false => text
+                .parse()
+                .map(Self::Count)
+                .or(Err("give a number of shards, or auto")),
+        }
+    }
+}
+
+impl Shards {
+    /// What a cluster was made with.
+    pub(crate) fn of(plan: &Plan) -> Self {
+        if plan.grows {
+            Self::Auto
+        } else {
+            Self::Count(plan.shards.len() as u16)
+        }
+    }
+}
+
+/// The shape of a new cluster of so many nodes, by its flags.
+pub(crate) fn shape(shards: Option<Shards>, replicas: Option<u16>, nodes: u16) -> Shape {
+    let replicas = replicas.unwrap_or(nodes.min(REPLICAS_DEFAULT));
+    let count = match shards {
+        None => SHARDS_DEFAULT,
+        Some(Shards::Count(count)) => count,
+        Some(Shards::Auto) if nodes > replicas => nodes,
+        Some(Shards::Auto) => 1,
+    };
+    Shape {
+        shards: count,
+        replicas,
+        grows: shards == Some(Shards::Auto),
+    }
+}

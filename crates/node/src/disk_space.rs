@@ -1,0 +1,127 @@
+//! The reserve of disk space, which leaves a way out of full disks.
+//!
+//! Replicas fill their disks together. A node without any room cannot log an election or a deletion, and
+//! cannot write the snapshot that would free its log. So a node keeps room for a snapshot of all its data,
+//! and for its next log segment. As the free space nears that reserve it is *tight*: the node compacts its
+//! log whenever it can. Below the reserve it is *short*, and tells the other nodes.
+//!
+//! A shard refuses writes that add data if its primary is short, or if no majority is left that is not. A
+//! primary that is short hands over only in the first case. Everything else goes on.
+
+use std::collections::BTreeMap;
+
+use kvorum_base::NodeId;
+
+use crate::effect::Level;
+use crate::group::Group;
+use crate::limits::SHORT_OF_DISK_TICKS;
+use crate::shared::Shared;
+use crate::store::Store;
+
+#[derive(Default, Debug)]
+pub(crate) struct DiskSpace {
+    /// As the shell has told last.
+    pub(crate) free_bytes: Option<u64>,
+    pub(crate) reserve_bytes: u64,
+    pub(crate) is_tight: bool,
+    /// For how many ticks this node has been short.
+    short_ticks: u64,
+    /// The other nodes that are short, and for how many ticks more that is believed.
+    others: BTreeMap<NodeId, u64>,
+}
+
+impl DiskSpace {
+    #[inline]
+    pub(crate) fn is_short(&self) -> bool {
+        self.short_ticks > 0
+    }
+
+    /// Whether the writes that were admitted before that have been proposed.
+    pub(crate) fn is_long_short(&self) -> bool {
+        self.short_ticks > SHORT_OF_DISK_TICKS
+    }
+
+    pub(crate) fn hear(&mut self, node: NodeId) {
+        self.others.insert(node, 5 * SHORT_OF_DISK_TICKS);
+    }
+}
+
+impl Group {
+    /// Whether a majority of its voters is heard, and has more than the reserve.
+    pub(crate) fn has_majority_with_space(&self, shared: &Shared) -> bool {
+        let (space, members) = (&shared.disk_space, self.raft.membership());
+        let has_space = |node: &&NodeId| match **node == shared.config.node {
+            true => !space.is_short(),
+            false => {
+                !space.others.contains_key(node)
+                    && shared.peers.silent_ticks(**node, shared.now_tick)
+                        <= shared.silent_ticks_max()
+            }
+        };
+        let nodes = members
+            .voters
+            .iter()
+            .filter_map(|voter| members.nodes.get(voter));
+        2 * nodes.filter(has_space).count() > members.voters.len()
+    }
+
+    /// Whether the other disks keep this primary from taking more data.
+    #[inline]
+    pub(crate) fn lacks_space_elsewhere(&self, shared: &Shared) -> bool {
+        !shared.disk_space.others.is_empty() && !self.has_majority_with_space(shared)
+    }
+}
+
+impl Store {
+    /// Whether the disk takes no more data.
+    pub(crate) fn is_disk_full(&self) -> bool {
+        let Shared {
+            log, disk_space, ..
+        } = &self.shared;
+        !log.writable() || log.lacks_room() || disk_space.is_short()
+    }
+
+    /// A tick, at which the replicas here have so many bytes.
+    pub(crate) fn watch_disk_space(&mut self, data_bytes: u64) {
+        let Shared {
+            disk_space: space,
+            log,
+            peers,
+            config,
+            outbox,
+            ..
+        } = &mut self.shared;
+        let (segment, free) = (
+            u64::from(config.log.segment_bytes),
+            space.free_bytes.unwrap_or(u64::MAX),
+        );
+        // The room for the next segment is saved up while the present one fills, if the disk has that much.
+        let saved = if free >= segment && log.is_started() {
+            log.written_bytes() as u64
+        } else {
+            0
+        };
+        space.reserve_bytes = data_bytes + saved.max(segment / 8);
+        space.is_tight = log.lacks_room() || free < data_bytes + data_bytes / 4 + 3 * segment;
+        log.set_tight(space.is_tight);
+        let is_short = log.lacks_room() || free < space.reserve_bytes;
+        if is_short != space.is_short() {
+            let (level, text) = match is_short {
+                true => (
+                    Level::Error,
+                    "the disk is down to its reserve: delete keys or free some space",
+                ),
+                false => (Level::Info, "the disk has room for more data again"),
+            };
+            outbox.note(level, None, text.to_owned());
+        }
+        if is_short && space.short_ticks.is_multiple_of(SHORT_OF_DISK_TICKS) {
+            peers.tell_short_of_disk();
+        }
+        space.short_ticks = if is_short { space.short_ticks + 1 } else { 0 };
+        space.others.retain(|_, ticks| {
+            *ticks -= 1;
+            *ticks > 0
+        });
+    }
+}
