@@ -187,6 +187,10 @@ impl Front {
                     "requests_split": self.cx.env.counters.splits,
                     "outcomes_unknown": self.cx.env.counters.unknown,
                 );
+                // A MapReduce job finds the nodes by these lines, also the only node of a cluster.
+                if let Some(address) = self.cx.router.remote.own_address() {
+                    info_lines!(text, "this_node": format!("address={address}"));
+                }
                 for (number, node) in nodes.iter().enumerate() {
                     let (address, up, unanswered) = (&node.address, node.links_up, node.unanswered);
                     let line = format!("address={address},links={up},unanswered={unanswered}");

@@ -347,6 +347,11 @@ impl Remote {
             })
             .collect()
     }
+
+    /// The client address of this process's node. A router has none.
+    pub(crate) fn own_address(&self) -> Option<&str> {
+        Some(&self.nodes[usize::from(self.own?.0)].address)
+    }
 }
 
 impl Index<u32> for Remote {
