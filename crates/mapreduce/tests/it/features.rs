@@ -364,5 +364,14 @@ fn one_key_with_more_values_than_memory() {
     let report = place.job(&words);
     assert_eq!(place.lines("out"), ["60000"]);
     let peak = report["worker_memory_bytes"].as_u64().expect("a number");
-    assert!(peak < 24 << 20, "a worker took {peak} bytes");
+    // Most of a worker's memory is its code, and the system decides how much of that it maps.
+    let idle = TestDirectory::new();
+    idle.file("in", b"hot\tx\n");
+    let base = idle.job(&words)["worker_memory_bytes"]
+        .as_u64()
+        .expect("a number");
+    assert!(
+        peak < base + (6 << 20),
+        "a worker took {peak} bytes, and {base} for one line"
+    );
 }
