@@ -1,8 +1,9 @@
 //! Apps: a map, a reduce and perhaps a combiner under one name.
 
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::function::{Map, Reduce, Setup};
 use crate::input::format::Format;
+use crate::table::query::Operation;
 
 type MakeMap = Box<dyn Fn(&Setup) -> Result<Box<dyn Map>> + Send + Sync>;
 type MakeReduce = Box<dyn Fn(&Setup) -> Result<Box<dyn Reduce>> + Send + Sync>;
@@ -19,6 +20,10 @@ pub struct App {
     pub(crate) in_order: bool,
     pub(crate) reducers: Option<u32>,
     pub(crate) built_in: bool,
+    /// Whether a record with an empty cell or a JSON `null` as its value is left out.
+    pub(crate) skips_nulls: bool,
+    /// Set for an app on tables, which runs in the place of `map` and `reduce`.
+    pub(crate) operation: Option<Operation>,
 }
 
 impl App {
@@ -29,17 +34,50 @@ impl App {
         map: fn(&Setup) -> Result<M>,
         reduce: fn(&Setup) -> Result<R>,
     ) -> Self {
+        Self::with_functions(
+            name,
+            about,
+            Box::new(move |setup| Ok(Box::new(map(setup)?))),
+            Box::new(move |setup| Ok(Box::new(reduce(setup)?))),
+        )
+    }
+
+    pub(crate) fn on_tables(name: &'static str, about: &'static str, operation: Operation) -> Self {
+        let refusal = move || {
+            Error::new(format!(
+                "{name} reads columns, not records: start it with `run`"
+            ))
+        };
+        let (map, reduce): (MakeMap, MakeReduce) = (
+            Box::new(move |_| Err(refusal())),
+            Box::new(move |_| Err(refusal())),
+        );
+        Self {
+            format: Format::Table,
+            operation: Some(operation),
+            ..Self::with_functions(name, about, map, reduce)
+        }
+    }
+
+    fn with_functions(
+        name: &'static str,
+        about: &'static str,
+        map: MakeMap,
+        reduce: MakeReduce,
+    ) -> Self {
         Self {
             name,
             about,
-            map: Box::new(move |setup| Ok(Box::new(map(setup)?))),
-            reduce: Box::new(move |setup| Ok(Box::new(reduce(setup)?))),
+            map,
+            reduce,
             combine: None,
             format: Format::Lines,
             params: Vec::new(),
             in_order: false,
             reducers: None,
             built_in: false,
+            skips_nulls: false,
+            operation: None,
         }
     }
 
@@ -75,6 +113,11 @@ impl App {
     #[must_use]
     pub fn reducers(mut self, reducers: u32) -> Self {
         self.reducers = Some(reducers);
+        self
+    }
+
+    pub(crate) fn skipping_nulls(mut self) -> Self {
+        self.skips_nulls = true;
         self
     }
 

@@ -11,6 +11,7 @@ use crate::input::split::Split;
 use crate::keys::write::Target;
 use crate::objects::output::Objects;
 use crate::shuffle::partition::Partitioner;
+use crate::table::plan::TableJob;
 
 /// In an output: the folder of the logs, and the file of the bad records that were left out.
 pub(crate) const LOGS: &str = "_logs";
@@ -26,8 +27,9 @@ pub(crate) enum Program {
     Streaming {
         /// Takes lines, gives lines key TAB value.
         map: String,
-        /// Takes sorted lines key TAB value, gives lines of the output.
-        reduce: String,
+        /// Takes sorted lines key TAB value, gives lines of the output. Without one, the lines of each map
+        /// are an output file.
+        reduce: Option<String>,
         /// As the reduce, on parts of the map output.
         combine: Option<String>,
     },
@@ -42,7 +44,7 @@ impl Program {
                 map,
                 reduce,
                 combine,
-            } => [Some(map), Some(reduce), combine.as_ref()],
+            } => [Some(map), reduce.as_ref(), combine.as_ref()],
         };
         commands.into_iter().flatten()
     }
@@ -109,6 +111,9 @@ pub(crate) struct Job {
     pub(crate) dialect: Dialect,
     #[serde(default, skip_serializing_if = "Origin::is_unknown")]
     pub(crate) origin: Origin,
+    /// What `group` or `join` is to do.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) table: Option<TableJob>,
 }
 
 fn is_nowhere(path: &Path) -> bool {

@@ -7,6 +7,7 @@
 //! - `objects`: inputs and results in object stores;
 //! - `shuffle`: from the pairs of a map to the sorted values of a reduce;
 //! - `function`, `app`, [`apps`], `streaming`, `number`: what runs;
+//! - `table`: `group` and `join`, over columns by name;
 //! - `worker`: a process that runs tasks, for one job or for those of a cluster;
 //! - `host`: the process that owns a job: journal, workers, renames;
 //! - `store`: jobs whose record is kept in kvorum, so that no process has to survive them;
@@ -39,6 +40,7 @@ pub mod sequential;
 mod shuffle;
 mod store;
 mod streaming;
+mod table;
 mod wire;
 mod worker;
 

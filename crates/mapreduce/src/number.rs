@@ -3,13 +3,17 @@
 use std::cmp::Ordering;
 use std::fmt;
 
-use bigdecimal::BigDecimal;
+use bigdecimal::num_bigint::BigInt;
+use bigdecimal::{BigDecimal, Signed, ToPrimitive};
 
 use crate::error::{Error, Result, excerpt};
+use crate::function::decimal;
 
 /// Most characters of a number in the input, and its largest exponent. `1e999999999 + 1` would
 /// fill the memory.
 const DIGITS_MAX: usize = 1000;
+/// Decimal places that a quotient has more than its dividend.
+const QUOTIENT_PLACES: u32 = 15;
 
 /// A number. Equal values are equal, however they were written.
 #[derive(Clone, Debug)]
@@ -34,25 +38,30 @@ impl Number {
 
     /// Reads `-12`, `1.50`, `2e-3`.
     pub(crate) fn parse(text: &[u8]) -> Result<Self> {
-        let number = Self::small(text).or_else(|| Self::any(str::from_utf8(text).ok()?.trim()));
+        let small = Self::digits(text, b'.').map(|(digits, scale)| Self::Small(digits, scale));
+        let number = small.or_else(|| Self::any(str::from_utf8(text).ok()?.trim()));
         number.ok_or_else(|| Error::bad_record(format!("not a number: {}", excerpt(text))))
     }
 
-    fn small(text: &[u8]) -> Option<Self> {
+    /// The digits and the scale of up to 19 characters like `-1.50`, with this decimal mark.
+    #[inline]
+    pub(crate) fn digits(text: &[u8], mark: u8) -> Option<(i128, u32)> {
         let unsigned = text.strip_prefix(b"-").unwrap_or(text);
-        if unsigned.is_empty() || unsigned.len() > 19 || unsigned == b"." {
+        if unsigned.is_empty() || unsigned.len() > 19 || unsigned == [mark] {
             return None;
         }
         let (mut digits, mut scale) = (0u64, None);
         for (at, byte) in unsigned.iter().enumerate() {
             match byte {
                 b'0'..=b'9' => digits = digits * 10 + u64::from(byte - b'0'),
-                b'.' if scale.is_none() => scale = Some((unsigned.len() - at - 1) as u32),
+                _ if *byte == mark && scale.is_none() => {
+                    scale = Some((unsigned.len() - at - 1) as u32);
+                }
                 _ => return None,
             }
         }
         let sign = if unsigned.len() < text.len() { -1 } else { 1 };
-        Some(Self::Small(sign * i128::from(digits), scale.unwrap_or(0)))
+        Some((sign * i128::from(digits), scale.unwrap_or(0)))
     }
 
     fn any(text: &str) -> Option<Self> {
@@ -64,7 +73,59 @@ impl Number {
         if exponent.parse::<isize>().ok()?.unsigned_abs() > DIGITS_MAX {
             return None;
         }
-        text.parse().ok().map(Self::Large)
+        let large: BigDecimal = text.parse().ok()?;
+        // One large term would slow down all later additions to its sum.
+        let (digits, scale) = large.as_bigint_and_scale();
+        Some(match (digits.to_i128(), u32::try_from(scale)) {
+            (Some(digits), Ok(scale)) => Self::Small(digits, scale),
+            _ => Self::Large(large),
+        })
+    }
+
+    /// Adds the number with these digits and this scale.
+    #[inline(always)]
+    pub(crate) fn add_digits(&mut self, digits: i64, scale: u32) {
+        if let Self::Small(sum, own_scale) = self
+            && let Some(shift @ ..=18) = own_scale.checked_sub(scale)
+            && let Some(total) = sum.checked_add(i128::from(digits) * i128::from(10i64.pow(shift)))
+        {
+            *sum = total;
+        } else {
+            *self = self.plus(&Self::Small(digits.into(), scale));
+        }
+    }
+
+    /// The quotient, rounded half away from zero. `count` is not zero.
+    pub(crate) fn divided_by(&self, count: u64) -> Self {
+        if let Some((digits, scale)) = self.shortest() {
+            let (shifted, count) = (
+                i128::from(digits) * 10i128.pow(QUOTIENT_PLACES),
+                i128::from(count),
+            );
+            return Self::Small(
+                (shifted + shifted.signum() * (count / 2)) / count,
+                scale + QUOTIENT_PLACES,
+            );
+        }
+        let large = self.large().normalized();
+        let scale = large.fractional_digit_count().max(0) + i64::from(QUOTIENT_PLACES);
+        let shifted: BigInt = large.with_scale(scale).into_bigint_and_scale().0;
+        Self::Large(BigDecimal::new(
+            (shifted.signum() * (count / 2) + shifted) / count,
+            scale,
+        ))
+    }
+
+    /// Digits and scale without zeros at the end of the fraction, if the digits are few.
+    fn shortest(&self) -> Option<(i64, u32)> {
+        let &Self::Small(digits, mut scale) = self else {
+            return None;
+        };
+        let mut digits = i64::try_from(digits).ok()?;
+        while scale > 0 && digits % 10 == 0 {
+            (digits, scale) = (digits / 10, scale - 1);
+        }
+        Some((digits, scale))
     }
 
     pub(crate) fn plus(&self, other: &Self) -> Self {
@@ -119,16 +180,41 @@ impl Eq for Number {}
 /// Without an exponent, and without zeros at the end of the fraction.
 impl fmt::Display for Number {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Small(digits, 0) => digits.fmt(f),
-            _ => f.write_str(&self.large().normalized().to_plain_string()),
-        }
+        let Some((digits, scale @ ..20)) = self.shortest() else {
+            return f.write_str(&self.large().normalized().to_plain_string());
+        };
+        let (mut text, scale) = ([b'0'; 20], scale as usize);
+        let len = decimal(digits.unsigned_abs(), &mut text)
+            .len()
+            .max(scale + 1);
+        let text = str::from_utf8(&text[20 - len..]).map_err(|_| fmt::Error)?;
+        let (whole, fraction) = text.split_at(len - scale);
+        let sign = if digits < 0 { "-" } else { "" };
+        let point = if scale > 0 { "." } else { "" };
+        [sign, whole, point, fraction]
+            .iter()
+            .try_for_each(|part| f.write_str(part))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn short_and_long_numbers_give_the_same_quotient() {
+        for (sum, count, quotient) in [
+            ("-2.00", 3, "-0.666666666666667"),
+            ("0.01", 8, "0.00125"),
+            ("100", 4, "25"),
+            ("0.0", 7, "0"),
+        ] {
+            let short = Number::parse(sum.as_bytes()).expect(sum);
+            for number in [Number::Large(short.large()), short] {
+                assert_eq!(number.divided_by(count).to_string(), quotient);
+            }
+        }
+    }
 
     #[test]
     fn sums_are_exact_and_have_one_spelling() {

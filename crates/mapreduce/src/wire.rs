@@ -22,7 +22,7 @@ use crate::input::split::Split;
 use crate::job::Job;
 
 /// Both sides must speak the same version.
-pub(crate) const VERSION: u32 = 3;
+pub(crate) const VERSION: u32 = 4;
 /// A longer frame is refused: not even a job of a hundred thousand maps has one.
 const FRAME_BYTES_MAX: usize = 64 << 20;
 

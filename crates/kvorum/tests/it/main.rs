@@ -32,6 +32,7 @@ mod manual;
 mod mapreduce;
 mod mapreduce_cluster;
 mod mapreduce_keys;
+mod mapreduce_tables;
 mod membership;
 mod memory;
 mod metrics;

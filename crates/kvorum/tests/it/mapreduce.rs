@@ -52,7 +52,7 @@ fn words_are_counted_by_worker_processes() {
     assert!(refused(&words).contains("a finished job"));
     let apps = succeeds(&["mr", "apps", "--json"]);
     let apps: serde_json::Value = serde_json::from_str(&apps).expect("JSON");
-    assert_eq!(apps.as_array().map(Vec::len), Some(10));
+    assert_eq!(apps.as_array().map(Vec::len), Some(12));
     let help = succeeds(&["mr", "run", "--help"]);
     assert!(
         help.contains("Examples:") && help.contains("--resume"),

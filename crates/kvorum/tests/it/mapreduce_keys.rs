@@ -210,15 +210,13 @@ fn a_job_writes_keys_while_slots_move_and_nodes_are_killed() {
 }
 
 #[test]
-fn a_router_and_a_pattern_without_keys_are_no_input() {
+fn a_pattern_without_keys_is_no_input_at_any_port() {
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 1, 1, |_| Vec::new(), &[]);
     let router = Router::start(&dir, &nodes, &[]);
     let out = dir.path().join("out");
-    for (port, cause) in [
-        (router.port, "name nodes of the cluster"),
-        (nodes[0].port, "no key of the store matches"),
-    ] {
+    let cause = "no key of the store matches";
+    for port in [router.port, nodes[0].port, nodes[0].redis_port()] {
         let input = format!("kv://127.0.0.1:{port}/?match=book:*");
         let words = ["mr", "run", "--app", "wc", "--input", &input, "--output"];
         let said = refused(&[&words[..], &[out.to_str().expect("UTF-8")]].concat());

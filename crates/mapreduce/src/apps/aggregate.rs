@@ -39,7 +39,9 @@ pub(super) fn number_of(record: &Record<'_>) -> Result<Number> {
             _ if has_digits => "write it like 1234.5, with a point and without groups or units",
             _ => "--header N leaves out titles, --skip-bad N other records",
         };
-        Error::bad_record(format!("{error} ({advice})"))
+        Error::bad_record(format!(
+            "{error} ({advice}; --app group reads most tables as they are)"
+        ))
     })
 }
 

@@ -8,12 +8,14 @@ mod top;
 
 use crate::app::App;
 use crate::input::format::Format;
+use crate::table::query::Operation;
 
 /// All of them.
 #[must_use]
 pub fn built_in() -> Vec<App> {
     let mut apps = of_text();
     apps.extend(of_numbers());
+    apps.extend(of_tables());
     for app in &mut apps {
         app.built_in = true;
     }
@@ -54,17 +56,30 @@ fn of_numbers() -> Vec<App> {
         .combine(aggregate::sum)
         .format(Format::Kv),
         App::new("sum", sum, aggregate::terms, aggregate::sum)
+            .skipping_nulls()
             .combine(aggregate::sum)
             .format(Format::Kv),
         App::new("min", min, aggregate::bounds, aggregate::min)
+            .skipping_nulls()
             .combine(aggregate::min)
             .format(Format::Kv),
         App::new("max", max, aggregate::bounds, aggregate::max)
+            .skipping_nulls()
             .combine(aggregate::max)
             .format(Format::Kv),
         App::new("top-k", top, top::candidates, top::top)
+            .skipping_nulls()
             .param("k", "how many (10)")
             .format(Format::Kv)
             .reducers(1),
+    ]
+}
+
+fn of_tables() -> Vec<App> {
+    let group = "counts, sums and more by named columns: --by city --sum amount";
+    let join = "the rows of two inputs that agree in named columns: --on id";
+    vec![
+        App::on_tables("group", group, Operation::Group),
+        App::on_tables("join", join, Operation::Join),
     ]
 }

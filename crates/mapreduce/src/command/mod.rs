@@ -30,7 +30,7 @@ use crate::worker::serve;
     What else can be run: `apps` lists the functions of this program; any two commands that read and write \
     lines do as well (`run --help`).\n\n\
     Inputs and outputs are files, or keys of a running kvorum, as they were when the job began:\n  \
-    run --app wc --input 'kv://127.0.0.1:7001/?match=book:*' --output 'kv://127.0.0.1:7001/?prefix=count:'\n\
+    run --app wc --input 'kv://127.0.0.1:7151/?match=book:*' --output 'kv://127.0.0.1:7151/?prefix=count:'\n\
     A build with object stores takes their URLs too, such as s3://BUCKET/NAME.\n\n\
     With workers on many machines, and the job's record in a kvorum cluster, so that any process may die:\n  \
     openssl rand -hex 32 > secret\n  \

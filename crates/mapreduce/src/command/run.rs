@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 use std::io::Write as _;
+use std::num::NonZeroU32;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -23,6 +24,7 @@ use crate::input::format::{Dialect, Format};
 use crate::job::Program;
 use crate::keys::url::is_url;
 use crate::store::{PATIENCE, tenure};
+use crate::table::query::Query;
 use crate::worker::serve::LOCAL_PURPOSE;
 use kvorum_secret::Secret;
 
@@ -30,6 +32,8 @@ use kvorum_secret::Secret;
 #[derive(Args)]
 #[command(after_long_help = "Examples:\n  \
     run --app wc --input 'books/*.txt' --output out --reducers 10\n  \
+    run --app group --by city --sum amount --input 'sales/*.csv' --output totals\n  \
+    run --app join --on customer=id --input orders.csv customers.jsonl --output joined\n  \
     run --app grep --param pattern='^ERROR' --input logs/ --output errors\n  \
     run --map ./map.py --reduce ./reduce.py --input data.gz --output out\n  \
     run --app wc --input 'kv://127.0.0.1:7001/?match=book:*' --output words\n\n\
@@ -42,24 +46,38 @@ pub(crate) struct Options {
     /// Built-in app to run; `apps` lists them
     #[arg(long, value_name = "NAME", conflicts_with_all = ["map", "reduce", "combine"])]
     app: Option<String>,
-    /// A command that turns input lines into lines KEY TAB VALUE
-    #[arg(long, value_name = "COMMAND", requires = "reduce")]
+    /// A command that turns input lines into lines KEY TAB VALUE. Without --reduce, its lines are the
+    /// output, in one file for each map task
+    #[arg(long, value_name = "COMMAND")]
     map: Option<String>,
     /// A command that turns sorted lines KEY TAB VALUE into output lines
     #[arg(long, value_name = "COMMAND", requires = "map")]
     reduce: Option<String>,
     /// A command like --reduce that runs on parts of the map output
-    #[arg(long, value_name = "COMMAND", requires = "map")]
+    #[arg(long, value_name = "COMMAND", requires = "reduce")]
     combine: Option<String>,
+    /// Take the first N tab-separated fields of the map's lines as the key, and sort by all of them
+    /// [default: 1]
+    #[arg(long, value_name = "N", requires = "reduce", conflicts_with = "app")]
+    key_fields: Option<NonZeroU32>,
+    /// Send all keys that agree in their first N fields to one reducer [default: the whole key]
+    #[arg(
+        long,
+        value_name = "N",
+        requires = "key_fields",
+        conflicts_with = "app"
+    )]
+    partition_fields: Option<NonZeroU32>,
     /// Input files, patterns or directories; the job unpacks gzip, zstd, bzip2, xz, lz4 and zip. To
-    /// read a snapshot of a store's keys, give kv://HOST:PORT/?match=PATTERN
+    /// read a snapshot of a store's keys, give kv://HOST:PORT/?match=PATTERN, with &db=N for another database
     #[arg(long, value_name = "PATH", num_args = 1..)]
     input: Vec<PathBuf>,
     /// Output directory, which must not exist. To write keys to a store, give
     /// kv://HOST:PORT/?prefix=PREFIX
     #[arg(long, value_name = "DIR")]
     output: PathBuf,
-    /// Number of partitions and output files [default: the number of workers]
+    /// Number of partitions and output files [default: the number of workers; 1 for group and join
+    /// on small inputs]
     #[arg(long, value_name = "N")]
     reducers: Option<u32>,
     /// Number of worker processes [default: the number of processors]. With 0, the job waits for
@@ -113,9 +131,12 @@ pub(crate) struct Options {
     /// Print only warnings and errors
     #[arg(long)]
     quiet: bool,
+    #[command(flatten)]
+    query: Query,
 }
 
 pub(crate) fn run(mut options: Options, apps: &[App], prefix: &[&str]) -> Result<ExitCode> {
+    check_commands(&mut options)?;
     let keys = is_url(&options.output).then(|| folder_of_keys(&mut options.output));
     let workers = options.workers.unwrap_or_else(processors);
     let output = options.output.clone();
@@ -199,7 +220,7 @@ fn folder_of_keys(output: &mut PathBuf) -> String {
 }
 
 fn nothing_to_run() -> Error {
-    Error::new("name the program to run: give --app, or --map and --reduce")
+    Error::new("name the program to run: give --app, or --map and perhaps --reduce")
 }
 
 fn program(options: &Options) -> Option<Program> {
@@ -208,9 +229,29 @@ fn program(options: &Options) -> Option<Program> {
     }
     Some(Program::Streaming {
         map: options.map.clone()?,
-        reduce: options.reduce.clone()?,
+        reduce: options.reduce.clone(),
         combine: options.combine.clone(),
     })
+}
+
+fn check_commands(options: &mut Options) -> Result<()> {
+    // Users of Hadoop ask for a map-only job with zero reducers.
+    if options.map.is_some() && options.reduce.is_none() && options.reducers.take() > Some(0) {
+        return Err(Error::new(
+            "a job without --reduce writes one file for each map task: leave out --reducers",
+        ));
+    }
+    if options.partition_fields > options.key_fields {
+        return Err(Error::new(
+            "--partition-fields must not be more than --key-fields",
+        ));
+    }
+    Ok(())
+}
+
+fn fields(options: &Options) -> Option<(u32, u32)> {
+    let key = options.key_fields?;
+    Some((key.get(), options.partition_fields.unwrap_or(key).get()))
 }
 
 fn given(options: &Options) -> Given {
@@ -223,6 +264,8 @@ fn given(options: &Options) -> Given {
         dialect: options.dialect.clone(),
         reducers: options.reducers,
         per_file: options.per_file,
+        query: options.query.clone(),
+        fields: fields(options),
     }
 }
 
@@ -236,6 +279,9 @@ fn request(options: Options, workers: u32) -> Result<(Option<Request>, SiteOptio
     }
     let request = Request {
         program,
+        fields: fields(&options),
+        query: options.query,
+        is_silent: options.json || options.quiet,
         params: options.param.into_iter().collect(),
         inputs: options.input,
         output: options.output,

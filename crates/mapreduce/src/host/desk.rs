@@ -409,7 +409,14 @@ impl Desk {
                             }
                         }
                         Phase::Reduce => {
-                            let inputs = inputs.into_iter().map(|input| self.input(input));
+                            let is_read = |map: &AttemptId| {
+                                !self.job.partitioner.is_per_map()
+                                    || map.task.index == attempt.task.index
+                            };
+                            let inputs = inputs
+                                .into_iter()
+                                .filter(is_read)
+                                .map(|input| self.input(input));
                             let inputs = inputs.collect();
                             ToWorker::Reduce {
                                 attempt,

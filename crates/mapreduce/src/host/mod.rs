@@ -5,6 +5,7 @@
 
 pub(crate) mod connections;
 pub(crate) mod desk;
+mod headers;
 pub(crate) mod journal;
 pub(crate) mod ledger;
 pub(crate) mod plan;
@@ -26,10 +27,12 @@ use crate::coordinator::Record;
 use crate::counters::Counters;
 use crate::error::{Error, Result};
 use crate::input::format::{Dialect, Format};
+use crate::input::split::Plan;
 use crate::job::{Job, Layout, Program};
 use crate::objects;
 use crate::objects::output::Objects;
 use crate::store::JobId;
+use crate::table::query::Query;
 
 use self::journal::Journal;
 use self::ledger::Ledger;
@@ -56,6 +59,23 @@ pub(crate) struct Request {
     pub(crate) stall_ms: u64,
     pub(crate) attempts_max: u32,
     pub(crate) backups: bool,
+    pub(crate) query: Query,
+    /// `--key-fields` and `--partition-fields`.
+    pub(crate) fields: Option<(u32, u32)>,
+    /// Whether no progress is shown.
+    pub(crate) is_silent: bool,
+}
+
+impl Request {
+    /// How the input is to be cut.
+    pub(crate) fn cut(&self, format: Format) -> Plan {
+        Plan {
+            format,
+            workers: self.workers,
+            split_bytes: self.split_bytes,
+            per_file: self.per_file,
+        }
+    }
 }
 
 /// What a job has come to: printed at its end, kept in `_SUCCESS`.

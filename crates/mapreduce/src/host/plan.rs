@@ -6,10 +6,10 @@ use crate::app::App;
 use crate::counters::Counters;
 use crate::error::{Error, Result, warn};
 use crate::function::{Emit, Setup, Sink, split_pair};
-use crate::host::Request;
+use crate::host::{Request, headers};
 use crate::input::format::{Format, column_index};
 use crate::input::read::records;
-use crate::input::split::{self, Packing, Piece, Plan, Split};
+use crate::input::split::{self, Packing, Piece, Split};
 use crate::input::{list, name, table};
 use crate::job::{Job, Origin, Program};
 use crate::keys::url::is_url;
@@ -23,7 +23,7 @@ use crate::streaming::scripts;
 const SAMPLES: u64 = 200;
 const SAMPLE_BYTES: u64 = 16 << 10;
 /// Map tasks over keys for each worker, so that a slow one holds up little.
-const TASKS_PER_WORKER: u32 = 4;
+pub(crate) const TASKS_PER_WORKER: u32 = 4;
 /// Files whose first rows are looked at before they are counted, and how many rows of each.
 const TABLES_CHECKED: usize = 100;
 const ROWS_CHECKED: usize = 20;
@@ -33,6 +33,18 @@ pub(crate) const MEMORY_BYTES_MIN: u64 = 4 << 20;
 /// Makes a job of a request.
 pub(crate) fn job(request: &Request, apps: &[App]) -> Result<Job> {
     let app = app_of(request, apps)?;
+    let operation = app.and_then(|app| app.operation);
+    request.query.check(operation)?;
+    let mut job = without_input(request, app)?;
+    check_dialect(request, app, &job)?;
+    match operation {
+        Some(operation) => crate::table::plan::plan(operation, request, &mut job)?,
+        None => plan_records(request, app, &mut job)?,
+    }
+    Ok(job)
+}
+
+fn without_input(request: &Request, app: Option<&App>) -> Result<Job> {
     if request.memory_bytes < MEMORY_BYTES_MIN {
         return Err(Error::new("the memory limit must be at least 4M"));
     }
@@ -45,11 +57,20 @@ pub(crate) fn job(request: &Request, apps: &[App]) -> Result<Job> {
             "the number of reducers must be from 1 to 100000",
         ));
     }
-    let mut job = Job {
+    let partitioner = match request.fields {
+        Some((key, hashed)) => Partitioner::Fields {
+            count: reducers,
+            key,
+            hashed,
+        },
+        None => Partitioner::Hash(reducers),
+    };
+    let has_rows = app.is_some_and(|app| app.operation.is_some());
+    Ok(Job {
         program: request.program.clone(),
         params: request.params.clone(),
         format: format_of(request, app),
-        partitioner: Partitioner::Hash(reducers),
+        partitioner,
         splits: Vec::new(),
         maps: 0,
         memory_bytes: request.memory_bytes,
@@ -59,7 +80,11 @@ pub(crate) fn job(request: &Request, apps: &[App]) -> Result<Job> {
         attempts_max: request.attempts_max,
         backups: request.backups,
         output: PathBuf::new(),
-        keys: request.keys.as_deref().map(Target::new).transpose()?,
+        keys: request
+            .keys
+            .as_deref()
+            .map(|url| Target::new(url, has_rows))
+            .transpose()?,
         objects: None,
         dialect: request
             .dialect
@@ -74,10 +99,15 @@ pub(crate) fn job(request: &Request, apps: &[App]) -> Result<Job> {
             reducers: request.reducers,
             scripts: scripts::checksums(request.program.commands()),
         },
-    };
-    check_dialect(request, app, &job)?;
+        table: None,
+    })
+}
+
+/// Completes a job over records with its splits and partitions.
+fn plan_records(request: &Request, app: Option<&App>, job: &mut Job) -> Result<()> {
+    let reducers = job.partitioner.count();
     if let Some(app) = app {
-        check_params(app, &job)?;
+        check_params(app, job)?;
     }
     // The store keeps keys for this job from here on: what can be wrong was looked at before.
     job.splits = match &request.inputs[..] {
@@ -86,19 +116,23 @@ pub(crate) fn job(request: &Request, apps: &[App]) -> Result<Job> {
         }
         _ if reads_keys(request) => {
             return Err(Error::new(
-                "a job that reads keys of a store cannot have other inputs",
+                "a job that reads keys of a store cannot have other inputs, except with group and join",
             ));
         }
-        _ => splits_of_files(request, &job)?,
+        _ => splits_of_files(request, job)?,
     };
-    maybe_check_tables(request, app, &job)?;
+    maybe_check_tables(request, app, job)?;
+    headers::compare(job, !is_count(app))?;
+    if matches!(job.program, Program::Streaming { reduce: None, .. }) {
+        job.partitioner = Partitioner::PerMap(job.splits.len() as u32);
+    }
     if let Some(app) = app
         && app.in_order
         && reducers > 1
     {
-        job.partitioner = Partitioner::Ranges(bounds_of(sample(app, &job)?, reducers));
+        job.partitioner = Partitioner::Ranges(bounds_of(sample(app, job)?, reducers));
     }
-    Ok(job)
+    Ok(())
 }
 
 fn app_of<'a>(request: &Request, apps: &'a [App]) -> Result<Option<&'a App>> {
@@ -115,6 +149,7 @@ fn reads_keys(request: &Request) -> bool {
 
 fn format_of(request: &Request, app: Option<&App>) -> Format {
     (request.format)
+        .or(app.and_then(|app| app.operation).map(|_| Format::Table))
         .or(reads_keys(request).then_some(Format::Kv))
         .or(request.dialect.separator.map(|_| Format::Kv))
         .or(app.map(|app| app.format))
@@ -128,29 +163,27 @@ fn splits_of_files(request: &Request, job: &Job) -> Result<Vec<Split>> {
         Program::Streaming { map, .. } => format == Format::Whole || scripts::asks_for_file(map),
         Program::App(_) => false,
     };
-    let files = list::files(&request.inputs, None)?;
-    if let Some(file) = files.iter().find(|file| file.starts_with(&request.output)) {
+    let mut cut = request.cut(format);
+    cut.per_file |= needs_one_file;
+    split::plan(&files(&request.inputs, &request.output)?, &job.dialect, cut)
+}
+
+/// The files behind the inputs, none of which may lie in the output.
+pub(crate) fn files(inputs: &[PathBuf], output: &Path) -> Result<Vec<PathBuf>> {
+    let files = list::files(inputs, None)?;
+    if let Some(file) = files.iter().find(|file| file.starts_with(output)) {
         return Err(Error::new(format!(
             "{} lies in the output directory",
             file.display()
         )));
     }
-    split::plan(
-        &files,
-        &job.dialect,
-        Plan {
-            format,
-            workers: request.workers,
-            split_bytes: request.split_bytes,
-            per_file: request.per_file || needs_one_file,
-        },
-    )
+    Ok(files)
 }
 
 /// Refuses flags that would have no effect, or would lose a column.
 fn check_dialect(request: &Request, app: Option<&App>, job: &Job) -> Result<()> {
     let dialect = &request.dialect;
-    if reads_keys(request) && !dialect.is_default() {
+    if request.inputs.iter().all(|input| is_url(input)) && !dialect.is_default() {
         return Err(Error::new(
             "--separator, --header and --encoding are for files, not for keys",
         ));
@@ -158,7 +191,7 @@ fn check_dialect(request: &Request, app: Option<&App>, job: &Job) -> Result<()> 
     if dialect.header.is_some() && job.format == Format::Whole {
         return Err(Error::new("--header does not go with --format whole"));
     }
-    if dialect.separator.is_none() {
+    if dialect.separator.is_none() || app.is_some_and(|app| app.operation.is_some()) {
         return Ok(());
     }
     if job.format != Format::Kv {
@@ -180,11 +213,12 @@ fn check_dialect(request: &Request, app: Option<&App>, job: &Job) -> Result<()> 
     columns.try_for_each(|number| column_index(number).map(drop))
 }
 
+fn is_count(app: Option<&App>) -> bool {
+    app.is_some_and(|app| app.built_in && app.name == "count")
+}
+
 fn maybe_check_tables(request: &Request, app: Option<&App>, job: &Job) -> Result<()> {
-    if app.is_some_and(|app| app.built_in && app.name == "count")
-        && job.format == Format::Kv
-        && !reads_keys(request)
-    {
+    if is_count(app) && job.format == Format::Kv && !reads_keys(request) {
         let fronts = job
             .splits
             .iter()

@@ -13,7 +13,9 @@ use crate::input::stamp::Stamp;
 use crate::input::{list, name, source};
 use crate::job::{Job, Program};
 use crate::keys::url::is_url;
+use crate::shuffle::partition::Partitioner;
 use crate::streaming::scripts;
+use crate::table::query::Query;
 
 /// Differences that a refusal lists.
 const LISTED_MAX: usize = 10;
@@ -28,6 +30,8 @@ pub(crate) struct Given {
     pub(crate) dialect: Dialect,
     pub(crate) reducers: Option<u32>,
     pub(crate) per_file: bool,
+    pub(crate) query: Query,
+    pub(crate) fields: Option<(u32, u32)>,
 }
 
 /// What decides the result of a job, apart from files: the text of each flag.
@@ -50,12 +54,35 @@ impl Given {
             dialect: job.dialect.clone(),
             reducers: job.origin.reducers.or(Some(job.partitioner.count())),
             per_file: false,
+            query: job
+                .table
+                .as_ref()
+                .map(|table| table.query.clone())
+                .unwrap_or_default(),
+            fields: match job.partitioner {
+                Partitioner::Fields { key, hashed, .. } => Some((key, hashed)),
+                _ => None,
+            },
         }
     }
 
     fn flags(&self) -> Flags {
         let has_params = self.program.is_some() || !self.params.is_empty();
-        let keys = self.inputs.first().filter(|input| is_url(input));
+        let keys: Vec<_> = self
+            .inputs
+            .iter()
+            .filter(|input| is_url(input))
+            .map(|url| keys_of(url))
+            .collect();
+        let sides = || {
+            text(
+                self.inputs
+                    .iter()
+                    .map(|input| (!is_url(input)).then(|| name::encode(&full(input))))
+                    .collect::<Vec<_>>(),
+            )
+        };
+        let is_join = self.query.is_join() && !self.inputs.is_empty();
         let flags = [
             ("the program", self.program.as_ref().map(text)),
             ("a parameter", has_params.then(|| text(&self.params))),
@@ -67,23 +94,27 @@ impl Given {
             ("--header", self.dialect.header.map(text)),
             ("--encoding", self.dialect.encoding.as_ref().map(text)),
             ("--reducers", self.reducers.map(text)),
-            // Other nodes may lead to the same keys.
+            ("the fields of the key", self.fields.map(text)),
             (
-                "the keys",
-                keys.map(|url| {
-                    text(
-                        url.to_string_lossy()
-                            .split_once('?')
-                            .map(|(_, query)| query),
-                    )
-                }),
+                "the flags for tables",
+                (self.query != Query::default()).then(|| text(&self.query)),
             ),
+            ("the sides of the join", is_join.then(sides)),
+            ("the keys", (!keys.is_empty()).then(|| keys.join(" "))),
         ];
         flags
             .into_iter()
             .filter_map(|(flag, value)| Some((flag, value?)))
             .collect()
     }
+}
+
+/// Which keys a URL names. Other nodes may lead to the same keys.
+fn keys_of(url: &Path) -> String {
+    let url = url.to_string_lossy();
+    let (place, query) = url.split_once('?').unzip();
+    let database = place.unwrap_or(&url).split('/').nth(3);
+    format!("{}{}", database.unwrap_or_default(), text(query))
 }
 
 fn text(value: impl Serialize) -> String {
@@ -116,7 +147,7 @@ pub(crate) fn check(given: &Given, job: &Job) -> Result<()> {
     } else {
         &given.inputs
     };
-    if inputs.first().is_some_and(|input| !is_url(input)) {
+    if inputs.iter().any(|input| !is_url(input)) {
         differences.extend(changed_files(job, &stamps_now(inputs, &given.output)?));
     }
     refuse("unfinished", differences, &given.output)
@@ -185,7 +216,12 @@ fn full(path: &Path) -> PathBuf {
 
 fn stamps_now(inputs: &[PathBuf], output: &Path) -> Result<BTreeMap<PathBuf, Stamp>> {
     let mut stamps = BTreeMap::new();
-    source::heads(&list::files(inputs, Some(output))?, |path, head| {
+    let inputs: Vec<_> = inputs
+        .iter()
+        .filter(|input| !is_url(input))
+        .cloned()
+        .collect();
+    source::heads(&list::files(&inputs, Some(output))?, |path, head| {
         stamps.insert(full(path), head.stamp);
         Ok(())
     })?;
@@ -195,6 +231,7 @@ fn stamps_now(inputs: &[PathBuf], output: &Path) -> Result<BTreeMap<PathBuf, Sta
 fn changed_files(job: &Job, now: &BTreeMap<PathBuf, Stamp>) -> Vec<String> {
     let pieces = job.splits.iter().flat_map(|split| &split.0);
     let before: BTreeMap<_, _> = pieces
+        .filter(|piece| !is_url(&piece.path))
         .map(|piece| (full(&piece.path), &piece.stamp))
         .collect();
     let change = |path: &PathBuf| {

@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 use crate::app::App;
 use crate::error::{Error, Result};
 use crate::function::split_pair;
-use crate::input::{json, table};
+use crate::input::cells::Cells;
+use crate::input::json;
 
 /// The format of all input files of a job.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -25,6 +26,8 @@ pub enum Format {
     /// Each line is a JSON document. With the parameters `key` and `value` these name fields (of nested
     /// objects: `a.b`) whose content becomes key and value; without them the line is the value.
     Json,
+    /// Rows with named columns, in any syntax. Only the apps `group` and `join` have this format.
+    Table,
 }
 
 impl FromStr for Format {
@@ -48,6 +51,7 @@ impl fmt::Display for Format {
             Self::Whole => "whole",
             Self::Kv => "kv",
             Self::Json => "json",
+            Self::Table => "table",
         })
     }
 }
@@ -61,7 +65,8 @@ pub(crate) struct Dialect {
     /// Read the input as a table with this column separator (a character or `tab`) and CSV quoting
     #[arg(long, value_name = "CHARACTER", value_parser = parse_separator)]
     pub(crate) separator: Option<u8>,
-    /// Skip the header of each file: the first line, or the first N lines
+    /// Skip the header of each file: the first line, or the first N lines. For group and join,
+    /// line N has the names of the columns
     #[arg(long, value_name = "N", num_args = 0..=1, default_missing_value = "1")]
     pub(crate) header: Option<u64>,
     /// Encoding of files without a byte order mark, such as windows-1252. With `bytes`, the job
@@ -151,19 +156,32 @@ impl Cutter {
         matches!(self.format, Format::Kv | Format::Json) && line.iter().all(fills)
     }
 
-    /// Key and value of a line, or of a file.
-    #[inline]
-    pub(crate) fn cut<'a>(&'a mut self, line: &'a [u8]) -> Result<(&'a [u8], &'a [u8])> {
-        match (self.format, self.dialect.separator) {
-            (Format::Lines | Format::Whole, _) => Ok((&[], line)),
-            (Format::Kv, None) => Ok(split_pair(line)),
-            (Format::Kv, Some(separator)) => self.cut_row(line, separator),
-            (Format::Json, _) => self.cut_document(line),
+    /// Whether the value of a line is an empty cell or a JSON `null`.
+    pub(crate) fn is_null(&self, line: &[u8], value: &[u8]) -> bool {
+        match (self.format, value.trim_ascii()) {
+            (Format::Json, b"" | b"null") => true,
+            (Format::Kv, b"") => self.dialect.separator.is_some() || line.contains(&b'\t'),
+            _ => false,
         }
     }
 
+    /// Key and value of a line, or of a file.
+    #[inline]
+    pub(crate) fn cut<'a>(&'a mut self, line: &'a [u8]) -> Result<(&'a [u8], &'a [u8])> {
+        match self.format {
+            Format::Lines | Format::Whole | Format::Table => Ok((&[], line)),
+            Format::Kv => Ok(split_pair(line)),
+            Format::Json => self.cut_document(line),
+        }
+    }
+
+    /// Whether parameters choose the key or the value.
+    pub(crate) fn names_fields(&self) -> bool {
+        self.key.is_some() || self.value.is_some()
+    }
+
     fn cut_document<'a>(&'a mut self, line: &'a [u8]) -> Result<(&'a [u8], &'a [u8])> {
-        if self.key.is_none() && self.value.is_none() {
+        if !self.names_fields() {
             json::parse::<serde::de::IgnoredAny>(line)?;
             return Ok((&[], line));
         }
@@ -179,8 +197,7 @@ impl Cutter {
     }
 
     /// Unless parameters name columns, the first is the key and the others, with tabs, are the value.
-    fn cut_row(&mut self, line: &[u8], separator: u8) -> Result<(&[u8], &[u8])> {
-        let mut columns = table::columns(line, separator)?;
+    pub(crate) fn cut_row(&mut self, columns: Cells<'_>, separator: u8) -> Result<(&[u8], &[u8])> {
         if columns.len() == 1 {
             let separator = char::from(separator);
             return Err(Error::bad_record(format!(
@@ -193,13 +210,29 @@ impl Cutter {
         };
         let key = self.key.as_deref().map_or(Ok(0), index)?;
         let value = self.value.as_deref().map(index).transpose()?;
-        let value = value.map(|value| columns[value].to_vec());
-        self.key_text = columns.remove(key).into_owned();
+        self.key_text.clear();
+        put_in_one_line(columns.get(key).text, &mut self.key_text);
         if self.key_text.contains(&b'\t') {
             return Err(Error::bad_record("the key holds a tab"));
         }
-        self.value_text = value.unwrap_or_else(|| columns.join(&b'\t'));
+        self.value_text.clear();
+        for column in (0..columns.len()).filter(|at| value.map_or(*at != key, |value| *at == value))
+        {
+            put_in_one_line(columns.get(column).text, &mut self.value_text);
+            self.value_text.push(b'\t');
+        }
+        self.value_text.pop();
         Ok((&self.key_text, &self.value_text))
+    }
+}
+
+/// A line end in a cell becomes a space, because a record is one line for commands and in the output.
+fn put_in_one_line(cell: &[u8], out: &mut Vec<u8>) {
+    for line in cell.split_inclusive(|byte| *byte == b'\n') {
+        match line {
+            [text @ .., b'\r', b'\n'] | [text @ .., b'\n'] => out.extend(text.iter().chain(b" ")),
+            text => out.extend_from_slice(text),
+        }
     }
 }
 

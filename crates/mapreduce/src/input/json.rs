@@ -1,8 +1,11 @@
 //! Fields of JSON documents as text. No number loses a digit on the way.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::fmt;
 
-use serde::Deserialize;
+use serde::de::{MapAccess, Visitor};
+use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
 use crate::error::{Error, Result};
@@ -23,6 +26,46 @@ pub(crate) fn parse<'a, T: Deserialize<'a>>(text: &'a [u8]) -> Result<T> {
         };
         Error::bad_record(format!("not a JSON {wanted} in one line: {error}"))
     })
+}
+
+/// The fields of an object in their order, with the values not parsed yet.
+pub(crate) fn entries(text: &[u8]) -> Result<Vec<(Cow<'_, str>, &RawValue)>> {
+    parse::<Entries<'_>>(text).map(|entries| entries.0)
+}
+
+/// A string without its quotes; any other value as it was written.
+pub(crate) fn content(value: &RawValue) -> Result<Cow<'_, str>> {
+    if !value.get().starts_with('"') {
+        return Ok(value.get().into());
+    }
+    parse::<Text<'_>>(value.get().as_bytes()).map(|text| text.0)
+}
+
+/// A string that is copied only if it has escapes.
+#[derive(Deserialize)]
+struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
+
+struct Entries<'a>(Vec<(Cow<'a, str>, &'a RawValue)>);
+
+impl<'a> Deserialize<'a> for Entries<'a> {
+    fn deserialize<D: Deserializer<'a>>(from: D) -> Result<Self, D::Error> {
+        from.deserialize_map(Self(Vec::with_capacity(16)))
+    }
+}
+
+impl<'a> Visitor<'a> for Entries<'a> {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'a>>(mut self, mut map: A) -> Result<Self, A::Error> {
+        while let Some((Text(name), value)) = map.next_entry()? {
+            self.0.push((name, value));
+        }
+        Ok(self)
+    }
 }
 
 /// The content of the field `a.b`: a string without its quotes, anything else as compact JSON.
@@ -47,7 +90,7 @@ pub(crate) fn field(document: &Object<'_>, path: &str) -> Result<Vec<u8>> {
 }
 
 /// One spelling for equal values, so that they are one key.
-fn compact(value: &RawValue, depth: usize) -> Result<String> {
+pub(crate) fn compact(value: &RawValue, depth: usize) -> Result<String> {
     let text = value.get().as_bytes();
     let mut parts = Vec::new();
     match text.first() {

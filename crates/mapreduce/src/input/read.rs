@@ -11,8 +11,10 @@ use crate::error::{Error, Result, excerpt};
 use crate::function::Record;
 use crate::input::format::{Cutter, Dialect, Format};
 use crate::input::kind::MARK;
+use crate::input::rows::Body;
 use crate::input::source::{self, failure};
 use crate::input::split::{Packing, Piece, Split};
+use crate::input::window::Window;
 use crate::input::{archive, decode};
 use crate::keys;
 
@@ -77,18 +79,19 @@ pub(crate) fn records(
 ) -> Result<u64> {
     let mut bytes = 0;
     for piece in &split.0 {
-        bytes += match cutter.format {
+        bytes += match (cutter.format, cutter.dialect.separator) {
             _ if keys::url::is_url(&piece.path) => {
                 keys::read::records(piece, memory_bytes / 2, cutter, each)?
             }
-            Format::Whole => whole_file(piece, memory_bytes / 2, cutter, each)?,
+            (Format::Kv, Some(separator)) => rows(piece, separator, memory_bytes, cutter, each)?,
+            (Format::Whole, _) => whole_file(piece, memory_bytes / 2, cutter, each)?,
             _ => lines(piece, memory_bytes, cutter, each)?,
         };
     }
     Ok(bytes)
 }
 
-fn open(piece: &Piece, dialect: &Dialect) -> Result<Box<dyn Read>> {
+pub(crate) fn open(piece: &Piece, dialect: &Dialect) -> Result<Box<dyn Read>> {
     let bytes: Box<dyn Read> = match &piece.member {
         Some(member) => archive::open(piece, member)?,
         None => source::open(piece, piece.start.saturating_sub(1), piece.end)?,
@@ -100,20 +103,20 @@ fn open(piece: &Piece, dialect: &Dialect) -> Result<Box<dyn Read>> {
     decode::content(bytes, &name, dialect).map_err(|error| failure(&name, 0, error))
 }
 
-/// The offset of the first line behind the titles. They may reach into any piece. Blank lines alone are no
-/// titles: the header then reaches to the first line with text.
-fn header_end(piece: &Piece, cutter: &Cutter) -> Result<u64> {
+/// The offset of the first line behind the titles, and their last line with text. They may reach into any
+/// piece. Blank lines alone are no titles: the header then reaches to the first line with text.
+pub(crate) fn header(piece: &Piece, cutter: &Cutter) -> Result<(u64, Vec<u8>)> {
     let dialect = &cutter.dialect;
     let Some(lines @ 1..) = dialect.header else {
-        return Ok(0);
+        return Ok((0, Vec::new()));
     };
     let mut front = piece.clone();
     if piece.packing == Packing::Plain {
         (front.start, front.end) = (0, 0);
     }
     let (mut text, mut end) = (BufReader::new(open(&front, dialect)?), 0);
-    let (mut left, mut has_titles) = (lines, false);
-    while left > 0 || !has_titles {
+    let (mut left, mut titles) = (lines, Vec::new());
+    while left > 0 || titles.is_empty() {
         let failed = |error| failure(&piece.name(), end, error);
         let mut line = Vec::new();
         let mut len = text
@@ -126,17 +129,19 @@ fn header_end(piece: &Piece, cutter: &Cutter) -> Result<u64> {
         } else if !line.ends_with(b"\n") {
             len += text.skip_until(b'\n').map_err(failed)?;
         }
-        let line = clean(&line).trim_ascii();
-        has_titles |= !line.is_empty() && !cutter.is_blank(line);
+        let line = clean(&line);
+        if !line.trim_ascii().is_empty() && !cutter.is_blank(line) {
+            titles = line.to_vec();
+        }
         left = left.saturating_sub(1);
         end += len as u64;
     }
-    Ok(end)
+    Ok((end, titles))
 }
 
 /// A line without carriage returns at its end and without a byte order mark. Files that were joined by `cat`
 /// have marks in front of later lines too.
-fn clean(line: &[u8]) -> &[u8] {
+pub(crate) fn clean(line: &[u8]) -> &[u8] {
     let ([0xef, 0xbb, 0xbf, line @ ..] | line) = line;
     let mut line = line;
     while let [rest @ .., b'\r'] = line {
@@ -183,97 +188,63 @@ fn whole_file(
     Ok(read as u64)
 }
 
-/// Bytes of a file, from some offset on, in a window that moves forward.
-struct Window {
-    reader: Box<dyn Read>,
-    bytes: Vec<u8>,
-    /// What of the window is filled, and what of that was used.
-    used: usize,
-    filled: usize,
-    /// The offset of `bytes[used]`.
-    offset: u64,
-    bytes_max: usize,
-    over: bool,
+/// The records of a piece of CSV.
+fn rows(
+    piece: &Piece,
+    separator: u8,
+    memory_bytes: usize,
+    cutter: &mut Cutter,
+    each: &mut EachRecord<'_>,
+) -> Result<u64> {
+    let (source, dialect) = (&piece.name(), &cutter.dialect.clone());
+    let body = Body {
+        dialect,
+        separator,
+        start: header(piece, cutter)?.0,
+    };
+    body.read(piece, memory_bytes, |rows| {
+        let place = rows.origin(source);
+        if cutter.is_blank(place.text) {
+            return Ok(());
+        }
+        let pair = rows
+            .cells()
+            .and_then(|cells| cutter.cut_row(cells, separator));
+        each(&place, pair.map(|pair| place.record(pair)))
+    })
 }
 
-impl Window {
-    fn open(piece: &Piece, dialect: &Dialect, memory_bytes: usize) -> Result<Self> {
-        let block = (memory_bytes / 16).clamp(READ_BYTES_MIN, READ_BYTES_MAX);
-        Ok(Self {
-            reader: open(piece, dialect)?,
-            bytes: vec![0; block],
-            used: 0,
-            filled: 0,
-            offset: piece.start.saturating_sub(1),
-            bytes_max: (memory_bytes / 4).max(block),
-            over: false,
-        })
-    }
-
-    /// Moves the unused bytes to the front and reads more behind them.
-    fn refill(&mut self) -> std::io::Result<()> {
-        self.bytes.copy_within(self.used..self.filled, 0);
-        self.filled -= self.used;
-        self.used = 0;
-        if self.filled == self.bytes.len() && self.bytes.len() < self.bytes_max {
-            let larger = (self.bytes.len() * 2).min(self.bytes_max);
-            self.bytes.resize(larger, 0);
-        }
-        while self.filled < self.bytes.len() {
-            match self.reader.read(&mut self.bytes[self.filled..]) {
-                Ok(0) => {
-                    self.over = true;
-                    break;
-                }
-                Ok(read) => {
-                    self.filled += read;
-                    break;
-                }
-                Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(())
-    }
-
-    fn consume(&mut self, bytes: usize) {
-        self.used += bytes;
-        self.offset += bytes as u64;
-    }
-
-    /// The length of the next line, without its end, and with it. `None` at the end of the file. A line that
-    /// does not fit is cut: `Err` with what there is of it.
-    fn line(&mut self) -> std::io::Result<Option<Result<(usize, usize), usize>>> {
-        let mut searched = 0;
-        loop {
-            let have = &self.bytes[self.used..self.filled];
-            if let Some(at) = memchr::memchr(b'\n', &have[searched..]) {
-                let len = searched + at;
-                return Ok(Some(Ok((len, len + 1))));
-            }
-            searched = have.len();
-            if self.over {
-                let rest = (searched > 0).then_some(Ok((searched, searched)));
-                return Ok(rest);
-            }
-            if searched == self.bytes_max {
-                return Ok(Some(Err(searched)));
-            }
-            self.refill()?;
+/// The number of the line at an offset of a plain file.
+pub(crate) fn line_at(piece: &Piece, offset: u64) -> Result<u64> {
+    let mut reader = source::open(piece, 0, offset)?.take(offset);
+    let (mut block, mut line) = (vec![0; READ_BYTES_MAX], 1);
+    loop {
+        match reader
+            .read(&mut block)
+            .map_err(|error| failure(&piece.name(), 0, error))?
+        {
+            0 => return Ok(line),
+            read => line += memchr::memchr_iter(b'\n', &block[..read]).count() as u64,
         }
     }
 }
 
-fn lines(
+fn window(piece: &Piece, dialect: &Dialect, memory_bytes: usize) -> Result<Window> {
+    let block = (memory_bytes / 16).clamp(READ_BYTES_MIN, READ_BYTES_MAX);
+    let (reader, offset) = (open(piece, dialect)?, piece.start.saturating_sub(1));
+    Ok(Window::new(reader, offset, block, memory_bytes / 4))
+}
+
+pub(crate) fn lines(
     piece: &Piece,
     memory_bytes: usize,
     cutter: &mut Cutter,
     each: &mut EachRecord<'_>,
 ) -> Result<u64> {
     let source = &piece.name();
-    let header_end = header_end(piece, cutter)?;
+    let (header_end, _) = header(piece, cutter)?;
     let is_bytes = cutter.dialect.is_bytes();
-    let mut window = Window::open(piece, &cutter.dialect, memory_bytes)?;
+    let mut window = window(piece, &cutter.dialect, memory_bytes)?;
     let mut line = (piece.start == 0).then_some(1);
     let is_plain = piece.packing == Packing::Plain;
     let end = if is_plain { piece.end } else { u64::MAX };
@@ -281,8 +252,8 @@ fn lines(
     let mut inside_foreign_line = piece.start > 0;
     // Where the piece's own lines begin.
     let mut from = if piece.start > 0 { u64::MAX } else { 0 };
-    while inside_foreign_line || window.offset < end {
-        let offset = window.offset;
+    while inside_foreign_line || window.offset() < end {
+        let offset = window.offset();
         match window
             .line()
             .map_err(|error| failure(source, offset, error))?
@@ -291,10 +262,10 @@ fn lines(
             Some(Ok((_, with_end))) if inside_foreign_line => {
                 inside_foreign_line = false;
                 window.consume(with_end);
-                from = from.min(window.offset);
+                from = from.min(window.offset());
             }
             Some(Ok((len, with_end))) => {
-                let text = &window.bytes[window.used..window.used + len];
+                let text = &window.unread()[..len];
                 let text = if is_bytes { text } else { clean(text) };
                 if offset >= header_end && !cutter.is_blank(text) {
                     let place = RecordOrigin {
@@ -309,7 +280,7 @@ fn lines(
             }
             Some(Err(part)) => {
                 if !inside_foreign_line && offset >= header_end {
-                    let text = &window.bytes[window.used..window.used + part];
+                    let text = &window.unread()[..part];
                     let reason = format!(
                         "a line is longer than {part} bytes, a quarter of the memory limit"
                     );
@@ -330,7 +301,7 @@ fn lines(
         }
         line = line.map(|line| line + 1);
     }
-    Ok(window.offset.saturating_sub(from))
+    Ok(window.offset().saturating_sub(from))
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use crate::input::kind::{Kind, ends_lines_with_return, refusal};
 use crate::input::name;
 use crate::input::source::{self, Head};
 use crate::input::stamp::Stamp;
+use crate::table::read::Layout;
 
 /// No split is smaller by itself: a task costs a few milliseconds.
 const SPLIT_BYTES_MIN: u64 = 1 << 20;
@@ -55,6 +56,9 @@ pub(crate) struct Piece {
     /// Which member, if the file is an archive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) member: Option<Member>,
+    /// How the input is written, in a job on tables.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) layout: Option<Layout>,
 }
 
 impl Piece {
@@ -67,7 +71,17 @@ impl Piece {
             end: size,
             stamp: None,
             member: None,
+            layout: None,
         }
+    }
+
+    /// The first bytes of a whole file; all of it if it cannot be cut.
+    pub(crate) fn front(&self, bytes: u64) -> Self {
+        let mut front = self.clone();
+        if self.packing == Packing::Plain {
+            front.end = self.end.min(bytes);
+        }
+        front
     }
 
     /// The file, or ARCHIVE/MEMBER.
@@ -124,11 +138,21 @@ pub(crate) struct Plan {
 
 /// Cuts these files.
 pub(crate) fn plan(files: &[PathBuf], dialect: &Dialect, plan: Plan) -> Result<Vec<Split>> {
+    Ok(divide(wholes(files, dialect)?, plan))
+}
+
+/// A piece for each file, and for each member of an archive.
+pub(crate) fn wholes(files: &[PathBuf], dialect: &Dialect) -> Result<Vec<Piece>> {
     let mut wholes = Vec::new();
     source::heads(files, |path, head| {
         wholes.extend(inspect(path, head, dialect)?);
         Ok(())
     })?;
+    Ok(wholes)
+}
+
+/// Cuts large pieces, and packs small ones together.
+pub(crate) fn divide(wholes: Vec<Piece>, plan: Plan) -> Vec<Split> {
     let total: u64 = wholes.iter().map(|piece| piece.end).sum();
     let share = total / (u64::from(plan.workers.max(1)) * SPLITS_PER_WORKER);
     let target = plan
@@ -152,7 +176,7 @@ pub(crate) fn plan(files: &[PathBuf], dialect: &Dialect, plan: Plan) -> Result<V
         pack.push(whole);
     }
     close(&mut pack, &mut packed, &mut splits);
-    Ok(splits)
+    splits
 }
 
 fn close(pack: &mut Vec<Piece>, packed: &mut u64, splits: &mut Vec<Split>) {

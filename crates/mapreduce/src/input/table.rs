@@ -1,10 +1,6 @@
-//! Rows of tables: columns between separators, in quotes where they hold a separator or a quote.
-//!
-//! A row is one line. A line end inside quotes is refused, because maps begin at any line of a file.
+//! Signs that a file which is read as KEY TAB VALUE is a table with another separator, or with titles.
 
-use std::borrow::Cow;
-
-use crate::error::{Error, Result};
+use crate::input::csv::split_line;
 use crate::number::Number;
 
 /// Separators that a table is suspected of.
@@ -13,49 +9,6 @@ pub(crate) const SEPARATORS: [u8; 3] = [b';', b'|', b','];
 const NO_NUMBERS: [&str; 12] = [
     "na", "n/a", "#n/a", "<na>", "nan", "null", "\\n", "nil", "none", "unknown", "inf", "-inf",
 ];
-
-/// The columns of a row, without their quotes and the spaces around them.
-pub(crate) fn columns(mut row: &[u8], separator: u8) -> Result<Vec<Cow<'_, [u8]>>> {
-    let mut columns = Vec::new();
-    loop {
-        row = &row[row.iter().take_while(|byte| **byte == b' ').count()..];
-        let quoted = if row.starts_with(b"\"") {
-            Some(unquote(&mut row)?)
-        } else {
-            None
-        };
-        let end = memchr::memchr(separator, row);
-        let plain = row[..end.unwrap_or(row.len())].trim_ascii();
-        columns.push(match quoted {
-            None => Cow::Borrowed(plain),
-            Some(text) if plain.is_empty() => Cow::Owned(text),
-            Some(_) => {
-                return Err(Error::bad_record(
-                    "text follows a closing quote: is --separator right?",
-                ));
-            }
-        });
-        match end {
-            Some(end) => row = &row[end + 1..],
-            None => return Ok(columns),
-        }
-    }
-}
-
-/// Takes the quoted text from the front of a row. Two quotes inside it are one.
-fn unquote(row: &mut &[u8]) -> Result<Vec<u8>> {
-    let mut text = Vec::new();
-    loop {
-        let len = memchr::memchr(b'"', &row[1..]);
-        let len = len.ok_or_else(|| Error::bad_record("a quote is not closed in its line"))?;
-        text.extend_from_slice(&row[1..=len]);
-        *row = &row[len + 2..];
-        if !row.starts_with(b"\"") {
-            return Ok(text);
-        }
-        text.push(b'"');
-    }
-}
 
 fn is_number(text: &[u8]) -> bool {
     Number::of_input(text).is_ok()
@@ -67,9 +20,10 @@ pub(crate) fn suspected_separator(lines: &[Vec<u8>], is_csv: bool) -> Option<cha
         let rows = lines
             .iter()
             .filter(|line| is_csv || !matches!(line[..], [b'{', .., b'}'] | [b'[', .., b']']))
-            .filter_map(|line| columns(line, *separator).ok());
-        let rows =
-            rows.filter(|row| row.len() > 1 && (is_csv || row.iter().any(|text| is_number(text))));
+            .filter_map(|line| split_line(line, *separator));
+        let rows = rows.filter(|row| {
+            row.len() > 1 && (is_csv || row.iter().any(|text| is_number(text.as_bytes())))
+        });
         rows.count() * 2 > lines.len()
     };
     let has_tabs = lines.iter().any(|line| line.contains(&b'\t'));

@@ -11,15 +11,18 @@
 //! So the job counts slots. A request names the slots that are left, its entry pins those that the group
 //! serves at that entry, and the reply says which. A slot that is on its way is covered by its next owner.
 //!
+//! Such views show one moment of each shard. Jobs on tables take one [`moment`] of the whole store instead.
+//!
 //! A rename cannot publish keys. So each part of the output has a fence, and a writer that takes over first
 //! raises that fence on all slots.
 
+pub(crate) mod moment;
 pub(crate) mod read;
 pub(crate) mod url;
 pub(crate) mod view;
 pub(crate) mod write;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use kvorum_base::{Slot, SlotSet};
@@ -46,6 +49,7 @@ fn open(seeds: &[String]) -> Store {
 /// A cluster as one of its nodes sees it.
 struct Picture {
     /// The clients' addresses of all nodes, those at which replicas are read among them; the seeds first.
+    /// A one-Redis port shows no views, and is not among them.
     nodes: Vec<String>,
     /// Who owns which slot.
     homes: BTreeMap<u16, String>,
@@ -58,13 +62,25 @@ struct Picture {
 fn look(store: &mut Store, seeds: &[String], patience: Duration) -> Result<Picture> {
     let began = Instant::now();
     loop {
-        let mut last = String::new();
-        for seed in seeds {
+        let (mut last, mut untried, mut one_redis) =
+            (String::new(), VecDeque::from(seeds.to_vec()), Vec::new());
+        while let Some(seed) = &untried.pop_front() {
             match store.try_at(seed, &[b"CLUSTER", b"SLOTS"]) {
-                Try::Reply(Reply::Array(ranges)) => return Ok(Picture::of(&ranges, seeds, seed)),
+                Try::Reply(Reply::Array(ranges)) => {
+                    let nodes = if one_redis.is_empty() {
+                        seeds
+                    } else {
+                        std::slice::from_ref(seed)
+                    };
+                    return Ok(Picture::of(&ranges, nodes, seed));
+                }
                 Try::Reply(Reply::Error(text)) if text.contains("cluster support disabled") => {
-                    let text = format!("{seed} is a router: name nodes of the cluster in kv://");
-                    return Err(Error::new(text));
+                    one_redis.push(seed.clone());
+                    let nodes = nodes_behind(store, seed).into_iter();
+                    untried.extend(nodes.filter(|node| !one_redis.contains(node)));
+                    last = format!(
+                        "{seed} names no kvorum node: give a node's --listen address in kv://"
+                    );
                 }
                 Try::Reply(other) => {
                     let text = format!("{seed} answers CLUSTER SLOTS with {other:?}");
@@ -79,6 +95,26 @@ fn look(store: &mut Store, seeds: &[String], patience: Duration) -> Result<Pictu
         }
         std::thread::sleep(PAUSE);
     }
+}
+
+/// The client addresses of the nodes that a router or a one-Redis port knows.
+fn nodes_behind(store: &mut Store, address: &str) -> Vec<String> {
+    let Try::Reply(Reply::Bulk(Some(info))) = store.try_at(address, &[b"INFO", b"router"]) else {
+        return Vec::new();
+    };
+    let address_in = |line: &str| {
+        Some(
+            line.split_once(":address=")?
+                .1
+                .split(',')
+                .next()?
+                .to_owned(),
+        )
+    };
+    String::from_utf8_lossy(&info)
+        .lines()
+        .filter_map(address_in)
+        .collect()
 }
 
 impl Picture {
@@ -153,6 +189,13 @@ fn covered(reply: &Reply) -> Option<SlotSet> {
     (!slots.is_empty()).then_some(slots)
 }
 
+/// A request with the runs of these slots behind it.
+fn with_slots(mut request: Vec<String>, slots: &SlotSet) -> Vec<String> {
+    let ends = slots.runs().flat_map(|(first, last)| [first, last]);
+    request.extend(ends.map(|slot| slot.to_string()));
+    request
+}
+
 /// Why a command did not cover all slots.
 enum Uncovered {
     /// This node refused, in these words.
@@ -184,15 +227,13 @@ fn cover(
     store: &mut Store,
     seeds: &[String],
     words: impl Fn(u32) -> Vec<String>,
-    mut done: impl FnMut(u32, SlotSet),
+    mut done: impl FnMut(u32, &str, SlotSet),
 ) -> Result<i64, Uncovered> {
     let began = Instant::now();
     let (mut left, mut at, mut next_seed) = (SlotSet::all(), seeds[0].clone(), 0);
     let (mut number, mut redirects, mut seams) = (0, 0, 0i64);
     loop {
-        let mut request = words(number);
-        let ends = left.runs().flat_map(|(first, last)| [first, last]);
-        request.extend(ends.map(|slot| slot.to_string()));
+        let request = with_slots(words(number), &left);
         let request: Vec<&[u8]> = request.iter().map(String::as_bytes).collect();
         let reason = match store.try_at(&at, &request) {
             Try::Reply(reply) => {
@@ -209,7 +250,7 @@ fn cover(
                     seams = seams.wrapping_add(seam);
                 }
                 left.remove_all(&slots);
-                done(number, slots);
+                done(number, &at, slots);
                 redirects = 0;
                 if left.is_empty() {
                     return Ok(seams);

@@ -5,6 +5,8 @@
 
 use std::time::Instant;
 
+use kvorum_base::name::key_of;
+
 use super::open;
 use super::url::Url;
 use super::view::part_of;
@@ -18,6 +20,30 @@ use crate::store::{BRIEFLY, PATIENCE};
 /// Keys that are asked for at once; a node gives fewer if they are large.
 const PAGE_KEYS: &str = "2000";
 
+/// A key of a view.
+pub(crate) struct Entry<'a> {
+    pub(crate) key: &'a [u8],
+    /// The key without the fixed beginning of the pattern.
+    pub(crate) id: &'a [u8],
+    pub(crate) type_name: &'a [u8],
+    pub(crate) value: &'a Reply,
+}
+
+impl Entry<'_> {
+    pub(crate) fn text(&self) -> std::borrow::Cow<'_, [u8]> {
+        text_of(self.value)
+    }
+
+    /// The size of the key and its value.
+    pub(crate) fn bytes(&self) -> u64 {
+        let value = match self.value {
+            Reply::Array(items) => items.iter().map(|item| text_of(item).len()).sum(),
+            other => text_of(other).len(),
+        };
+        (self.key.len() + value) as u64
+    }
+}
+
 /// Calls `each` for every key of a part, in the order of the store. The key is the name of the source, too:
 /// what an index of words leads to. Returns how many bytes were read.
 pub(crate) fn records(
@@ -26,6 +52,39 @@ pub(crate) fn records(
     cutter: &mut Cutter,
     each: &mut EachRecord<'_>,
 ) -> Result<u64> {
+    let mut bytes = 0;
+    entries(piece, |entry| {
+        let is_shown = *entry.value != Reply::Bulk(None);
+        let (key, value) = (entry.key, entry.text());
+        bytes += (key.len() + value.len()) as u64;
+        let source = String::from_utf8_lossy(key);
+        let line;
+        let cut = match cutter.format {
+            _ if !is_shown => Err(Error::bad_record(format!(
+                "{source} has more elements than a view shows at once"
+            ))),
+            _ if value.len() > bytes_max => Err(Error::bad_record(format!(
+                "the value of {source} does not fit into half of the memory limit, {bytes_max} bytes"
+            ))),
+            Format::Kv => Ok((key, &value[..])),
+            Format::Json if entry.type_name == b"hash" && cutter.names_fields() => {
+                line = object_of(entry.value);
+                cutter.cut(&line)
+            }
+            Format::Json => cutter.cut(&value),
+            Format::Lines | Format::Whole | Format::Table => {
+                line = [key, &b"\t"[..], &value].concat();
+                Ok((&b""[..], &line[..]))
+            }
+        };
+        let place = RecordOrigin::whole(&source, &value);
+        each(&place, cut.map(|pair| place.record(pair)))
+    })?;
+    Ok(bytes)
+}
+
+/// Calls `each` for every key of a part, with its value as the store has it.
+pub(crate) fn entries(piece: &Piece, mut each: impl FnMut(&Entry<'_>) -> Result<()>) -> Result<()> {
     let url = part_of(piece)?;
     let (first, last) = ends_of(&url)
         .ok_or_else(|| Error::new(format!("{} is no part of a view", piece.path.display())))?;
@@ -37,7 +96,11 @@ pub(crate) fn records(
         at: first.parse::<usize>().unwrap_or(0) / 64 % url.nodes.len(),
         nodes: &url.nodes,
     };
-    let (mut bytes, mut cursor) = (0, b"0".to_vec());
+    let fixed = key_of(pattern)
+        .split(|byte| b"*?[\\".contains(byte))
+        .next()
+        .unwrap_or_default();
+    let mut cursor = b"0".to_vec();
     loop {
         let words: [&[u8]; 10] = [
             b"KVORUM.VIEW",
@@ -53,33 +116,19 @@ pub(crate) fn records(
         ];
         let (next, items) = pages.ask(&words)?;
         for item in items.chunks_exact(3) {
-            let [Reply::Bulk(Some(key)), _, value] = item else {
+            let [Reply::Bulk(Some(key)), Reply::Bulk(Some(type_name)), value] = item else {
                 return Err(Error::new("a page of a view is malformed"));
             };
-            let is_shown = *value != Reply::Bulk(None);
-            let value = text_of(value);
-            bytes += (key.len() + value.len()) as u64;
-            let source = String::from_utf8_lossy(key);
-            let line;
-            let cut = match cutter.format {
-                _ if !is_shown => Err(Error::bad_record(format!(
-                    "{source} has more elements than a view shows at once"
-                ))),
-                _ if value.len() > bytes_max => Err(Error::bad_record(format!(
-                    "the value of {source} does not fit into half of the memory limit, {bytes_max} bytes"
-                ))),
-                Format::Kv => Ok((&key[..], &value[..])),
-                Format::Json => cutter.cut(&value),
-                Format::Lines | Format::Whole => {
-                    line = [key, &b"\t"[..], &value].concat();
-                    Ok((&b""[..], &line[..]))
-                }
-            };
-            let place = RecordOrigin::whole(&source, &value);
-            each(&place, cut.map(|pair| place.record(pair)))?;
+            let id = key.strip_prefix(fixed).unwrap_or(key);
+            each(&Entry {
+                key,
+                id,
+                type_name,
+                value,
+            })?;
         }
         if next == b"0" {
-            return Ok(bytes);
+            return Ok(());
         }
         cursor = next;
     }
@@ -106,6 +155,21 @@ fn text_of(value: &Reply) -> std::borrow::Cow<'_, [u8]> {
         Reply::Bulk(Some(text)) => text[..].into(),
         other => json(other).to_string().into_bytes().into(),
     }
+}
+
+/// The fields of a hash as a JSON object.
+fn object_of(hash: &Reply) -> Vec<u8> {
+    let Reply::Array(items) = hash else {
+        return Vec::new();
+    };
+    let text = |item| String::from_utf8_lossy(&text_of(item)).into_owned();
+    let fields = items
+        .chunks_exact(2)
+        .map(|pair| (text(&pair[0]), text(&pair[1])));
+    fields
+        .collect::<serde_json::Value>()
+        .to_string()
+        .into_bytes()
 }
 
 /// Where pages come from.

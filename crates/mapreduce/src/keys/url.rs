@@ -1,8 +1,11 @@
 //! URLs of keys: `kv://HOST:PORT,HOST:PORT/?NAME=VALUE&NAME=VALUE`, with `%XX` for bytes that would not be
-//! read as they are.
+//! read as they are. The database is the parameter `db`, or the path as in a URL of Redis:
+//! `kv://HOST:PORT/3`.
 
 use std::fmt::Write as _;
 use std::path::Path;
+
+use kvorum_base::name::DATABASES;
 
 use crate::error::{Error, Result};
 
@@ -39,18 +42,16 @@ impl Url {
         let rest = text
             .strip_prefix(SCHEME)
             .ok_or_else(|| wrong("the URL does not begin with kv://"))?;
-        let (nodes, rest) = rest.split_once('/').unwrap_or((rest, ""));
+        let (place, query) = rest.split_once('?').unwrap_or((rest, ""));
+        let (nodes, path) = place.split_once('/').unwrap_or((place, ""));
         let nodes: Vec<String> = nodes.split(',').map(str::to_owned).collect();
         if nodes.iter().any(|node| !node.contains(':')) {
             return Err(wrong("each node must be HOST:PORT"));
         }
         let mut url = Self::new(nodes);
-        if rest.is_empty() {
-            return Ok(url);
+        if !path.is_empty() {
+            url = url.with("db", path.trim_end_matches('/').as_bytes());
         }
-        let query = rest
-            .strip_prefix('?')
-            .ok_or_else(|| wrong("a ? must follow the nodes"))?;
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             if !names.contains(&name) || url.get(name).is_some() {
@@ -60,7 +61,20 @@ impl Url {
                 decode(value).ok_or_else(|| wrong("two hexadecimal digits must follow each %"))?;
             url.params.push((name.to_owned(), value));
         }
+        if url
+            .get("db")
+            .is_some_and(|number| database_of(number).is_none())
+        {
+            return Err(wrong(&format!(
+                "the database must be a number from 0 to {}",
+                DATABASES - 1
+            )));
+        }
         Ok(url)
+    }
+
+    pub(crate) fn database(&self) -> u8 {
+        self.get("db").and_then(database_of).unwrap_or(0)
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<&[u8]> {
@@ -92,6 +106,14 @@ impl std::fmt::Display for Url {
         }
         Ok(())
     }
+}
+
+fn database_of(number: &[u8]) -> Option<u8> {
+    str::from_utf8(number)
+        .ok()?
+        .parse()
+        .ok()
+        .filter(|number| *number < DATABASES)
 }
 
 fn decode(text: &str) -> Option<Vec<u8>> {
@@ -139,6 +161,7 @@ mod tests {
             "kv://",
             "kv://h",
             "kv://h:1/x",
+            "kv://h:1/16",
             "kv://h:1/?x=1",
             "kv://h:1/?match=%1",
             "http://h:1/",

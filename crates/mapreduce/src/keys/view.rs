@@ -5,19 +5,19 @@
 //! that it is needed: so a job that dies leaves nothing behind, and a coordinator that takes over in time
 //! goes on with the same views.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use kvorum_base::SlotSet;
+use kvorum_base::name::name_of;
 use kvorum_secret::{random, to_hex};
 
 use super::url::Url;
 use super::{PAUSE, cover, look, open};
 use crate::error::{Error, Result};
-use crate::input::format::{Cutter, Dialect, Format};
 use crate::input::split::{Piece, Split};
 use crate::store::BRIEFLY;
 use crate::store::client::{Reply, Store, Try};
@@ -31,41 +31,54 @@ const TRIES_MAX: u32 = 16;
 /// What the size of a part is said to be: as much as is looked at to learn how keys are spread.
 const SAMPLE_BYTES: u64 = 16 << 10;
 
+/// The names of views that together have every key once, each with its slots.
+pub(super) type Views = Vec<(String, SlotSet)>;
+
 /// Takes a view of all keys and cuts it into about so many map tasks.
 ///
 /// # Errors
 /// If the URL is wrong, no key matches, or not every slot of the store has an owner that answers.
 pub(crate) fn take(input: &str, tasks: u32) -> Result<Vec<Split>> {
-    let url = Url::parse(input, &["match"])?;
+    let url = Url::parse(input, &["match", "db"])?;
     let mut store = open(&url.nodes);
     let nodes = look(&mut store, &url.nodes, BRIEFLY)?.nodes;
     let views = pin_all(&mut store, &nodes)?;
+    splits_of(&url, &nodes, &views, tasks).inspect_err(|_| {
+        for (view, _) in &views {
+            tell_holder(&mut store, &nodes, view, &["DROP"]);
+        }
+    })
+}
+
+/// Cuts the keys that a URL names in these views into about so many map tasks.
+pub(super) fn splits_of(
+    url: &Url,
+    nodes: &[String],
+    views: &Views,
+    tasks: u32,
+) -> Result<Vec<Split>> {
+    // A view has the keys of all databases, and the pattern's name chooses one.
+    let pattern = name_of(url.database(), url.get("match").unwrap_or(b"*"));
     let per_task = kvorum_base::slot::SLOT_COUNT.div_ceil(tasks.clamp(1, 4096) as u16);
     let mut splits = Vec::new();
     for (view, slots) in views {
-        for (first, last) in stretches(&slots, per_task) {
+        for (first, last) in stretches(slots, per_task) {
             let slots = format!("{first}-{last}");
-            let part = Url::new(nodes.clone())
+            let part = Url::new(nodes.to_vec())
                 .with("view", view.as_bytes())
                 .with("slots", slots.as_bytes())
-                .with("match", url.get("match").unwrap_or(b"*"));
+                .with("match", &pattern);
             splits.push(Split(vec![Piece::plain(
                 PathBuf::from(part.to_string()),
                 SAMPLE_BYTES,
             )]));
         }
     }
-    if let Err(error) = find_a_key(&splits, input) {
-        if let Some(keeper) = Keeper::start(&splits) {
-            keeper.let_go();
-        }
-        return Err(error);
-    }
+    find_a_key(&splits, url)?;
     Ok(splits)
 }
 
-/// Views with every key once, and their slots.
-fn pin_all(store: &mut Store, nodes: &[String]) -> Result<Vec<(String, SlotSet)>> {
+fn pin_all(store: &mut Store, nodes: &[String]) -> Result<Views> {
     let life = LIFE.as_secs().to_string();
     for _ in 0..TRIES_MAX {
         let tag = to_hex(&random::<8>());
@@ -75,7 +88,7 @@ fn pin_all(store: &mut Store, nodes: &[String]) -> Result<Vec<(String, SlotSet)>
             words.map(str::to_owned).to_vec()
         };
         let mut views = Vec::new();
-        let seams = cover(store, nodes, pin, |number, slots| {
+        let seams = cover(store, nodes, pin, |number, _, slots| {
             views.push((name(number), slots));
         });
         if matches!(seams, Ok(0)) {
@@ -93,17 +106,14 @@ fn pin_all(store: &mut Store, nodes: &[String]) -> Result<Vec<(String, SlotSet)>
 }
 
 /// Reads up to the first key. A pattern without one is mistyped more often than meant.
-fn find_a_key(splits: &[Split], input: &str) -> Result<()> {
-    let mut cutter = Cutter::new(Format::Kv, Dialect::default(), &[].into());
+fn find_a_key(splits: &[Split], url: &Url) -> Result<()> {
     for piece in splits.iter().flat_map(|split| &split.0) {
-        match super::read::records(piece, usize::MAX, &mut cutter, &mut |_, _| {
-            Err(Error::Abandoned)
-        }) {
+        match super::read::entries(piece, |_| Err(Error::Abandoned)) {
             Err(Error::Abandoned) => return Ok(()),
             other => other?,
-        };
+        }
     }
-    Err(Error::new(format!("no key of the store matches {input:?}")))
+    Err(Error::new(format!("no key of the store matches {url}")))
 }
 
 /// Cuts slots into stretches of so many each, the last one perhaps shorter. Between the ends of a stretch
@@ -126,24 +136,26 @@ impl Keeper {
     pub(crate) fn start(splits: &[Split]) -> Option<Self> {
         let pieces = splits.iter().flat_map(|split| &split.0);
         let urls = pieces.filter_map(|piece| part_of(piece).ok());
-        let mut nodes = Vec::new();
-        let views: BTreeSet<String> = urls
+        let views: BTreeMap<_, _> = urls
             .filter_map(|url| {
-                let view = String::from_utf8_lossy(url.get("view")?).into_owned();
-                nodes = url.nodes;
-                Some(view)
+                Some((
+                    String::from_utf8_lossy(url.get("view")?).into_owned(),
+                    url.nodes,
+                ))
             })
             .collect();
-        if views.is_empty() {
-            return None;
-        }
+        (!views.is_empty()).then(|| Self::of_views(views))
+    }
+
+    /// Keeps these views, each at the nodes of its store.
+    pub(super) fn of_views(views: BTreeMap<String, Vec<String>>) -> Self {
         let (end, ended) = channel();
         let thread = std::thread::spawn(move || {
-            let mut store = open(&nodes);
+            let mut store = open(views.values().next().map_or(&[], Vec::as_slice));
             let life = LIFE.as_secs().to_string();
             let mut say = |words: &[&str]| {
-                for view in &views {
-                    tell_holder(&mut store, &nodes, view, words);
+                for (view, nodes) in &views {
+                    tell_holder(&mut store, nodes, view, words);
                 }
             };
             loop {
@@ -156,7 +168,7 @@ impl Keeper {
                 }
             }
         });
-        Some(Self { end, thread })
+        Self { end, thread }
     }
 
     /// The job is over, and nobody will read the views any more.
@@ -176,7 +188,7 @@ pub(crate) fn part_of(piece: &Piece) -> Result<Url> {
 
 /// Tells the shard that has a view what to do with it. Nobody has to hear it in the end: a view that is not
 /// kept ends by itself.
-fn tell_holder(store: &mut Store, nodes: &[String], view: &str, words: &[&str]) {
+pub(super) fn tell_holder(store: &mut Store, nodes: &[String], view: &str, words: &[&str]) {
     let (verb, rest) = words.split_first().expect("a command has a verb");
     let mut request: Vec<&[u8]> = vec![b"KVORUM.VIEW", verb.as_bytes(), view.as_bytes()];
     request.extend(rest.iter().map(|word| word.as_bytes()));

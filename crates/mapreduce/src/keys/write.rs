@@ -1,4 +1,5 @@
-//! Results as keys of the store: each line KEY TAB VALUE of a reduce's output becomes a key.
+//! Results as keys of the store: each line KEY TAB VALUE of a reduce's output becomes a string, and each row
+//! of a table a hash.
 //!
 //! A file appears by one rename; thousands of keys do not. So only the recorded winner is written, from its
 //! finished file, and a fence keeps out everybody else who may still believe to be the one:
@@ -33,14 +34,20 @@ use super::url::Url;
 use super::{PAUSE, Picture, Uncovered, cover, look, open};
 use crate::error::{Error, Result};
 use crate::function::split_pair;
-use crate::store::PATIENCE;
 use crate::store::client::{Reply, Store, Try, judge};
+use crate::store::{BRIEFLY, PATIENCE};
+use crate::table::output::parse_hash;
 
 /// How long the writers of a job have; nobody can write for it any more after that.
 const TIME: Duration = Duration::from_secs(3 * 24 * 3600);
 /// What a batch has at most.
 const BATCH_LINES: usize = 2000;
 const BATCH_BYTES: usize = 1 << 20;
+/// Turns a key into a hash if it holds the first argument. The other arguments are fields and values.
+const MAKE_HASH: &[u8] = b"\
+    if redis.pcall('GET', KEYS[1]) ~= ARGV[1] then return end \
+    redis.call('DEL', KEYS[1]) \
+    for at = 2, #ARGV, 2 do redis.call('HSET', KEYS[1], ARGV[at], ARGV[at + 1]) end";
 
 /// Where the results of a job go, if they become keys. A part of the job's description.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -51,6 +58,9 @@ pub(crate) struct Target {
     job: String,
     /// When the time of all writers ends, in Unix milliseconds: a part of each fence's name.
     until_ms: u64,
+    /// Whether the results are rows, which become hashes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_rows: bool,
 }
 
 /// What became of a part.
@@ -66,15 +76,17 @@ impl Target {
     /// A target for a new job.
     ///
     /// # Errors
-    /// If the URL is wrong.
-    pub(crate) fn new(url: &str) -> Result<Self> {
-        Url::parse(url, &["prefix"])?;
+    /// If the URL is wrong, or no node answers there.
+    pub(crate) fn new(url: &str, has_rows: bool) -> Result<Self> {
+        let nodes = Url::parse(url, &["prefix", "db"])?.nodes;
+        look(&mut open(&nodes), &nodes, BRIEFLY)?;
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         let until = now.unwrap_or_default() + TIME;
         Ok(Self {
             url: url.to_owned(),
             job: to_hex(&random::<8>()),
             until_ms: until.as_millis() as u64,
+            has_rows,
         })
     }
 }
@@ -127,6 +139,8 @@ impl Exporter {
 struct Writer {
     target: Target,
     prefix: Vec<u8>,
+    /// The number of the database, unless it is 0.
+    database: Option<String>,
     epoch: u32,
     /// How often a fence was raised here.
     raised: u32,
@@ -136,8 +150,10 @@ struct Writer {
     homes: BTreeMap<u16, String>,
 }
 
-/// Keys and their values.
-type Batch = BTreeMap<Vec<u8>, Vec<u8>>;
+/// Keys, each with its value or with the fields and values of its hash.
+type Batch = BTreeMap<Vec<u8>, Vec<Vec<u8>>>;
+
+type Request = Vec<Vec<u8>>;
 
 /// What became of the writes of one batch.
 enum Sent {
@@ -153,11 +169,12 @@ enum Sent {
 
 impl Writer {
     fn open(target: Target, epoch: u32) -> Result<Self> {
-        let url = Url::parse(&target.url, &["prefix"])?;
+        let url = Url::parse(&target.url, &["prefix", "db"])?;
         let mut store = open(&url.nodes);
         let Picture { nodes, homes } = look(&mut store, &url.nodes, PATIENCE)?;
         Ok(Self {
             prefix: url.get("prefix").unwrap_or_default().to_vec(),
+            database: (url.database() != 0).then(|| url.database().to_string()),
             epoch,
             raised: 0,
             nodes,
@@ -220,7 +237,12 @@ impl Writer {
             self.target.until_ms.to_string(),
             number.to_string(),
         ];
-        match cover(&mut self.store, &self.nodes, |_| words.to_vec(), |_, _| {}) {
+        match cover(
+            &mut self.store,
+            &self.nodes,
+            |_| words.to_vec(),
+            |_, _, _| {},
+        ) {
             Ok(_) => Ok(true),
             Err(Uncovered::Refused(_, text)) if fenced(&text).is_some() => Ok(false),
             Err(why) => Err(why.into()),
@@ -236,8 +258,14 @@ impl Writer {
                 break;
             }
             bytes += line.len();
-            let (key, value) = split_pair(line.strip_suffix(b"\n").unwrap_or(&line));
-            batch.insert([&self.prefix, key].concat(), value.to_vec());
+            let line = line.strip_suffix(b"\n").unwrap_or(&line);
+            let (key, content) = if self.target.has_rows {
+                parse_hash(line).map_err(std::io::Error::other)?
+            } else {
+                let (key, value) = split_pair(line);
+                (key.to_vec(), vec![value.to_vec()])
+            };
+            batch.insert([&self.prefix[..], &key].concat(), content);
         }
         Ok(batch)
     }
@@ -275,6 +303,27 @@ impl Writer {
         Ok(Sent::All)
     }
 
+    /// Sends a pipeline to the job's database. Returns the replies, and whether the connection broke.
+    fn pipeline(&mut self, node: &str, requests: &[Request]) -> Result<(Vec<Reply>, bool)> {
+        // The connection may be new. If SELECT were in the pipeline and failed, the writes would go to
+        // database 0.
+        if let Some(database) = &self.database {
+            match self.store.try_at(node, &[b"SELECT", database.as_bytes()]) {
+                Try::Reply(Reply::Error(text)) => {
+                    return Err(Error::new(format!("{node}: SELECT: {text}")));
+                }
+                Try::Reply(_) => {}
+                Try::Elsewhere(_) | Try::Again(_) => return Ok((Vec::new(), true)),
+            }
+        }
+        let requests: Vec<Vec<&[u8]>> = requests
+            .iter()
+            .map(|words| words.iter().map(Vec::as_slice).collect())
+            .collect();
+        let (replies, error) = self.store.pipeline(node, &requests);
+        Ok((replies, error.is_some()))
+    }
+
     /// Sends some keys of a batch to one node.
     fn send_to(
         &mut self,
@@ -285,17 +334,16 @@ impl Writer {
     ) -> Result<Sent> {
         let fence = self.fence(part);
         let numbers = [self.target.until_ms, number].map(|number| number.to_string());
-        let mut requests: Vec<Vec<&[u8]>> = Vec::new();
-        for key in keys {
-            let mut words: Vec<&[u8]> = vec![b"KVORUM.FENCEDSET", key, &batch[key]];
-            words.push(fence.as_bytes());
-            words.extend(numbers.iter().map(String::as_bytes));
-            requests.push(words);
-        }
-        let (replies, error) = self.store.pipeline(node, &requests);
+        let fence = [&fence, &numbers[0], &numbers[1]].map(String::as_bytes);
+        let request = |key: &Vec<u8>| match self.target.has_rows {
+            true => set_hash(key, &batch[key], fence),
+            false => set_string(key, &batch[key][0], fence),
+        };
+        let requests: Vec<Request> = keys.iter().map(request).collect();
+        let (replies, is_broken) = self.pipeline(node, &requests)?;
         let mut sent = Sent::All;
         for (key, reply) in keys.iter().zip(replies) {
-            let Reply::Error(text) = reply else {
+            let Some(text) = first_error(reply) else {
                 batch.remove(key);
                 continue;
             };
@@ -320,13 +368,44 @@ impl Writer {
                 }
             }
         }
-        if error.is_some() {
+        if is_broken {
             // Nor is anybody there who could be asked for the rest.
             self.homes.retain(|_, home| home != node);
             self.nodes.rotate_left(1);
             sent = Sent::InDoubt;
         }
         Ok(sent)
+    }
+}
+
+/// `fence` is its name, its end and the writer's number.
+fn set_string(key: &[u8], value: &[u8], fence: [&[u8]; 3]) -> Request {
+    [b"KVORUM.FENCEDSET", key, value]
+        .into_iter()
+        .chain(fence)
+        .map(<[u8]>::to_vec)
+        .collect()
+}
+
+/// Only strings have a fenced write, and no script may call it. So one transaction sets the key to the
+/// fence's name, and a script replaces that value by the hash. If the fence refuses, the script does nothing.
+fn set_hash(key: &[u8], fields: &[Vec<u8>], fence: [&[u8]; 3]) -> Request {
+    let script = [b"EVAL", MAKE_HASH, b"1", key, fence[0]].map(<[u8]>::to_vec);
+    // No watched keys, and two commands.
+    let mut request: Request = vec!["KVORUM.EXEC".into(), "0".into(), "2".into()];
+    for command in [set_string(key, fence[0], fence), [&script, fields].concat()] {
+        request.push(command.len().to_string().into());
+        request.extend(command);
+    }
+    request
+}
+
+/// The error of a command, or of the first command of a transaction that has one.
+fn first_error(reply: Reply) -> Option<String> {
+    match reply {
+        Reply::Error(text) => Some(text),
+        Reply::Array(replies) => replies.into_iter().find_map(first_error),
+        _ => None,
     }
 }
 

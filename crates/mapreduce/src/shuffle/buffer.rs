@@ -123,6 +123,13 @@ impl<'a> MapBuffer<'a> {
         Ok(())
     }
 
+    fn create_run(&self) -> Result<RunWriter> {
+        let mut run = RunWriter::create(&self.path, self.partitioner.count_of_map())?;
+        // The records of `group` are binary and unsorted: lz4 would take long and save little.
+        run.compresses = !matches!(self.partitioner, Partitioner::Buckets(_));
+        Ok(run)
+    }
+
     /// Sorts what is in memory and writes it as one segment for each partition.
     fn spill(&mut self) -> Result<()> {
         if self.entries.is_empty() {
@@ -131,14 +138,15 @@ impl<'a> MapBuffer<'a> {
         let arena = &self.arena;
         self.entries.sort_unstable_by(|a, b| {
             let places = (a.partition, a.prefix).cmp(&(b.partition, b.prefix));
-            // Emission order breaks the last tie: it is part of what a reduce may rely on.
+            // Emission order breaks the last tie: it is part of what a reduce may rely on. An empty pair
+            // has the place of the next one.
             places
                 .then_with(|| key_of(arena, a).cmp(key_of(arena, b)))
-                .then(a.at.cmp(&b.at))
+                .then((a.at, a.value_len).cmp(&(b.at, b.value_len)))
         });
         self.pulse.beat()?;
         if self.spill.is_none() {
-            self.spill = Some(RunWriter::create(&self.path, self.partitioner.count())?);
+            self.spill = Some(self.create_run()?);
         }
         let spill = self.spill.as_mut().expect("made above");
         let mut from = 0;
@@ -188,10 +196,9 @@ impl<'a> MapBuffer<'a> {
     pub(crate) fn finish(mut self, counters: &mut Counters) -> Result<()> {
         self.flush_sums()?;
         self.spill()?;
-        let partitions = self.partitioner.count();
         let writer = match self.spill.take() {
             Some(writer) => writer,
-            None => RunWriter::create(&self.path, partitions)?,
+            None => self.create_run()?,
         };
         let depth = writer.depth();
         let run = writer.finish()?;
@@ -287,6 +294,11 @@ impl ValueSource for Counted<'_> {
 }
 
 impl Sink for MapBuffer<'_> {
+    fn line(&mut self, line: &[u8]) -> Result<()> {
+        let (key, value) = self.partitioner.split(line);
+        self.pair(key, value)
+    }
+
     fn pair(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
         self.push(key, value)
     }
@@ -359,6 +371,11 @@ impl<'a> Combined<'a> {
 }
 
 impl Sink for Combined<'_> {
+    fn line(&mut self, line: &[u8]) -> Result<()> {
+        let (key, value) = self.partitioner.split(line);
+        self.pair(key, value)
+    }
+
     fn pair(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
         if self.last != key {
             if key < self.last.as_slice() || self.partitioner.of(key) != self.partition {

@@ -9,7 +9,7 @@ use std::cmp::Ordering;
 use crate::coordinator::AttemptId;
 use crate::error::{Error, Result};
 use crate::function::ValueSource;
-use crate::shuffle::run::SegmentReader;
+use crate::shuffle::run::{RunFile, SegmentReader};
 
 /// The first eight bytes of a key as a number of the same order; equal numbers decide nothing.
 pub(crate) fn prefix_of(key: &[u8]) -> u64 {
@@ -30,7 +30,17 @@ pub(crate) struct Source {
 }
 
 impl Source {
-    fn advance(&mut self) -> Result<bool> {
+    /// The segments of a task's own file with one partition.
+    pub(crate) fn of_scratch(run: &RunFile) -> Vec<Self> {
+        run.segments(0)
+            .map(|reader| Self {
+                reader,
+                owner: None,
+            })
+            .collect()
+    }
+
+    pub(crate) fn advance(&mut self) -> Result<bool> {
         self.reader.advance().map_err(|reason| match self.owner {
             Some(input) => Error::InputLost {
                 input,

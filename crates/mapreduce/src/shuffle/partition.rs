@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::function::split_pair;
+
 /// How keys are spread over the reduces.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -11,23 +13,62 @@ pub(crate) enum Partitioner {
     /// By ranges: partition *i* has the keys from bound *i - 1* up to, not including, bound *i*; so the
     /// outputs one after the other are in order.
     Ranges(Vec<Vec<u8>>),
+    /// The key is the first `key` fields of a command's line, and its first `hashed` fields are hashed.
+    Fields { count: u32, key: u32, hashed: u32 },
+    /// By the big-endian u32 that a key begins with: the bucket of `group`.
+    Buckets(u32),
+    /// A job without a reduce command: partition *i* is the lines of map *i*, in their order.
+    PerMap(u32),
 }
 
 impl Partitioner {
     /// How many partitions there are.
     pub(crate) fn count(&self) -> u32 {
         match self {
-            Self::Hash(count) => *count,
+            Self::Hash(count)
+            | Self::Fields { count, .. }
+            | Self::Buckets(count)
+            | Self::PerMap(count) => *count,
             Self::Ranges(bounds) => bounds.len() as u32 + 1,
+        }
+    }
+
+    pub(crate) fn is_per_map(&self) -> bool {
+        matches!(self, Self::PerMap(_))
+    }
+
+    /// How many partitions the output of one map has.
+    pub(crate) fn count_of_map(&self) -> u32 {
+        if self.is_per_map() { 1 } else { self.count() }
+    }
+
+    /// Key and value of a line that a map or a combiner has written.
+    pub(crate) fn split<'a>(&self, line: &'a [u8]) -> (&'a [u8], &'a [u8]) {
+        match self {
+            Self::Fields { key, .. } => split_fields(line, *key),
+            Self::PerMap(_) => (&[], line),
+            _ => split_pair(line),
         }
     }
 
     pub(crate) fn of(&self, key: &[u8]) -> u32 {
         match self {
-            Self::Hash(1) => 0,
+            Self::Hash(1) | Self::PerMap(_) => 0,
+            Self::Fields { count, hashed, .. } => hash(split_fields(key, *hashed).0) % count,
+            Self::Buckets(count) => key
+                .first_chunk()
+                .map_or(0, |bucket| u32::from_be_bytes(*bucket) % count),
             Self::Hash(count) => hash(key) % count,
             Self::Ranges(bounds) => bounds.partition_point(|bound| bound.as_slice() <= key) as u32,
         }
+    }
+}
+
+/// The first `count` fields of a line, and the others.
+fn split_fields(line: &[u8], count: u32) -> (&[u8], &[u8]) {
+    match memchr::memchr_iter(b'\t', line).nth(count as usize - 1) {
+        Some(tab) => (&line[..tab], &line[tab + 1..]),
+        None => (line, &[]),
     }
 }
 

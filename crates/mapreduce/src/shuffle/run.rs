@@ -51,6 +51,7 @@ pub(crate) struct RunWriter {
     packed: Vec<u8>,
     segment_start: u64,
     segment_pairs: u64,
+    pub(crate) compresses: bool,
 }
 
 impl RunWriter {
@@ -65,6 +66,7 @@ impl RunWriter {
             packed: Vec::new(),
             segment_start: 0,
             segment_pairs: 0,
+            compresses: true,
         })
     }
 
@@ -127,18 +129,29 @@ impl RunWriter {
         })
     }
 
+    /// Finishes a file that only this task reads. Its name is removed at once: the open descriptor keeps the
+    /// bytes, and nobody has to clean up after a crash.
+    pub(crate) fn finish_scratch(self) -> Result<RunFile> {
+        let path = self.path.clone();
+        let run = self.finish()?;
+        std::fs::remove_file(&path).map_err(Error::io(format!("remove {}", path.display())))?;
+        Ok(run)
+    }
+
     fn close_block(&mut self) -> Result<()> {
         if self.block.is_empty() {
             return Ok(());
         }
-        self.packed.clear();
         self.packed.resize(
             BLOCK_HEAD_BYTES + lz4_flex::block::get_maximum_output_size(self.block.len()),
             0,
         );
-        let packed =
+        let packed = if self.compresses {
             lz4_flex::block::compress_into(&self.block, &mut self.packed[BLOCK_HEAD_BYTES..])
-                .map_err(|error| Error::new(format!("lz4: {error}")))?;
+                .map_err(|error| Error::new(format!("lz4: {error}")))?
+        } else {
+            self.block.len()
+        };
         let stored = if packed < self.block.len() {
             packed
         } else {

@@ -59,6 +59,11 @@ fn environment(job: &Job, attempt: AttemptId, split: Option<&Split>) -> Environm
         'r'
     };
     let task = format!("task_{letter}_{:06}", attempt.task.index);
+    let reduces = if job.partitioner.is_per_map() {
+        0
+    } else {
+        job.partitioner.count()
+    };
     let of_task = [
         (
             "mapreduce_task_attempt_id".to_owned(),
@@ -74,10 +79,7 @@ fn environment(job: &Job, attempt: AttemptId, split: Option<&Split>) -> Environm
             (attempt.task.phase == Phase::Map).to_string(),
         ),
         ("mapreduce_job_maps".to_owned(), job.maps.to_string()),
-        (
-            "mapreduce_job_reduces".to_owned(),
-            job.partitioner.count().to_string(),
-        ),
+        ("mapreduce_job_reduces".to_owned(), reduces.to_string()),
     ];
     let mut environment = Vec::from(of_task.map(|(name, value)| (name, OsString::from(value))));
     // Any one name would be wrong for most records of a split of several files.

@@ -25,6 +25,9 @@ const CHECKED_EVERY: u64 = 64;
 impl Task<'_> {
     /// Runs a map. Its run file is complete when this returns.
     pub(crate) fn map(&self, split: &Split) -> Result<Counters> {
+        if let Some(table) = &self.job.table {
+            return guarded(|| self.map_table(table, split));
+        }
         guarded(|| match &self.job.program {
             Program::App(name) => {
                 self.map_all(split, (self.app(name)?.map)(&self.setup())?.as_mut(), &[])
@@ -85,6 +88,43 @@ impl Task<'_> {
         mut culprits: &[Culprit],
     ) -> Result<Counters> {
         let job = self.job;
+        let skips_nulls = matches!(&job.program, Program::App(name) if self.app(name)?.skips_nulls);
+        let nulls = skips_nulls.then(|| job.cutter());
+        self.with_map_output(|out, skipped| {
+            let (mut seen, mut checks_text) = (0, !job.dialect.is_bytes() && !split.reads_keys());
+            let bytes = self.read(split, &mut |place, record| {
+                self.pulse.advance(1)?;
+                seen += 1;
+                if checks_text
+                    && (seen % CHECKED_EVERY == 0
+                        || place.offset < CHECKED_BYTES
+                        || !matches!(job.format, Format::Lines))
+                {
+                    checks_text = self.is_text(place);
+                }
+                let mapped = match culprits {
+                    [culprit, rest @ ..] if culprit.number == seen => {
+                        culprits = rest;
+                        Err(Error::bad_record(&culprit.reason))
+                    }
+                    _ => record.and_then(|record| match &nulls {
+                        Some(cutter) if cutter.is_null(place.text, record.value) => Ok(()),
+                        _ => guarded(|| map.map(&record, out)),
+                    }),
+                };
+                mapped.or_else(|error| skipped.skip_or_fail(place, error))
+            })?;
+            map.finish(out)?;
+            Ok((seen, bytes))
+        })
+    }
+
+    /// Makes the attempt's files from what `map` emits and skips. `map` returns the records and bytes read.
+    pub(super) fn with_map_output(
+        &self,
+        map: impl FnOnce(&mut Emit<'_>, &mut Skipped) -> Result<(u64, u64)>,
+    ) -> Result<Counters> {
+        let job = self.job;
         let mut counters = Counters::new();
         let (combine, file) = (self.make_combine()?, self.station.file(self.attempt));
         let mut buffer = MapBuffer::new(
@@ -98,46 +138,14 @@ impl Task<'_> {
             path: self.station.skipped(self.attempt),
             file: None,
             count: 0,
+            count_max: job.bad_records_max,
+            keeps_text: job.format != Format::Whole,
         };
         let mut out = Emit {
             sink: &mut buffer,
             counters: &mut counters,
         };
-        let (mut seen, mut checks_text) = (0, !job.dialect.is_bytes() && !split.reads_keys());
-        let bytes = self.read(split, &mut |place, record| {
-            self.pulse.advance(1)?;
-            seen += 1;
-            if checks_text
-                && (seen % CHECKED_EVERY == 0
-                    || place.offset < CHECKED_BYTES
-                    || !matches!(job.format, Format::Lines))
-            {
-                checks_text = self.is_text(place);
-            }
-            let mapped = match culprits {
-                [culprit, rest @ ..] if culprit.number == seen => {
-                    culprits = rest;
-                    Err(Error::bad_record(&culprit.reason))
-                }
-                _ => record.and_then(|record| guarded(|| map.map(&record, &mut out))),
-            };
-            match mapped {
-                Ok(()) => Ok(()),
-                Err(Error::BadRecord(reason)) if skipped.count < job.bad_records_max => {
-                    let text = if job.format == Format::Whole {
-                        &[]
-                    } else {
-                        place.text
-                    };
-                    skipped.keep(&RecordOrigin { text, ..*place }, &reason)
-                }
-                Err(Error::BadRecord(reason)) => {
-                    Err(too_many(&reason, &place.to_string(), skipped.count))
-                }
-                Err(error) => Err(error.at(place)),
-            }
-        })?;
-        map.finish(&mut out)?;
+        let (seen, bytes) = map(&mut out, &mut skipped)?;
         counters.add("map_input_records", seen as i64);
         counters.add("map_input_bytes", bytes as i64);
         buffer.finish(&mut counters)?;
@@ -180,13 +188,34 @@ impl Map for Idle {
 }
 
 /// The bad records of an attempt, a line for each: FILE:OFFSET TAB reason TAB record.
-struct Skipped {
+pub(super) struct Skipped {
     path: PathBuf,
     file: Option<BufWriter<File>>,
     count: u64,
+    count_max: u64,
+    /// False if records are whole files.
+    keeps_text: bool,
 }
 
 impl Skipped {
+    pub(super) fn is_full(&self) -> bool {
+        self.count >= self.count_max
+    }
+
+    /// Keeps a bad record if `--skip-bad` allows it. Any other error comes back with its place.
+    pub(super) fn skip_or_fail(&mut self, place: &RecordOrigin<'_>, error: Error) -> Result<()> {
+        match error {
+            Error::BadRecord(reason) if self.is_full() => {
+                Err(too_many(&reason, &place.to_string(), self.count))
+            }
+            Error::BadRecord(reason) => {
+                let text = if self.keeps_text { place.text } else { &[] };
+                self.keep(&RecordOrigin { text, ..*place }, &reason)
+            }
+            error => Err(error.at(place)),
+        }
+    }
+
     fn keep(&mut self, place: &RecordOrigin<'_>, reason: &str) -> Result<()> {
         let failed = |error| Error::io(format!("write {}", self.path.display()))(error);
         let file = match &mut self.file {

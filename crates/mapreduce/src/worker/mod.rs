@@ -7,4 +7,5 @@ pub(crate) mod roam;
 pub(crate) mod serve;
 pub(crate) mod shelf;
 pub(crate) mod station;
+mod tables;
 pub(crate) mod task;

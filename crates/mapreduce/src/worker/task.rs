@@ -9,7 +9,7 @@ use crate::app::App;
 use crate::coordinator::AttemptId;
 use crate::counters::Counters;
 use crate::error::{Error, Result, excerpt, guarded};
-use crate::function::{Emit, Reduce, Setup, Sink, ValueSource};
+use crate::function::{Emit, Reduce, Setup, Sink, ValueSource, Values};
 use crate::input::split::Split;
 use crate::job::{Job, Program};
 use crate::shuffle::buffer::reduce_all;
@@ -46,11 +46,17 @@ impl Task<'_> {
     /// Runs a reduce over the outputs of these map attempts. Its output is complete and synced when this
     /// returns.
     pub(crate) fn reduce(&self, inputs: &[Input]) -> Result<Counters> {
+        if let Some(table) = &self.job.table {
+            return guarded(|| self.run_reduce(inputs, self.table_reduce(table)?.as_mut()));
+        }
         guarded(|| match &self.job.program {
             Program::App(name) => {
                 self.run_reduce(inputs, (self.app(name)?.reduce)(&self.setup())?.as_mut())
             }
-            Program::Streaming { reduce, .. } => self.reduce_by_command(inputs, reduce),
+            Program::Streaming { reduce, .. } => match reduce {
+                Some(command) => self.reduce_by_command(inputs, command),
+                None => self.run_reduce(inputs, &mut CopyLines),
+            },
         })
     }
 
@@ -148,7 +154,11 @@ impl Task<'_> {
     /// memory are merged into fewer, larger ones first, in their order, so that equal keys keep theirs; and
     /// as soon as they are too many, so that no more files are open than are merged.
     fn open_inputs(&self, inputs: &[Input], counters: &mut Counters) -> Result<Merge> {
-        let partition = self.attempt.task.index;
+        let partition = if self.job.partitioner.is_per_map() {
+            0
+        } else {
+            self.attempt.task.index
+        };
         let fan_in = (self.job.memory_bytes as usize / 2 / SEGMENT_BYTES).clamp(2, FAN_IN_MAX);
         let mut sources = Vec::new();
         let mut merged = None;
@@ -165,26 +175,26 @@ impl Task<'_> {
                 let rest = sources.split_off(fan_in);
                 let group = std::mem::replace(&mut sources, rest);
                 let writer = match &mut merged {
-                    Some((_, writer)) => writer,
-                    none => &mut none.insert(self.scratch(0)?).1,
+                    Some(writer) => writer,
+                    none => none.insert(self.scratch(0)?),
                 };
                 self.merge_group(group, writer)?;
             }
             self.pulse.beat()?;
         }
-        if let Some((path, mut writer)) = merged {
+        if let Some(mut writer) = merged {
             self.merge_group(sources, &mut writer)?;
-            sources = reopen(&path, writer)?;
+            sources = Source::of_scratch(&writer.finish_scratch()?);
         }
         let mut round = 0;
         while sources.len() > fan_in {
             round += 1;
-            let (path, mut writer) = self.scratch(round)?;
+            let mut writer = self.scratch(round)?;
             let mut all = sources.into_iter().peekable();
             while all.peek().is_some() {
                 self.merge_group(all.by_ref().take(fan_in).collect(), &mut writer)?;
             }
-            sources = reopen(&path, writer)?;
+            sources = Source::of_scratch(&writer.finish_scratch()?);
         }
         Merge::new(sources)
     }
@@ -210,12 +220,11 @@ impl Task<'_> {
     }
 
     /// A run file of this attempt for one round of merging.
-    fn scratch(&self, round: u32) -> Result<(PathBuf, RunWriter)> {
+    fn scratch(&self, round: u32) -> Result<RunWriter> {
         let path = self
             .station
             .scratch(self.attempt, &format!("merge-{round}"));
-        let writer = RunWriter::create(&path, 1)?;
-        Ok((path, writer))
+        RunWriter::create(&path, 1)
     }
 
     /// Merges some segments into one.
@@ -234,18 +243,16 @@ impl Task<'_> {
     }
 }
 
-/// The segments of a finished scratch file. Its name is removed at once: the open descriptor keeps the bytes,
-/// and nobody has to clean up after a crash of this task.
-fn reopen(path: &Path, writer: RunWriter) -> Result<Vec<Source>> {
-    let run = writer.finish()?;
-    std::fs::remove_file(path).map_err(Error::io(format!("remove {}", path.display())))?;
-    Ok(run
-        .segments(0)
-        .map(|reader| Source {
-            reader,
-            owner: None,
-        })
-        .collect())
+/// The reduce of a job without a reduce command: it turns the output of one map into an output file.
+struct CopyLines;
+
+impl Reduce for CopyLines {
+    fn reduce(&mut self, _: &[u8], lines: &mut Values<'_>, out: &mut Emit<'_>) -> Result<()> {
+        while let Some(line) = lines.next()? {
+            out.line(line)?;
+        }
+        Ok(())
+    }
 }
 
 /// The output of a reduce.

@@ -152,3 +152,53 @@ fn commands_end_with_their_worker() {
         });
     }
 }
+
+#[test]
+fn without_a_reduce_the_lines_of_each_map_are_an_output_file() {
+    let place = TestDirectory::new();
+    // More than a map holds in memory.
+    let long = "z\n\na\t\n\tb\tc\n".repeat(30_000);
+    place.file("in/a", long.as_bytes());
+    place.file("in/b", b"one\n");
+    for flags in ["", "--reducers 0"] {
+        place.result(
+            &format!("--per-file --memory 4M {flags} --map"),
+            &["cat; echo $mapreduce_job_reduces"],
+        );
+        let part = |name| std::fs::read_to_string(place.path(name)).expect("a part");
+        assert!(part("out/part-00000") == format!("{long}0\n"));
+        assert_eq!(part("out/part-00001"), "one\n0\n");
+    }
+    assert_says(
+        &place.error("--map cat --reducers 2", &[]),
+        &["leave out --reducers"],
+    );
+}
+
+#[test]
+fn a_part_of_the_key_chooses_the_reducer_and_the_whole_key_the_order() {
+    let place = TestDirectory::new();
+    let lines = |day| ('a'..='f').map(move |user| format!("{user}\t{day}\t{}\n", 9 - day));
+    place.file(
+        "in",
+        [3, 1, 4, 2]
+            .into_iter()
+            .flat_map(lines)
+            .collect::<String>()
+            .as_bytes(),
+    );
+    let reduce =
+        "awk '{ seen[$1] = seen[$1] $3 } END { for (user in seen) print user, seen[user] }'";
+    let expected: Vec<_> = ('a'..='f').map(|user| format!("{user} 8765")).collect();
+    let flags = "--map cat --key-fields 2 --reducers 3 --split-size 50 --partition-fields";
+    for more in ["1", "1 --combine cat"] {
+        assert_eq!(
+            place.result(&format!("{flags} {more} --reduce"), &[reduce]),
+            expected
+        );
+    }
+    assert_says(
+        &place.error(flags, &["3", "--reduce", "cat"]),
+        &["not be more than --key-fields"],
+    );
+}

@@ -400,3 +400,53 @@ fn resume_refuses_with_the_difference() {
         &["the finished job differs in an input"],
     );
 }
+
+#[test]
+fn columns_by_number_must_stand_at_one_place_in_all_files() {
+    let place = TestDirectory::new();
+    let sum = "--app sum --separator , --header --param value=2";
+    place.file("in/a", b"city,amount,tax\nOslo,10,1\n");
+    place.file("in/b", b"City,tax,amount\nOslo,2,20\n");
+    assert_says(
+        &place.error(sum, &[]),
+        &["column 2 is \"amount\" in in/a, but \"tax\" in in/b"],
+    );
+    assert_eq!(
+        place.result("--app count --separator , --header", &[]),
+        ["Oslo\t2"]
+    );
+    place.file("in/b", b"city,price\nOslo,20\n");
+    assert_says(
+        &String::from_utf8_lossy(&place.attempt(sum, &[]).stderr),
+        &["warning", "\"price\" in in/b"],
+    );
+    assert_eq!(place.lines("out"), ["Oslo\t30"]);
+    place.file("in/a", b"year\tamount\n2024\t1\n");
+    place.file("in/b", b"amount\tyear\n1\t2024\n");
+    assert_says(&place.error("--app sum --header", &[]), &["in/a", "in/b"]);
+}
+
+#[test]
+fn line_ends_in_quotes_empty_cells_and_nulls_fail_no_job() {
+    let place = TestDirectory::new();
+    for (text, flags) in [
+        (
+            "\"a\r\nb\",2,\"x\nc,5,\n\"\na b,,\n",
+            "--separator , --param value=2",
+        ),
+        ("a b\t2\na b\t\n", ""),
+        (
+            "{\"k\":\"a b\",\"v\":2}\n{\"k\":\"a b\",\"v\":null}\n",
+            "--format json --param key=k --param value=v",
+        ),
+    ] {
+        place.file("in", text.as_bytes());
+        for app in ["sum", "min", "max", "top-k", "count"] {
+            assert_eq!(
+                place.result(&format!("--app {app} --split-size 4 {flags}"), &[]),
+                ["a b\t2"],
+                "{app} {flags}"
+            );
+        }
+    }
+}

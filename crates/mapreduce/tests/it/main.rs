@@ -12,4 +12,6 @@ mod objects_odd;
 mod packages;
 mod s3;
 mod simulation;
+mod tables;
+mod tables_random;
 mod world;

@@ -1,0 +1,65 @@
+//! A job that chooses columns by number needs them at the same place in every file.
+
+use crate::error::{Error, Result, warn};
+use crate::input::csv::split_line;
+use crate::input::format::{Format, column_index};
+use crate::input::read::header;
+use crate::job::Job;
+use crate::table::names;
+
+/// Refuses files whose headers show a used column at different places. A column that only has another name
+/// gets a warning. `reads_values` is false for a job that uses only the key.
+pub(super) fn compare(job: &Job, reads_values: bool) -> Result<()> {
+    if job.format != Format::Kv {
+        return Ok(());
+    }
+    let chosen = |name: &str| {
+        column_index(
+            job.params
+                .get(name)
+                .filter(|_| job.dialect.separator.is_some())?,
+        )
+        .ok()
+    };
+    let (key, value) = (chosen("key").unwrap_or(0), chosen("value"));
+    let is_used =
+        |at: &usize| *at == key || (reads_values && value.is_none_or(|value| *at == value));
+    let (cutter, mut first, mut renamed) = (job.cutter(), None, None);
+    let pieces = job.splits.iter().flat_map(|split| &split.0);
+    for piece in pieces.filter(|piece| piece.start == 0) {
+        let (_, line) = header(piece, &cutter)?;
+        if line.is_empty() {
+            continue;
+        }
+        let titles = split_line(&line, job.dialect.separator.unwrap_or(b'\t'));
+        let Some(titles) = titles.filter(|titles| titles.len() > 1) else {
+            continue;
+        };
+        let (file, expected) = first.get_or_insert_with(|| (piece.name(), titles.clone()));
+        for at in (0..titles.len().min(expected.len())).filter(is_used) {
+            let (one, other) = (&expected[at], &titles[at]);
+            if names::same(one, other) {
+                continue;
+            }
+            let (number, name) = (at + 1, piece.name());
+            let difference =
+                format!("column {number} is {one:?} in {file}, but {other:?} in {name}");
+            let has = |titles: &[String], title: &str| {
+                !title.is_empty() && names::position(titles, title).is_some()
+            };
+            if has(&titles, one) || has(expected, other) {
+                return Err(Error::new(format!(
+                    "{difference}: give the files one order of columns, or use --app group, which finds \
+                     columns by name"
+                )));
+            }
+            renamed.get_or_insert(difference);
+        }
+    }
+    if let Some(difference) = renamed {
+        warn(&format!(
+            "{difference}: the job takes them for the same column"
+        ));
+    }
+    Ok(())
+}

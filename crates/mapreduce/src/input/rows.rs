@@ -1,0 +1,324 @@
+//! The rows of a piece of a CSV file.
+//!
+//! A quoted cell may hold line ends, so a piece in the middle of a file cannot just begin at a line. It
+//! finds its first row without a guess, and nearly always without reading what comes before:
+//!
+//! 1. A row with wrong quotes is a bad record of one line, and the next line begins a row. So each line
+//!    either begins a row, or continues a quoted cell of a correct row.
+//! 2. The reader takes a line at the border and tries both. If the line is no correct continuation, it
+//!    begins a row. [`MULTILINE_BYTES_MAX`] bounds that try in a file without quotes.
+//! 3. If both tries reach the same first row behind the border, it does not matter which was right.
+//! 4. Otherwise the reader repeats this from an earlier line, at the worst from the first row of the file.
+
+use std::io::{self, Read};
+
+use crate::error::{Error, Result};
+use crate::input::cells::Cells;
+use crate::input::csv::{NoRow, Parser};
+use crate::input::format::Dialect;
+use crate::input::kind::MARK;
+use crate::input::read::{self, RecordOrigin};
+use crate::input::source::{self, failure};
+use crate::input::split::{Packing, Piece};
+use crate::input::window::Window;
+
+/// A longer row of several lines counts as a quote that is not closed.
+pub(crate) const MULTILINE_BYTES_MAX: usize = 4 << 20;
+/// Bytes behind a row that are in memory with it, to tell whether it is the last row.
+const LOOKAHEAD_BYTES: usize = 1 << 10;
+/// Bytes that are read at once: they stay in the processor's cache until they are parsed.
+const READ_BYTES: usize = 128 << 10;
+
+const UNCLOSED: &str = "a quote is not closed within 4 MiB: write a quote inside quotes twice";
+const TEXT_AFTER_QUOTE: &str = "a quote is not closed, or text follows a closing quote: write a quote \
+                                inside quotes twice, or see --separator";
+const TOO_LONG: &str = "a line is longer than a quarter of the memory limit";
+
+/// A cursor over rows. The window begins with the current row.
+pub(crate) struct Rows {
+    window: Window,
+    parser: Parser,
+    keeps_marks: bool,
+    /// Bytes and lines of the current row.
+    len: usize,
+    lines: u64,
+    /// The number of its first line, if the reading began at the start of the file.
+    line: Option<u64>,
+    /// Why the current row is a bad record.
+    fault: Option<&'static str>,
+}
+
+impl Rows {
+    /// `reader` stands at `offset` of its file, where a row begins.
+    pub(crate) fn new(
+        reader: Box<dyn Read>,
+        offset: u64,
+        separator: u8,
+        memory_bytes: usize,
+    ) -> Self {
+        let bytes_max = (memory_bytes / 4).max(MULTILINE_BYTES_MAX + 2 * LOOKAHEAD_BYTES);
+        Self {
+            window: Window::new(reader, offset, READ_BYTES, bytes_max),
+            parser: Parser::new(separator),
+            keeps_marks: false,
+            len: 0,
+            lines: 0,
+            line: (offset == 0).then_some(1),
+            fault: None,
+        }
+    }
+
+    /// Goes to the next row, if one begins before the offset `end`.
+    #[inline(always)]
+    pub(crate) fn advance(&mut self, end: u64) -> io::Result<bool> {
+        match self.fault.take() {
+            Some(_) => self.window.skip_line()?,
+            None => self.window.consume(self.len),
+        }
+        self.line = self.line.map(|line| line + self.lines);
+        (self.len, self.lines) = (0, 0);
+        if self.window.offset() >= end {
+            return Ok(false);
+        }
+        let bytes = self.window.unread();
+        if !bytes.starts_with(MARK)
+            && let Some(len) = self
+                .parser
+                .cut_in_place(&bytes[..bytes.len().saturating_sub(LOOKAHEAD_BYTES)])
+        {
+            (self.len, self.lines) = (len, 1);
+            return Ok(true);
+        }
+        self.parse()
+    }
+
+    fn parse(&mut self) -> io::Result<bool> {
+        let fault = loop {
+            let (bytes, is_end) = (self.window.unread(), self.window.is_at_end());
+            if bytes.is_empty() && is_end {
+                return Ok(false);
+            }
+            let row = bytes
+                .strip_prefix(MARK)
+                .filter(|_| !self.keeps_marks)
+                .unwrap_or(bytes);
+            match self.parser.parse(row, is_end) {
+                Ok(len)
+                    if is_end || len + LOOKAHEAD_BYTES <= row.len() || self.window.is_full() =>
+                {
+                    self.len = bytes.len() - row.len() + len;
+                    self.lines =
+                        1 + memchr::memchr_iter(b'\n', &bytes[..self.len - 1]).count() as u64;
+                    if self.lines > 1 && self.len > MULTILINE_BYTES_MAX {
+                        break UNCLOSED;
+                    }
+                    return Ok(true);
+                }
+                Err(NoRow::TextAfterQuote) => break TEXT_AFTER_QUOTE,
+                Err(NoRow::Incomplete)
+                    if is_end || (bytes.len() > MULTILINE_BYTES_MAX && bytes.contains(&b'\n')) =>
+                {
+                    break UNCLOSED;
+                }
+                Err(NoRow::Incomplete) if self.window.is_full() => break TOO_LONG,
+                Ok(_) | Err(NoRow::Incomplete) => self.window.read_ahead()?,
+            }
+        };
+        let bytes = self.window.unread();
+        self.len = memchr::memchr(b'\n', bytes).unwrap_or(bytes.len());
+        (self.lines, self.fault) = (1, Some(fault));
+        Ok(true)
+    }
+
+    /// Goes to the first row that begins at `offset` or later, and returns its offset.
+    fn skip_to(&mut self, offset: u64) -> io::Result<u64> {
+        while self.advance(offset)? {}
+        Ok(self.window.offset())
+    }
+
+    #[inline(always)]
+    pub(crate) fn cells(&self) -> Result<Cells<'_>> {
+        match self.fault {
+            Some(fault) => Err(Error::bad_record(fault)),
+            None => Ok(self.parser.cells(self.window.unread())),
+        }
+    }
+
+    pub(crate) fn origin<'a>(&'a self, source: &'a str) -> RecordOrigin<'a> {
+        let text = &self.window.unread()[..self.len];
+        RecordOrigin {
+            source,
+            offset: self.window.offset(),
+            line: self.line,
+            text: read::clean(text.strip_suffix(b"\n").unwrap_or(text)),
+        }
+    }
+
+    /// The offset behind the current row.
+    pub(crate) fn end(&self) -> u64 {
+        self.window.offset() + self.len as u64
+    }
+
+    /// Whether no more than a few empty rows follow in the file.
+    #[inline]
+    pub(crate) fn is_last(&self) -> bool {
+        let is_filler = |byte: &u8| byte.is_ascii_whitespace() || *byte == self.parser.separator();
+        self.window.is_at_end() && {
+            let rest = &self.window.unread()[self.len..];
+            rest.len() < LOOKAHEAD_BYTES && rest.iter().all(is_filler)
+        }
+    }
+}
+
+/// The part of a file that holds rows.
+pub(crate) struct Body<'a> {
+    pub(crate) dialect: &'a Dialect,
+    pub(crate) separator: u8,
+    /// The offset behind the header.
+    pub(crate) start: u64,
+}
+
+impl Body<'_> {
+    /// Calls `each` for every row that begins in a piece. Returns how many bytes were read.
+    pub(crate) fn read(
+        &self,
+        piece: &Piece,
+        memory_bytes: usize,
+        mut each: impl FnMut(&Rows) -> Result<()>,
+    ) -> Result<u64> {
+        let failed = |offset, error| failure(&piece.name(), offset, error);
+        let (reader, from): (Box<dyn Read>, _) = if piece.start == 0 {
+            (read::open(piece, self.dialect)?, 0)
+        } else {
+            let from = self
+                .first_row(piece)
+                .map_err(|error| failed(piece.start, error))?;
+            (source::open(piece, from, piece.end)?, from)
+        };
+        let mut rows = self.rows(reader, from, memory_bytes);
+        while rows.end() < self.start
+            && !(rows.window.is_at_end() && rows.window.unread().is_empty())
+        {
+            rows.window.skip_line().map_err(|error| failed(0, error))?;
+            rows.lines += 1;
+        }
+        let end = if piece.packing == Packing::Plain {
+            piece.end
+        } else {
+            u64::MAX
+        };
+        while rows
+            .advance(end)
+            .map_err(|error| failed(rows.end(), error))?
+        {
+            each(&rows)?;
+        }
+        Ok(rows.end() - from)
+    }
+
+    fn rows(&self, reader: Box<dyn Read>, offset: u64, memory_bytes: usize) -> Rows {
+        Rows {
+            keeps_marks: self.dialect.is_bytes(),
+            ..Rows::new(reader, offset, self.separator, memory_bytes)
+        }
+    }
+
+    /// The offset of the first row that begins at the start of a piece or later.
+    fn first_row(&self, piece: &Piece) -> io::Result<u64> {
+        let border = piece.start;
+        let open = |from, until| source::open(piece, from, until).map_err(io::Error::other);
+        let mut back = 0;
+        while self.start + back < border {
+            let from = border - back - 1;
+            let mut outside = self.rows(open(from, border)?, from, 0);
+            outside.window.skip_line()?;
+            let line = outside.end();
+            let first = outside.skip_to(border)?;
+            let continued = b"\"".chain(open(line, border + MULTILINE_BYTES_MAX as u64)?);
+            let mut inside = self.rows(Box::new(continued), line - 1, 0);
+            inside.advance(u64::MAX)?;
+            if inside.fault.is_some() || inside.skip_to(border)? == first {
+                return Ok(first);
+            }
+            back = (back * 8).max(64);
+        }
+        self.rows(open(self.start, border)?, self.start, 0)
+            .skip_to(border)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kvorum_base::Prng;
+
+    use super::*;
+
+    /// The offset of each row, with its cells unless it is bad, when the file is read in pieces of a size.
+    fn read(name: &str, text: &str, piece_bytes: usize) -> Vec<(u64, Option<Vec<String>>)> {
+        let path = std::env::temp_dir().join(format!("kvorum-rows-{name}-{}", std::process::id()));
+        std::fs::write(&path, text).expect("a file");
+        let body = Body {
+            dialect: &Dialect::default(),
+            separator: b',',
+            start: 0,
+        };
+        let (mut found, mut bytes) = (Vec::new(), 0);
+        for start in (0..text.len()).step_by(piece_bytes) {
+            let mut piece = Piece::plain(path.clone(), text.len().min(start + piece_bytes) as u64);
+            piece.start = start as u64;
+            let read = body.read(&piece, 64 << 20, |rows| {
+                found.push((
+                    rows.origin("").offset,
+                    rows.cells().ok().map(Cells::to_strings),
+                ));
+                Ok(())
+            });
+            bytes += read.expect("rows");
+        }
+        std::fs::remove_file(path).expect("removed");
+        assert_eq!(bytes, text.len() as u64);
+        found
+    }
+
+    #[test]
+    fn wherever_a_file_is_cut_its_rows_are_the_same() {
+        let mut prng = Prng::new(7);
+        // The first two parts read correctly from inside and from outside of quotes.
+        let parts = [
+            "\"\n\"\n",
+            "\",\n,\",",
+            "\n",
+            "a,b\n",
+            ",\"a\n1,2\nb\",",
+            "\"\"",
+            "\"",
+            " ",
+            "\r\n",
+        ];
+        for round in 0..45 {
+            let parts = &parts[..=round % parts.len()];
+            let text: String = (0..50)
+                .map(|_| *prng.pick(parts).expect("a part"))
+                .collect();
+            let whole = read("cuts", &text, text.len());
+            for piece_bytes in [3, 41] {
+                assert_eq!(read("cuts", &text, piece_bytes), whole, "{text:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_quote_that_is_closed_too_late_spoils_one_line() {
+        let line = "x".repeat(1 << 20) + "\n";
+        for (lines, expected) in [(3, vec![true]), (4, vec![false, true, true, true, true])] {
+            let text = format!("\"{}end\"\n", line.repeat(lines));
+            let rows = read("long", &text, 2 << 20);
+            assert_eq!(
+                rows.iter()
+                    .map(|(_, cells)| cells.is_some())
+                    .collect::<Vec<_>>(),
+                expected
+            );
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! A buffer over a file, in which a line or a row lies in one piece.
+
+use std::io::Read;
+
+/// Bytes of a file, from some offset on, in a window that moves forward.
+pub(super) struct Window {
+    reader: Box<dyn Read>,
+    bytes: Vec<u8>,
+    /// What of the window is filled, and what of that was used.
+    used: usize,
+    filled: usize,
+    /// The offset of `bytes[used]`.
+    offset: u64,
+    bytes_max: usize,
+    over: bool,
+}
+
+impl Window {
+    /// `reader` stands at `offset`. The window grows from `bytes_min` to `bytes_max` as records need it.
+    pub(super) fn new(
+        reader: Box<dyn Read>,
+        offset: u64,
+        bytes_min: usize,
+        bytes_max: usize,
+    ) -> Self {
+        Self {
+            reader,
+            bytes: vec![0; bytes_min],
+            used: 0,
+            filled: 0,
+            offset,
+            bytes_max: bytes_max.max(bytes_min),
+            over: false,
+        }
+    }
+
+    pub(super) fn offset(&self) -> u64 {
+        self.offset
+    }
+
+    pub(super) fn unread(&self) -> &[u8] {
+        &self.bytes[self.used..self.filled]
+    }
+
+    /// Whether the file ends with the unread bytes.
+    pub(super) fn is_at_end(&self) -> bool {
+        self.over
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.unread().len() == self.bytes_max
+    }
+
+    /// Doubles the unread bytes if it can, so that a long row is not parsed again after every read.
+    pub(super) fn read_ahead(&mut self) -> std::io::Result<()> {
+        let wanted = (2 * self.unread().len()).clamp(1, self.bytes_max);
+        while !self.over && self.unread().len() < wanted {
+            self.refill()?;
+        }
+        Ok(())
+    }
+
+    /// Goes behind the next line end, however far that is.
+    pub(super) fn skip_line(&mut self) -> std::io::Result<()> {
+        while let Some(line) = self.line()? {
+            let (Ok((_, len)) | Err(len)) = line;
+            self.consume(len);
+            if line.is_ok() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Moves the unused bytes to the front and reads more behind them.
+    fn refill(&mut self) -> std::io::Result<()> {
+        self.bytes.copy_within(self.used..self.filled, 0);
+        self.filled -= self.used;
+        self.used = 0;
+        if self.filled == self.bytes.len() && self.bytes.len() < self.bytes_max {
+            let larger = (self.bytes.len() * 2).min(self.bytes_max);
+            self.bytes.resize(larger, 0);
+        }
+        while self.filled < self.bytes.len() {
+            match self.reader.read(&mut self.bytes[self.filled..]) {
+                Ok(0) => {
+                    self.over = true;
+                    break;
+                }
+                Ok(read) => {
+                    self.filled += read;
+                    break;
+                }
+                Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn consume(&mut self, bytes: usize) {
+        self.used += bytes;
+        self.offset += bytes as u64;
+    }
+
+    /// The length of the next line, without its end, and with it. `None` at the end of the file. A line that
+    /// does not fit is cut: `Err` with what there is of it.
+    #[inline]
+    pub(super) fn line(&mut self) -> std::io::Result<Option<Result<(usize, usize), usize>>> {
+        let mut searched = 0;
+        loop {
+            let have = &self.bytes[self.used..self.filled];
+            if let Some(at) = memchr::memchr(b'\n', &have[searched..]) {
+                let len = searched + at;
+                return Ok(Some(Ok((len, len + 1))));
+            }
+            searched = have.len();
+            if self.over {
+                let rest = (searched > 0).then_some(Ok((searched, searched)));
+                return Ok(rest);
+            }
+            if searched == self.bytes_max {
+                return Ok(Some(Err(searched)));
+            }
+            self.refill()?;
+        }
+    }
+}

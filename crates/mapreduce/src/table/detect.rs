@@ -1,0 +1,300 @@
+//! How a file is written, told by its beginning: the encoding, CSV or JSON Lines, the separator, the header.
+//!
+//! Each separator is tried with each of the first rows as the header. The names that the user gave decide
+//! first, and then the shape: a header is as wide as most rows, and a title leaves most of its cells empty.
+
+use std::cmp::Reverse;
+use std::io::{BufRead, BufReader, Cursor, Read};
+
+use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
+
+use crate::error::{Error, Result, warn};
+use crate::input::format::Dialect;
+use crate::input::read::{self, clean};
+use crate::input::rows::{MULTILINE_BYTES_MAX, Rows};
+use crate::input::source::failure;
+use crate::input::split::{Packing, Piece};
+use crate::table::names;
+use crate::table::read::{CsvShape, Syntax, checksum};
+use crate::table::row::Column;
+
+/// How much of a file is looked at.
+pub(super) const FRONT_BYTES: u64 = 256 << 10;
+const ROWS_MAX: usize = 100;
+/// As many as a spreadsheet has. Giving the columns names of their own takes quadratic time.
+const COLUMNS_MAX: usize = 16_384;
+/// In the order in which they win a tie.
+const SEPARATORS: [u8; 4] = *b",\t;|";
+
+pub(super) struct Detected {
+    pub(super) syntax: Syntax,
+    pub(super) encoding: Option<String>,
+    /// The columns of CSV, each with a name of its own. Documents have none here.
+    pub(super) names: Vec<String>,
+}
+
+/// One of the first rows that are not empty.
+struct FrontRow {
+    line: u64,
+    /// The offset behind the row.
+    end: u64,
+    cells: Vec<String>,
+}
+
+impl FrontRow {
+    /// Numbers and dates are rare in a header.
+    fn has_numbers(&self) -> bool {
+        self.cells
+            .iter()
+            .any(|cell| cell.starts_with(|first: char| first.is_ascii_digit()))
+    }
+
+    /// Cells up to the last one with text.
+    fn width(&self) -> usize {
+        self.cells
+            .iter()
+            .rposition(|cell| !cell.is_empty())
+            .map_or(0, |last| last + 1)
+    }
+}
+
+/// How much a row looks like the header. Earlier fields weigh more.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Score {
+    wanted_names: usize,
+    is_table: bool,
+    is_mostly_filled: bool,
+    fits_most_rows: bool,
+    line: Reverse<u64>,
+    width: usize,
+    fitting_rows: usize,
+}
+
+/// Looks at a whole file. One that turns out to need decoding is marked so in `piece`.
+pub(super) fn detect(piece: &mut Piece, dialect: &Dialect, wanted: &[Column]) -> Result<Detected> {
+    let (name, mut dialect) = (piece.name(), dialect.clone());
+    let mut text = front(piece, &dialect)?;
+    if dialect.encoding.is_none()
+        && let Some(guess) = guess_encoding(&text)
+    {
+        warn(&format!(
+            "{name} is not UTF-8, and is read as {guess}: if that is wrong, give --encoding"
+        ));
+        (dialect.encoding, piece.packing) = (Some(guess.to_owned()), Packing::Other);
+        text = front(piece, &dialect)?;
+    }
+    let (syntax, names) = if is_json(&text, &name)? {
+        (Syntax::Json, Vec::new())
+    } else {
+        csv(&text, &name, &dialect, wanted)?
+    };
+    Ok(Detected {
+        syntax,
+        encoding: dialect.encoding,
+        names,
+    })
+}
+
+/// The first whole lines of a file.
+fn front(piece: &Piece, dialect: &Dialect) -> Result<Vec<u8>> {
+    let mut reader = BufReader::new(read::open(&piece.front(FRONT_BYTES), dialect)?);
+    let mut text = Vec::new();
+    (reader.by_ref().take(FRONT_BYTES).read_to_end(&mut text))
+        .and_then(|_| {
+            reader
+                .take(MULTILINE_BYTES_MAX as u64)
+                .read_until(b'\n', &mut text)
+        })
+        .map_err(|error| failure(&piece.name(), text.len() as u64, error))?;
+    Ok(text)
+}
+
+/// `None` for UTF-8, also with a few damaged characters: another encoding would garble all the others.
+fn guess_encoding(text: &[u8]) -> Option<&'static str> {
+    str::from_utf8(text).err()?;
+    let (mut valid, mut invalid) = (0, 0);
+    for chunk in text.utf8_chunks() {
+        valid += chunk
+            .valid()
+            .chars()
+            .filter(|letter| !letter.is_ascii())
+            .count();
+        invalid += chunk.invalid().len();
+    }
+    (invalid > valid).then(|| {
+        let mut detector = EncodingDetector::new(Iso2022JpDetection::Deny);
+        detector.feed(text, true);
+        detector.guess(None, Utf8Detection::Deny).name()
+    })
+}
+
+fn is_json(text: &[u8], name: &str) -> Result<bool> {
+    let lines = text
+        .split(|byte| *byte == b'\n')
+        .map(|line| clean(line).trim_ascii());
+    let mut lines = lines.filter(|line| !matches!(line, [] | [b'#' | b'/' | b'`', ..]));
+    let Some((first, rest)) = lines.next().and_then(<[u8]>::split_first) else {
+        return Ok(false);
+    };
+    let (what, filter) = match (first, rest.trim_ascii_start()) {
+        (b'{', [b'"' | b'\'' | b'}', ..]) => return Ok(true),
+        (b'{', []) => ("JSON with an object over several lines", "."),
+        (b'[', [] | [b'{' | b']', ..]) => ("a JSON array", ".[]"),
+        _ => return Ok(false),
+    };
+    Err(Error::new(format!(
+        "{name} is {what}, but a job reads JSON Lines, one object in each line: convert it with \
+         jq -c '{filter}'"
+    )))
+}
+
+fn csv(
+    text: &[u8],
+    name: &str,
+    dialect: &Dialect,
+    wanted: &[Column],
+) -> Result<(Syntax, Vec<String>)> {
+    let separators = dialect
+        .separator
+        .map_or(SEPARATORS.to_vec(), |separator| vec![separator]);
+    let tries = separators.into_iter().rev().filter_map(|separator| {
+        let mut rows = front_rows(text, separator, dialect.header.unwrap_or(0));
+        let (score, at) = best_header(&rows, wanted, dialect.header.is_some())?;
+        Some((score, separator, rows.split_off(at)))
+    });
+    let Some((_, separator, rows)) = tries.max_by(|a, b| a.0.cmp(&b.0)) else {
+        if !clean(text).trim_ascii().is_empty() {
+            return Err(Error::new(format!(
+                "{name} has no header: check its quotes, and --header"
+            )));
+        }
+        warn(&format!("{name} is empty"));
+        return Ok((Syntax::Json, Vec::new()));
+    };
+    let header = &rows[0];
+    // A column without a name counts if it has data.
+    let width = rows
+        .iter()
+        .map(FrontRow::width)
+        .fold(0, usize::max)
+        .min(header.cells.len());
+    let place = format!("{name}, line {}", header.line);
+    if width > COLUMNS_MAX {
+        return Err(Error::new(format!(
+            "{place} has more than {COLUMNS_MAX} columns"
+        )));
+    }
+    let mut shape = CsvShape {
+        separator,
+        body: 0,
+        width,
+        header: None,
+    };
+    let mut titles = vec![String::new(); width];
+    if dialect.header != Some(0) {
+        titles.clone_from_slice(&header.cells[..width]);
+        shape.body = header.end;
+        shape.header = (width > 1).then(|| (titles[0].clone(), checksum(&header.cells)));
+    }
+    // No name confirms the choice.
+    if wanted.is_empty() && dialect.header.is_none() && (header.line > 1 || header.has_numbers()) {
+        warn(&format!(
+            "{place} is read as the header: name another line with --header N, or none with 0"
+        ));
+    }
+    let names =
+        column_names(&titles, wanted).map_err(|error| Error::new(format!("{place}: {error}")))?;
+    Ok((Syntax::Csv(shape), names))
+}
+
+fn front_rows(text: &[u8], separator: u8, first_line: u64) -> Vec<FrontRow> {
+    let mut rows = Rows::new(Box::new(Cursor::new(text.to_vec())), 0, separator, 0);
+    let mut found = Vec::new();
+    while found.len() < ROWS_MAX && matches!(rows.advance(u64::MAX), Ok(true)) {
+        if let (Ok(cells), Some(line)) = (rows.cells(), rows.origin("").line)
+            && !cells.is_blank()
+            && line >= first_line
+        {
+            found.push(FrontRow {
+                line,
+                end: rows.end(),
+                cells: cells.to_strings(),
+            });
+        }
+    }
+    found
+}
+
+/// The row that looks most like the header; the first one if the user has named its line.
+fn best_header(rows: &[FrontRow], wanted: &[Column], is_named: bool) -> Option<(Score, usize)> {
+    let widths: Vec<_> = rows
+        .iter()
+        .map(|row| (row.width(), row.cells.len()))
+        .collect();
+    let (mut best, mut likely): (_, Option<&FrontRow>) = (None, None);
+    for (at, row) in rows
+        .iter()
+        .enumerate()
+        .take(if is_named { 1 } else { ROWS_MAX })
+    {
+        let (width, len) = widths[at];
+        let fitting_rows = widths
+            .iter()
+            .filter(|other| other.0 <= len && other.1 >= width)
+            .count();
+        // The column of a data frame's index has no name.
+        let filled = 1 + row.cells[1..]
+            .iter()
+            .filter(|cell| !cell.is_empty())
+            .count();
+        let is_here = |column: &&Column| names::position(&row.cells, &column.name).is_some();
+        let score = Score {
+            wanted_names: wanted.iter().filter(is_here).count(),
+            is_table: width > 1 && fitting_rows * 2 >= rows.len(),
+            is_mostly_filled: filled * 2 > len,
+            fits_most_rows: fitting_rows * 2 >= rows.len(),
+            line: Reverse(row.line),
+            width,
+            fitting_rows,
+        };
+        // Below a likely header, a single cell that equals a name is data. But `Sales, 2024` above words
+        // was a title.
+        if score.wanted_names > 1
+            || likely.is_none_or(|above| above.has_numbers() && !row.has_numbers())
+        {
+            if score.is_table && filled == width {
+                likely = Some(row);
+            }
+            best = best.max(Some((score, at)));
+        }
+    }
+    best
+}
+
+/// Gives each column a name of its own, and checks that each wanted name means one column.
+fn column_names(titles: &[String], wanted: &[Column]) -> Result<Vec<String>> {
+    let mut names = Vec::new();
+    for (number, title) in (1..).zip(titles) {
+        let numbered = format!("column{number}");
+        names::push_unique(&mut names, if title.is_empty() { &numbered } else { title });
+    }
+    for Column { name, .. } in wanted {
+        if names::position(&names, name).is_none() {
+            return Err(Error::new(format!(
+                "{} (if this is not the header, give its line with --header N, or --header 0 for none; see \
+                 also --separator)",
+                names::unknown(name, &names)
+            )));
+        }
+        let alike = titles
+            .iter()
+            .filter(|title| names::same(title, name))
+            .count();
+        if alike > 1 && titles.iter().filter(|title| *title == name).count() != 1 {
+            return Err(Error::new(format!(
+                "{alike} columns are named {name:?}: rename all but one"
+            )));
+        }
+    }
+    Ok(names)
+}

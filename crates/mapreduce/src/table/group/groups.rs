@@ -1,0 +1,146 @@
+//! Groups in memory: an open hash table with linear probing, which numbers its keys as they arrive.
+
+use kvorum_base::cursor::Reader;
+
+use super::state::{Aggregate, Function, State};
+use crate::error::{Error, Result};
+
+const SLOTS_MIN: usize = 1 << 12;
+/// Slots for each key, at least. A look-up that passes another key costs a wrong guess of the processor.
+const SLOTS_PER_KEY: usize = 4;
+
+#[derive(Clone, Copy, Default)]
+struct Slot {
+    hash: u32,
+    /// Zero in a free slot.
+    group_and_one: u32,
+}
+
+pub(super) struct Groups {
+    functions: Vec<Function>,
+    /// Their number is a power of two.
+    slots: Vec<Slot>,
+    keys: Vec<u8>,
+    /// The key of group *i* is `keys[bounds[i]..bounds[i + 1]]`.
+    bounds: Vec<usize>,
+    /// For each group, one for each function.
+    states: Vec<State>,
+    heap_bytes: usize,
+}
+
+impl Groups {
+    pub(super) fn new(aggregates: &[Aggregate]) -> Self {
+        Self {
+            functions: aggregates
+                .iter()
+                .map(|aggregate| aggregate.function)
+                .collect(),
+            slots: vec![Slot::default(); SLOTS_MIN],
+            keys: Vec::new(),
+            bounds: vec![0],
+            states: Vec::new(),
+            heap_bytes: 0,
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.bounds.len() - 1
+    }
+
+    /// About how much memory the groups take.
+    pub(super) fn bytes(&self) -> usize {
+        let index = self.len() * (2 * SLOTS_PER_KEY * size_of::<Slot>() + size_of::<usize>());
+        index + self.keys.len() + size_of_val(&self.states[..]) + self.heap_bytes
+    }
+
+    /// The number of a key's group, which is made if it is new.
+    #[inline(always)]
+    pub(super) fn find(&mut self, key: &[u8], hash: u32) -> usize {
+        let mask = self.slots.len() - 1;
+        let mut place = hash as usize & mask;
+        while let Some(group) = self.slots[place].group_and_one.checked_sub(1) {
+            if self.slots[place].hash == hash && self.key(group as usize) == key {
+                return group as usize;
+            }
+            place = (place + 1) & mask;
+        }
+        self.insert(place, key, hash)
+    }
+
+    fn insert(&mut self, place: usize, key: &[u8], hash: u32) -> usize {
+        self.keys.extend_from_slice(key);
+        self.bounds.push(self.keys.len());
+        self.states
+            .resize_with(self.len() * self.functions.len(), State::default);
+        self.slots[place] = Slot {
+            hash,
+            group_and_one: self.len() as u32,
+        };
+        if self.len() * SLOTS_PER_KEY > self.slots.len() {
+            let mut slots = vec![Slot::default(); 2 * self.slots.len()];
+            let mask = slots.len() - 1;
+            for slot in self.slots.iter().filter(|slot| slot.group_and_one > 0) {
+                let mut place = slot.hash as usize & mask;
+                while slots[place].group_and_one > 0 {
+                    place = (place + 1) & mask;
+                }
+                slots[place] = *slot;
+            }
+            self.slots = slots;
+        }
+        self.len() - 1
+    }
+
+    /// Merges the next partial result of each function into a group.
+    #[inline(always)]
+    pub(super) fn merge(&mut self, group: usize, from: &mut Reader<'_>) -> Result<()> {
+        let states = &mut self.states[group * self.functions.len()..];
+        for (state, function) in states.iter_mut().zip(&self.functions) {
+            state
+                .merge(*function, from, &mut self.heap_bytes)
+                .ok_or_else(malformed)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn count_distinct(&mut self, group: usize, aggregate: usize) {
+        self.states[group * self.functions.len() + aggregate].count += 1;
+    }
+
+    #[inline]
+    pub(super) fn key(&self, group: usize) -> &[u8] {
+        &self.keys[self.bounds[group]..self.bounds[group + 1]]
+    }
+
+    pub(super) fn states(&self, group: usize) -> impl Iterator<Item = (&State, Function)> {
+        self.states[group * self.functions.len()..]
+            .iter()
+            .zip(self.functions.iter().copied())
+    }
+
+    /// Replaces `out` by the partial results of a group.
+    pub(super) fn encode(&self, group: usize, out: &mut Vec<u8>) {
+        out.clear();
+        self.states(group)
+            .for_each(|(state, function)| state.encode(function, out));
+    }
+
+    /// Keeps room for as many groups as there were.
+    pub(super) fn clear(&mut self) {
+        self.slots.truncate(
+            (self.len() * SLOTS_PER_KEY)
+                .next_power_of_two()
+                .max(SLOTS_MIN),
+        );
+        self.slots.fill(Slot::default());
+        self.keys.clear();
+        self.bounds.truncate(1);
+        self.states.clear();
+        self.heap_bytes = 0;
+    }
+}
+
+#[cold]
+pub(super) fn malformed() -> Error {
+    Error::new("a record of a group is malformed")
+}

@@ -1,0 +1,174 @@
+//! The map of `group`: from rows to chunks of records.
+
+use kvorum_base::cursor::{Reader, put_block, put_varint};
+
+use super::Grouping;
+use super::groups::Groups;
+use super::state::{Aggregate, Function};
+use crate::error::Result;
+use crate::function::Emit;
+use crate::table::key::hash_of;
+use crate::table::plan::TableJob;
+use crate::table::row::{Row, RowMap};
+
+/// With more buckets, the ends of their chunks would not stay in the processor's cache.
+const BUCKETS_MIN: u32 = 512;
+const CHUNK_BYTES: usize = 2 << 10;
+/// In a larger table a look-up misses the cache, and costs more than sending the row.
+const TABLE_BYTES_MAX: usize = 4 << 20;
+/// If a full table has merged few rows, so many times as many rows bypass it before the next try.
+const BYPASS_FACTOR: usize = 64;
+
+pub(crate) struct GroupMap {
+    grouping: Grouping,
+    groups: Groups,
+    bytes_max: usize,
+    /// Rows that went into `groups`.
+    merged_rows: usize,
+    bypassing_rows: usize,
+    chunks: Chunks,
+    key: Vec<u8>,
+    partials: Vec<u8>,
+    distinct: Distinct,
+}
+
+impl GroupMap {
+    pub(crate) fn new(job: &TableJob, reducers: u32, memory_bytes: usize) -> Result<Self> {
+        let grouping = Grouping::new(&job.query)?;
+        let bytes_max = (memory_bytes / 8).min(TABLE_BYTES_MAX);
+        Ok(Self {
+            groups: Groups::new(&grouping.aggregates),
+            bytes_max,
+            merged_rows: 0,
+            bypassing_rows: 0,
+            chunks: Chunks(vec![
+                Vec::new();
+                BUCKETS_MIN.next_multiple_of(reducers) as usize
+            ]),
+            key: Vec::new(),
+            partials: Vec::new(),
+            distinct: Distinct::new(&grouping.aggregates, bytes_max),
+            grouping,
+        })
+    }
+
+    fn flush_groups(&mut self, out: &mut Emit<'_>) -> Result<()> {
+        for group in 0..self.groups.len() {
+            let key = self.groups.key(group);
+            self.groups.encode(group, &mut self.partials);
+            self.chunks.push(key, hash_of(key), &self.partials, out)?;
+        }
+        if self.merged_rows < 2 * self.groups.len() {
+            self.bypassing_rows = BYPASS_FACTOR * self.merged_rows;
+        }
+        self.merged_rows = 0;
+        self.groups.clear();
+        Ok(())
+    }
+}
+
+impl RowMap for GroupMap {
+    fn map(&mut self, row: &Row<'_>, out: &mut Emit<'_>) -> Result<()> {
+        if !self.grouping.compute(row, &mut self.partials)? {
+            return Ok(());
+        }
+        let key = row.key(&self.grouping.by, &mut self.key)?;
+        let hash = hash_of(key);
+        if !self.distinct.columns.is_empty() {
+            self.distinct
+                .send(row, self.chunks.bucket(hash), key, out)?;
+        }
+        if self.bypassing_rows > 0 {
+            self.bypassing_rows -= 1;
+            return self.chunks.push(key, hash, &self.partials, out);
+        }
+        let group = self.groups.find(key, hash);
+        self.groups.merge(group, &mut Reader::new(&self.partials))?;
+        self.merged_rows += 1;
+        if self.groups.bytes() > self.bytes_max {
+            self.flush_groups(out)?;
+        }
+        Ok(())
+    }
+
+    fn finish(&mut self, out: &mut Emit<'_>) -> Result<()> {
+        self.flush_groups(out)?;
+        let mut filled = (0u32..)
+            .zip(&self.chunks.0)
+            .filter(|(_, chunk)| !chunk.is_empty());
+        filled.try_for_each(|(bucket, chunk)| out.pair(&bucket.to_be_bytes(), chunk))
+    }
+}
+
+/// The open chunk of each bucket.
+struct Chunks(Vec<Vec<u8>>);
+
+impl Chunks {
+    /// The high bits of a hash choose the bucket, since its low bits choose the slot in a table.
+    fn bucket(&self, hash: u32) -> u32 {
+        ((u64::from(hash) * self.0.len() as u64) >> 32) as u32
+    }
+
+    #[inline(always)]
+    fn push(&mut self, key: &[u8], hash: u32, partials: &[u8], out: &mut Emit<'_>) -> Result<()> {
+        let bucket = self.bucket(hash);
+        let chunk = &mut self.0[bucket as usize];
+        put_block(chunk, key);
+        chunk.extend_from_slice(partials);
+        if chunk.len() >= CHUNK_BYTES {
+            // The chunk holds other rows too, so `--skip-bad` must not pass over its failure.
+            out.pair(&bucket.to_be_bytes(), chunk)
+                .map_err(|error| error.at("a group"))?;
+            chunk.clear();
+            chunk.shrink_to(2 * CHUNK_BYTES);
+        }
+        Ok(())
+    }
+}
+
+/// Sends the values of `--distinct`.
+struct Distinct {
+    /// For each such aggregate: its index, its column, and its pair for the current row.
+    columns: Vec<(u64, usize, Vec<u8>)>,
+    /// The pairs that were sent lately. They need not be sent again.
+    sent: Groups,
+    bytes_max: usize,
+}
+
+impl Distinct {
+    fn new(aggregates: &[Aggregate], bytes_max: usize) -> Self {
+        let distinct = (0..)
+            .zip(aggregates)
+            .filter(|(_, one)| one.function == Function::Distinct);
+        Self {
+            columns: distinct
+                .map(|(index, one)| (index, one.column, Vec::new()))
+                .collect(),
+            sent: Groups::new(&[]),
+            bytes_max,
+        }
+    }
+
+    fn send(&mut self, row: &Row<'_>, bucket: u32, key: &[u8], out: &mut Emit<'_>) -> Result<()> {
+        // A bad cell must be found before any pair of its row is sent.
+        for (index, column, pair) in &mut self.columns {
+            pair.clear();
+            if !row.cell(*column).text.is_empty() {
+                pair.extend_from_slice(&bucket.to_be_bytes());
+                put_block(pair, key);
+                put_varint(pair, *index);
+                row.put_value(*column, pair)?;
+            }
+        }
+        for (.., pair) in self.columns.iter().filter(|(.., pair)| !pair.is_empty()) {
+            let known = self.sent.len();
+            if self.sent.find(pair, hash_of(pair)) == known {
+                out.pair(pair, &[])?;
+            }
+        }
+        if self.sent.bytes() > self.bytes_max {
+            self.sent.clear();
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,232 @@
+//! The partial result of one aggregate for one group, in memory and as bytes.
+//!
+//! The bytes are a count (varint) if the function has one, and then a value if it has one: a tag, and what
+//! the tag's constant says.
+
+use std::io::Write as _;
+
+use kvorum_base::cursor::{Reader, put_block, put_varint};
+
+use crate::error::Result;
+use crate::input::cells::CellKind;
+use crate::number::Number;
+use crate::table::notation::readings;
+use crate::table::row::{Content, Row};
+
+/// Nothing follows.
+const NULL: u8 = 0;
+/// The scale as a byte, and the digits as an i32.
+const NUMBER_32: u8 = 1;
+/// The scale as a byte, and the digits as an i64.
+const NUMBER_64: u8 = 2;
+/// Any other number, as text with its length.
+const NUMBER_TEXT: u8 = 3;
+/// Text with its length.
+const TEXT: u8 = 4;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Function {
+    /// Counts rows, and has no column.
+    Rows,
+    Count,
+    Sum,
+    Average,
+    Min,
+    Max,
+    Distinct,
+}
+
+impl Function {
+    fn has_count(self) -> bool {
+        !matches!(self, Self::Sum | Self::Min | Self::Max)
+    }
+
+    pub(super) fn has_value(self) -> bool {
+        !matches!(self, Self::Rows | Self::Count | Self::Distinct)
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Aggregate {
+    pub(super) function: Function,
+    pub(super) column: usize,
+}
+
+impl Aggregate {
+    /// Appends the partial result of a single row.
+    #[inline(always)]
+    pub(super) fn put_row(self, row: &Row<'_>, out: &mut Vec<u8>) -> Result<()> {
+        let Self { function, column } = self;
+        match function {
+            Function::Rows => out.push(1),
+            Function::Count => out.push(u8::from(!row.cell(column).text.is_empty())),
+            // Only the reduce can tell whether a value is new.
+            Function::Distinct => out.push(0),
+            Function::Min | Function::Max if is_text(row, column) => {
+                out.push(TEXT);
+                put_block(out, &row.text(column)?);
+            }
+            Function::Sum | Function::Average | Function::Min | Function::Max => {
+                let number = row.number(column)?;
+                if function.has_count() {
+                    out.push(u8::from(number.is_some()));
+                }
+                match &number {
+                    Some(number) => put_number(number, out),
+                    None => out.push(NULL),
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn is_text(row: &Row<'_>, column: usize) -> bool {
+    let text = row.cell(column).text;
+    !text.is_empty()
+        && match row.columns[column].content {
+            Content::Text => true,
+            Content::Empty => readings(text) == [None, None],
+            Content::Integers | Content::Numbers => false,
+        }
+}
+
+#[inline(always)]
+fn put_number(number: &Number, out: &mut Vec<u8>) {
+    if let Number::Small(digits, scale @ ..256) = *number {
+        if let Ok([a, b, c, d]) = i32::try_from(digits).map(i32::to_le_bytes) {
+            return out.extend_from_slice(&[NUMBER_32, scale as u8, a, b, c, d]);
+        }
+        if let Ok(digits) = i64::try_from(digits) {
+            out.extend_from_slice(&[NUMBER_64, scale as u8]);
+            return out.extend_from_slice(&digits.to_le_bytes());
+        }
+    }
+    out.push(NUMBER_TEXT);
+    put_block(out, number.to_string().as_bytes());
+}
+
+/// The order of the variants is that of the output's rows.
+#[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Value {
+    Number(Number),
+    Text(Vec<u8>),
+    #[default]
+    Null,
+}
+
+#[derive(Default)]
+pub(super) struct State {
+    pub(super) count: u64,
+    value: Value,
+}
+
+impl State {
+    /// Merges the next partial result into this one; `None` if the bytes are malformed. Adds to `heap_bytes`
+    /// about as much as the state has grown.
+    #[inline(always)]
+    pub(super) fn merge(
+        &mut self,
+        function: Function,
+        from: &mut Reader<'_>,
+        heap_bytes: &mut usize,
+    ) -> Option<()> {
+        if function.has_count() {
+            self.count += from.varint("count").ok()?;
+        }
+        if !function.has_value() {
+            return Some(());
+        }
+        let (scale, digits) = match from.u8("tag").ok()? {
+            NULL => return Some(()),
+            NUMBER_32 => (
+                from.u8("scale").ok()?,
+                i32::from_le_bytes(*from.take(4, "digits").ok()?.first_chunk()?).into(),
+            ),
+            NUMBER_64 => (from.u8("scale").ok()?, from.u64("digits").ok()? as i64),
+            tag => return self.merge_text(function, tag, from.block("text").ok()?, heap_bytes),
+        };
+        match (&mut self.value, function) {
+            (Value::Number(sum), Function::Sum | Function::Average) => {
+                sum.add_digits(digits, scale.into());
+            }
+            (value @ Value::Null, _) => {
+                *value = Value::Number(Number::Small(digits.into(), scale.into()));
+            }
+            _ => self.merge_value(
+                function,
+                Value::Number(Number::Small(digits.into(), scale.into())),
+            ),
+        }
+        Some(())
+    }
+
+    fn merge_text(
+        &mut self,
+        function: Function,
+        tag: u8,
+        text: &[u8],
+        heap_bytes: &mut usize,
+    ) -> Option<()> {
+        *heap_bytes += match &self.value {
+            Value::Text(best)
+                if tag == TEXT && (text < &best[..]) != (function == Function::Min) =>
+            {
+                return Some(());
+            }
+            Value::Text(best) => text.len().saturating_sub(best.len()),
+            Value::Number(_) => 0,
+            Value::Null => text.len(),
+        };
+        let value = match tag {
+            TEXT => Value::Text(text.to_vec()),
+            _ => Value::Number(Number::parse(text).ok()?),
+        };
+        self.merge_value(function, value);
+        Some(())
+    }
+
+    fn merge_value(&mut self, function: Function, value: Value) {
+        self.value = match (std::mem::take(&mut self.value), value, function) {
+            (Value::Null, value, _) => value,
+            (Value::Number(sum), Value::Number(term), Function::Sum | Function::Average) => {
+                Value::Number(sum.plus(&term))
+            }
+            (best, value, Function::Min) => best.min(value),
+            (best, value, _) => best.max(value),
+        };
+    }
+
+    pub(super) fn encode(&self, function: Function, out: &mut Vec<u8>) {
+        if function.has_count() {
+            put_varint(out, self.count);
+        }
+        match &self.value {
+            _ if !function.has_value() => {}
+            Value::Null => out.push(NULL),
+            Value::Number(number) => put_number(number, out),
+            Value::Text(text) => {
+                out.push(TEXT);
+                put_block(out, text);
+            }
+        }
+    }
+
+    /// Appends the text of the final result, and returns its kind.
+    pub(super) fn put_result(&self, function: Function, out: &mut Vec<u8>) -> CellKind {
+        // Writing to memory does not fail.
+        let _ = match &self.value {
+            _ if !function.has_value() => write!(out, "{}", self.count),
+            Value::Number(sum) if function == Function::Average => {
+                write!(out, "{}", sum.divided_by(self.count))
+            }
+            Value::Number(number) => write!(out, "{number}"),
+            Value::Text(text) => out.write_all(text),
+            Value::Null => Ok(()),
+        };
+        match self.value {
+            Value::Text(_) => CellKind::Exact,
+            _ => CellKind::JsonLiteral,
+        }
+    }
+}

@@ -1,0 +1,188 @@
+//! Numbers as people and spreadsheets write them: `1,234.5`, `1.234,5`, `1 234,5`, `(20)`, `20-`.
+//!
+//! `1,234` has two readings. It is read only if `--decimal` or other numbers of its file settle which.
+
+use serde::{Deserialize, Serialize};
+use unicode_normalization::UnicodeNormalization;
+
+use crate::error::{Error, Result, excerpt};
+use crate::number::Number;
+
+/// What is known about the decimal mark of an input.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Notation {
+    /// 1,234.5
+    #[value(alias = ".")]
+    Point,
+    /// 1.234,5
+    #[value(alias = ",")]
+    Comma,
+    /// A point is the decimal mark, but nothing shows that commas group thousands.
+    #[value(skip)]
+    Plain,
+    /// `1.234` is in doubt too, because the file has semicolons, or decimal commas in other columns.
+    #[value(skip)]
+    Unknown,
+}
+
+impl Notation {
+    /// The digits and the scale of a short number that raises no question.
+    #[inline]
+    pub(crate) fn read_short(self, text: &[u8]) -> Option<(i128, u32)> {
+        let mark = if self == Self::Comma { b',' } else { b'.' };
+        Number::digits(text, mark).filter(|(_, scale)| self != Self::Unknown || *scale != 3)
+    }
+
+    pub(crate) fn read(self, text: &[u8]) -> Result<Number> {
+        if let Some((digits, scale)) = self.read_short(text) {
+            return Ok(Number::Small(digits, scale));
+        }
+        let problem = match (self, readings(text)) {
+            (Self::Point, [Some(number), _]) | (Self::Comma, [_, Some(number)]) => {
+                return Ok(number);
+            }
+            (_, [Some(point), Some(comma)])
+                if point != comma && (self == Self::Unknown || text.contains(&b',')) =>
+            {
+                &format!(
+                    "can mean {point} or {comma}: say --decimal point for the first, --decimal comma for the second"
+                )
+            }
+            (Self::Plain | Self::Unknown, [Some(number), _]) => return Ok(number),
+            (_, [Some(_), _]) => {
+                "is a number only with --decimal point, but this input is read with a decimal comma"
+            }
+            (_, [_, Some(_)]) => {
+                "is a number only with --decimal comma, but this input is read with a decimal point"
+            }
+            (_, [None, None]) => {
+                "is not a number: write it without units, leave the cell empty if it has no value, or \
+                 leave out such rows with --where or --skip-bad N"
+            }
+        };
+        Err(Error::bad_record(format!("{} {problem}", excerpt(text))))
+    }
+}
+
+/// The number that a text means with a decimal point, and with a decimal comma.
+pub(crate) fn readings(text: &[u8]) -> [Option<Number>; 2] {
+    let mut plain = String::new();
+    for letter in String::from_utf8_lossy(text).trim().chars() {
+        match letter {
+            '\u{2212}' => plain.push('-'),
+            '\'' | '\u{2019}' | '\u{a0}' | '\u{2009}' | '\u{202f}' => plain.push(' '),
+            // Full-width signs and digits.
+            '\u{ff0b}'..='\u{ff19}' => plain.extend(letter.nfkc()),
+            _ => plain.push(letter),
+        }
+    }
+    let negative = (plain.strip_prefix('-').or_else(|| plain.strip_suffix('-')))
+        .or_else(|| plain.strip_prefix('(')?.strip_suffix(')'));
+    let sign = if negative.is_some() { '-' } else { '+' };
+    let unsigned = negative
+        .or_else(|| plain.strip_prefix('+'))
+        .unwrap_or(&plain);
+    [('.', ','), (',', '.')].map(|(mark, group)| {
+        let (whole, fraction) = unsigned.split_at(unsigned.find(mark).unwrap_or(unsigned.len()));
+        if whole.contains([group, ' ']) && !is_grouped(whole, group) && !is_grouped(whole, ' ') {
+            return None;
+        }
+        let (whole, fraction) = (whole.replace([group, ' '], ""), fraction.replace(mark, "."));
+        Number::of_input(format!("{sign}{whole}{fraction}").as_bytes()).ok()
+    })
+}
+
+/// Whether digits stand in groups of three, or with commas in the Indian way: `12,34,567`.
+fn is_grouped(whole: &str, mark: char) -> bool {
+    let lens: Vec<usize> = whole.split(mark).map(str::len).collect();
+    let [1..=3, middle @ .., 3] = &lens[..] else {
+        return false;
+    };
+    let all_have = |digits| middle.iter().all(|len| *len == digits);
+    !whole.starts_with('0')
+        && whole
+            .chars()
+            .all(|letter| letter.is_ascii_digit() || letter == mark)
+        && (all_have(3) || (mark == ',' && all_have(2)))
+}
+
+/// What the numbers of a file say about its decimal mark.
+#[derive(Default)]
+pub(crate) struct Evidence {
+    point: bool,
+    comma: bool,
+    commas_group: bool,
+    /// Whether any cell, also of a column that the job does not read, looks like `2,50`.
+    comma_anywhere: bool,
+}
+
+impl Evidence {
+    pub(crate) fn add(&mut self, text: &[u8]) {
+        match readings(text) {
+            [Some(_), None] => {
+                self.point = true;
+                self.commas_group |= text.contains(&b',');
+            }
+            [None, Some(_)] => self.comma = true,
+            _ => {}
+        }
+    }
+
+    /// Takes in a cell that need not be meant as a number.
+    pub(crate) fn add_hint(&mut self, text: &[u8]) {
+        self.comma_anywhere |=
+            Number::digits(text, b',').is_some_and(|(_, scale)| !matches!(scale, 0 | 3));
+    }
+
+    pub(crate) fn notation(&self, has_semicolons: bool) -> Notation {
+        match (self.point, self.comma) {
+            (true, false) if self.commas_group => Notation::Point,
+            (false, true) => Notation::Comma,
+            (false, false) if has_semicolons || self.comma_anywhere => Notation::Unknown,
+            _ => Notation::Plain,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Notation::{Comma, Plain, Point, Unknown};
+
+    #[test]
+    fn a_number_has_one_reading_or_is_refused() {
+        for (text, expected) in [
+            ("1,234", ["1234", "1.234", "", ""]),
+            ("1.234", ["1.234", "1234", "1.234", ""]),
+            ("0.234", ["0.234", "", "0.234", "0.234"]),
+            ("12,34,567.5", ["1234567.5", "", "1234567.5", "1234567.5"]),
+            ("(1.234,50)", ["", "-1234.5", "", ""]),
+            ("1\u{a0}234,5-", ["", "-1234.5", "", ""]),
+            ("1,5E+03", ["", "1500", "", ""]),
+            ("\u{2212}1'234", ["-1234"; 4]),
+            ("\u{ff11}\u{ff12}", ["12"; 4]),
+        ] {
+            let read =
+                [Point, Comma, Plain, Unknown].map(|notation| notation.read(text.as_bytes()));
+            assert_eq!(
+                read.map(|read| read.map_or(String::new(), |n| n.to_string())),
+                expected,
+                "{text}"
+            );
+        }
+        for text in [
+            "31.01.2024",
+            "1 2",
+            "1,2,3",
+            "--1",
+            "(-1)",
+            "10\u{b2}",
+            "5%",
+            "$5",
+            "NaN",
+            "-",
+        ] {
+            assert_eq!(super::readings(text.as_bytes()), [None, None], "{text}");
+        }
+    }
+}

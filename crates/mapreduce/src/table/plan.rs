@@ -1,0 +1,322 @@
+//! Planning a job on tables: from flags and inputs to columns, layouts, splits and partitions.
+
+use std::path::PathBuf;
+
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use serde::{Deserialize, Serialize};
+
+use crate::error::{Error, Result, warn};
+use crate::host::Request;
+use crate::host::plan::{TASKS_PER_WORKER, files};
+use crate::input::split::{self, Piece, Split};
+use crate::job::Job;
+use crate::keys::moment::Moments;
+use crate::keys::url::is_url;
+use crate::shuffle::partition::Partitioner;
+use crate::table::fields::{ID, NAMES_MAX};
+use crate::table::group::Grouping;
+use crate::table::output::OutputFormat;
+use crate::table::query::{Operation, Query};
+use crate::table::read::Syntax;
+use crate::table::row::Column;
+use crate::table::sample::{Extent, Profile, Sample, Sampler};
+use crate::table::{join, names};
+
+/// Inputs up to this size give one output file by default: a second reducer would save no time to speak of.
+const ONE_FILE_BYTES_MAX: u64 = 64 << 20;
+/// Inputs that are sampled at once. An object store answers each request slowly.
+const SAMPLERS: usize = 16;
+/// Inputs whose first rows are computed before the job begins.
+const DRY_RUNS: usize = 32;
+
+/// The part of a job's record that is about tables.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct TableJob {
+    pub(crate) operation: Operation,
+    pub(crate) query: Query,
+    /// The columns that are read of each table.
+    pub(crate) tables: Vec<Vec<Column>>,
+    pub(super) format: OutputFormat,
+}
+
+/// Completes a job with its tables, splits and partitions.
+pub(crate) fn plan(operation: Operation, request: &Request, job: &mut Job) -> Result<()> {
+    check_flags(request)?;
+    let mut planner = Planner {
+        request,
+        job,
+        moments: Moments::default(),
+    };
+    let planned = planner.plan(operation);
+    let (table, splits) = planned.inspect_err(|_| planner.moments.let_go())?;
+    let pieces = splits.iter().flat_map(|split| &split.0);
+    let is_small = pieces.map(|piece| piece.end - piece.start).sum::<u64>() <= ONE_FILE_BYTES_MAX;
+    let reducers = request
+        .reducers
+        .unwrap_or(if is_small { 1 } else { request.workers });
+    job.partitioner = match operation {
+        Operation::Group if request.query.by.is_empty() => Partitioner::Buckets(1),
+        Operation::Group => Partitioner::Buckets(reducers),
+        Operation::Join => Partitioner::Hash(reducers),
+    };
+    (job.table, job.splits) = (Some(table), splits);
+    Ok(())
+}
+
+fn check_flags(request: &Request) -> Result<()> {
+    Err(Error::new(if request.format.is_some() {
+        "group and join find the format of each input: leave out --format, or use --output-format"
+    } else if !request.params.is_empty() {
+        "group and join take no --param: name columns with --by, --sum, --on and the like"
+    } else if request.dialect.is_bytes() {
+        "group and join read text: leave out --encoding bytes"
+    } else if request.keys.is_some() && request.query.output_format.is_some() {
+        "rows become hashes in the store: leave out --output-format"
+    } else {
+        return Ok(());
+    }))
+}
+
+/// The columns of each table, and the splits of all.
+type Planned = (Vec<Vec<Column>>, Vec<Split>);
+
+struct Planner<'a> {
+    request: &'a Request,
+    job: &'a Job,
+    moments: Moments,
+}
+
+impl Planner<'_> {
+    fn plan(&mut self, operation: Operation) -> Result<(TableJob, Vec<Split>)> {
+        let (tables, splits) = match operation {
+            Operation::Group => self.group()?,
+            Operation::Join => self.join()?,
+        };
+        let query = self.request.query.clone();
+        let format = match self.job.keys {
+            Some(_) => OutputFormat::Hashes,
+            None => query.output_format.unwrap_or(OutputFormat::Csv),
+        };
+        Ok((
+            TableJob {
+                operation,
+                query,
+                tables,
+                format,
+            },
+            splits,
+        ))
+    }
+
+    fn group(&mut self) -> Result<Planned> {
+        let grouping = Grouping::new(&self.request.query)?;
+        let mut columns = grouping.columns().to_vec();
+        let samples = self.sample(0, &self.request.inputs, &columns, &grouping.numeric())?;
+        for (at, column) in columns.iter_mut().enumerate() {
+            let profile = profile(&samples, at);
+            column.content = profile.content();
+            if grouping.orders_texts(at, column.content) && profile.misleads_as_text() {
+                warn(&format!(
+                    "the column {:?} is compared as text, letter by letter: write numbers without units, \
+                     and dates like 2024-01-31",
+                    column.name
+                ));
+            }
+        }
+        if self.job.bad_records_max == 0 {
+            let mut first = samples.iter().take(DRY_RUNS);
+            first.try_for_each(|sample| {
+                sample.dry_run(&grouping, &columns, self.job.memory_bytes as usize)
+            })?;
+        }
+        let splits = self.splits(samples, &columns);
+        Ok((vec![columns], splits))
+    }
+
+    fn join(&mut self) -> Result<Planned> {
+        let keys = join::key_columns(&self.request.query)?;
+        let inputs = &self.request.inputs;
+        if inputs.len() != 2 {
+            return Err(Error::new(format!(
+                "join takes two inputs, not {}: give --input LEFT RIGHT, and put a pattern in quotes",
+                inputs.len()
+            )));
+        }
+        let sides = [
+            self.sample(0, &inputs[..1], &keys[0], &[])?,
+            self.sample(1, &inputs[1..], &keys[1], &[])?,
+        ];
+        let content = |at| {
+            profile(&sides[0], at)
+                .plus(profile(&sides[1], at))
+                .content()
+        };
+        let mut tables = Vec::new();
+        for (samples, keys) in sides.iter().zip(&keys) {
+            let mut columns: Vec<_> = all_names(samples)
+                .iter()
+                .map(|name| Column::new(name))
+                .collect();
+            if columns.len() > NAMES_MAX {
+                return Err(Error::new(format!(
+                    "{} has more than {NAMES_MAX} columns, which is the limit of join",
+                    inputs[tables.len()].display()
+                )));
+            }
+            for (at, key) in keys.iter().enumerate() {
+                let position = names::position(&columns, &key.name).unwrap_or_else(|| {
+                    columns.push(key.clone());
+                    columns.len() - 1
+                });
+                columns[position].content = content(at);
+            }
+            tables.push(columns);
+        }
+        // Values reach a reduce in the order of the splits, and it needs the right rows of a key first.
+        let sides = sides.into_iter().zip(&tables).rev();
+        let splits = sides
+            .flat_map(|(samples, columns)| self.splits(samples, columns))
+            .collect();
+        Ok((tables, splits))
+    }
+
+    /// Samples each input of a table, and checks that the table has the wanted columns.
+    fn sample(
+        &mut self,
+        table: usize,
+        inputs: &[PathBuf],
+        wanted: &[Column],
+        numeric: &[usize],
+    ) -> Result<Vec<Sample>> {
+        let pieces = self.pieces(inputs)?;
+        let (job, query, progress) = (
+            self.job,
+            &self.request.query,
+            &spinner(self.request.is_silent),
+        );
+        let sampler = Sampler {
+            job,
+            table,
+            wanted,
+            numeric,
+            decimal: query.decimal,
+            progress,
+        };
+        let take = |piece: &Piece| {
+            let mut sample = sampler.take(piece.clone())?;
+            // A join copies all fields, and the last document may have a new one.
+            if sample.has_documents() && query.is_join() {
+                sampler.read(&mut sample, Extent::All)?;
+            }
+            Ok(sample)
+        };
+        let mut samples = Vec::new();
+        std::thread::scope(|scope| -> Result<()> {
+            let shares = pieces.chunks(pieces.len().div_ceil(SAMPLERS));
+            let threads = shares
+                .map(|share| scope.spawn(|| share.iter().map(take).collect::<Result<Vec<_>>>()));
+            for thread in threads.collect::<Vec<_>>() {
+                samples.extend(thread.join().expect("sampling does not panic")?);
+            }
+            Ok(())
+        })?;
+        (0..wanted.len()).try_for_each(|column| find_column(&sampler, &mut samples, column))?;
+        Ok(samples)
+    }
+
+    fn pieces(&mut self, inputs: &[PathBuf]) -> Result<Vec<Piece>> {
+        let (urls, paths): (Vec<_>, Vec<_>) =
+            inputs.iter().cloned().partition(|input| is_url(input));
+        let mut pieces = Vec::new();
+        if !paths.is_empty() {
+            pieces = split::wholes(&files(&paths, &self.request.output)?, &self.job.dialect)?;
+        }
+        for url in urls {
+            let splits = self.moments.splits(
+                &url.to_string_lossy(),
+                self.request.workers * TASKS_PER_WORKER,
+            )?;
+            pieces.extend(splits.into_iter().flat_map(|split| split.0));
+        }
+        Ok(pieces)
+    }
+
+    fn splits(&self, samples: Vec<Sample>, columns: &[Column]) -> Vec<Split> {
+        let pieces = samples.into_iter().map(|mut sample| {
+            sample.locate(columns);
+            Piece {
+                layout: Some(sample.layout),
+                ..sample.piece
+            }
+        });
+        let (keys, files): (Vec<_>, Vec<_>) = pieces.partition(|piece| is_url(&piece.path));
+        let mut splits = split::divide(files, self.request.cut(self.job.format));
+        splits.extend(keys.into_iter().map(|piece| Split(vec![piece])));
+        splits
+    }
+}
+
+/// Refuses a column that no document has. A rare field may come late, so a wrong name costs a whole reading.
+fn find_column(sampler: &Sampler<'_>, samples: &mut [Sample], column: usize) -> Result<()> {
+    let name = &sampler.wanted[column].name;
+    if samples.iter().any(|sample| sample.found[column]) {
+        let lacks = |sample: &&Sample| {
+            sample.has_rows && !sample.found[column] && sample.layout.syntax == Syntax::Json
+        };
+        if let Some(sample) = samples.iter().find(lacks) {
+            warn(&format!(
+                "the first rows of {} have no field {name:?}: it counts as empty",
+                sample.piece.name()
+            ));
+        }
+        return Ok(());
+    }
+    for sample in samples.iter_mut() {
+        sampler.read(sample, Extent::Column(column))?;
+        if sample.found[column] {
+            return Ok(());
+        }
+    }
+    let Some(first) = samples.iter().find(|sample| sample.has_rows) else {
+        let fault = samples.iter().find_map(|sample| sample.fault.as_ref());
+        return fault.map_or(Ok(()), |fault| Err(Error::new(fault)));
+    };
+    let mut choices = all_names(samples);
+    let place = if first.layout.syntax == Syntax::Keys {
+        names::unite(&mut choices, &[ID]);
+        "the keys of the store".to_owned()
+    } else {
+        format!("{}, line 1 to the end", first.piece.name())
+    };
+    Err(Error::new(format!(
+        "{place}: {}",
+        names::unknown(name, &choices)
+    )))
+}
+
+fn all_names(samples: &[Sample]) -> Vec<String> {
+    let mut all = Vec::new();
+    for sample in samples {
+        names::unite(&mut all, &sample.names);
+    }
+    all
+}
+
+fn profile(samples: &[Sample], column: usize) -> Profile {
+    samples
+        .iter()
+        .map(|sample| sample.profiles[column])
+        .fold(Profile::default(), Profile::plus)
+}
+
+/// Shows in a terminal that the job is reading rows.
+fn spinner(is_silent: bool) -> ProgressBar {
+    if is_silent {
+        return ProgressBar::hidden();
+    }
+    let style = ProgressStyle::with_template("looking for columns: {human_pos} rows")
+        .expect("a valid template");
+    ProgressBar::new_spinner()
+        .with_style(style)
+        .with_finish(ProgressFinish::AndClear)
+}

@@ -1,0 +1,205 @@
+//! A row as an app sees it: the columns that the job needs, each as text, as a key or as a number.
+
+use std::borrow::Cow;
+
+use serde::{Deserialize, Serialize};
+use unicode_normalization::UnicodeNormalization;
+
+use crate::error::{Error, Result, excerpt};
+use crate::function::Emit;
+use crate::input::cells::{Cell, CellKind, Cells};
+use crate::number::Number;
+use crate::table::key::{KEY_SEPARATOR, is_ascii};
+use crate::table::notation::Notation;
+
+/// The first byte of U+0300 in UTF-8. Text without a later character is in composed form already.
+const FIRST_ACCENT_BYTE: u8 = 0xcc;
+
+/// What the first rows of the inputs hold in a column.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Content {
+    Empty,
+    /// Whole numbers only, without leading zeros.
+    Integers,
+    /// Mostly numbers, and no codes like `007`.
+    Numbers,
+    Text,
+}
+
+/// A column that a job reads.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Column {
+    pub(crate) name: String,
+    pub(crate) content: Content,
+}
+
+impl Column {
+    pub(crate) fn new(name: &str) -> Self {
+        Self {
+            name: name.to_owned(),
+            content: Content::Empty,
+        }
+    }
+}
+
+impl AsRef<str> for Column {
+    fn as_ref(&self) -> &str {
+        &self.name
+    }
+}
+
+/// The map of an app on tables.
+pub(crate) trait RowMap {
+    /// A row that is a bad record leaves no trace in the output.
+    fn map(&mut self, row: &Row<'_>, out: &mut Emit<'_>) -> Result<()>;
+
+    fn finish(&mut self, _: &mut Emit<'_>) -> Result<()> {
+        Ok(())
+    }
+}
+
+/// One row. Its methods take an index into `columns`.
+pub(crate) struct Row<'a> {
+    pub(super) cells: Cells<'a>,
+    pub(super) columns: &'a [Column],
+    /// The cell of each column, if the input has that column.
+    pub(super) positions: &'a [Option<usize>],
+    pub(super) notation: Notation,
+}
+
+impl<'a> Row<'a> {
+    #[inline(always)]
+    pub(super) fn cell(&self, column: usize) -> Cell<'a> {
+        self.cells.get(self.positions[column].unwrap_or(usize::MAX))
+    }
+
+    pub(super) fn utf8(&self, column: usize) -> Result<&'a str> {
+        let text = self.cell(column).text;
+        str::from_utf8(text).map_err(|_| {
+            let advice = "name the encoding of a file, such as --encoding windows-1252";
+            self.bad_cell(
+                column,
+                format_args!("{} is not UTF-8: {advice}", excerpt(text)),
+            )
+        })
+    }
+
+    /// The text with composed accents, so that texts that look the same are equal.
+    pub(super) fn text(&self, column: usize) -> Result<Cow<'a, [u8]>> {
+        let text = self.utf8(column)?;
+        if text.bytes().all(|byte| byte < FIRST_ACCENT_BYTE) || unicode_normalization::is_nfc(text)
+        {
+            return Ok(text.as_bytes().into());
+        }
+        Ok(text.nfc().collect::<String>().into_bytes().into())
+    }
+
+    /// The key of these columns. A single plain cell is its own key; any other key is built in `buffer`.
+    #[inline(always)]
+    pub(super) fn key<'b>(&self, columns: &[usize], buffer: &'b mut Vec<u8>) -> Result<&'b [u8]>
+    where
+        'a: 'b,
+    {
+        if let [column] = *columns
+            && let Some(text) = self.plain_key(column)
+        {
+            return Ok(text);
+        }
+        buffer.clear();
+        for &column in columns {
+            self.put_key(column, buffer)?;
+            buffer.push(KEY_SEPARATOR);
+        }
+        buffer.pop();
+        Ok(buffer)
+    }
+
+    /// A cell of ASCII text as a key. `12.0` is `12` in a column of integers: some programs write all
+    /// integers so once a cell is empty.
+    #[inline(always)]
+    fn plain_key(&self, column: usize) -> Option<&'a [u8]> {
+        let Cell { text, kind } = self.cell(column);
+        if kind == CellKind::JsonLiteral || !is_ascii(text) {
+            return None;
+        }
+        if self.columns[column].content == Content::Integers
+            && matches!(text, [.., b'.' | b'0', b'0'])
+        {
+            return integer_part(text).or(Some(text));
+        }
+        Some(text)
+    }
+
+    #[inline]
+    fn put_key(&self, column: usize, key: &mut Vec<u8>) -> Result<()> {
+        if let Some(text) = self.plain_key(column) {
+            key.extend_from_slice(text);
+        } else if let Cell {
+            text,
+            kind: CellKind::JsonLiteral,
+        } = self.cell(column)
+            && let Ok(number) = Number::of_input(text)
+        {
+            key.extend_from_slice(number.to_string().as_bytes());
+        } else {
+            key.extend_from_slice(&self.text(column)?);
+        }
+        Ok(())
+    }
+
+    /// Appends a value that is only counted: like a key, but `1.50` is `1.5` in a column of numbers.
+    pub(super) fn put_value(&self, column: usize, key: &mut Vec<u8>) -> Result<()> {
+        if self.columns[column].content == Content::Numbers
+            && !has_leading_zero(self.cell(column).text)
+            && let Ok(Some(number)) = self.number(column)
+        {
+            key.extend_from_slice(number.to_string().as_bytes());
+            return Ok(());
+        }
+        self.put_key(column, key)
+    }
+
+    /// `None` for an empty cell.
+    #[inline(always)]
+    pub(super) fn number(&self, column: usize) -> Result<Option<Number>> {
+        let Cell { text, kind } = self.cell(column);
+        let notation = if kind == CellKind::JsonLiteral {
+            Notation::Point
+        } else {
+            self.notation
+        };
+        match notation.read_short(text) {
+            Some((digits, scale)) => Ok(Some(Number::Small(digits, scale))),
+            None if text.trim_ascii().is_empty() => Ok(None),
+            None => notation
+                .read(text)
+                .map(Some)
+                .map_err(|error| self.bad_cell(column, error)),
+        }
+    }
+
+    #[cold]
+    fn bad_cell(&self, column: usize, problem: impl std::fmt::Display) -> Error {
+        Error::bad_record(format!(
+            "in the column {:?}, {problem}",
+            self.columns[column].name
+        ))
+    }
+}
+
+/// The `12` of `12` and of `12.00`; `None` for `12.5`, `012` and other texts.
+pub(super) fn integer_part(text: &[u8]) -> Option<&[u8]> {
+    let point = text.iter().position(|byte| *byte == b'.');
+    let (whole, fraction) = text.split_at(point.unwrap_or(text.len()));
+    let digits = whole.strip_prefix(b"-").unwrap_or(whole);
+    let is_integer = matches!(digits, [b'0'] | [b'1'..=b'9', ..])
+        && digits.iter().all(u8::is_ascii_digit)
+        && fraction.iter().skip(1).all(|byte| *byte == b'0');
+    is_integer.then_some(whole)
+}
+
+/// Whether digits are a code, such as `007`, that differs from the number 7.
+pub(super) fn has_leading_zero(text: &[u8]) -> bool {
+    matches!(text, [b'0', b'0'..=b'9', ..])
+}

@@ -1,0 +1,295 @@
+//! What a job learns from one input before it begins: its layout, its columns and what they hold.
+
+use indicatif::ProgressBar;
+
+use crate::error::{Error, Result};
+use crate::input::read::RecordOrigin;
+use crate::input::split::Piece;
+use crate::job::Job;
+use crate::keys::url::is_url;
+use crate::table::detect::{Detected, FRONT_BYTES, detect};
+use crate::table::fields::KEY;
+use crate::table::group::Grouping;
+use crate::table::names;
+use crate::table::notation::{Evidence, Notation, readings};
+use crate::table::read::{Layout, Syntax, TableReader, Visitor};
+use crate::table::row::{Column, Content, Row, has_leading_zero, integer_part};
+
+/// Rows of each input whose cells are looked at.
+const ROWS: u64 = 1000;
+
+/// Counts of the cells of a column that are not empty.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Profile {
+    cells: u64,
+    integers: u64,
+    numbers: u64,
+    /// Digits with a leading zero, such as postal codes.
+    codes: u64,
+    /// Amounts with units, and dates that do not begin with the year.
+    misleading: u64,
+}
+
+impl Profile {
+    fn add(&mut self, text: &[u8]) {
+        self.cells += 1;
+        if integer_part(text).is_some() {
+            self.integers += 1;
+            self.numbers += 1;
+        } else if has_leading_zero(text) && text.iter().all(u8::is_ascii_digit) {
+            self.codes += 1;
+        } else if !text.iter().take(4).any(u8::is_ascii_digit) {
+            // A word.
+        } else if readings(text) != [None, None] {
+            self.numbers += 1;
+        } else if !matches!(
+            text,
+            [_, _, b'0'..=b'9', b'0'..=b'9', b'-' | b'/', ..] | [_, _, b':', ..]
+        ) {
+            self.misleading += u64::from(!text[0].is_ascii_alphabetic());
+        }
+    }
+
+    pub(super) fn plus(self, other: Self) -> Self {
+        Self {
+            cells: self.cells + other.cells,
+            integers: self.integers + other.integers,
+            numbers: self.numbers + other.numbers,
+            codes: self.codes + other.codes,
+            misleading: self.misleading + other.misleading,
+        }
+    }
+
+    pub(super) fn content(self) -> Content {
+        match self.cells {
+            0 => Content::Empty,
+            cells if self.integers == cells => Content::Integers,
+            cells if self.numbers * 2 >= cells && self.codes == 0 => Content::Numbers,
+            _ => Content::Text,
+        }
+    }
+
+    /// Whether the order of the texts is probably not the order that the user means.
+    pub(super) fn misleads_as_text(self) -> bool {
+        self.numbers > 0 || self.misleading * 2 > self.cells
+    }
+}
+
+/// A whole file, or a part of a view of the store.
+pub(super) struct Sample {
+    pub(super) piece: Piece,
+    pub(super) layout: Layout,
+    /// All columns of CSV; the fields of the documents that were read.
+    pub(super) names: Vec<String>,
+    /// For each wanted column, whether the input has it.
+    pub(super) found: Vec<bool>,
+    pub(super) profiles: Vec<Profile>,
+    pub(super) has_rows: bool,
+    /// The message of the first bad record.
+    pub(super) fault: Option<String>,
+}
+
+impl Sample {
+    pub(super) fn has_documents(&self) -> bool {
+        !matches!(self.layout.syntax, Syntax::Csv(_))
+    }
+
+    /// Finds a wrong or doubtful number in the first rows. The user can then correct the command and run it
+    /// again, with no output of a failed job in the way.
+    pub(super) fn dry_run(
+        &self,
+        grouping: &Grouping,
+        columns: &[Column],
+        memory_bytes: usize,
+    ) -> Result<()> {
+        let mut run = DryRun { grouping, rows: 0 };
+        match TableReader::new(columns, memory_bytes).read(
+            &self.piece.front(FRONT_BYTES),
+            &self.layout,
+            &mut run,
+        ) {
+            Ok(_) | Err(Error::Abandoned) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Notes in the layout where these columns stand.
+    pub(super) fn locate(&mut self, columns: &[Column]) {
+        let position = |(at, column): (usize, &Column)| match self.has_documents() {
+            true => Some(at),
+            false => names::position(&self.names, &column.name),
+        };
+        self.layout.positions = columns.iter().enumerate().map(position).collect();
+    }
+}
+
+/// How far an input is read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Extent {
+    FirstRows,
+    /// Up to the first value of this column.
+    Column(usize),
+    All,
+}
+
+/// Takes the samples of one table.
+pub(super) struct Sampler<'a> {
+    pub(super) job: &'a Job,
+    pub(super) table: usize,
+    pub(super) wanted: &'a [Column],
+    /// The wanted columns that may be read as numbers.
+    pub(super) numeric: &'a [usize],
+    pub(super) decimal: Option<Notation>,
+    pub(super) progress: &'a ProgressBar,
+}
+
+impl Sampler<'_> {
+    pub(super) fn take(&self, mut piece: Piece) -> Result<Sample> {
+        let Detected {
+            syntax,
+            encoding,
+            names,
+        } = if is_url(&piece.path) {
+            Detected {
+                syntax: Syntax::Keys,
+                encoding: None,
+                names: vec![KEY.to_owned()],
+            }
+        } else {
+            detect(&mut piece, &self.job.dialect, self.wanted)?
+        };
+        let mut sample = Sample {
+            piece,
+            layout: Layout {
+                table: self.table,
+                syntax,
+                encoding,
+                notation: Notation::Plain,
+                positions: Vec::new(),
+            },
+            names,
+            found: vec![true; self.wanted.len()],
+            profiles: Vec::new(),
+            has_rows: false,
+            fault: None,
+        };
+        sample.locate(self.wanted);
+        self.read(&mut sample, Extent::FirstRows)?;
+        Ok(sample)
+    }
+
+    pub(super) fn read(&self, sample: &mut Sample, extent: Extent) -> Result<()> {
+        let mut reader = TableReader::new(self.wanted, self.job.memory_bytes as usize);
+        reader.fields.names = Some(std::mem::take(&mut sample.names));
+        let mut tally = Tally {
+            sampler: self,
+            extent,
+            rows: 0,
+            bad_rows: 0,
+            profiles: vec![Profile::default(); self.wanted.len()],
+            evidence: Evidence::default(),
+            fault: None,
+        };
+        let piece = sample.piece.front(if extent == Extent::FirstRows {
+            FRONT_BYTES
+        } else {
+            u64::MAX
+        });
+        match reader.read(&piece, &sample.layout, &mut tally) {
+            Ok(_) | Err(Error::Abandoned) => {}
+            Err(error) => return Err(error),
+        }
+        sample.layout.notation = self.decimal.unwrap_or(match &sample.layout.syntax {
+            Syntax::Csv(shape) => tally.evidence.notation(shape.separator == b';'),
+            Syntax::Json => tally.evidence.notation(false),
+            // The keys of a part are a random choice, and all parts must agree.
+            Syntax::Keys => Notation::Plain,
+        });
+        if sample.has_documents() {
+            sample.found = reader.fields.found;
+        }
+        sample.names = reader.fields.names.unwrap_or_default();
+        (sample.profiles, sample.has_rows, sample.fault) =
+            (tally.profiles, tally.rows > 0, tally.fault);
+        Ok(())
+    }
+}
+
+/// Looks at rows. It ends the reading with [`Error::Abandoned`] when it has seen enough.
+struct Tally<'a> {
+    sampler: &'a Sampler<'a>,
+    extent: Extent,
+    rows: u64,
+    bad_rows: u64,
+    profiles: Vec<Profile>,
+    evidence: Evidence,
+    fault: Option<String>,
+}
+
+impl Visitor for Tally<'_> {
+    fn row(&mut self, row: &Row<'_>) -> Result<()> {
+        for (column, profile) in self.profiles.iter_mut().enumerate() {
+            let text = row.cell(column).text;
+            if !text.is_empty() && profile.cells < ROWS {
+                profile.add(text);
+                if self.sampler.numeric.contains(&column) {
+                    self.evidence.add(text);
+                }
+            }
+        }
+        if self.rows < ROWS {
+            row.cells
+                .texts()
+                .for_each(|text| self.evidence.add_hint(text));
+        }
+        self.rows += 1;
+        if !self.rows.is_multiple_of(ROWS) {
+            return Ok(());
+        }
+        self.sampler.progress.inc(ROWS);
+        match self.extent {
+            Extent::FirstRows => Err(Error::Abandoned),
+            Extent::Column(column) if self.profiles[column].cells > 0 => Err(Error::Abandoned),
+            Extent::Column(_) | Extent::All => Ok(()),
+        }
+    }
+
+    fn failed(&mut self, place: &RecordOrigin<'_>, error: Error) -> Result<()> {
+        let Error::BadRecord(reason) = error else {
+            return Err(error);
+        };
+        let fault = self
+            .fault
+            .get_or_insert_with(|| format!("{place}: {reason}"));
+        self.bad_rows += 1;
+        if self.sampler.job.bad_records_max == 0 {
+            Err(Error::new(fault.as_str()))
+        } else if self.extent == Extent::FirstRows && self.bad_rows > ROWS {
+            Err(Error::Abandoned)
+        } else {
+            Ok(())
+        }
+    }
+}
+
+struct DryRun<'a> {
+    grouping: &'a Grouping,
+    rows: u64,
+}
+
+impl Visitor for DryRun<'_> {
+    fn row(&mut self, row: &Row<'_>) -> Result<()> {
+        self.rows += 1;
+        if self.rows > ROWS {
+            return Err(Error::Abandoned);
+        }
+        self.grouping.compute(row, &mut Vec::new()).map(drop)
+    }
+
+    fn failed(&mut self, place: &RecordOrigin<'_>, error: Error) -> Result<()> {
+        Err(match error {
+            Error::BadRecord(reason) => Error::new(format!("{place}: {reason}")),
+            other => other,
+        })
+    }
+}

@@ -1,0 +1,120 @@
+//! An attempt at a map or a reduce of `group` and `join`.
+
+use crate::counters::Counters;
+use crate::error::{Error, Result};
+use crate::function::{Emit, Reduce};
+use crate::input::read::{RecordOrigin, line_at};
+use crate::input::split::{Piece, Split};
+use crate::table::group::map::GroupMap;
+use crate::table::group::reduce::GroupReduce;
+use crate::table::join::{JoinMap, JoinReduce};
+use crate::table::plan::TableJob;
+use crate::table::query::Operation;
+use crate::table::read::{Layout, TableReader, Visitor};
+use crate::table::row::{Column, Row, RowMap};
+use crate::worker::map::Skipped;
+use crate::worker::pulse::Pulse;
+use crate::worker::task::Task;
+
+impl Task<'_> {
+    pub(super) fn map_table(&self, job: &TableJob, split: &Split) -> Result<Counters> {
+        let table = split
+            .0
+            .first()
+            .map(layout_of)
+            .transpose()?
+            .map_or(0, |layout| layout.table);
+        let columns = &job.tables[table];
+        match job.operation {
+            Operation::Group => {
+                let map = GroupMap::new(
+                    job,
+                    self.job.partitioner.count(),
+                    self.job.memory_bytes as usize,
+                )?;
+                self.map_rows(split, columns, map)
+            }
+            Operation::Join => self.map_rows(split, columns, JoinMap::new(job, table)?),
+        }
+    }
+
+    fn map_rows(
+        &self,
+        split: &Split,
+        columns: &[Column],
+        mut map: impl RowMap,
+    ) -> Result<Counters> {
+        let mut reader = TableReader::new(columns, self.job.memory_bytes as usize);
+        self.with_map_output(|out, skipped| {
+            let (mut rows, mut bytes) = (0, 0);
+            for piece in &split.0 {
+                let mut mapper = Mapper {
+                    map: &mut map,
+                    out,
+                    skipped,
+                    piece,
+                    pulse: self.pulse,
+                    rows: 0,
+                };
+                bytes += reader.read(piece, layout_of(piece)?, &mut mapper)?;
+                rows += mapper.rows;
+            }
+            map.finish(out)?;
+            Ok((rows, bytes))
+        })
+    }
+
+    pub(super) fn table_reduce(&self, job: &TableJob) -> Result<Box<dyn Reduce + '_>> {
+        // The merge of the maps' outputs may take half of the memory, and a growing table twice its size.
+        let bytes_max = self.job.memory_bytes as usize / 4;
+        let scratch = self.station.scratch(self.attempt, "spill");
+        Ok(match job.operation {
+            Operation::Group => Box::new(GroupReduce::new(job, bytes_max, scratch, self.pulse)?),
+            Operation::Join => Box::new(JoinReduce::new(job, bytes_max, scratch, self.pulse)?),
+        })
+    }
+}
+
+fn layout_of(piece: &Piece) -> Result<&Layout> {
+    let missing = || {
+        Error::new(format!(
+            "the job's record has no layout of {}",
+            piece.name()
+        ))
+    };
+    piece.layout.as_ref().ok_or_else(missing)
+}
+
+/// Gives the rows of one piece to a map.
+struct Mapper<'a, 'b, M> {
+    map: &'a mut M,
+    out: &'a mut Emit<'b>,
+    skipped: &'a mut Skipped,
+    piece: &'a Piece,
+    pulse: &'a Pulse,
+    rows: u64,
+}
+
+impl<M: RowMap> Visitor for Mapper<'_, '_, M> {
+    #[inline]
+    fn row(&mut self, row: &Row<'_>) -> Result<()> {
+        self.map.map(row, self.out)?;
+        self.rows += 1;
+        self.pulse.advance(1)
+    }
+
+    fn failed(&mut self, place: &RecordOrigin<'_>, error: Error) -> Result<()> {
+        let mut place = *place;
+        // Counting lines reads the file up to here, which only the record that ends the job is worth.
+        if matches!(error, Error::BadRecord(_)) && self.skipped.is_full() && self.piece.start > 0 {
+            place.line = line_at(self.piece, place.offset).ok();
+        }
+        self.rows += 1;
+        self.skipped.skip_or_fail(&place, error)?;
+        self.pulse.advance(1)
+    }
+
+    fn warn(&mut self, warning: String) {
+        self.pulse.log().warn(warning);
+    }
+}

@@ -1,0 +1,306 @@
+//! `group` and `join` on small tables whose results are known.
+
+use std::fmt::Write as _;
+
+use crate::jobs::{TestDirectory, assert_says};
+
+const SUM: &str = "--app group --by city --sum amount";
+
+/// The output of a job, and its warnings.
+#[track_caller]
+fn run(place: &TestDirectory, flags: &str) -> (String, String) {
+    let said = place.attempt(flags, &[]);
+    assert!(said.status.success(), "{flags}: {said:?}");
+    [place.output("out"), said.stderr]
+        .map(|text| String::from_utf8(text).expect("UTF-8"))
+        .into()
+}
+
+fn spills(place: &TestDirectory) -> Option<u64> {
+    let report = std::fs::read(place.path("out/_SUCCESS")).expect("a report");
+    serde_json::from_slice::<serde_json::Value>(&report).expect("JSON")["counters"]["reduce_spills"]
+        .as_u64()
+}
+
+#[test]
+fn each_file_may_be_saved_in_its_own_way() {
+    let place = TestDirectory::new();
+    let clean = "city,amount\nZürich,1234.5\nOslo,-2\n";
+    let texts = [
+        clean,
+        &clean.replace('\n', "\r"),
+        &clean.replace('ü', "u\u{308}"),
+        "\u{feff}\"AMOUNT\",\"City\"\r\n\"1234.50\",\"Zürich\"\r\n\"-2\",\"Oslo\"",
+        "Sales, all cities\n\ncity \tnote\tamount\nZürich\ta, b, c\t1.2345E+03\n\t\t\nOslo\t5\" disk\t(2)\n",
+        "sep=;\ncity;amount;\nZürich;1.234,5;\nOslo;2-;\n;;\n",
+        "Report,,\nPlace,,Money\ncity, note, amount\nZürich, \"a\nOslo,b,7\n\", \"1,234.5\"\nOslo,,\u{2212}2\n",
+        "|city|amount\n0|Zürich|1\u{a0}234,5\n\u{feff}|city|amount\n0|Oslo|-2\n",
+        "{\"City\":\"Z\\u00fcrich\",\"amount\":1.2345e3}\n \n{\"amount\":\"-2\",\"city\":\"Oslo\",\"x\":[]}",
+    ];
+    let mut files = texts.map(|text| text.as_bytes().to_vec()).to_vec();
+    files.push(
+        format!("\u{feff}{clean}")
+            .encode_utf16()
+            .flat_map(u16::to_le_bytes)
+            .collect(),
+    );
+    files.push(
+        zstd::encode_all(&b"city,amount\nZ\xfcrich,1234.5\nOslo,-2\n"[..], 1).expect("packed"),
+    );
+    for (number, bytes) in files.iter().enumerate() {
+        place.file(&format!("in/{number}"), bytes);
+        let (output, _) = run(&place, &format!("{SUM} --split-size 9 --input in/{number}"));
+        assert_eq!(
+            output, "city,sum_amount\nOslo,-2\nZürich,1234.5\n",
+            "{number}"
+        );
+    }
+    place.file("in/empty", b"");
+    let (output, warnings) = run(&place, &format!("{SUM} --workers 2"));
+    assert_eq!(output, "city,sum_amount\nOslo,-22\nZürich,13579.5\n");
+    assert_says(&warnings, &["in/10 is not UTF-8", "in/empty is empty"]);
+}
+
+#[test]
+fn a_doubt_names_file_line_and_choices() {
+    let place = TestDirectory::new();
+    for (text, parts) in [
+        (
+            "city\tamount\tprice\na\t1.200\t2,50\n",
+            ["in, line 2", "1.2 or 1200"],
+        ),
+        (
+            &"a,".repeat(20_000),
+            ["in, line 1", "more than 16384 columns"],
+        ),
+        (
+            "city,amount\na,2.5\na,\"1,234\"\n",
+            ["in, line 3", "1234 or 1.234: say --decimal"],
+        ),
+        ("city;amount\na;1.234\n", ["in, line 2", "1.234 or 1234"]),
+        (
+            "city;amount\na;1.5\na;1,5\n",
+            ["in, line 3", "--decimal comma"],
+        ),
+        (
+            "city,amount\na,1,234\n",
+            ["in, line 2", "2 columns, but this row has 3"],
+        ),
+        (
+            "city,amount\na,5 kg\n",
+            ["in, line 2", "\"5 kg\" is not a number"],
+        ),
+        (
+            "city,amount\n\"a,1\n\"b\",2\n",
+            ["in, line 2", "a quote is not closed"],
+        ),
+        (
+            "id,city,amount\n1,a,2\nTotal,,2\n,,\n",
+            ["in, line 3", "row of totals"],
+        ),
+        (
+            "Sales\ncity;price\na;1\n",
+            ["in, line 2", "the columns are \"city\", \"price\""],
+        ),
+        (
+            "city,amount,amount\na,1,2\n",
+            ["in, line 1", "2 columns are named \"amount\""],
+        ),
+        (
+            "{\"city\":\"a\",\"price\":1}\n",
+            ["no column \"amount\"", "\"city\", \"price\""],
+        ),
+        ("[{\"city\":\"a\"}]", ["in is a JSON array", "jq"]),
+    ] {
+        place.file("in", text.as_bytes());
+        assert_says(&place.error(SUM, &[]), &parts);
+        assert!(!place.path("out").exists(), "{text}");
+    }
+    place.file(
+        "in",
+        format!("city,amount\n{}a,\"1,234\"\n", "a,0\n".repeat(2000)).as_bytes(),
+    );
+    assert_says(
+        &place.error(SUM, &["--split-size", "1K"]),
+        &["in, line 2002"],
+    );
+    let resume = ["--resume", "--output", "out", "--skip-bad", "1"];
+    assert_says(
+        &place.refusal(&[&resume[..], &["--avg", "amount"]].concat()),
+        &["flags for tables"],
+    );
+    assert_eq!(place.job(&resume)["counters"]["bad_records_skipped"], 1);
+    for (mark, sum) in [("point", "a,1234"), ("comma", "a,1.234")] {
+        assert_eq!(place.result(SUM, &["--decimal", mark])[0], sum);
+    }
+    place.file("in", b"city,day\nOslo,31.01.2024\nOSLO,01.02.2024\n");
+    assert_says(
+        &run(&place, "--app group --by city --max day").1,
+        &["compared as text", "separate groups"],
+    );
+}
+
+#[test]
+fn empty_cells_are_nulls() {
+    let place = TestDirectory::new();
+    place.file(
+        "in/a",
+        b"k,n,day\n10,0.1,2024-02-01\n10.0,0.2,2023-12-31\n10,,\n9,,\n,9,\n",
+    );
+    place.file("in/b", b"{\"k\":10,\"n\":0.20,\"day\":null}\n{\"n\":10}\n");
+    for (flags, expected) in [
+        (
+            "--by k --count --count n --sum n --avg n --min day --max n --distinct n",
+            "k,count,count_n,sum_n,avg_n,min_day,max_n,distinct_n\n9,1,0,,,,,0\n\
+             10,4,3,0.5,0.1666666666666667,2023-12-31,0.2,2\n,2,2,19,9.5,,10,2\n",
+        ),
+        ("--by k", "k\n9\n10\n\"\"\n"),
+        ("--count", "count\n7\n"),
+        ("--count --where k!=9 --where n>=0.2", "count\n2\n"),
+        ("--count --where n=", "count\n2\n"),
+        ("--count --where day<2024-01-01", "count\n1\n"),
+        (
+            "--count --sum n --where n>10 --reducers 3",
+            "count,sum_n\n0,\n",
+        ),
+        (
+            "--by k,day --count --where k=9 --output-format json",
+            "{\"k\":\"9\",\"day\":null,\"count\":1}\n",
+        ),
+    ] {
+        assert_eq!(
+            run(&place, &format!("--app group {flags}")).0,
+            expected,
+            "{flags}"
+        );
+    }
+}
+
+#[test]
+fn text_stays_text() {
+    let place = TestDirectory::new();
+    place.file(
+        "in",
+        b"007,-1\n7,1\n7.0,1\n=1+1,1\n-2+3,1\n@a,1\n\" +a,\"\"b\"\"\",1\n-5,1\n",
+    );
+    assert_eq!(
+        run(&place, "--app group --header 0 --by column1 --sum column2").0,
+        "column1,sum_column2\n-5,1\n007,-1\n7,1\n7.0,1\n\"' +a,\"\"b\"\"\",1\n'-2+3,1\n'=1+1,1\n'@a,1\n"
+    );
+}
+
+#[test]
+fn a_field_may_be_nested_or_come_late() {
+    let place = TestDirectory::new();
+    let late = "{\"id\":1}\n".repeat(2500) + "{\"id\":2,\"user\":{\"Age\":7}}\n";
+    place.file("in", late.as_bytes());
+    place.file("ids", b"id\n2\n");
+    assert_eq!(
+        run(&place, "--app group --sum user.age").0,
+        "sum_user.age\n7\n"
+    );
+    assert_eq!(
+        run(
+            &place,
+            "--app join --on id --input in ids --output-format json"
+        )
+        .0,
+        "{\"id\":2,\"user\":{\"Age\":7}}\n"
+    );
+}
+
+#[test]
+fn joins_are_inner_or_left() {
+    let place = TestDirectory::new();
+    place.file("orders/a", b"name,customer\npen,1\nink,\n");
+    place.file("orders/b", b"Customer;Name;note\n1.0;cup;red\n2;mug;\n");
+    place.file("people", b"id,name\n1,a\n1,b\n,c\n3,d\n");
+    let join = "--app join --on customer=ID --input orders people";
+    let (header, matched) = (
+        "name,customer,note,name_right\n",
+        "pen,1,,a\npen,1,,b\ncup,1.0,red,a\ncup,1.0,red,b\n",
+    );
+    assert_eq!(run(&place, join).0, format!("{header}{matched}"));
+    assert_eq!(
+        run(&place, &format!("{join} --left")).0,
+        format!("{header}ink,,,\n{matched}mug,2,,\n")
+    );
+    let again = "--resume --output out --app join --on customer=ID --left --input people orders";
+    assert_says(
+        &place.refusal(&again.split(' ').collect::<Vec<_>>()),
+        &["the sides of the join"],
+    );
+}
+
+#[test]
+fn flags_without_an_effect_are_refused() {
+    let place = TestDirectory::new();
+    place.file("in", b"a,b\n1,2\n");
+    for (flags, cause) in [
+        ("--app sum --by a", "--by goes only with --app group"),
+        ("--app group", "say what to compute"),
+        ("--app group --count --where a", "write a column"),
+        ("--app group --count --where a=1&b=2", "one comparison"),
+        ("--app group --count --where a>1,000", "like 1234.5"),
+        ("--app join --on a", "two inputs"),
+        ("--app join --input in in", "--on"),
+    ] {
+        assert_says(&place.error(flags, &[]), &[cause]);
+    }
+}
+
+#[test]
+fn a_key_of_a_join_may_have_more_rows_than_fit_into_memory() {
+    let place = TestDirectory::new();
+    let rows = |tail: &str| {
+        (0..5000)
+            .map(|row| format!("1,{tail}{row:01000}\n"))
+            .collect::<String>()
+    };
+    place.file("few", b"k,side\n1,a\n1,b\n2,c\n");
+    place.file("many", format!("k,text\n{}2,last\n", rows("")).as_bytes());
+    let (output, _) = run(&place, "--app join --on k --input few many --memory 4M");
+    assert!(output == format!("k,side,text\n{}{}2,c,last\n", rows("a,"), rows("b,")));
+    assert_eq!(spills(&place), Some(1));
+}
+
+#[test]
+fn groups_may_be_more_than_fit_into_memory() {
+    let place = TestDirectory::new();
+    let (groups, mut table) = (12_000, "k,n\n".to_owned());
+    for row in 0..3 * groups {
+        let _ = writeln!(table, "{},{}.5", row % groups, row % (2 * groups));
+    }
+    place.file("in", table.as_bytes());
+    let mut expected: Vec<_> = (0..groups)
+        .map(|k| format!("{k},3,{}.5,2", 3 * k + groups + 1))
+        .collect();
+    expected.push("k,count,sum_n,distinct_n".to_owned());
+    expected.sort();
+    assert!(
+        place.result(
+            "--app group --by k --count --sum n --distinct n --memory 4M",
+            &[]
+        ) == expected
+    );
+    assert!(spills(&place) > Some(0));
+}
+
+#[test]
+fn a_title_is_no_header_and_a_code_is_no_number() {
+    let place = TestDirectory::new();
+    place.file("in", b"Sales, 2024\ncity,zip\nOslo,0150\nRome,20100\n");
+    assert_eq!(run(&place, "--app group --min zip").0, "min_zip\n0150\n");
+    assert_says(
+        &place.error("--app group --by Oslo", &[]),
+        &["no column \"Oslo\""],
+    );
+    assert_says(
+        &run(&place, "--app group --count").1,
+        &["in, line 1 is read as the header"],
+    );
+    assert_eq!(
+        run(&place, "--app group --count --header 2").0,
+        "count\n2\n"
+    );
+}
