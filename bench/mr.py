@@ -1,10 +1,12 @@
-"""Compares `kvorum mr` with other programs that count words and sort lines, on this machine.
+"""Compares `kvorum mr` with other programs that count words, sort lines and sum up tables, on this machine.
 
 Words are counted beside mawk, DuckDB and Polars, all with the same idea of a word; lines are sorted beside
 GNU sort, with the same memory and threads. Generates text whose words have Zipf's frequencies, from a seed,
 and runs the programs alternately on the same file, so that each figure stands beside those of the others
 taken seconds before. Outputs are compared byte for byte. Prints medians, spreads and ratios as a Markdown
 table. The last row is a job of a thousand tasks that have nothing to do.
+
+A generated CSV file is summed up by group beside DuckDB and Polars (mr_tables.py). It stays in target/bench.
 
 The time of DuckDB and Polars is taken inside of their process: starting Python and loading them is free. That of
 kvorum begins before its first process does. Its memory is that of all its processes.
@@ -30,6 +32,7 @@ import time
 from functools import partial
 from pathlib import Path
 
+import mr_tables
 from alternation import alternate
 from launcher import ROOT, count, progress, release_build
 from processes import BenchError, require, temporary_directory
@@ -65,14 +68,13 @@ print(json.dumps(time.monotonic() - begin))
 """
 SAME = "the same line again and again, as logs have them.\n"
 TINY_TASKS = 1000
+KINDS = ["words", "sort", "groups", "tiny"]
 
 
 def main() -> None:
     options = parse()
-    require("mawk", "sort")
     program = options.program.split() if options.program else [release_build(), "mr"]
     with temporary_directory(options.dir) as folder:
-        text = os.path.abspath(options.input) if options.input else generated_text(options, folder)
 
         def run_and_check(work: str, who: str, command: list[str]) -> tuple[float, int]:
             cost = measure(who, command, folder, options.cold)
@@ -80,12 +82,22 @@ def main() -> None:
             progress(f"{work}, {who}: {cost[0]:.2f} s")
             return cost
 
-        figures = {}
-        for work, commands in contestants(options, program, folder, text).items():
-            sides = {who: partial(run_and_check, work, who, command) for who, command in commands.items()}
-            figures[work] = alternate(sides, options.rounds)
-        show(figures, os.path.getsize(text) / 1e6, options)
-        if "tiny" in (options.only or ["tiny"]):
+        def race(cases: dict[str, dict[str, list[str]]], path: str) -> None:
+            figures = {}
+            for work, commands in cases.items():
+                sides = {who: partial(run_and_check, work, who, command) for who, command in commands.items()}
+                figures[work] = alternate(sides, options.rounds)
+            show(figures, os.path.getsize(path) / 1e6, options)
+
+        wanted = options.only or KINDS
+        if "words" in wanted or "sort" in wanted:
+            require("mawk", "sort")
+            text = os.path.abspath(options.input) if options.input else generated_text(options, folder)
+            race(contestants(options, program, folder, text), text)
+        if "groups" in wanted:
+            table = mr_tables.table(libraries(), options.megabytes, options.seed)
+            race(grouping_contestants(options, program, table), table)
+        if "tiny" in wanted:
             tiny(program, folder, options.rounds)
 
 
@@ -97,7 +109,7 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--memory", type=int, default=512, help="MiB for sorting, all workers together")
     parser.add_argument("--rounds", type=count, default=5)
     parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--only", action="append", choices=["words", "sort", "tiny"])
+    parser.add_argument("--only", action="append", choices=KINDS)
     parser.add_argument("--without", action="append", default=[], choices=["mawk", "DuckDB", "Polars"])
     parser.add_argument("--cold", action="store_true", help="drop the page cache before each run")
     parser.add_argument("--dir", help="where to work: a disk, not memory")
@@ -153,6 +165,20 @@ def contestants(
         for name, each in cases.items()
         if name in wanted
     }
+
+
+def grouping_contestants(
+    options: argparse.Namespace, program: list[str], table: str
+) -> dict[str, dict[str, list[str]]]:
+    """The same for sums by group. kvorum runs with its defaults."""
+    cases = {}
+    for work, column in mr_tables.COLUMNS.items():
+        flags = ["--app", "group", "--by", column, "--sum", "amount", "--input", table, "--output", "out", "--json"]
+        cases[work] = {"kvorum": [*program, "run", *flags]}
+        for who, script in {"DuckDB": mr_tables.DUCKDB, "Polars": mr_tables.POLARS}.items():
+            if who not in options.without:
+                cases[work][who] = [sys.executable, "-c", script, table, column, "printed", str(os.cpu_count() or 1)]
+    return cases
 
 
 def generate(path: str, size: int, seed: int, skewed: bool) -> None:
@@ -216,6 +242,7 @@ def measure(who: str, command: list[str], folder: Path, cold: bool) -> tuple[flo
             report = json.load(file)
         if inside:
             return report, memory
+        progress(f"kvorum's largest worker took {report['worker_memory_bytes'] / 2**20:.0f} MiB")
         # That of the coordinator and, at most, of all its workers at once.
         memory += report["worker_memory_bytes"] * (os.cpu_count() or 1)
     return seconds, memory
@@ -224,6 +251,9 @@ def measure(who: str, command: list[str], folder: Path, cold: bool) -> tuple[flo
 def compare(folder: Path, name: str, who: str) -> None:
     """All make the same: words in any order, sorted lines as they are."""
     if who == "kvorum":
+        return
+    if name in mr_tables.COLUMNS:
+        mr_tables.compare(libraries(), folder, who)
         return
     out = os.path.join(folder, "out")
     parts = [os.path.join(out, part) for part in sorted(os.listdir(out)) if part.startswith("part-")]
