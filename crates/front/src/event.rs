@@ -167,4 +167,10 @@ pub struct Process {
     pub connections_refused: u64,
     /// Bytes written to clients.
     pub output_bytes: u64,
+    /// Reads of clients' sockets.
+    pub reads: u64,
+    /// Writes to clients' sockets.
+    pub writes: u64,
+    /// Turns of the event loop.
+    pub turns: u64,
 }

@@ -118,6 +118,15 @@ impl Front {
         self.acl.offer_users(Some(users));
     }
 
+    /// Marks a connection as one from this process itself. A trusted one has all rights, and no user.
+    pub fn mark_internal(&mut self, conn: ConnId, is_trusted: bool) {
+        let client = &mut self.cx.clients[conn];
+        client.is_internal = true;
+        if is_trusted {
+            client.trust(self.cx.env.config.links.key);
+        }
+    }
+
     /// What CONFIG SET has given.
     #[must_use]
     pub fn tuning(&self) -> &Tuning {

@@ -255,3 +255,19 @@ pub(crate) const CENSUS_SECONDS_MAX: u32 = 2;
 
 /// Bytes of names in one message about listeners. More go in further messages.
 pub(crate) const CENSUS_MESSAGE_BYTES: usize = 256 << 10;
+
+/// Arguments of a request in the slow log, as in Redis. The last one then says how many are left out.
+pub(crate) const SLOW_ARGUMENTS_MAX: usize = 32;
+/// Bytes of an argument in the slow log, as in Redis. A note says how many are left out.
+pub(crate) const SLOW_ARGUMENT_BYTES_MAX: usize = 128;
+/// Entries in one reply to SLOWLOG GET at a one-Redis port, since every process sends as many over a link.
+pub(crate) const SLOW_ENTRIES_SHARED_MAX: usize = 1024;
+
+/// Sampled keys in one window. At this number the sampler drops half of them, and halves its rate.
+pub(crate) const HOT_SAMPLES_MAX: usize = 1024;
+/// Keys of one request that are sampled. The others do not count.
+pub(crate) const HOT_KEYS_OF_REQUEST_MAX: usize = 16;
+/// Bytes of a sampled key. Keys that differ only behind them count as one.
+pub(crate) const HOT_KEY_BYTES_MAX: usize = 512;
+/// Hot keys that a process reports: the hottest ones.
+pub(crate) const HOT_KEYS_MAX: usize = 256;

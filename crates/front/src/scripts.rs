@@ -69,6 +69,10 @@ impl Scripts {
         self.known.len()
     }
 
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Forgets all of them.
     pub(crate) fn forget(&mut self) {
         *self = Self::default();

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use crate::event::Process;
 use crate::front::Front;
 use crate::request::Cause;
+use crate::statistics::Since;
 
 pub use crate::backend::remote::NodeStatus;
 pub use crate::statistics::counters::Counters;
@@ -82,7 +83,7 @@ impl Front {
             clients_opened: self.cx.clients.opened,
             deaf: self.cx.clients.deaf,
             errors: self.cx.clients.statistics.errors(),
-            commands: self.cx.clients.statistics.commands(),
+            commands: self.cx.clients.statistics.commands(Since::Start),
             refusals: self.cx.clients.statistics.refusals(),
             blocked: self.blocking.len(),
             waiters: self.cx.router.wait_queues.len() as u64,

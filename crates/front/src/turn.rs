@@ -60,7 +60,10 @@ impl Front {
             Event::LinkBytes { link, data } => self.link_bytes(link, data),
             Event::LinkDrained { link } => self.cx.router.pump_link(&mut self.cx.env, link.index),
             Event::Tick => self.tick(),
-            Event::Moment(now_us) => self.cx.clients.statistics.moment(now_us),
+            Event::Moment(now_us) => {
+                self.cx.clients.statistics.moment(now_us);
+                self.cx.clients.log_slow();
+            }
             Event::Wall(wall) => {
                 (self.cx.env.wall, self.cx.clients.statistics.slow.now) = (wall, wall);
             }

@@ -43,8 +43,8 @@ pub use command::catalog::{change_of_catalog, installing, is_of_manager, is_repe
 pub use command::cost::pace_of;
 pub use command::scan::{cursor_in, scan_within};
 pub use command::spec::{
-    AclCommand, Keys, ListenCommand, NodeCommand, Run, ScriptCommand, SlowCommand, Spec, Spread,
-    Waits,
+    AclCommand, Keys, LatencyCommand, ListenCommand, NodeCommand, Run, ScriptCommand, SlowCommand,
+    Spec, Spread, Waits,
 };
 pub use command::{
     Command, CrossSlot, Fence, NO_VIEW, NOT_DONE, Operation, Part, Refusal, Session,

@@ -151,6 +151,13 @@ impl Connection {
         self.next_request.wrapping_sub(self.next_reply)
     }
 
+    /// Whether this request and all before it are answered. Not for a connection with numbered replies.
+    #[must_use]
+    #[inline]
+    pub fn is_answered(&self, seq: u32) -> bool {
+        crate::is_before(seq, self.next_reply)
+    }
+
     /// Whether all requests before this outstanding one are answered.
     #[must_use]
     pub fn is_next(&self, seq: u32) -> bool {

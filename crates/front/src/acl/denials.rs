@@ -1,6 +1,6 @@
 //! ACL LOG: what this process has refused to users.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use kvorum_base::UnixMillis;
 use kvorum_resp::Replies;
@@ -55,6 +55,8 @@ struct Entry {
 pub(crate) struct Denials {
     entries: VecDeque<Entry>,
     next_id: u64,
+    /// How many there were since the start, by reason.
+    pub(super) totals: BTreeMap<&'static str, u64>,
 }
 
 impl Denials {
@@ -65,6 +67,7 @@ impl Denials {
         now: UnixMillis,
         entries_max: usize,
     ) {
+        *self.totals.entry(case.reason).or_default() += 1;
         client.truncate(client.floor_char_boundary(TEXT_BYTES_MAX));
         let is_alike =
             |entry: &Entry| entry.case == case && now.get().abs_diff(entry.last.get()) <= ALIKE_MS;

@@ -245,6 +245,11 @@ impl Acl {
         self.denials
             .note(case, line, cx.env.wall, cx.env.tuning.denials_max());
     }
+
+    /// How often access was denied for this reason of ACL LOG.
+    pub(crate) fn denied(&self, reason: &str) -> u64 {
+        self.denials.totals.get(reason).copied().unwrap_or(0)
+    }
 }
 
 /// Reason and object of a denial in ACL LOG.

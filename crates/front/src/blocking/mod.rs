@@ -392,4 +392,21 @@ impl Blocking {
     pub(crate) fn len(&self) -> usize {
         self.clients.len()
     }
+
+    /// How many clients wait with a timeout.
+    pub(crate) fn with_timeout(&self) -> usize {
+        self.clients
+            .values()
+            .filter(|wait| wait.until_tick != u64::MAX)
+            .count()
+    }
+
+    /// For how many different keys clients wait.
+    pub(crate) fn keys(&self) -> usize {
+        let keys = self
+            .clients
+            .values()
+            .flat_map(|wait| kvorum_kv::keys_of(wait.spec, wait.args.as_args()));
+        keys.collect::<BTreeSet<_>>().len()
+    }
 }

@@ -22,6 +22,7 @@ use crate::limits::{
 use crate::receipt::ReceiptId;
 use crate::request::{Asked, Origin};
 use crate::statistics::Stamp;
+use crate::statistics::pending::Pending;
 use crate::users::DEFAULT;
 use crate::users::user::User;
 
@@ -54,6 +55,8 @@ pub(crate) struct Client {
     pub(crate) link_key: Option<[u8; 32]>,
     /// Of a router's link: the port of its HTTP interface.
     pub(crate) router_http: Option<u16>,
+    /// It serves the dashboard, which must not fill the slow log and the hot keys that it shows.
+    pub(crate) is_internal: bool,
     /// It has sent READONLY: replicas may answer its reads.
     pub(crate) is_readonly: bool,
     /// It has sent KVORUM.ROUTED.
@@ -80,6 +83,7 @@ pub(crate) struct Client {
     /// The front end was over its [`crate::Config::buffer_bytes`] when it last read this client.
     pub(crate) is_rationed: bool,
     pub(crate) backlog: Backlog,
+    pub(super) pending: Pending,
     /// It is closed once all that it has sent is answered.
     pub(crate) has_ended: bool,
     /// It listens, and does not read what it is told.

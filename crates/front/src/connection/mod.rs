@@ -15,10 +15,12 @@ use std::collections::{BTreeSet, VecDeque};
 use std::ops::{Index, IndexMut};
 
 use kvorum_base::ConnId;
-use kvorum_resp::{Replies, Version};
+use kvorum_kv::Spec;
+use kvorum_resp::{Args, Replies, Version};
 
 use crate::event::{Effect, PortMode};
 use crate::limits::{ALL_HELD_BYTES_MAX, LISTENER_BYTES_MAX, OUTPUT_BYTES_PAUSE};
+use crate::request::Asked;
 use crate::statistics::Statistics;
 use client::Client;
 use held::Pause;
@@ -34,6 +36,10 @@ pub(crate) struct Clients {
     pub(crate) opened: u64,
     /// How many were closed since they listened and did not read.
     pub(crate) deaf: u64,
+    /// How many were closed since they had too much output, listeners too.
+    pub(crate) overfull: u64,
+    /// Clients whose pending requests may have been answered since the last moment.
+    flushed: Vec<ConnId>,
     /// Clients that may have output, be full or be closing; each once.
     touched: Vec<ConnId>,
     /// Clients that were paused, were choked or had a backlog at the end of a turn since the last tick.
@@ -72,7 +78,43 @@ impl Clients {
         self.get(conn)?;
         self.count -= 1;
         self.links.remove(&conn);
-        self.table[conn.index as usize].take()
+        let mut client = self.table[conn.index as usize].take()?;
+        self.overfull += u64::from(client.is_overfull());
+        // The slowest requests are those that their clients give up on.
+        self.statistics.log_slow(
+            &mut client.pending,
+            (&client.profile.address, &client.profile.name),
+            |_| true,
+        );
+        Some(client)
+    }
+
+    /// Notes a request for the slow log and the hot keys. `named` has names in the places of its keys. A
+    /// request on a link was noted at the other end.
+    #[inline]
+    pub(crate) fn observe(&mut self, asked: Asked, spec: &Spec, args: Args<'_>, named: Args<'_>) {
+        if let Some(client) = &mut self.table[asked.conn.index as usize]
+            && !(client.is_link() || client.is_internal)
+        {
+            self.statistics
+                .keep(&mut client.pending, asked.seq, spec, args);
+            self.statistics.hot.note(spec, named);
+        }
+    }
+
+    /// Logs the slow ones of the requests whose replies have left.
+    pub(crate) fn log_slow(&mut self) {
+        for conn in self.flushed.drain(..) {
+            if let Some(client) = self.table[conn.index as usize].as_deref_mut() {
+                let (is_link, profile) = (client.is_link(), &client.profile);
+                let is_over = |seq| is_link || client.connection.is_answered(seq);
+                self.statistics.log_slow(
+                    &mut client.pending,
+                    (&profile.address, &profile.name),
+                    is_over,
+                );
+            }
+        }
     }
 
     #[inline]
@@ -153,8 +195,12 @@ impl Clients {
                     false => Effect::Resume(conn),
                 });
             }
+            let has_pending = !client.pending.is_empty();
             if client.is_paused || client.backlog.is_choked || !client.backlog.is_empty() {
                 self.slowed.insert(conn);
+            }
+            if has_pending {
+                self.flushed.push(conn);
             }
         }
         self.touched = touched;
@@ -162,6 +208,9 @@ impl Clients {
 
     /// Notes which clients are choked, and has all input and requests that wait looked at again.
     pub(crate) fn tick(&mut self) {
+        // A shell that tells no moments must not make requests pile up.
+        self.log_slow();
+        self.statistics.hot.tick();
         self.retries_held |= !self.holding.is_empty();
         let slowed = std::mem::take(&mut self.slowed);
         let backlogs = slowed

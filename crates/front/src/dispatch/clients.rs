@@ -1,4 +1,4 @@
-//! CLIENT LIST, KILL and UNBLOCK, and PUBSUB.
+//! CLIENT LIST, KILL and UNBLOCK, PUBSUB, SLOWLOG and KVORUM.HOTKEYS.
 //!
 //! At a one-Redis port they cover the clients of all nodes and routers ([`crate::fanout::rows`]). At the
 //! other ports they cover this node, as in a Redis Cluster.
@@ -14,8 +14,10 @@ use crate::connection::profile::Profile;
 use crate::event::{LinkId, PortMode};
 use crate::fanout::rows::{Rows, needs_routers};
 use crate::front::Front;
+use crate::limits::SLOW_ENTRIES_SHARED_MAX;
 use crate::pubsub::listeners::tell_counts;
 use crate::request::Call;
+use crate::statistics::hot;
 
 impl Front {
     /// Answers a client's command.
@@ -44,6 +46,11 @@ impl Front {
         }
         match (spec.run, args.len(), rows.0.len()) {
             (Run::Node(Is::Listen(command)), ..) => tell_counts(command, args, &rows.0, replies),
+            (Run::Node(Is::Slow(command)), ..) => {
+                let slow = &self.cx.clients.statistics.slow;
+                slow.tell(command, args, slow_entries_max(mode), &rows.0, replies);
+            }
+            (Run::Node(Is::HotKeys), ..) => hot::tell(&rows.0, replies),
             (Run::Node(Is::ClientList), ..) => {
                 let lines = rows
                     .0
@@ -109,6 +116,11 @@ impl Front {
             Run::Node(Is::Listen(command)) => {
                 return Ok(Rows(self.pubsub.listeners().counts_for(command, args)));
             }
+            Run::Node(Is::Slow(command)) => {
+                let slow = &mut self.cx.clients.statistics.slow;
+                return slow.run(command, args, slow_entries_max(mode)).map(Rows);
+            }
+            Run::Node(Is::HotKeys) => return Ok(Rows(self.cx.clients.statistics.hot.rows())),
             Run::Node(Is::ClientList) => command::listed(own, args)?,
             Run::Node(Is::ClientKill) => command::killed(own, args, self.acl.users(), now_tick)?,
             _ => {
@@ -138,5 +150,12 @@ impl Front {
                 .map(|(_, line)| (line.into_bytes(), 1))
                 .collect(),
         ))
+    }
+}
+
+fn slow_entries_max(mode: PortMode) -> usize {
+    match mode {
+        PortMode::Redis => SLOW_ENTRIES_SHARED_MAX,
+        _ => usize::MAX,
     }
 }

@@ -12,6 +12,7 @@ use crate::backend::local::Groups;
 use crate::catalog::Change;
 use crate::event::{Effect, PortMode};
 use crate::front::Front;
+use crate::info::number;
 use crate::limits::{DENIALS_MAX, INPUT_LIMITS};
 use crate::outcome::SYNTAX;
 use crate::request::Call;
@@ -96,6 +97,8 @@ impl Front {
         settings.extend(FIXED.map(|(name, value)| (name, value.to_owned())));
         if call.mode != PortMode::Redis {
             settings.extend(groups.settings());
+        } else if let Some(node) = self.fullest_node(call, groups) {
+            settings.insert("maxmemory", number(&node, "maxmemory").to_string());
         }
         for (setting, name, ..) in &SETTINGS {
             settings.extend(

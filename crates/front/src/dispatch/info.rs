@@ -4,16 +4,30 @@
 //! those of its own data. One-Redis clients get what all nodes have together ([`crate::fanout`]).
 
 use kvorum_kv::REDIS_VERSION;
+use kvorum_kv::catalog::{FUNCTION_ROW, LIBRARY_ROW, rows_of};
 use kvorum_resp::Replies;
 
 use crate::backend::local::Groups;
 use crate::connection::client::Client;
 use crate::event::PortMode;
 use crate::front::Front;
-use crate::info::{human, sections};
+use crate::info::{field, human, number, sections};
 use crate::info_lines;
 use crate::request::Call;
-use crate::statistics;
+use crate::statistics::{self, Since};
+
+/// The lines of the fullest node that a one-Redis port shows: that node is the first to refuse writes.
+const OF_FULLEST_NODE: [&str; 9] = [
+    "used_memory",
+    "used_memory_human",
+    "used_memory_dataset",
+    "used_memory_overhead",
+    "mem_fragmentation_ratio",
+    "mem_fragmentation_bytes",
+    "mem_aof_buffer",
+    "maxmemory",
+    "maxmemory_human",
+];
 
 impl Front {
     /// The text of INFO.
@@ -38,14 +52,92 @@ impl Front {
                         info_lines!(&mut text, "db{database}": line);
                     }
                 }
-                PortMode::Redis => self.of_one_redis(section, groups, &mut text),
+                PortMode::Redis => {
+                    self.of_nodes(section, call, groups, &mut text);
+                    self.of_one_redis(section, groups, &mut text);
+                }
                 mode => groups.info((mode, &self.cx.env.process), section, &mut text),
             }
             self.of_process(section, client, &mut text);
             self.of_clients(section, call.mode, &mut text);
-            text
+            // The front end at the other end of a link has its own last reset.
+            match section == "Stats" && !client.is_link() {
+                true => self.cx.clients.statistics.since_reset(&text, call.mode),
+                false => text,
+            }
         });
         texts.collect::<Vec<_>>().join("\r\n")
+    }
+
+    /// CONFIG RESETSTAT.
+    pub(super) fn reset_statistics(&mut self, groups: &dyn Groups, replies: &mut Replies<'_>) {
+        let (mut of_node, mut of_all) = (self.own_node("Stats", groups), String::new());
+        self.of_clients("Stats", PortMode::Primary, &mut of_node);
+        self.of_one_redis("Stats", groups, &mut of_all);
+        self.of_clients("Stats", PortMode::Redis, &mut of_all);
+        self.cx.clients.statistics.reset([of_node, of_all]);
+        self.rates.memory_bytes_peak = self.cx.env.process.memory_bytes;
+        replies.ok();
+    }
+
+    /// The lines of this process's node in a section; none at a router.
+    fn own_node(&self, section: &str, groups: &dyn Groups) -> String {
+        let mut text = String::new();
+        groups.info(
+            (PortMode::Primary, &self.cx.env.process),
+            section,
+            &mut text,
+        );
+        text
+    }
+
+    /// For each node that has answered, a text that includes this section.
+    fn all_nodes(&self, section: &str, call: &Call<'_>, groups: &dyn Groups) -> Vec<String> {
+        let findings = self.fanout.findings(call.asked.conn);
+        let mut all = findings
+            .map(|found| found.infos.clone())
+            .unwrap_or_default();
+        all.extend(Some(self.own_node(section, groups)).filter(|own| !own.is_empty()));
+        all
+    }
+
+    /// The INFO of the node that uses the largest share of its memory limit.
+    pub(super) fn fullest_node(&self, call: &Call<'_>, groups: &dyn Groups) -> Option<String> {
+        self.all_nodes("Memory", call, groups)
+            .into_iter()
+            .max_by_key(|node| {
+                let (used, limit) = (number(node, "used_memory"), number(node, "maxmemory"));
+                // Of empty nodes, the one with the lowest limit.
+                (
+                    ((u128::from(used) + 1) << 48).checked_div(limit.into()),
+                    used,
+                )
+            })
+    }
+
+    /// The memory and the disks of the nodes, for a one-Redis client.
+    fn of_nodes(&self, section: &str, call: &Call<'_>, groups: &dyn Groups, text: &mut String) {
+        if section == "Memory" {
+            // Parsers want these fields, also from a router that reaches no node.
+            let unknown = || {
+                "used_memory:0\nused_memory_human:0B\nmaxmemory:0\nmaxmemory_human:0B".to_owned()
+            };
+            let node = self.fullest_node(call, groups).unwrap_or_else(unknown);
+            for name in OF_FULLEST_NODE {
+                if let Some(value) = field(&node, name) {
+                    info_lines!(text, "{name}": value);
+                }
+            }
+        } else if section == "Persistence" {
+            let nodes = self.all_nodes(section, call, groups);
+            for name in ["rdb_last_bgsave_status", "aof_last_write_status"] {
+                let has_failed = nodes.iter().any(|node| field(node, name) == Some("err"));
+                info_lines!(text, "{name}": if has_failed { "err" } else { "ok" });
+            }
+            for name in ["rdb_saves", "aof_current_size", "aof_buffer_length"] {
+                info_lines!(text, "{name}": nodes.iter().map(|node| number(node, name)).fold(0, u64::max));
+            }
+        }
     }
 
     /// The port that a client takes for the server's.
@@ -57,7 +149,7 @@ impl Front {
     }
 
     fn of_process(&self, section: &str, client: &Client, text: &mut String) {
-        let (process, peak) = (&self.cx.env.process, self.rates.memory_bytes_peak);
+        let process = &self.cx.env.process;
         let is_cluster = client.profile.mode != PortMode::Redis;
         let uptime_ms = self.cx.env.now_tick * self.cx.env.config.tick_ms;
         let seconds = |us: u64| format!("{}.{:06}", us / 1_000_000, us % 1_000_000);
@@ -74,18 +166,12 @@ impl Front {
                 "tcp_port": self.port_for(client),
                 "uptime_in_seconds": uptime_ms / 1000,
                 "uptime_in_days": uptime_ms / 86_400_000,
+                "server_time_usec": self.cx.env.wall.get() * 1000,
+                "hz": 1000 / self.cx.env.config.tick_ms,
+                "configured_hz": 1000 / self.cx.env.config.tick_ms,
                 "io_threads_active": 0,
             ),
-            "Memory" => info_lines!(text,
-                "used_memory_rss": process.memory_bytes,
-                "used_memory_rss_human": human(process.memory_bytes),
-                "used_memory_peak": peak,
-                "used_memory_peak_human": human(peak),
-                "total_system_memory": process.machine_memory_bytes,
-                "total_system_memory_human": human(process.machine_memory_bytes),
-                "maxmemory_policy": "noeviction",
-                "number_of_cached_scripts": self.scripts.len(),
-            ),
+            "Memory" => self.of_memory(text),
             "Persistence" => info_lines!(text,
                 "loading": u8::from(self.cx.env.is_restoring),
                 "async_loading": 0,
@@ -106,6 +192,40 @@ impl Front {
         }
     }
 
+    fn of_memory(&self, text: &mut String) {
+        let (process, peak) = (&self.cx.env.process, self.rates.memory_bytes_peak);
+        // A one-Redis port may show the data of a node that is larger than this process.
+        let peak = peak.max(number(text, "used_memory"));
+        let rows = |kind| rows_of(self.cx.env.catalog.rows(), kind);
+        let buffers = |of_links: bool| -> usize {
+            let clients = self
+                .cx
+                .clients
+                .iter()
+                .filter(|client| client.is_link() == of_links);
+            clients
+                .map(|client| client.input_bytes() + client.connection.output_bytes())
+                .sum()
+        };
+        info_lines!(text,
+            "used_memory_rss": process.memory_bytes,
+            "used_memory_rss_human": human(process.memory_bytes),
+            "used_memory_peak": peak,
+            "used_memory_peak_human": human(peak),
+            "total_system_memory": process.machine_memory_bytes,
+            "total_system_memory_human": human(process.machine_memory_bytes),
+            "maxmemory_policy": "noeviction",
+            "number_of_cached_scripts": self.scripts.len(),
+            "used_memory_scripts": self.scripts.bytes(),
+            "used_memory_scripts_eval": self.scripts.bytes(),
+            "used_memory_functions": rows(LIBRARY_ROW).map(|(_, text)| text.len()).sum::<usize>(),
+            "number_of_functions": rows(FUNCTION_ROW).count(),
+            "number_of_libraries": rows(LIBRARY_ROW).count(),
+            "mem_clients_normal": buffers(false),
+            "mem_cluster_links": buffers(true),
+        );
+    }
+
     fn of_clients(&self, section: &str, mode: PortMode, text: &mut String) {
         let most =
             |bytes: fn(&Client) -> usize| self.cx.clients.iter().map(bytes).fold(0, usize::max);
@@ -124,6 +244,10 @@ impl Front {
                     _ => self.cx.router.wait_queues.len(),
                 },
                 "tracking_clients": 0,
+                "pubsub_clients": self.cx.clients.seen_at(mode).filter(|one| one.is_listening()).count(),
+                "watching_clients": self.cx.clients.iter().filter(|one| !one.watched.is_empty()).count(),
+                "clients_in_timeout_table": self.blocking.with_timeout(),
+                "total_blocking_keys": self.blocking.keys(),
             ),
             "Stats" => info_lines!(text,
                 "total_connections_received": self.cx.clients.opened,
@@ -140,13 +264,27 @@ impl Front {
                 "pubsub_patterns": patterns,
                 "pubsubshard_channels": of_shards,
                 "total_error_replies": self.cx.clients.statistics.errors(),
+                "total_reads_processed": self.cx.env.process.reads,
+                "total_writes_processed": self.cx.env.process.writes,
+                "eventloop_cycles": self.cx.env.process.turns,
+                "client_output_buffer_limit_disconnections": self.cx.clients.overfull,
+                "acl_access_denied_auth": self.acl.denied("auth"),
+                "acl_access_denied_cmd": self.acl.denied("command"),
+                "acl_access_denied_key": self.acl.denied("key"),
+                "acl_access_denied_channel": self.acl.denied("channel"),
             ),
             "Commandstats" => {
-                statistics::put_commandstats(&self.cx.clients.statistics.commands(), text);
+                statistics::put_commandstats(
+                    &self.cx.clients.statistics.commands(Since::Reset),
+                    text,
+                );
             }
             "Errorstats" => self.cx.clients.statistics.put_errorstats(text),
             "Latencystats" => {
-                statistics::put_latencystats(&self.cx.clients.statistics.commands(), text);
+                statistics::put_latencystats(
+                    &self.cx.clients.statistics.commands(Since::Reset),
+                    text,
+                );
             }
             _ => {}
         }
@@ -154,13 +292,6 @@ impl Front {
 
     fn of_one_redis(&self, section: &str, groups: &dyn Groups, text: &mut String) {
         match section {
-            "Memory" => info_lines!(text,
-                "used_memory": self.cx.env.process.memory_bytes,
-                "used_memory_human": human(self.cx.env.process.memory_bytes),
-                "mem_fragmentation_ratio": "1.00",
-                "maxmemory": 0,
-                "maxmemory_human": "0B",
-            ),
             // Every write that was acknowledged until now is on disks.
             "Persistence" => info_lines!(text,
                 "rdb_changes_since_last_save": 0,
@@ -168,10 +299,14 @@ impl Front {
                 "rdb_last_save_time": self.cx.env.wall.get() / 1000,
             ),
             "Stats" => {
-                let mut own = String::new();
-                groups.info((PortMode::Primary, &self.cx.env.process), section, &mut own);
-                let [expired, hits, misses] = self.fanout.totals().with(&own);
-                info_lines!(text, "expired_keys": expired, "keyspace_hits": hits, "keyspace_misses": misses);
+                let [expired, hits, misses, installed] =
+                    self.fanout.totals().with(&self.own_node(section, groups));
+                info_lines!(text,
+                    "expired_keys": expired,
+                    "keyspace_hits": hits,
+                    "keyspace_misses": misses,
+                    "sync_full": installed,
+                );
             }
             "Replication" => {
                 info_lines!(text, "role": "master", "connected_slaves": 0, "master_repl_offset": 0);

@@ -182,8 +182,9 @@ impl Front {
             Ok(named) => named,
             Err(refusal) => return self.cx.clients.reject(asked, args, refusal.text()),
         };
-        let args = named.as_ref().map_or(args, ArgsBuf::as_args);
-        let mut call = Call::new(asked, mode, (spec, args), self.cx.env.deadline_tick());
+        let named = named.as_ref().map_or(args, ArgsBuf::as_args);
+        self.cx.clients.observe(asked, spec, args, named);
+        let mut call = Call::new(asked, mode, (spec, named), self.cx.env.deadline_tick());
         call.receipt = receipt;
         if let Err(cause) = self.prepare(&call, groups) {
             self.cx.clients.hold_call(&call, cause);

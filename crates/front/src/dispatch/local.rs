@@ -114,7 +114,12 @@ impl Front {
             Is::ClientSetinfo => command::setinfo(profile, args, replies),
             Is::ClientInfo => replies.verbatim("txt", &(profile.line(self.cx.env.now_tick) + "\n")),
             Is::ClientNoEvict | Is::ClientNoTouch => command::on_or_off(args, replies),
-            Is::ClientList | Is::ClientKill | Is::ClientUnblock | Is::Listen(_) => {
+            Is::ClientList
+            | Is::ClientKill
+            | Is::ClientUnblock
+            | Is::Listen(_)
+            | Is::Slow(_)
+            | Is::HotKeys => {
                 self.answer_about_clients(call, replies);
             }
             Is::ClientPause => self.pause_clients(args, replies),
@@ -122,7 +127,7 @@ impl Front {
                 (self.cx.clients.pause, self.cx.clients.retries_held) = (Pause::default(), true);
                 replies.ok();
             }
-            Is::Slow(command) => self.cx.clients.statistics.answer(command, args, replies),
+            Is::Latency(command) => self.cx.clients.statistics.answer(command, args, replies),
             Is::Script(command) => {
                 let findings = self.fanout.findings(conn);
                 let elsewhere = |hash: &[u8]| findings.is_some_and(|found| found.has_script(hash));
@@ -132,8 +137,8 @@ impl Front {
             Is::ConfigGet => self.config_get(call, groups, replies),
             Is::ConfigSet => self.config_set_queued(args, replies),
             Is::Acl(command) => self.acl.answer_acl(&self.cx, call, command, replies),
-            // Counters only grow, so that rates can be computed from them.
-            Is::ConfigResetstat | Is::Unwatch => replies.ok(),
+            Is::ConfigResetstat => self.reset_statistics(groups, replies),
+            Is::Unwatch => replies.ok(),
             Is::Time => tell_time(self.cx.env.wall.get(), replies),
             Is::MemoryStats => self.memory_stats(mode, groups, replies),
             _ if mode == PortMode::Redis => self.answer_as_one_redis(command, replies),

@@ -1,4 +1,4 @@
-//! What other processes say about their clients, for CLIENT LIST, KILL and UNBLOCK, and for PUBSUB.
+//! What other processes say about their clients, for CLIENT, PUBSUB, SLOWLOG and KVORUM.HOTKEYS.
 //!
 //! Each process runs the command on its own clients, and answers with *rows*. A [survey](super::survey) asks
 //! the nodes. Nobody dials a router, but each has a link to every node. So one node *relays* the command to
@@ -43,7 +43,11 @@ pub(super) struct Relays {
 pub(crate) fn needs_routers(spec: &Spec) -> Option<bool> {
     match spec.run {
         Run::Node(
-            NodeCommand::ClientList | NodeCommand::ClientKill | NodeCommand::ClientUnblock,
+            NodeCommand::ClientList
+            | NodeCommand::ClientKill
+            | NodeCommand::ClientUnblock
+            | NodeCommand::Slow(_)
+            | NodeCommand::HotKeys,
         ) => Some(true),
         Run::Node(NodeCommand::Listen(_)) if spec.name.starts_with("pubsub|") => Some(false),
         _ => None,

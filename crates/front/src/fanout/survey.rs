@@ -1,6 +1,8 @@
 //! Questions to all nodes, before a one-Redis client's request is run.
 //!
-//! INFO needs what the nodes have counted. A script that this front end does not know may have come through
+//! INFO and CONFIG need the counters and the memory limits of the nodes.
+//!
+//! A script that this front end does not know may have come through
 //! another one, so the nodes are asked before the client is told 0 or NOSCRIPT. And SCRIPT FLUSH must reach
 //! them before the next such question does. Commands about clients need the [rows](super::rows) of all.
 //!
@@ -28,19 +30,20 @@ use crate::router::table::{Owner, SubRequest};
 use crate::scripts::Scripts;
 
 /// The lines of a node's INFO that are added up.
-const SUMMED: [&str; 3] = [
+const SUMMED: [&str; 4] = [
     "expired_keys_as_primary",
     "keyspace_hits",
     "keyspace_misses",
+    "sync_full",
 ];
 
 /// What each node said last of those, by its name: the sums do not fall while a node is away.
 #[derive(Default, Debug)]
-pub(crate) struct Totals(BTreeMap<String, [u64; 3]>);
+pub(crate) struct Totals(BTreeMap<String, [u64; SUMMED.len()]>);
 
 impl Totals {
     /// The sums, with the lines of this process's own node.
-    pub(crate) fn with(&self, own: &str) -> [u64; 3] {
+    pub(crate) fn with(&self, own: &str) -> [u64; SUMMED.len()] {
         std::array::from_fn(|at| {
             number(own, SUMMED[at]) + self.0.values().map(|node| node[at]).sum::<u64>()
         })
@@ -54,6 +57,8 @@ pub(crate) struct Findings {
     awaited: usize,
     /// How many keys each database has, if all slots were counted.
     pub(crate) keys: Option<BTreeMap<i64, i64>>,
+    /// The INFO of each other node that has answered.
+    pub(crate) infos: Vec<String>,
     /// Hashes of scripts that a node of the first release knows: it does not give their texts.
     scripts: BTreeSet<Vec<u8>>,
     /// For each command about clients, the rows of the other processes that have answered.
@@ -96,7 +101,18 @@ impl Needs {
         let hashes = match spec.name {
             "info" => {
                 self.keys |= sections(args).any(|section| section == "Keyspace");
-                self.totals |= sections(args).any(|section| section == "Stats");
+                self.totals |= sections(args)
+                    .any(|section| matches!(section, "Memory" | "Persistence" | "Stats"));
+                return;
+            }
+            "config|get" => {
+                let mut patterns = args.iter().skip(2).map(<[u8]>::to_ascii_lowercase);
+                self.totals |=
+                    patterns.any(|pattern| kvorum_kv::glob::matches(&pattern, b"maxmemory"));
+                return;
+            }
+            "config|resetstat" => {
+                self.totals = true;
                 return;
             }
             "script|flush" => {
@@ -120,8 +136,11 @@ impl Needs {
         let mut scripts: ArgsBuf = ["KVORUM.LINK", "SCRIPTS"].iter().collect();
         self.scripts.iter().for_each(|hash| scripts.push(hash));
         let questions = [
-            self.totals
-                .then(|| ["INFO", "server", "stats"].iter().collect()),
+            self.totals.then(|| {
+                ["INFO", "server", "memory", "persistence", "stats"]
+                    .iter()
+                    .collect()
+            }),
             (!self.scripts.is_empty()).then_some(scripts),
             self.forgetting
                 .then(|| ["KVORUM.LINK", "FORGET"].iter().collect()),
@@ -138,7 +157,15 @@ impl Fanout {
         let may_need = spec.group == Group::Scripting
             || needs_routers(spec).is_some()
             || matches!(spec.keys, Keys::Wrapped { .. })
-            || matches!(spec.run, Run::Node(NodeCommand::Info | NodeCommand::Exec));
+            || matches!(
+                spec.run,
+                Run::Node(
+                    NodeCommand::Info
+                        | NodeCommand::Exec
+                        | NodeCommand::ConfigGet
+                        | NodeCommand::ConfigResetstat
+                )
+            );
         match !may_need || self.is_surveyed(cx, call, scripts) {
             true => Ok(()),
             false => Err(Cause::Survey),
@@ -236,6 +263,9 @@ impl Fanout {
             {
                 let counted = SUMMED.map(|line| number(&text, line));
                 self.totals.0.insert(name.to_owned(), counted);
+                return self.found(cx, sub_request.asked, |findings| {
+                    findings.infos.push(text.into_owned());
+                });
             }
         } else if args.get(1) == b"SCRIPTS" && matches!(outcome, Outcome::Done([b'-', ..])) {
             let words = args.skip(2).behind(&["SCRIPT", "EXISTS"]);

@@ -11,6 +11,10 @@
 //! command one comparison and one addition.
 
 pub(crate) mod counters;
+pub(crate) mod hot;
+mod latency;
+pub(crate) mod pending;
+mod reset;
 pub(crate) mod slow;
 
 use std::collections::BTreeMap;
@@ -20,6 +24,9 @@ use kvorum_kv::command::table;
 use kvorum_kv::{NodeCommand, Run, Spec};
 use kvorum_resp::{Args, Outcome as ReplyKind, Reason};
 
+use hot::HotKeys;
+use pending::Pending;
+use reset::Baseline;
 use slow::SlowLog;
 
 /// Rows of a turn that are kept. More are put into the histograms before the turn is over.
@@ -154,6 +161,16 @@ pub(crate) struct Statistics {
     pub(crate) latency: (u64, u64),
     /// What took long.
     pub(crate) slow: SlowLog,
+    pub(crate) hot: HotKeys,
+    baseline: Baseline,
+}
+
+/// From when on commands are counted.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Since {
+    Start,
+    /// The last CONFIG RESETSTAT.
+    Reset,
 }
 
 impl Statistics {
@@ -170,6 +187,32 @@ impl Statistics {
             since_us: self.now_us,
             command: table::number(spec),
         }
+    }
+
+    /// Keeps the arguments of a client's request for the slow log, unless the request waits on purpose.
+    #[inline]
+    pub(crate) fn keep(&self, pending: &mut Pending, seq: u32, spec: &Spec, args: Args<'_>) {
+        let waits = spec.waits.is_some() && matches!(kvorum_kv::waits_ms(spec, args), Ok(Some(_)))
+            || matches!(
+                spec.run,
+                Run::Node(NodeCommand::Wait | NodeCommand::Waitaof)
+            );
+        if !waits {
+            pending.push(seq, self.now_us, spec, args);
+        }
+    }
+
+    /// Drops the requests that are over, and logs the slow ones under the client's address and name.
+    pub(crate) fn log_slow(
+        &mut self,
+        pending: &mut Pending,
+        client: (&str, &[u8]),
+        is_over: impl Fn(u32) -> bool,
+    ) {
+        pending.drain(is_over, |since_us, arguments| {
+            self.slow
+                .maybe_note(self.now_us.wrapping_sub(since_us), client, arguments);
+        });
     }
 
     /// A request was answered.
@@ -226,14 +269,24 @@ impl Statistics {
 
     /// The lines of INFO's section "errorstats".
     pub(crate) fn put_errorstats(&self, text: &mut String) {
+        for (code, count) in self.errors_by_code() {
+            if let count @ 1.. =
+                count.saturating_sub(self.baseline.errors.get(&code).copied().unwrap_or(0))
+            {
+                let _ = write!(text, "errorstat_{code}:count={count}\r\n");
+            }
+        }
+    }
+
+    fn errors_by_code(&self) -> BTreeMap<String, u64> {
         let mut all: BTreeMap<&str, u64> = self.refusals().into_iter().collect();
         for (code, count) in &self.codes {
             *all.entry(code).or_default() += count;
             *all.entry(Reason::Other.word()).or_default() -= count;
         }
-        for (code, count) in all.iter().filter(|(_, count)| **count > 0) {
-            let _ = write!(text, "errorstat_{code}:count={count}\r\n");
-        }
+        all.into_iter()
+            .map(|(code, count)| (code.to_owned(), count))
+            .collect()
     }
 
     fn settle(&mut self) {
@@ -242,7 +295,6 @@ impl Statistics {
             let took_us = self.now_us.wrapping_sub(stamp.since_us);
             counted.done += count;
             counted.took_us.note(u64::from(took_us), count);
-            self.slow.note(stamp.command, took_us, count);
             let is_prompt = |spec: &Spec| Class::of(spec) != Class::Other && spec.waits.is_none();
             if table::numbered(stamp.command).is_some_and(is_prompt) {
                 self.latency.0 += count;
@@ -265,8 +317,8 @@ impl Statistics {
 
     /// The commands that were asked for, in the order of their names. What was done in the turn that is not
     /// over is not among it. Subcommands that are not about keys are added up under their command.
-    pub(crate) fn commands(&self) -> Vec<CommandStatus> {
-        let mut commands = self.named_by(reported_name);
+    pub(crate) fn commands(&self, since: Since) -> Vec<CommandStatus> {
+        let mut commands = self.named_by(reported_name, since);
         commands.dedup_by(|other, sum| {
             let is_same = other.name == sum.name;
             if is_same {
@@ -283,23 +335,40 @@ impl Statistics {
     }
 
     /// The same with each subcommand by itself.
-    pub(crate) fn named_by(&self, name: fn(&'static Spec) -> &'static str) -> Vec<CommandStatus> {
+    pub(crate) fn named_by(
+        &self,
+        name: fn(&'static Spec) -> &'static str,
+        since: Since,
+    ) -> Vec<CommandStatus> {
         let mut commands = Vec::new();
         for (number, counted) in self.commands.iter().enumerate() {
             let spec = table::numbered(number as u16);
-            commands.extend(counted.as_deref().map(|counted| CommandStatus {
+            let before = self
+                .baseline
+                .commands
+                .get(number)
+                .and_then(Option::as_ref)
+                .filter(|_| since == Since::Reset);
+            let Some(counted) = counted.as_ref().filter(|counted| Some(*counted) != before) else {
+                continue;
+            };
+            let mut command = CommandStatus {
                 name: spec.map_or("other", name),
                 class: spec.map_or(Class::Other, Class::of),
-                ..counted.clone()
-            }));
+                ..(**counted).clone()
+            };
+            if let Some(before) = before {
+                command.subtract(before);
+            }
+            commands.push(command);
         }
         commands.sort_by_key(|command| command.name);
         commands
     }
 }
 
-/// The name under which metrics, INFO and SLOWLOG report a command.
-pub(crate) fn reported_name(spec: &'static Spec) -> &'static str {
+/// The name under which metrics and INFO report a command.
+fn reported_name(spec: &'static Spec) -> &'static str {
     match spec.name.split_once('|') {
         Some((command, _)) if !spec.is_of_shards() => command,
         _ => spec.name,
@@ -362,7 +431,7 @@ mod tests {
         statistics.answered(set, ReplyKind::Error(Reason::Unknown));
         statistics.answered(get, ReplyKind::Error(Reason::Moved));
         statistics.moment(1990);
-        let [get, set] = &statistics.commands()[..] else {
+        let [get, set] = &statistics.commands(Since::Start)[..] else {
             panic!("two commands");
         };
         assert_eq!((get.name, get.class), ("get", Class::Read));

@@ -14,7 +14,6 @@ use std::sync::Arc;
 
 use kvorum_kv::Catalog;
 use kvorum_kv::catalog::{USER_ROW, rows_of};
-use kvorum_kv::command::table;
 use kvorum_resp::ArgsBuf;
 
 use user::User;
@@ -140,12 +139,23 @@ impl Users {
         all
     }
 
+    /// Whether a user can log in with this password.
+    #[must_use]
+    pub fn admits(&self, name: &[u8], password: &[u8]) -> bool {
+        self.get(name).is_some_and(|user| user.admits(password))
+    }
+
+    /// Whether a user may send this request, which has names in the places of its keys.
+    #[must_use]
+    pub fn allows(&self, name: &[u8], request: &[&[u8]]) -> bool {
+        let request: ArgsBuf = request.iter().collect();
+        let asked = self.get(name).zip(kvorum_kv::find(request.as_args()).ok());
+        asked.is_some_and(|(user, spec)| user.rights.check(spec, request.as_args()).is_ok())
+    }
+
     /// Whether this is the password of a user who may call INFO. Such a user may read the HTTP interface.
     #[must_use]
     pub fn may_watch(&self, name: &[u8], password: &[u8]) -> bool {
-        let request: ArgsBuf = ["info"].iter().collect();
-        let user = self.get(name).filter(|user| user.admits(password));
-        let asked = user.zip(table::lookup(b"info"));
-        asked.is_some_and(|(user, info)| user.rights.check(info, request.as_args()).is_ok())
+        self.admits(name, password) && self.allows(name, &[b"info"])
     }
 }

@@ -7,7 +7,8 @@ use kvorum_resp::{Args, Replies};
 use crate::command::introspect::help;
 use crate::command::refusal::{SYNTAX, printed};
 use crate::command::spec::{
-    Categories, Flags, Group, Keys, NodeCommand, ON_ALL_NODES, Pure, SlowCommand, Spec,
+    Categories, Flags, Group, Keys, LatencyCommand, NodeCommand, ON_ALL_NODES, Pure, SlowCommand,
+    Spec,
 };
 
 const ANYTIME: Flags = Flags::NOSCRIPT.with(Flags::LOADING).with(Flags::STALE);
@@ -111,6 +112,14 @@ Spec::container("cluster", CLUSTER).docs(
         "3.0.0",
         "Commands about the cluster.",
     ),
+    Spec::node("kvorum.hotkeys", 1, NodeCommand::HotKeys)
+        .needs(Rule::Bursts)
+        .flags(ANYTIME.with(Flags::ADMIN))
+        .docs(
+            Group::Kvorum,
+            "kvorum",
+            "Lists the most used keys of the last minute: database, key and estimated requests.",
+        ),
     connection(Spec::node("kvorum.link", -2, NodeCommand::Link))
         .flags(ANYTIME.with(Flags::ADMIN))
         .docs(
@@ -270,7 +279,7 @@ const CONFIG: &[Spec] = &[
 ];
 
 const SLOWLOG: &[Spec] = &[
-    slowlog("slowlog|get", -2, SlowCommand::SlowlogGet)
+    slowlog("slowlog|get", -2, SlowCommand::Get)
         .tips(&["request_policy:all_nodes", "nondeterministic_output"])
         .complexity("O(N) with the number of entries given")
         .docs(
@@ -281,26 +290,26 @@ const SLOWLOG: &[Spec] = &[
     Spec::pure("slowlog|help", 2, help)
         .flags(LOADING_STALE)
         .docs(Group::Server, "6.2.0", "Lists the subcommands."),
-    slowlog("slowlog|len", 2, SlowCommand::SlowlogLen)
+    slowlog("slowlog|len", 2, SlowCommand::Len)
         .tips(&[
             "request_policy:all_nodes",
             "response_policy:agg_sum",
             "nondeterministic_output",
         ])
         .docs(Group::Server, "2.2.12", "Counts the entries of that list."),
-    slowlog("slowlog|reset", 2, SlowCommand::SlowlogReset)
+    slowlog("slowlog|reset", 2, SlowCommand::Reset)
         .tips(ON_ALL_NODES)
         .complexity("O(N) with the number of entries")
         .docs(Group::Server, "2.2.12", "Empties it."),
 ];
 
 const LATENCY: &[Spec] = &[
-    latency("latency|doctor", 2, SlowCommand::LatencyDoctor).docs(
+    latency("latency|doctor", 2, LatencyCommand::Doctor).docs(
         Group::Server,
         "2.8.13",
         "Says where to look.",
     ),
-    latency("latency|graph", 3, SlowCommand::LatencyGraph).docs(
+    latency("latency|graph", 3, LatencyCommand::Graph).docs(
         Group::Server,
         "2.8.13",
         "Draws an event: there is none.",
@@ -308,15 +317,15 @@ const LATENCY: &[Spec] = &[
     Spec::pure("latency|help", 2, help)
         .flags(LOADING_STALE)
         .docs(Group::Server, "2.8.13", "Lists the subcommands."),
-    latency("latency|histogram", -2, SlowCommand::LatencyHistogram)
+    latency("latency|histogram", -2, LatencyCommand::Histogram)
         .complexity("O(N) with the number of commands")
         .docs(Group::Server, "7.0.0", "Tells how long commands took."),
-    latency("latency|history", 3, SlowCommand::LatencyHistory).docs(
+    latency("latency|history", 3, LatencyCommand::History).docs(
         Group::Server,
         "2.8.13",
         "Lists what is known of an event: nothing.",
     ),
-    latency("latency|latest", 2, SlowCommand::LatencyLatest).docs(
+    latency("latency|latest", 2, LatencyCommand::Latest).docs(
         Group::Server,
         "2.8.13",
         "Lists the newest events: there is none.",
@@ -324,7 +333,7 @@ const LATENCY: &[Spec] = &[
     Spec::node(
         "latency|reset",
         -2,
-        NodeCommand::Slow(SlowCommand::LatencyReset),
+        NodeCommand::Latency(LatencyCommand::Reset),
     )
     .flags(ANYTIME.with(Flags::ADMIN))
     .tips(&["request_policy:all_nodes", "response_policy:agg_sum"])
@@ -433,8 +442,8 @@ const fn slowlog(name: &'static str, arity: i32, command: SlowCommand) -> Spec {
     Spec::node(name, arity, NodeCommand::Slow(command)).flags(LOADING_STALE.with(Flags::ADMIN))
 }
 
-const fn latency(name: &'static str, arity: i32, command: SlowCommand) -> Spec {
-    Spec::node(name, arity, NodeCommand::Slow(command))
+const fn latency(name: &'static str, arity: i32, command: LatencyCommand) -> Spec {
+    Spec::node(name, arity, NodeCommand::Latency(command))
         .flags(ANYTIME.with(Flags::ADMIN))
         .tips(&[
             "nondeterministic_output",

@@ -29,6 +29,8 @@ pub enum NodeCommand {
     ConfigResetstat,
     Acl(AclCommand),
     Slow(SlowCommand),
+    Latency(LatencyCommand),
+    HotKeys,
     Script(ScriptCommand),
     Listen(ListenCommand),
     Time,
@@ -136,19 +138,25 @@ impl AclCommand {
     }
 }
 
-/// SLOWLOG and LATENCY: about what took long.
+/// SLOWLOG: the requests that took long.
 #[allow(missing_docs, reason = "the names are those of the commands")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum SlowCommand {
-    SlowlogGet,
-    SlowlogLen,
-    SlowlogReset,
-    LatencyDoctor,
-    LatencyGraph,
-    LatencyHistogram,
-    LatencyHistory,
-    LatencyLatest,
-    LatencyReset,
+    Get,
+    Len,
+    Reset,
+}
+
+/// LATENCY: how long commands take.
+#[allow(missing_docs, reason = "the names are those of the commands")]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum LatencyCommand {
+    Doctor,
+    Graph,
+    Histogram,
+    History,
+    Latest,
+    Reset,
 }
 
 /// SCRIPT: which scripts are known by their hash.
@@ -204,6 +212,8 @@ impl NodeCommand {
             | Self::ClientKill
             | Self::ClientReply
             | Self::Slow(_)
+            | Self::Latency(_)
+            | Self::HotKeys
             | Self::ClientPause
             | Self::ClientUnblock
             | Self::ClientUnpause

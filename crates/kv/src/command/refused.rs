@@ -391,7 +391,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["config|resetstat"],
-        "Counters only grow, so that rates can be computed; this changes nothing.",
+        "For INFO and LATENCY HISTOGRAM of the process that gets it. The metrics keep growing.",
     ),
     (
         &["client|pause", "client|unpause"],
@@ -399,7 +399,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["slowlog|get"],
-        "One entry for all requests of a command that were slow together, without their arguments.",
+        "The time runs from request to reply. A one-Redis port lists the requests of the whole cluster.",
     ),
     (
         &[

@@ -8,7 +8,7 @@ use kvorum_resp::{Args, Replies};
 
 pub use crate::command::flags::{Categories, Flags};
 pub use crate::command::node_commands::{
-    AclCommand, ListenCommand, NodeCommand, ScriptCommand, SlowCommand,
+    AclCommand, LatencyCommand, ListenCommand, NodeCommand, ScriptCommand, SlowCommand,
 };
 use crate::command::refusal::Refusal;
 use crate::work::Work;

@@ -8,6 +8,7 @@ use crate::control::routing::{NodeReport, Routing};
 pub struct SocketMetrics {
     pub(crate) turns: Counter,
     pub(crate) client_reads: Counter,
+    pub(crate) client_writes: Counter,
     pub(crate) client_bytes_in: Counter,
     pub(crate) client_bytes_out: Counter,
     pub(crate) clients_accepted: Counter,

@@ -204,6 +204,9 @@ impl<H: Host> Sockets<H> {
             connections_max: u64::from(self.max_clients),
             connections_refused: self.metrics.clients_refused.get(),
             output_bytes: self.metrics.client_bytes_out.get(),
+            reads: self.metrics.client_reads.get(),
+            writes: self.metrics.client_writes.get(),
+            turns: self.metrics.turns.get(),
         }));
     }
 

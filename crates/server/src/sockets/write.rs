@@ -53,6 +53,9 @@ fn write(
             Ok(len) => {
                 out.advance(len);
                 written.add(len as u64);
+                if matches!(id, SocketId::Client(_)) {
+                    metrics.client_writes.one();
+                }
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(false),
             Err(error) => return Err(error),

@@ -1,0 +1,143 @@
+//! KVORUM.HOTKEYS: the keys that clients have used most in the last minute, from a sample of their requests.
+//!
+//! Each window of ten seconds starts by sampling every request. Whenever its sample is full, it drops a
+//! random half and halves its rate. So a quiet process counts exactly, and a request at a busy one costs a
+//! decrement. The gaps between samples are random: a client's loop must not fall in step with them.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, VecDeque};
+
+use kvorum_base::Prng;
+use kvorum_base::name::parts_of;
+use kvorum_kv::Spec;
+use kvorum_resp::{Args, Replies};
+
+use crate::limits::{HOT_KEY_BYTES_MAX, HOT_KEYS_MAX, HOT_KEYS_OF_REQUEST_MAX, HOT_SAMPLES_MAX};
+
+const WINDOW_TICKS: u64 = 1000;
+/// Finished windows that count beside the open one.
+const PAST_WINDOWS: usize = 5;
+/// Among millions of keys, some are sampled once or twice by chance.
+const SAMPLES_MIN: u64 = 3;
+
+#[derive(Default, Debug)]
+struct Window {
+    names: Vec<Box<[u8]>>,
+    /// Each name stands for 2 to this power of requests.
+    halvings: u32,
+}
+
+#[derive(Default, Debug)]
+pub(crate) struct HotKeys {
+    open: Window,
+    past: VecDeque<Window>,
+    /// Requests to pass over before the next sample.
+    gap: u64,
+    ticks: u64,
+    rng: Prng,
+}
+
+impl HotKeys {
+    /// Counts a request that has names in the places of its keys.
+    #[inline]
+    pub(crate) fn note(&mut self, spec: &Spec, args: Args<'_>) {
+        match self.gap {
+            0 => self.sample(spec, args),
+            _ => self.gap -= 1,
+        }
+    }
+
+    #[cold]
+    fn sample(&mut self, spec: &Spec, args: Args<'_>) {
+        let names = kvorum_kv::keys_of(spec, args).take(HOT_KEYS_OF_REQUEST_MAX);
+        self.open
+            .names
+            .extend(names.map(|name| name[..name.len().min(HOT_KEY_BYTES_MAX)].into()));
+        if self.open.names.len() >= HOT_SAMPLES_MAX {
+            self.open.names.retain(|_| self.rng.chance(1, 2));
+            self.open.halvings += 1;
+        }
+        self.gap = self.rng.below((2 << self.open.halvings) - 1);
+    }
+
+    pub(crate) fn tick(&mut self) {
+        self.ticks += 1;
+        if self.ticks.is_multiple_of(WINDOW_TICKS) {
+            self.past.push_front(std::mem::take(&mut self.open));
+            self.past.truncate(PAST_WINDOWS);
+            self.gap = 0;
+        }
+    }
+
+    /// The names of the hottest keys, each with an estimate of its requests.
+    pub(crate) fn rows(&self) -> BTreeMap<Vec<u8>, u64> {
+        let mut counts = BTreeMap::<&[u8], (u64, u64)>::new();
+        for window in self.past.iter().chain([&self.open]) {
+            for name in &window.names {
+                let (samples, requests) = counts.entry(name).or_default();
+                *samples += 1;
+                *requests += 1 << window.halvings;
+            }
+        }
+        counts.retain(|_, (samples, requests)| *samples >= SAMPLES_MIN || samples == requests);
+        let counts = hottest(
+            counts
+                .into_iter()
+                .map(|(name, (_, requests))| (name, requests)),
+        );
+        counts
+            .into_iter()
+            .map(|(name, requests)| (name.to_vec(), requests))
+            .collect()
+    }
+}
+
+/// Replies database, key and requests for the hottest of these rows.
+pub(crate) fn tell(rows: &BTreeMap<Vec<u8>, u64>, replies: &mut Replies<'_>) {
+    let keys = hottest(rows.iter().map(|(name, requests)| (&name[..], *requests)));
+    replies.array(keys.len());
+    for (name, requests) in keys {
+        let (database, key) = parts_of(name);
+        replies.array(3);
+        replies.integer(database.into());
+        replies.bulk(key);
+        replies.integer(requests as i64);
+    }
+}
+
+fn hottest<'a>(counts: impl Iterator<Item = (&'a [u8], u64)>) -> Vec<(&'a [u8], u64)> {
+    let mut counts: Vec<_> = counts.collect();
+    counts.sort_by_key(|(_, requests)| Reverse(*requests));
+    counts.truncate(HOT_KEYS_MAX);
+    counts
+}
+
+#[cfg(test)]
+mod tests {
+    use kvorum_resp::ArgsBuf;
+
+    use super::*;
+
+    #[test]
+    fn a_hot_key_stands_alone_among_many_and_is_forgotten_after_a_minute() {
+        let (mut hot, get) = (
+            HotKeys::default(),
+            kvorum_kv::command::table::lookup(b"get").expect("GET"),
+        );
+        for number in 0..320_000 {
+            let key = if number % 16 == 5 {
+                "hot".to_owned()
+            } else {
+                number.to_string()
+            };
+            hot.note(get, ["GET", &key].iter().collect::<ArgsBuf>().as_args());
+            assert!(hot.open.names.len() < HOT_SAMPLES_MAX);
+        }
+        (0..5999).for_each(|_| hot.tick());
+        let rows = hot.rows();
+        assert_eq!(rows.len(), 1);
+        assert!((12_000..28_000).contains(&rows[&b"hot"[..]]), "{rows:?}");
+        hot.tick();
+        assert!(hot.rows().is_empty());
+    }
+}
