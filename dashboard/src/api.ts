@@ -9,6 +9,7 @@ export interface Overview {
   node: number | null;
   config: number;
   settled: boolean;
+  faults: Fault[];
   routers: Router[];
   manager: Group;
   shards: Shard[];
@@ -21,6 +22,15 @@ export interface Overview {
   orders: string[];
 }
 
+export interface Fault {
+  kind: string;
+  severity: string;
+  summary: string;
+  details: string[];
+  nodes: number[];
+  remedy: string;
+}
+
 export interface Router {
   http: string;
   port: number;
@@ -28,6 +38,7 @@ export interface Router {
   reason: string | null;
   clients: number;
   requests_waiting: number;
+  errors: Record<string, number>;
 }
 
 export interface Node {
@@ -43,6 +54,19 @@ export interface Node {
   uptime_ms: number;
   clients: number;
   commands_per_second: number;
+  resources: Resources | null;
+  errors: Record<string, number>;
+}
+
+export interface Resources {
+  data_bytes: number;
+  memory_max_bytes: number;
+  resident_bytes: number;
+  disk_free_bytes: number;
+  disk_total_bytes: number;
+  disk_reserve_bytes: number;
+  cpu_percent: number;
+  cores: number;
 }
 
 export interface Group {
@@ -130,6 +154,7 @@ export interface TrafficPoint {
   reads: number;
   writes: number;
   replicated: number;
+  errors: number;
   read_latency: Percentiles | null;
   write_latency: Percentiles | null;
 }
@@ -205,12 +230,64 @@ export interface BenchmarkPoint extends Figures {
   errors: number;
 }
 
+export interface ClusterEvent {
+  at_ms: number;
+  kind: string;
+  text: string;
+}
+
+export interface Key {
+  key: string;
+  hex: string;
+  type: string;
+  bytes: number | null;
+  ttl_ms: number | null;
+}
+
+export interface Keys {
+  keys: Key[];
+  next: string | null;
+}
+
+export interface Value extends Key {
+  length: number;
+  rows: string[][];
+  next: string | null;
+}
+
+export interface Top {
+  hottest: { database: number; key: string; hex: string; requests: number }[];
+  largest: { database: number; key: string; hex: string; type: string; bytes: number }[];
+  prefixes: { database: number; prefix: string; keys: number; bytes: number }[];
+  bytes: number;
+  keys: number;
+  examined: number;
+  gaps: string[];
+}
+
+export interface SlowRequest {
+  at_ms: number;
+  took_us: number;
+  arguments: string[];
+  client: string;
+  client_name: string;
+}
+
+/** An answer with the status code of an error. */
+export class Refusal extends Error {
+  readonly status: number;
+
+  constructor(status: number, said: string) {
+    super(said === "" ? `This node cannot tell (${status}).` : said);
+    this.status = status;
+  }
+}
+
 /** Asks the node that this page comes from. */
-export async function ask<T>(path: string, signal: AbortSignal): Promise<T> {
-  const answer = await fetch(path, { signal, cache: "no-store" });
+export async function ask<T>(path: string, signal: AbortSignal, headers: Record<string, string> = {}): Promise<T> {
+  const answer = await fetch(path, { signal, headers, cache: "no-store" });
   if (!answer.ok) {
-    const said = (await answer.text()).trim();
-    throw new Error(said === "" ? `This node cannot tell (${answer.status}).` : said);
+    throw new Refusal(answer.status, (await answer.text()).trim());
   }
   return (await answer.json()) as T;
 }

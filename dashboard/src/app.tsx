@@ -2,10 +2,14 @@
 import { Component, Suspense, lazy, useEffect, useState, type ReactNode } from "react";
 import type { Overview } from "./api";
 import { ClusterPage } from "./cluster";
+import { HealthPage } from "./health";
 import { JobsPage } from "./jobs";
+import { KeysPage } from "./keys";
 import { useOverview, type Live } from "./live";
+import { WithSession } from "./login";
 import { SlotsPage } from "./slots";
-import { summary, troubles } from "./words";
+import { SlowLogPage, TopPage } from "./top";
+import { summary } from "./words";
 
 // Charts are half of the program: they come when they are looked at.
 const TrafficPage = lazy(async () => ({ default: (await import("./charts")).TrafficPage }));
@@ -13,30 +17,33 @@ const BenchmarksPage = lazy(async () => ({ default: (await import("./charts")).B
 
 const PAGES = [
   { name: "cluster", title: "Cluster" },
+  { name: "health", title: "Health" },
   { name: "traffic", title: "Traffic" },
   { name: "slots", title: "Slots" },
+  { name: "keys", title: "Keys" },
+  { name: "top", title: "Top keys" },
+  { name: "slowlog", title: "Slow log" },
   { name: "jobs", title: "Jobs" },
   { name: "benchmarks", title: "Benchmarks" },
 ] as const;
 
 type PageName = (typeof PAGES)[number]["name"];
 
-function pageOf(hash: string): PageName {
-  return PAGES.find((page) => `#${page.name}` === hash)?.name ?? "cluster";
-}
-
-function usePage(): PageName {
-  const [page, setPage] = useState(() => pageOf(window.location.hash));
+/** The page and its parameters, from an address such as `#keys?database=1`. */
+function usePage(): [PageName, URLSearchParams] {
+  const [hash, setHash] = useState(window.location.hash);
   useEffect(() => {
-    const follow = () => setPage(pageOf(window.location.hash));
+    const follow = () => setHash(window.location.hash);
     window.addEventListener("hashchange", follow);
     return () => window.removeEventListener("hashchange", follow);
   }, []);
-  return page;
+  const [name = ""] = hash.split("?");
+  const page = PAGES.find((page) => `#${page.name}` === name)?.name ?? "cluster";
+  return [page, new URLSearchParams(hash.slice(name.length))];
 }
 
 export function App() {
-  const page = usePage();
+  const [page, query] = usePage();
   const live = useOverview();
   const title = PAGES.find((known) => known.name === page)?.title ?? "";
   const health = healthOf(live);
@@ -44,7 +51,7 @@ export function App() {
     document.title = `${title} · kvorum: ${health.text}`;
   }, [title, health.text]);
   return (
-    <>
+    <WithSession>
       <header className="bar">
         <a className="brand" href="#cluster" aria-label="kvorum, to the cluster">
           <img src="/icon.svg" alt="" width="24" height="24" />
@@ -65,7 +72,7 @@ export function App() {
       <main>
         <Failures key={page}>
           <Suspense fallback={<p className="quiet">Loading the charts.</p>}>
-            <Page name={page} live={live} />
+            <Page name={page} query={query} live={live} />
           </Suspense>
         </Failures>
       </main>
@@ -79,11 +86,11 @@ export function App() {
         )}
         <a href="/licences.md">licences</a>
       </footer>
-    </>
+    </WithSession>
   );
 }
 
-function healthOf({ overview, lost }: Live): { text: string; mood: "good" | "bad" | "unknown" } {
+function healthOf({ overview, lost }: Live): { text: string; mood: "good" | "warning" | "bad" | "unknown" } {
   if (lost) {
     return { text: "Connection lost", mood: "bad" };
   }
@@ -93,8 +100,9 @@ function healthOf({ overview, lost }: Live): { text: string; mood: "good" | "bad
   if (overview.state !== "started") {
     return { text: "Not a cluster yet", mood: "unknown" };
   }
-  const mood = troubles(overview).length > 0 ? "bad" : "good";
-  return { text: summary(overview), mood };
+  const [worst] = overview.faults;
+  const mood = worst?.severity === "critical" ? "bad" : "warning";
+  return { text: summary(overview), mood: worst ? mood : "good" };
 }
 
 /** A page that fails takes no other with it, and says so. */
@@ -142,8 +150,16 @@ function Lost({ overview }: { overview: Overview | null }) {
   );
 }
 
-function Page({ name, live }: { name: PageName; live: Live }): ReactNode {
+function Page({ name, query, live }: { name: PageName; query: URLSearchParams; live: Live }): ReactNode {
   switch (name) {
+    case "health":
+      return <WithOverview live={live} page={HealthPage} />;
+    case "keys":
+      return <KeysPage query={query} />;
+    case "top":
+      return <TopPage query={query} />;
+    case "slowlog":
+      return <SlowLogPage />;
     case "traffic":
       return <TrafficPage />;
     case "jobs":

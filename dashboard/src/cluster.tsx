@@ -3,12 +3,12 @@
 import type { Group, Node, Overview, Replica, Router, Shard } from "./api";
 import { Edges, type Edge } from "./edges";
 import { bytes, compact, count, duration, list, some } from "./format";
+import { Faults } from "./health";
 import { movesOf } from "./moves";
-import { rangesOf } from "./ranges";
-import { headline, isHeard, standing, troubles } from "./words";
+import { placementOf, rangesOf } from "./ranges";
+import { headline, isHeard, standing } from "./words";
 
 export function ClusterPage({ overview }: { overview: Overview }) {
-  const found = troubles(overview);
   const keys = overview.shards.reduce((sum, shard) => sum + shard.keys, 0);
   const size = overview.shards.reduce((sum, shard) => sum + shard.bytes, 0);
   return (
@@ -19,13 +19,7 @@ export function ClusterPage({ overview }: { overview: Overview }) {
           {some(overview.nodes.length, "node")}, {some(overview.shards.length, "shard")}, {some(keys, "key")},{" "}
           {bytes(size)}
         </p>
-        {found.length > 0 && (
-          <ul className="troubles">
-            {found.map((trouble) => (
-              <li key={trouble.text}>{trouble.text}</li>
-            ))}
-          </ul>
-        )}
+        <Faults faults={overview.faults} />
       </section>
       <Picture overview={overview} />
       <Nodes overview={overview} />
@@ -35,6 +29,7 @@ export function ClusterPage({ overview }: { overview: Overview }) {
 
 function Picture({ overview }: { overview: Overview }) {
   const { routers, shards, manager } = overview;
+  const placement = placementOf(overview);
   const direct = overview.nodes.reduce((sum, node) => sum + node.clients, 0);
   const routed = routers.reduce((sum, router) => sum + router.clients, 0);
   return (
@@ -59,8 +54,10 @@ function Picture({ overview }: { overview: Overview }) {
         )}
         <div className="tier pair">
           <div className="box hash" data-anchor="hash">
-            <h3>Hash function</h3>
-            <p>CRC16(key) mod 16384</p>
+            <h3>{placement.title}</h3>
+            {placement.lines.map((line) => (
+              <p key={line}>{line}</p>
+            ))}
           </div>
           <div className="box turquoise" data-anchor="manager">
             <h3>Shard manager</h3>

@@ -67,3 +67,16 @@ export function list(words: readonly (string | number)[]): string {
   const last = all.pop() ?? "";
   return all.length === 0 ? last : `${all.join(", ")} and ${last}`;
 }
+
+const dayAndTime = new Intl.DateTimeFormat("en-GB", {
+  day: "numeric",
+  month: "short",
+  hour: "2-digit",
+  minute: "2-digit",
+  second: "2-digit",
+});
+
+/** 17 Dec, 19:33:20 */
+export function moment(ms: number): string {
+  return dayAndTime.format(ms);
+}

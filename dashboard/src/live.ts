@@ -102,7 +102,7 @@ export function usePolled<T>(
   return asked;
 }
 
-function reasonOf(error: unknown): string {
+export function reasonOf(error: unknown): string {
   // What browsers say when nobody answers differs, and helps nobody.
   return error instanceof TypeError || !(error instanceof Error)
     ? "The node does not answer."

@@ -1,6 +1,6 @@
 // The ranges of ordered databases: which keys each has, where it is, and how large and busy.
 import type { Overview, Range } from "./api";
-import { bytes, count } from "./format";
+import { bytes, count, list, some } from "./format";
 import { nameOf } from "./moves";
 
 /** A shard's card names so many ranges at most. */
@@ -12,6 +12,15 @@ export function rangesOf(overview: Overview, shard: number): string {
   const labels = own.map((range) => (range.database === 0 ? range.label : `${range.label} (db ${range.database})`));
   const more = labels.length > LABELS_MAX ? ` and ${labels.length - LABELS_MAX} more` : "";
   return labels.slice(0, LABELS_MAX).join(", ") + more;
+}
+
+/** How a key finds its shard. Database 0 decides the title, since most clients use no other. */
+export function placementOf({ ranges = [] }: Overview): { title: string; lines: string[] } {
+  const ordered = [...new Set(ranges.map((range) => range.database))];
+  const byRange = ordered.length > 0 ? [`db ${list(ordered)}: keys in order, ${some(ranges.length, "range")}`] : [];
+  return ordered.includes(0)
+    ? { title: "Range map", lines: byRange }
+    : { title: "Hash function", lines: ["CRC16(key) mod 16384", ...byRange] };
 }
 
 /** The range of database 0 that has a key, if that database is ordered. */

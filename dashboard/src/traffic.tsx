@@ -50,6 +50,14 @@ export function TrafficPage() {
         </Chart>
       </section>
       <Latencies points={points} />
+      {points.some((point) => point.errors > 0) && (
+        <section aria-labelledby="errors-title">
+          <h2 id="errors-title">Error replies in two seconds</h2>
+          <Chart points={points} write={brief}>
+            <Line {...LINE} dataKey="errors" name="errors" stroke="var(--bad)" />
+          </Chart>
+        </section>
+      )}
     </>
   );
 }

@@ -1,55 +1,19 @@
-// What there is to say about a cluster, in sentences.
+// What there is to say about a cluster, in sentences. The node decides what is a fault.
 import type { Group, Overview, Replica } from "./api";
 import { list, some } from "./format";
-
-export interface Trouble {
-  text: string;
-  /** Whether keys cannot be reached for it. */
-  grave: boolean;
-}
 
 /** A replica that its primary has not heard for so long has missed heartbeats. */
 const SILENT_MS = 1000;
 
-/** Everything that is not as it should be, the worst first. */
-export function troubles(overview: Overview): Trouble[] {
-  const found: Trouble[] = [];
-  const say = (text: string, grave = false) => found.push({ text, grave });
-  for (const shard of overview.shards) {
-    if (shard.primary === null && shard.slots > 0) {
-      say(`${shard.name} has no primary: its keys cannot be reached.`, true);
-    }
-  }
-  if (overview.shards.length > 0 && overview.manager.primary === null) {
-    say("The shard manager has no primary: shards stay as they are until it has one.");
-  }
-  for (const node of overview.nodes) {
-    if (!node.answers) {
-      say(`Node ${node.node} is down: ${node.reason ?? "it does not answer"}.`);
-    } else if (!node.ready) {
-      say(`Node ${node.node} is not ready: ${node.reason ?? "it does not say why"}.`);
-    }
-  }
-  for (const router of overview.routers) {
-    if (!router.ready) {
-      say(`The router at ${router.http} is not ready: ${router.reason ?? "it does not say why"}.`);
-    }
-  }
-  return found.sort((a, b) => Number(b.grave) - Number(a.grave));
-}
-
 /** The cluster in one sentence. */
 export function headline(overview: Overview): string {
-  const found = troubles(overview);
-  const down = overview.nodes.filter((node) => !node.answers).map((node) => node.node);
-  if (found.some((trouble) => trouble.grave)) {
-    return "Some keys cannot be reached";
-  }
-  if (down.length > 0) {
+  const [worst] = overview.faults;
+  if (worst?.kind === "node_down") {
+    const down = worst.nodes;
     return `${down.length === 1 ? "Node" : "Nodes"} ${list(down)} down, all keys are served`;
   }
-  if (found.length > 0) {
-    return "All keys are served, with some trouble";
+  if (worst) {
+    return summary(overview);
   }
   if (overview.moves.length > 0) {
     const slots = overview.moves.reduce((sum, move) => sum + move.slots, 0);
@@ -61,17 +25,9 @@ export function headline(overview: Overview): string {
   return overview.settled ? "Everything is where it should be" : "Some replicas are missing";
 }
 
-/** The same in two or three words, for the head of every page. */
-export function summary(overview: Overview): string {
-  const found = troubles(overview);
-  const down = overview.nodes.filter((node) => !node.answers).map((node) => node.node);
-  if (found.some((trouble) => trouble.grave)) {
-    return "Keys out of reach";
-  }
-  if (down.length > 0) {
-    return down.length === 1 ? `Node ${down[0]} is down` : `${down.length} nodes are down`;
-  }
-  return found.length > 0 ? "Some trouble" : "All is well";
+/** The worst fault in a few words, for the head of every page. */
+export function summary({ faults: [worst] }: Overview): string {
+  return worst ? worst.summary.charAt(0).toUpperCase() + worst.summary.slice(1).toLowerCase() : "All is well";
 }
 
 /** Whether a replica hears its primary, as far as is known. */

@@ -45,6 +45,8 @@ test("shards are shown by their ranges, and a key is found in its range", () => 
   for (const Page of [ClusterPage, SlotsPage]) {
     expect(renderToStaticMarkup(<Page overview={overview} />)).toMatch(/a-h.*&lt;i&gt;/);
   }
+  expect(renderToStaticMarkup(<ClusterPage overview={overview} />)).not.toContain("CRC16");
+  expect(renderToStaticMarkup(<ClusterPage overview={sampleOverview} />)).toContain("CRC16");
   expect(["hz", "i", "é"].map((key) => rangeOf(overview, key)?.slot)).toEqual([7, 9, 9]);
   expect(rangeOf(sampleOverview, "i")).toBeUndefined();
 });

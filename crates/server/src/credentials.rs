@@ -116,12 +116,27 @@ pub(crate) async fn login_page(caller: Caller) -> Response {
 }
 
 fn may_read(headers: &HeaderMap, path: &str) -> bool {
-    let text = |name| headers.get(name)?.to_str().ok();
-    let proof = text(PROOF_HEADER);
-    if secrets().is_some_and(|secrets| admin::check(Some(&secrets), proof, path, b"").is_ok()) {
-        return true;
-    }
-    let basic = text("authorization").and_then(|value| value.split_once(' '));
+    let (user, password) = login_of(headers);
+    proves_secret(headers, path) || users().is_some_and(|users| users.may_watch(&user, &password))
+}
+
+/// The users, once the event loop knows them.
+pub(crate) fn users() -> Option<Arc<Users>> {
+    lock(&USERS).clone()
+}
+
+pub(crate) fn proves_secret(headers: &HeaderMap, path: &str) -> bool {
+    let proof = headers
+        .get(PROOF_HEADER)
+        .and_then(|value| value.to_str().ok());
+    secrets().is_some_and(|secrets| admin::check(Some(&secrets), proof, path, b"").is_ok())
+}
+
+/// The user and the password that a request names.
+pub(crate) fn login_of(headers: &HeaderMap) -> (Vec<u8>, Vec<u8>) {
+    let basic = headers
+        .get(header::AUTHORIZATION)
+        .and_then(|value| value.to_str().ok()?.split_once(' '));
     let basic = basic.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("basic"));
     let login = basic.and_then(|(_, encoded)| STANDARD.decode(encoded.trim()).ok());
     let login = login.unwrap_or_default();
@@ -131,6 +146,5 @@ fn may_read(headers: &HeaderMap, path: &str) -> bool {
         .next()
         .filter(|user| !user.is_empty())
         .unwrap_or(b"default");
-    let users = lock(&USERS).clone();
-    users.is_some_and(|users| users.may_watch(user, parts.next().unwrap_or_default()))
+    (user.to_vec(), parts.next().unwrap_or_default().to_vec())
 }

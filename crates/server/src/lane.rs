@@ -364,6 +364,8 @@ impl Core {
                 Event::Control(control)
             }
             Mail::LongStep(step) => Event::LongStepEnded(step),
+            Mail::Pipeline(pipeline) => return self.sockets.open_internal(pipeline),
+            Mail::Inspect(inspection) => return inspection.0(&self.sockets.host),
             Mail::Publish => return self.want_status(),
         };
         self.hand_in(event);

@@ -5,8 +5,10 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use kvorum_base::GroupId;
 use kvorum_node::format::chunk::Loaded;
-use kvorum_node::{BatchSeq, Control, SegmentId};
+use kvorum_node::{BatchSeq, Control, Node, SegmentId};
 use tokio::sync::Notify;
+
+use crate::sockets::internal::Pipeline;
 
 /// Messages that may wait. Disk threads answer what they were asked, so only control requests could
 /// ever fill it, and those are refused then.
@@ -25,6 +27,19 @@ pub enum Mail {
     Publish,
     /// See [`kvorum_node::Event::MemoryExhausted`].
     MemoryExhausted(bool),
+    /// Commands of the control thread.
+    Pipeline(Pipeline),
+    /// From the control thread.
+    Inspect(Inspection),
+}
+
+/// A short look at the node, on the lane's thread.
+pub struct Inspection(pub(crate) Box<dyn FnOnce(&Node) + Send>);
+
+impl std::fmt::Debug for Inspection {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Inspection")
+    }
 }
 
 /// What a disk thread has done.

@@ -1,28 +1,50 @@
 //! The first lines of `kvorum ctl status`: the worst thing that is true, and what the operator can do.
 
 use kvorum_server::control::cluster::Picture;
-use kvorum_server::control::status::{NodeStatus, last_heard};
+use kvorum_server::control::health::Facts;
+use kvorum_server::control::overview::RouterView;
+use kvorum_server::control::status::last_heard;
 
-use super::MANAGER;
 use super::survey::{Group, Survey};
 
-/// A replica that its primary has not heard for so long is not in step.
-pub(super) const SILENT_MS: u64 = 1000;
 /// A recovery loses data, so it is mentioned only when a majority has been silent for so many seconds.
 const LOST_S: u64 = 10;
-/// A node that has just started has no room in its log until its first segment is made.
-const START_MS: u64 = 2000;
-/// Most nodes or shards that a line names.
-const NAMED_MAX: usize = 8;
 
-/// The first line, and the lines of advice below it.
-pub(super) fn lines(survey: &Survey) -> Vec<String> {
-    let advice = [majority_advice(survey), upgrade(survey)];
-    let advice = advice.into_iter().flatten().map(|line| format!("  {line}"));
-    [headline(survey)].into_iter().chain(advice).collect()
+/// What decides the cluster's health.
+pub(super) fn facts<'a>(survey: &'a Survey, routers: &'a [RouterView]) -> Facts<'a> {
+    let members = survey.members.iter().map(|(node, member)| {
+        (
+            *node,
+            member
+                .status
+                .as_ref()
+                .ok_or(member.error.as_deref().unwrap_or_default()),
+        )
+    });
+    let copies = survey.outsiders.iter().filter(|other| survey.is_own(other));
+    Facts {
+        now_ms: std::time::UNIX_EPOCH
+            .elapsed()
+            .unwrap_or_default()
+            .as_millis() as u64,
+        picture: survey.picture.as_ref(),
+        members: members.collect(),
+        running_twice: copies.filter_map(|other| other.node).collect(),
+        routers,
+    }
 }
 
-fn headline(survey: &Survey) -> String {
+/// The first line, and the lines of advice below it.
+pub(super) fn lines(survey: &Survey, facts: &Facts<'_>) -> Vec<String> {
+    let advice = [majority_advice(survey, facts), upgrade(survey, facts)];
+    let advice = advice.into_iter().flatten().map(|line| format!("  {line}"));
+    [headline(survey, facts)]
+        .into_iter()
+        .chain(advice)
+        .collect()
+}
+
+fn headline(survey: &Survey, facts: &Facts<'_>) -> String {
     let is_new = survey.cluster.is_none() && survey.all().any(|answer| answer.status.is_some());
     if is_new {
         return "no cluster yet: make one with `kvorum ctl init`".to_owned();
@@ -30,10 +52,10 @@ fn headline(survey: &Survey) -> String {
     let (Some(cluster), Some(_)) = (&survey.cluster, survey.running().next()) else {
         return "NO NODE ANSWERS: the cluster is stopped, or runs elsewhere (--cluster)".to_owned();
     };
-    let faults = [outage(survey), node_fault(survey)];
-    let faults = faults
+    let faults = facts
+        .faults()
         .into_iter()
-        .flatten()
+        .map(|fault| fault.summary)
         .reduce(|worse, bad| format!("{worse}; {bad}"));
     let Some(picture) = &survey.picture else {
         let faults = faults.map_or_else(String::new, |faults| format!("{faults}; "));
@@ -44,78 +66,22 @@ fn headline(survey: &Survey) -> String {
         picture.nodes.len(),
         picture.shards.len(),
         picture.config,
-        faults
-            .or_else(|| lesser_fault(survey))
-            .unwrap_or_else(|| work(survey, picture))
+        faults.unwrap_or_else(|| work(survey, facts, picture))
     )
 }
 
-/// The groups that do not serve. A primary that has just lost its majority does not know it yet.
-fn outage(survey: &Survey) -> Option<String> {
-    let unled = groups_where(survey, |_, group| group.primary().is_none());
-    unled
-        .map(|groups| format!("NO PRIMARY for {groups}"))
-        .or_else(|| {
-            let groups = without_majority(survey, |node| !survey.answers(node))?;
-            Some(format!("NO MAJORITY answers for {groups}"))
-        })
-}
-
-/// The faults of nodes that need the operator, the worst first.
-fn node_fault(survey: &Survey) -> Option<String> {
-    let runs_twice = |node| {
-        let mut outsiders = survey.outsiders.iter();
-        outsiders.any(|other| survey.is_own(other) && other.node == Some(node))
-    };
-    let is_full = |node| {
-        status_of(survey, node).is_some_and(|status| {
-            status.disk_full && status.lost.is_none() && status.uptime_ms >= START_MS
-        })
-    };
-    let is_down = |node| !survey.answers(node) && !survey.is_drained(node);
-    let faults = [
-        nodes_are(survey, "RUNNING TWICE", runs_twice),
-        nodes_are(survey, "OUT OF DISK SPACE", is_full),
-        nodes_are(survey, "DAMAGED", |node| is_damaged(survey, node)),
-        nodes_are(survey, "DOWN", is_down),
-    ];
-    let faults: Vec<String> = faults.into_iter().flatten().collect();
-    (!faults.is_empty()).then(|| faults.join("; "))
-}
-
-/// Nodes that answer, but do not take part.
-fn lesser_fault(survey: &Survey) -> Option<String> {
-    let groups = survey.needed_groups();
-    let is_unheard = |node| {
-        let primaries = groups.values().filter_map(Group::primary);
-        let mut followers = primaries.flat_map(|primary| &primary.followers);
-        followers.any(|follower| follower.node == node && follower.silent_ms >= SILENT_MS)
-    };
-    let is_unready = |node| {
-        let status = survey
-            .member(node)
-            .and_then(|member| member.status.as_ref());
-        status.is_some_and(|status| !status.ready) && !survey.is_spare(node)
-    };
-    nodes_are(survey, "not ready", is_unready)
-        .or_else(|| nodes_are(survey, "not heard by a primary", is_unheard))
-}
-
 /// What a cluster without a fault is doing.
-fn work(survey: &Survey, picture: &Picture) -> String {
+fn work(survey: &Survey, facts: &Facts<'_>, picture: &Picture) -> String {
     let is_stuck = |node| {
         survey
             .known(node)
             .is_some_and(|known| known.state == "draining" && known.replicas > 0)
     };
-    let shards = picture.shards.iter();
-    let short = shards.filter(|shard| shard.nodes.len() < usize::from(shard.replicas_wanted));
-    let short: Vec<u64> = short.map(|shard| shard.shard).collect();
-    let stopped = nodes_are(survey, "drained and stopped", |node| !survey.answers(node));
+    let stopped = facts.nodes_are("drained and stopped", |node| !survey.answers(node));
     let doing = match (picture.moves.len(), picture.orders.len()) {
-        (0, 0) if !short.is_empty() => format!("too few replicas of {}", named("shard", &short)),
         (0, 0) if !picture.settled => "some slots or replicas are not in place yet".to_owned(),
-        (0, 0) => nodes_are(survey, "draining, but not empty yet", is_stuck)
+        (0, 0) => facts
+            .nodes_are("draining, but not empty yet", is_stuck)
             .unwrap_or_else(|| "everything is where it should be".to_owned()),
         (0, orders) => format!("open orders: {orders}"),
         (moves, orders) => format!("open moves: {moves}, other open orders: {orders}"),
@@ -126,22 +92,27 @@ fn work(survey: &Survey, picture: &Picture) -> String {
     }
 }
 
-fn majority_advice(survey: &Survey) -> Option<String> {
-    let is_away = |node| !survey.answers(node) || is_damaged(survey, node);
+fn majority_advice(survey: &Survey, facts: &Facts<'_>) -> Option<String> {
+    let is_damaged = |node| {
+        facts
+            .status(node)
+            .is_some_and(|status| status.lost.is_some())
+    };
+    let is_away = |node| !survey.answers(node) || is_damaged(node);
     let is_lost =
-        |node| is_damaged(survey, node) || (is_away(node) && survey.silent_s(node) >= Some(LOST_S));
-    without_majority(survey, is_away)?;
+        |node| is_damaged(node) || (is_away(node) && survey.silent_s(node) >= Some(LOST_S));
+    facts.without_majority(is_away)?;
     let start =
         "Start the nodes that are down: a shard serves only while most of its replicas run.";
-    Some(match without_majority(survey, is_lost) {
+    Some(match facts.without_majority(is_lost) {
         Some(_) => format!("{start} If they are lost for good, see `kvorum ctl recover`."),
         None => start.to_owned(),
     })
 }
 
 /// The nodes whose program keeps the cluster at a lower level than another node's program knows.
-fn upgrade(survey: &Survey) -> Option<String> {
-    let level_max = |node: u64| match status_of(survey, node) {
+fn upgrade(survey: &Survey, facts: &Facts<'_>) -> Option<String> {
+    let level_max = |node: u64| match facts.status(node) {
         Some(status) => Some(status.level_max),
         None => last_heard(node, survey.running())?.level_max,
     };
@@ -157,9 +128,9 @@ fn upgrade(survey: &Survey) -> Option<String> {
         .filter_map(Group::primary)
         .map(|primary| primary.level);
     let is_held_back = levels.max().is_some_and(|level| level < newest);
-    let older = nodes_are(survey, "still running an older program", is_older);
+    let older = facts.nodes_are("still running an older program", is_older);
     let unheard = || {
-        nodes_are(survey, "not back yet", |node| {
+        facts.nodes_are("not back yet", |node| {
             is_held_back && level_max(node).is_none()
         })
     };
@@ -167,70 +138,6 @@ fn upgrade(survey: &Survey) -> Option<String> {
         "The upgrade to level {newest} is unfinished: {}.",
         older.or_else(unheard)?
     ))
-}
-
-fn status_of(survey: &Survey, node: u64) -> Option<&NodeStatus> {
-    survey.member(node)?.status.as_ref()?.status.as_ref()
-}
-
-fn is_damaged(survey: &Survey, node: u64) -> bool {
-    status_of(survey, node).is_some_and(|status| status.lost.is_some())
-}
-
-/// The groups of which half of the voters or more are away.
-fn without_majority(survey: &Survey, is_away: impl Fn(u64) -> bool) -> Option<String> {
-    groups_where(survey, |id, group| {
-        let mut shards = survey.picture.iter().flat_map(|picture| &picture.shards);
-        let placed = || {
-            shards
-                .find(|shard| shard.shard == id)
-                .map(|shard| &shard.nodes)
-        };
-        let voters = group.newest().map(|newest| &newest.voters);
-        voters
-            .filter(|voters| !voters.is_empty())
-            .or_else(placed)
-            .is_some_and(|voters| {
-                2 * voters.iter().filter(|node| is_away(**node)).count() >= voters.len()
-            })
-    })
-}
-
-/// "shards 1, 2 and the shard manager", if there are such groups.
-fn groups_where(survey: &Survey, is_meant: impl Fn(u64, &Group<'_>) -> bool) -> Option<String> {
-    let groups = survey.needed_groups().into_iter();
-    let meant: Vec<u64> = groups
-        .filter(|(id, group)| is_meant(*id, group))
-        .map(|(id, _)| id)
-        .collect();
-    match meant.as_slice() {
-        [] => None,
-        [MANAGER] => Some("the shard manager".to_owned()),
-        [MANAGER, shards @ ..] => Some(format!("{} and the shard manager", named("shard", shards))),
-        shards => Some(named("shard", shards)),
-    }
-}
-
-/// "nodes 2, 3 are DOWN", if there are such members.
-fn nodes_are(survey: &Survey, what: &str, is_meant: impl Fn(u64) -> bool) -> Option<String> {
-    let nodes: Vec<u64> = survey
-        .members
-        .keys()
-        .copied()
-        .filter(|node| is_meant(*node))
-        .collect();
-    let verb = if nodes.len() == 1 { "is" } else { "are" };
-    (!nodes.is_empty()).then(|| format!("{} {verb} {what}", named("node", &nodes)))
-}
-
-fn named(noun: &str, numbers: &[u64]) -> String {
-    let shown: Vec<String> = numbers.iter().take(NAMED_MAX).map(u64::to_string).collect();
-    let shown = shown.join(", ");
-    match numbers.len() {
-        1 => format!("{noun} {shown}"),
-        ..=NAMED_MAX => format!("{noun}s {shown}"),
-        all => format!("{noun}s {shown} and {} more", all - NAMED_MAX),
-    }
 }
 
 #[cfg(test)]
@@ -281,7 +188,7 @@ mod tests {
             members: members.collect(),
             ..Survey::default()
         };
-        let text = lines(&survey).join("\n");
+        let text = lines(&survey, &facts(&survey, &[])).join("\n");
         text.split_once("config 0, ")
             .expect("a headline")
             .1

@@ -13,6 +13,7 @@ mod secret;
 mod status;
 pub(crate) mod survey;
 mod together;
+mod top;
 mod wal;
 
 use std::path::PathBuf;
@@ -58,6 +59,11 @@ enum Command {
     Init(InitOptions),
     /// Show the state of the cluster and of each node
     Status(StatusOptions),
+    /// Show the hottest keys, the largest keys, and the memory by key prefix
+    ///
+    /// The figures cover the whole cluster and come from samples. Where a password is set, the command
+    /// needs a login or the cluster's secret.
+    Top(top::Options),
     /// List, add, remove and rebalance shards
     Shards {
         #[command(subcommand)]
@@ -188,6 +194,9 @@ struct InitOptions {
 
 #[derive(Args)]
 struct StatusOptions {
+    /// Print only the health, and exit as a monitoring plug-in: 0 OK, 1 warning, 2 critical, 3 unknown
+    #[arg(long, conflicts_with_all = ["replicas", "json"])]
+    check: bool,
     /// Show each replica as its node sees it: terms, indexes, hashes
     #[arg(long)]
     replicas: bool,
@@ -211,11 +220,17 @@ pub(crate) fn run(options: Options) -> Result<(), String> {
         tls,
         command,
     } = options;
-    tls.install(kvorum_tls::Role::Tool, None)?;
-    take_credentials(&command)?;
+    let prepared = tls
+        .install(kvorum_tls::Role::Tool, None)
+        .and_then(|()| take_credentials(&command));
+    if let Command::Status(StatusOptions { check: true, .. }) = command {
+        std::process::exit(status::check(&named, prepared));
+    }
+    prepared?;
     match command {
         Command::Init(options) => init(&options),
         Command::Status(options) => status::run(&named, options.replicas, options.json),
+        Command::Top(options) => top::run(&entrances(&named)?, &options),
         Command::Shards { command, access } => cluster::shards(&named, command, &access),
         Command::Nodes { command, access } => nodes::run(&named, &command, &access),
         Command::Moves { command, access } => {
@@ -291,6 +306,12 @@ fn take_credentials(command: &Command) -> Result<(), String> {
         | Command::Primary { access, .. }
         | Command::Config { access, .. }
         | Command::Recover(recover::Options { access, .. }) => access.secret().ok().flatten(),
+        Command::Top(options) => {
+            if let Some(password) = &options.password {
+                credentials::set_login(options.user.as_deref().unwrap_or_default(), password);
+            }
+            options.access.secret()?
+        }
         Command::Init(options) => options
             .secret_file
             .as_deref()

@@ -1,10 +1,10 @@
 //! The cluster on one screen: the shard manager, the shards, the nodes.
 
 use kvorum_server::control::cluster::{NodePicture, Picture};
+use kvorum_server::control::health::SILENT_MS;
 use kvorum_server::control::status::{FollowerStatus, GroupStatus, ProcessStatus};
 
 use super::MANAGER;
-use super::headline::SILENT_MS;
 use super::survey::{Answer, Group, Survey};
 use super::{ranges, together};
 

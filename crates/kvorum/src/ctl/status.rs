@@ -1,6 +1,9 @@
 //! `kvorum ctl status`: what all nodes say, as one picture, or side by side.
 
-use kvorum_server::control::backups::{Backups, Record, is_late};
+use kvorum_server::control::backups::is_late;
+use kvorum_server::control::client::get_soon;
+use kvorum_server::control::health::{Facts, Fault, Kind, Severity};
+use kvorum_server::control::overview::{Overview, RouterView};
 use kvorum_server::control::status::GroupStatus;
 
 use super::cluster::print_json;
@@ -16,13 +19,20 @@ pub(crate) fn run(named: &[String], replicas: bool, json: bool) -> Result<(), St
         answers.sort_by_key(|answer| answer.status.is_none());
         print_json(&answers)?;
     } else {
-        println!("{}", headline::lines(&survey).join("\n"));
+        let routers = routers(&survey);
+        let facts = headline::facts(&survey, &routers);
+        println!("{}", headline::lines(&survey, &facts).join("\n"));
+        facts
+            .faults()
+            .iter()
+            .filter(|fault| !has_own_lines(fault.kind))
+            .for_each(print_fault);
         match replicas {
             true => print_replicas(&survey),
             false => picture::print(&survey),
         }
         print_stuck_loans(&survey);
-        print_backups(&survey);
+        print_backups(&facts);
         for outsider in &survey.outsiders {
             println!("  {}", picture::outsider_line(&survey, outsider));
         }
@@ -30,6 +40,63 @@ pub(crate) fn run(named: &[String], replicas: bool, json: bool) -> Result<(), St
     match survey.all().any(|answer| answer.status.is_some()) {
         true => Ok(()),
         false => Err("no node answers".to_owned()),
+    }
+}
+
+/// `--check`: prints the health as a monitoring plug-in does, and gives the exit code. `prepared` says
+/// whether this process could read its own certificates.
+pub(super) fn check(named: &[String], prepared: Result<(), String>) -> i32 {
+    if let Err(reason) = prepared {
+        println!("UNKNOWN: {reason}");
+        return 3;
+    }
+    let survey = Survey::take(named);
+    let routers = routers(&survey);
+    let facts = headline::facts(&survey, &routers);
+    let faults = facts.faults();
+    let (code, word) = match faults.iter().map(|fault| fault.severity).max() {
+        _ if survey.all().all(|answer| answer.status.is_none()) => (2, "CRITICAL"),
+        Some(Severity::Critical) => (2, "CRITICAL"),
+        _ if survey.picture.is_none() => (3, "UNKNOWN"),
+        Some(Severity::Warning) => (1, "WARNING"),
+        None => (0, "OK"),
+    };
+    println!("{word}: {}", headline::lines(&survey, &facts).join("\n"));
+    faults.iter().for_each(print_fault);
+    for outsider in &survey.outsiders {
+        println!("  {}", picture::outsider_line(&survey, outsider));
+    }
+    code
+}
+
+/// The routers as a node sees them, if any has a link. This machine may not reach them.
+fn routers(survey: &Survey) -> Vec<RouterView> {
+    let mut nodes = survey.running().flat_map(|process| &process.status);
+    if nodes.all(|node| node.routers.is_empty()) {
+        return Vec::new();
+    }
+    let overview = |http: &String| get_soon::<Overview>(http, "/api/v1/overview").ok();
+    survey
+        .entrances()
+        .unwrap_or_default()
+        .first()
+        .and_then(overview)
+        .unwrap_or_default()
+        .routers
+}
+
+/// Whether the lines of the shards, the nodes or the backups explain a fault.
+fn has_own_lines(kind: Kind) -> bool {
+    use Kind::{BackupFailed, NoMajority, NoPrimary, NodeDown, NodeNotReady, RunningTwice};
+    matches!(
+        kind,
+        NoPrimary | NoMajority | RunningTwice | NodeDown | NodeNotReady | BackupFailed
+    )
+}
+
+fn print_fault(fault: &Fault) {
+    for line in fault.details.iter().chain([&fault.remedy]) {
+        println!("  {line}");
     }
 }
 
@@ -54,22 +121,11 @@ fn print_stuck_loans(survey: &Survey) {
     }
 }
 
-fn print_backups(survey: &Survey) {
-    let all = || {
-        survey
-            .running()
-            .filter_map(|process| process.status.as_ref()?.backups.as_ref())
-    };
-    let newness = |backups: &&Backups| {
-        let Record { last, failure } = &backups.record;
-        (last.as_ref().map(|last| last.moment_ms))
-            .max(failure.as_ref().map(|failure| failure.at_ms))
-    };
-    let Some(backups) = all().max_by_key(newness) else {
+fn print_backups(facts: &Facts<'_>) {
+    let Some(backups) = facts.last_backups() else {
         return;
     };
-    let every_ms = all().find_map(|backups| backups.every_ms);
-    let schedule = every_ms.map_or(String::new(), |ms| {
+    let schedule = backups.every_ms.map_or(String::new(), |ms| {
         let gap = if backups.age_ms.is_some_and(|age_ms| is_late(age_ms, ms)) {
             " There is a GAP."
         } else {

@@ -12,15 +12,20 @@ use serde_json::Value;
 use crate::browser::Browser;
 use crate::moves::wait_until_settled;
 use crate::nodes::{Node, cluster_of};
-use crate::process::TempDir;
+use crate::process::{TempDir, succeeds};
 use crate::resp::Client;
 use crate::routers::Router;
+use crate::transactions::connect;
+use crate::users::{logged_in, say};
 
 /// Each page, and something that it says once it shows what it is for.
 const PAGES: &[(&str, &str)] = &[
     ("cluster", "Everything is where it should be"),
+    ("health", "became primary of shard 1"),
     ("traffic", "in the last ten minutes"),
     ("slots", "No slots are on the move"),
+    ("keys", "Next page"),
+    ("top", "2,000 of 2,000 keys examined"),
     ("jobs", "MapReduce jobs"),
     ("benchmarks", "Key-Value Store Performance"),
 ];
@@ -136,4 +141,113 @@ fn a_dead_node_is_shown(browser: &mut Browser, nodes: &mut [Node]) {
     browser.look(1280, false);
     nodes[2].restart();
     browser.wait_for_text("Everything is where it should be");
+}
+
+/// Would change the page if it were taken for HTML.
+const MARKUP: &str = "<img/src=x>";
+
+fn go(browser: &mut Browser, page: &str, text: &str) {
+    browser.evaluate(&format!("location.hash = {page:?}"));
+    browser.wait_for_text(text);
+}
+
+fn click(browser: &mut Browser, label: &str) {
+    browser.wait_for_text(label);
+    let all = "[...document.querySelectorAll('main a, main button')]";
+    browser.evaluate(&format!(
+        "{all}.find(one => one.innerText == {label:?}).click()"
+    ));
+}
+
+fn log_in(browser: &mut Browser, user: &str, password: &str) {
+    browser.wait_for_text("Log in");
+    for (name, value) in [("user", user), ("password", password)] {
+        browser.evaluate(&format!(
+            "document.querySelector('[name={name}]').value = {value:?}"
+        ));
+    }
+    click(browser, "Log in");
+}
+
+#[test]
+#[ignore = "needs Chromium"]
+fn keys_need_a_login_and_stay_text() {
+    let dir = TempDir::new();
+    let mut browser = Browser::start(&dir);
+    let nodes = cluster_of(&dir, 1, 2, |_| vec!["--password=sésame".to_owned()], &[]);
+    let client = &mut logged_in(nodes[0].redis_port(), "sésame");
+    say(client, "CONFIG SET slowlog-log-slower-than 0");
+    say(client, "ACL SETUSER shop on >cart ~shop:* +@read");
+    say(
+        client,
+        &format!("HSET shop:{MARKUP} note {MARKUP}! long {}", "x".repeat(300)),
+    );
+    say(client, "SET salary:1 5000");
+    browser.open(&format!("http://{}/#keys", nodes[0].http()));
+    log_in(&mut browser, "shop", "wrong");
+    browser.wait_for_text("Refused for shop");
+    look_at(&mut browser, "login");
+    log_in(&mut browser, "shop", "cart");
+    browser.wait_for_text(MARKUP);
+    assert_eq!(
+        browser.evaluate("document.body.innerText.includes('salary')"),
+        false
+    );
+    click(&mut browser, &format!("shop:{MARKUP}"));
+    browser.wait_for_text(&format!("{MARKUP}!"));
+    look_at(&mut browser, "value");
+    go(&mut browser, "slowlog", "NOPERM");
+    log_in(&mut browser, "", "sésame");
+    browser.wait_for_text(&format!("HSET shop:{MARKUP}"));
+    assert_eq!(
+        browser.evaluate("document.body.innerText.includes('HSCAN')"),
+        false
+    );
+    look_at(&mut browser, "slowlog");
+    go(&mut browser, "top", "Memory by prefix");
+    browser.wait_for_text(MARKUP);
+    click(&mut browser, "salary:");
+    browser.wait_for_text("(other keys)");
+    click(&mut browser, "Log out default");
+    browser.wait_for_text("This needs a login");
+    let mut complaints = browser.complaints();
+    complaints.retain(|complaint| !complaint.contains("403 (Forbidden)"));
+    assert!(complaints.is_empty(), "{complaints:#?}");
+}
+
+#[test]
+#[ignore = "needs Chromium"]
+fn the_health_page_shows_a_move_a_backup_and_full_memory() {
+    let dir = TempDir::new();
+    let mut browser = Browser::start(&dir);
+    let nodes = cluster_of(&dir, 3, 2, |_| vec!["--max-memory=16mb".to_owned()], &[]);
+    let http = nodes[0].http();
+    let ctl = |words: &[&str]| succeeds(&[&["ctl", "--cluster", &http], words].concat());
+    browser.open(&format!("http://{http}/#health"));
+    browser.wait_for_text("became primary of shard 2");
+    ctl(&["shards", "move", "5", "2"]);
+    browser.wait_for_text("1 slot moved from shard 1 to shard 2.");
+    ctl(&["shards", "move", "6-7", "2"]);
+    browser.wait_for_text("3 slots moved from shard 1 to shard 2.");
+    ctl(&[
+        "backup",
+        "--to",
+        &dir.path().join("backups").to_string_lossy(),
+    ]);
+    browser.wait_for_text("was written to");
+    ctl(&["ranges", "order"]);
+    crate::health::fill(&mut connect(nodes[0].redis_port()));
+    for text in [
+        "are out of memory",
+        "Add nodes, delete keys",
+        "of 17 MB",
+        "OOM",
+    ] {
+        browser.wait_for_text(text);
+    }
+    look_at(&mut browser, "full");
+    go(&mut browser, "cluster", "Range map");
+    look_at(&mut browser, "ordered");
+    go(&mut browser, "traffic", "Error replies");
+    assert_eq!(browser.complaints(), [""; 0]);
 }

@@ -19,15 +19,15 @@ use axum::{Json, Router};
 use futures_util::stream;
 use tokio::time::MissedTickBehavior;
 
-use super::Shared;
 use super::blocking::BUSY;
 use super::overview::{MoveView, NodeView, ShardView, SlotsView};
 use super::traffic::{self, Ages, Sample, Since, Traffic};
+use super::{Shared, lock, timeline};
 use crate::credentials::Caller;
 
 /// Most event streams at a time: each has half a second's work done for it, and a connection.
 pub(super) const WATCHERS_MAX: usize = 64;
-/// Most readings of benchmarks at a time.
+/// Most readings of benchmarks, or of the sizes of keys, at a time.
 pub(super) const READERS_MAX: usize = 4;
 /// Between two events.
 const PACE: Duration = Duration::from_millis(500);
@@ -45,6 +45,8 @@ pub(super) fn routes() -> Router<Arc<Shared>> {
         .route("/api/v1/events", get(events))
         .route("/api/v1/traffic", get(traffic_of_all))
         .route(traffic::SAMPLES_PATH, get(samples))
+        .route("/api/v1/timeline", get(timeline_of_all))
+        .route(timeline::NOTES_PATH, get(notes))
         .route("/api/v1/benchmarks", get(benchmarks))
 }
 
@@ -75,6 +77,14 @@ async fn traffic_of_all(State(shared): App, Query(since): Query<Since>) -> Json<
 
 async fn samples(State(shared): App, Query(wanted): Query<Ages>) -> Json<Vec<Sample>> {
     Json(shared.samples(wanted))
+}
+
+async fn timeline_of_all(State(shared): App) -> Json<Vec<timeline::Event>> {
+    Json(shared.merged_timeline().await)
+}
+
+async fn notes(State(shared): App) -> Json<timeline::Notes> {
+    Json(lock(&shared.timeline).clone())
 }
 
 async fn benchmarks(State(shared): App) -> Response {

@@ -22,7 +22,7 @@ use super::jobs::{self, ReadJobs};
 use super::join::Join;
 use super::recover::{self, RecoverManager};
 use super::status::{Member, ProcessStatus};
-use super::{Asked, Phase, Shared, api, dashboard};
+use super::{Asked, Phase, Shared, api, dashboard, data, health, vitals};
 use crate::config::Advertised;
 use crate::credentials::{CHALLENGE, Caller, login_page};
 use crate::identity::{Plan, split_address};
@@ -51,6 +51,7 @@ pub fn start(
     logs: Logs,
     jobs: Arc<ReadJobs>,
 ) -> std::io::Result<()> {
+    vitals::start(shared.clone())?;
     let signals = watch_signals(shared.clone(), logs.clone());
     let needs_login = shared.settings.http_login;
     let pages = web::guarded(router(shared).merge(jobs::pages(jobs)), needs_login);
@@ -77,6 +78,7 @@ fn router(shared: Arc<Shared>) -> Router {
         .route("/api/v1/admin/init/secret", post(secret))
         .route("/api/v1/admin/init/commit", post(commit))
         .merge(api::routes())
+        .merge(data::routes())
         .merge(dashboard::routes())
         .with_state(shared)
 }
@@ -141,6 +143,7 @@ fn readiness(shared: &Shared) -> Result<(), String> {
 }
 
 async fn metrics(State(shared): App) -> Response {
+    let look = shared.look().await;
     shared.status_now().await;
     let mut page = Page::default();
     page.family(
@@ -149,6 +152,7 @@ async fn metrics(State(shared): App) -> Response {
         Kind::Gauge,
     );
     page.sample("kvorum_ready", &[], u8::from(readiness(&shared).is_ok()));
+    health::write_metrics(&look.overview.faults, &mut page);
     shared.metrics.write(&mut page);
     if let Some((_, status)) = shared.published() {
         status.write_metrics(&mut page);
@@ -401,7 +405,7 @@ fn admit<T: DeserializeOwned>(
 /// Whether a request was sent to an address, not to a name, by no web page and through no proxy. A page whose
 /// name leads to this machine, for as long as its owner likes, would be allowed to send whatever it wants
 /// here; and a proxy on this machine makes everybody come from it.
-fn is_direct(uri: &Uri, headers: &HeaderMap) -> bool {
+pub(super) fn is_direct(uri: &Uri, headers: &HeaderMap) -> bool {
     let named = headers.get(header::HOST).map(|host| host.to_str());
     let host = match (named, uri.host()) {
         (Some(Ok(host)), _) | (None, Some(host)) => host,

@@ -15,6 +15,8 @@ pub mod client;
 pub mod cluster;
 pub(crate) mod copies;
 pub mod dashboard;
+pub mod data;
+pub mod health;
 pub mod http;
 pub mod init;
 pub mod jobs;
@@ -34,8 +36,10 @@ mod shares;
 mod standing;
 pub mod statistics;
 pub mod status;
+mod timeline;
 pub mod together;
 pub mod traffic;
+mod vitals;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -91,9 +95,12 @@ pub struct Shared {
     /// What went through the cluster, as it was last asked for.
     traffic: LastTraffic,
     lookout: Lookout,
+    vitals: Mutex<vitals::Vitals>,
+    timeline: Mutex<timeline::Notes>,
+    last_timeline: timeline::LastTimeline,
     /// Room for those who watch the cluster.
     watchers: Arc<Semaphore>,
-    /// Room for those who read results of benchmarks.
+    /// Room for those who read results of benchmarks, or the sizes of keys.
     readers: Places,
     orders: Mutex<Orders>,
     started: Sender<Manifest>,
@@ -154,6 +161,9 @@ impl Shared {
             history: Mutex::default(),
             traffic: LastTraffic::default(),
             lookout: Lookout::default(),
+            vitals: Mutex::default(),
+            timeline: Mutex::default(),
+            last_timeline: timeline::LastTimeline::default(),
             watchers: Arc::new(Semaphore::new(api::WATCHERS_MAX)),
             readers: Places::new(api::READERS_MAX),
             orders: Mutex::default(),
@@ -170,7 +180,8 @@ impl Shared {
     }
 
     /// Publishes what the lane says of itself.
-    pub fn publish(&self, status: NodeStatus, cluster: Option<&Arc<kvorum_cluster::State>>) {
+    pub fn publish(&self, mut status: NodeStatus, cluster: Option<&Arc<kvorum_cluster::State>>) {
+        lock(&self.vitals).add_to(&mut status);
         if let (Some(memory), Some(cluster)) = (self.memory.get(), cluster) {
             memory.keep(cluster);
         }
@@ -229,10 +240,7 @@ impl Shared {
         if known.as_ref().is_none_or(|(when, _)| when.elapsed() < age) {
             return known;
         }
-        let sent = lock(&self.stop)
-            .mailbox
-            .as_ref()
-            .is_some_and(|lane| lane.try_send(Mail::Publish));
+        let sent = self.mail(Mail::Publish);
         for _ in 0..STATUS_LOOKS {
             if !sent || self.published().is_some_and(|(when, _)| when >= asked) {
                 break;
@@ -254,10 +262,15 @@ impl Shared {
     /// Passes an operator's request to the lane; says whether there is one with room for it.
     #[must_use]
     pub fn ask(&self, control: Control) -> bool {
+        self.mail(Mail::Control(control))
+    }
+
+    /// Sends the lane a message, or drops it if no lane has room; says whether it was sent.
+    fn mail(&self, mail: Mail) -> bool {
         let stop = lock(&self.stop);
         stop.mailbox
             .as_ref()
-            .is_some_and(|mailbox| mailbox.try_send(Mail::Control(control)))
+            .is_some_and(|mailbox| mailbox.try_send(mail))
     }
 
     /// Asks the process to end; what it should do about it at once.

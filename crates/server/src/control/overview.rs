@@ -10,11 +10,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use kvorum_base::GroupId;
 use kvorum_cluster as cluster;
 use kvorum_cluster::{MANAGER, MoveId, State};
+use kvorum_resp::Reason;
 use serde::{Deserialize, Serialize};
 
 use super::cluster::{Picture, ShardPicture};
+use super::health::{Facts, Fault};
 use super::ranges::RangePicture;
-use super::status::{GroupStatus, MoveStatus, ProcessStatus, last_heard};
+use super::status::{GroupStatus, MoveStatus, NodeStatus, ProcessStatus, last_heard};
 use super::together::TogetherPicture;
 use crate::router::http::RouterReport;
 
@@ -39,6 +41,8 @@ pub struct Overview {
     pub config: u64,
     /// Whether every slot is where it should be and every shard has its replicas.
     pub settled: bool,
+    /// Everything that needs the operator, the worst first.
+    pub faults: Vec<Fault>,
     /// The routers that have links to nodes.
     pub routers: Vec<RouterView>,
     /// The shard manager's own group.
@@ -76,6 +80,10 @@ pub struct RouterView {
     pub clients: u64,
     /// Requests without an answer yet.
     pub requests_waiting: u64,
+    /// Error replies since its start, by their first word.
+    pub errors: BTreeMap<String, u64>,
+    /// When its TLS certificate expires, in Unix seconds.
+    pub certificate_expiry_s: Option<u64>,
 }
 
 /// A node.
@@ -106,6 +114,40 @@ pub struct NodeView {
     pub clients: u64,
     /// Commands in its last full second.
     pub commands_per_second: u64,
+    /// Its memory, disk and processor, if it answers.
+    pub resources: Option<Resources>,
+    /// Error replies since its start, by their first word.
+    pub errors: BTreeMap<String, u64>,
+}
+
+/// What a node uses, and its limits. A limit is 0 if there is none, or if it is not known.
+#[allow(missing_docs, reason = "the fields are those of the node's status")]
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Resources {
+    pub data_bytes: u64,
+    pub memory_max_bytes: u64,
+    pub resident_bytes: u64,
+    pub disk_free_bytes: u64,
+    pub disk_total_bytes: u64,
+    pub disk_reserve_bytes: u64,
+    pub cpu_percent: u64,
+    pub cores: u64,
+}
+
+impl From<&NodeStatus> for Resources {
+    fn from(node: &NodeStatus) -> Self {
+        Self {
+            data_bytes: node.data_bytes(),
+            memory_max_bytes: node.memory_max_bytes,
+            resident_bytes: node.process.memory_bytes,
+            disk_free_bytes: node.disk_free_bytes,
+            disk_total_bytes: node.disk_total_bytes,
+            disk_reserve_bytes: node.disk_reserve_bytes,
+            cpu_percent: node.process.cpu_percent,
+            cores: node.process.cores,
+        }
+    }
 }
 
 /// A group: the replicas of one log.
@@ -249,12 +291,25 @@ impl Sources<'_> {
         let (picture, said) = (Picture::from(state), Said::by(self.nodes, own));
         let shards = picture.shards.iter().map(|shard| said.shard(state, shard));
         let moves = state.moves().iter();
+        let nodes = self.nodes(&picture, &said);
+        let members = nodes.iter().map(|view| {
+            let reason = view.reason.as_deref().unwrap_or_default();
+            (view.node, said.nodes.get(&view.node).copied().ok_or(reason))
+        });
+        let facts = Facts {
+            now_ms: self.at_ms,
+            picture: Some(&picture),
+            members: members.collect(),
+            running_twice: said.twice.clone(),
+            routers: &blank.routers,
+        };
         Overview {
+            faults: facts.faults(),
             config: picture.config,
             settled: picture.settled,
             manager: said.group(state, MANAGER).0,
             shards: shards.collect(),
-            nodes: self.nodes(&picture, &said),
+            nodes,
             slots: slots(state),
             ranges: own
                 .status
@@ -312,6 +367,10 @@ impl Sources<'_> {
                 uptime_ms: status.map_or(0, |status| status.uptime_ms),
                 clients: status.map_or(0, |status| status.connections.saturating_sub(links)),
                 commands_per_second: status.map_or(0, |status| status.commands_per_second),
+                resources: status.map(Resources::from),
+                errors: status
+                    .map(|status| status.statistics.refusals.clone())
+                    .unwrap_or_default(),
             }
         });
         nodes.collect()
@@ -337,6 +396,8 @@ pub fn address_taken(by: &ProcessStatus, cluster: Option<&str>) -> String {
 struct Said<'a> {
     /// What each node says of itself. Another process at its old address is another node.
     nodes: BTreeMap<u64, &'a ProcessStatus>,
+    /// The nodes of which two processes answer.
+    twice: Vec<u64>,
     /// Of each group, what its replicas say, with their nodes.
     replicas: BTreeMap<u64, Vec<(u64, &'a GroupStatus)>>,
     /// Of each move the newest stream: a primary that was deposed may still show the one that it had.
@@ -350,7 +411,9 @@ impl<'a> Said<'a> {
             let Some(node) = said.node().filter(|_| said.cluster == own.cluster) else {
                 continue;
             };
-            all.nodes.entry(node).or_insert(said);
+            if all.nodes.entry(node).or_insert(said).addresses != said.addresses {
+                all.twice.push(node);
+            }
             let Some(status) = &said.status else { continue };
             for group in status.manager.iter().chain(&status.groups) {
                 let replicas = all.replicas.entry(group.group).or_default();
@@ -495,6 +558,11 @@ impl From<&Heard<RouterReport>> for RouterView {
                     .map(|reason| reason.chars().take(REASON_CHARS_MAX).collect()),
                 clients: said.clients,
                 requests_waiting: said.routing.requests_waiting as u64,
+                errors: (Reason::ALL.iter())
+                    .filter_map(|reason| said.statistics.refusals.get_key_value(reason.word()))
+                    .map(|(word, count)| (word.clone(), *count))
+                    .collect(),
+                certificate_expiry_s: said.certificate_expiry_s,
             },
             Err(reason) => Self {
                 http,

@@ -141,6 +141,9 @@ fn process(node: u64, state: &State) -> ProcessStatus {
         status: Some(NodeStatus {
             node,
             uptime_ms: 754_000,
+            memory_max_bytes: 64 << 20,
+            disk_free_bytes: 70 << 30,
+            disk_total_bytes: 100 << 30,
             connections: 9,
             routers: vec![("127.0.0.1:7380".to_owned(), 2)],
             commands_per_second: 1200 * node,
@@ -161,6 +164,7 @@ fn router() -> RouterReport {
         reason: None,
         port: 7379,
         clients: 50,
+        certificate_expiry_s: None,
         routing: Routing {
             slots_known: 16384,
             requests_waiting: 3,

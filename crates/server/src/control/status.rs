@@ -32,6 +32,20 @@ pub struct NodeStatus {
     pub stopping: bool,
     /// Whether writes are refused since the log has no room.
     pub disk_full: bool,
+    /// Free space on the file system of the data directory.
+    pub disk_free_bytes: u64,
+    /// The size of that file system; 0 if it is not known.
+    pub disk_total_bytes: u64,
+    /// With less free space the node refuses growth, and keeps reads and deletions working.
+    pub disk_reserve_bytes: u64,
+    /// At the shard manager's primary: why moves wait because nothing fits.
+    pub waits_for_room: Option<String>,
+    /// For how long slots have been due to move without any progress that this node has seen.
+    pub moves_stalled_ms: u64,
+    /// Whether it has answered a request with OOM in the last seconds.
+    pub refuses_for_memory: bool,
+    /// When its TLS certificate expires, in Unix seconds.
+    pub certificate_expiry_s: Option<u64>,
     /// For how long the oldest sync has been outstanding, in milliseconds.
     pub sync_outstanding_ms: u64,
     /// Open client connections.
@@ -148,6 +162,10 @@ pub struct ProcessUsage {
     pub cpu_user_us: u64,
     /// Processor time in the kernel, in microseconds.
     pub cpu_system_us: u64,
+    /// The load of the last seconds; 100 is one core.
+    pub cpu_percent: u64,
+    /// The cores that it may use; 0 if that is not known.
+    pub cores: u64,
 }
 
 /// A move of slots, as the node knows it that sends them.
@@ -308,6 +326,8 @@ impl From<&Status> for NodeStatus {
             lost: status.lost.clone(),
             stopping: status.stopping,
             disk_full: status.disk_full,
+            disk_reserve_bytes: 0,
+            waits_for_room: None,
             sync_outstanding_ms: status.sync_outstanding_ticks * tick_ms,
             connections: status.front.clients,
             routers: status.front.routers.clone(),
@@ -324,6 +344,7 @@ impl From<&Status> for NodeStatus {
                 memory_bytes: status.front.process.memory_bytes,
                 cpu_user_us: status.front.process.cpu_user_us,
                 cpu_system_us: status.front.process.cpu_system_us,
+                ..ProcessUsage::default()
             },
             memory_max_bytes: status.memory_bytes_max.unwrap_or(0),
             last_snapshot_ms: status.last_snapshot_ms,
@@ -335,6 +356,8 @@ impl From<&Status> for NodeStatus {
             groups: status.groups.iter().map(GroupStatus::from).collect(),
             ranges: status.ranges.iter().map(RangePicture::from).collect(),
             counters: counters(&status.counters),
+            // `vitals` has the other fields.
+            ..Self::default()
         }
     }
 }
@@ -435,6 +458,16 @@ impl From<&kvorum_node::status::GroupStatus> for GroupStatus {
 }
 
 impl NodeStatus {
+    /// The bytes that count against `memory_max_bytes`.
+    #[must_use]
+    pub fn data_bytes(&self) -> u64 {
+        self.manager
+            .iter()
+            .chain(&self.groups)
+            .map(|group| group.logical_bytes)
+            .sum()
+    }
+
     /// Whether it serves, and has loaded all its replicas. Only then may the next node stop.
     ///
     /// # Errors

@@ -36,7 +36,7 @@ const AGE: Duration = Duration::from_secs(1);
 /// A node whose newest sample is older has a lane that is stuck; the others are not held up for it.
 const LATE_MAX_MS: u64 = 6000;
 
-/// What only ever grows: reads, writes, replicated commands, and how many reads and writes took how long.
+/// What only ever grows: reads, writes, replicated commands, latencies, and error replies.
 type Totals = Vec<u64>;
 
 /// Places in it.
@@ -45,6 +45,7 @@ const WRITES: usize = 1;
 const REPLICATED: usize = 2;
 const READ_LATENCY: usize = 3;
 const WRITE_LATENCY: usize = READ_LATENCY + LATENCY_BUCKETS;
+const ERRORS: usize = WRITE_LATENCY + LATENCY_BUCKETS;
 /// Bucket *i* has what took less than 2^i microseconds and not less than half of that.
 const LATENCY_BUCKETS: usize = 25;
 
@@ -93,6 +94,9 @@ pub struct Point {
     pub writes: u64,
     /// Commands a second that were applied by replicas; each copy counts.
     pub replicated: u64,
+    /// Error replies of nodes in this step, without redirects.
+    #[serde(default)]
+    pub errors: u64,
     /// How long reads took.
     pub read_latency: Option<Percentiles>,
     /// How long writes took.
@@ -160,10 +164,16 @@ impl History {
 
 fn totals(status: &NodeStatus) -> Totals {
     let counter = |name: &str| status.counters.get(name).copied().unwrap_or(0);
-    let mut totals = vec![0; WRITE_LATENCY + LATENCY_BUCKETS];
+    let mut totals = vec![0; ERRORS + 1];
     totals[READS] = counter("reads");
     totals[WRITES] = counter("writes");
     totals[REPLICATED] = counter("replicated");
+    let errors = status
+        .statistics
+        .refusals
+        .iter()
+        .filter(|(word, _)| *word != "MOVED");
+    totals[ERRORS] = errors.map(|(_, count)| count).sum();
     for (place, class) in [(READ_LATENCY, "read"), (WRITE_LATENCY, "write")] {
         let known = status.statistics.latency_us.get(class);
         let buckets = known.iter().flat_map(|latency| &latency.buckets);
@@ -275,7 +285,7 @@ fn points(series: &[Vec<Sample>], now_ms: u64, after_ms: u64) -> Vec<Point> {
     let last = (now_ms - youngest.min(now_ms)) / step_ms;
     let sum_at = |step: u64| {
         let age_ms = now_ms - step * step_ms;
-        let mut sum = vec![0.0; WRITE_LATENCY + LATENCY_BUCKETS];
+        let mut sum = vec![0.0; ERRORS + 1];
         for samples in series {
             add_at(&mut sum, samples, age_ms);
         }
@@ -320,6 +330,7 @@ fn point(at_ms: u64, before: &[f64], after: &[f64]) -> Point {
         reads: rate(READS),
         writes: rate(WRITES),
         replicated: rate(REPLICATED),
+        errors: (after[ERRORS].round() - before[ERRORS].round()) as u64,
         read_latency: latency(READ_LATENCY),
         write_latency: latency(WRITE_LATENCY),
     }

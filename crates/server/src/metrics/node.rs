@@ -126,6 +126,26 @@ const GAUGES: &[Figure<NodeStatus>] = &[
         |node| flag(node.disk_full),
     ),
     (
+        "kvorum_disk_free_bytes",
+        "Free space on the file system of the data directory.",
+        |node| node.disk_free_bytes as f64,
+    ),
+    (
+        "kvorum_disk_size_bytes",
+        "The size of that file system.",
+        |node| node.disk_total_bytes as f64,
+    ),
+    (
+        "kvorum_disk_reserve_bytes",
+        "The free space below which the node refuses growth.",
+        |node| node.disk_reserve_bytes as f64,
+    ),
+    (
+        "kvorum_memory_used_bytes",
+        "Bytes that count against the memory limit.",
+        |node| node.data_bytes() as f64,
+    ),
+    (
         "kvorum_log_sync_outstanding_seconds",
         "For how long the oldest sync of the log has not returned.",
         |node| seconds(node.sync_outstanding_ms),

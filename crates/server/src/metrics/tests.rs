@@ -148,6 +148,7 @@ fn the_manual_has_every_metric_and_no_other() {
     Metrics::default().write(&mut of_node);
     node().write_metrics(&mut of_node);
     process::write(&mut of_node);
+    crate::control::health::write_metrics(&[], &mut of_node);
     let router = Shared::new(false);
     router.publish(kvorum_front::Status::default());
     router.write_metrics(&mut of_router);

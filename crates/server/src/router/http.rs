@@ -107,6 +107,9 @@ pub struct RouterReport {
     pub port: u16,
     /// Clients connected.
     pub clients: u64,
+    /// When its TLS certificate expires, in Unix seconds.
+    #[serde(default)]
+    pub certificate_expiry_s: Option<u64>,
     /// What it passes on to nodes.
     #[serde(flatten)]
     pub routing: Routing,
@@ -169,6 +172,7 @@ async fn status(State(shared): State<Arc<Shared>>) -> Response {
         uptime_ms: status.as_ref().map_or(0, |status| status.uptime_ms),
         port: status.as_ref().map_or(0, |status| status.port),
         clients: status.as_ref().map_or(0, |status| status.clients),
+        certificate_expiry_s: kvorum_tls::of_process().figures().expiry_seconds,
         routing: status.as_deref().map(Routing::from).unwrap_or_default(),
         statistics: status.as_deref().map(Statistics::from).unwrap_or_default(),
     })

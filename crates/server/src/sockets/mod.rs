@@ -19,6 +19,7 @@ pub(crate) mod access;
 mod bell;
 mod dial;
 mod greet;
+pub(crate) mod internal;
 mod read;
 pub(crate) mod table;
 mod time;
@@ -88,6 +89,7 @@ pub(crate) struct Sockets<H: Host> {
     pub(crate) secrets: Option<Arc<Secrets>>,
     pub(crate) aclfile: Option<PathBuf>,
     greeted: greet::Greeted,
+    internal: BTreeMap<ConnId, internal::Collected>,
     /// The address for clients behind each address that turned out to be an HTTP interface.
     client_addresses: BTreeMap<String, String>,
     /// Clients paused although all of their output was taken.
@@ -137,6 +139,7 @@ impl<H: Host> Sockets<H> {
             aclfile: None,
             greeted: greet::Greeted::default(),
             client_addresses: BTreeMap::new(),
+            internal: BTreeMap::new(),
             drained: Vec::new(),
             dead: Vec::new(),
         };
@@ -159,6 +162,10 @@ impl<H: Host> Sockets<H> {
     /// Carries out one effect of the front end.
     pub(crate) fn carry_out(&mut self, keeper: &Rc<impl Keeper>, effect: Effect) {
         match effect {
+            Effect::Output(conn) if self.internal.contains_key(&conn) => self.collect(conn),
+            Effect::Close(conn) if self.internal.contains_key(&conn) => {
+                self.dead.push((SocketId::Client(conn), String::new()));
+            }
             Effect::Output(conn) => self.output(keeper, SocketId::Client(conn)),
             Effect::LinkOutput(link) => self.output(keeper, SocketId::Link(link)),
             Effect::Close(conn) => self.close_after_output(keeper, conn),
@@ -217,7 +224,7 @@ impl<H: Host> Sockets<H> {
 
     /// Forgets a socket and tells the host, once. Only a link's end needs a reason.
     fn close(&mut self, id: SocketId, reason: &str) {
-        if self.table.remove(id).is_none() {
+        if self.table.remove(id).is_none() && !self.finish_internal(id) {
             return;
         }
         self.metrics.clients_open.set(self.table.clients());

@@ -74,6 +74,13 @@ impl Table {
     }
 
     pub(super) fn insert_client(&mut self, make: impl FnOnce(SocketId) -> Socket) -> ConnId {
+        let conn = self.reserve();
+        self.rows[conn.index as usize].socket = Some(make(SocketId::Client(conn)));
+        conn
+    }
+
+    /// An id for a client that has no socket.
+    pub(super) fn reserve(&mut self) -> ConnId {
         let index = self.free.pop().unwrap_or_else(|| {
             self.rows.push(Row::default());
             (self.rows.len() - 1) as u32
@@ -84,12 +91,14 @@ impl Table {
             "row {index} was free and has a client"
         );
         row.generation = row.generation.wrapping_add(1);
-        let conn = ConnId {
+        ConnId {
             index,
             generation: row.generation,
-        };
-        row.socket = Some(make(SocketId::Client(conn)));
-        conn
+        }
+    }
+
+    pub(super) fn release(&mut self, conn: ConnId) {
+        self.free.push(conn.index);
     }
 
     pub(super) fn insert_link(&mut self, link: LinkId, socket: Socket) {
@@ -109,7 +118,7 @@ impl Table {
         match id {
             SocketId::Client(conn) => {
                 let socket = self.row(conn)?.socket.take()?;
-                self.free.push(conn.index);
+                self.release(conn);
                 Some(socket)
             }
             SocketId::Link(link) => self.links.remove(&link),

@@ -1,0 +1,281 @@
+//! The key browser and the slow log. They run a fixed set of commands, all of which only read.
+
+use axum::Json;
+use axum::extract::Query;
+use axum::http::StatusCode;
+use kvorum_base::name::{DATABASES, name_of};
+use kvorum_resp::answer::Elements;
+use kvorum_secret::{from_hex, to_hex};
+use serde::{Deserialize, Serialize};
+
+use super::viewer::{Viewer, each, value};
+use super::{Refusal, escaped, shown};
+
+/// A page of keys ends when it has so many, or after so many calls of SCAN.
+const PAGE_KEYS: usize = 50;
+const SCANS_MAX: usize = 50;
+/// A page of a collection asks for so many elements, or for fewer if they would have more bytes.
+const PAGE_ELEMENTS: i64 = 100;
+const PAGE_BYTES: i64 = 1 << 20;
+/// Bytes in a page of a string.
+const STRING_BYTES: i64 = 16 << 10;
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Wanted {
+    database: u8,
+    /// Of a list: the pattern of SCAN.
+    pattern: String,
+    /// Of a value: its key.
+    hex: String,
+    /// The field `next` of the page before.
+    cursor: Option<String>,
+}
+
+/// A key. A fact is absent if the user may not ask for it.
+#[derive(Serialize)]
+struct Key {
+    key: String,
+    hex: String,
+    #[serde(rename = "type")]
+    kind: String,
+    bytes: Option<i64>,
+    /// -1 for a key that does not expire.
+    ttl_ms: Option<i64>,
+}
+
+#[derive(Serialize)]
+pub(super) struct Keys {
+    keys: Vec<Key>,
+    next: Option<String>,
+}
+
+#[derive(Serialize)]
+pub(super) struct Value {
+    #[serde(flatten)]
+    key: Key,
+    /// Bytes of a string, or elements of a collection.
+    length: i64,
+    rows: Vec<Vec<String>>,
+    next: Option<String>,
+}
+
+#[derive(Serialize)]
+pub(super) struct SlowRequest {
+    id: i64,
+    at_ms: i64,
+    took_us: i64,
+    arguments: Vec<String>,
+    client: String,
+    client_name: String,
+}
+
+pub(super) async fn slow_log(viewer: Viewer) -> Result<Json<Vec<SlowRequest>>, Refusal> {
+    let entry = |reply: &mut Elements<'_>| {
+        reply.array()?;
+        Some(SlowRequest {
+            id: reply.integer()?,
+            at_ms: reply.integer()?.saturating_mul(1000),
+            took_us: reply.integer()?,
+            arguments: each(reply, text)?,
+            client: text(reply)?,
+            client_name: text(reply)?,
+        })
+    };
+    viewer
+        .read(0, &[b"SLOWLOG", b"GET", b"128"], |reply| each(reply, entry))
+        .await
+        .map(Json)
+}
+
+pub(super) async fn list(
+    viewer: Viewer,
+    Query(wanted): Query<Wanted>,
+) -> Result<Json<Keys>, Refusal> {
+    let database = wanted.database()?;
+    let pattern = if wanted.pattern.is_empty() {
+        "*"
+    } else {
+        &wanted.pattern
+    };
+    let (mut cursor, mut keys) = (wanted.cursor.unwrap_or_else(|| "0".to_owned()), Vec::new());
+    for scans in 1..=SCANS_MAX {
+        // The rarer the matches are, the more keys a call looks at.
+        let count = (scans * PAGE_KEYS).to_string();
+        let scan = ["SCAN", &cursor, "MATCH", pattern, "COUNT", &count].map(str::as_bytes);
+        cursor = viewer
+            .read(database, &scan, |reply| {
+                reply.array()?;
+                let cursor = text(reply);
+                let found = each(reply, Elements::text)?.into_iter();
+                keys.extend(
+                    found
+                        .filter(|key| viewer.rights.allow(&[b"TYPE", &name_of(database, key)]))
+                        .map(<[u8]>::to_vec),
+                );
+                cursor
+            })
+            .await?;
+        if cursor == "0" || keys.len() >= PAGE_KEYS {
+            break;
+        }
+    }
+    keys.sort();
+    Ok(Json(Keys {
+        keys: describe(&viewer, database, &keys).await?,
+        next: (cursor != "0").then_some(cursor),
+    }))
+}
+
+/// The facts of those of these keys that exist.
+async fn describe(viewer: &Viewer, database: u8, keys: &[Vec<u8>]) -> Result<Vec<Key>, Refusal> {
+    let mut commands: Vec<Vec<&[u8]>> = Vec::new();
+    for key in keys {
+        commands.extend([
+            vec![&b"TYPE"[..], key],
+            vec![b"MEMORY", b"USAGE", key],
+            vec![b"PTTL", key],
+        ]);
+    }
+    let (replies, mut found) = (viewer.ask(database, &commands).await?, Vec::new());
+    for (key, [kind, bytes, ttl_ms]) in keys.iter().zip(replies.as_chunks().0) {
+        found.extend(
+            text(&mut value(kind)?)
+                .filter(|kind| kind != "none")
+                .map(|kind| Key {
+                    key: shown(key),
+                    hex: to_hex(key),
+                    kind,
+                    bytes: Elements::new(bytes).integer(),
+                    ttl_ms: Elements::new(ttl_ms).integer(),
+                }),
+        );
+    }
+    Ok(found)
+}
+
+pub(super) async fn one(
+    viewer: Viewer,
+    Query(wanted): Query<Wanted>,
+) -> Result<Json<Value>, Refusal> {
+    let (database, name) = (wanted.database()?, bytes_of(&wanted.hex)?);
+    let key = describe(&viewer, database, std::slice::from_ref(&name))
+        .await?
+        .pop();
+    let key = key.ok_or((StatusCode::NOT_FOUND, "There is no such key.\n".to_owned()))?;
+    let kind = key.kind.as_str();
+    let [measure, read] = match kind {
+        "string" => ["STRLEN", "GETRANGE"],
+        "list" => ["LLEN", "LRANGE"],
+        "zset" => ["ZCARD", "ZRANGE"],
+        "hash" => ["HLEN", "HSCAN"],
+        "set" => ["SCARD", "SSCAN"],
+        _ => ["XLEN", "XRANGE"],
+    }
+    .map(str::as_bytes);
+    let length = viewer
+        .read(database, &[measure, &name], |reply| reply.integer())
+        .await?;
+    let count = match kind {
+        "string" => STRING_BYTES,
+        _ => (PAGE_BYTES * length / key.bytes.unwrap_or(0).max(1)).clamp(1, PAGE_ELEMENTS),
+    };
+    let cursor = wanted.cursor.as_deref().unwrap_or("0");
+    let start = i64::from(cursor.parse::<u32>().unwrap_or(0));
+    let [first, last, most] = [start, start + count - 1, count].map(|number| number.to_string());
+    let options: Vec<&str> = match kind {
+        "string" | "list" => vec![&first, &last],
+        "zset" => vec![&first, &last, "WITHSCORES"],
+        "hash" | "set" => vec![cursor, "COUNT", &most],
+        _ => vec![cursor, "+", "COUNT", &most],
+    };
+    let command = Vec::from_iter(
+        [read, &name]
+            .into_iter()
+            .chain(options.into_iter().map(str::as_bytes)),
+    );
+    let (rows, next) = viewer
+        .read(database, &command, |reply| {
+            page(kind, reply, start..start + count, length)
+        })
+        .await?;
+    Ok(Json(Value {
+        key,
+        length,
+        rows,
+        next,
+    }))
+}
+
+/// The rows in the reply for these positions of a value, and the cursor of the next page.
+fn page(
+    kind: &str,
+    reply: &mut Elements<'_>,
+    asked: std::ops::Range<i64>,
+    length: i64,
+) -> Option<(Vec<Vec<String>>, Option<String>)> {
+    let mut next = (asked.end < length).then(|| asked.end.to_string());
+    if matches!(kind, "hash" | "set") {
+        reply.array()?;
+        next = text(reply).filter(|cursor| cursor != "0");
+    }
+    let rows = match kind {
+        "string" => {
+            let lines = reply.text()?.split(|byte| *byte == b'\n').map(escaped);
+            vec![vec![Vec::from_iter(lines).join("\n")]]
+        }
+        "list" => asked
+            .zip(each(reply, text)?)
+            .map(|(at, element)| vec![at.to_string(), element])
+            .collect(),
+        "set" => each(reply, |reply| Some(vec![text(reply)?]))?,
+        "hash" | "zset" => each(reply, text)?
+            .chunks(2)
+            .map(<[String]>::to_vec)
+            .collect(),
+        _ => {
+            let entries = each(reply, |reply| {
+                reply.array()?;
+                let (id, fields) = (text(reply)?, each(reply, text)?);
+                Some(vec![
+                    id,
+                    Vec::from_iter(fields.chunks(2).map(|pair| pair.join(": "))).join("\n"),
+                ])
+            })?;
+            next = next
+                .and(entries.get(asked.count() - 1))
+                .map(|last| format!("({}", last[0]));
+            entries
+        }
+    };
+    Some((rows, next))
+}
+
+impl Wanted {
+    fn database(&self) -> Result<u8, Refusal> {
+        let wrong = || {
+            (
+                StatusCode::BAD_REQUEST,
+                format!("There are only {DATABASES} databases.\n"),
+            )
+        };
+        (self.database < DATABASES)
+            .then_some(self.database)
+            .ok_or_else(wrong)
+    }
+}
+
+fn text(reply: &mut Elements<'_>) -> Option<String> {
+    reply.text().map(shown)
+}
+
+/// The bytes that a parameter has in hexadecimal digits.
+pub(super) fn bytes_of(hex: &str) -> Result<Vec<u8>, Refusal> {
+    let bytes = (0..hex.len())
+        .step_by(2)
+        .map(|at| Some(from_hex::<1>(hex.get(at..at + 2)?)?[0]));
+    bytes.collect::<Option<_>>().ok_or((
+        StatusCode::BAD_REQUEST,
+        "Write each byte as two hexadecimal digits.\n".to_owned(),
+    ))
+}

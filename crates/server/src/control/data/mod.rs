@@ -1,0 +1,57 @@
+//! The pages that show keys and values. Each needs a login, and shows what that user's commands could read.
+//!
+//! - `viewer`: who asks, and commands in that user's name;
+//! - `keys`: the key browser and the slow log;
+//! - [`top`]: the hottest and largest keys of the cluster; `sizes`: one node's part of that.
+
+mod keys;
+mod sizes;
+pub mod top;
+mod viewer;
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::http::{StatusCode, header};
+use axum::middleware::map_response;
+use axum::response::Response;
+use axum::routing::get;
+
+use super::Shared;
+use super::ranges::text_of;
+
+/// Most bytes that are shown of a key, or of an element of a collection.
+const SHOWN_BYTES_MAX: usize = 1024;
+
+/// A status code and a sentence.
+type Refusal = (StatusCode, String);
+
+pub(super) fn routes() -> Router<Arc<Shared>> {
+    let uncached = async |response: Response| ([(header::CACHE_CONTROL, "no-store")], response);
+    Router::new()
+        .route("/api/v1/keys", get(keys::list))
+        .route("/api/v1/key", get(keys::one))
+        .route("/api/v1/slowlog", get(keys::slow_log))
+        .route(top::PATH, get(top::of_cluster))
+        .route(sizes::PATH, get(sizes::for_other_node))
+        .layer(map_response(uncached))
+}
+
+fn unavailable(reason: &str) -> Refusal {
+    (StatusCode::SERVICE_UNAVAILABLE, reason.to_owned())
+}
+
+/// Bytes as text that is safe in a terminal. Backslashes and bytes that cannot be printed are escaped.
+fn escaped(bytes: &[u8]) -> String {
+    text_of(bytes).replace("\\\"", "\"").replace("\\'", "'")
+}
+
+/// The same for the first bytes, with a note about the others.
+fn shown(bytes: &[u8]) -> String {
+    match bytes.split_at_checked(SHOWN_BYTES_MAX) {
+        Some((start, rest @ [_, ..])) => {
+            format!("{}... ({} more bytes)", escaped(start), rest.len())
+        }
+        _ => escaped(bytes),
+    }
+}

@@ -1,0 +1,78 @@
+//! The kinds of fault, each with its severity and its remedy.
+
+use serde::{Deserialize, Serialize};
+
+/// How soon the operator has to act.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Severity {
+    /// Clients are served, but that may end.
+    Warning,
+    /// Clients get errors, or data is at risk.
+    Critical,
+}
+
+macro_rules! kinds {
+    ($($kind:ident, $name:literal, $severity:ident, $remedy:expr;)*) => {
+        /// A kind of fault. The worst comes first.
+        #[allow(missing_docs, reason = "docs/operate/alerts.md explains each")]
+        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+        pub enum Kind {
+            $(#[serde(rename = $name)] $kind,)*
+        }
+
+        impl Kind {
+            pub(crate) const ALL: &[Self] = &[$(Self::$kind),*];
+
+            /// Its name in metrics and in JSON.
+            pub(crate) fn name(self) -> &'static str {
+                match self { $(Self::$kind => $name,)* }
+            }
+
+            pub(crate) fn severity(self) -> Severity {
+                match self { $(Self::$kind => Severity::$severity,)* }
+            }
+
+            pub(super) fn remedy(self) -> &'static str {
+                match self { $(Self::$kind => $remedy,)* }
+            }
+        }
+    };
+}
+
+const START_NODES: &str = "Start the nodes that are down.";
+const MAKE_ROOM: &str = "Add nodes, delete keys, or raise the limit with CONFIG SET maxmemory.";
+const FREE_SPACE: &str = "Delete keys, or free space on the disk.";
+const RENEW: &str = "Replace the certificate's files. No restart is needed.";
+
+kinds! {
+    NoPrimary, "no_primary", Critical, START_NODES;
+    NoMajority, "no_majority", Critical, START_NODES;
+    RunningTwice, "running_twice", Critical, "Stop the process whose directory is a copy.";
+    DiskFull, "disk_full", Critical, FREE_SPACE;
+    MemoryFull, "memory_full", Critical, MAKE_ROOM;
+    NodeDamaged, "node_damaged", Critical, "Replace the node.";
+    CertificateExpired, "certificate_expired", Critical, RENEW;
+    NodeDown, "node_down", Warning, "Start or replace the node.";
+    DiskLow, "disk_low", Warning, FREE_SPACE;
+    MemoryLow, "memory_low", Warning, MAKE_ROOM;
+    NodeNotReady, "node_not_ready", Warning, "If this lasts, read the node's log.";
+    NodeUnheard, "node_unheard", Warning, "Check the network between the nodes.";
+    RouterNotReady, "router_not_ready", Warning, "Start the router, or read its log.";
+    MovesLackRoom, "moves_lack_room", Warning, MAKE_ROOM;
+    MovesStuck, "moves_stuck", Warning, "Check the shards that `kvorum ctl moves list` names.";
+    TooFewReplicas, "too_few_replicas", Warning, "Add a node.";
+    BackupFailed, "backup_failed", Warning, "Remove the cause. The next good backup ends the fault.";
+    BackupLate, "backup_late", Warning, "Check the backup settings and the log of the manager's primary.";
+    CertificateExpiring, "certificate_expiring", Warning, RENEW;
+}
+
+impl Severity {
+    /// Its name in metrics.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Warning => "warning",
+            Self::Critical => "critical",
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! The health of a cluster. [`Facts::faults`] decides it for `kvorum ctl status`, the dashboard and the
+//! metrics, from what the nodes say of themselves.
+//!
+//! - `kinds`: the table of faults;
+//! - `service`: groups and processes that do not serve;
+//! - `resources`: memory, disks, moves, backups and certificates.
+
+mod kinds;
+mod resources;
+mod service;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+pub use self::kinds::{Kind, Severity};
+pub use self::service::SILENT_MS;
+use super::cluster::Picture;
+use super::overview::RouterView;
+use super::status::{NodeStatus, ProcessStatus};
+use crate::metrics::{self, Page};
+
+/// Most nodes or shards that a summary names.
+const NAMED_MAX: usize = 8;
+
+/// What is known of a cluster at one moment.
+#[derive(Default, Debug)]
+pub struct Facts<'a> {
+    /// That moment, in Unix milliseconds.
+    pub now_ms: u64,
+    /// The shard manager's state, if a node knows it.
+    pub picture: Option<&'a Picture>,
+    /// Each node's status, or why it gives none.
+    pub members: BTreeMap<u64, Result<&'a ProcessStatus, &'a str>>,
+    /// The nodes of which a second process answers.
+    pub running_twice: Vec<u64>,
+    /// The routers that have or lately had links to nodes.
+    pub routers: &'a [RouterView],
+}
+
+/// All cases of one kind of fault.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Fault {
+    /// The kind.
+    pub kind: Kind,
+    /// The severity of that kind.
+    pub severity: Severity,
+    /// A few words, such as "nodes 2, 3 are DOWN".
+    pub summary: String,
+    /// A sentence for each case.
+    pub details: Vec<String>,
+    /// The nodes that the summary is about.
+    pub nodes: Vec<u64>,
+    /// What the operator can do.
+    pub remedy: String,
+}
+
+impl Fault {
+    /// `None` if there is no case.
+    fn of(kind: Kind, summary: &str, details: impl IntoIterator<Item = String>) -> Option<Self> {
+        let details = Vec::from_iter(details);
+        (!details.is_empty()).then(|| Self {
+            kind,
+            severity: kind.severity(),
+            summary: summary.to_owned(),
+            details,
+            nodes: Vec::new(),
+            remedy: kind.remedy().to_owned(),
+        })
+    }
+}
+
+impl Facts<'_> {
+    /// Everything that needs the operator, the worst first.
+    #[must_use]
+    pub fn faults(&self) -> Vec<Fault> {
+        let pairs = [
+            self.memory(),
+            self.disks(),
+            self.moves(),
+            self.backups(),
+            self.certificates(),
+        ];
+        let mut faults: Vec<Fault> = pairs
+            .into_iter()
+            .flatten()
+            .chain(self.service())
+            .flatten()
+            .collect();
+        faults.sort_by_key(|fault| fault.kind);
+        faults
+    }
+
+    /// "nodes 2, 3 are DOWN", if there are such members.
+    pub fn nodes_are(&self, what: &str, is_meant: impl Fn(u64) -> bool) -> Option<String> {
+        let nodes: Vec<u64> = self
+            .members
+            .keys()
+            .copied()
+            .filter(|node| is_meant(*node))
+            .collect();
+        let verb = if nodes.len() == 1 { "is" } else { "are" };
+        (!nodes.is_empty()).then(|| format!("{} {verb} {what}", named("node", &nodes)))
+    }
+
+    /// The fault of the nodes for which `reason` gives one.
+    fn of_nodes(
+        &self,
+        kind: Kind,
+        what: &str,
+        reason: impl Fn(u64) -> Option<String>,
+    ) -> Option<Fault> {
+        let summary = self.nodes_are(what, |node| reason(node).is_some())?;
+        let what = what.to_lowercase();
+        let sentence = |node: &u64| Some(format!("Node {node} is {what}: {}.", reason(*node)?));
+        let cases = self
+            .members
+            .keys()
+            .filter_map(|node| Some((*node, sentence(node)?)));
+        let (nodes, details): (_, Vec<_>) = cases.unzip();
+        Fault::of(kind, &summary, details).map(|fault| Fault { nodes, ..fault })
+    }
+
+    fn process(&self, node: u64) -> Option<&ProcessStatus> {
+        self.members.get(&node)?.ok()
+    }
+
+    /// The status of a node that answers and has started.
+    #[must_use]
+    pub fn status(&self, node: u64) -> Option<&NodeStatus> {
+        self.process(node)?.status.as_ref()
+    }
+
+    fn statuses(&self) -> impl Iterator<Item = &NodeStatus> {
+        self.members.keys().filter_map(|node| self.status(*node))
+    }
+}
+
+/// Writes a sample for every kind, so that an alert also sees the end of its fault.
+pub(crate) fn write_metrics(faults: &[Fault], page: &mut Page) {
+    const NAME: &str = "kvorum_fault";
+    page.family(
+        NAME,
+        "1 while this node sees the fault anywhere in the cluster.",
+        metrics::Kind::Gauge,
+    );
+    for kind in Kind::ALL {
+        let labels = [("fault", kind.name()), ("severity", kind.severity().name())];
+        page.sample(
+            NAME,
+            &labels,
+            u8::from(faults.iter().any(|fault| fault.kind == *kind)),
+        );
+    }
+}
+
+/// "shard 1", or "shards 1, 2".
+pub(super) fn named(noun: &str, numbers: &[u64]) -> String {
+    let shown: Vec<String> = numbers.iter().take(NAMED_MAX).map(u64::to_string).collect();
+    let shown = shown.join(", ");
+    match numbers.len() {
+        1 => format!("{noun} {shown}"),
+        ..=NAMED_MAX => format!("{noun}s {shown}"),
+        all => format!("{noun}s {shown} and {} more", all - NAMED_MAX),
+    }
+}

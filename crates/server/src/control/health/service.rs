@@ -1,0 +1,206 @@
+//! Faults of groups, nodes and routers that do not serve.
+
+use std::collections::BTreeMap;
+
+use super::{Facts, Fault, Kind, named};
+use crate::control::status::{GroupStatus, last_heard};
+
+/// A replica that its primary has not heard for so long is not in step.
+pub const SILENT_MS: u64 = 1000;
+
+const MANAGER: u64 = kvorum_cluster::MANAGER.0;
+
+impl Facts<'_> {
+    pub(super) fn service(&self) -> [Option<Fault>; 8] {
+        let outage = self.outage();
+        let known = |node| self.picture.and_then(|picture| picture.node(node));
+        let is_empty = |node| known(node).is_some_and(|known| known.replicas == 0);
+        let is_drained =
+            |node| is_empty(node) && known(node).is_some_and(|known| known.state == "draining");
+        let damage = |node| self.status(node)?.lost.clone();
+        let not_ready = |node| {
+            let process = self.process(node).filter(|process| !process.ready)?;
+            let is_explained = outage.is_some()
+                || damage(node).is_some()
+                || process.holds_no_data() && is_empty(node);
+            (!is_explained).then(|| process.reason.clone().unwrap_or_default())
+        };
+        let twice = |node| {
+            self.running_twice
+                .contains(&node)
+                .then(|| "two processes have its id".to_owned())
+        };
+        let down = |node| {
+            self.members[&node]
+                .err()
+                .filter(|_| !is_drained(node))
+                .map(str::to_owned)
+        };
+        let routers = self
+            .routers
+            .iter()
+            .filter(|router| !router.ready)
+            .map(|router| {
+                let reason = router.reason.as_deref().unwrap_or("it does not say why");
+                format!(
+                    "The router at {} is not ready: {}.",
+                    router.http,
+                    reason.replace(char::is_control, " ")
+                )
+            });
+        [
+            self.of_nodes(Kind::RunningTwice, "RUNNING TWICE", twice),
+            self.of_nodes(Kind::NodeDamaged, "DAMAGED", damage),
+            self.of_nodes(Kind::NodeDown, "DOWN", down),
+            self.of_nodes(Kind::NodeNotReady, "not ready", not_ready),
+            self.unheard(),
+            Fault::of(Kind::RouterNotReady, "a router is not ready", routers),
+            self.too_few_replicas(),
+            outage,
+        ]
+    }
+
+    /// The groups that do not serve. A primary that has just lost its majority does not know it yet.
+    fn outage(&self) -> Option<Fault> {
+        if let Some(groups) = self.groups_where(|_, replicas| !self.has_primary(replicas)) {
+            let detail = format!("There is no primary for {groups}.");
+            return Fault::of(
+                Kind::NoPrimary,
+                &format!("NO PRIMARY for {groups}"),
+                [detail],
+            );
+        }
+        let groups = self.without_majority(|node| self.process(node).is_none())?;
+        let detail = format!("Too few replicas of {groups} answer.");
+        Fault::of(
+            Kind::NoMajority,
+            &format!("NO MAJORITY answers for {groups}"),
+            [detail],
+        )
+    }
+
+    /// A primary that gives no status may still serve clients. Then its followers hear it.
+    fn has_primary(&self, replicas: &[&GroupStatus]) -> bool {
+        let is_only_heard = |node| {
+            let heard = last_heard(node, self.members.values().flatten().copied());
+            self.process(node).is_none() && heard.is_some_and(|peer| peer.silent_ms < SILENT_MS)
+        };
+        let newest = replicas
+            .iter()
+            .max_by_key(|replica| (replica.term, replica.primary));
+        leader(replicas).is_some()
+            || newest
+                .and_then(|newest| newest.primary)
+                .is_some_and(is_only_heard)
+    }
+
+    fn unheard(&self) -> Option<Fault> {
+        let leaders: Vec<_> = self
+            .needed_groups()
+            .values()
+            .filter_map(|replicas| leader(replicas))
+            .collect();
+        self.of_nodes(Kind::NodeUnheard, "not heard by a primary", |node| {
+            self.process(node).filter(|process| process.ready)?;
+            let mut followers = leaders.iter().flat_map(|leader| &leader.followers);
+            let silent = followers
+                .find(|follower| follower.node == node && follower.silent_ms >= SILENT_MS)?;
+            Some(format!(
+                "it has been silent for {} s",
+                silent.silent_ms / 1000
+            ))
+        })
+    }
+
+    /// Shards that lack replicas, while the shard manager makes none.
+    fn too_few_replicas(&self) -> Option<Fault> {
+        let picture = self
+            .picture
+            .filter(|picture| picture.moves.is_empty() && picture.orders.is_empty())?;
+        let short = picture
+            .shards
+            .iter()
+            .filter(|shard| shard.nodes.len() < usize::from(shard.replicas_wanted));
+        let (ids, details): (Vec<u64>, Vec<String>) = short
+            .map(|shard| {
+                let (id, has, wanted) = (shard.shard, shard.nodes.len(), shard.replicas_wanted);
+                (id, format!("Shard {id} has {has} of {wanted} replicas."))
+            })
+            .unzip();
+        Fault::of(
+            Kind::TooFewReplicas,
+            &format!("too few replicas of {}", named("shard", &ids)),
+            details,
+        )
+    }
+
+    /// Names the groups of which half of the voters or more are away, if there are any.
+    pub fn without_majority(&self, is_away: impl Fn(u64) -> bool) -> Option<String> {
+        self.groups_where(|id, replicas| {
+            let placed = || {
+                Some(
+                    &self
+                        .picture?
+                        .shards
+                        .iter()
+                        .find(|shard| shard.shard == id)?
+                        .nodes,
+                )
+            };
+            let newest =
+                leader(replicas).or(replicas.iter().copied().max_by_key(|one| one.applied));
+            let voters = newest
+                .map(|newest| &newest.voters)
+                .filter(|voters| !voters.is_empty());
+            voters.or_else(placed).is_some_and(|voters| {
+                2 * voters.iter().filter(|node| is_away(**node)).count() >= voters.len()
+            })
+        })
+    }
+
+    /// "shards 1, 2 and the shard manager", if there are such groups.
+    fn groups_where(&self, is_meant: impl Fn(u64, &[&GroupStatus]) -> bool) -> Option<String> {
+        let mut groups = self.needed_groups();
+        groups.retain(|id, replicas| is_meant(*id, replicas));
+        match Vec::from_iter(groups.into_keys()).as_slice() {
+            [] => None,
+            [MANAGER] => Some("the shard manager".to_owned()),
+            [MANAGER, shards @ ..] => {
+                Some(format!("{} and the shard manager", named("shard", shards)))
+            }
+            shards => Some(named("shard", shards)),
+        }
+    }
+
+    /// The replicas of each group that has to work: a shard without slots is being founded or deleted.
+    fn needed_groups(&self) -> BTreeMap<u64, Vec<&GroupStatus>> {
+        let mut groups = BTreeMap::<u64, Vec<_>>::new();
+        for replica in self
+            .statuses()
+            .flat_map(|node| node.manager.iter().chain(&node.groups))
+        {
+            groups.entry(replica.group).or_default().push(replica);
+        }
+        let Some(picture) = self.picture else {
+            return groups;
+        };
+        let needed = picture
+            .shards
+            .iter()
+            .filter(|shard| shard.slots > 0 || shard.state == "serving");
+        needed
+            .map(|shard| shard.shard)
+            .chain([MANAGER])
+            .map(|id| (id, groups.remove(&id).unwrap_or_default()))
+            .collect()
+    }
+}
+
+/// A deposed leader may not know it yet: the highest term counts.
+fn leader<'a>(replicas: &[&'a GroupStatus]) -> Option<&'a GroupStatus> {
+    replicas
+        .iter()
+        .copied()
+        .filter(|one| one.role == "leader")
+        .max_by_key(|one| one.term)
+}

@@ -1,0 +1,137 @@
+//! The thresholds of faults, and that the manual has every kind.
+
+use serde_json::{Value, from_value, json};
+
+use super::*;
+
+const GB: u64 = 1_000_000_000;
+
+/// The summaries for two nodes with these statuses, a million seconds after 1970.
+fn said(statuses: [Value; 2]) -> String {
+    let processes: [ProcessStatus; 2] = statuses.map(|status| {
+        let process = json!({
+            "state": "started", "version": "", "pid": 1, "members": [], "ready": true, "status": status,
+            "addresses": {"client": "", "replica": "", "peer": "", "http": ""},
+        });
+        from_value(process).expect("a status")
+    });
+    let facts = Facts {
+        now_ms: 1_000_000_000,
+        members: (1..).zip(processes.iter().map(Ok)).collect(),
+        ..Facts::default()
+    };
+    Vec::from_iter(facts.faults().into_iter().map(|fault| fault.summary)).join("; ")
+}
+
+#[test]
+fn memory_is_full_at_the_limit_or_when_writes_are_refused() {
+    let node = |bytes: u64, refuses: bool| {
+        let groups = [json!({"role": "leader", "logical_bytes": bytes})];
+        json!({"memory_max_bytes": 1000, "refuses_for_memory": refuses, "groups": groups})
+    };
+    let both = "node 2 is OUT OF MEMORY; node 1 is LOW ON MEMORY";
+    assert_eq!(said([node(799, true), json!({})]), "");
+    assert_eq!(
+        said([node(800, false), node(989, false)]),
+        "nodes 1, 2 are LOW ON MEMORY"
+    );
+    assert_eq!(said([node(800, false), node(990, false)]), both);
+    assert_eq!(said([node(800, true), node(900, false)]), both);
+}
+
+#[test]
+fn the_margin_of_a_disk_grows_with_the_data() {
+    for (total, free, data, is_low) in [
+        (1000 * GB, 3 * GB, 0, false),
+        (1000 * GB, 2 * GB, 0, true),
+        (1000 * GB, 20 * GB, 10 * GB, true),
+        (5 * GB, 2 * GB, GB, false),
+        (0, 0, 0, false),
+    ] {
+        let node = json!({
+            "disk_total_bytes": total, "disk_free_bytes": free, "disk_reserve_bytes": GB,
+            "groups": [{"role": "leader", "logical_bytes": data}],
+        });
+        let expected = if is_low {
+            "node 1 is LOW ON DISK SPACE"
+        } else {
+            ""
+        };
+        assert_eq!(said([node, json!({})]), expected, "{free} of {total}");
+    }
+}
+
+#[test]
+fn moves_backups_and_certificates_have_faults() {
+    for (node, expected) in [
+        (json!({"moves_stalled_ms": 500}), ""),
+        (json!({"moves_stalled_ms": 120_000}), "moves are STUCK"),
+        (
+            json!({"moves_stalled_ms": 120_000, "waits_for_room": "why"}),
+            "moves WAIT FOR ROOM",
+        ),
+        (json!({"backups": {"age_ms": 2000, "every_ms": 1000}}), ""),
+        (
+            json!({"backups": {"age_ms": 2001, "every_ms": 1000}}),
+            "the backup is LATE",
+        ),
+        (
+            json!({"backups": {"every_ms": 1000}, "uptime_ms": 2001}),
+            "the backup is LATE",
+        ),
+        (
+            json!({"backups": {"failure": {"at_ms": 1, "why": ""}}}),
+            "the last backup FAILED",
+        ),
+        (json!({"certificate_expiry_s": 2_209_600}), ""),
+        (
+            json!({"certificate_expiry_s": 2_209_599}),
+            "a certificate EXPIRES SOON",
+        ),
+        (
+            json!({"certificate_expiry_s": 999_999}),
+            "a certificate HAS EXPIRED",
+        ),
+    ] {
+        assert_eq!(said([node, json!({"moves_stalled_ms": 900_000})]), expected);
+    }
+}
+
+#[test]
+fn a_primary_without_a_status_serves_while_its_followers_hear_it() {
+    let follower = |ms: u64| {
+        let peers = [json!({"node": 3, "silent_ms": ms})];
+        json!({"groups": [{"group": 1, "primary": 3}], "peers": peers})
+    };
+    assert_eq!(said([follower(50), follower(50)]), "");
+    assert_eq!(
+        said([follower(5000), follower(5000)]),
+        "NO PRIMARY for shard 1"
+    );
+}
+
+#[test]
+fn every_fault_has_a_rule_and_a_remedy_in_the_manual() {
+    let read = |path| {
+        std::fs::read_to_string(format!("{}/../../{path}", env!("CARGO_MANIFEST_DIR")))
+            .expect("a file")
+    };
+    let (rules, manual) = (read("deploy/alerts.yml"), read("docs/operate/alerts.md"));
+    let (critical, warnings) = manual.split_once("## Look today").expect("two tables");
+    for kind in Kind::ALL {
+        let table = if kind.severity() == Severity::Critical {
+            critical
+        } else {
+            warnings
+        };
+        assert!(
+            table.contains(&format!("| `{}` |", kind.name())),
+            "{kind:?}"
+        );
+        assert!(
+            rules.contains(&format!("fault=\"{}\"", kind.name())),
+            "{kind:?}"
+        );
+        assert!(rules.contains(kind.remedy()), "{kind:?}");
+    }
+}

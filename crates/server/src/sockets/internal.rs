@@ -1,0 +1,94 @@
+//! Clients without a socket: the control thread's requests for the callers of its pages.
+//!
+//! To the front end each is a one-Redis client that sends one pipeline and ends. So it has the same routing
+//! and the same checks of rights as any other, whichever ports the node has opened.
+
+use kvorum_base::ConnId;
+use kvorum_front::{Event, PortMode};
+use tokio::sync::oneshot;
+
+use super::table::SocketId;
+use super::{Host, Sockets};
+
+/// A client with more bytes of replies is closed, and gets none of them.
+const REPLY_BYTES_MAX: usize = 16 << 20;
+
+/// The requests of one such client.
+#[derive(Debug)]
+pub struct Pipeline {
+    /// The caller's address, for CLIENT LIST and the logs.
+    pub(crate) address: String,
+    /// Whether the caller has proved the cluster's secret.
+    pub(crate) is_trusted: bool,
+    pub(crate) requests: Vec<u8>,
+    pub(crate) reply_to: oneshot::Sender<Vec<u8>>,
+}
+
+/// The replies so far.
+pub(super) struct Collected {
+    replies: Vec<u8>,
+    reply_to: oneshot::Sender<Vec<u8>>,
+}
+
+impl<H: Host> Sockets<H> {
+    /// Hands a pipeline to the front end, in the driver.
+    pub(crate) fn open_internal(&mut self, pipeline: Pipeline) {
+        let Pipeline {
+            address,
+            is_trusted,
+            requests,
+            reply_to,
+        } = pipeline;
+        let conn = self.table.reserve();
+        self.internal.insert(
+            conn,
+            Collected {
+                replies: Vec::new(),
+                reply_to,
+            },
+        );
+        self.awake();
+        self.tell(Event::Opened {
+            conn,
+            address: &address,
+            local_address: &address,
+            mode: PortMode::Redis,
+        });
+        self.host.front().mark_internal(conn, is_trusted);
+        self.tell(Event::Bytes {
+            conn,
+            data: &requests,
+        });
+        self.tell(Event::Ended { conn });
+    }
+
+    /// Takes the output of an internal client.
+    pub(super) fn collect(&mut self, conn: ConnId) {
+        let (Some(collected), Some(output)) =
+            (self.internal.get_mut(&conn), self.host.front().output(conn))
+        else {
+            return;
+        };
+        if collected.replies.len() + output.len() > REPLY_BYTES_MAX {
+            collected.replies.clear();
+            return self.dead.push((SocketId::Client(conn), String::new()));
+        }
+        collected.replies.extend(output.to_vec());
+        output.advance(output.len());
+        self.drained.push(conn);
+    }
+
+    /// Sends an internal client's replies and forgets it; says whether the id is of such a client.
+    pub(super) fn finish_internal(&mut self, id: SocketId) -> bool {
+        let SocketId::Client(conn) = id else {
+            return false;
+        };
+        let Some(Collected { replies, reply_to }) = self.internal.remove(&conn) else {
+            return false;
+        };
+        self.table.release(conn);
+        // The caller may have gone.
+        let _ = reply_to.send(replies);
+        true
+    }
+}

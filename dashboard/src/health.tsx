@@ -1,0 +1,150 @@
+// Faults, what each node uses of its limits, error replies, and what has happened lately.
+import type { ClusterEvent, Fault, Node, Overview } from "./api";
+import { bytes, count, moment, some } from "./format";
+import { usePolled } from "./live";
+import { Table } from "./table";
+import { headline } from "./words";
+
+const TIMELINE_EVERY_MS = 2000;
+
+export function HealthPage({ overview }: { overview: Overview }) {
+  return (
+    <>
+      <section className="lead">
+        <h1>{headline(overview)}</h1>
+        <Faults faults={overview.faults} />
+      </section>
+      <section>
+        <h2>Memory, disk and processor</h2>
+        <ul className="resources">
+          {overview.nodes.map((node) => (
+            <NodeCard key={node.node} node={node} faults={overview.faults} />
+          ))}
+        </ul>
+      </section>
+      <Errors overview={overview} />
+      <Timeline />
+    </>
+  );
+}
+
+export function Faults({ faults }: { faults: Fault[] }) {
+  return faults.map((fault) => (
+    <ul key={fault.kind} className={`fault ${fault.severity}`} aria-label={fault.severity}>
+      {fault.details.map((detail) => (
+        <li key={detail}>{detail}</li>
+      ))}
+      <li className="quiet">{fault.remedy}</li>
+    </ul>
+  ));
+}
+
+function NodeCard({ node: { node, resources: uses, reason }, faults }: { node: Node; faults: Fault[] }) {
+  const severityOf = (topic: string) =>
+    faults.find((fault) => fault.kind.startsWith(topic) && fault.nodes.includes(node))?.severity;
+  return (
+    <li className="card">
+      <h3>node {node}</h3>
+      {uses === null ? (
+        <p className="quiet">No figures: {reason}.</p>
+      ) : (
+        <>
+          <Gauge
+            name="Memory"
+            severity={severityOf("memory")}
+            used={uses.data_bytes}
+            limit={uses.memory_max_bytes}
+            write={bytes}
+            note={`Keys and values. The process has ${bytes(uses.resident_bytes)}.`}
+          />
+          {/* A node of an older release tells neither of these. */}
+          {uses.disk_total_bytes > 0 && (
+            <Gauge
+              name="Disk"
+              severity={severityOf("disk")}
+              used={uses.disk_total_bytes - uses.disk_free_bytes}
+              limit={uses.disk_total_bytes}
+              write={bytes}
+              note={`${bytes(uses.disk_free_bytes)} free. The reserve is ${bytes(uses.disk_reserve_bytes)}.`}
+            />
+          )}
+          {uses.cores > 0 && (
+            <Gauge
+              name="Processor"
+              used={uses.cpu_percent}
+              limit={100 * uses.cores}
+              write={(percent) => `${count(percent)} %`}
+              note={`${some(uses.cores, "core")}. Requests run on one core.`}
+            />
+          )}
+        </>
+      )}
+    </li>
+  );
+}
+
+interface GaugeProps {
+  name: string;
+  severity?: string | undefined;
+  used: number;
+  /** 0 for no limit. */
+  limit: number;
+  write: (value: number) => string;
+  note: string;
+}
+
+function Gauge({ name, severity = "", used, limit, write, note }: GaugeProps) {
+  return (
+    <div className={`gauge ${severity}`}>
+      <p>
+        <span>{name}</span>
+        <span>{limit > 0 ? `${write(used)} of ${write(limit)}` : `${write(used)}, no limit`}</span>
+      </p>
+      <progress aria-label={name} value={limit > 0 ? used / limit : 0} />
+      <small className="quiet">{note}</small>
+    </div>
+  );
+}
+
+function Errors({ overview }: { overview: Overview }) {
+  const processes = [
+    ...overview.nodes.map(({ node, errors }) => ({ name: `node ${node}`, errors })),
+    ...overview.routers.map(({ http, errors }) => ({ name: `router ${http}`, errors })),
+  ];
+  const rows = processes
+    .flatMap(({ name, errors }) => Object.entries(errors).map(([word, replies]) => ({ name, word, replies })))
+    .filter(({ word }) => word !== "MOVED")
+    .sort((a, b) => b.replies - a.replies);
+  return (
+    <section>
+      <h2>Errors</h2>
+      <Table
+        rows={rows}
+        empty="No process has sent an error reply since its start."
+        columns={[
+          { title: "Error", cell: (row) => row.word },
+          { title: "Sent by", cell: (row) => row.name },
+          { title: "Since its start", style: "number", cell: (row) => count(row.replies) },
+        ]}
+      />
+    </section>
+  );
+}
+
+function Timeline() {
+  const { answer, error } = usePolled<ClusterEvent[]>("/api/v1/timeline", TIMELINE_EVERY_MS);
+  return (
+    <section>
+      <h2>Timeline</h2>
+      {error && <p className="quiet">{error}</p>}
+      <ol className="timeline">
+        {answer?.map((event) => (
+          <li key={`${event.at_ms} ${event.text}`} className={event.kind}>
+            <time className="quiet">{moment(event.at_ms)}</time>
+            <span>{event.text}</span>
+          </li>
+        ))}
+      </ol>
+    </section>
+  );
+}

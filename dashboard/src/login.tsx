@@ -1,0 +1,102 @@
+// Answers that need a login. The password stays in this page's memory, and a reload forgets it.
+import { createContext, useContext, useEffect, useState, type ReactNode } from "react";
+import { Refusal, ask } from "./api";
+import { reasonOf } from "./live";
+
+interface Login {
+  user: string;
+  password: string;
+}
+
+const Session = createContext<[Login | null, (login: Login | null) => void]>([null, () => {}]);
+
+export function WithSession({ children }: { children: ReactNode }) {
+  return <Session value={useState<Login | null>(null)}>{children}</Session>;
+}
+
+function headersOf(login: Login | null): Record<string, string> {
+  // The node then refuses without a challenge, for which the browser would open a form of its own.
+  const headers = { "x-requested-with": "dashboard" };
+  if (login === null) {
+    return headers;
+  }
+  const bytes = new TextEncoder().encode(`${login.user}:${login.password}`);
+  return { ...headers, authorization: `Basic ${btoa(String.fromCharCode(...bytes))}` };
+}
+
+/** Asks for a path in the user's name. Shows the answer, or why there is none. */
+export function Guarded<T>({ path, children }: { path: string; children: (answer: T) => ReactNode }) {
+  const [login, setLogin] = useContext(Session);
+  const [round, setRound] = useState(0);
+  const [outcome, setOutcome] = useState<{ path: string; answer?: T; error?: unknown } | null>(null);
+  useEffect(() => {
+    const gone = new AbortController();
+    setOutcome(null);
+    ask<T>(path, gone.signal, headersOf(login)).then(
+      (answer) => setOutcome({ path, answer }),
+      (error: unknown) => gone.signal.aborted || setOutcome({ path, error }),
+    );
+    return () => gone.abort();
+  }, [path, login, round]);
+  if (outcome?.path !== path) {
+    return <p className="quiet">Asking the cluster.</p>;
+  }
+  const { answer, error } = outcome;
+  const logOut = login && <button onClick={() => setLogin(null)}>Log out {login.user}</button>;
+  if (error instanceof Refusal && [401, 403].includes(error.status)) {
+    return (
+      <section className="empty">
+        <p role="alert">
+          {login && <strong>Refused for {login.user}. </strong>}
+          {error.message}
+        </p>
+        <LoginForm onLogin={setLogin} />
+        <p>{logOut}</p>
+      </section>
+    );
+  }
+  return (
+    <>
+      {answer === undefined ? <p role="alert">{reasonOf(error)}</p> : children(answer)}
+      <p className="controls">
+        <button onClick={() => setRound(round + 1)}>Refresh</button>
+        {logOut}
+      </p>
+    </>
+  );
+}
+
+function LoginForm({ onLogin }: { onLogin: (login: Login) => void }) {
+  return (
+    <Form button="Log in" onSubmit={({ user, password = "" }) => onLogin({ user: user || "default", password })}>
+      <label>
+        User <input name="user" placeholder="default" autoComplete="username" autoCapitalize="none" />
+      </label>
+      <label>
+        Password <input name="password" type="password" autoComplete="current-password" />
+      </label>
+    </Form>
+  );
+}
+
+interface FormProps {
+  button: string;
+  onSubmit: (fields: Record<string, string>) => void;
+  children: ReactNode;
+}
+
+/** A row of text fields that stays on the page. */
+export function Form({ button, onSubmit, children }: FormProps) {
+  return (
+    <form
+      className="controls"
+      onSubmit={(event) => {
+        event.preventDefault();
+        onSubmit(Object.fromEntries(new FormData(event.currentTarget)) as Record<string, string>);
+      }}
+    >
+      {children}
+      <button>{button}</button>
+    </form>
+  );
+}
