@@ -30,9 +30,9 @@ pub struct NodeStatus {
     pub lost: Option<String>,
     /// Whether it is handing over in order to end.
     pub stopping: bool,
-    /// Whether writes are refused since the log has no room.
+    /// Whether writes that add data are refused for lack of disk space.
     pub disk_full: bool,
-    /// Free space on the file system of the data directory.
+    /// This node's share of the free space on the file system of the data directory.
     pub disk_free_bytes: u64,
     /// The size of that file system; 0 if it is not known.
     pub disk_total_bytes: u64,
@@ -42,6 +42,8 @@ pub struct NodeStatus {
     pub waits_for_room: Option<String>,
     /// For how long slots have been due to move without any progress that this node has seen.
     pub moves_stalled_ms: u64,
+    /// Whether its process is so near the end of the system's memory that it takes no more data.
+    pub memory_exhausted: bool,
     /// Whether it has answered a request with OOM in the last seconds.
     pub refuses_for_memory: bool,
     /// When its TLS certificate expires, in Unix seconds.
@@ -326,8 +328,10 @@ impl From<&Status> for NodeStatus {
             lost: status.lost.clone(),
             stopping: status.stopping,
             disk_full: status.disk_full,
-            disk_reserve_bytes: 0,
-            waits_for_room: None,
+            disk_free_bytes: status.disk_free_bytes.unwrap_or(0),
+            disk_reserve_bytes: status.disk_reserve_bytes,
+            waits_for_room: status.waits_for_room.clone(),
+            memory_exhausted: status.is_memory_exhausted,
             sync_outstanding_ms: status.sync_outstanding_ticks * tick_ms,
             connections: status.front.clients,
             routers: status.front.routers.clone(),

@@ -20,7 +20,6 @@ const REFUSAL_MS: u64 = 10_000;
 /// Times are the node's uptime.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Vitals {
-    disk_free_bytes: u64,
     disk_total_bytes: u64,
     cores: u64,
     cpu_percent: u64,
@@ -35,7 +34,6 @@ pub(super) struct Vitals {
 
 impl Vitals {
     pub(super) fn add_to(self, status: &mut NodeStatus) {
-        status.disk_free_bytes = self.disk_free_bytes;
         status.disk_total_bytes = self.disk_total_bytes;
         status.process.cores = self.cores;
         status.process.cpu_percent = self.cpu_percent;
@@ -93,7 +91,6 @@ fn watch(shared: &Shared) {
             (since, since_us) = (Instant::now(), now_us);
         }
         if let Ok(disk) = rustix::fs::statvfs(&shared.dir) {
-            vitals.disk_free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
             vitals.disk_total_bytes = disk.f_blocks.saturating_mul(disk.f_frsize);
         }
         if let (Some((_, status)), Some(state)) = (shared.published(), shared.cluster()) {

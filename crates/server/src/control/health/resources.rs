@@ -35,6 +35,15 @@ impl Facts<'_> {
         .map(|(kind, what, range)| {
             self.of_nodes(kind, what, |node| {
                 let status = self.status(node)?;
+                if status.memory_exhausted {
+                    let text = || {
+                        format!(
+                            "its process takes {}, nearly all that it may",
+                            size(status.process.memory_bytes)
+                        )
+                    };
+                    return (kind == Kind::MemoryFull).then(text);
+                }
                 let percent = memory_percent(status).filter(|percent| range.contains(percent))?;
                 Some(format!(
                     "its data takes {percent} % of {}",
@@ -179,6 +188,7 @@ fn disk_fault(node: &NodeStatus) -> Option<Kind> {
         .max(node.data_bytes().saturating_mul(2))
         .min(node.disk_total_bytes / 10);
     let is_low = node.disk_total_bytes > 0
+        && node.uptime_ms >= START_MS
         && node.disk_free_bytes < node.disk_reserve_bytes.saturating_add(margin);
     is_low.then_some(Kind::DiskLow)
 }
