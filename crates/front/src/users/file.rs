@@ -75,6 +75,7 @@ mod tests {
         for text in [
             &b"user ann on nopass %R~a* +get -debug (~b* +set)"[..],
             b"\xef\xbb\xbf# ours\r\n\r\n  USER\tann ON nopass  %r~a* +GET -DEBUG ( ~b* +set )\r\n",
+            b"user ann on nopass %R~a* resetchannels alldbs -@all +get -debug (~b* alldbs -@all +set)",
             expected.as_bytes(),
         ] {
             assert_eq!(lines(text), Ok(vec![expected.to_owned()]));

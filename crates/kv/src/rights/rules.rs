@@ -11,6 +11,8 @@ pub type WrongRule = &'static str;
 const SYNTAX: WrongRule = "Syntax error";
 const UNKNOWN: WrongRule = "Unknown command or category name in ACL";
 const OF_SUBCOMMAND: WrongRule = "Allowing first-arg of a subcommand is not supported";
+const BY_DATABASE: WrongRule = "kvorum cannot limit a user to some databases ('db=', 'resetdbs'). Remove \
+    the rule, and limit the user by key patterns or with '-select'";
 const BEHIND_ALL_KEYS: WrongRule = "Adding a pattern after the * pattern (or the 'allkeys' flag) is not \
     valid and does not have any effect. Try 'resetkeys' to start with an empty list of patterns";
 const BEHIND_ALL_CHANNELS: WrongRule = "Adding a pattern after the * pattern (or the 'allchannels' flag) is \
@@ -54,6 +56,9 @@ impl Selector {
             b"resetkeys" => self.keys = Some(Vec::new()),
             b"allchannels" | b"&*" => self.channels = None,
             b"resetchannels" => self.channels = Some(Vec::new()),
+            // Valkey 9.1 writes one of these for every user.
+            b"alldbs" => {}
+            b"resetdbs" | [b'd', b'b', b'=', ..] => return Err(BY_DATABASE),
             b"allcommands" | b"+@all" => self.begin_commands(Commands::ALL, b"+@all"),
             b"nocommands" | b"-@all" => self.begin_commands(Commands::NONE, b"-@all"),
             [b'~' | b'%', ..] => self.add_keys(rule)?,
