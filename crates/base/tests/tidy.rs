@@ -23,13 +23,24 @@ const HOUSE: &[(&str, &[&str])] = &[
     ("kvorum-secret", &[]),
     ("kvorum-tls", &[]),
     ("kvorum-objects", &[]),
+    ("kvorum-client", &["base", "resp", "secret", "tls"]),
+    (
+        "kvorum-transfer",
+        &[
+            "base", "resp", "rdb", "kv", "front", "secret", "tls", "objects", "client",
+        ],
+    ),
     (
         "kvorum-server",
         &[
-            "base", "resp", "raft", "kv", "cluster", "node", "front", "secret", "tls",
+            "base", "resp", "raft", "kv", "cluster", "node", "front", "secret", "tls", "client",
+            "transfer",
         ],
     ),
-    ("kvorum-mapreduce", &["base", "secret", "tls", "objects"]),
+    (
+        "kvorum-mapreduce",
+        &["base", "resp", "secret", "tls", "objects", "client"],
+    ),
     (
         "kvorum-sim",
         &["base", "resp", "raft", "kv", "cluster", "node", "front"],
@@ -48,7 +59,8 @@ const HOUSE: &[(&str, &[&str])] = &[
             "server",
             "mapreduce",
             "rdb",
-            "objects",
+            "client",
+            "transfer",
         ],
     ),
 ];

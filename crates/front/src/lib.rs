@@ -67,7 +67,6 @@ mod users;
 pub use acl::first::FirstUsers;
 pub use backend::legacy::outcome_of;
 pub use backend::local::{Admission, Groups, Order, Request};
-pub use backend::remote::map::parse_slots;
 pub use backend::remote::wire::put_slots;
 pub use backend::wait_queues::is_nothing;
 pub use config::{Config, LinkKeys, address};

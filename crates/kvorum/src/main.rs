@@ -3,9 +3,8 @@
 mod bench;
 mod ctl;
 mod environment;
-mod link;
+mod login;
 mod mr;
-mod places;
 mod shards;
 mod up;
 
@@ -73,12 +72,7 @@ fn main() -> ExitCode {
     }
     let result = match command {
         Command::Node(options) => {
-            return kvorum_server::process::run_node(
-                *options,
-                &warnings,
-                mr::pages,
-                ctl::back_up_on_schedule,
-            );
+            return kvorum_server::process::run_node(*options, &warnings, mr::pages);
         }
         Command::Router(options) => return kvorum_server::router::run_router(*options, &warnings),
         Command::Up(options) => up::run(options),

@@ -4,7 +4,7 @@
 //! users, and the control thread checks logins by them.
 
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex};
 
 use axum::extract::{FromRequestParts, Request};
 use axum::http::request::Parts;
@@ -13,18 +13,16 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Redirect, Response};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+pub use kvorum_client::credentials::set_login;
 use kvorum_front::Users;
 
 use crate::control::admin::{self, PROOF_HEADER};
 use crate::control::lock;
 use crate::secrets::Secrets;
-use crate::sockets::access::link_key;
 use crate::web::HEALTH_CHECKS;
 
 static SECRETS: Mutex<Option<Arc<Secrets>>> = Mutex::new(None);
 static USERS: Mutex<Option<Arc<Users>>> = Mutex::new(None);
-/// A tool's name and password, as HTTP writes them.
-static LOGIN: OnceLock<String> = OnceLock::new();
 
 const NEEDS_LOGIN: &str = "this port needs a user who may call INFO (--http-login). For kvorum's tools set \
     KVORUM_USER and KVORUM_PASSWORD, or KVORUM_SECRET_FILE\n";
@@ -37,7 +35,9 @@ pub(crate) const CHALLENGE: [(HeaderName, &str); 1] = [(
 
 /// From now on this process proves and accepts these.
 pub fn set_secrets(secrets: Secrets) {
-    *lock(&SECRETS) = Some(Arc::new(secrets));
+    let mut present = lock(&SECRETS);
+    kvorum_client::credentials::set_secret(secrets.current.clone());
+    *present = Some(Arc::new(secrets));
 }
 
 /// The secrets of this process, if it has any.
@@ -47,32 +47,6 @@ pub fn secrets() -> Option<Arc<Secrets>> {
 
 pub(crate) fn set_users(users: Arc<Users>) {
     *lock(&USERS) = Some(users);
-}
-
-/// This process logs in so wherever an HTTP port asks for it.
-pub fn set_login(user: &str, password: &str) {
-    let _ = LOGIN.set(STANDARD.encode(format!("{user}:{password}")));
-}
-
-/// What proves the secret at a client port that has given this challenge, if the process has one.
-#[must_use]
-pub fn proof_for(challenge: &[u8]) -> Option<[u8; 32]> {
-    Some(kvorum_front::proof(
-        &link_key(&secrets()?.current),
-        challenge,
-    ))
-}
-
-/// The line of a request's head that proves the secret for reading this page, if the process has one.
-pub(crate) fn proof_line(page: &str) -> Option<String> {
-    let path = page.split('?').next().unwrap_or(page);
-    let proof = admin::prove(&secrets()?.current, path, b"");
-    Some(format!("{PROOF_HEADER}: {proof}\r\n"))
-}
-
-/// The same with the process's login.
-pub(crate) fn login_line() -> Option<String> {
-    Some(format!("authorization: Basic {}\r\n", LOGIN.get()?))
 }
 
 /// Lets only those read who may. Health checks stay open, and orders are checked where they are taken.

@@ -21,8 +21,8 @@ use tokio::sync::Notify;
 use crate::addresses::known_nodes;
 use crate::allocator::Allocator;
 use crate::config::{Advertised, NodeOptions, RedisListen, Settings, warn_of_placeholder};
-use crate::control::backups::{self, BackUp, Backups};
 use crate::control::copies::check_not_stale;
+use crate::control::backups::{self, Backups};
 use crate::control::jobs::ReadJobs;
 use crate::control::status::NodeStatus;
 use crate::control::{Shared, http, join};
@@ -46,13 +46,12 @@ use crate::sockets::access::Access;
 pub(crate) const DESCRIPTORS_BESIDE_CLIENTS: u64 = 256;
 
 /// Runs a node to its end. `jobs` makes what reads the jobs of MapReduce out of this node's store, for its
-/// pages, and `back_up` makes a scheduled backup. Its log begins with `warnings`.
+/// pages. Its log begins with `warnings`.
 #[must_use]
 pub fn run_node(
     options: NodeOptions,
     warnings: &[String],
     jobs: impl FnOnce(&Settings) -> Arc<ReadJobs>,
-    back_up: BackUp,
 ) -> ExitCode {
     let settings = match options.settle() {
         Ok(settings) => settings,
@@ -65,7 +64,7 @@ pub fn run_node(
     };
     warn_of_settings(warnings, settings.password.as_deref());
     let jobs = jobs(&settings);
-    let end = start(settings, &logs, jobs, back_up);
+    let end = start(settings, &logs, jobs);
     let code = match end {
         Ok(End::Shutdown) => {
             tracing::info!("stopped");
@@ -117,12 +116,7 @@ pub(crate) fn refuse(text: &str) -> ExitCode {
     ExitCode::FAILURE
 }
 
-fn start(
-    settings: Settings,
-    logs: &Logs,
-    jobs: Arc<ReadJobs>,
-    back_up: BackUp,
-) -> Result<End, String> {
+fn start(settings: Settings, logs: &Logs, jobs: Arc<ReadJobs>) -> Result<End, String> {
     install_tls(&settings.tls)?;
     let _lock = DirectoryLock::take(&settings.dir)?;
     let ports = Ports::bind(&settings)?;
@@ -167,7 +161,7 @@ fn start(
         // A new node has its cluster's secret only now.
         credentials::set_secrets(Secrets::load(&shared.dir, &member)?);
     }
-    backups::start(&shared, back_up)?;
+    backups::start(&shared)?;
     run_lane(&shared, &member, ports, clients_max, access)
 }
 

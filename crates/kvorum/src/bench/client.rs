@@ -5,13 +5,13 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use kvorum_base::Prng;
-use kvorum_resp::answer::NoReply;
+use kvorum_client::{Link, Retry};
 use kvorum_resp::request::put_words;
 use tokio::time::{sleep, sleep_until};
 
 use super::run::Shared;
 use super::tally::Class;
-use crate::link::{Link, Login, NO_REPLY};
+use crate::login::LoginFlags;
 
 /// Requests of a filling client for which it waits together.
 const FILL_PIPELINE: usize = 64;
@@ -279,8 +279,8 @@ impl Client {
                     Ok(()) => continue,
                     Err(_) => return Ended::Broke(answered),
                 },
-                Err(NoReply) => {
-                    self.shared.note_trouble(NO_REPLY);
+                Err(error) => {
+                    self.shared.note_trouble(&error.to_string());
                     return Ended::Broke(answered);
                 }
             };
@@ -304,7 +304,7 @@ impl Client {
     async fn link(&mut self, server: u16) -> Result<&mut Link, String> {
         if !self.links.contains_key(&server) {
             let address = self.shared.places.borrow().address(server).to_owned();
-            let link = Link::connect(&address, &self.shared.options.login).await?;
+            let link = Link::connect(&address, &self.shared.options.login.login()).await?;
             self.links.insert(server, link);
         }
         Ok(self.links.get_mut(&server).expect("it was put there"))
@@ -314,12 +314,11 @@ impl Client {
 /// Asks a server one thing, before the load.
 pub(crate) async fn ask_once(
     address: &str,
-    login: &Login,
+    flags: &LoginFlags,
     words: &[&[u8]],
 ) -> Result<Vec<u8>, String> {
-    let mut link = Link::connect(address, login).await?;
-    let answer = link.ask(words).await;
-    answer.map_err(|error| format!("{address}: {error}"))
+    let mut link = Link::connect(address, &flags.login()).await?;
+    Ok(link.ask(words).await?)
 }
 
 fn put_request(shared: &Shared, job: Job, out: &mut Vec<u8>) {
@@ -345,18 +344,17 @@ fn settle(shared: &Shared, job: Job, reply: &[u8]) -> Settled {
     if let Some(text) = reply.strip_prefix(b"-") {
         let text = String::from_utf8_lossy(text);
         let text = text.trim_end();
-        if shared.options.cluster {
-            if shared.places.borrow_mut().moved(text).is_some() {
+        match Retry::of(text).filter(|_| shared.options.cluster) {
+            Some(Retry::Moved(slot, to)) => {
+                shared.places.borrow_mut().moved(slot, to);
                 tally.redirected();
                 return Settled::Again { is_refused: false };
             }
-            if ["TRYAGAIN", "CLUSTERDOWN"]
-                .iter()
-                .any(|word| text.starts_with(word))
-            {
+            Some(Retry::Later) => {
                 tally.redirected();
                 return Settled::Again { is_refused: true };
             }
+            _ => {}
         }
         shared.note_trouble(text);
         tally.failed(text);

@@ -26,7 +26,7 @@ use clap::{Args, Subcommand, value_parser};
 use kvorum_server::control::ports::client_address;
 
 use self::keys::Distribution;
-use crate::link::Login;
+use crate::login::LoginFlags;
 
 #[derive(Args)]
 pub(crate) struct Options {
@@ -102,7 +102,7 @@ pub(crate) struct RunOptions {
     #[arg(long)]
     fill: bool,
     #[command(flatten)]
-    login: Login,
+    login: LoginFlags,
     /// Random seed; the same seed requests the same keys
     #[arg(long, value_name = "N", default_value_t = 1)]
     seed: u64,

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use kvorum_base::Prng;
+use kvorum_client::Places;
 use kvorum_server::process::raise_descriptors;
 use tokio::task::{JoinSet, LocalSet};
 use tokio::time::sleep;
@@ -16,7 +17,6 @@ use super::keys::Keys;
 use super::processor::Spent;
 use super::report;
 use super::tally::{Tally, Totals};
-use crate::places::Places;
 
 /// Clients that fill.
 const FILLERS: u64 = 16;
@@ -95,9 +95,12 @@ async fn learn(shared: &Shared) -> Result<(), String> {
     let mut wrong = String::new();
     for address in &shared.options.address {
         let reply = ask_once(address, &shared.options.login, &[b"CLUSTER", b"SLOTS"]).await;
-        match reply.and_then(|reply| shared.places.borrow_mut().learn(&reply)) {
+        let advise =
+            |error| format!("{error}. If the server is not a cluster, leave out --cluster");
+        match reply.and_then(|reply| shared.places.borrow_mut().learn(&reply).map_err(advise)) {
             Ok(()) => {
                 for (address, slots) in shared.places.borrow().shares() {
+                    let slots = slots.len();
                     eprintln!("  {address} serves {slots} slots");
                 }
                 return Ok(());

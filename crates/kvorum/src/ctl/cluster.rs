@@ -203,7 +203,7 @@ pub(super) fn give(nodes: &[String], order: &Order, access: &Access) -> Result<(
         let node = tries.next().expect("at least one");
         match client::post(node, "/api/v1/admin/cluster", &given, secret) {
             Ok(carried) => break carried,
-            Err(error) if error.is_refusal || tries.peek().is_none() => return Err(error.into()),
+            Err(error) if error.is_refusal() || tries.peek().is_none() => return Err(error.into()),
             Err(error) => eprintln!("{error}; asking again"),
         }
     };

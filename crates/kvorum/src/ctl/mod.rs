@@ -1,6 +1,8 @@
 //! `kvorum ctl`: the operator's side.
 
+mod backup;
 mod cluster;
+mod export;
 mod headline;
 mod import;
 pub(crate) mod init;
@@ -9,11 +11,12 @@ pub(crate) mod picture;
 pub(crate) mod ranges;
 mod readdress;
 mod recover;
+mod restore;
 mod secret;
 mod status;
-pub(crate) mod survey;
 mod together;
 mod top;
+mod transfer;
 mod wal;
 
 use std::path::PathBuf;
@@ -21,16 +24,13 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use kvorum_secret::Secret;
 use kvorum_server::control::ports::http_address;
+pub(crate) use kvorum_server::control::survey::{self, MANAGER};
 use kvorum_server::credentials;
 
 use kvorum_server::secrets::Secrets;
 
-pub(crate) use self::import::backup::on_schedule as back_up_on_schedule;
 use self::survey::entrances;
 use crate::shards::{Shards, shape};
-
-/// The group of the shard manager.
-pub(crate) const MANAGER: u64 = 0;
 
 #[derive(Args)]
 pub(crate) struct Options {
@@ -143,21 +143,21 @@ enum Command {
     /// The export writes all databases with their expiry times as RDB version 10, which Redis 7.0,
     /// Valkey and their successors load. If this machine reaches the nodes, the file is a
     /// point-in-time snapshot. Otherwise the export reads each key at a different time.
-    Export(import::export::Options),
+    Export(export::Options),
     /// Write a point-in-time backup to a folder or an object store; list and verify backups
     ///
     /// A backup contains the keys of all databases, the functions, the users and the CONFIG SET
     /// settings. The cluster pauses writes briefly when a backup starts. If the cluster still holds
     /// the views of the last backup in the folder, the new backup is incremental. An interrupted
     /// backup does not harm other backups.
-    Backup(import::backup::Options),
+    Backup(backup::Options),
     /// Restore a backup into an empty cluster, or restore selected keys into a cluster in use
     ///
     /// The cluster may have any number of shards. Clients get LOADING errors until the restore
     /// ends. After an interruption, run the same command to resume, or use --give-up to leave the
     /// cluster empty. With --match, the cluster keeps serving clients and the command restores only
     /// keys.
-    Restore(import::backup::restore::Options),
+    Restore(restore::Options),
     /// Give all nodes new addresses, or make a copy of the data directories a cluster of its own
     ///
     /// This command works on the directories of stopped nodes. Run it with the same --to on every
@@ -227,6 +227,7 @@ pub(crate) fn run(options: Options) -> Result<(), String> {
         std::process::exit(status::check(&named, prepared));
     }
     prepared?;
+    transfer::show_progress();
     match command {
         Command::Init(options) => init(&options),
         Command::Status(options) => status::run(&named, options.replicas, options.json),
@@ -249,10 +250,10 @@ pub(crate) fn run(options: Options) -> Result<(), String> {
         }
         Command::Recover(options) => recover::run(&entrances(&named)?, &options),
         Command::Import(options) => import::run(&named, &options),
-        Command::Export(options) => import::export::run(&named, &options),
-        Command::Backup(options) => import::backup::run(&named, &options),
-        Command::Restore(options) => import::backup::restore::run(&named, &options),
         Command::Readdress(options) => readdress::run(&options),
+        Command::Export(options) => export::run(&named, &options),
+        Command::Backup(options) => backup::run(&named, &options),
+        Command::Restore(options) => restore::run(&named, &options),
         Command::Wal(WalCommand::Dump { dir }) => wal::dump(&dir),
     }
 }

@@ -3,6 +3,7 @@
 use kvorum_server::control::cluster::{NodePicture, Picture};
 use kvorum_server::control::health::SILENT_MS;
 use kvorum_server::control::status::{FollowerStatus, GroupStatus, ProcessStatus};
+pub(super) use kvorum_transfer::units::{amount, time};
 
 use super::MANAGER;
 use super::survey::{Answer, Group, Survey};
@@ -165,23 +166,4 @@ pub(super) fn outsider_line(survey: &Survey, outsider: &Answer) -> String {
         ),
     };
     format!("{}  pid {}  {what}", outsider.http, status.pid)
-}
-
-/// Milliseconds for a reader.
-pub(super) fn time(ms: u64) -> String {
-    let seconds = match ms / 1000 {
-        seconds @ ..600 => seconds,
-        seconds => seconds / 60 * 60,
-    };
-    humantime::format_duration(std::time::Duration::from_secs(seconds)).to_string()
-}
-
-/// Bytes for a reader.
-pub(super) fn amount(bytes: u64) -> String {
-    match bytes {
-        0..10_000 => format!("{bytes} bytes"),
-        10_000..10_000_000 => format!("{:.0} kB", bytes as f64 / 1e3),
-        10_000_000..10_000_000_000 => format!("{:.0} MB", bytes as f64 / 1e6),
-        _ => format!("{:.1} GB", bytes as f64 / 1e9),
-    }
 }

@@ -7,16 +7,16 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand, ValueEnum};
 use kvorum_base::name::DATABASES;
+use kvorum_client::Runtime;
 use kvorum_secret::to_hex;
 use kvorum_server::control::cluster::Order;
 use kvorum_server::control::ranges::{RangePicture, text_of};
+use kvorum_transfer::Nodes;
 
 use super::cluster::{Access, give, print_json};
-use super::import::moment::nodes::Nodes;
-use super::import::runtime;
 use super::picture::amount;
-use super::survey::Survey;
-use crate::link::Login;
+use super::survey::{Survey, connector};
+use crate::login;
 
 /// How long a new cluster may take to serve, and a boundary to walk.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -92,7 +92,7 @@ pub(super) fn run(named: &[String], options: &Options, access: &Access) -> Resul
 }
 
 fn require_bounds(survey: &Survey) -> Result<(), &'static str> {
-    match all(survey).iter().any(|range| range.redacted) {
+    match survey.ranges().iter().any(|range| range.redacted) {
         true => Err(NEEDS_LOGIN),
         false => Ok(()),
     }
@@ -104,22 +104,10 @@ fn not_ordered(database: u8) -> String {
     )
 }
 
-/// The ranges that the best informed node knows of.
-pub(super) fn all(survey: &Survey) -> &[RangePicture] {
-    let statuses = survey
-        .running()
-        .filter(|process| process.ready)
-        .chain(survey.running());
-    let tables = statuses.filter_map(|process| Some(&process.status.as_ref()?.ranges[..]));
-    tables
-        .into_iter()
-        .find(|table| !table.is_empty())
-        .unwrap_or_default()
-}
-
 /// Those of one database.
 pub(crate) fn of(survey: &Survey, database: u8) -> impl DoubleEndedIterator<Item = &RangePicture> {
-    all(survey)
+    survey
+        .ranges()
         .iter()
         .filter(move |range| range.database == database)
 }
@@ -168,10 +156,13 @@ fn change(named: &[String], (database, key): (u8, &[u8]), verb: &str) -> Result<
 }
 
 fn ask(named: &[String], words: &[&[u8]]) -> Result<(), String> {
-    let runtime = runtime()?;
-    let (mut nodes, _) = Nodes::find(&runtime, named, &Login::of_operator())?;
+    let runtime = Runtime::new()?;
+    let (mut nodes, _) = Nodes::find(&runtime, &connector(named, login::of_operator()))?;
     let words = [&[&b"KVORUM.RANGES"[..]], words].concat();
-    let asked = nodes.ask_primary(&words, PATIENCE).map(drop);
+    let asked = nodes
+        .ask_primary(&words, PATIENCE)
+        .map(drop)
+        .map_err(String::from);
     asked.map_err(|text| text.strip_prefix("ERR ").unwrap_or(&text).to_owned())
 }
 
@@ -193,7 +184,7 @@ fn list(named: &[String], database: Option<u8>, access: &Access) -> Result<(), S
     survey.entrances()?;
     let is_meant =
         |range: &&RangePicture| database.is_none_or(|database| range.database == database);
-    let ranges: Vec<_> = all(&survey).iter().filter(is_meant).collect();
+    let ranges: Vec<_> = survey.ranges().iter().filter(is_meant).collect();
     if let Err(advice) = require_bounds(&survey) {
         eprintln!("kvorum: warning: {advice}");
     }
@@ -232,7 +223,8 @@ fn list(named: &[String], database: Option<u8>, access: &Access) -> Result<(), S
 
 /// The lines of `kvorum ctl status` below a shard: one for each database of which it has ranges.
 pub(super) fn summary(survey: &Survey, shard: u64) -> Vec<String> {
-    let ranges: Vec<_> = all(survey)
+    let ranges: Vec<_> = survey
+        .ranges()
         .iter()
         .filter(|range| range.shard == shard)
         .collect();

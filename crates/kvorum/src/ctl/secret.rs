@@ -133,7 +133,7 @@ impl Change<'_> {
                             "{node} cannot change its secret: upgrade it, and run this again"
                         ));
                     }
-                    Err(error) if error.is_refusal => return Err(format!("{node}: {error}")),
+                    Err(error) if error.is_refusal() => return Err(format!("{node}: {error}")),
                     Err(_) => drop(silent.insert(node.clone())),
                 }
             }

@@ -5,10 +5,10 @@
 
 use std::path::Path;
 
+use kvorum_client::{Link, Login};
 use kvorum_server::disk::replace_file;
 
 use super::certificates::Certificates;
-use crate::link::{Link, Login};
 
 const PASSWORD_MARKER: &str = "ran-with-password";
 

@@ -123,7 +123,7 @@ fn a_removed_node_names_the_others_and_costs_them_one_line() {
         );
         let refusal = refusal.expect_err("it takes no orders");
         assert!(
-            refusal.is_refusal && refusal.to_string().contains(&nodes[1].http()),
+            refusal.is_refusal() && refusal.to_string().contains(&nodes[1].http()),
             "{refusal}"
         );
     }

@@ -25,7 +25,6 @@
 pub(crate) mod client;
 pub(crate) mod jobs;
 pub(crate) mod pages;
-mod ports;
 pub(crate) mod tenure;
 
 use std::time::Duration;

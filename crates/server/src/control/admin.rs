@@ -17,25 +17,14 @@
 use std::net::IpAddr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use kvorum_secret::{MAC_LEN, Secret, from_hex, to_hex};
+pub use kvorum_client::credentials::PROOF_HEADER;
+use kvorum_client::credentials::PROOF_LABEL;
+use kvorum_secret::{MAC_LEN, from_hex};
 
 use crate::secrets::Secrets;
 
-/// Name of the header with the proof.
-pub const PROOF_HEADER: &str = "x-kvorum-proof";
 /// How far the clocks of the two sides may be apart.
 const PROOF_AGE_MS: u64 = 300_000;
-
-/// The proof for this request, made now.
-#[must_use]
-pub fn prove(secret: &Secret, path: &str, body: &[u8]) -> String {
-    prove_at(secret, path, body, unix_ms())
-}
-
-fn prove_at(secret: &Secret, path: &str, body: &[u8], ms: u64) -> String {
-    let mac = secret.mac("kvorum admin", &[path.as_bytes(), &ms.to_le_bytes(), body]);
-    format!("{ms}:{}", to_hex(&mac))
-}
 
 /// Whether this request may give orders. `is_direct` says that it was sent to an address, by no web page and
 /// through no proxy.
@@ -90,7 +79,7 @@ fn check_at(
     let proved = [path.as_bytes(), &ms.to_le_bytes(), body];
     if !secrets
         .accepted()
-        .any(|secret| secret.verify("kvorum admin", &proved, &mac))
+        .any(|secret| secret.verify(PROOF_LABEL, &proved, &mac))
     {
         return Err(super::client::OTHER_SECRET.to_owned());
     }
@@ -113,6 +102,9 @@ pub(crate) fn unix_ms() -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use kvorum_client::credentials::{prove, prove_at};
+    use kvorum_secret::Secret;
+
     use super::*;
 
     fn only(secret: &Secret) -> Secrets {

@@ -10,12 +10,10 @@
 use std::io;
 use std::time::Duration;
 
+use kvorum_client::credentials::proof_header;
+use kvorum_client::http::{Failure, Request, Response};
 use serde::de::DeserializeOwned;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::task::JoinSet;
-
-use super::client;
 
 /// How long an answer may take. A process that is stopped takes connections and never answers; with this and
 /// the time between two looks it is seen within two seconds.
@@ -64,44 +62,30 @@ pub(super) async fn ask_all<T: DeserializeOwned + Send + 'static>(
 }
 
 async fn ask<T: DeserializeOwned>(address: &str, question: Question<'_>) -> Result<T, String> {
-    let exchange = exchange(address, question);
-    let answer = match tokio::time::timeout(PATIENCE, exchange).await {
-        Ok(Ok(answer)) => answer,
-        Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
-            return Err("the process is not running".to_owned());
+    let request = Request {
+        address,
+        path: question.path,
+        body: None,
+        credential: proof_header(question.path),
+        patience: PATIENCE,
+        bytes_max: question.bytes_max as usize,
+        takes_any_name: question.takes_any_name,
+    };
+    understand(request.send().await)
+}
+
+fn understand<T: DeserializeOwned>(answer: Result<Response, Failure>) -> Result<T, String> {
+    let foreign = || "something else answers there".to_owned();
+    match answer {
+        Ok(response) if response.status != 200 => Err(format!("it answers {}", response.status)),
+        Ok(response) => serde_json::from_slice(&response.body).map_err(|_| foreign()),
+        Err(Failure::Io(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
+            Err("the process is not running".to_owned())
         }
-        Ok(Err(error)) => return Err(error.to_string()),
-        Err(_) => return Err("it does not answer".to_owned()),
-    };
-    understand(&answer)
-}
-
-fn understand<T: DeserializeOwned>(answer: &[u8]) -> Result<T, String> {
-    let foreign = "something else answers there";
-    let (status, body) = client::parse(answer).ok_or(foreign)?;
-    if status != 200 {
-        return Err(format!("it answers {status}"));
+        Err(Failure::Io(error)) => Err(error.to_string()),
+        Err(Failure::Timeout) => Err("it does not answer".to_owned()),
+        Err(Failure::Redis(_) | Failure::Foreign) => Err(foreign()),
     }
-    serde_json::from_slice(body).map_err(|_| foreign.to_owned())
-}
-
-async fn exchange(address: &str, question: Question<'_>) -> io::Result<Vec<u8>> {
-    let (tls, path) = (kvorum_tls::of_process(), question.path);
-    let socket = TcpStream::connect(address).await?;
-    socket.set_nodelay(true)?;
-    let mut stream = match question.takes_any_name {
-        true => tls.dial_any_name(socket, address, PATIENCE).await?,
-        false => tls.dial(socket, address, PATIENCE).await?,
-    };
-    let proof = crate::credentials::proof_line(path).unwrap_or_default();
-    let head =
-        format!("GET {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n{proof}\r\n");
-    stream.write_all(head.as_bytes()).await?;
-    stream.flush().await?;
-    let mut answer = Vec::new();
-    let mut bounded = stream.take(question.bytes_max);
-    bounded.read_to_end(&mut answer).await?;
-    Ok(answer)
 }
 
 #[cfg(test)]
@@ -110,40 +94,22 @@ mod tests {
 
     #[test]
     fn nothing_is_shown_of_what_is_not_understood() {
-        let head = "HTTP/1.1 200 OK\r\n\r\n";
-        let said = |answer: &str| understand::<u64>(answer.as_bytes());
-        assert_eq!(said(&format!("{head}7")), Ok(7));
+        let response = |status, body: &str| {
+            Ok(Response {
+                status,
+                asks_for_login: false,
+                body: body.into(),
+            })
+        };
+        assert_eq!(understand(response(200, "7")), Ok(7_u64));
         for foreign in [
-            "-ERR secret",
-            "HTTP/1.1 403 Forbidden\r\n\r\nsecret",
-            "HTTP/1.1 200 OK\r\n\r\n\"secret\"",
-            "HTTP/1.1 200 OK\r\n\r\nsecret",
+            Err(Failure::Redis("ERR secret".into())),
+            response(403, "secret"),
+            response(200, "\"secret\""),
+            response(200, "secret"),
         ] {
-            let reason = said(foreign).expect_err(foreign);
+            let reason = understand::<u64>(foreign).expect_err("a foreign answer");
             assert!(!reason.contains("secret"), "{reason}");
         }
-    }
-
-    #[test]
-    fn no_more_is_read_than_an_answer_may_have() {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build();
-        runtime.expect("a runtime").block_on(async {
-            let listener = tokio::net::TcpListener::bind(("127.0.0.1", 0)).await;
-            let listener = listener.expect("bound");
-            let address = listener.local_addr().expect("an address").to_string();
-            let endless = async {
-                let (mut stream, _) = listener.accept().await.expect("a question");
-                while stream.write_all(&[b'7'; 4096]).await.is_ok() {}
-            };
-            let question = Question {
-                path: "/",
-                bytes_max: 10_000,
-                takes_any_name: false,
-            };
-            let (answer, ()) = tokio::join!(exchange(&address, question), endless);
-            assert_eq!(answer.expect("an answer").len(), 10_000);
-        });
     }
 }

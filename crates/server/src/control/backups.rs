@@ -10,10 +10,15 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kvorum_kv::catalog::{Catalog, LAST_BACKUP_ROW};
+use kvorum_client::Login;
+use kvorum_kv::catalog::Catalog;
+use kvorum_transfer::backup::record::for_all_to_read;
+pub use kvorum_transfer::backup::record::{Failure, Good, Record, is_late};
+use kvorum_transfer::backup::{self, Order};
 use serde::{Deserialize, Serialize};
 
 use super::admin::unix_ms;
+use super::survey::connector;
 use super::{Shared, lock};
 use crate::config::Settings;
 
@@ -21,11 +26,10 @@ use crate::config::Settings;
 const LOOK: Duration = Duration::from_millis(250);
 /// A backup that failed is tried again after this time at the latest.
 const RETRY_MS: u64 = 60_000;
-/// The catalog has no more of a failure's text.
-const WHY_CHARS_MAX: usize = 500;
-
-/// Makes a backup, notes it in the catalog, and says what it has done.
-pub type BackUp = fn(&Settings, &Schedule) -> Result<String, String>;
+/// A schedule with a longer interval holds no views, and so makes only full backups.
+const HELD_INTERVAL_MAX: Duration = Duration::from_secs(30 * 60);
+/// For how long a schedule waits for a shard without a primary.
+const WAIT: Duration = Duration::from_secs(60);
 
 /// Where and how often the cluster makes backups.
 #[derive(Clone, Debug)]
@@ -36,79 +40,6 @@ pub struct Schedule {
     pub every: Duration,
     /// How many are kept; `None` for all.
     pub keep: Option<NonZeroUsize>,
-}
-
-/// The row of the catalog.
-#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Record {
-    /// The last good backup.
-    pub last: Option<Good>,
-    /// The last try, if it has failed.
-    pub failure: Option<Failure>,
-}
-
-/// A backup that has all keys.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Good {
-    /// Its name.
-    pub name: String,
-    /// Its moment, in Unix milliseconds.
-    pub moment_ms: u64,
-    /// Where it is.
-    pub place: String,
-}
-
-/// A try that gave no such backup.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Failure {
-    /// When it ended, in Unix milliseconds.
-    pub at_ms: u64,
-    /// Why.
-    pub why: String,
-}
-
-impl Failure {
-    /// One that has just happened.
-    #[must_use]
-    pub fn now(why: &str) -> Self {
-        Self {
-            at_ms: unix_ms(),
-            why: for_all_to_read(why),
-        }
-    }
-}
-
-/// Whether a schedule has missed a backup: the last good one is older than twice the interval.
-#[must_use]
-pub fn is_late(age_ms: u64, every_ms: u64) -> bool {
-    age_ms > every_ms.saturating_mul(2)
-}
-
-/// One short line, without the queries of URLs: they may have signatures.
-#[must_use]
-pub fn for_all_to_read(text: &str) -> String {
-    let words = text.split(|letter: char| letter == ' ' || letter.is_control());
-    let words = words.map(|word| match word.contains("://") {
-        true => word.split('?').next().unwrap_or_default(),
-        false => word,
-    });
-    words
-        .collect::<Vec<_>>()
-        .join(" ")
-        .chars()
-        .take(WHY_CHARS_MAX)
-        .collect()
-}
-
-impl Record {
-    /// What a catalog says.
-    #[must_use]
-    pub fn of(catalog: &Catalog) -> Self {
-        let row = catalog.rows().get(LAST_BACKUP_ROW);
-        row.and_then(|row| serde_json::from_slice(row).ok())
-            .unwrap_or_default()
-    }
 }
 
 /// What a node says of backups.
@@ -172,18 +103,18 @@ impl Schedule {
 ///
 /// # Errors
 /// If there can be no thread.
-pub fn start(shared: &Arc<Shared>, back_up: BackUp) -> Result<(), String> {
+pub fn start(shared: &Arc<Shared>) -> Result<(), String> {
     let (shared, Some(schedule)) = (Arc::clone(shared), shared.settings.backups.clone()) else {
         return Ok(());
     };
     let thread = std::thread::Builder::new().name("kvorum-backups".to_owned());
-    let started = thread.spawn(move || follow(&shared, &schedule, back_up));
+    let started = thread.spawn(move || follow(&shared, &schedule));
     started
         .map(drop)
         .map_err(|error| format!("cannot start a thread: {error}"))
 }
 
-fn follow(shared: &Shared, schedule: &Schedule, back_up: BackUp) {
+fn follow(shared: &Shared, schedule: &Schedule) {
     // The catalog may not hear how a try has ended.
     let mut not_before_ms = 0;
     loop {
@@ -216,6 +147,25 @@ fn follow(shared: &Shared, schedule: &Schedule, back_up: BackUp) {
     }
 }
 
+/// Makes a backup, and says what it has done.
+fn back_up(settings: &Settings, schedule: &Schedule) -> Result<String, String> {
+    let order = Order {
+        to: schedule.place.clone().into(),
+        full: false,
+        hold: match schedule.every <= HELD_INTERVAL_MAX {
+            true => (2 * schedule.every).max(WAIT),
+            false => Duration::ZERO,
+        },
+        wait: WAIT,
+        keep: schedule.keep,
+        scratch: settings.dir.clone(),
+        every_ms: Some(schedule.every_ms()),
+    };
+    let own = std::slice::from_ref(&settings.advertised.http);
+    let made = backup::make(&connector(own, Login::Secret), &order)?;
+    made.complaint().map_or_else(|| Ok(made.line()), Err)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -245,11 +195,5 @@ mod tests {
         assert_eq!(due_ms("/b", None), 3_601_000);
         assert_eq!(due_ms("/b", Some(2000)), 3_601_000);
         assert_eq!(due_ms("/b", Some(3_700_000)), 3_760_000);
-    }
-
-    #[test]
-    fn the_catalog_gets_no_signature_and_no_control_character() {
-        let text = "PUT https://a/b?sig=secret failed:\n\x1b[2Jwhy?";
-        assert_eq!(for_all_to_read(text), "PUT https://a/b failed:  [2Jwhy?");
     }
 }

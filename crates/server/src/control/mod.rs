@@ -11,7 +11,6 @@ mod ask;
 pub mod backups;
 pub mod benchmarks;
 mod blocking;
-pub mod client;
 pub mod cluster;
 pub(crate) mod copies;
 pub mod dashboard;
@@ -37,9 +36,12 @@ mod standing;
 pub mod statistics;
 pub mod status;
 mod timeline;
+pub mod survey;
 pub mod together;
 pub mod traffic;
 mod vitals;
+
+pub use kvorum_client::api as client;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

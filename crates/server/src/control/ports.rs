@@ -4,6 +4,8 @@
 //! that it needs here. The HTTP interface names the port for clients in its status. A node's port for clients
 //! names the HTTP port in its reply to an HTTP request; for routers and older nodes the default is tried.
 
+use kvorum_client::ports::with_port;
+pub use kvorum_client::ports::{STATUS_PATH, client_address};
 use serde::Deserialize;
 
 use super::client::{self, Error};
@@ -12,8 +14,6 @@ use crate::config::HTTP_PORT_OFFSET;
 use crate::identity::split_address;
 use crate::router::http::RouterReport;
 
-/// The page on which a node or a router describes itself.
-pub const STATUS_PATH: &str = "/api/v1/status";
 /// How far the default HTTP port is from the port for clients: a node's, a router's.
 const HTTP_OFFSETS: [u16; 2] = [HTTP_PORT_OFFSET, 1];
 
@@ -64,36 +64,12 @@ pub fn http_address(address: &str) -> String {
     found.map_or_else(|| address.to_owned(), |(http, _)| http)
 }
 
-/// The address for clients that an address of either kind stands for. Any Redis may be there, so HTTP is sent
-/// only to a server that has spoken it. An address at which nothing answers stays as it is.
-///
-/// # Errors
-/// If an HTTP server answers that is no node and no router, or if the port takes only TLS.
-pub fn client_address(address: &str) -> Result<String, String> {
-    match client::exchange(address, b"*1\r\n$4\r\nPING\r\n", client::PATIENCE) {
-        Ok(answer) if answer.starts_with(b"HTTP/") => client_address_of_http(address),
-        Ok(answer) => client::refuse_plain(address, &answer).map(|()| address.to_owned()),
-        Err(_) => Ok(address.to_owned()),
-    }
-}
-
-/// The address for clients of the process with this HTTP address.
-pub(crate) fn client_address_of_http(http: &str) -> Result<String, String> {
-    match client::get_soon::<Process>(http, STATUS_PATH) {
-        Ok(process) => Ok(process.client_address(http)),
-        Err(error) if error.to_string().ends_with(kvorum_tls::PLAIN_REFUSAL) => Err(error.into()),
-        Err(_) => Err(format!(
-            "{http} is an HTTP server, but does not answer like a kvorum node"
-        )),
-    }
-}
-
 fn find_process(address: &str) -> Result<(String, Process), Error> {
     let error = match client::get_soon(address, STATUS_PATH) {
         Ok(process) => return Ok((address.to_owned(), process)),
         Err(error) => error,
     };
-    let Some(reply) = &error.redis_reply else {
+    let Error::RedisPort(_, reply) = &error else {
         return Err(error);
     };
     let named = reply.rsplit_once("HTTP is on port ");
@@ -114,9 +90,4 @@ fn at_default_port(client: &str, offset: u16) -> Option<(String, Process)> {
     let process: Process = client::get_soon(&http, STATUS_PATH).ok()?;
     let confirmed = split_address(&process.client_address(&http)).ok()?.1;
     (confirmed == port).then_some((http, process))
-}
-
-fn with_port(address: &str, port: u16) -> String {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    format!("{host}:{port}")
 }

@@ -6,9 +6,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use kvorum_base::ConnId;
+use kvorum_client::credentials::link_key;
 use kvorum_front::{Event, FirstUsers, LinkKeys, Setting, Users};
 use kvorum_kv::Catalog;
-use kvorum_secret::{Secret, random};
+use kvorum_secret::random;
 
 use super::{Host, Keeper, Sockets};
 use crate::control::remembered::recall_catalog;
@@ -21,10 +22,6 @@ const FILE_BYTES_MAX: u64 = 16 << 20;
 
 const NO_FILE: &str = "This Redis instance is not configured to use an ACL file. The cluster keeps its users \
     without one; to read or write a file, start this process with --aclfile";
-
-pub(crate) fn link_key(secret: &Secret) -> [u8; 32] {
-    secret.mac("kvorum link", &[])
-}
 
 /// The keys for the links of a front end that starts now.
 pub(crate) fn link_keys(secrets: Option<&Secrets>, need_secret: bool) -> LinkKeys {

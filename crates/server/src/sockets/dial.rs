@@ -3,6 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use kvorum_client::ports::client_address_of_http;
 use kvorum_front::{Event, LinkId};
 use kvorum_tls::stream::{Reader, Stream};
 use tokio::net::TcpStream;
@@ -11,7 +12,6 @@ use super::accept::tune;
 use super::read::read;
 use super::table::{Socket, SocketId};
 use super::{Host, Keeper};
-use crate::control::ports::client_address_of_http;
 
 /// How long a node may take to accept a connection.
 const DIAL_PATIENCE: Duration = Duration::from_secs(1);
@@ -67,10 +67,9 @@ async fn read_link(keeper: Rc<impl Keeper>, link: LinkId, address: String, mut s
 
 /// Ends a link that leads to an HTTP interface, and asks there where the next one should go.
 async fn learn_client_address(keeper: &impl Keeper, link: LinkId, http: String) {
-    let asked = http.clone();
-    let found = tokio::task::spawn_blocking(move || client_address_of_http(&asked)).await;
+    let found = client_address_of_http(&http).await;
     let mut sockets = keeper.sockets();
-    let reason = match found.unwrap_or_else(|error| Err(error.to_string())) {
+    let reason = match found.map_err(String::from) {
         Ok(client) => {
             let reason = format!("the node takes clients at {client}");
             sockets.client_addresses.insert(http, client);

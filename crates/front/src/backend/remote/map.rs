@@ -83,18 +83,18 @@ impl Map {
 
 /// A range of slots, and who is said to serve it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Range {
+pub(crate) struct Range {
     /// The first slot and the last one.
-    pub run: (u16, u16),
+    pub(crate) run: (u16, u16),
     /// Where its primary takes clients: `host:port`.
-    pub primary: String,
+    pub(crate) primary: String,
     /// Where replicas of it take readers.
-    pub replicas: Vec<String>,
+    pub(crate) replicas: Vec<String>,
 }
 
 /// The ranges of a reply to CLUSTER SLOTS; `None` if it is not one.
 #[must_use]
-pub fn parse_slots(reply: &[u8]) -> Option<Vec<Range>> {
+pub(crate) fn parse_slots(reply: &[u8]) -> Option<Vec<Range>> {
     let mut elements = Elements::new(reply);
     let count = elements.array()?;
     let mut ranges = Vec::new();

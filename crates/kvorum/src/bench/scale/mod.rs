@@ -228,7 +228,7 @@ fn load(
         distribution: Distribution::Uniform,
         slots: None,
         fill: true,
-        login: crate::link::Login::default(),
+        login: crate::login::LoginFlags::default(),
         tls: kvorum_tls::Flags::default(),
         seed: 1,
         json: false,

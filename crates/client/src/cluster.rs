@@ -1,0 +1,315 @@
+//! Connections to the nodes or routers of a cluster, and the loop that follows redirects.
+//!
+//! [`Cluster::ask`] repeats a request until it has a final reply, also after an unknown outcome. So its
+//! requests must be idempotent. A caller with other requests uses [`Cluster::pipeline`], which sends once.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use kvorum_base::slot::slot_of_key;
+use kvorum_resp::answer::Elements;
+use kvorum_resp::request::put_words;
+
+use crate::link::REPLY_PATIENCE;
+use crate::{Error, Link, Login, Places, Result, Retry, error_text, ports};
+
+/// Between two tries.
+const PAUSE: Duration = Duration::from_millis(30);
+
+/// An encoded request, and the slot that says where it goes.
+#[derive(Clone)]
+pub struct Request {
+    /// The slot of its first key.
+    pub slot: u16,
+    /// One command.
+    pub bytes: Vec<u8>,
+}
+
+impl Request {
+    /// A command for the shard of this key.
+    #[must_use]
+    pub fn new(key: &[u8], words: &[&[u8]]) -> Self {
+        Self::with(key, |out| put_words(out, words))
+    }
+
+    /// A command that `write` encodes.
+    pub fn with(key: &[u8], write: impl FnOnce(&mut Vec<u8>)) -> Self {
+        let mut bytes = Vec::new();
+        write(&mut bytes);
+        let slot = slot_of_key(key).get();
+        Self { slot, bytes }
+    }
+
+    /// Some commands as one transaction, with these words before them.
+    #[must_use]
+    pub fn step(key: &[u8], before: &[&[u8]], commands: &[Vec<&[u8]>]) -> Self {
+        let lens = commands.iter().map(Vec::len);
+        let lens: Vec<String> = lens.map(|len| len.to_string()).collect();
+        let count = commands.len().to_string();
+        let mut words = [before, &[b"KVORUM.EXEC", b"0", count.as_bytes()]].concat();
+        for (command, len) in commands.iter().zip(&lens) {
+            words.push(len.as_bytes());
+            words.extend(command);
+        }
+        Self::new(key, &words)
+    }
+
+    /// The command's name and arguments.
+    #[must_use]
+    pub fn words(&self) -> Vec<&[u8]> {
+        let mut elements = Elements::new(&self.bytes);
+        let count = elements.array().unwrap_or(0);
+        (0..count).map_while(|_| elements.text()).collect()
+    }
+}
+
+/// What a client asks for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Purpose {
+    /// Keys. Nodes find the shards of an ordered database, and requests wait for the end of a restore.
+    Keys,
+    /// Slots, views and the catalog. Each node answers for its own shards.
+    Shards,
+}
+
+/// A client of a whole cluster. It connects when a request needs it.
+pub struct Cluster {
+    login: Login,
+    purpose: Purpose,
+    places: Places,
+    /// By address, each with the database that it has selected.
+    links: BTreeMap<String, (Link, u8)>,
+    /// Chooses the server for slots without a known owner. It moves on when a server fails.
+    turn: usize,
+    name: Option<&'static str>,
+    /// The database of all further requests.
+    pub database: u8,
+    /// How long a new connection waits for a silent server.
+    pub reply_patience: Duration,
+}
+
+/// The state of one call of [`Cluster::ask`].
+struct Attempt {
+    /// For each request the server that gave its final reply, and that reply.
+    replies: Vec<Option<(u16, Vec<u8>)>>,
+    /// For each request the server to ask next, if that is known.
+    servers: Vec<Option<u16>>,
+    /// How many connections were denied.
+    denials: usize,
+    /// Why the last request without a final reply has none.
+    trouble: String,
+}
+
+impl Cluster {
+    /// `seeds` are client or HTTP addresses of nodes or routers; there must be one.
+    #[must_use]
+    pub fn new(seeds: &[String], login: Login, purpose: Purpose) -> Self {
+        Self {
+            login,
+            purpose,
+            places: Places::new(seeds),
+            links: BTreeMap::new(),
+            turn: 0,
+            name: None,
+            database: 0,
+            reply_patience: REPLY_PATIENCE,
+        }
+    }
+
+    /// Sends all further requests over connections of this name.
+    pub fn set_name(&mut self, name: &'static str) {
+        self.name = Some(name);
+        self.links.clear();
+    }
+
+    /// Repeats requests for up to `patience`, until each has a final reply. Gives the replies in their order.
+    pub async fn ask(&mut self, requests: &[Request], patience: Duration) -> Result<Vec<Vec<u8>>> {
+        let owners = requests
+            .iter()
+            .map(|request| self.places.owner(request.slot));
+        let replies = self.repeat(requests, owners.collect(), patience).await?;
+        Ok(replies.into_iter().map(|(_, reply)| reply).collect())
+    }
+
+    /// Repeats one request without a key, beginning at this address. Gives the address that answered, too.
+    pub async fn ask_from(
+        &mut self,
+        address: &str,
+        words: &[&[u8]],
+        patience: Duration,
+    ) -> Result<(String, Vec<u8>)> {
+        let first = vec![Some(self.places.number(address))];
+        let replies = self
+            .repeat(&[Request::new(b"", words)], first, patience)
+            .await;
+        let (server, reply) = replies?.swap_remove(0);
+        Ok((self.places.address(server).to_owned(), reply))
+    }
+
+    /// Sends one request to one server, once.
+    pub async fn ask_at(&mut self, address: &str, words: &[&[u8]]) -> Result<Vec<u8>> {
+        let (mut replies, error) = self
+            .pipeline(address, &Request::new(b"", words).bytes, 1)
+            .await;
+        error.map_or_else(|| Ok(replies.swap_remove(0)), Err)
+    }
+
+    /// Sends `count` encoded requests to one server, once. Gives the replies that came before any failure.
+    pub async fn pipeline(
+        &mut self,
+        address: &str,
+        requests: &[u8],
+        count: usize,
+    ) -> (Vec<Vec<u8>>, Option<Error>) {
+        let mut replies = Vec::with_capacity(count);
+        let error = match self.link(address).await {
+            Ok(link) => link
+                .exchange_into(requests, count, &mut replies)
+                .await
+                .err(),
+            Err(error) => Some(error),
+        };
+        if error.is_some() {
+            self.links.remove(address);
+        }
+        (replies, error)
+    }
+
+    /// Sends short requests to their servers, once, and only then waits for the replies.
+    pub async fn ask_together(&mut self, requests: &[(&str, Vec<u8>)]) -> Result<Vec<Vec<u8>>> {
+        let exchange = async {
+            for (address, _) in requests {
+                self.link(address).await?;
+            }
+            for (address, request) in requests {
+                self.link(address).await?.send(request).await?;
+            }
+            let mut replies = Vec::new();
+            for (address, _) in requests {
+                replies.extend(self.link(address).await?.exchange(&[], 1).await?);
+            }
+            Ok(replies)
+        };
+        // The other connections may have replies on their way.
+        exchange.await.inspect_err(|_| self.links.clear())
+    }
+
+    async fn repeat(
+        &mut self,
+        requests: &[Request],
+        servers: Vec<Option<u16>>,
+        patience: Duration,
+    ) -> Result<Vec<(u16, Vec<u8>)>> {
+        let began = Instant::now();
+        let mut attempt = Attempt {
+            replies: vec![None; requests.len()],
+            servers,
+            denials: 0,
+            trouble: String::new(),
+        };
+        for tries in 0_u64.. {
+            let mut open: BTreeMap<u16, Vec<usize>> = BTreeMap::new();
+            for at in (0..requests.len()).filter(|at| attempt.replies[*at].is_none()) {
+                let server = attempt.servers[at].take();
+                let server = server.unwrap_or_else(|| self.places.anybody(self.turn));
+                open.entry(server).or_default().push(at);
+            }
+            if open.is_empty() {
+                break;
+            }
+            if tries > 0 && began.elapsed() > patience {
+                return Err(Error::Unavailable(attempt.trouble));
+            }
+            // The first redirect is followed at once; two nodes that send each other a request are not.
+            if tries > 1 {
+                tokio::time::sleep(PAUSE).await;
+            }
+            for (server, indexes) in open {
+                self.try_at(server, (requests, &indexes), &mut attempt)
+                    .await?;
+            }
+        }
+        Ok(attempt.replies.into_iter().flatten().collect())
+    }
+
+    /// Sends the requests with these indexes to one server.
+    async fn try_at(
+        &mut self,
+        server: u16,
+        (requests, indexes): (&[Request], &[usize]),
+        attempt: &mut Attempt,
+    ) -> Result<()> {
+        let address = self.places.address(server).to_owned();
+        let bytes: Vec<&[u8]> = indexes.iter().map(|at| &requests[*at].bytes[..]).collect();
+        let (replies, error) = self
+            .pipeline(&address, &bytes.concat(), indexes.len())
+            .await;
+        let mut has_failed = error.is_some();
+        for (&at, reply) in indexes.iter().zip(replies) {
+            let text = error_text(&reply).unwrap_or_default();
+            match (Retry::of(&text), self.purpose) {
+                (Some(Retry::Moved(slot, to)), _) => {
+                    attempt.servers[at] = Some(self.places.moved(slot, to));
+                }
+                // The node does not know yet that the database has become ordered.
+                (None, Purpose::Keys) if text.starts_with("ORDERED ") => {}
+                (None, _) | (Some(Retry::Loading), Purpose::Shards) => {
+                    attempt.replies[at] = Some((server, reply));
+                    continue;
+                }
+                (Some(_), _) => has_failed = true,
+            }
+            attempt.trouble = text;
+        }
+        if has_failed {
+            self.places.lost(server);
+            // A server that redirects to a dead one may be cut off itself, so any failure ends its turn.
+            self.turn += 1;
+        }
+        if let Some(error) = error {
+            // Another server may have a good certificate, or know the user already.
+            attempt.denials += usize::from(error.is_denied());
+            if attempt.denials > self.places.seeds() {
+                return Err(error);
+            }
+            attempt.trouble = error.to_string();
+        }
+        Ok(())
+    }
+
+    async fn link(&mut self, address: &str) -> Result<&mut Link> {
+        if !self.links.contains_key(address) {
+            let link = self.connect(address).await?;
+            self.links.insert(address.to_owned(), (link, 0));
+        }
+        let (link, selected) = self.links.get_mut(address).expect("it was inserted");
+        if *selected != self.database {
+            link.set_up(&[b"SELECT", self.database.to_string().as_bytes()])
+                .await?;
+            *selected = self.database;
+        }
+        Ok(link)
+    }
+
+    async fn connect(&self, address: &str) -> Result<Link> {
+        let open = async |address: &str| {
+            let mut link = Link::open(kvorum_tls::of_process(), address).await?;
+            link.set_patience(self.reply_patience);
+            Ok::<_, Error>(link)
+        };
+        let mut link = open(address).await?;
+        if let Some(other) = ports::other_port(&mut link).await? {
+            link = open(&other).await?;
+        }
+        link.log_in(&self.login).await?;
+        if let Some(name) = self.name {
+            link.set_up(&[b"CLIENT", b"SETNAME", name.as_bytes()])
+                .await?;
+        }
+        if self.purpose == Purpose::Keys {
+            // A server that refuses it has no ordered database.
+            link.ask(&[b"KVORUM.ROUTED"]).await?;
+        }
+        Ok(link)
+    }
+}

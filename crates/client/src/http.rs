@@ -1,0 +1,228 @@
+//! One HTTP request on a connection of its own, by `hyper`, with the TLS of this process.
+
+use std::io;
+use std::pin::Pin;
+use std::time::Duration;
+
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::Bytes;
+use hyper::header::{CONNECTION, CONTENT_TYPE, HOST, WWW_AUTHENTICATE};
+use hyper_util::rt::TokioIo;
+use kvorum_tls::stream::{Reader, Stream};
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader, ReadBuf};
+use tokio::time::timeout;
+
+use crate::link::open_socket;
+
+/// The name and the value of a header.
+pub type Header = (&'static str, String);
+
+/// How long connecting may take.
+const CONNECT_PATIENCE: Duration = Duration::from_secs(5);
+/// Bytes that are kept of an answer's beginning: enough for an error reply of the Redis protocol.
+const BEGINNING_BYTES: usize = 512;
+
+/// A request to a node or a router.
+pub struct Request<'a> {
+    /// `HOST:PORT`.
+    pub address: &'a str,
+    /// The path with its query.
+    pub path: &'a str,
+    /// JSON for a POST; `None` for a GET.
+    pub body: Option<&'a [u8]>,
+    /// A login or a proof of the secret.
+    pub credential: Option<Header>,
+    /// How long the whole exchange may take.
+    pub patience: Duration,
+    /// The longest body of a response.
+    pub bytes_max: usize,
+    /// Whether a certificate for any host name is accepted.
+    pub takes_any_name: bool,
+}
+
+/// A response of any status.
+#[derive(Debug)]
+pub struct Response {
+    /// The status code.
+    pub status: u16,
+    /// Whether the server has refused or redacted the response for lack of a login.
+    pub asks_for_login: bool,
+    /// The whole body.
+    pub body: Vec<u8>,
+}
+
+/// Why there is no response.
+#[derive(Debug)]
+pub enum Failure {
+    /// The connection failed.
+    Io(io::Error),
+    /// The request's time is over.
+    Timeout,
+    /// A port for Redis clients has answered, with this error reply.
+    Redis(String),
+    /// The answer is not HTTP, is cut off, or is too long.
+    Foreign,
+}
+
+impl Request<'_> {
+    /// Connects, sends the request and reads the response.
+    pub async fn send(&self) -> Result<Response, Failure> {
+        let exchange = async {
+            self.exchange(self.connect().await.map_err(Failure::Io)?)
+                .await
+        };
+        timeout(self.patience, exchange)
+            .await
+            .unwrap_or(Err(Failure::Timeout))
+    }
+
+    async fn connect(&self) -> io::Result<Stream> {
+        let (tls, address) = (kvorum_tls::of_process(), self.address);
+        let socket = open_socket(address, CONNECT_PATIENCE).await?;
+        // The handshake gives up first, since its error names the likely cause.
+        let patience = self.patience.mul_f32(0.9);
+        match self.takes_any_name {
+            true => tls.dial_any_name(socket, address, patience).await,
+            false => tls.dial(socket, address, patience).await,
+        }
+    }
+
+    async fn exchange(&self, stream: Stream) -> Result<Response, Failure> {
+        let request = self
+            .message()
+            .map_err(|error| Failure::Io(io::Error::other(error)))?;
+        let mut tap = Tap {
+            reader: stream.reader,
+            beginning: Vec::new(),
+        };
+        let socket = TokioIo::new(tokio::io::join(&mut tap, stream.writer));
+        let exchange = async {
+            let (mut sender, connection) = hyper::client::conn::http1::handshake(socket).await?;
+            let response = async move {
+                let (head, body) = sender.send_request(request).await?.into_parts();
+                let body = Limited::new(body, self.bytes_max).collect().await.ok();
+                hyper::Result::Ok(body.map(|body| Response {
+                    status: head.status.as_u16(),
+                    asks_for_login: head.headers.contains_key(WWW_AUTHENTICATE),
+                    body: body.to_bytes().into(),
+                }))
+            };
+            // The response reports the errors of the connection too.
+            tokio::join!(response, connection).0
+        };
+        match exchange.await {
+            Ok(response) => response.ok_or(Failure::Foreign),
+            Err(error) => Err(tap.explain(&error).await),
+        }
+    }
+
+    fn message(&self) -> hyper::http::Result<hyper::Request<Full<Bytes>>> {
+        let mut request = match self.body {
+            Some(_) => hyper::Request::post(self.path).header(CONTENT_TYPE, "application/json"),
+            None => hyper::Request::get(self.path),
+        };
+        request = request
+            .header(HOST, self.address)
+            .header(CONNECTION, "close");
+        if let Some((name, value)) = &self.credential {
+            request = request.header(*name, value);
+        }
+        request.body(self.body.unwrap_or_default().to_vec().into())
+    }
+}
+
+/// Keeps the first bytes that it reads. Users mix up the ports, and a port for Redis clients names the HTTP
+/// port in its error reply, which `hyper` would only call malformed.
+struct Tap {
+    reader: Reader,
+    beginning: Vec<u8>,
+}
+
+impl Tap {
+    async fn explain(self, error: &hyper::Error) -> Failure {
+        match self.beginning.split_first() {
+            Some((b'-', begun)) => {
+                let rest = self.reader.take(BEGINNING_BYTES as u64);
+                let line = BufReader::new(begun.chain(rest)).lines().next_line().await;
+                line.ok().flatten().map_or(Failure::Foreign, Failure::Redis)
+            }
+            Some(_) => Failure::Foreign,
+            None => {
+                let cause = std::error::Error::source(error).unwrap_or(error);
+                Failure::Io(io::Error::other(cause.to_string()))
+            }
+        }
+    }
+}
+
+impl AsyncRead for Tap {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut std::task::Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> std::task::Poll<io::Result<()>> {
+        let (before, room) = (
+            buffer.filled().len(),
+            BEGINNING_BYTES - self.beginning.len(),
+        );
+        let polled = Pin::new(&mut self.reader).poll_read(context, buffer);
+        self.beginning
+            .extend(buffer.filled()[before..].iter().take(room));
+        polled
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead, Write};
+
+    use super::*;
+
+    /// Asks a server that answers with `first`, and then repeats `again` while anybody reads.
+    fn ask(first: &'static str, again: &'static str) -> Result<Response, Failure> {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+        let address = &listener.local_addr().expect("an address").to_string();
+        std::thread::spawn(move || {
+            let mut stream = &listener.accept().expect("a connection").0;
+            let mut lines = io::BufReader::new(stream).lines();
+            lines.find(|line| line.as_ref().expect("a line").is_empty());
+            stream.write_all(first.as_bytes()).expect("written");
+            while !again.is_empty() && stream.write_all(again.as_bytes()).is_ok() {}
+        });
+        let request = Request {
+            address,
+            path: "/",
+            body: None,
+            credential: None,
+            patience: Duration::from_secs(60),
+            bytes_max: 10_000,
+            takes_any_name: false,
+        };
+        crate::runtime::wait(request.send()).expect("a runtime")
+    }
+
+    #[test]
+    fn a_response_may_come_in_chunks_as_from_a_proxy() {
+        let chunks =
+            "HTTP/1.1 409 Conflict\r\ntransfer-encoding: chunked\r\n\r\n2\r\nno\r\n0\r\n\r\n";
+        let response = ask(chunks, "").expect("a response");
+        assert_eq!((response.status, &response.body[..]), (409, &b"no"[..]));
+    }
+
+    #[test]
+    fn other_protocols_are_told_apart() {
+        assert!(matches!(ask("-ERR no\r\n", ""), Err(Failure::Redis(text)) if text == "ERR no"));
+        assert!(matches!(
+            ask("SSH-2.0-x\r\n\r\n", ""),
+            Err(Failure::Foreign)
+        ));
+        assert!(matches!(ask("HTTP/1.1 2", ""), Err(Failure::Foreign)));
+    }
+
+    #[test]
+    fn no_more_is_read_than_a_response_may_have() {
+        for first in ["", "HTTP/1.1 200 OK\r\n\r\n"] {
+            assert!(matches!(ask(first, "7777777777"), Err(Failure::Foreign)));
+        }
+    }
+}

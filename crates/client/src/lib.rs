@@ -1,0 +1,25 @@
+//! The client that `ctl`, `bench`, backups and MapReduce share.
+//!
+//! - A [`Link`] is one connection that speaks the Redis protocol.
+//! - A [`Cluster`] has links to many nodes. It follows redirects, and repeats requests through failovers.
+//!   [`Places`] is its map of slots, and [`Retry`] its reading of error replies.
+//! - [`http`] sends one HTTP request, and [`api`] asks a node's JSON pages with it.
+//! - [`credentials`] has the secret and the login of this process, and [`ports`] finds a client port.
+//!
+//! Connections are asynchronous. A caller without an event loop waits for them with a [`Runtime`].
+
+pub mod api;
+mod cluster;
+pub mod credentials;
+mod error;
+pub mod http;
+mod link;
+mod places;
+pub mod ports;
+mod runtime;
+
+pub use cluster::{Cluster, Purpose, Request};
+pub use error::{Error, Result, Retry, error_text};
+pub use link::{Link, Login};
+pub use places::Places;
+pub use runtime::Runtime;

@@ -1,0 +1,46 @@
+//! An event loop for callers that wait for each reply.
+
+use crate::{Error, Result};
+
+/// Runs requests on the calling thread. A connection works only with the runtime that opened it.
+pub struct Runtime(Option<tokio::runtime::Runtime>);
+
+impl Runtime {
+    /// Fails if the process has no file descriptors left.
+    pub fn new() -> Result<Self> {
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        Ok(Self(Some(
+            builder.enable_all().build().map_err(Error::Start)?,
+        )))
+    }
+}
+
+impl std::ops::Deref for Runtime {
+    type Target = tokio::runtime::Runtime;
+
+    fn deref(&self) -> &Self::Target {
+        self.0.as_ref().expect("only drop takes it")
+    }
+}
+
+/// Tokio's own drop waits for name lookups that have timed out, and panics within another event loop.
+impl Drop for Runtime {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.0.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+/// Waits for one request. Event loops cannot nest, so a caller that has one gets a thread for the request.
+pub(crate) fn wait<T: Send>(request: impl Future<Output = T> + Send) -> Result<T> {
+    let run = || Ok(Runtime::new()?.block_on(request));
+    if tokio::runtime::Handle::try_current().is_err() {
+        return run();
+    }
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().spawn_scoped(scope, run);
+        let ended = thread.map_err(Error::Start)?.join();
+        ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
+}

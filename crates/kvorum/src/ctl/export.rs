@@ -1,0 +1,87 @@
+//! `kvorum ctl export`: its flags and its output.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use kvorum_rdb::Dialect;
+use kvorum_transfer::export::{self, Server, server_of};
+use kvorum_transfer::units::amount;
+
+use super::transfer::{addresses, connector_of};
+use crate::login::LoginFlags;
+
+#[derive(Args)]
+pub(super) struct Options {
+    /// RDB file to write. The command replaces an existing file only when the new one is complete
+    #[arg(long, value_name = "FILE")]
+    to: PathBuf,
+    /// Routers or nodes to read from [default: the nodes found through --cluster]
+    #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
+    from: Vec<String>,
+    #[command(flatten)]
+    login: LoginFlags,
+    /// Export only keys that match this SCAN pattern, and no function libraries
+    #[arg(long = "match", value_name = "PATTERN")]
+    pattern: Option<String>,
+    /// Server that will load the file, such as redis-8.8 or valkey-9.1. Servers differ in how they
+    /// store expiring hash fields and some streams
+    #[arg(long = "for", value_name = "SERVER", value_parser = server_of)]
+    server: Option<Server>,
+    /// Print the result as JSON
+    #[arg(long)]
+    json: bool,
+}
+
+pub(super) fn run(cluster: &[String], options: &Options) -> Result<(), String> {
+    let (path, text) = (&options.to, options.to.to_string_lossy());
+    if text == "-"
+        || text.contains("://")
+        || text.ends_with('/')
+        || path.exists() && !path.is_file()
+    {
+        return Err("--to must name a regular file, such as dump.rdb".into());
+    }
+    if options.from.iter().any(|address| address.contains("://")) {
+        return Err("--from takes HOST:PORT of a router or a node, not a URL".into());
+    }
+    let named = if options.from.is_empty() {
+        cluster
+    } else {
+        &options.from
+    };
+    let connector = connector_of(named, &options.login);
+    let order = export::Options {
+        from: addresses(cluster, &options.from, "--from")?,
+        to: path.clone(),
+        pattern: options.pattern.clone(),
+        server: options.server.unwrap_or_default(),
+    };
+    let report = export::run(&connector, &order)?;
+    if options.json {
+        println!("{}", serde_json::json!(report));
+        return Ok(());
+    }
+    let (keys, bytes, seconds) = (report.keys, amount(report.bytes), report.seconds);
+    println!("wrote {keys} keys, {bytes}, to {text} in {seconds:.1} s");
+    if let Some(why) = &report.no_moment {
+        println!(
+            "the file is not a point-in-time snapshot if clients wrote during the export: {why}"
+        );
+    }
+    if report.libraries > 0 {
+        println!("wrote {} libraries of functions", report.libraries);
+    }
+    let unportable = match order.server.dialect {
+        Dialect::Padded => {
+            "streams need --for if Redis 8.8, Valkey 9.1 or a later server loads the file"
+        }
+        Dialect::Tight => "streams cannot be read by servers before Redis 8.8 and Valkey 9.1",
+    };
+    let endless =
+        "hashes lose the deadlines of their fields, which came with Redis 7.4 and Valkey 9";
+    let changed = "keys were changed while they were read in parts";
+    print!("{}", report.changed.listed(changed));
+    print!("{}", report.endless.listed(endless));
+    print!("{}", report.unportable.listed(unportable));
+    Ok(())
+}

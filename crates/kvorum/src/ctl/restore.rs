@@ -1,0 +1,92 @@
+//! `kvorum ctl restore`: its flags and its output.
+
+use std::path::PathBuf;
+
+use clap::builder::RangedI64ValueParser;
+use clap::{Args, ValueEnum};
+use kvorum_base::name::DATABASES;
+use kvorum_transfer::Report;
+use kvorum_transfer::backup::{Backup, restore, until_of};
+
+use super::transfer::connector_of;
+use crate::login::LoginFlags;
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Deadlines {
+    /// Keys keep their expiry times; the restore skips and counts expired keys
+    Keep,
+    /// Keys get the time to live that they had at the moment of the backup
+    RunOn,
+}
+
+#[derive(Args)]
+pub(super) struct Options {
+    /// Backup folder, on this machine or as s3://BUCKET/FOLDER
+    #[arg(long, value_name = "FOLDER|URL", required_unless_present = "give_up")]
+    from: Option<PathBuf>,
+    /// Restore the backup with this name, or the last one up to this time [default: the last one].
+    /// To restore a partial backup, give its name
+    #[arg(long, value_name = "TIME", value_parser = until_of)]
+    at: Option<u64>,
+    /// Restore only keys that match this SCAN pattern. The cluster keeps serving clients
+    #[arg(long = "match", value_name = "PATTERN")]
+    pattern: Option<String>,
+    /// With --match: restore only keys of this database [default: all databases]
+    #[arg(long, value_name = "N", requires = "pattern", value_parser = databases())]
+    database: Option<u8>,
+    /// With --match: overwrite existing keys [default: keep them]
+    #[arg(long, requires = "pattern")]
+    replace: bool,
+    /// How to restore the expiry times of keys and fields
+    #[arg(long, value_enum, default_value_t = Deadlines::Keep)]
+    deadlines: Deadlines,
+    /// Abort an interrupted restore: remove the restored keys and serve clients again
+    #[arg(long, conflicts_with_all = ["from", "at", "pattern"])]
+    give_up: bool,
+    #[command(flatten)]
+    login: LoginFlags,
+    /// Print the result as JSON
+    #[arg(long)]
+    json: bool,
+}
+
+fn databases() -> RangedI64ValueParser<u8> {
+    RangedI64ValueParser::new().range(0..i64::from(DATABASES))
+}
+
+pub(super) fn run(cluster: &[String], options: &Options) -> Result<(), String> {
+    let connector = connector_of(cluster, &options.login);
+    let Some(from) = options.from.clone() else {
+        let name = restore::give_up(&connector)?;
+        println!("gave up the restore of backup {name}: the cluster has no keys");
+        return Ok(());
+    };
+    let order = restore::Options {
+        from,
+        at: options.at,
+        pattern: options.pattern.clone(),
+        database: options.database,
+        replace: options.replace,
+        shifts_deadlines: options.deadlines == Deadlines::RunOn,
+    };
+    let (backup, report) = restore::run(&connector, &order)?;
+    tell(&backup, &report, options);
+    Ok(())
+}
+
+fn tell(backup: &Backup, report: &Report, options: &Options) {
+    if backup.is_partial() {
+        eprintln!("the backup is partial: {}", backup.flaws());
+    }
+    if options.json {
+        return println!(
+            "{}",
+            serde_json::json!({ "backup": backup.name(), "report": report })
+        );
+    }
+    println!("restored backup {}", backup.name());
+    print!("{report}");
+    if report.ended > 0 && options.deadlines == Deadlines::Keep {
+        println!("--deadlines run-on gives keys the time that they had left");
+    }
+}

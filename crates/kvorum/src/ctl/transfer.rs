@@ -1,0 +1,63 @@
+//! What `import`, `export`, `backup` and `restore` share: finding the cluster, and showing progress.
+
+use std::io::{IsTerminal, Write};
+use std::time::Duration;
+
+use kvorum_client::ports::client_address;
+use kvorum_server::control::survey::{Survey, connector};
+use kvorum_transfer::Connector;
+use kvorum_transfer::progress::{self, Event};
+
+use crate::login::LoginFlags;
+
+/// How often progress is shown: in a terminal, where the line is written over, and elsewhere.
+const LIVE_PAUSE: Duration = Duration::from_millis(200);
+const LINE_PAUSE: Duration = Duration::from_secs(5);
+
+/// The way to the nodes of the cluster that has these nodes or routers.
+pub(super) fn connector_of(named: &[String], flags: &LoginFlags) -> Connector {
+    flags.use_for_http();
+    connector(named, flags.login())
+}
+
+/// The client addresses that a flag has `named`, or else those of the cluster's nodes.
+pub(super) fn addresses(
+    cluster: &[String],
+    named: &[String],
+    flag: &str,
+) -> Result<Vec<String>, String> {
+    if !named.is_empty() {
+        return named
+            .iter()
+            .map(|address| Ok(client_address(address)?))
+            .collect();
+    }
+    let survey = Survey::take(cluster);
+    survey
+        .entrances()
+        .map_err(|error| format!("{error}. Or name a router or a node with {flag}"))?;
+    Ok(survey
+        .running()
+        .map(|node| node.addresses.client.clone())
+        .collect())
+}
+
+/// Shows the progress of all further work on standard error.
+pub(super) fn show_progress() {
+    match std::io::stderr().is_terminal() {
+        true => progress::observe(LIVE_PAUSE, show),
+        false => progress::observe(LINE_PAUSE, show),
+    }
+}
+
+pub(super) fn show(event: Event<'_>) {
+    let text = match (event, std::io::stderr().is_terminal()) {
+        (Event::Advanced(line), true) => format!("\r{line}\x1b[K"),
+        (Event::Notice(line), true) => format!("\r{line}\x1b[K\n"),
+        (Event::Ended, true) => "\r\x1b[K".to_owned(),
+        (Event::Advanced(line) | Event::Notice(line), false) => format!("{line}\n"),
+        (Event::Ended, false) => return,
+    };
+    // A closed standard error is no reason to stop.
+    let _ = std::io::stderr().write_all(text.as_bytes());
+}

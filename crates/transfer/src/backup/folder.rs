@@ -1,0 +1,399 @@
+//! The backups in a [place](super::place): their lists, what rests on what, and which of them are kept.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+use kvorum_base::SlotSet;
+use kvorum_base::crc::crc32c;
+use kvorum_base::slot::SLOT_COUNT;
+use kvorum_secret::to_hex;
+use serde::{Deserialize, Serialize};
+
+use super::place::{LIST, Place};
+use super::times::{moment_of_name, name_of_moment};
+use crate::error::{Result, failed};
+use crate::file::open::Opened;
+use crate::moment::View;
+
+/// No writer is at work on an unfinished backup that is so much older than a finished one.
+const ABANDONED_MS: u64 = 24 * 3_600_000;
+pub(super) const FORMAT: u32 = 1;
+
+/// The list of a backup.
+#[derive(Clone, Default, Debug, Serialize, Deserialize)]
+pub struct Backup {
+    pub(super) format: u32,
+    /// Its moment, in milliseconds since 1970.
+    pub moment_ms: u64,
+    /// The name of its cluster.
+    #[serde(default)]
+    pub(super) cluster: Option<String>,
+    /// After this time the next one was due, if a schedule made it.
+    #[serde(default)]
+    pub every_ms: Option<u64>,
+    /// The slots of shards without a primary: it has none of their keys.
+    #[serde(default)]
+    pub missing: Vec<(u16, u16)>,
+    /// The slots with keys that were lent: a transaction may lack its part there.
+    #[serde(default)]
+    pub uncertain: Vec<(u16, u16)>,
+    /// The ordered databases. With one the slots of its files say nothing about keys, so it is always whole,
+    /// and no backup rests on it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) ordered: Vec<u8>,
+    /// The backup that its differences rest on.
+    pub parent: Option<String>,
+    /// About how many keys the cluster had, and how many bytes `--max-memory` counted for them.
+    pub keys: u64,
+    pub(super) memory_bytes: u64,
+    /// The views that it was read from.
+    pub(super) views: Vec<View>,
+    pub(super) functions: Piece,
+    /// Each slot that is not missing is in one of them.
+    pub(super) files: Vec<Piece>,
+    /// The names and values of the catalog's rows for users and settings.
+    pub(super) rows: Vec<(Vec<u8>, Vec<u8>)>,
+}
+
+/// An RDB file of a backup.
+#[derive(Clone, Default, Debug, Serialize, Deserialize)]
+pub(super) struct Piece {
+    pub(super) name: String,
+    pub(super) slots: Vec<(u16, u16)>,
+    /// It has only the keys that are not as in the parent.
+    pub(super) is_difference: bool,
+    pub(super) keys: u64,
+    pub(super) bytes: u64,
+    /// The CRC64 that it ends with.
+    pub(super) checksum: String,
+}
+
+/// A list as it is stored. The checksum is that of the backup as compact JSON with sorted names.
+#[derive(Serialize, Deserialize)]
+struct Sealed {
+    backup: serde_json::Value,
+    checksum: u32,
+}
+
+impl Backup {
+    /// Its name, which is its moment in UTC.
+    pub fn name(&self) -> String {
+        name_of_moment(self.moment_ms)
+    }
+
+    /// The size of its files.
+    pub fn bytes(&self) -> u64 {
+        self.pieces().map(|piece| piece.bytes).sum()
+    }
+
+    /// The number of keys in its files.
+    pub fn keys_written(&self) -> u64 {
+        self.files.iter().map(|piece| piece.keys).sum()
+    }
+
+    pub(super) fn pieces(&self) -> impl Iterator<Item = &Piece> {
+        self.files.iter().chain([&self.functions])
+    }
+
+    /// Whether a shard had no primary at its moment.
+    pub fn is_partial(&self) -> bool {
+        !self.missing.is_empty() || !self.uncertain.is_empty()
+    }
+
+    /// What a partial one lacks.
+    pub fn flaws(&self) -> String {
+        let named = |runs: &[(u16, u16)]| {
+            let runs = runs.iter().map(|(first, last)| match first == last {
+                true => first.to_string(),
+                false => format!("{first}-{last}"),
+            });
+            runs.collect::<Vec<_>>().join(",")
+        };
+        let mut flaws = Vec::new();
+        if !self.missing.is_empty() {
+            flaws.push(format!(
+                "the keys of slots {} are missing",
+                named(&self.missing)
+            ));
+        }
+        if !self.uncertain.is_empty() {
+            flaws.push(format!(
+                "transactions may be incomplete in slots {}",
+                named(&self.uncertain)
+            ));
+        }
+        flaws.join("; ")
+    }
+
+    fn read(path: &str, bytes: io::Result<Vec<u8>>) -> Result<Self> {
+        let wrong = |why: &dyn std::fmt::Display| failed!("{path}: {why}");
+        let damaged = |why: &dyn std::fmt::Display| wrong(&format!("the file is damaged: {why}"));
+        let bytes = bytes.map_err(|error| wrong(&error))?;
+        let sealed: Sealed = serde_json::from_slice(&bytes).map_err(|error| damaged(&error))?;
+        if crc32c(sealed.backup.to_string().as_bytes()) != sealed.checksum {
+            return Err(damaged(&"the checksum does not match"));
+        }
+        if sealed.backup["format"] != FORMAT {
+            return Err(wrong(&"a newer kvorum wrote this backup: use that program"));
+        }
+        let backup: Self =
+            serde_json::from_value(sealed.backup).map_err(|error| damaged(&error))?;
+        let of_views = backup.views.iter().flat_map(|view| &view.slots);
+        let mut runs = backup
+            .files
+            .iter()
+            .flat_map(|piece| &piece.slots)
+            .chain(of_views)
+            .chain(&backup.missing)
+            .chain(&backup.uncertain);
+        let is_plain =
+            |piece: &Piece| Path::new(&piece.name).file_name() == Some(piece.name.as_ref());
+        // The year 10000 has no name.
+        let is_sound = runs.all(|(first, last)| first <= last && *last < SLOT_COUNT)
+            && backup.pieces().all(is_plain)
+            && backup.moment_ms < 253_402_300_800_000;
+        drop(runs);
+        is_sound
+            .then_some(backup)
+            .ok_or_else(|| damaged(&"the content is not a valid file list of a backup"))
+    }
+}
+
+impl Piece {
+    pub(super) fn slots(&self) -> SlotSet {
+        SlotSet::of_runs(self.slots.iter().copied())
+    }
+}
+
+/// Bytes of the CRC64 at the end of an RDB file.
+pub(super) const CHECKSUM_BYTES: usize = 8;
+
+/// The backups in a folder or an object store.
+pub struct Folder {
+    pub(super) place: Place,
+    /// By name, and so the oldest first.
+    pub(super) backups: BTreeMap<String, Backup>,
+    /// Why the lists of others cannot be read.
+    pub(super) damaged: BTreeMap<String, String>,
+    /// The names of those without a list, in an object store.
+    unfinished: Vec<String>,
+    _lock: Option<File>,
+}
+
+impl Folder {
+    /// Reads the lists of all backups at a path or a URL.
+    pub fn read(named: &Path) -> Result<Self> {
+        Self::of(Place::new(named)?, None)
+    }
+
+    pub(super) fn for_writing(named: &Path) -> Result<Self> {
+        let place = Place::new(named)?;
+        let lock = place.lock()?;
+        Self::of(place, lock)
+    }
+
+    fn of(place: Place, _lock: Option<File>) -> Result<Self> {
+        let (mut backups, mut damaged, mut unfinished) =
+            (BTreeMap::new(), BTreeMap::new(), Vec::new());
+        for name in place.names()? {
+            let list = place.list_of(&name)?;
+            match list.map(|list| Backup::read(&format!("{place}/{name}/{LIST}"), list)) {
+                None => unfinished.push(name),
+                Some(Ok(backup)) if backup.name() == name => drop(backups.insert(name, backup)),
+                Some(Ok(backup)) => {
+                    damaged.insert(
+                        name,
+                        format!("the backup's folder was renamed from {}", backup.name()),
+                    );
+                }
+                Some(Err(why)) => drop(damaged.insert(name, why.to_string())),
+            }
+        }
+        Ok(Self {
+            place,
+            backups,
+            damaged,
+            unfinished,
+            _lock,
+        })
+    }
+
+    /// A backup and those that it rests on, the newest first.
+    pub fn chain(&self, name: &str) -> Result<Vec<&Backup>> {
+        let (mut chain, mut next) = (Vec::new(), Some(name));
+        while let Some(link) = next {
+            let backup = self
+                .backups
+                .get(link)
+                .filter(|_| chain.len() < self.backups.len());
+            let backup = backup.ok_or_else(|| match self.damaged.get(link) {
+                Some(why) if link == name => why.clone(),
+                Some(why) => format!("{name} rests on {link}: {why}"),
+                None => format!("{name} depends on {link}, which is not in {}", self.place),
+            })?;
+            chain.push(backup);
+            next = backup.parent.as_deref();
+        }
+        Ok(chain)
+    }
+
+    /// The names of all backups, of damaged ones too, the oldest first.
+    pub fn names(&self) -> Vec<&str> {
+        let mut names: Vec<&str> = self
+            .backups
+            .keys()
+            .chain(self.damaged.keys())
+            .map(String::as_str)
+            .collect();
+        names.sort_unstable();
+        names
+    }
+
+    /// The name of the oldest backup.
+    pub fn first(&self) -> Result<&str> {
+        let first = self.names().into_iter().next();
+        first.ok_or_else(|| failed!("{} has no backup", self.place))
+    }
+
+    /// The name of the last backup, or of the last one up to a moment. A partial one counts only by its name.
+    pub(super) fn last(&self, until_ms: Option<u64>) -> Result<&str> {
+        let (first, place, mut names) = (self.first()?, &self.place, self.names());
+        names.retain(|name| until_ms.is_none() || moment_of_name(name) <= until_ms);
+        let newest = names
+            .last()
+            .ok_or_else(|| format!("{place} has no backup that old: the first one is {first}"))?;
+        let counts = |name: &&&str| {
+            moment_of_name(name) == until_ms
+                || !self.backups.get(**name).is_some_and(Backup::is_partial)
+        };
+        names.iter().rfind(counts).copied().ok_or_else(|| {
+            failed!("{place} has only partial backups: name one, such as --at {newest}")
+        })
+    }
+
+    /// A file of a backup, if it is as long as the list says and ends with its checksum.
+    pub(super) fn open(&self, backup: &Backup, piece: &Piece) -> Result<Opened> {
+        let opened = self.place.open(&backup.name(), &piece.name)?;
+        let (path, mut checksum) = (opened.path.display(), Vec::new());
+        let mut end = opened.rest(opened.len.saturating_sub(CHECKSUM_BYTES as u64));
+        end.read_to_end(&mut checksum)
+            .map_err(|error| format!("cannot read {path}: {error}"))?;
+        if opened.len != piece.bytes || to_hex(&checksum) != piece.checksum {
+            return Err(failed!(
+                "{path} is damaged: it is not the file that {LIST} names"
+            ));
+        }
+        Ok(opened)
+    }
+
+    /// Makes a backup of files that were written.
+    pub(super) fn publish(&mut self, backup: Backup, scratch: &Path) -> Result<()> {
+        if let Some(parent) = &backup.parent
+            && self.place.list_of(parent)?.is_none_or(|list| list.is_err())
+        {
+            return Err(failed!(
+                "{parent} was removed during this backup. Run the command again"
+            ));
+        }
+        let list = serde_json::json!(backup);
+        let sealed = Sealed {
+            checksum: crc32c(list.to_string().as_bytes()),
+            backup: list,
+        };
+        let bytes = serde_json::to_vec(&sealed).map_err(|error| error.to_string())?;
+        self.place.publish(&backup.name(), &bytes, scratch)?;
+        self.backups.insert(backup.name(), backup);
+        Ok(())
+    }
+
+    /// Removes what interrupted writers left long before this moment.
+    pub(super) fn tidy(&mut self, now_ms: u64) -> Result<()> {
+        let before_ms = Some(now_ms.saturating_sub(ABANDONED_MS));
+        let mut abandoned = self
+            .unfinished
+            .extract_if(.., |name| moment_of_name(name) < before_ms);
+        abandoned.try_for_each(|name| self.place.remove(&name))
+    }
+
+    /// Removes all backups of a cluster but the last so many and those that they rest on; gives their names.
+    pub(super) fn thin(&self, cluster: Option<&str>, keep: usize) -> Result<Vec<String>> {
+        let old = self.unneeded(cluster, keep);
+        old.iter().try_for_each(|name| self.place.remove(name))?;
+        Ok(old)
+    }
+
+    /// The newest come first, so that an interruption leaves none without its parent. Partial backups push no
+    /// whole one out.
+    fn unneeded(&self, cluster: Option<&str>, keep: usize) -> Vec<String> {
+        let own = || {
+            (self.backups.iter().rev()).filter(|(_, backup)| backup.cluster.as_deref() == cluster)
+        };
+        let whole = own().filter(|(_, backup)| !backup.is_partial());
+        // A backup whose list is not there yet, or cannot be read now, may rest on the one before it.
+        let in_use = (self.unfinished.iter().chain(self.damaged.keys()))
+            .filter_map(|name| self.backups.range(..name.clone()).next_back());
+        let mut needed = BTreeSet::new();
+        for (name, _) in own().take(keep).chain(whole.take(keep)).chain(in_use) {
+            let mut next = Some(name);
+            while let Some(name) = next.filter(|name| needed.insert(*name)) {
+                next = self
+                    .backups
+                    .get(name)
+                    .and_then(|backup| backup.parent.as_ref());
+            }
+        }
+        let names = own().map(|(name, _)| name);
+        names
+            .filter(|name| !needed.contains(name))
+            .cloned()
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The moments of the backups that go. A letter stands for each: full, differences, partial, of another
+    /// cluster, unreadable, unfinished.
+    fn unneeded(letters: &str, keep: usize) -> Vec<u64> {
+        let mut folder = Folder {
+            place: Place::Disk("unused".into()),
+            backups: BTreeMap::new(),
+            damaged: BTreeMap::new(),
+            unfinished: Vec::new(),
+            _lock: None,
+        };
+        for (moment_ms, letter) in (0..).zip(letters.chars()) {
+            let backup = Backup {
+                moment_ms,
+                parent: (letter == 'd').then(|| name_of_moment(moment_ms - 1)),
+                missing: Vec::from_iter((letter == 'p').then_some((0, 9))),
+                cluster: (letter == 'o').then(String::new),
+                ..Backup::default()
+            };
+            match letter {
+                '!' => drop(folder.damaged.insert(backup.name(), String::new())),
+                '.' => folder.unfinished.push(backup.name()),
+                _ => drop(folder.backups.insert(backup.name(), backup)),
+            }
+        }
+        let names = folder.unneeded(None, keep);
+        names
+            .iter()
+            .filter_map(|name| moment_of_name(name))
+            .collect()
+    }
+
+    #[test]
+    fn nothing_goes_that_a_kept_backup_may_rest_on() {
+        assert_eq!(unneeded("fdfdd", 1), [1, 0]);
+        assert_eq!(unneeded("fdfdf", 2), [1, 0]);
+        assert_eq!(unneeded("ffppp", 1), [3, 2, 0]);
+        assert_eq!(unneeded("ooff", 1), [2]);
+        assert_eq!(unneeded("ffd!df", 2), [0]);
+        assert_eq!(unneeded("ffd.f", 1), [0]);
+    }
+}

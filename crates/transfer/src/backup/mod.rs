@@ -1,0 +1,72 @@
+//! Backups of one moment, in a folder or an object store.
+//!
+//! [`make`] writes one, [`verify`] reads them, and [`restore`] is the way back.
+//!
+//! Any replica tells a view in pages, or only its differences from an earlier view. `ctl` makes RDB files of
+//! the pages, and a restore imports those files. During a restore, a row of the catalog makes every front
+//! end answer `LOADING`. Another row makes the shards count sessions from a number that follows the clock,
+//! and refuse lower ones.
+
+mod folder;
+mod place;
+pub mod record;
+pub mod restore;
+mod times;
+mod write;
+
+use kvorum_rdb::Item;
+
+use self::folder::Piece;
+pub use self::folder::{Backup, Folder};
+pub use self::times::until_of;
+pub use self::write::{Made, Order, make};
+use crate::error::{Result, failed};
+use crate::progress::Progress;
+
+/// Reads all backups, or the chain of the last one up to a moment. `tell` gets each name with its result.
+pub fn verify(
+    folder: &Folder,
+    until_ms: Option<u64>,
+    mut tell: impl FnMut(&str, Result<&Backup>),
+) -> Result<()> {
+    folder.first()?;
+    let names: Vec<String> = match until_ms {
+        Some(_) => folder
+            .chain(folder.last(until_ms)?)?
+            .into_iter()
+            .rev()
+            .map(Backup::name)
+            .collect(),
+        None => folder.names().into_iter().map(str::to_owned).collect(),
+    };
+    let (mut progress, mut wrong) = (Progress::new("checked", None), Vec::new());
+    for name in &names {
+        let checked = folder.chain(name).and_then(|chain| match &chain[0].parent {
+            Some(parent) if wrong.contains(&parent) => Err(failed!("it depends on {parent}")),
+            _ => chain[0]
+                .pieces()
+                .try_for_each(|piece| check(folder, chain[0], piece, &mut progress)),
+        });
+        progress.end();
+        wrong.extend(checked.is_err().then_some(name));
+        tell(name, checked.map(|()| &folder.backups[name]));
+    }
+    Ok(())
+}
+
+/// Reads a file with all its values to its checksum.
+fn check(folder: &Folder, backup: &Backup, piece: &Piece, progress: &mut Progress) -> Result<()> {
+    let file = folder.open(backup, piece)?;
+    let mut read = || {
+        let (mut reader, mut offset) = (file.reader()?, 0);
+        while let Some(item) = reader.item()? {
+            progress.add(
+                matches!(item, Item::Key(_)).into(),
+                reader.offset() - offset,
+            );
+            offset = reader.offset();
+        }
+        Ok(())
+    };
+    read().map_err(|error| file.wrong(&error))
+}

@@ -1,0 +1,93 @@
+//! The row of the catalog in which every backup notes how it has ended, so that all nodes know.
+
+use kvorum_kv::catalog::{Catalog, LAST_BACKUP_ROW};
+use serde::{Deserialize, Serialize};
+
+use crate::units::now_ms;
+
+/// The catalog has no more of a failure's text.
+const WHY_CHARS_MAX: usize = 500;
+
+/// The row of the catalog.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Record {
+    /// The last good backup.
+    pub last: Option<Good>,
+    /// The last try, if it has failed.
+    pub failure: Option<Failure>,
+}
+
+/// A backup that has all keys.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Good {
+    /// Its name.
+    pub name: String,
+    /// Its moment, in Unix milliseconds.
+    pub moment_ms: u64,
+    /// Where it is.
+    pub place: String,
+}
+
+/// A try that gave no such backup.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Failure {
+    /// When it ended, in Unix milliseconds.
+    pub at_ms: u64,
+    /// Why.
+    pub why: String,
+}
+
+impl Failure {
+    /// One that has just happened.
+    #[must_use]
+    pub fn now(why: &str) -> Self {
+        Self {
+            at_ms: now_ms() as u64,
+            why: for_all_to_read(why),
+        }
+    }
+}
+
+/// Whether a schedule has missed a backup: the last good one is older than twice the interval.
+#[must_use]
+pub fn is_late(age_ms: u64, every_ms: u64) -> bool {
+    age_ms > every_ms.saturating_mul(2)
+}
+
+/// One short line, without the queries of URLs: they may have signatures.
+#[must_use]
+pub fn for_all_to_read(text: &str) -> String {
+    let words = text.split(|letter: char| letter == ' ' || letter.is_control());
+    let words = words.map(|word| match word.contains("://") {
+        true => word.split('?').next().unwrap_or_default(),
+        false => word,
+    });
+    words
+        .collect::<Vec<_>>()
+        .join(" ")
+        .chars()
+        .take(WHY_CHARS_MAX)
+        .collect()
+}
+
+impl Record {
+    /// What a catalog says.
+    #[must_use]
+    pub fn of(catalog: &Catalog) -> Self {
+        let row = catalog.rows().get(LAST_BACKUP_ROW);
+        row.and_then(|row| serde_json::from_slice(row).ok())
+            .unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_catalog_gets_no_signature_and_no_control_character() {
+        let text = "PUT https://a/b?sig=secret failed:\n\x1b[2Jwhy?";
+        assert_eq!(for_all_to_read(text), "PUT https://a/b failed:  [2Jwhy?");
+    }
+}

@@ -1,0 +1,334 @@
+//! Writes the keys of a backup into a cluster, as an import of its files would.
+//!
+//! 1. All files are read to their checksums, so a damaged backup changes nothing.
+//! 2. A row of the catalog closes the cluster to its clients, and names the backup. Another one ends all
+//!    sessions: their replies are in no backup.
+//! 3. The files are loaded from the newest backup back to the full one. A key counts where it is met first.
+//! 4. One change of the catalog brings the users and the settings, and removes that row.
+//!
+//! So a restore that was interrupted has left the row. The next one finds it, and writes what is not there
+//! yet. With `--match` steps 2 and 4 are left out.
+
+use std::collections::HashSet;
+use std::path::PathBuf;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use kvorum_base::SlotSet;
+use kvorum_base::name::DATABASES;
+use kvorum_base::slot::{SLOT_COUNT, slot_of_key};
+use kvorum_client::Runtime;
+use kvorum_front::{RESTORER, RESTORING_ROW};
+use kvorum_kv::catalog::{Catalog, FIRST_SESSION_ROW};
+use kvorum_rdb::Item;
+
+use super::check;
+use super::folder::{Backup, Folder};
+use crate::dump::GONE;
+use crate::error::{Result, failed};
+use crate::file::load::Loader;
+use crate::file::{each_key, matches};
+use crate::import::Import;
+use crate::libraries::Libraries;
+use crate::moment::nodes::Nodes;
+use crate::progress::Progress;
+use crate::report::Report;
+use crate::store::{Cluster, each_page, number};
+use crate::target::{PATIENCE, Target, unfinished_patterns};
+use crate::topology::{Connector, Topology};
+use crate::units::{amount, now_ms};
+
+/// A change of the catalog has reached all nodes and routers after this time.
+const SPREAD: Duration = Duration::from_secs(1);
+
+/// A cluster opens sessions less often than this, as a mean since its last restore.
+const MS_PER_SESSION: u64 = 4;
+
+const IN_USE: &str = "the cluster has keys, so nothing was restored. Restore into an empty \
+     cluster, or add keys to this one with --match";
+const CLOSED: &str = "Clients get LOADING errors. Run the same command to resume, or run 'kvorum \
+     ctl restore --give-up' to leave the cluster empty";
+
+/// What a restore does.
+pub struct Options {
+    /// A folder or a URL.
+    pub from: PathBuf,
+    /// The last backup up to this Unix time in milliseconds is restored; `None` for the last one.
+    pub at: Option<u64>,
+    /// Only keys that match this SCAN pattern are restored, and the cluster stays open.
+    pub pattern: Option<String>,
+    /// With a pattern: only keys of this database.
+    pub database: Option<u8>,
+    /// With a pattern: existing keys are overwritten.
+    pub replace: bool,
+    /// Keys get the time to live that they had at the moment of the backup.
+    pub shifts_deadlines: bool,
+}
+
+/// Restores a backup, and says which.
+pub fn run(connector: &Connector, options: &Options) -> Result<(Backup, Report)> {
+    let (began, runtime) = (Instant::now(), &Runtime::new()?);
+    let (mut nodes, topology) = Nodes::find(runtime, connector)?;
+    nodes.call(RESTORER);
+    let folder = Folder::read(&options.from)?;
+    let chain = folder.chain(folder.last(options.at)?)?;
+    let (backup, is_whole) = (chain[0], options.pattern.is_none());
+    let goes_on = may_begin(&mut nodes, &topology, backup, is_whole)?;
+    let libraries =
+        read_all(&folder, &chain).map_err(|why| format!("{why}. Nothing is restored"))?;
+    if is_whole && !goes_on {
+        close(&mut nodes, backup)?;
+    }
+    let mut restore = || {
+        for database in backup.ordered.iter().filter(|_| is_whole) {
+            let database = database.to_string();
+            nodes.ask_primary(&[b"KVORUM.RANGES", b"ORDER", database.as_bytes()], PATIENCE)?;
+        }
+        let mut target = runtime.block_on(Target::connect(&nodes.addresses, &connector.login))?;
+        target.call(RESTORER);
+        for database in backup.ordered.iter().filter(|_| is_whole) {
+            // The node that was asked may not know it yet.
+            (target.ordered, target.is_node) = (target.ordered | 1 << database, false);
+        }
+        let mut import = Import::new(target, is_whole || options.replace, Report::default(), None);
+        import.compares_first = goes_on || !is_whole;
+        if is_whole {
+            end_sessions(&mut nodes, backup)?;
+            runtime.block_on(import.copy_libraries(&libraries, false))?;
+        }
+        import.progress = Progress::new("restored", is_whole.then_some(backup.keys));
+        let loaded = load(
+            &mut Loader::new(runtime, &mut import),
+            &folder,
+            &chain,
+            options,
+        );
+        import.progress.end();
+        loaded?;
+        if let Some(complaint) = import.report.complaint(true, false) {
+            return Err(failed!("{}{complaint}", import.report));
+        }
+        if goes_on {
+            remove_unfinished(&mut Cluster {
+                runtime,
+                target: &mut import.target,
+            })?;
+        }
+        if is_whole {
+            open(&mut nodes, &backup.rows)?;
+        }
+        Ok(import.report)
+    };
+    let mut report = restore().map_err(|why| match is_whole {
+        true => format!("{why}\n{CLOSED}"),
+        false => format!("{why}\nRun the same command to resume"),
+    })?;
+    report.seconds = began.elapsed().as_secs_f64();
+    Ok((backup.clone(), report))
+}
+
+/// The backup whose restore has not ended, if there is one.
+fn unfinished(nodes: &mut Nodes<'_>) -> Result<Option<String>> {
+    let catalog = nodes.put_rows(&[])?;
+    let row = catalog.rows().get(RESTORING_ROW);
+    Ok(row.map(|name| String::from_utf8_lossy(name).into_owned()))
+}
+
+fn has_keys(nodes: &mut Nodes<'_>) -> Result<bool> {
+    let shards = nodes.cover(&[b"KVORUM.SLOTS", b"COUNT"])?;
+    Ok(shards
+        .iter()
+        .any(|shard| number(&shard.result).ok() != Some(0)))
+}
+
+/// Refuses a cluster that cannot take the backup. Says whether an earlier restore of it was interrupted.
+fn may_begin(
+    nodes: &mut Nodes<'_>,
+    topology: &Topology,
+    backup: &Backup,
+    is_whole: bool,
+) -> Result<bool> {
+    let goes_on = match unfinished(nodes)? {
+        None if !is_whole => return Ok(false),
+        None if has_keys(nodes)? => return Err(IN_USE.into()),
+        None => false,
+        Some(name) if is_whole && name == backup.name() => true,
+        Some(name) => {
+            return Err(failed!(
+                "the restore of backup {name} has not ended. Resume it with 'kvorum ctl restore \
+                 --from FOLDER --at {name}', or abort it with --give-up"
+            ));
+        }
+    };
+    for node in &topology.nodes {
+        let needed = backup.memory_bytes / u64::from(SLOT_COUNT) * u64::from(node.slots.len());
+        if (1..needed).contains(&node.memory_max_bytes) {
+            return Err(failed!(
+                "node {} would hold about {}, but its limit is {}. Raise its --max-memory, or add \
+                 nodes and shards; nothing is restored",
+                node.id,
+                amount(needed),
+                amount(node.memory_max_bytes)
+            ));
+        }
+    }
+    Ok(goes_on)
+}
+
+/// Checks all files, and gives the libraries of the newest backup.
+fn read_all(folder: &Folder, chain: &[&Backup]) -> Result<Libraries> {
+    let mut progress = Progress::new("checked", None);
+    let checked = chain.iter().try_for_each(|backup| {
+        backup
+            .pieces()
+            .try_for_each(|piece| check(folder, backup, piece, &mut progress))
+    });
+    progress.end();
+    checked?;
+    let (file, mut libraries) = (
+        folder.open(chain[0], &chain[0].functions)?,
+        Libraries::default(),
+    );
+    let mut reader = file.reader()?;
+    while let Some(Item::Functions(source)) = reader.item()? {
+        libraries.add(source);
+    }
+    Ok(libraries)
+}
+
+/// Closes an empty cluster to its clients.
+fn close(nodes: &mut Nodes<'_>, backup: &Backup) -> Result<()> {
+    let name = backup.name().into_bytes();
+    let catalog = nodes.put_rows(&[[RESTORING_ROW.to_vec(), Vec::new(), name.clone()]])?;
+    if catalog
+        .rows()
+        .get(RESTORING_ROW)
+        .is_none_or(|row| *row != name)
+    {
+        return Err("another restore has just begun".into());
+    }
+    sleep(SPREAD);
+    if has_keys(nodes)? {
+        open(nodes, &[])?;
+        return Err(IN_USE.into());
+    }
+    Ok(())
+}
+
+/// Has the shards count sessions from a number that no earlier cluster has reached, and refuse lower ones.
+fn end_sessions(nodes: &mut Nodes<'_>, backup: &Backup) -> Result<()> {
+    let by_clock = (now_ms() as u64).max(backup.moment_ms) / MS_PER_SESSION;
+    let first = |catalog: &Catalog| by_clock.max(catalog.first_session()).to_string().into();
+    let catalog = nodes.change_row(FIRST_SESSION_ROW, first)?;
+    install(nodes, &catalog)
+}
+
+/// Has every shard install this catalog.
+fn install(nodes: &mut Nodes<'_>, catalog: &Catalog) -> Result<()> {
+    nodes
+        .cover(&kvorum_kv::installing(catalog.encoded()))
+        .map(drop)
+}
+
+/// Removes the large collections that an interrupted restore had begun.
+fn remove_unfinished(cluster: &mut Cluster<'_>) -> Result<()> {
+    for database in 0..DATABASES {
+        cluster.target.select(database);
+        if cluster.count()? == 0 {
+            continue;
+        }
+        for pattern in unfinished_patterns() {
+            each_page(cluster, &pattern, |cluster, names| {
+                names
+                    .iter()
+                    .try_for_each(|name| cluster.runtime.block_on(cluster.target.abandon(name)))
+            })?;
+        }
+    }
+    Ok(())
+}
+
+/// Lets clients in again, with these users and settings.
+fn open(nodes: &mut Nodes<'_>, rows: &[(Vec<u8>, Vec<u8>)]) -> Result<()> {
+    let mut catalog = nodes.put_rows(&[])?;
+    while catalog.rows().contains_key(RESTORING_ROW) {
+        let rows = rows.iter().filter(|(name, _)| name != RESTORING_ROW);
+        let rows = rows
+            .map(|(name, value)| (&name[..], &value[..]))
+            .chain([(RESTORING_ROW, &[][..])]);
+        let present = |name: &[u8]| {
+            catalog
+                .rows()
+                .get(name)
+                .map_or(Vec::new(), |value| value.to_vec())
+        };
+        let changes: Vec<_> = rows
+            .map(|(name, value)| [name.to_vec(), present(name), value.to_vec()])
+            .collect();
+        catalog = nodes.put_rows(&changes)?;
+    }
+    sleep(SPREAD);
+    Ok(())
+}
+
+/// Ends an interrupted restore and leaves the cluster empty. Gives the name of that restore's backup.
+pub fn give_up(connector: &Connector) -> Result<String> {
+    let runtime = Runtime::new()?;
+    let (mut nodes, _) = Nodes::find(&runtime, connector)?;
+    nodes.call(RESTORER);
+    let name = unfinished(&mut nodes)?.ok_or("no restore is under way; nothing was done")?;
+    roll_back(&mut nodes).map(|()| name)
+}
+
+/// Removes all keys, and lets clients in again.
+fn roll_back(nodes: &mut Nodes<'_>) -> Result<()> {
+    nodes.cover(&[b"KVORUM.SLOTS", b"FLUSH"])?;
+    // Only some shards may have ended the sessions; they would refuse the new tokens of the others.
+    let catalog = nodes.put_rows(&[])?;
+    install(nodes, &catalog)?;
+    open(nodes, &[])
+}
+
+fn load(
+    loader: &mut Loader<'_>,
+    folder: &Folder,
+    chain: &[&Backup],
+    options: &Options,
+) -> Result<()> {
+    if options.shifts_deadlines {
+        loader.later_ms = (now_ms() - chain[0].moment_ms as i64).max(0);
+    }
+    let pattern = options.pattern.as_deref().unwrap_or("*").as_bytes();
+    // The slots of which no whole file was met yet, and their keys that newer differences have.
+    let (mut open, mut met) = (SlotSet::all(), HashSet::new());
+    open.remove_all(&SlotSet::of_runs(chain[0].missing.iter().copied()));
+    for backup in chain {
+        for piece in backup
+            .files
+            .iter()
+            .filter(|piece| piece.slots().meets(&open))
+        {
+            let file = &folder.open(backup, piece)?;
+            each_key(file, |key, reader| {
+                let name = key.name.clone().unwrap_or_default();
+                let is_wanted = options
+                    .database
+                    .is_none_or(|database| key.database == u64::from(database))
+                    && matches(pattern, &name)
+                    && (!backup.ordered.is_empty() || open.contains(slot_of_key(&name)));
+                let is_first = || match piece.is_difference {
+                    true => met.insert((key.database, name)),
+                    false => !met.contains(&(key.database, name)),
+                };
+                match is_wanted && is_first() && key.end != Some(GONE) {
+                    true => loader.take(key, file, reader),
+                    false => Ok(()),
+                }
+            })?;
+        }
+        for piece in backup.files.iter().filter(|piece| !piece.is_difference) {
+            open.remove_all(&piece.slots());
+        }
+    }
+    loader.flush()
+}

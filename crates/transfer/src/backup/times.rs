@@ -1,0 +1,92 @@
+//! Moments as text: the names of backups, and the times that an operator types.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+fn ms_of(time: &str) -> Option<u64> {
+    let time = humantime::parse_rfc3339_weak(time).ok()?;
+    Some(time.duration_since(UNIX_EPOCH).ok()?.as_millis() as u64)
+}
+
+/// The name of the backup of this moment.
+pub(super) fn name_of_moment(moment_ms: u64) -> String {
+    let moment = UNIX_EPOCH + Duration::from_millis(moment_ms);
+    humantime::format_rfc3339_millis(moment)
+        .to_string()
+        .replace(':', "-")
+}
+
+/// The moment of the backup of this name.
+pub(super) fn moment_of_name(name: &str) -> Option<u64> {
+    let (date, time) = name
+        .split_once('T')
+        .filter(|_| name.len() == 24 && name.is_ascii())?;
+    ms_of(&format!("{date}T{}", time.replace('-', ":")))
+}
+
+/// The last millisecond that a time stands for: a day, a minute and a second include their ends.
+pub fn until_of(text: &str) -> Result<u64, &'static str> {
+    const FORM: &str = "give the name of a backup, or a time such as 2026-03-01, '2026-03-01 14:30' or \
+        2026-03-01T14:30:00+01:00; without an offset it is UTC";
+    let text = text.trim().trim_end_matches('/').to_ascii_uppercase();
+    if let Some(moment_ms) = moment_of_name(&text) {
+        return Ok(moment_ms);
+    }
+    let (date, time) = text.split_once(['T', ' ']).unwrap_or((&text, "23:59"));
+    let (time, zone) = time.split_at(time.find(['Z', 'U', '+', '-', ' ']).unwrap_or(time.len()));
+    let ahead_ms = match zone.trim().replace(':', "").as_str() {
+        "" | "Z" | "UTC" => 0,
+        offset => {
+            let number = format!("{offset:0<5}").parse::<i64>().ok();
+            let number = number
+                .filter(|number| number.abs() < 2400 && offset.starts_with(['+', '-']))
+                .ok_or(FORM)?;
+            (number / 100 * 60 + number % 100) * 60_000
+        }
+    };
+    let rest = match time.len() {
+        5 => ":59.999",
+        8 => ".999",
+        _ => "",
+    };
+    let local_ms = text
+        .is_ascii()
+        .then(|| ms_of(&format!("{date}T{time}{rest}")))
+        .flatten();
+    local_ms
+        .and_then(|ms| ms.checked_add_signed(-ahead_ms))
+        .ok_or(FORM)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_read_as_people_type_them() {
+        const NOON: u64 = 1_772_366_400_000;
+        for (text, wanted) in [
+            ("2026-03-01T12-00-00.250Z", NOON + 250),
+            ("2026-03-01T12-00-00.250Z/", NOON + 250),
+            ("2026-03-01", NOON + 43_199_999),
+            ("2026-03-01 12:00", NOON + 59_999),
+            (" 2026-03-01t12:00:00z", NOON + 999),
+            ("2026-03-01 12:00:00.5 UTC", NOON + 500),
+            ("2026-03-01T13:00:00+01:00", NOON + 999),
+            ("2026-03-01 06:30:00 -0530", NOON + 999),
+            ("2026-03-01 14:00+02", NOON + 59_999),
+        ] {
+            assert_eq!(until_of(text), Ok(wanted), "{text}");
+        }
+        for wrong in [
+            "",
+            "yesterday",
+            "01.03.2026",
+            "2026-02-30",
+            "2026-03-01 12",
+            "2026-03-01 12:00 CET",
+            "2026-03-01 1ä:00",
+        ] {
+            assert!(until_of(wrong).is_err(), "{wrong}");
+        }
+    }
+}

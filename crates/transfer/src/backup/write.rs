@@ -1,0 +1,389 @@
+//! Writes a backup: files of the shards' views, and a note in the catalog.
+//!
+//! The views stay in the cluster for a while. If the next backup finds them, it writes only what differs;
+//! slots that have moved meanwhile are written whole.
+
+use std::num::NonZeroUsize;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use kvorum_base::SlotSet;
+use kvorum_base::slot::SLOT_COUNT;
+use kvorum_client::Runtime;
+use kvorum_kv::catalog::{LAST_BACKUP_ROW, LIBRARY_ROW, rows_of};
+use kvorum_rdb::Version;
+use kvorum_secret::to_hex;
+
+use super::folder::{Backup, CHECKSUM_BYTES, FORMAT, Folder, Piece};
+use super::place::Place;
+use super::record::{Failure, Good, Record, for_all_to_read};
+use crate::dump::{Dump, Server, unwritten};
+use crate::error::{Error, Result, failed};
+use crate::moment::nodes::Nodes;
+use crate::moment::pages::Pages;
+use crate::moment::{Moment, View};
+use crate::progress::{Progress, notice};
+use crate::topology::{Connector, Topology};
+use crate::units::{amount, now_ms, time};
+
+/// So many backups at most rest on one full backup.
+const DIFFERENCES_MAX: usize = 100;
+/// A file has about so many bytes of keys at most: one for an object store is on this machine first.
+const FILE_BYTES: u64 = 256 << 20;
+/// Between two looks for a primary.
+const LOOK: Duration = Duration::from_millis(500);
+
+/// What an operator or a schedule asks for.
+pub struct Order {
+    /// A folder or a URL.
+    pub to: PathBuf,
+    /// All keys are written, even if differences are possible.
+    pub full: bool,
+    /// For how long the cluster holds the views afterwards.
+    pub hold: Duration,
+    /// For how long a shard without a primary is waited for.
+    pub wait: Duration,
+    /// Which older backups stay.
+    pub keep: Option<NonZeroUsize>,
+    /// A folder for the file that is on its way to an object store.
+    pub scratch: PathBuf,
+    /// The interval of the schedule that gives the order.
+    pub every_ms: Option<u64>,
+}
+
+/// A backup that is in its place.
+pub struct Made {
+    /// Its list.
+    pub backup: Backup,
+    took: Duration,
+    /// The older ones that went, or why some have stayed.
+    pub removed: Result<Vec<String>>,
+}
+
+impl Made {
+    /// One line about it.
+    pub fn line(&self) -> String {
+        let Self { backup, took, .. } = self;
+        let (keys, bytes) = (backup.keys_written(), amount(backup.bytes()));
+        let what = match &backup.parent {
+            Some(parent) => format!("{keys} keys that differ from {parent}"),
+            None => format!("{keys} keys"),
+        };
+        format!(
+            "backup {}: {what}, {bytes}, in {:.1} s",
+            backup.name(),
+            took.as_secs_f64()
+        )
+    }
+
+    /// What the operator has to hear of, if anything.
+    pub fn complaint(&self) -> Option<String> {
+        let Self {
+            backup, removed, ..
+        } = self;
+        if backup.is_partial() {
+            let (name, flaws) = (backup.name(), backup.flaws());
+            return Some(format!(
+                "backup {name} is partial, since a shard had no primary: {flaws}"
+            ));
+        }
+        let why = removed.as_ref().err()?;
+        Some(format!(
+            "backup {} is complete, but older backups were not removed: {why}",
+            backup.name()
+        ))
+    }
+}
+
+/// Makes a backup, and notes in the catalog how that has ended.
+pub fn make(connector: &Connector, order: &Order) -> Result<Made> {
+    let runtime = &Runtime::new()?;
+    let (mut nodes, topology) = await_primaries(runtime, connector, order)?;
+    let made = back_up(&mut nodes, (connector, &topology), order);
+    let (last, why) = match &made {
+        Ok(made) => (
+            Some(&made.backup).filter(|backup| !backup.is_partial()),
+            made.complaint(),
+        ),
+        Err(why) => (None, Some(why.to_string())),
+    };
+    let last = last.map(|backup| Good {
+        name: backup.name(),
+        // A name may be later than now, if a clock was set back.
+        moment_ms: backup.moment_ms.min(now_ms() as u64),
+        place: for_all_to_read(&order.to.to_string_lossy()),
+    });
+    let failure = why.as_deref().map(Failure::now);
+    // Without the note the last backup seems older than it is, which is the safe side.
+    drop(nodes.change_row(LAST_BACKUP_ROW, |catalog| {
+        let last = last.clone().or(Record::of(catalog).last);
+        serde_json::to_vec(&Record {
+            last,
+            failure: failure.clone(),
+        })
+        .unwrap_or_default()
+    }));
+    made
+}
+
+fn await_primaries<'a>(
+    runtime: &'a Runtime,
+    connector: &Connector,
+    order: &Order,
+) -> Result<(Nodes<'a>, Topology)> {
+    let (began, mut is_told) = (Instant::now(), false);
+    loop {
+        let (nodes, topology) = Nodes::find(runtime, connector)?;
+        if !topology.lacks_primary || began.elapsed() >= order.wait {
+            return Ok((nodes, topology));
+        }
+        if !std::mem::replace(&mut is_told, true) {
+            let wait = time(order.wait.as_millis() as u64);
+            notice(&format!("a shard has no primary: waiting for up to {wait}"));
+        }
+        sleep(LOOK);
+    }
+}
+
+fn back_up(
+    nodes: &mut Nodes<'_>,
+    (connector, topology): (&Connector, &Topology),
+    order: &Order,
+) -> Result<Made> {
+    let (began, not_made) = (Instant::now(), |why| format!("no backup was made: {why}"));
+    let mut folder = Folder::for_writing(&order.to).map_err(not_made)?;
+    let last = folder.backups.values().next_back().cloned();
+    if let Some((last, every_ms)) = last.as_ref().zip(order.every_ms) {
+        check_schedule(&folder, last, topology, every_ms).map_err(not_made)?;
+    }
+    let moment = match topology.lacks_primary {
+        true => Moment::force(nodes, connector),
+        false => Moment::take(nodes),
+    };
+    let mut backup = list_of(moment.map_err(not_made)?, topology, last.as_ref(), order);
+    // Asked after the moment: a database may have become ordered just before it.
+    backup.ordered = connector.topology().map_err(not_made)?.ordered;
+    let is_full = order.full || !backup.ordered.is_empty();
+    let parent = last
+        .as_ref()
+        .filter(|last| !is_full && last.ordered.is_empty() && is_fit_parent(&folder, last));
+    // A shard without a primary would hold up the renewal of the other views.
+    let missing = SlotSet::of_runs(backup.missing.iter().copied());
+    let earlier = parent
+        .iter()
+        .flat_map(|parent| &parent.views)
+        .filter(|view| !view.slots().meets(&missing));
+    let held: Vec<View> = backup.views.iter().chain(earlier).cloned().collect();
+    let written = nodes.keeping(&held, |nodes| {
+        let name = backup.name();
+        folder.place.begin(&name)?;
+        let filled = fill(&mut backup, nodes, (&folder.place, order), parent);
+        // The first failure is the one to tell.
+        filled.inspect_err(|_| drop(folder.place.remove(&name)))?;
+        folder.publish(backup.clone(), &order.scratch)
+    });
+    if written.is_err() || order.hold.as_secs() == 0 || !backup.ordered.is_empty() {
+        nodes.let_go(&backup.views);
+    } else {
+        nodes.keep(&backup.views, order.hold);
+    }
+    written.map_err(|why| {
+        format!("no backup was made, and the earlier backups are unchanged: {why}")
+    })?;
+    nodes.let_go(last.as_ref().map_or(&[], |last| &last.views));
+    let took = began.elapsed();
+    let removed = folder
+        .tidy(backup.moment_ms)
+        .and_then(|()| match order.keep {
+            Some(keep) => folder.thin(backup.cluster.as_deref(), keep.get()),
+            None => Ok(Vec::new()),
+        });
+    Ok(Made {
+        backup,
+        took,
+        removed,
+    })
+}
+
+/// Refuses what a schedule must not do by itself.
+fn check_schedule(
+    folder: &Folder,
+    last: &Backup,
+    topology: &Topology,
+    every_ms: u64,
+) -> Result<()> {
+    if last.cluster != topology.cluster {
+        // Its empty backups would hide the one that an operator is about to restore.
+        let unread = folder.damaged.range(last.name()..).next_back();
+        return Err(unread
+            .map_or_else(
+                || {
+                    format!(
+                        "the last backup in {0} belongs to another cluster. If you need its data, \
+                     restore it first. Then run 'kvorum ctl backup --to {0}' once, or give \
+                     --backup-to another place",
+                        folder.place
+                    )
+                },
+                |(_, why)| why.clone(),
+            )
+            .into());
+    }
+    // A failure is tried again soon, and so many partial backups would fill the place.
+    match last.is_partial()
+        && topology.lacks_primary
+        && (now_ms() as u64) < last.moment_ms + every_ms
+    {
+        true => Err(failed!(
+            "a shard still has no primary, and backup {} already has the other shards",
+            last.name()
+        )),
+        false => Ok(()),
+    }
+}
+
+/// The list of a backup, without its files.
+fn list_of(moment: Moment, topology: &Topology, last: Option<&Backup>, order: &Order) -> Backup {
+    let mut missing = SlotSet::all();
+    for view in &moment.views {
+        missing.remove_all(&view.slots());
+    }
+    Backup {
+        format: FORMAT,
+        // The names keep their order even if a clock was set back.
+        moment_ms: moment
+            .clock_ms
+            .max(last.map_or(0, |last| last.moment_ms + 1)),
+        cluster: topology.cluster.clone(),
+        every_ms: order.every_ms,
+        missing: missing.runs().collect(),
+        uncertain: moment.uncertain.runs().collect(),
+        ordered: Vec::new(),
+        parent: None,
+        keys: moment.keys,
+        memory_bytes: topology.memory_bytes,
+        views: moment.views,
+        functions: Piece::default(),
+        files: Vec::new(),
+        rows: Vec::new(),
+    }
+}
+
+/// A restore reads the whole chain, and remembers the name of every key in a difference. So the chain ends
+/// when those are half as many as all keys.
+fn is_fit_parent(folder: &Folder, last: &Backup) -> bool {
+    folder.chain(&last.name()).is_ok_and(|chain| {
+        let files = chain.iter().flat_map(|backup| &backup.files);
+        let differences = files.filter(|piece| piece.is_difference);
+        let is_there = |backup: &&Backup| {
+            backup
+                .pieces()
+                .all(|piece| folder.open(backup, piece).is_ok())
+        };
+        chain.len() <= DIFFERENCES_MAX
+            && differences.map(|piece| piece.keys).sum::<u64>() <= last.keys / 2
+            && chain.iter().all(is_there)
+    })
+}
+
+/// Writes the files of a backup, and enters them into its list.
+fn fill(
+    backup: &mut Backup,
+    nodes: &mut Nodes<'_>,
+    (place, order): (&Place, &Order),
+    parent: Option<&Backup>,
+) -> Result<()> {
+    let catalog = nodes.put_rows(&[])?;
+    let rows = catalog
+        .rows()
+        .iter()
+        .filter(|(name, _)| kvorum_kv::catalog::is_of_front_ends(name));
+    backup.rows = rows
+        .map(|(name, value)| (name.to_vec(), value.to_vec()))
+        .collect();
+    let mut files = Files {
+        place,
+        backup: backup.name(),
+        scratch: &order.scratch,
+        progress: Progress::new("wrote", parent.is_none().then_some(backup.keys)),
+    };
+    backup.functions = files.write("functions.rdb".into(), |dump| {
+        rows_of(catalog.rows(), LIBRARY_ROW).for_each(|(_, source)| dump.add_library(source));
+        Ok(())
+    })?;
+    let slots_max =
+        (u64::from(SLOT_COUNT) * FILE_BYTES / backup.memory_bytes.max(FILE_BYTES)).max(1);
+    for view in &backup.views {
+        let slots: Vec<u16> = view.slots().iter().map(|slot| slot.get()).collect();
+        for slots in slots.chunks(slots_max as usize) {
+            let mut left = SlotSet::of_runs(slots.iter().map(|slot| (*slot, *slot)));
+            let earlier = parent.iter().flat_map(|parent| &parent.views).map(Some);
+            for earlier in earlier.chain([None]) {
+                let slots = earlier.map_or(left.clone(), |earlier| earlier.slots().common(&left));
+                if slots.is_empty() {
+                    continue;
+                }
+                let (part, name) = (view.of(&slots), format!("{}.rdb", backup.files.len() + 1));
+                let earlier = earlier.map(|view| view.name.as_str());
+                let piece = match files.write(name, |dump| {
+                    dump.add_pages(Pages::new(nodes, &part, earlier, b"*"))
+                }) {
+                    Err(Error::ViewLost) if earlier.is_some() => continue,
+                    written => written.inspect_err(|_| files.progress.end())?,
+                };
+                backup.files.push(Piece {
+                    slots: part.slots,
+                    is_difference: earlier.is_some(),
+                    ..piece
+                });
+                left.remove_all(&slots);
+            }
+        }
+    }
+    let has_differences = backup.files.iter().any(|piece| piece.is_difference);
+    backup.parent = parent.filter(|_| has_differences).map(Backup::name);
+    Ok(())
+}
+
+/// Writes the files of one backup.
+struct Files<'a> {
+    place: &'a Place,
+    backup: String,
+    scratch: &'a Path,
+    progress: Progress,
+}
+
+impl Files<'_> {
+    /// Writes an RDB file, in the first version that has deadlines of fields.
+    fn write(
+        &mut self,
+        name: String,
+        add: impl FnOnce(&mut Dump<'_>) -> Result<()>,
+    ) -> Result<Piece> {
+        let keys_before = self.progress.keys;
+        let server = Server {
+            version: Some(Version::Redis74),
+            ..Server::default()
+        };
+        let (bytes, checksum) =
+            self.place
+                .write((&self.backup, &name), self.scratch, |file, path| {
+                    let mut dump = Dump::new(file, path, server, &mut self.progress);
+                    add(&mut dump)?;
+                    let (bytes, mut checksum) = (dump.finish()?, [0; CHECKSUM_BYTES]);
+                    file.read_exact_at(&mut checksum, bytes - CHECKSUM_BYTES as u64)
+                        .map_err(unwritten(path))?;
+                    Ok((bytes, to_hex(&checksum)))
+                })?;
+        let keys = self.progress.keys - keys_before;
+        Ok(Piece {
+            name,
+            keys,
+            bytes,
+            checksum,
+            ..Piece::default()
+        })
+    }
+}

@@ -1,0 +1,382 @@
+//! Writes the keys of a store into an RDB file: small values many at a time, large ones in parts.
+
+use std::fs::{File, OpenOptions};
+use std::io;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use kvorum_base::name::parts_of;
+use kvorum_client::Request;
+use kvorum_rdb::{Dialect, Part, ValueWriter, Version, Writer};
+use kvorum_resp::answer::Elements;
+
+use crate::error::{Error, Result, failed};
+use crate::kind::{Kind, words_of};
+use crate::moment::pages::Pages;
+use crate::progress::Progress;
+use crate::report::{Named, name_in};
+use crate::source::{NO_END, NO_KEY};
+use crate::store::{Store, each_page, number};
+use crate::streams::Words;
+use crate::target::is_unfinished;
+use crate::units::now_ms;
+use crate::{fields, parts};
+
+/// A collection of up to this size is read by one command, and so at one moment. About as much is asked for
+/// at once.
+const WHOLE_BYTES: u64 = 4 << 20;
+/// How often a key is read again that clients replace meanwhile.
+const TIMES_AGAIN: u32 = 100;
+/// How often a list is read again that clients change meanwhile: each pop moves all its indexes.
+const LIST_TIMES_AGAIN: u32 = 2;
+
+/// The deadline of a key that a file of differences names as gone. Redis passes over it.
+pub(crate) const GONE: i64 = 0;
+
+/// The server that will load a file.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct Server {
+    /// How it lays out streams.
+    pub dialect: Dialect,
+    /// `None` if nobody has named the server: then fields must not have deadlines.
+    pub(crate) version: Option<Version>,
+}
+
+/// Makes a file that only this user can read, under a new name that begins with `path`.
+pub(crate) fn temporary(path: &Path) -> Result<(File, PathBuf)> {
+    let mut name = path.as_os_str().to_owned();
+    name.push(format!(".{}-{}.tmp", std::process::id(), now_ms()));
+    let file = OpenOptions::new()
+        .read(true)
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(&name);
+    let file = file.map_err(unwritten(path))?;
+    Ok((file, name.into()))
+}
+
+/// A file that is being written.
+pub(crate) struct Dump<'a> {
+    file: &'a File,
+    path: &'a Path,
+    writer: Writer<&'a File>,
+    version: Option<Version>,
+    database: u64,
+    pub(crate) progress: &'a mut Progress,
+    /// So many bytes of the file are in the progress.
+    counted: u64,
+    /// Keys that were read in parts while clients changed them.
+    pub(crate) changed: Named,
+    /// Streams that only servers of the chosen dialect can read.
+    pub(crate) unportable: Named,
+    /// Hashes whose deadlines the version cannot hold.
+    pub(crate) endless: Named,
+    /// Keys that have to be read again.
+    again: Words,
+}
+
+impl<'a> Dump<'a> {
+    pub(crate) fn new(
+        file: &'a File,
+        path: &'a Path,
+        server: Server,
+        progress: &'a mut Progress,
+    ) -> Self {
+        Self {
+            file,
+            path,
+            writer: Writer::new(file, server.version.unwrap_or_default(), server.dialect),
+            version: server.version,
+            endless: Named::default(),
+            database: 0,
+            progress,
+            counted: 0,
+            changed: Named::default(),
+            unportable: Named::default(),
+            again: Vec::new(),
+        }
+    }
+
+    /// Writes the matching keys of the store's selected database as those of `database`.
+    pub(crate) fn add(
+        &mut self,
+        store: &mut impl Store,
+        database: u64,
+        pattern: &[u8],
+    ) -> Result<()> {
+        self.database = database;
+        each_page(store, pattern, |store, mut keys| {
+            keys.retain(|key| !is_unfinished(key));
+            for time in 0..=TIMES_AGAIN {
+                self.page(store, &keys, time)?;
+                keys = std::mem::take(&mut self.again);
+                if keys.is_empty() {
+                    return Ok(());
+                }
+            }
+            Err(failed!(
+                "clients replace {} faster than it can be read",
+                name_in(database, &keys[0])
+            ))
+        })
+    }
+
+    /// Writes all keys in these pages of a view. One that is gone becomes a key that ended at [`GONE`].
+    pub(crate) fn add_pages(&mut self, mut pages: Pages<'_, '_>) -> Result<()> {
+        while let Some(head) = pages.key()? {
+            let (database, key) = parts_of(&head.name);
+            if is_unfinished(key) {
+                continue;
+            }
+            self.database = database.into();
+            let is_timed = head.is_timed && self.holds_deadlines(key)?;
+            let (kind, end) = head
+                .kind
+                .map_or((kvorum_rdb::Kind::String, Some(GONE)), |kind| {
+                    (kind, head.end)
+                });
+            let mut value = begin(&mut self.writer, (self.database, key, end), kind, is_timed);
+            let mut take =
+                |part: Part<'_>| put(&mut value, part, is_timed).map_err(unwritten(self.path));
+            match head.kind {
+                Some(_) => pages.value(take)?,
+                None => take(Part::Text(b""))?,
+            }
+            if value.needs_dialect() {
+                self.unportable.add(name_in(self.database, key));
+            }
+            value.finish().map_err(unwritten(self.path))?;
+            self.count();
+        }
+        Ok(())
+    }
+
+    /// Writes a library of functions.
+    pub(crate) fn add_library(&mut self, source: &[u8]) {
+        self.writer.library(source);
+    }
+
+    /// Ends the file, and gives its length.
+    pub(crate) fn finish(self) -> Result<u64> {
+        self.progress.end();
+        let len = self
+            .writer
+            .finish()
+            .and_then(|len| self.file.set_len(len).map(|()| len));
+        len.map_err(unwritten(self.path))
+    }
+
+    fn page(&mut self, store: &mut impl Store, keys: &[Vec<u8>], time: u32) -> Result<()> {
+        let looks = keys.iter().flat_map(|key| {
+            [
+                Request::new(key, &[b"TYPE", key]),
+                Request::new(key, &[b"MEMORY", b"USAGE", key]),
+            ]
+        });
+        let looks = store.exchange(&looks.collect::<Vec<_>>())?;
+        let (mut group, mut group_bytes) = (Vec::new(), 0);
+        for (key, look) in keys.iter().zip(looks.chunks_exact(2)) {
+            let name = Elements::new(&look[0])
+                .text()
+                .ok_or_else(|| Error::of_reply(&look[0]))?;
+            let bytes = number(&look[1]).unwrap_or(0);
+            match (Kind::of(name), name) {
+                (Some(kind), _) if kind == Kind::String || bytes <= WHOLE_BYTES => {
+                    group.push((&key[..], kind));
+                    group_bytes += bytes;
+                }
+                (Some(kind), _) => self.large(store, (key, kind.in_file()), bytes, time)?,
+                (None, b"stream") => {
+                    self.large(store, (key, kvorum_rdb::Kind::Stream), bytes, time)?;
+                }
+                (None, b"none") => {}
+                (None, _) => {
+                    return Err(failed!(
+                        "this program does not know the type {}",
+                        name.escape_ascii()
+                    ));
+                }
+            }
+            if group_bytes > WHOLE_BYTES {
+                self.small(store, &std::mem::take(&mut group))?;
+                group_bytes = 0;
+            }
+        }
+        self.small(store, &group)
+    }
+
+    fn small(&mut self, store: &mut impl Store, group: &[(&[u8], Kind)]) -> Result<()> {
+        let reads = group.iter().flat_map(|&(key, kind)| {
+            [
+                ask_end(key),
+                Request::with(key, |out| kind.put_read(key, out)),
+            ]
+        });
+        let replies = store.exchange(&reads.collect::<Vec<_>>())?;
+        let mut values = Vec::new();
+        for (&(key, kind), replies) in group.iter().zip(replies.chunks_exact(2)) {
+            if replies[1].starts_with(b"-") {
+                self.maybe_again(key, Error::of_reply(&replies[1]))?;
+            }
+            let value = end_in(store, &replies[0])?.zip(words_of(&replies[1]));
+            values.extend(value.map(|(end, words)| (key, kind, end, words)));
+        }
+        let hashes = values.iter().filter(|(_, kind, ..)| *kind == Kind::Hash);
+        let asks = hashes
+            .map(|(key, .., words)| Request::with(key, |out| fields::put_ask(key, words, out)));
+        let mut told = store.exchange(&asks.collect::<Vec<_>>())?.into_iter();
+        for (key, kind, end, words) in values {
+            let told = (kind == Kind::Hash).then(|| told.next()).flatten();
+            let ends = told.map_or(Ok(Vec::new()), |reply| store.field_ends_in(&reply))?;
+            if !ends.is_empty() && ends.iter().all(|end| *end == NO_KEY) {
+                self.again.push(key.to_vec());
+                continue;
+            }
+            let is_timed = ends.iter().any(|end| *end >= 0) && self.holds_deadlines(key)?;
+            let mut value = begin(
+                &mut self.writer,
+                (self.database, key, end),
+                kind.in_file(),
+                is_timed,
+            );
+            parts::visit_words(kind, &words, &ends, &mut |part| {
+                put(&mut value, part, is_timed).map_err(unwritten(self.path))
+            })?;
+            value.finish().map_err(unwritten(self.path))?;
+            self.count();
+        }
+        Ok(())
+    }
+
+    /// Whether the file holds the deadlines that the fields of this key have.
+    fn holds_deadlines(&mut self, key: &[u8]) -> Result<bool> {
+        let name = name_in(self.database, key);
+        let version = self.version.ok_or_else(|| {
+            format!(
+                "fields of {name} have deadlines, which Redis and Valkey keep differently: name the server \
+                 that will load the file, such as --for redis-7.4 or --for valkey-9"
+            )
+        })?;
+        if version == Version::Common {
+            self.endless.add(name);
+        }
+        Ok(version != Version::Common)
+    }
+
+    fn large(
+        &mut self,
+        store: &mut impl Store,
+        what: (&[u8], kvorum_rdb::Kind),
+        bytes: u64,
+        time: u32,
+    ) -> Result<()> {
+        // A file says at the beginning of a hash whether its fields have deadlines.
+        match self.in_parts(store, what, (bytes, time), None) {
+            Err(Error::FieldDeadline) => {
+                self.writer.take_back();
+                let is_timed = self.holds_deadlines(what.0)?;
+                self.in_parts(store, what, (bytes, time), Some(is_timed))
+            }
+            done => done,
+        }
+    }
+
+    /// `is_timed` says whether deadlines of fields are written; `None` if none is expected.
+    fn in_parts(
+        &mut self,
+        store: &mut impl Store,
+        (key, kind): (&[u8], kvorum_rdb::Kind),
+        (bytes, time): (u64, u32),
+        is_timed: Option<bool>,
+    ) -> Result<()> {
+        let reply = store.ask(ask_end(key))?;
+        let Some(end) = end_in(store, &reply)? else {
+            return Ok(());
+        };
+        let mut value = begin(
+            &mut self.writer,
+            (self.database, key, end),
+            kind,
+            is_timed == Some(true),
+        );
+        let mut has_parts = false;
+        let has_changed = parts::read(store, (key, kind), bytes, &mut |part| {
+            if is_timed.is_none() && matches!(part, Part::Field(.., Some(_))) {
+                return Err(Error::FieldDeadline);
+            }
+            has_parts = true;
+            self.progress.add(0, 0);
+            put(&mut value, part, is_timed == Some(true)).map_err(unwritten(self.path))
+        });
+        match has_changed {
+            Ok(true) if !has_parts || kind == kvorum_rdb::Kind::List && time < LIST_TIMES_AGAIN => {
+                self.again.push(key.to_vec());
+            }
+            Err(error @ Error::FieldDeadline) => return Err(error),
+            Err(error) => self.maybe_again(key, error)?,
+            Ok(has_changed) => {
+                if value.needs_dialect() {
+                    self.unportable.add(name_in(self.database, key));
+                }
+                value.finish().map_err(unwritten(self.path))?;
+                if has_changed {
+                    self.changed.add(name_in(self.database, key));
+                }
+                self.count();
+                return Ok(());
+            }
+        }
+        self.writer.take_back();
+        Ok(())
+    }
+
+    fn maybe_again(&mut self, key: &[u8], error: Error) -> Result<()> {
+        self.again.push(key.to_vec());
+        if error.is_replaced() {
+            Ok(())
+        } else {
+            Err(error)
+        }
+    }
+
+    fn count(&mut self) {
+        self.progress.add(1, self.writer.offset() - self.counted);
+        self.counted = self.writer.offset();
+    }
+}
+
+fn begin<'w, 'f>(
+    writer: &'w mut Writer<&'f File>,
+    (database, key, end): (u64, &[u8], Option<i64>),
+    kind: kvorum_rdb::Kind,
+    is_timed: bool,
+) -> ValueWriter<'w, &'f File> {
+    match is_timed {
+        true => writer.timed_hash(database, key, end),
+        false => writer.key(database, key, end, kind),
+    }
+}
+
+fn put(value: &mut ValueWriter<'_, &File>, part: Part<'_>, is_timed: bool) -> io::Result<()> {
+    value.put(match part {
+        Part::Field(field, text, end) => Part::Field(field, text, end.filter(|_| is_timed)),
+        part => part,
+    })
+}
+
+fn ask_end(key: &[u8]) -> Request {
+    Request::new(key, &[b"PEXPIRETIME", key])
+}
+
+/// `None` if the key is gone; otherwise its deadline, if it has one.
+fn end_in(store: &impl Store, reply: &[u8]) -> Result<Option<Option<i64>>> {
+    let told = Elements::new(reply)
+        .integer()
+        .ok_or_else(|| Error::of_reply(reply))?;
+    Ok((told != NO_KEY).then(|| (told != NO_END).then(|| store.end_of(told))))
+}
+
+pub(crate) fn unwritten(path: &Path) -> impl Fn(io::Error) -> Error {
+    move |error| Error::Write(path.to_owned(), error)
+}

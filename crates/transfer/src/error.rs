@@ -1,0 +1,107 @@
+//! Why a transfer has failed. Each failure that some caller acts on has a variant.
+
+use std::io;
+use std::path::PathBuf;
+
+use crate::target::said;
+
+/// The result of a transfer, or of a step of one.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// Why a transfer has failed. The text is for the operator.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The cluster gives no reply.
+    #[error(transparent)]
+    Cluster(#[from] kvorum_client::Error),
+    /// The source of an import gives no reply.
+    #[error("the source: {0}")]
+    Source(#[source] kvorum_client::Error),
+    /// The source of an import has answered a command with an error.
+    #[error("the source {server} refuses {command}: {reply}")]
+    SourceRefuses {
+        /// The source's address.
+        server: String,
+        /// The command's name.
+        command: String,
+        /// The text of the error reply.
+        reply: String,
+    },
+    /// An object store has failed.
+    #[error(transparent)]
+    Objects(#[from] kvorum_objects::Error),
+    /// A file or a folder cannot be read.
+    #[error("cannot read {0}: {1}")]
+    Read(PathBuf, #[source] io::Error),
+    /// A file or a folder cannot be written.
+    #[error("cannot write {0}: {1}")]
+    Write(PathBuf, #[source] io::Error),
+    /// The content of an RDB or AOF file cannot be used.
+    #[error(transparent)]
+    Format(#[from] kvorum_rdb::Error),
+    /// A reply does not have the expected form.
+    #[error("the server's reply is not valid RESP")]
+    Protocol,
+    /// The text of an error reply.
+    #[error("{0}")]
+    Reply(String),
+    /// The cluster's memory is full; with its error reply.
+    #[error("the target refuses to write: {0}")]
+    OutOfMemory(String),
+    /// No node has a pinned view, or the earlier view that differences rest on.
+    #[error(
+        "no node has the view of a shard any more: its replicas were restarted or replaced, or the shard \
+         was removed. Run the command again"
+    )]
+    ViewLost,
+    /// A client has replaced a value that was read in parts.
+    #[error("the value was replaced while it was read")]
+    Replaced,
+    /// A hash that was begun in a file as one without deadlines has some.
+    #[error("a field has a deadline")]
+    FieldDeadline,
+    /// Only the operator can help; the text says how.
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// Formats an [`Error::Failed`].
+macro_rules! failed {
+    ($($text:tt)*) => { $crate::Error::Failed(format!($($text)*)) };
+}
+pub(crate) use failed;
+
+impl Error {
+    pub(crate) fn of_reply(reply: &[u8]) -> Self {
+        Self::Reply(said(reply))
+    }
+
+    /// Whether this is an error reply that begins with this text.
+    pub(crate) fn is_reply(&self, prefix: &str) -> bool {
+        matches!(self, Self::Reply(reply) | Self::SourceRefuses { reply, .. } if reply.starts_with(prefix))
+    }
+
+    /// Whether a read has failed only since the key does not hold that value, or no longer.
+    pub(crate) fn is_replaced(&self) -> bool {
+        let replies = ["WRONGTYPE", "NOGROUP", "ERR no such key"];
+        matches!(self, Self::Replaced) || replies.iter().any(|prefix| self.is_reply(prefix))
+    }
+}
+
+impl From<String> for Error {
+    fn from(text: String) -> Self {
+        Self::Failed(text)
+    }
+}
+
+impl From<&str> for Error {
+    fn from(text: &str) -> Self {
+        Self::Failed(text.to_owned())
+    }
+}
+
+impl From<Error> for String {
+    fn from(error: Error) -> Self {
+        error.to_string()
+    }
+}

@@ -1,0 +1,231 @@
+//! Writes the keys and the libraries of a cluster into an RDB file.
+//!
+//! It reads views of one moment ([`crate::moment`]). Where it cannot have those, it reads key after key.
+//!
+//! The file gets its name only when it is complete and on the disk, so an earlier export stays until then.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use kvorum_base::name::DATABASES;
+use kvorum_client::Runtime;
+use kvorum_rdb::{Dialect, Version};
+use serde::Serialize;
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::Connector;
+pub use crate::dump::Server;
+use crate::dump::{Dump, temporary, unwritten};
+use crate::error::{Error, Result};
+use crate::libraries::Libraries;
+use crate::moment::nodes::Nodes;
+use crate::moment::pages::Pages;
+use crate::moment::{Moment, View};
+use crate::progress::Progress;
+use crate::report::Named;
+use crate::store::Cluster;
+use crate::target::Target;
+
+/// What an export does.
+pub struct Options {
+    /// Client addresses of routers or nodes.
+    pub from: Vec<String>,
+    /// The file to write.
+    pub to: PathBuf,
+    /// Only keys that match this SCAN pattern are written, and no libraries.
+    pub pattern: Option<String>,
+    /// The server that will load the file.
+    pub server: Server,
+}
+
+/// How an export ended.
+#[derive(Serialize)]
+pub struct Report {
+    /// The number of keys in the file.
+    pub keys: u64,
+    /// Libraries of functions.
+    pub libraries: usize,
+    /// The length of the file.
+    pub bytes: u64,
+    /// How long the export took.
+    pub seconds: f64,
+    /// Why the file is not of one moment, if it is not.
+    pub no_moment: Option<String>,
+    /// Keys that were read in parts while clients changed them.
+    pub changed: Named,
+    /// Streams for which `--for` matters.
+    pub unportable: Named,
+    /// Hashes that are written without the deadlines of their fields.
+    pub endless: Named,
+}
+
+/// Writes the file. SIGINT and SIGTERM remove the unfinished file, and end the process.
+pub fn run(connector: &Connector, options: &Options) -> Result<Report> {
+    // A link keeps pointing to the file.
+    let path = options
+        .to
+        .canonicalize()
+        .unwrap_or_else(|_| options.to.clone());
+    let runtime = &Runtime::new()?;
+    let target = &mut runtime.block_on(Target::connect(&options.from, &connector.login))?;
+    let (file, unfinished) = temporary(&path)?;
+    for kind in [SignalKind::interrupt(), SignalKind::terminate()] {
+        runtime.spawn(remove_at(kind, unfinished.clone()));
+    }
+    let report =
+        write(&mut Cluster { runtime, target }, connector, &file, options).and_then(|report| {
+            publish(&file, &unfinished, &path).map_err(unwritten(&path))?;
+            Ok(report)
+        });
+    // The first failure is the one to tell.
+    report.inspect_err(|_| drop(fs::remove_file(&unfinished)))
+}
+
+/// Reads a name such as `redis-7.4`.
+pub fn server_of(server: &str) -> Result<Server, &'static str> {
+    const FORM: &str =
+        "name Redis or Valkey with a version from 7 on, such as redis-7.4 or valkey-9.1";
+    let (tight_since, (timed_since, timed), number) = match server.split_once('-') {
+        Some(("redis", number)) => (vec![8, 8], (vec![7, 4], Version::Redis74), number),
+        Some(("valkey", number)) => (vec![9, 1], (vec![9], Version::Valkey9), number),
+        _ => return Err(FORM),
+    };
+    let number: Result<Vec<u32>, _> = number.split('.').map(str::parse).collect();
+    let number = number.ok().filter(|number| number[0] >= 7).ok_or(FORM)?;
+    Ok(Server {
+        dialect: if number >= tight_since {
+            Dialect::Tight
+        } else {
+            Dialect::Padded
+        },
+        version: Some(if number >= timed_since {
+            timed
+        } else {
+            Version::Common
+        }),
+    })
+}
+
+/// Ends the program at a signal, without leaving the unfinished file behind.
+async fn remove_at(kind: SignalKind, unfinished: PathBuf) {
+    if let Ok(mut signals) = signal(kind)
+        && signals.recv().await.is_some()
+    {
+        drop(fs::remove_file(unfinished));
+        std::process::exit(128 + kind.as_raw_value());
+    }
+}
+
+/// Writes one moment, or else key after key.
+fn write(
+    cluster: &mut Cluster<'_>,
+    connector: &Connector,
+    file: &File,
+    options: &Options,
+) -> Result<Report> {
+    let began = Instant::now();
+    let moment = Nodes::find(cluster.runtime, connector)
+        .and_then(|(mut nodes, _)| Ok((Moment::take(&mut nodes)?.views, nodes)));
+    let why = match moment {
+        Ok((views, mut nodes)) => {
+            let written = nodes.keeping(&views, |nodes| {
+                write_from(cluster, Some((nodes, &views)), file, (options, began))
+            });
+            nodes.let_go(&views);
+            match written {
+                Err(why @ Error::ViewLost) => why,
+                written => return written,
+            }
+        }
+        Err(why) => why,
+    };
+    let report = write_from(cluster, None, file, (options, began))?;
+    Ok(Report {
+        no_moment: Some(why.to_string()),
+        ..report
+    })
+}
+
+/// Writes the file from its beginning.
+fn write_from(
+    cluster: &mut Cluster<'_>,
+    views: Option<(&mut Nodes<'_>, &[View])>,
+    file: &File,
+    (options, began): (&Options, Instant),
+) -> Result<Report> {
+    let mut counts = Vec::new();
+    for database in 0..DATABASES {
+        cluster.target.select(database);
+        counts.push(cluster.count()?);
+    }
+    let total = options.pattern.is_none().then(|| counts.iter().sum());
+    let pattern = options.pattern.as_deref().unwrap_or("*").as_bytes();
+    let mut progress = Progress::new("wrote", total);
+    let mut dump = Dump::new(file, &options.to, options.server, &mut progress);
+    let libraries = match options.pattern {
+        None => cluster
+            .runtime
+            .block_on(Libraries::of_cluster(cluster.target))?,
+        Some(_) => Libraries::default(),
+    };
+    for source in libraries.sources() {
+        dump.add_library(source);
+    }
+    let added = match views {
+        Some((nodes, views)) => {
+            let add = |view| dump.add_pages(Pages::new(nodes, view, None, pattern));
+            views.iter().try_for_each(add)
+        }
+        None => {
+            let mut used = (0..DATABASES).filter(|database| counts[usize::from(*database)] > 0);
+            used.try_for_each(|database| {
+                cluster.target.select(database);
+                dump.add(cluster, database.into(), pattern)
+            })
+        }
+    };
+    added.inspect_err(|_| dump.progress.end())?;
+    Ok(Report {
+        keys: dump.progress.keys,
+        libraries: libraries.sources().count(),
+        no_moment: None,
+        changed: std::mem::take(&mut dump.changed),
+        unportable: std::mem::take(&mut dump.unportable),
+        endless: std::mem::take(&mut dump.endless),
+        bytes: dump.finish()?,
+        seconds: began.elapsed().as_secs_f64(),
+    })
+}
+
+fn publish(file: &File, unfinished: &Path, path: &Path) -> std::io::Result<()> {
+    if let Ok(old) = path.metadata() {
+        file.set_permissions(old.permissions())?;
+    }
+    file.sync_all()?;
+    fs::rename(unfinished, path)?;
+    let folder = path
+        .parent()
+        .filter(|folder| !folder.as_os_str().is_empty());
+    File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn versions_are_compared_as_numbers() {
+        let version_of = |server| server_of(server).map(|server| server.version);
+        assert_eq!(version_of("redis-7.2"), Ok(Some(Version::Common)));
+        assert_eq!(version_of("redis-7.4"), Ok(Some(Version::Redis74)));
+        assert_eq!(version_of("valkey-8.1"), Ok(Some(Version::Common)));
+        assert_eq!(version_of("valkey-9"), Ok(Some(Version::Valkey9)));
+        let dialect_of = |server| server_of(server).map(|server| server.dialect);
+        assert_eq!(dialect_of("redis-8.6.2"), Ok(Dialect::Padded));
+        assert_eq!(dialect_of("redis-8.10"), Ok(Dialect::Tight));
+        assert_eq!(dialect_of("valkey-9"), Ok(Dialect::Padded));
+        assert_eq!(dialect_of("valkey-9.1"), Ok(Dialect::Tight));
+        assert!(dialect_of("redis-6.2").is_err());
+    }
+}

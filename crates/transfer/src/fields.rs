@@ -1,0 +1,101 @@
+//! Deadlines of the fields of a hash: asked for beside its words, written with them, and compared.
+//!
+//! *Ends* are one number for each field, as HPEXPIRETIME tells them; none at all if every field is there and
+//! has no deadline.
+
+use kvorum_resp::answer::Elements;
+use kvorum_resp::request::put_words;
+
+use crate::error::{Error, Result};
+use crate::kind::Kind;
+use crate::source::{NO_END, NO_KEY};
+use crate::streams::{Words, words};
+use crate::target::END_TOLERANCE_MS;
+
+/// Asks for the ends of the fields among these words of a hash.
+pub(crate) fn put_ask(key: &[u8], pairs: &[&[u8]], out: &mut Vec<u8>) {
+    let count = (pairs.len() / 2).to_string();
+    let mut request = vec![&b"HPEXPIRETIME"[..], key, b"FIELDS", count.as_bytes()];
+    request.extend(pairs.iter().step_by(2));
+    put_words(out, &request);
+}
+
+/// The ends in the reply to that. A server that does not know the command has none, nor has a key that holds
+/// something else by now.
+pub(crate) fn ends_in(reply: &[u8]) -> Result<Vec<i64>> {
+    let no_ends = [&b"-ERR unknown command"[..], b"-WRONGTYPE"];
+    if no_ends.iter().any(|text| reply.starts_with(text)) {
+        return Ok(Vec::new());
+    }
+    let mut elements = Elements::new(reply);
+    let count = elements.array();
+    let ends: Option<Vec<i64>> =
+        count.and_then(|count| (0..count).map(|_| elements.integer()).collect());
+    let mut ends = ends.ok_or_else(|| Error::of_reply(reply))?;
+    if ends.iter().all(|end| *end == NO_END) {
+        ends.clear();
+    }
+    Ok(ends)
+}
+
+/// Whether two servers tell the same ends.
+pub(crate) fn are_same(found: &[i64], wanted: &[i64]) -> bool {
+    let is_same = |(found, wanted): (&i64, &i64)| {
+        found == wanted || found.min(wanted) >= &0 && found.abs_diff(*wanted) <= END_TOLERANCE_MS
+    };
+    found.len() == wanted.len() && found.iter().zip(wanted).all(is_same)
+}
+
+/// The commands that add words to a collection: one, or one for each run of fields with the same end. Fields
+/// that are gone are left out.
+pub(crate) fn adding(name: &[u8], kind: Kind, all: &[&[u8]], ends: &[i64]) -> Vec<Words> {
+    if ends.is_empty() {
+        return vec![words(&kind.add(name, all))];
+    }
+    let mut rest = all;
+    let runs = ends.chunk_by(|one, next| one == next).filter_map(|run| {
+        let pairs = rest.split_off(..2 * run.len())?;
+        let (end, count) = (run[0].max(0).to_string(), run.len().to_string());
+        let head = [
+            b"HSETEX",
+            name,
+            b"PXAT",
+            end.as_bytes(),
+            b"FIELDS",
+            count.as_bytes(),
+        ];
+        match run[0] {
+            NO_KEY => None,
+            NO_END => Some(words(&kind.add(name, pairs))),
+            _ => Some(words(&[&head, pairs].concat())),
+        }
+    });
+    runs.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fields_are_added_in_their_order() {
+        let all: Vec<&[u8]> = "a 1 b 2 c 3 d 4".split(' ').map(str::as_bytes).collect();
+        let commands = adding(b"h", Kind::Hash, &all, &[7, 7, NO_KEY, NO_END]);
+        let lines: Vec<Vec<u8>> = commands.iter().map(|words| words.join(&b' ')).collect();
+        assert_eq!(
+            lines,
+            [&b"HSETEX h PXAT 7 FIELDS 2 a 1 b 2"[..], b"HSET h d 4"]
+        );
+    }
+
+    #[test]
+    fn only_a_server_without_deadlines_may_refuse_to_tell_them() {
+        assert_eq!(ends_in(b"*2\r\n:-1\r\n:5\r\n").ok(), Some(vec![NO_END, 5]));
+        assert_eq!(ends_in(b"*1\r\n:-1\r\n").ok(), Some(vec![]));
+        assert_eq!(
+            ends_in(b"-ERR unknown command 'HPEXPIRETIME'\r\n").ok(),
+            Some(vec![])
+        );
+        assert!(ends_in(b"-NOPERM no\r\n").is_err());
+    }
+}

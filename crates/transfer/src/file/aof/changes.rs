@@ -1,0 +1,212 @@
+//! Reads the commands of an AOF as changes that need nothing but their own keys.
+//!
+//! A database keeps its *original* number here, the one that it has in the base, whatever SWAPDB does.
+
+use std::collections::BTreeMap;
+
+use kvorum_rdb::aof::{Command, Commands};
+use kvorum_resp::ArgsBuf;
+
+use crate::error::{Result, failed};
+use crate::file::MODULE_DATA;
+use crate::file::builder::text;
+use crate::file::open::Opened;
+use crate::progress::Progress;
+use crate::report::name_of;
+use crate::store::parsed;
+use crate::streams::{Words, words};
+
+/// What helps with every command that cannot be replayed.
+pub(super) const ADVICE: &str = "import an RDB file of the same server (SAVE) instead";
+
+pub(super) enum Change {
+    Write(Write),
+    /// Empties a database, or all.
+    Flush(Option<u64>),
+    /// The arguments of FUNCTION.
+    Libraries(Words),
+    /// It is about no key: what it is, and its name.
+    LeftOut(&'static str, String),
+}
+
+pub(super) struct Write {
+    pub(super) database: u64,
+    pub(super) words: Words,
+    /// At least one.
+    pub(super) keys: Words,
+    /// The command is too long, and `words` are only its first ones.
+    pub(super) is_cut: bool,
+}
+
+/// The original numbers of databases by their present ones, and the other way round.
+#[derive(Default)]
+pub(super) struct Swaps {
+    originals: BTreeMap<u64, u64>,
+    presents: BTreeMap<u64, u64>,
+}
+
+impl Swaps {
+    fn swap(&mut self, one: u64, other: u64) {
+        for (present, original) in [(one, self.original(other)), (other, self.original(one))] {
+            self.originals.insert(present, original);
+            self.presents.insert(original, present);
+        }
+    }
+
+    fn original(&self, present: u64) -> u64 {
+        *self.originals.get(&present).unwrap_or(&present)
+    }
+
+    pub(super) fn present(&self, original: u64) -> u64 {
+        *self.presents.get(&original).unwrap_or(&original)
+    }
+}
+
+type Take<'a> = &'a mut dyn FnMut(Change) -> Result<()>;
+
+/// Hands the changes to `take`, from `offset` in the first file on. Progress calls that `done`.
+pub(super) fn each(
+    files: &[Opened],
+    mut offset: u64,
+    done: &'static str,
+    take: Take<'_>,
+) -> Result<Swaps> {
+    let mut reading = Reading {
+        selected: 0,
+        swaps: Swaps::default(),
+        progress: Progress::new(done, None),
+        take,
+    };
+    let read = files
+        .iter()
+        .try_for_each(|file| reading.file(file, std::mem::take(&mut offset)));
+    reading.progress.end();
+    read.map(|()| reading.swaps)
+}
+
+struct Reading<'a> {
+    selected: u64,
+    swaps: Swaps,
+    progress: Progress,
+    take: Take<'a>,
+}
+
+impl Reading<'_> {
+    fn file(&mut self, file: &Opened, offset: u64) -> Result<()> {
+        let wrong = |error| match error {
+            kvorum_rdb::Error::Truncated(_) => {
+                failed!(
+                    "{}; after a crash, redis-check-aof --fix removes the unfinished command",
+                    file.wrong(&error)
+                )
+            }
+            _ => file.wrong(&error),
+        };
+        let mut commands = Commands::new(file.rest(offset), offset);
+        self.selected = 0;
+        while let Some(command) = commands.command().map_err(wrong)? {
+            self.command(&command)
+                .map_err(|error| format!("{}: {error}", file.path.display()))?;
+        }
+        Ok(())
+    }
+
+    fn command(&mut self, command: &Command) -> Result<()> {
+        let all: Vec<&[u8]> = command.words.iter().map(Vec::as_slice).collect();
+        let unusable = || {
+            failed!(
+                "kvorum cannot replay the command {} in this file: {ADVICE}",
+                name_of(all[0])
+            )
+        };
+        let number = |word: &[u8]| parsed::<u16>(word).map(u64::from).ok_or_else(unusable);
+        match all[..] {
+            // Nothing tells which keys these change.
+            [
+                b"EVAL" | b"EVALSHA" | b"FCALL" | b"SFLUSH" | b"TRIMSLOTS" | b"CLUSTER",
+                ..,
+            ] => return Err(unusable()),
+            [b"DEL" | b"UNLINK" | b"MSET" | b"MSETNX" | b"MSETEX", ..] if command.is_cut => {
+                return Err(unusable());
+            }
+            [
+                b"PING" | b"PUBLISH" | b"SPUBLISH" | b"SCRIPT" | b"PFCOUNT" | b"XCFGSET",
+                ..,
+            ] => {}
+            [b"SELECT", database] => self.selected = number(database)?,
+            [b"SWAPDB", one, other] => self.swaps.swap(number(one)?, number(other)?),
+            [b"FLUSHALL", ..] => (self.take)(Change::Flush(None))?,
+            [b"FLUSHDB", ..] => {
+                (self.take)(Change::Flush(Some(self.swaps.original(self.selected))))?;
+            }
+            [b"FUNCTION", ..] if command.is_cut => return Err(unusable()),
+            [b"FUNCTION", ref rest @ ..] => (self.take)(Change::Libraries(words(rest)))?,
+            [name, ..] if name.starts_with(b"FT.") || name.starts_with(b"_FT.") => {
+                (self.take)(Change::LeftOut(MODULE_DATA, "search".into()))?;
+            }
+            [b"DEL" | b"UNLINK", ref keys @ ..] => keys
+                .iter()
+                .try_for_each(|key| self.write(&[b"DEL", key], false))?,
+            [b"MSET" | b"MSETNX", ref pairs @ ..] => self.set_each(pairs, &[])?,
+            [b"MSETEX", count, ref rest @ ..] => {
+                let split = parsed(count)
+                    .and_then(|count: usize| rest.split_at_checked(count.checked_mul(2)?));
+                let (pairs, options) = split.ok_or_else(unusable)?;
+                self.set_each(pairs, options)?;
+            }
+            [b"MOVE", key, database] => self.write(
+                &[b"MOVE", key, &text(&self.swaps.original(number(database)?))],
+                false,
+            )?,
+            [b"COPY", from, to, ref options @ ..] => {
+                let named = options.windows(2).rfind(|pair| is(pair[0], &["DB"]));
+                let database = named.map_or(Ok(self.selected), |pair| number(pair[1]))?;
+                self.write(
+                    &[
+                        b"COPY",
+                        from,
+                        to,
+                        b"REPLACE",
+                        b"DB",
+                        &text(&self.swaps.original(database)),
+                    ],
+                    false,
+                )?;
+            }
+            [_, _, ..] => self.write(&all, command.is_cut)?,
+            _ => return Err(unusable()),
+        }
+        Ok(())
+    }
+
+    fn set_each(&mut self, pairs: &[&[u8]], options: &[&[u8]]) -> Result<()> {
+        pairs
+            .chunks(2)
+            .try_for_each(|pair| self.write(&[&[&b"SET"[..]], pair, options].concat(), false))
+    }
+
+    fn write(&mut self, all: &[&[u8]], is_cut: bool) -> Result<()> {
+        let request: ArgsBuf = all.iter().collect();
+        let args = request.as_args();
+        let found = kvorum_kv::find(args)
+            .map(|spec| kvorum_kv::keys_of(spec, args).map(<[u8]>::to_vec).collect());
+        let keys = found
+            .ok()
+            .filter(|keys: &Words| !keys.is_empty())
+            .unwrap_or_else(|| words(&all[1..2]));
+        self.progress.add(1, args.payload_bytes() as u64);
+        (self.take)(Change::Write(Write {
+            database: self.swaps.original(self.selected),
+            words: words(all),
+            keys,
+            is_cut,
+        }))
+    }
+}
+
+/// Whether a word is one of these options.
+pub(super) fn is(word: &[u8], options: &[&str]) -> bool {
+    options
+        .iter()
+        .any(|option| word.eq_ignore_ascii_case(option.as_bytes()))
+}

@@ -1,0 +1,242 @@
+//! The commands of an AOF, and what they make of the keys of its base.
+//!
+//! They cannot be sent to the cluster. They name keys of several slots, they count on keys whose deadline has
+//! passed since, and an interrupted import would run them twice. So they are replayed here, by the code that
+//! shards run, and the result is imported like any RDB file.
+//!
+//! Only keys that some command names are held, and only a share of them in each *round* over the files. Keys
+//! that occur in one command with another key are all in the first round.
+
+mod changes;
+mod replay;
+
+use std::collections::BTreeSet;
+
+use kvorum_rdb::Version;
+
+use self::changes::{Change, Swaps};
+use self::replay::Replay;
+use super::open::Opened;
+use super::outline::{Outline, digest_of};
+use super::{each_key, known_database};
+use crate::dump::{Dump, Server, temporary, unwritten};
+use crate::error::Result;
+use crate::libraries::Libraries;
+use crate::progress::Progress;
+use crate::report::Report;
+
+/// The data of one round, about.
+const ROUND_BYTES: u64 = 256 << 20;
+/// What a word takes in memory besides its bytes, about.
+const WORD_BYTES: u64 = 24;
+/// Bits of a [`KeySet`].
+const BITS: u64 = 1 << 27;
+
+/// A set of fixed size, which may claim keys that it was not given. These are replayed without need.
+struct KeySet(Vec<u8>);
+
+impl KeySet {
+    fn new() -> Self {
+        Self(vec![0; BITS as usize / 8])
+    }
+
+    fn insert(&mut self, digest: u64) {
+        self.0[(digest % BITS / 8) as usize] |= 1 << (digest % 8);
+    }
+
+    fn contains(&self, digest: u64) -> bool {
+        self.0[(digest % BITS / 8) as usize] & 1 << (digest % 8) != 0
+    }
+}
+
+/// The commands of some files, after a first reading.
+pub(super) struct Log<'a> {
+    files: &'a [Opened],
+    /// Where they begin in the first file.
+    offset: u64,
+    /// Keys that commands name, in any database, and those that they name together with other keys.
+    named: KeySet,
+    linked: KeySet,
+    bytes: u64,
+    flushed: BTreeSet<u64>,
+    is_all_flushed: bool,
+    swaps: Swaps,
+}
+
+impl<'a> Log<'a> {
+    pub(super) fn read(
+        files: &'a [Opened],
+        offset: u64,
+        libraries: &mut Libraries,
+        report: &mut Report,
+    ) -> Result<Self> {
+        let mut log = Self {
+            files,
+            offset,
+            named: KeySet::new(),
+            linked: KeySet::new(),
+            bytes: 0,
+            flushed: BTreeSet::new(),
+            is_all_flushed: false,
+            swaps: Swaps::default(),
+        };
+        log.swaps = changes::each(files, offset, "checked changes of", &mut |change| {
+            match change {
+                Change::Flush(Some(database)) => drop(log.flushed.insert(database)),
+                Change::Flush(None) => log.is_all_flushed = true,
+                Change::Libraries(words) => libraries.replay(&words)?,
+                Change::LeftOut(what, name) => report.leave_out_once(what, name),
+                Change::Write(write) => {
+                    log.bytes += write
+                        .words
+                        .iter()
+                        .map(|word| word.len() as u64 + WORD_BYTES)
+                        .sum::<u64>();
+                    for digest in write.keys.iter().map(digest_of) {
+                        log.named.insert(digest);
+                        if write.keys.len() > 1 {
+                            log.linked.insert(digest);
+                        }
+                    }
+                }
+            }
+            Ok(())
+        })?;
+        Ok(log)
+    }
+
+    /// Whether no command names a key.
+    pub(super) fn is_empty(&self) -> bool {
+        self.bytes == 0
+    }
+
+    /// The database that a key of the base ends in; `None` if it is flushed, or left to the replay.
+    pub(super) fn database_of_unchanged(&self, database: u64, key: &[u8]) -> Option<u64> {
+        let is_flushed = self.is_all_flushed || self.flushed.contains(&database);
+        (!is_flushed && self.round_of(key, 1).is_none()).then(|| self.swaps.present(database))
+    }
+
+    fn round_of(&self, key: &[u8], rounds: u64) -> Option<u64> {
+        let digest = (!self.is_empty())
+            .then(|| digest_of(key))
+            .filter(|digest| self.named.contains(*digest))?;
+        Some(if self.linked.contains(digest) {
+            0
+        } else {
+            digest % rounds
+        })
+    }
+
+    /// Makes an RDB file of the matching keys that commands name. It vanishes when it is closed.
+    pub(super) fn replay(
+        &self,
+        base: Option<&Opened>,
+        pattern: &[u8],
+        report: &mut Report,
+    ) -> Result<Opened> {
+        let mut bytes = self.bytes;
+        if let Some(base) = base {
+            each_key(base, |key, reader| {
+                if key
+                    .name
+                    .is_some_and(|name| self.round_of(&name, 1).is_some())
+                {
+                    let mut outline = Outline::new(key.encoding.kind(), i64::MIN);
+                    reader.value(outline.visitor())?;
+                    bytes += outline.bytes + outline.parts * WORD_BYTES;
+                }
+                Ok(())
+            })?;
+        }
+        self.replay_in(bytes.div_ceil(ROUND_BYTES), base, pattern, report)
+    }
+
+    fn replay_in(
+        &self,
+        rounds: u64,
+        base: Option<&Opened>,
+        pattern: &[u8],
+        report: &mut Report,
+    ) -> Result<Opened> {
+        let (file, path) = temporary(&std::env::temp_dir().join("kvorum-import"))?;
+        std::fs::remove_file(&path).map_err(unwritten(&path))?;
+        let mut progress = Progress::new("prepared", None);
+        let mut dump = Dump::new(
+            &file,
+            &path,
+            Server {
+                version: Some(Version::Valkey9),
+                ..Server::default()
+            },
+            &mut progress,
+        );
+        for round in 0..rounds {
+            let is_due = |key: &[u8]| self.round_of(key, rounds) == Some(round);
+            let mut replay = Replay::new();
+            if let Some(base) = base {
+                each_key(base, |key, reader| {
+                    if let Some(name) = key.name.as_deref().filter(|name| is_due(name)) {
+                        replay.take(&key, name, || base.rest(reader.offset()));
+                    }
+                    Ok(())
+                })?;
+            }
+            changes::each(
+                self.files,
+                self.offset,
+                "replayed changes of",
+                &mut |change| {
+                    match change {
+                        Change::Flush(database) => replay.flush(database)?,
+                        Change::Write(write) if is_due(&write.keys[0]) => replay.write(&write),
+                        Change::Write(_) | Change::Libraries(_) | Change::LeftOut(..) => {}
+                    }
+                    Ok(())
+                },
+            )?;
+            for original in (0..).map_while(known_database) {
+                let database = self.swaps.present(original.into());
+                if replay.select_if_used(original)? {
+                    dump.add(&mut replay, database, pattern)?;
+                }
+            }
+            replay.tell_losses(&self.swaps, pattern, report);
+        }
+        let len = dump.finish()?;
+        Ok(Opened::of_file(path, file, len))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+
+    #[test]
+    fn many_rounds_make_what_one_makes() {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../rdb/tests/files/redis-8.8.aof");
+        let files = Opened::all(&path).expect("the files");
+        let libraries = &mut Libraries::default();
+        let log =
+            Log::read(&files, files[0].len, libraries, &mut Report::default()).expect("the log");
+        let keys_after = |rounds| {
+            let (mut report, mut keys) = (Report::default(), Vec::new());
+            let file = log
+                .replay_in(rounds, files.first(), b"*", &mut report)
+                .expect("a replay");
+            let read = each_key(&file, |key, reader| {
+                let mut outline = Outline::new(key.encoding.kind(), 0);
+                reader.value(outline.visitor())?;
+                keys.push((key.database, key.name, key.end, outline.digest));
+                Ok(())
+            });
+            read.expect("the keys");
+            assert_eq!(report.refused, Default::default());
+            keys.sort();
+            keys
+        };
+        assert!(keys_after(1).len() > 20);
+        assert_eq!(keys_after(1), keys_after(7));
+    }
+}

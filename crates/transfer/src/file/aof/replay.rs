@@ -1,0 +1,392 @@
+//! The keys of one round, and how a logged command is run on them.
+//!
+//! A server logs only what took effect. So conditions need no test, and an error means that kvorum cannot do
+//! what the server did: the key is then *lost*, until a command replaces it.
+//!
+//! No key or field may end during the replay, since a later command may have prolonged it in time. So every
+//! deadline is put off by [`DELAY_MS`], and put back when the key is read out.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::BufRead;
+
+use kvorum_base::UnixMillis;
+use kvorum_client::Request;
+use kvorum_kv::{Keyspace, LEVEL_MAX, Refusal};
+use kvorum_rdb::{Encoding, Key, Part, open_payload, read_value};
+use kvorum_resp::{Args, ArgsBuf, OutBuf, Replies, Version};
+
+use super::changes::{ADVICE, Swaps, Write, is};
+use crate::error::{Error, Result, failed};
+use crate::file::builder::{Builder, text};
+use crate::file::outline::Outline;
+use crate::file::{Loss, NOTES, PRODUCERS, known_database, matches};
+use crate::import::TOO_LONG;
+use crate::report::{Report, name_in, name_of};
+use crate::store::{Store, each_page, number, parsed};
+use crate::streams::Words;
+use crate::target::is_too_long;
+use crate::units::now_ms;
+
+/// About 550 years.
+const DELAY_MS: i64 = 1 << 44;
+const MALFORMED: &str = "its arguments are malformed";
+
+pub(super) struct Replay {
+    keyspace: Keyspace,
+    database: u8,
+    /// By database and key. The keyspace does not hold them.
+    lost: BTreeMap<(u64, Vec<u8>), Loss>,
+    /// Keys that are copied without something, and what that is.
+    lacking: BTreeSet<(u8, Vec<u8>, &'static str)>,
+}
+
+impl From<Error> for Loss {
+    fn from(why: Error) -> Self {
+        Self::Refused(why.to_string())
+    }
+}
+
+impl Replay {
+    pub(super) fn new() -> Self {
+        let mut keyspace = Keyspace::new(i128::from(now_ms()).to_le_bytes());
+        keyspace.raise_level(LEVEL_MAX);
+        keyspace.advance_clock(UnixMillis(now_ms() as u64));
+        Self {
+            keyspace,
+            database: 0,
+            lost: BTreeMap::new(),
+            lacking: BTreeSet::new(),
+        }
+    }
+
+    /// Takes a key of the base.
+    pub(super) fn take<R: BufRead>(&mut self, key: &Key, name: &[u8], value: impl Fn() -> R) {
+        match self
+            .select(key.database)
+            .and_then(|()| self.restore(name, key.end, key.encoding, value))
+        {
+            Err(loss) => self.lose(key.database, name, loss),
+            Ok(()) if key.has_notes => self.lack(name, NOTES),
+            Ok(()) => {}
+        }
+    }
+
+    pub(super) fn flush(&mut self, database: Option<u64>) -> Result<()> {
+        let Some(database) = database else {
+            *self = Self::new();
+            return Ok(());
+        };
+        self.lost.retain(|key, _| key.0 != database);
+        if self.select(database).is_err() {
+            return Ok(());
+        }
+        each_page(self, b"*", |replay, keys| {
+            keys.iter().try_for_each(|key| replay.run(&[b"DEL", key]))
+        })
+    }
+
+    pub(super) fn write(&mut self, write: &Write) {
+        let words: Vec<&[u8]> = write.words.iter().map(Vec::as_slice).collect();
+        let (name, place) = (words[0], |key: &Vec<u8>| (write.database, key.clone()));
+        if matches!(name, b"DEL" | b"SET" | b"RESTORE") {
+            self.lost.remove(&place(&write.keys[0]));
+        }
+        let done = match write.keys.iter().find_map(|key| self.lost.get(&place(key))) {
+            Some(loss) => Err(loss.clone()),
+            None if write.is_cut || name != b"RESTORE" && is_too_long(&words) => {
+                Err(Loss::Refused(TOO_LONG.into()))
+            }
+            None => self
+                .select(write.database)
+                .and_then(|()| self.apply(&words)),
+        };
+        let Err(loss) = done else { return };
+        // Keys that the command only reads are not harmed.
+        let harmed = match name {
+            b"DEL" => &[],
+            b"COPY" | b"SORT" => &write.keys[write.keys.len() - 1..],
+            _ if name == b"BITOP" || name.ends_with(b"STORE") => &write.keys[..1],
+            _ => &write.keys[..],
+        };
+        let database = match words[..] {
+            [b"COPY", .., database] => parsed(database).unwrap_or(write.database),
+            _ => write.database,
+        };
+        harmed
+            .iter()
+            .for_each(|key| self.lose(database, key, loss.clone()));
+    }
+
+    /// Selects a database to read it out. Tells whether it has keys.
+    pub(super) fn select_if_used(&mut self, database: u8) -> Result<bool> {
+        self.database = database;
+        Ok(number(&self.reply(&[b"DBSIZE"]))? > 0)
+    }
+
+    pub(super) fn tell_losses(self, swaps: &Swaps, pattern: &[u8], report: &mut Report) {
+        for ((database, key), loss) in self
+            .lost
+            .into_iter()
+            .filter(|((_, key), _)| matches(pattern, key))
+        {
+            loss.tell(report, swaps.present(database), &key);
+        }
+        for (database, key, what) in self
+            .lacking
+            .into_iter()
+            .filter(|(_, key, _)| matches(pattern, key))
+        {
+            report.leave_out(what, name_in(swaps.present(database.into()), &key));
+        }
+    }
+
+    fn select(&mut self, database: u64) -> Result<(), Loss> {
+        self.database = known_database(database).ok_or(Loss::Database)?;
+        Ok(())
+    }
+
+    fn lose(&mut self, database: u64, key: &[u8], loss: Loss) {
+        if self.select(database).is_ok() {
+            self.reply(&[b"DEL", key]);
+        }
+        self.lost.insert((database, key.to_vec()), loss);
+    }
+
+    fn lack(&mut self, key: &[u8], what: &'static str) {
+        self.lacking.insert((self.database, key.to_vec(), what));
+    }
+
+    fn apply(&mut self, words: &[&[u8]]) -> Result<(), Loss> {
+        if let [
+            b"RESTORE" | b"RESTORE-ASKING",
+            key,
+            life,
+            payload,
+            ref options @ ..,
+        ] = *words
+        {
+            let is_absolute = options.iter().any(|word| is(word, &["ABSTTL"]));
+            let end =
+                (life != b"0").then(|| deadline(if is_absolute { b"PXAT" } else { b"PX" }, life));
+            let (encoding, value) =
+                open_payload(payload).map_err(|error| failed!("RESTORE: {error}"))?;
+            return self.restore(key, end.transpose()?, encoding, || value);
+        }
+        self.translate(words).map_err(|error| {
+            let name = name_of(words[0]);
+            match error.is_reply("ERR unknown command") {
+                // A command that kvorum does not have has made the key.
+                true if self.reply(&[b"EXISTS", words[1]]) == b":0\r\n" => {
+                    Loss::Type(format!("\"made by {name}\""))
+                }
+                true => Loss::Refused(format!("kvorum cannot replay {name}: {ADVICE}")),
+                false => Loss::Refused(format!("kvorum cannot replay {name} ({error}): {ADVICE}")),
+            }
+        })
+    }
+
+    /// Runs a command by those that kvorum has.
+    fn translate(&mut self, words: &[&[u8]]) -> Result<()> {
+        match *words {
+            [b"SET", key, value, ref options @ ..] => self.set(key, value, options),
+            [b"SETEX", key, time, value] => self.set(key, value, &[b"EX", time]),
+            [b"PSETEX", key, time, value] => self.set(key, value, &[b"PX", time]),
+            [b"EXPIRE", key, time, ..] => self.end(key, deadline(b"EX", time)?),
+            [b"PEXPIRE", key, time, ..] => self.end(key, deadline(b"PX", time)?),
+            [b"EXPIREAT", key, time, ..] => self.end(key, deadline(b"EXAT", time)?),
+            [b"PEXPIREAT", key, time, ..] => self.end(key, deadline(b"PXAT", time)?),
+            [b"XADD" | b"XTRIM", ..] => self.add_or_trim(words),
+            [b"XIDMPRECORD", key, ..] => {
+                self.lack(key, PRODUCERS);
+                Ok(())
+            }
+            // Servers log all ways to give a field a deadline as one of these two.
+            [b"HPEXPIREAT", key, time, ref rest @ ..] => self.run(
+                &[
+                    &[b"HPEXPIREAT", key, &delayed(deadline(b"PXAT", time)?)[..]],
+                    rest,
+                ]
+                .concat(),
+            ),
+            [b"HSETEX", key, ref rest @ ..] => self.set_fields(key, rest),
+            _ => self.run(words),
+        }
+    }
+
+    fn set(&mut self, key: &[u8], value: &[u8], options: &[&[u8]]) -> Result<()> {
+        match Life::of(options)? {
+            Life::Kept => self.run(&[b"SET", key, value, b"KEEPTTL"]),
+            Life::Endless => self.run(&[b"SET", key, value]),
+            Life::Until(end) => self.run(&[b"SET", key, value, b"PXAT", &delayed(end)]),
+        }
+    }
+
+    /// Options may stand before `FIELDS count ...` and behind it.
+    fn set_fields(&mut self, key: &[u8], words: &[&[u8]]) -> Result<()> {
+        let at = words
+            .iter()
+            .position(|word| is(word, &["FIELDS"]))
+            .ok_or(MALFORMED)?;
+        let count: u32 = words
+            .get(at + 1)
+            .and_then(|count| parsed(count))
+            .ok_or(MALFORMED)?;
+        let (fields, behind) = words[at..]
+            .split_at_checked(2 + 2 * count as usize)
+            .ok_or(MALFORMED)?;
+        let mut run = |options: &[&[u8]]| self.run(&[&[b"HSETEX", key], options, fields].concat());
+        match Life::of(&[&words[..at], behind].concat())? {
+            Life::Kept => run(&[b"KEEPTTL"]),
+            Life::Endless => run(&[]),
+            Life::Until(end) => run(&[b"PXAT", &delayed(end)]),
+        }
+    }
+
+    fn end(&mut self, key: &[u8], end: i64) -> Result<()> {
+        self.run(&[b"PEXPIREAT", key, &delayed(end)])
+    }
+
+    /// Leaves out the options of Redis 8 that change no entry.
+    fn add_or_trim(&mut self, words: &[&[u8]]) -> Result<()> {
+        let (mut plain, mut rest) = (words[..2].to_vec(), &words[2..]);
+        while let Some(option) = rest.first() {
+            let (len, is_kept) = match &option.to_ascii_uppercase()[..] {
+                b"KEEPREF" => (1, false),
+                b"IDMPAUTO" => (2, false),
+                b"IDMP" => (3, false),
+                b"NOMKSTREAM" | b"DELREF" | b"ACKED" => (1, true),
+                b"MAXLEN" | b"MINID" => {
+                    (2 + usize::from(matches!(rest, [_, b"=" | b"~", ..])), true)
+                }
+                // The server has made the threshold exact, and kvorum takes no limit with that.
+                b"LIMIT" => (2, false),
+                _ => break,
+            };
+            if is(option, &["IDMP", "IDMPAUTO"]) {
+                self.lack(words[1], PRODUCERS);
+            }
+            let option = rest.split_off(..len).ok_or(MALFORMED)?;
+            plain.extend(option.iter().filter(|_| is_kept));
+        }
+        self.run(&[&plain, rest].concat())
+    }
+
+    fn restore<R: BufRead>(
+        &mut self,
+        key: &[u8],
+        end: Option<i64>,
+        encoding: Encoding,
+        value: impl Fn() -> R,
+    ) -> Result<(), Loss> {
+        let mut outline = Outline::new(encoding.kind(), i64::MIN);
+        read_value(value(), encoding, outline.visitor())?;
+        let (None, Some(kind)) = (&outline.loss, encoding.kind()) else {
+            return outline.loss.map_or(Ok(()), Err);
+        };
+        if outline.has_producers {
+            self.lack(key, PRODUCERS);
+        }
+        self.run(&[b"DEL", key])?;
+        let mut run = |words: Words| self.run(&words.iter().map(Vec::as_slice).collect::<Vec<_>>());
+        let mut builder = Builder::new(key, kind, outline.pending, &mut run)?;
+        read_value(value(), encoding, |part| match part {
+            Part::Field(field, text, end) => {
+                builder.put(Part::Field(field, text, end.map(put_off)))
+            }
+            part => builder.put(part),
+        })?;
+        builder.finish()?;
+        Ok(end.map_or(Ok(()), |end| self.end(key, end))?)
+    }
+
+    /// Runs a command of kvorum that must succeed.
+    fn run(&mut self, words: &[&[u8]]) -> Result<()> {
+        let reply = self.reply(words);
+        if reply.starts_with(b"-") {
+            Err(Error::of_reply(&reply))
+        } else {
+            Ok(())
+        }
+    }
+
+    fn reply(&mut self, words: &[&[u8]]) -> Vec<u8> {
+        let (request, mut out): (ArgsBuf, _) = (words.iter().collect(), OutBuf::new());
+        let mut replies = Replies::client(&mut out, Version::Resp2);
+        if let Err(refusal) = self.answer(request.as_args(), &mut replies) {
+            refusal.reply(&mut replies);
+        }
+        out.to_vec()
+    }
+
+    fn answer(&mut self, args: Args<'_>, replies: &mut Replies<'_>) -> Result<(), Refusal> {
+        let spec = kvorum_kv::find(args)?;
+        let named = kvorum_kv::named(spec, args, self.database)?;
+        let args = named.as_ref().map_or(args, ArgsBuf::as_args);
+        if !spec.is_write() {
+            kvorum_kv::read(spec, args, &self.keyspace, replies);
+            return Ok(());
+        }
+        let mut command = Vec::new();
+        kvorum_kv::resolve(spec, args, &mut command)?;
+        kvorum_kv::apply(&mut self.keyspace, &command, replies);
+        self.keyspace.take_aftermath();
+        while self.keyspace.has_garbage() {
+            self.keyspace.free_garbage();
+        }
+        Ok(())
+    }
+}
+
+impl Store for Replay {
+    fn exchange(&mut self, requests: &[Request]) -> Result<Vec<Vec<u8>>> {
+        // Idle times of streams are told by this clock.
+        self.keyspace.advance_clock(UnixMillis(now_ms() as u64));
+        Ok(requests
+            .iter()
+            .map(|request| self.reply(&request.words()))
+            .collect())
+    }
+
+    fn end_of(&self, told: i64) -> i64 {
+        told - DELAY_MS
+    }
+}
+
+/// What the options of SET or HSETEX say about the deadline.
+#[derive(Clone, Copy)]
+enum Life {
+    Kept,
+    Endless,
+    Until(i64),
+}
+
+impl Life {
+    fn of(mut options: &[&[u8]]) -> Result<Self> {
+        loop {
+            options = match options {
+                [] => return Ok(Self::Endless),
+                [word, ..] if is(word, &["KEEPTTL"]) => return Ok(Self::Kept),
+                [unit, time, ..] if is(unit, &["EX", "PX", "EXAT", "PXAT"]) => {
+                    return deadline(unit, time).map(Self::Until);
+                }
+                [word, _, rest @ ..] if is(word, &["IFEQ", "IFNE", "IFDEQ", "IFDNE"]) => rest,
+                [_, rest @ ..] => rest,
+            };
+        }
+    }
+}
+
+/// The deadline that an option of SET means.
+fn deadline(unit: &[u8], time: &[u8]) -> Result<i64> {
+    let time: i64 = parsed(time).ok_or(MALFORMED)?;
+    let ms = time.saturating_mul(if is(unit, &["EX", "EXAT"]) { 1000 } else { 1 });
+    Ok(ms.saturating_add(if is(unit, &["EX", "PX"]) { now_ms() } else { 0 }))
+}
+
+fn put_off(end: i64) -> i64 {
+    end.max(0).saturating_add(DELAY_MS)
+}
+
+fn delayed(end: i64) -> Vec<u8> {
+    text(&put_off(end))
+}

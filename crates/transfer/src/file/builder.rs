@@ -1,0 +1,189 @@
+//! Turns the parts of a value into the commands that make it.
+//!
+//! An entry of a stream can be pending although it was deleted or trimmed, and XCLAIM takes only entries that
+//! are there. So such an entry is added as a placeholder, claimed, and removed again.
+
+use std::collections::BTreeSet;
+
+use kvorum_rdb::{Counters, Id, Part};
+
+use super::outline::score_text;
+use crate::error::Result;
+use crate::fields;
+use crate::kind::Kind;
+use crate::source::{NO_END, PART_BYTES, PART_ELEMENTS_MAX};
+use crate::streams::{Words, claim, empty_stream, words};
+
+type Run<'a> = &'a mut dyn FnMut(Words) -> Result<()>;
+
+pub(super) struct Builder<'a> {
+    name: &'a [u8],
+    /// `None` for a stream.
+    kind: Option<Kind>,
+    run: Run<'a>,
+    /// Words for the next command.
+    held: Words,
+    held_ends: Vec<i64>,
+    held_bytes: usize,
+    /// Pending entries behind the last one that was added.
+    pending: BTreeSet<Id>,
+    /// Placeholders before the first entry, and the ids of the others.
+    trimmed: u64,
+    deleted: Vec<Id>,
+    /// Entries and placeholders from the first entry on.
+    len: u64,
+    counters: Counters,
+    group: Vec<u8>,
+}
+
+impl<'a> Builder<'a> {
+    /// Makes a value under a `name` that is free. `pending` is from its outline.
+    pub(super) fn new(
+        name: &'a [u8],
+        kind: kvorum_rdb::Kind,
+        pending: BTreeSet<Id>,
+        run: Run<'a>,
+    ) -> Result<Self> {
+        let kind = Kind::of_file(kind);
+        if kind.is_none() {
+            empty_stream(name).into_iter().try_for_each(&mut *run)?;
+        }
+        Ok(Self {
+            name,
+            kind,
+            run,
+            held: Vec::new(),
+            held_ends: Vec::new(),
+            held_bytes: 0,
+            pending,
+            trimmed: 0,
+            deleted: Vec::new(),
+            len: 0,
+            counters: Counters::default(),
+            group: Vec::new(),
+        })
+    }
+
+    pub(super) fn put(&mut self, part: Part<'_>) -> Result<()> {
+        let name = self.name;
+        let command = match part {
+            Part::Text(text) if self.kind == Some(Kind::String) => {
+                return text
+                    .chunks(PART_BYTES as usize)
+                    .try_for_each(|piece| self.hold(&[piece]));
+            }
+            Part::Text(text) => return self.hold(&[text]),
+            Part::Field(field, value, end) => {
+                self.held_ends.push(end.map_or(NO_END, |end| end.max(0)));
+                return self.hold(&[field, value]);
+            }
+            Part::Scored(member, score) => return self.hold(&[member, &score_text(score)]),
+            Part::Entry(id, fields) => {
+                self.pending.remove(&id);
+                self.add_placeholders(id)?;
+                self.len += 1;
+                words(&[&[b"XADD", name, &text(&id)], fields].concat())
+            }
+            Part::Counters(counters) => {
+                self.counters = counters;
+                self.add_placeholders(counters.last)?;
+                self.set_counters(counters.added.max(self.trimmed + self.len))
+            }
+            Part::Group(group, last, read) => {
+                self.group = group.to_vec();
+                let read = read.map_or(text(&-1), |read| text(&read));
+                words(&[
+                    b"XGROUP",
+                    b"CREATE",
+                    name,
+                    group,
+                    &text(&last),
+                    b"ENTRIESREAD",
+                    &read,
+                ])
+            }
+            Part::Consumer(consumer, _) => {
+                words(&[b"XGROUP", b"CREATECONSUMER", name, &self.group, consumer])
+            }
+            Part::Pending {
+                id,
+                consumer,
+                delivered_ms,
+                times,
+            } => claim(
+                [name, &self.group, consumer],
+                &text(&id),
+                delivered_ms,
+                &text(&times),
+            ),
+            // The outline has told of these.
+            Part::Producers | Part::Foreign(_) | Part::TooLarge => return Ok(()),
+        };
+        (self.run)(command)
+    }
+
+    pub(super) fn finish(mut self) -> Result<()> {
+        if self.trimmed == 0 && self.deleted.is_empty() {
+            return self.flush();
+        }
+        (self.run)(words(&[b"XTRIM", self.name, b"MAXLEN", &text(&self.len)]))?;
+        for id in &self.deleted {
+            (self.run)(words(&[b"XDEL", self.name, &text(id)]))?;
+        }
+        let command = self.set_counters(self.counters.added);
+        (self.run)(command)
+    }
+
+    fn hold(&mut self, element: &[&[u8]]) -> Result<()> {
+        self.held.extend(words(element));
+        self.held_bytes += element.iter().map(|word| word.len()).sum::<usize>();
+        match self.held_bytes as u64 >= PART_BYTES || self.held.len() as u64 >= PART_ELEMENTS_MAX {
+            true => self.flush(),
+            false => Ok(()),
+        }
+    }
+
+    fn flush(&mut self) -> Result<()> {
+        let held = std::mem::take(&mut self.held);
+        let ends = std::mem::take(&mut self.held_ends);
+        self.held_bytes = 0;
+        let held: Vec<&[u8]> = held.iter().map(Vec::as_slice).collect();
+        match self.kind {
+            Some(kind) if !held.is_empty() => fields::adding(self.name, kind, &held, &ends)
+                .into_iter()
+                .try_for_each(&mut *self.run),
+            _ => Ok(()),
+        }
+    }
+
+    fn add_placeholders(&mut self, last: Id) -> Result<()> {
+        while let Some(id) = self.pending.first().copied().filter(|id| *id <= last) {
+            self.pending.remove(&id);
+            (self.run)(words(&[b"XADD", self.name, &text(&id), b"", b""]))?;
+            if self.len == 0 {
+                self.trimmed += 1;
+            } else {
+                self.len += 1;
+                self.deleted.push(id);
+            }
+        }
+        Ok(())
+    }
+
+    fn set_counters(&self, added: u64) -> Words {
+        let (last, deleted) = (text(&self.counters.last), text(&self.counters.deleted));
+        words(&[
+            b"XSETID",
+            self.name,
+            &last,
+            b"ENTRIESADDED",
+            &text(&added),
+            b"MAXDELETEDID",
+            &deleted,
+        ])
+    }
+}
+
+pub(super) fn text(value: &impl ToString) -> Vec<u8> {
+    value.to_string().into_bytes()
+}

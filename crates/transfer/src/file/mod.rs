@@ -1,0 +1,205 @@
+//! Imports an RDB file or an AOF.
+//!
+//! 1. All files are read to their ends, so a damaged one changes nothing in the cluster.
+//! 2. The commands of an AOF are replayed into a temporary RDB file ([`aof`]).
+//! 3. The keys are written ([`load`]). A file does not change, so each is compared directly afterwards.
+
+mod aof;
+mod builder;
+pub(crate) mod load;
+pub(crate) mod open;
+mod outline;
+
+use std::path::Path;
+use std::time::Instant;
+
+use kvorum_base::name::DATABASES;
+use kvorum_client::Runtime;
+use kvorum_kv::glob;
+use kvorum_rdb::{Item, Key};
+
+use self::aof::Log;
+use self::load::Loader;
+use self::open::{Opened, Reader};
+use crate::error::Result;
+use crate::import::{Import, Options};
+use crate::libraries::Libraries;
+use crate::progress::Progress;
+use crate::report::{Report, name_in};
+use crate::target::Target;
+
+// What is left out, as the report says it behind a count.
+const MODULE_DATA: &str = "modules have data outside of keys, which is not copied";
+const HIGH_DATABASES: &str = "keys are in databases above 15, which kvorum does not have";
+const PRODUCERS: &str = "streams are copied without the ids that XADD IDMP remembers";
+const NOTES: &str = "keys are copied without the metadata of modules";
+
+/// Types that a report tells apart: a file can name any number.
+const TYPES_MAX: usize = 32;
+
+/// Why a key is not copied.
+#[derive(Clone, Debug)]
+enum Loss {
+    /// kvorum does not have this type.
+    Type(String),
+    Database,
+    Refused(String),
+}
+
+impl Loss {
+    fn tell(self, report: &mut Report, database: u64, key: &[u8]) {
+        let name = name_in(database, key);
+        match self {
+            Self::Type(kind) => {
+                let has_room =
+                    report.unsupported.len() < TYPES_MAX || report.unsupported.contains_key(&kind);
+                let kind = if has_room { kind } else { "other".into() };
+                report.unsupported.entry(kind).or_default().insert(name);
+            }
+            Self::Database => report.leave_out(HIGH_DATABASES, name),
+            Self::Refused(why) => drop(report.refused.insert(name, why)),
+        }
+        report.trim();
+    }
+}
+
+/// The keys that the files hold in the end.
+struct Contents<'a> {
+    base: Option<&'a Opened>,
+    log: Log<'a>,
+    /// The keys that commands have changed.
+    replayed: Option<Opened>,
+    pattern: &'a [u8],
+    /// How many keys there are, if that is known.
+    total: Option<u64>,
+}
+
+impl<'a> Contents<'a> {
+    fn read(
+        files: &'a [Opened],
+        pattern: Option<&'a str>,
+        libraries: &mut Libraries,
+        report: &mut Report,
+    ) -> Result<Self> {
+        let first = &files[0];
+        // Without an RDB preamble, a server that had no keys writes an empty base.
+        let is_commands =
+            kvorum_rdb::aof::is_commands(&first.beginning(4)?) || first.len == 0 && files.len() > 1;
+        let base = (!is_commands).then_some(first);
+        let checked =
+            base.map(|base| check(base, libraries, report).map_err(|error| base.wrong(&error)));
+        let (keys, offset) = checked.transpose()?.unwrap_or_default();
+        let offset = if first.ends_with_mark(offset) {
+            first.len
+        } else {
+            offset
+        };
+        let log = Log::read(files, offset, libraries, report)?;
+        let total = (pattern.is_none() && log.is_empty()).then_some(keys);
+        let pattern = pattern.unwrap_or("*").as_bytes();
+        let replayed = (!log.is_empty())
+            .then(|| log.replay(base, pattern, report))
+            .transpose()?;
+        Ok(Self {
+            base,
+            log,
+            replayed,
+            pattern,
+            total,
+        })
+    }
+
+    /// Hands each key that matches to `take`, with its file and a reader that stands before its value.
+    fn each(
+        &self,
+        mut take: impl FnMut(Key, &Opened, &mut Reader<'_>) -> Result<()>,
+    ) -> Result<()> {
+        if let Some(base) = self.base {
+            each_key(base, |key, reader| {
+                let name = key.name.as_deref().unwrap_or_default();
+                match self.log.database_of_unchanged(key.database, name) {
+                    Some(database) if matches(self.pattern, name) => {
+                        take(Key { database, ..key }, base, reader)
+                    }
+                    _ => Ok(()),
+                }
+            })?;
+        }
+        self.replayed
+            .iter()
+            .try_for_each(|file| each_key(file, |key, reader| take(key, file, reader)))
+    }
+}
+
+/// Copies the keys of an RDB file, an AOF file or an AOF folder, and compares them.
+pub fn import(path: &Path, options: &Options) -> Result<Report> {
+    let (began, runtime) = (Instant::now(), &Runtime::new()?);
+    let files = Opened::all(path)?;
+    let target = runtime.block_on(Target::connect(&options.to, &options.login))?;
+    let (mut report, mut libraries) = (Report::default(), Libraries::default());
+    let pattern = options.pattern.as_deref();
+    let contents = Contents::read(&files, pattern, &mut libraries, &mut report)
+        .map_err(|error| format!("{error}. Nothing is copied"))?;
+    report.compared = (!options.no_verify).then_some(0);
+    let mut import = Import::new(target, options.replace, report, contents.total);
+    let mut loader = Loader::new(runtime, &mut import);
+    if !loader.is_target_empty()? {
+        match options.replace || options.skip {
+            true => loader.import.compares_first = true,
+            false => loader.refuse_what_is_there(&contents)?,
+        }
+    }
+    if pattern.is_none() {
+        runtime.block_on(loader.import.copy_libraries(&libraries, options.skip))?;
+    }
+    loader.import.progress = Progress::new("copied", contents.total);
+    let copied = loader.copy(&contents);
+    import.progress.end();
+    copied.map_err(|error| import.interrupted(&error))?;
+    import.report.seconds = began.elapsed().as_secs_f64();
+    Ok(import.report)
+}
+
+/// Reads an RDB file to its checksum, takes its libraries, and names what else is no key. Counts its keys and
+/// bytes.
+fn check(
+    file: &Opened,
+    libraries: &mut Libraries,
+    report: &mut Report,
+) -> Result<(u64, u64), kvorum_rdb::Error> {
+    let (mut reader, mut progress) = (file.reader()?, Progress::new("checked", None));
+    while let Some(item) = reader.item().inspect_err(|_| progress.end())? {
+        match item {
+            Item::Key(_) => progress.add(1, reader.offset() - progress.bytes),
+            Item::Functions(source) => libraries.add(source),
+            Item::ModuleData(name) => report.leave_out(MODULE_DATA, name),
+        }
+    }
+    progress.end();
+    Ok((progress.keys, reader.offset()))
+}
+
+pub(crate) fn each_key(
+    file: &Opened,
+    mut take: impl FnMut(Key, &mut Reader<'_>) -> Result<()>,
+) -> Result<()> {
+    let mut reader = file.reader()?;
+    while let Some(item) = reader.item()? {
+        if let Item::Key(key) = item {
+            take(key, &mut reader)?;
+        }
+    }
+    Ok(())
+}
+
+/// As in SCAN, where `*` also finds the empty key.
+pub(crate) fn matches(pattern: &[u8], key: &[u8]) -> bool {
+    pattern == b"*" || glob::matches(pattern, key)
+}
+
+/// The database of this number, if kvorum has it.
+fn known_database(number: u64) -> Option<u8> {
+    u8::try_from(number)
+        .ok()
+        .filter(|number| *number < DATABASES)
+}

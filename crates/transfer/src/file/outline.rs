@@ -1,0 +1,136 @@
+//! What one reading of a value tells: whether kvorum can take it, its size and its digest.
+
+use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use kvorum_rdb::limits::PENDING_MAX;
+use kvorum_rdb::{Id, Kind, Part};
+
+use super::Loss;
+use crate::error::Result;
+use crate::import::TOO_LONG;
+use crate::source::{NO_END, PART_BYTES, WORDS_MAX};
+use crate::streams::Words;
+use crate::target::is_too_long;
+
+pub(super) struct Outline {
+    kind: Option<Kind>,
+    /// Fields whose deadline is before this do not count.
+    now_ms: i64,
+    /// Why the value cannot be taken.
+    pub(super) loss: Option<Loss>,
+    /// The whole value, if it is small enough for one step.
+    pub(super) words: Option<Words>,
+    pub(super) parts: u64,
+    pub(super) bytes: u64,
+    /// The same for the same value, in whatever order its members come. Times of streams are not in it.
+    pub(super) digest: u64,
+    /// The digest of the group that the next parts belong to.
+    group: u64,
+    /// Entries that are pending in any group.
+    pub(super) pending: BTreeSet<Id>,
+    /// The ends of the fields among the words, and the earliest of all.
+    pub(super) field_ends: Vec<i64>,
+    pub(super) first_end: Option<i64>,
+    pub(super) has_producers: bool,
+}
+
+impl Outline {
+    pub(super) fn new(kind: Option<Kind>, now_ms: i64) -> Self {
+        Self {
+            kind,
+            now_ms,
+            loss: None,
+            words: (kind != Some(Kind::Stream)).then(Vec::new),
+            parts: 0,
+            bytes: 0,
+            digest: 0,
+            group: 0,
+            pending: BTreeSet::new(),
+            field_ends: Vec::new(),
+            first_end: None,
+            has_producers: false,
+        }
+    }
+
+    /// Takes the parts of a value. It never fails.
+    pub(super) fn visitor(&mut self) -> impl FnMut(Part<'_>) -> Result<()> {
+        |part| {
+            if !has_ended(part, self.now_ms) {
+                self.add(part);
+            }
+            Ok(())
+        }
+    }
+
+    fn add(&mut self, part: Part<'_>) {
+        match part {
+            Part::Text(text) => self.count(
+                &[text],
+                (self.kind == Some(Kind::List)).then_some(self.parts),
+            ),
+            Part::Field(field, value, end) => {
+                self.first_end = self.first_end.into_iter().chain(end).min();
+                self.count(&[field, value], end);
+                if self.words.is_some() {
+                    self.field_ends.push(end.unwrap_or(NO_END));
+                }
+            }
+            Part::Scored(member, score) => self.count(&[member, &score_text(score)], ()),
+            Part::Entry(id, words) => self.count(words, id),
+            Part::Counters(counters) => self.count(&[], (counters.last, counters.added)),
+            Part::Group(name, last, _) => {
+                self.group = digest_of(name);
+                self.count(&[name], last);
+            }
+            Part::Consumer(name, _) => self.count(&[name], self.group),
+            Part::Pending {
+                id,
+                consumer,
+                times,
+                ..
+            } if self.pending.len() as u64 <= PENDING_MAX => {
+                self.pending.insert(id);
+                self.count(&[consumer], (self.group, id, times));
+            }
+            Part::Pending { .. } | Part::TooLarge => {
+                self.loss = Some(Loss::Refused(TOO_LONG.into()));
+            }
+            Part::Producers => self.has_producers = true,
+            Part::Foreign(name) => self.loss = Some(Loss::Type(name.into())),
+        }
+    }
+
+    fn count(&mut self, words: &[&[u8]], more: impl Hash) {
+        let is_string = self.kind == Some(Kind::String);
+        if is_too_long(words) && !is_string {
+            return self.add(Part::TooLarge);
+        }
+        self.parts += 1;
+        self.bytes += words.iter().map(|word| word.len() as u64).sum::<u64>();
+        self.digest = self.digest.wrapping_add(digest_of((words, more)));
+        let is_small = is_string && !is_too_long(words) || self.bytes <= PART_BYTES;
+        match &mut self.words {
+            Some(held) if is_small && held.len() < WORDS_MAX => {
+                held.extend(words.iter().map(|word| word.to_vec()));
+            }
+            _ => self.words = None,
+        }
+    }
+}
+
+/// Whether this is a field whose deadline has passed.
+pub(super) fn has_ended(part: Part<'_>, now_ms: i64) -> bool {
+    matches!(part, Part::Field(_, _, Some(end)) if end < now_ms)
+}
+
+/// A score as an argument. The addition makes zero of minus zero, as kvorum does.
+pub(super) fn score_text(score: f64) -> Vec<u8> {
+    format!("{:?}", score + 0.0).into_bytes()
+}
+
+pub(super) fn digest_of(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}

@@ -1,0 +1,482 @@
+//! Copies a running Redis or Valkey into a cluster, once.
+//!
+//! Two passes over the keys of the source. The first copies, the second compares every value and deadline.
+//! Nothing is remembered between two runs: with `--replace` what is the same already is left alone, so an
+//! import that was interrupted, or whose source has changed since, goes on by being run again. That is right
+//! whatever happened in between, which a file with a position would not be.
+//!
+//! The source is only read, and may be written to meanwhile; what changes after it was copied is found by the
+//! second pass.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use kvorum_client::{Login, Runtime};
+use kvorum_tls::Tls;
+use tokio::time::sleep;
+
+use crate::error::{Error, Result, failed};
+use crate::kind::words_of;
+use crate::libraries::Libraries;
+use crate::progress::Progress;
+use crate::report::{Report, name_in, name_of};
+use crate::source::{Address, Head, Load, NO_KEY, Reader, Record, Source};
+use crate::streams;
+use crate::target::{Put, Target, is_too_long};
+
+/// How often keys are copied or compared again that were written or ended meanwhile, and the pause before a
+/// comparison.
+const TIMES_AGAIN: u32 = 5;
+const COMPARE_PAUSE: Duration = Duration::from_millis(300);
+/// A part of a large collection is sent in requests of about this size: one element may have megabytes.
+const REQUEST_BYTES: usize = 1 << 20;
+/// Keys that are named when an import is refused.
+const NAMED_MAX: usize = 3;
+
+pub(crate) const TOO_LONG: &str = "a value exceeds kvorum's size limit";
+
+/// What an import does.
+pub struct Options {
+    /// Client addresses of routers or nodes.
+    pub to: Vec<String>,
+    /// The login there.
+    pub login: Login,
+    /// Only keys that match this SCAN pattern are copied, and no libraries.
+    pub pattern: Option<String>,
+    /// Existing keys that differ are overwritten.
+    pub replace: bool,
+    /// Existing keys stay.
+    pub skip: bool,
+    /// The keys are not compared afterwards.
+    pub no_verify: bool,
+}
+
+/// Copies the keys of a running server, and compares them.
+pub fn from_server(from: &Address, tls: &Tls, options: &Options) -> Result<Report> {
+    Runtime::new()?.block_on(import(from, tls, options))
+}
+
+async fn import(from: &Address, tls: &Tls, options: &Options) -> Result<Report> {
+    let began = Instant::now();
+    let pattern = options.pattern.as_deref();
+    let mut sources = Source::all(from, tls).await?;
+    let target = Target::connect(&options.to, &options.login).await?;
+    let mut total = 0;
+    let (mut report, mut libraries) = (Report::default(), Libraries::default());
+    for source in &mut sources {
+        total += source.keys().await?;
+        let facts = source.facts().await?;
+        report.hashes_with_ends += facts.hashes_with_ends;
+        report.other_databases.extend(facts.other_databases);
+        if pattern.is_none() {
+            source.add_libraries(&mut libraries, &mut report).await?;
+        }
+    }
+    // How many keys match is not known before all were seen.
+    let total = pattern.is_none().then_some(total);
+    let mut import = Import::new(target, options.replace, report, total);
+    if !import.target.is_empty().await? {
+        import.compares_first = options.replace || options.skip;
+        if !import.compares_first {
+            import.refuse_what_is_there(&mut sources, pattern).await?;
+        }
+    }
+    import.copy_libraries(&libraries, options.skip).await?;
+    import.progress = Progress::new("copied", total);
+    for source in &mut sources {
+        let copied = import.copy(source, pattern).await;
+        if let Err(error) = copied {
+            import.progress.end();
+            return Err(import.interrupted(&error));
+        }
+    }
+    import.progress.end();
+    import.report.seconds = began.elapsed().as_secs_f64();
+    if !options.no_verify {
+        import.progress = Progress::new("compared", total);
+        for source in &mut sources {
+            import.compare(source, pattern).await?;
+        }
+        import.progress.end();
+        import.report.compared = Some(import.progress.keys);
+    }
+    Ok(import.report)
+}
+
+/// What a pass does with the keys.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Task {
+    Copy,
+    Compare,
+}
+
+/// An import that is on its way.
+pub(crate) struct Import {
+    pub(crate) target: Target,
+    /// It writes over what is there.
+    pub(crate) replaces: bool,
+    /// The target has keys, some of them perhaps as they should be: those are not written again.
+    pub(crate) compares_first: bool,
+    pub(crate) report: Report,
+    pub(crate) progress: Progress,
+    /// Keys that are known to differ.
+    pub(crate) excused: BTreeSet<Vec<u8>>,
+    /// Keys that were not the same when they were compared.
+    doubtful: Vec<Vec<u8>>,
+}
+
+impl Import {
+    pub(crate) fn new(target: Target, replaces: bool, report: Report, total: Option<u64>) -> Self {
+        Self {
+            target,
+            replaces,
+            compares_first: false,
+            report,
+            progress: Progress::new("looked for", total),
+            excused: BTreeSet::new(),
+            doubtful: Vec::new(),
+        }
+    }
+
+    /// What is said when the copying fails.
+    pub(crate) fn interrupted(&self, error: &Error) -> Error {
+        let keys = self.progress.keys;
+        failed!("{error}\n{keys} keys are copied; run the command with --replace to resume")
+    }
+
+    /// A key of the selected database, for people.
+    pub(crate) fn name_of(&self, key: &[u8]) -> String {
+        name_in(self.target.database().into(), key)
+    }
+
+    /// Ends the import before it has begun if the target has some of the keys.
+    async fn refuse_what_is_there(
+        &mut self,
+        sources: &mut [Source],
+        pattern: Option<&str>,
+    ) -> Result<()> {
+        for source in sources {
+            let mut cursor = Some(b"0".to_vec());
+            while let Some(at) = cursor {
+                let (next, keys) = source.scan(&at, pattern).await?;
+                cursor = next;
+                self.refuse_any_of(keys).await?;
+            }
+        }
+        self.progress.end();
+        Ok(())
+    }
+
+    pub(crate) async fn refuse_any_of(&mut self, keys: Vec<Vec<u8>>) -> Result<()> {
+        self.progress.add(keys.len() as u64, 0);
+        let there = self.target.there(keys).await?;
+        if there.is_empty() {
+            return Ok(());
+        }
+        self.progress.end();
+        let names: Vec<String> = there
+            .iter()
+            .take(NAMED_MAX)
+            .map(|key| self.name_of(key))
+            .collect();
+        Err(failed!(
+            "the target has keys of the source already, such as {}. Nothing is copied. Add \
+             --replace to overwrite keys that differ or to resume an interrupted import, or --skip \
+             to keep existing keys",
+            names.join(", ")
+        ))
+    }
+
+    async fn copy(&mut self, source: &mut Source, pattern: Option<&str>) -> Result<()> {
+        let mut reader = Reader::all(source, pattern);
+        for _ in 0..=TIMES_AGAIN {
+            self.pass(&mut reader, Task::Copy).await?;
+            for (name, key) in std::mem::take(&mut reader.others) {
+                if name == "stream" {
+                    self.copy_stream(reader.source, &key).await?;
+                    continue;
+                }
+                let names = self.report.unsupported.entry(name).or_default();
+                names.insert(name_of(&key));
+            }
+            if reader.changed.is_empty() {
+                break;
+            }
+            // What is left in the end is found by the comparison.
+            reader = Reader::of(reader.source, reader.changed);
+        }
+        Ok(())
+    }
+
+    async fn copy_stream(&mut self, source: &mut Source, key: &[u8]) -> Result<()> {
+        self.progress.add(1, 0);
+        let target = &mut self.target;
+        if self.compares_first && streams::is_same(source, target, key).await? {
+            self.report.same += 1;
+            return Ok(());
+        }
+        match streams::copy(source, target, key, self.replaces).await? {
+            Some(Put::Done) => self.report.copied += 1,
+            Some(Put::There) if streams::is_same(source, &mut self.target, key).await? => {
+                self.report.same += 1;
+            }
+            Some(Put::There) => self.kept(key),
+            Some(Put::Refused(why)) => self.refused(key, why),
+            // What is gone is none of the comparison's either.
+            None => {}
+        }
+        Ok(())
+    }
+
+    /// Compares all keys, and those again that differ.
+    async fn compare(&mut self, source: &mut Source, pattern: Option<&str>) -> Result<()> {
+        let mut reader = Reader::all(source, pattern);
+        self.pass(&mut reader, Task::Compare).await?;
+        let others = std::mem::take(&mut reader.others);
+        for (_, key) in others.into_iter().filter(|(name, _)| name == "stream") {
+            self.progress.add(1, 0);
+            let mut is_same = false;
+            for _ in 0..TIMES_AGAIN {
+                is_same = streams::is_same(source, &mut self.target, &key).await?;
+                if is_same || self.excused.contains(&key) {
+                    break;
+                }
+                // It may be written to just now.
+                sleep(COMPARE_PAUSE).await;
+            }
+            if !is_same && !self.excused.contains(&key) {
+                self.report.different.insert(name_of(&key));
+            }
+        }
+        let compared = self.progress.keys;
+        for _ in 0..TIMES_AGAIN {
+            if self.doubtful.is_empty() {
+                break;
+            }
+            sleep(COMPARE_PAUSE).await;
+            let mut reader = Reader::of(source, std::mem::take(&mut self.doubtful));
+            self.pass(&mut reader, Task::Compare).await?;
+        }
+        self.progress.keys = compared;
+        let different = self.doubtful.drain(..).map(|key| name_of(&key));
+        self.report.different.extend(different);
+        Ok(())
+    }
+
+    /// Does it with all keys that the reader finds. The next ones are read meanwhile.
+    async fn pass(&mut self, reader: &mut Reader<'_>, task: Task) -> Result<()> {
+        let mut load = reader.next().await?;
+        while let Some(now) = load {
+            load = match now {
+                Load::Small(records) => {
+                    let (next, done) = tokio::join!(reader.next(), self.small(records, task));
+                    done?;
+                    next?
+                }
+                Load::TooLong(key) => {
+                    self.refused(&key, TOO_LONG.into());
+                    self.progress.add(1, 0);
+                    reader.next().await?
+                }
+                Load::Large(head) => {
+                    match task {
+                        Task::Copy => {
+                            if !self.copy_large(reader.source, &head).await? {
+                                reader.changed.push(head.key);
+                            }
+                        }
+                        Task::Compare => {
+                            if !self.is_same(reader.source, &head).await? {
+                                self.doubt(head.key);
+                            }
+                        }
+                    }
+                    self.progress.add(1, 0);
+                    reader.next().await?
+                }
+            };
+        }
+        if task == Task::Compare {
+            // What is gone at the source has to be gone at the target.
+            let gone = std::mem::take(&mut reader.gone);
+            let there = self.target.there(gone).await?;
+            let changed = std::mem::take(&mut reader.changed);
+            there
+                .into_iter()
+                .chain(changed)
+                .for_each(|key| self.doubt(key));
+        }
+        Ok(())
+    }
+
+    fn doubt(&mut self, key: Vec<u8>) {
+        if !self.excused.contains(&key) {
+            self.doubtful.push(key);
+        }
+    }
+
+    async fn small(&mut self, records: Vec<Record>, task: Task) -> Result<()> {
+        let keys = records.len() as u64;
+        let bytes = records.iter().map(Record::bytes).sum();
+        match task {
+            Task::Copy => self.copy_small(records).await?,
+            Task::Compare => {
+                let same = self.target.same(&records).await?;
+                let records = records
+                    .into_iter()
+                    .zip(same)
+                    .filter(|(_, is_same)| !is_same);
+                records.for_each(|(record, _)| self.doubt(record.key));
+            }
+        }
+        self.progress.add(keys, bytes);
+        Ok(())
+    }
+
+    pub(crate) async fn copy_small(&mut self, mut records: Vec<Record>) -> Result<()> {
+        for record in records.extract_if(.., |record| is_too_long(&record.words())) {
+            self.refused(&record.key, TOO_LONG.into());
+        }
+        if self.compares_first {
+            let mut same = self.target.same(&records).await?.into_iter();
+            let before = records.len();
+            records.retain(|_| same.next() == Some(false));
+            self.report.same += (before - records.len()) as u64;
+        }
+        let puts = self.target.put(&records, self.replaces).await?;
+        let mut there = Vec::new();
+        for (record, put) in records.into_iter().zip(puts) {
+            match put {
+                Put::Done => {
+                    self.report.copied += 1;
+                    self.report.bytes += record.bytes();
+                }
+                Put::There => there.push(record),
+                Put::Refused(why) => self.refused(&record.key, why),
+            }
+        }
+        // SCAN tells some keys twice: then it is there because it was just copied.
+        let same = self.target.same(&there).await?;
+        for (record, is_same) in there.into_iter().zip(same) {
+            match is_same {
+                true => self.report.same += 1,
+                false => self.kept(&record.key),
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn refused(&mut self, key: &[u8], why: String) {
+        self.report.refused.insert(self.name_of(key), why);
+        self.excused.insert(key.to_vec());
+    }
+
+    /// The target has another value under this key, and keeps it.
+    pub(crate) fn kept(&mut self, key: &[u8]) {
+        self.report.kept.insert(self.name_of(key));
+        self.excused.insert(key.to_vec());
+    }
+
+    /// Copies a large collection part by part. Whether it did, or knows why not: otherwise another value has
+    /// taken its place meanwhile.
+    async fn copy_large(&mut self, source: &mut Source, head: &Head) -> Result<bool> {
+        if self.compares_first && self.is_same(source, head).await? {
+            self.report.same += 1;
+            return Ok(true);
+        }
+        let name = self.target.begin(&head.key).await?;
+        let (mut walk, _) = source.walk(head).await?;
+        let mut bytes = 0;
+        while let Some(part) = source.part(head, &mut walk).await? {
+            bytes += part.len() as u64;
+            self.progress.add(0, part.len() as u64);
+            let words = words_of(&part).unwrap_or_default();
+            if is_too_long(&words) {
+                self.refused(&head.key, TOO_LONG.into());
+                return self.target.abandon(&name).await.map(|()| true);
+            }
+            for words in requests_of(&words, head.kind.width()) {
+                let ends = source.field_ends(head, words).await?;
+                if let Put::Refused(why) = self.target.add(&name, head.kind, words, &ends).await? {
+                    self.refused(&head.key, why);
+                    return self.target.abandon(&name).await.map(|()| true);
+                }
+            }
+        }
+        let end = source.end(&head.key).await?;
+        if end == NO_KEY || walk.is_broken {
+            return self.target.abandon(&name).await.map(|()| false);
+        }
+        match self
+            .target
+            .finish((&name, &head.key), end, self.replaces)
+            .await?
+        {
+            Put::Done => {
+                self.report.copied += 1;
+                self.report.bytes += bytes;
+            }
+            Put::There if self.is_same(source, head).await? => self.report.same += 1,
+            Put::There => self.kept(&head.key),
+            Put::Refused(why) => self.refused(&head.key, why),
+        }
+        Ok(true)
+    }
+
+    /// Whether a large collection is the same at the target.
+    async fn is_same(&mut self, source: &mut Source, head: &Head) -> Result<bool> {
+        let there = (&head.key[..], head.kind);
+        let end = source.end(&head.key).await?;
+        let (mut walk, len) = source.walk(head).await?;
+        if !self.target.is_like(there, end, len).await? {
+            return Ok(false);
+        }
+        let mut index = 0;
+        while let Some(part) = source.part(head, &mut walk).await? {
+            let words = words_of(&part).unwrap_or_default();
+            let ends = source.field_ends(head, &words).await?;
+            if !self.target.has(there, (&words, &ends), index).await? {
+                return Ok(false);
+            }
+            index += words.len();
+        }
+        Ok(!walk.is_broken)
+    }
+}
+
+/// Splits words into requests of about [`REQUEST_BYTES`]; `width` of them belong together.
+fn requests_of<'a, 'b>(words: &'b [&'a [u8]], width: usize) -> Vec<&'b [&'a [u8]]> {
+    let (mut requests, mut begin, mut bytes) = (Vec::new(), 0, 0);
+    for at in (0..words.len()).step_by(width) {
+        if bytes > REQUEST_BYTES {
+            requests.push(&words[begin..at]);
+            (begin, bytes) = (at, 0);
+        }
+        bytes += words[at..at + width]
+            .iter()
+            .map(|word| word.len())
+            .sum::<usize>();
+    }
+    requests.push(&words[begin..]);
+    requests
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_elements_go_in_requests_of_their_own() {
+        let long = vec![b'x'; REQUEST_BYTES + 1];
+        let words: [&[u8]; 6] = [b"a", b"1", b"b", &long, b"c", b"3"];
+        let lens = |width| {
+            requests_of(&words, width)
+                .iter()
+                .map(|part| part.len())
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(lens(2), [4, 2]);
+        assert_eq!(lens(1), [4, 2]);
+        assert_eq!(requests_of(&words[..2], 2), [&words[..2]]);
+    }
+}

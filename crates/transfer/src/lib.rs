@@ -1,0 +1,35 @@
+//! Moves data into a cluster and out of it. The binary has the flags and prints; a node uses [`backup`].
+//!
+//! | modules | job |
+//! |---|---|
+//! | [`import`], [`mod@file`] | copy a running Redis, or its RDB and AOF files |
+//! | [`export`], [`backup`] | write RDB files of one moment; keep and restore backups |
+//! | `source`, `target`, `store`, `moment` | read a Redis; write and read a cluster's keys; read its views |
+//! | `kind`, `fields`, `streams`, `parts`, `libraries`, `dump` | read, write and compare each type of value |
+//! | [`topology`], [`progress`], [`units`], `report`, `error` | what the caller hands in and gets back |
+
+pub mod backup;
+mod dump;
+mod error;
+pub mod export;
+mod fields;
+pub mod file;
+pub mod import;
+mod kind;
+mod libraries;
+mod moment;
+mod parts;
+pub mod progress;
+mod report;
+mod source;
+mod store;
+mod streams;
+mod target;
+pub mod topology;
+pub mod units;
+
+pub use error::{Error, Result};
+pub use moment::nodes::Nodes;
+pub use report::{Named, Report};
+pub use source::Address;
+pub use topology::Connector;

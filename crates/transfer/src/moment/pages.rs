@@ -1,0 +1,140 @@
+//! Reads a view key by key ([`kvorum_kv::page`]), from whichever node can show it.
+
+use std::thread::sleep;
+use std::time::Instant;
+
+use kvorum_base::Reader;
+use kvorum_kv::page::{Head, is_at_part, read_head, read_part, read_piece};
+use kvorum_rdb::Part;
+use kvorum_resp::answer::Elements;
+
+use super::View;
+use super::nodes::Nodes;
+use crate::error::{Error, Result, failed};
+use crate::target::{PATIENCE, PAUSE};
+
+/// The keys of a view, or those that differ from an earlier view of the same shard.
+pub(crate) struct Pages<'a, 'r> {
+    nodes: &'a mut Nodes<'r>,
+    view: &'a View,
+    earlier: Option<&'a str>,
+    pattern: &'a [u8],
+    /// The node that answered last comes first.
+    order: Vec<String>,
+    /// The runs of slots that are not read to their ends, and where the next page of the first one begins.
+    runs: &'a [(u16, u16)],
+    place: Vec<u8>,
+    page: Vec<u8>,
+    taken: usize,
+}
+
+impl<'a, 'r> Pages<'a, 'r> {
+    pub(crate) fn new(
+        nodes: &'a mut Nodes<'r>,
+        view: &'a View,
+        earlier: Option<&'a str>,
+        pattern: &'a [u8],
+    ) -> Self {
+        let mut order = nodes.addresses.clone();
+        order.sort_by_key(|address| *address == view.primary);
+        Self {
+            nodes,
+            view,
+            earlier,
+            pattern,
+            order,
+            runs: &view.slots,
+            place: Vec::new(),
+            page: Vec::new(),
+            taken: 0,
+        }
+    }
+
+    /// The next key. A value that was not read is passed over.
+    pub(crate) fn key(&mut self) -> Result<Option<Head>> {
+        self.value(|_| Ok(()))?;
+        let mut reader = Reader::new(&self.page[self.taken..]);
+        if reader.is_empty() {
+            return Ok(None);
+        }
+        let head = read_head(&mut reader).map_err(|_| Error::Protocol)?;
+        self.taken += reader.position();
+        Ok(Some(head))
+    }
+
+    /// Hands the parts of the last key to `take`.
+    pub(crate) fn value(&mut self, mut take: impl FnMut(Part<'_>) -> Result<()>) -> Result<()> {
+        let mut begun = Vec::new();
+        loop {
+            while self.taken == self.page.len() && !self.runs.is_empty() {
+                self.turn()?;
+            }
+            let mut reader = Reader::new(&self.page[self.taken..]);
+            if !is_at_part(reader.rest()) {
+                return Ok(());
+            }
+            match read_piece(&mut reader) {
+                Some(piece) => begun.extend_from_slice(piece),
+                None => read_part(&mut reader, |part| match part {
+                    Part::Text(last) if !begun.is_empty() => {
+                        begun.extend_from_slice(last);
+                        take(Part::Text(&begun))
+                    }
+                    part => take(part),
+                })
+                .map_err(|_| Error::Protocol)??,
+            }
+            self.taken += reader.position();
+        }
+    }
+
+    fn turn(&mut self) -> Result<()> {
+        let reply = self.ask()?;
+        let mut elements = Elements::new(&reply);
+        let next = elements
+            .array()
+            .and_then(|_| elements.raw())
+            .ok_or(Error::Protocol)?;
+        (self.page, self.taken) = (elements.text().ok_or(Error::Protocol)?.to_vec(), 0);
+        match Elements::new(next).text() {
+            Some(place) => self.place = place.to_vec(),
+            None => (self.runs, self.place) = (&self.runs[1..], Vec::new()),
+        }
+        Ok(())
+    }
+
+    /// A node that is down may come back with the view. For an earlier one it is not worth waiting.
+    fn ask(&mut self) -> Result<Vec<u8>> {
+        let ends = <[u16; 2]>::from(self.runs[0]).map(|slot| slot.to_string());
+        let mut words = vec![&b"KVORUM.VIEW"[..], b"DUMP", self.view.name.as_bytes()];
+        words.extend([
+            ends[0].as_bytes(),
+            ends[1].as_bytes(),
+            &self.place,
+            self.pattern,
+        ]);
+        words.extend(self.earlier.map(str::as_bytes));
+        let began = Instant::now();
+        loop {
+            let mut trouble = None;
+            for _ in 0..self.order.len() {
+                match self.nodes.ask(&self.order[0], &words) {
+                    Ok(reply) if reply.starts_with(b"-NOVIEW ") => {}
+                    Ok(reply) if reply.starts_with(b"-") => return Err(Error::of_reply(&reply)),
+                    Ok(reply) => return Ok(reply),
+                    Err(error) => trouble = Some(error),
+                }
+                self.order.rotate_left(1);
+            }
+            match trouble.filter(|_| self.earlier.is_none()) {
+                None => return Err(Error::ViewLost),
+                Some(error) if began.elapsed() > PATIENCE => {
+                    return Err(failed!(
+                        "no reachable node has the view of a shard: {error}"
+                    ));
+                }
+                Some(_) => sleep(PAUSE),
+            }
+        }
+    }
+}

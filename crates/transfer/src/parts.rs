@@ -1,0 +1,252 @@
+//! Reads a value of any size out of a store, as the parts that a file has.
+//!
+//! Clients may write meanwhile. The parts then need not be of one moment, but they always make a value that
+//! Redis loads: no member comes twice, and no group of a stream is ahead of the stream.
+
+use kvorum_client::Request;
+use kvorum_rdb::{Counters, Id, Part};
+use kvorum_resp::answer::Elements;
+
+use crate::error::{Error, Result};
+use crate::fields;
+use crate::kind::{Kind, words_of};
+use crate::source::{NO_END, NO_KEY, PART_BYTES, PART_ELEMENTS_MAX, walked};
+use crate::store::{Store, number, parsed};
+use crate::streams::{lists, text_in, texts};
+use crate::units::now_ms;
+
+const PENDING_AT_ONCE: &[u8] = b"1000";
+
+pub(crate) type Visit<'a> = &'a mut dyn FnMut(Part<'_>) -> Result<()>;
+
+/// Reads a large value of about so many `bytes`. Tells whether a client changed it meanwhile.
+pub(crate) fn read(
+    store: &mut impl Store,
+    (key, kind): (&[u8], kvorum_rdb::Kind),
+    bytes: u64,
+    visit: Visit<'_>,
+) -> Result<bool> {
+    let mut reading = Reading {
+        store,
+        key,
+        bytes,
+        version: Vec::new(),
+    };
+    reading.version = reading.ask(&[b"KVORUM.VERSIONS", key])?;
+    match Kind::of_file(kind) {
+        Some(Kind::String) => visit(Part::Text(&reading.string()?))?,
+        Some(kind) => reading.collection(kind, visit)?,
+        None => reading.stream(visit)?,
+    }
+    reading.has_changed()
+}
+
+/// Hands the words of a reply over as parts, those of a hash with their ends. Fields that are gone are left
+/// out.
+pub(crate) fn visit_words(
+    kind: Kind,
+    words: &[&[u8]],
+    ends: &[i64],
+    visit: Visit<'_>,
+) -> Result<()> {
+    let ends = ends.iter().copied().chain(std::iter::repeat(NO_END));
+    let elements = words.chunks_exact(kind.width()).zip(ends);
+    elements
+        .filter(|(_, end)| *end != NO_KEY)
+        .try_for_each(|(words, end)| {
+            visit(match kind {
+                Kind::Hash => Part::Field(words[0], words[1], (end != NO_END).then_some(end)),
+                Kind::SortedSet => Part::Scored(words[0], parsed(words[1]).ok_or(Error::Protocol)?),
+                Kind::String | Kind::List | Kind::Set => Part::Text(words[0]),
+            })
+        })
+}
+
+struct Reading<'a, S> {
+    store: &'a mut S,
+    key: &'a [u8],
+    bytes: u64,
+    /// That of the key before the first part.
+    version: Vec<u8>,
+}
+
+impl<S: Store> Reading<'_, S> {
+    fn ask(&mut self, words: &[&[u8]]) -> Result<Vec<u8>> {
+        self.store.ask(Request::new(self.key, words))
+    }
+
+    fn string(&mut self) -> Result<Vec<u8>> {
+        let mut text = Vec::new();
+        loop {
+            let [first, last] =
+                [text.len(), text.len() + PART_BYTES as usize - 1].map(|end| end.to_string());
+            let reply = self.ask(&[b"GETRANGE", self.key, first.as_bytes(), last.as_bytes()])?;
+            match Elements::new(&reply).text().ok_or(Error::Protocol)? {
+                [] => return Ok(text),
+                piece => text.extend_from_slice(piece),
+            }
+        }
+    }
+
+    fn has_changed(&mut self) -> Result<bool> {
+        Ok(self.ask(&[b"KVORUM.VERSIONS", self.key])? != self.version)
+    }
+
+    /// How many of `len` elements are asked for at once.
+    fn at_once(&self, len: u64) -> usize {
+        (PART_BYTES * len / self.bytes.max(1)).clamp(1, PART_ELEMENTS_MAX) as usize
+    }
+
+    fn collection(&mut self, kind: Kind, visit: Visit<'_>) -> Result<()> {
+        let key = self.key;
+        let ask_len = || Request::with(key, |out| kind.put_len(key, out));
+        let len = number(&self.store.ask(ask_len())?)?;
+        let (count, mut cursor, mut index) = (self.at_once(len), Some(b"0".to_vec()), 0);
+        while let Some(at) = cursor {
+            let ask_part =
+                || Request::with(key, |out| kind.put_walk(key, (&at, index), count, out));
+            let mut reply = self.store.ask(ask_part())?;
+            let is_last = kind != Kind::List && matches!(walked(&reply), Some((None, _)));
+            if is_last && index > 0 && self.has_changed()? {
+                reply = self.last_part(kind, &[ask_len(), ask_part()])?;
+            }
+            let (next, part) = match kind {
+                Kind::List => ((index + count < len as usize).then_some(at), &reply[..]),
+                _ => walked(&reply).ok_or(Error::Protocol)?,
+            };
+            let words = words_of(part).unwrap_or_default();
+            let ends = self.field_ends(kind, &words)?;
+            visit_words(kind, &words, &ends, visit)?;
+            index += words.len();
+            cursor = next.filter(|_| kind != Kind::List || !words.is_empty());
+        }
+        if index == 0 {
+            Err(Error::Replaced)
+        } else {
+            Ok(())
+        }
+    }
+
+    fn field_ends(&mut self, kind: Kind, words: &[&[u8]]) -> Result<Vec<i64>> {
+        if kind != Kind::Hash || words.is_empty() {
+            return Ok(Vec::new());
+        }
+        let request = Request::with(self.key, |out| fields::put_ask(self.key, words, out));
+        let reply = self
+            .store
+            .exchange(&[request])?
+            .pop()
+            .ok_or(Error::Protocol)?;
+        self.store.field_ends_in(&reply)
+    }
+
+    /// A collection that has become small is told whole, whatever the cursor is. Only its length in the same
+    /// step shows that members have come twice.
+    fn last_part(&mut self, kind: Kind, requests: &[Request; 2]) -> Result<Vec<u8>> {
+        let commands = requests.each_ref().map(Request::words);
+        let both = lists(&self.store.ask(Request::step(self.key, &[], &commands))?);
+        let [len, reply]: [Vec<u8>; 2] = both.try_into().map_err(|_| Error::Protocol)?;
+        let told = walked(&reply)
+            .and_then(|(_, part)| words_of(part))
+            .map_or(0, |words| words.len());
+        match number(&len)? as usize * kind.width() == told {
+            true => Err(Error::Replaced),
+            false => Ok(reply),
+        }
+    }
+
+    fn stream(&mut self, visit: Visit<'_>) -> Result<()> {
+        let groups = lists(&self.ask(&[b"XINFO", b"GROUPS", self.key])?);
+        let info = self.ask(&[b"XINFO", b"STREAM", self.key])?;
+        let counters = Counters {
+            last: id_in(&info, b"last-generated-id")?,
+            deleted: id_in(&info, b"max-deleted-entry-id")?,
+            added: number_in(&info, b"entries-added").ok_or(Error::Protocol)?,
+        };
+        let count = self
+            .at_once(number_in(&info, b"length").ok_or(Error::Protocol)?)
+            .to_string();
+        self.range(
+            (&[b"XRANGE", self.key], &[b"COUNT", count.as_bytes()]),
+            counters.last,
+            |id, entry| {
+                let words = lists(entry).pop().ok_or(Error::Protocol)?;
+                visit(Part::Entry(id, &words_of(&words).ok_or(Error::Protocol)?))
+            },
+        )?;
+        visit(Part::Counters(counters))?;
+        groups
+            .iter()
+            .try_for_each(|group| self.group(group, counters, visit))
+    }
+
+    fn group(&mut self, group: &[u8], counters: Counters, visit: Visit<'_>) -> Result<()> {
+        let name = text_in(group, b"name").ok_or(Error::Protocol)?;
+        let read = number_in(group, b"entries-read").filter(|read| *read <= counters.added);
+        visit(Part::Group(
+            &name,
+            id_in(group, b"last-delivered-id")?,
+            read,
+        ))?;
+        for consumer in lists(&self.ask(&[b"XINFO", b"CONSUMERS", self.key, &name])?) {
+            let seen_ms = now_ms() - number_in(&consumer, b"idle").unwrap_or(0) as i64;
+            visit(Part::Consumer(
+                &text_in(&consumer, b"name").ok_or(Error::Protocol)?,
+                seen_ms,
+            ))?;
+        }
+        self.range(
+            (&[b"XPENDING", self.key, &name], &[PENDING_AT_ONCE]),
+            counters.last,
+            |id, entry| {
+                let [_, consumer, idle, times] = &texts(entry)[..] else {
+                    return Err(Error::Protocol);
+                };
+                let (idle, times): (i64, u64) =
+                    parsed(idle).zip(parsed(times)).ok_or(Error::Protocol)?;
+                visit(Part::Pending {
+                    id,
+                    consumer,
+                    delivered_ms: (now_ms() - idle).max(0),
+                    times,
+                })
+            },
+        )
+    }
+
+    /// Repeats a command with two ids between its words, until it has told all entries up to `last`.
+    fn range(
+        &mut self,
+        (before, behind): (&[&[u8]], &[&[u8]]),
+        last: Id,
+        mut take: impl FnMut(Id, &[u8]) -> Result<()>,
+    ) -> Result<()> {
+        let mut seen = Id::default();
+        while seen < last {
+            let (from, to) = (format!("({seen}"), last.to_string());
+            let entries =
+                lists(&self.ask(&[before, &[from.as_bytes(), to.as_bytes()], behind].concat())?);
+            if entries.is_empty() {
+                break;
+            }
+            for entry in entries {
+                seen = texts(&entry)
+                    .first()
+                    .and_then(|id| Id::parse(id))
+                    .ok_or(Error::Protocol)?;
+                take(seen, &entry)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn id_in(reply: &[u8], name: &[u8]) -> Result<Id> {
+    text_in(reply, name)
+        .and_then(|id| Id::parse(&id))
+        .ok_or(Error::Protocol)
+}
+
+fn number_in(reply: &[u8], name: &[u8]) -> Option<u64> {
+    parsed(&text_in(reply, name)?)
+}

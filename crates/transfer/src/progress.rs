@@ -1,0 +1,120 @@
+//! How far long work is. Like a logger, the observer belongs to the process; a node sets none.
+
+use std::sync::OnceLock;
+use std::time::{Duration, Instant};
+
+use crate::units::amount;
+
+/// News for the operator.
+#[derive(Clone, Copy)]
+pub enum Event<'a> {
+    /// A line that replaces the last such line.
+    Advanced(&'a str),
+    /// The pass that those lines were about is over.
+    Ended,
+    /// A line that should stay.
+    Notice(&'a str),
+}
+
+type Observer = fn(Event<'_>);
+
+static OBSERVER: OnceLock<(Duration, Observer)> = OnceLock::new();
+
+/// Sends all further events to `observer`, with this pause between two [`Event::Advanced`].
+pub fn observe(pause: Duration, observer: Observer) {
+    let _ = OBSERVER.set((pause, observer));
+}
+
+pub(crate) fn notice(line: &str) {
+    tell(Event::Notice(line));
+}
+
+fn tell(event: Event<'_>) {
+    if let Some((_, observer)) = OBSERVER.get() {
+        observer(event);
+    }
+}
+
+/// How far one pass over all keys is.
+pub(crate) struct Progress {
+    /// What is done with the keys: "copied".
+    done: &'static str,
+    /// How many there are, if that is known.
+    total: Option<u64>,
+    pub(crate) keys: u64,
+    pub(crate) bytes: u64,
+    began: Instant,
+    shown: Instant,
+}
+
+impl Progress {
+    pub(crate) fn new(done: &'static str, total: Option<u64>) -> Self {
+        Self {
+            done,
+            total,
+            keys: 0,
+            bytes: 0,
+            began: Instant::now(),
+            shown: Instant::now(),
+        }
+    }
+
+    /// So much more is done.
+    pub(crate) fn add(&mut self, keys: u64, bytes: u64) {
+        self.keys += keys;
+        self.bytes += bytes;
+        if OBSERVER
+            .get()
+            .is_some_and(|(pause, _)| self.shown.elapsed() >= *pause)
+        {
+            self.shown = Instant::now();
+            tell(Event::Advanced(
+                &self.line(self.began.elapsed().as_secs_f64()),
+            ));
+        }
+    }
+
+    /// One key of the total needs nothing done.
+    pub(crate) fn pass_over(&mut self) {
+        self.total = self.total.map(|total| total.saturating_sub(1));
+        self.add(0, 0);
+    }
+
+    fn line(&self, seconds: f64) -> String {
+        let (done, keys) = (self.done, self.keys);
+        let rate = keys as f64 / seconds.max(0.001);
+        let of = self
+            .total
+            .map_or(String::new(), |total| format!(" of {total}"));
+        let mut line = format!(
+            "{done} {keys}{of} keys, {}, {rate:.0} keys/s",
+            amount(self.bytes)
+        );
+        if let Some(left) = self.total.and_then(|total| total.checked_sub(keys))
+            && keys > 0
+        {
+            line.push_str(&format!(", {:.0} s left", left as f64 / rate));
+        }
+        line
+    }
+
+    /// Takes the line away that is written over.
+    pub(crate) fn end(&self) {
+        tell(Event::Ended);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn progress_has_an_estimate_if_the_end_is_known() {
+        let mut progress = Progress::new("copied", Some(1000));
+        (progress.keys, progress.bytes) = (250, 20_000);
+        let line = "copied 250 of 1000 keys, 20 kB, 125 keys/s, 6 s left";
+        assert_eq!(progress.line(2.0), line);
+        progress.total = None;
+        assert_eq!(progress.line(2.0), "copied 250 keys, 20 kB, 125 keys/s");
+    }
+}

@@ -1,0 +1,300 @@
+//! How an import or a restore has ended.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use serde::Serialize;
+
+use crate::units::amount;
+
+/// Names that are printed of each list. With `--json` all are.
+const NAMES_MAX: usize = 100;
+/// Names that are kept of each list about a file, so that memory does not grow with it.
+const KEPT_NAMES_MAX: usize = 1000;
+/// Bytes of a key that are shown.
+const NAME_BYTES_MAX: usize = 1024;
+
+/// How many things of a sort there are, and the names of the first ones.
+#[derive(Default, Debug, Serialize)]
+pub struct Named {
+    count: usize,
+    names: BTreeSet<String>,
+}
+
+impl Named {
+    pub(crate) fn add(&mut self, name: String) {
+        self.count += 1;
+        if self.names.len() < KEPT_NAMES_MAX {
+            self.names.insert(name);
+        }
+    }
+
+    /// The count followed by `what`, and a line for each name; nothing if there are none.
+    pub fn listed(&self, what: &str) -> impl fmt::Display {
+        fmt::from_fn(move |f| write_names(f, what, &self.names, self.count - self.names.len()))
+    }
+}
+
+/// How many more keys belong to the lists of a [`Report`] than they name.
+#[derive(Default, Debug, Serialize)]
+struct Unnamed {
+    kept: usize,
+    unsupported: BTreeMap<String, usize>,
+    refused: usize,
+    different: usize,
+}
+
+/// How an import ended.
+#[derive(Default, Debug, Serialize)]
+pub struct Report {
+    /// Keys that were written, and their bytes.
+    pub(crate) copied: u64,
+    pub(crate) bytes: u64,
+    /// Keys that were the same at the target already.
+    pub(crate) same: u64,
+    /// Libraries of functions that were loaded.
+    pub(crate) libraries: u64,
+    pub(crate) seconds: f64,
+    /// Keys that the target had with other values, and has still.
+    pub(crate) kept: BTreeSet<String>,
+    /// Keys with types that are not copied, by type.
+    pub(crate) unsupported: BTreeMap<String, BTreeSet<String>>,
+    /// Other databases of the source that have keys.
+    pub(crate) other_databases: BTreeSet<u32>,
+    /// Hashes of the source whose fields have deadlines.
+    pub(crate) hashes_with_ends: u64,
+    /// Keys that the target refused, and why.
+    pub(crate) refused: BTreeMap<String, String>,
+    /// Keys that were compared afterwards; none with `--no-verify`.
+    pub(crate) compared: Option<u64>,
+    /// Those that were not the same.
+    pub(crate) different: BTreeSet<String>,
+    /// Keys of a file whose deadline had passed.
+    pub ended: u64,
+    /// What else a file has and kvorum has not, by a sentence about it.
+    left_out: BTreeMap<&'static str, Named>,
+    unnamed: Unnamed,
+}
+
+impl Report {
+    pub(crate) fn leave_out(&mut self, what: &'static str, name: String) {
+        self.left_out.entry(what).or_default().add(name);
+    }
+
+    /// The same for a thing that may have been named before.
+    pub(crate) fn leave_out_once(&mut self, what: &'static str, name: String) {
+        if !self
+            .left_out
+            .get(what)
+            .is_some_and(|named| named.names.contains(&name))
+        {
+            self.leave_out(what, name);
+        }
+    }
+
+    /// Counts and drops the names beyond [`KEPT_NAMES_MAX`].
+    pub(crate) fn trim(&mut self) {
+        let trim = |names: &mut BTreeSet<String>| {
+            (KEPT_NAMES_MAX..names.len())
+                .filter_map(|_| names.pop_last())
+                .count()
+        };
+        self.unnamed.kept += trim(&mut self.kept);
+        self.unnamed.different += trim(&mut self.different);
+        for (kind, names) in &mut self.unsupported {
+            *self.unnamed.unsupported.entry(kind.clone()).or_default() += trim(names);
+        }
+        self.unnamed.refused += (KEPT_NAMES_MAX..self.refused.len())
+            .filter_map(|_| self.refused.pop_last())
+            .count();
+    }
+
+    /// What is missing, if anything is.
+    pub fn complaint(&self, may_keep: bool, may_lack: bool) -> Option<String> {
+        let unsupported: usize = self.unsupported.values().map(BTreeSet::len).sum();
+        let unsupported = unsupported + self.unnamed.unsupported.values().sum::<usize>();
+        let counts = [
+            (
+                unsupported,
+                !may_lack,
+                "have data that is not copied (see --ignore-unsupported)",
+            ),
+            (
+                self.refused.len() + self.unnamed.refused,
+                true,
+                "were refused",
+            ),
+            (
+                self.kept.len() + self.unnamed.kept,
+                !may_keep,
+                "were written by another client during the import",
+            ),
+            (
+                self.different.len() + self.unnamed.different,
+                true,
+                "are not the same as at the source: --replace copies them again",
+            ),
+        ];
+        let wrong = counts
+            .iter()
+            .filter(|(count, is_wrong, _)| *is_wrong && *count > 0);
+        let left_out = self.left_out.iter().filter(|_| !may_lack);
+        let left_out = left_out
+            .map(|(what, named)| format!("{} {what} (see --ignore-unsupported)", named.count));
+        let texts: Vec<String> = wrong
+            .map(|(count, _, what)| format!("{count} keys {what}"))
+            .chain(left_out)
+            .collect();
+        (!texts.is_empty()).then(|| format!("not everything is copied: {}", texts.join("; ")))
+    }
+}
+
+/// Lines for people.
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (copied, seconds) = (self.copied, self.seconds);
+        writeln!(
+            f,
+            "copied {copied} keys, {}, in {seconds:.1} s",
+            amount(self.bytes)
+        )?;
+        if self.libraries > 0 {
+            writeln!(f, "loaded {} libraries of functions", self.libraries)?;
+        }
+        if self.same > 0 {
+            writeln!(f, "{} keys were the same already", self.same)?;
+        }
+        if self.ended > 0 {
+            writeln!(f, "{} keys had passed their deadlines", self.ended)?;
+        }
+        if let Some(compared) = self.compared {
+            let all = if self.different.is_empty() {
+                ": all are the same"
+            } else {
+                ""
+            };
+            writeln!(f, "compared {compared} keys{all}")?;
+        }
+        write_names(
+            f,
+            "keys already exist with another value and were kept",
+            &self.kept,
+            self.unnamed.kept,
+        )?;
+        for (name, keys) in &self.unsupported {
+            let more = self.unnamed.unsupported.get(name).copied().unwrap_or(0);
+            write_names(
+                f,
+                &format!("keys of type {name}, which is not copied"),
+                keys,
+                more,
+            )?;
+        }
+        for (what, named) in &self.left_out {
+            write!(f, "{}", named.listed(what))?;
+        }
+        for database in &self.other_databases {
+            writeln!(
+                f,
+                "database {database} has keys too, which are not copied: end --from with /{database}"
+            )?;
+        }
+        let refused = self
+            .refused
+            .iter()
+            .map(|(key, why)| format!("{key}: {why}"));
+        write_names(f, "keys refused", &refused.collect(), self.unnamed.refused)?;
+        write_names(
+            f,
+            "keys not the same as at the source",
+            &self.different,
+            self.unnamed.different,
+        )?;
+        Ok(())
+    }
+}
+
+fn write_names(
+    f: &mut fmt::Formatter<'_>,
+    what: &str,
+    names: &BTreeSet<String>,
+    unnamed: usize,
+) -> fmt::Result {
+    if !names.is_empty() {
+        writeln!(f, "{} {what}:", names.len() + unnamed)?;
+    }
+    for name in names.iter().take(NAMES_MAX) {
+        writeln!(f, "  {name}")?;
+    }
+    if names.len() > NAMES_MAX {
+        writeln!(f, "  and {} more", names.len() + unnamed - NAMES_MAX)?;
+    }
+    Ok(())
+}
+
+/// A key for people: as it is if it is text, with escapes otherwise. Of a long one its beginning.
+pub(crate) fn name_of(key: &[u8]) -> String {
+    let begin = &key[..key.len().min(NAME_BYTES_MAX)];
+    let name = match std::str::from_utf8(begin) {
+        Ok(text) if !text.chars().any(char::is_control) => text.to_owned(),
+        _ => begin.escape_ascii().to_string(),
+    };
+    match key.len() {
+        0..=NAME_BYTES_MAX => name,
+        len => format!("{name}... ({len} bytes)"),
+    }
+}
+
+/// The same with its database, unless that is 0.
+pub(crate) fn name_in(database: u64, key: &[u8]) -> String {
+    match database {
+        0 => name_of(key),
+        _ => format!("{} (database {database})", name_of(key)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_that_are_dropped_still_count() {
+        let mut report = Report::default();
+        for number in 0..2500 {
+            report.refused.insert(number.to_string(), String::new());
+            report.leave_out("are odd", number.to_string());
+            report.trim();
+        }
+        assert_eq!(report.refused.len(), KEPT_NAMES_MAX);
+        assert_eq!(report.left_out["are odd"].names.len(), KEPT_NAMES_MAX);
+        let complaint = report.complaint(false, false).expect("a complaint");
+        assert!(complaint.contains("2500 keys were refused; 2500 are odd"));
+    }
+
+    #[test]
+    fn names_can_be_read() {
+        assert_eq!(name_of("größe".as_bytes()), "größe");
+        assert_eq!(name_of(b"a\n"), "a\\n");
+        assert_eq!(name_of(b"\xff"), "\\xff");
+        assert!(name_of(&[b'k'; 70_000]).ends_with("kkk... (70000 bytes)"));
+    }
+
+    #[test]
+    fn what_is_missing_is_said_unless_it_may_be() {
+        let mut report = Report::default();
+        assert_eq!(report.complaint(false, false), None);
+        let names = BTreeSet::from(["orders".to_owned()]);
+        report
+            .unsupported
+            .insert("stream".to_owned(), names.clone());
+        assert!(
+            report
+                .complaint(false, false)
+                .is_some_and(|text| text.contains("1 keys have data that"))
+        );
+        assert_eq!(report.complaint(false, true), None);
+        report.kept = names;
+        assert_eq!(report.complaint(true, true), None);
+        assert!(report.complaint(false, true).is_some());
+    }
+}

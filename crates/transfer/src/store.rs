@@ -1,0 +1,182 @@
+//! Keys that are read by commands: those of a cluster, or those that the replay of an AOF holds.
+
+use kvorum_base::Slot;
+use kvorum_base::name::{name_of, sign_of};
+use kvorum_base::slot::SLOT_COUNT;
+use kvorum_client::{Request, Runtime};
+use kvorum_kv::cursor_of;
+use kvorum_resp::answer::Elements;
+
+use crate::error::{Error, Result};
+use crate::fields;
+use crate::kind::words_of;
+use crate::source::walked;
+use crate::streams::{Words, lists};
+use crate::target::Target;
+
+const KEYS_AT_ONCE: &[u8] = b"1000";
+
+/// Answers commands in one database at a time.
+pub(crate) trait Store {
+    /// The replies in their order, errors too.
+    fn exchange(&mut self, requests: &[Request]) -> Result<Vec<Vec<u8>>>;
+
+    /// The deadline that PEXPIRETIME means by this number.
+    fn end_of(&self, told: i64) -> i64 {
+        told
+    }
+
+    /// The ends of fields in a reply to [`fields::put_ask`].
+    fn field_ends_in(&self, reply: &[u8]) -> Result<Vec<i64>> {
+        let ends = fields::ends_in(reply)?.into_iter();
+        Ok(ends
+            .map(|end| if end < 0 { end } else { self.end_of(end) })
+            .collect())
+    }
+
+    /// Some keys from a cursor on, and the next cursor, which is 0 at the end. No key comes twice.
+    fn scan(&mut self, cursor: u64, pattern: &[u8]) -> Result<(u64, Words)> {
+        scan_all(self, cursor, pattern)
+    }
+
+    /// One reply, which is no error.
+    fn ask(&mut self, request: Request) -> Result<Vec<u8>> {
+        let reply = self.exchange(&[request])?.pop().ok_or(Error::Protocol)?;
+        match reply.starts_with(b"-") {
+            true => Err(Error::of_reply(&reply)),
+            false => Ok(reply),
+        }
+    }
+}
+
+/// A cluster, for callers that wait for each answer.
+pub(crate) struct Cluster<'a> {
+    pub(crate) runtime: &'a Runtime,
+    pub(crate) target: &'a mut Target,
+}
+
+impl Cluster<'_> {
+    /// How many keys the selected database has.
+    pub(crate) fn count(&mut self) -> Result<u64> {
+        if !self.target.is_node {
+            return number(&self.ask(Request::new(b"", &[b"DBSIZE"]))?);
+        }
+        let (sign, mut next, mut count) = (sign_of(self.target.database()), Some(0), 0);
+        while let Some(first) = next {
+            // A shard counts all its runs of slots, so the first question only finds where this run ends.
+            let (last, _) = self.sweep(&[b"COUNT", &sign], (first, SLOT_COUNT - 1), &[])?;
+            let (last, keys) = self.sweep(&[b"COUNT", &sign], (first, last), &[])?;
+            count += number(&keys)?;
+            next = slot_behind(last);
+        }
+        Ok(count)
+    }
+
+    /// Asks the owner of the first slot. Gives the end of the first run that it covered, and its answer.
+    fn sweep(
+        &mut self,
+        before: &[&[u8]],
+        (first, last): (u16, u16),
+        behind: &[&[u8]],
+    ) -> Result<(u16, Vec<u8>)> {
+        let run = [first, last].map(|slot| slot.to_string().into_bytes());
+        let words = [&[&b"KVORUM.SLOTS"[..]], before, &[&run[0], &run[1]], behind].concat();
+        let reply = self.ask(Request {
+            slot: first,
+            ..Request::new(b"", &words)
+        })?;
+        let [runs, answer]: [Vec<u8>; 2] = lists(&reply).try_into().map_err(|_| Error::Protocol)?;
+        let last = lists(&runs)
+            .first()
+            .and_then(|run| lists(run).pop())
+            .ok_or(Error::Protocol)?;
+        Ok((number(&last)? as u16, answer))
+    }
+}
+
+impl Store for Cluster<'_> {
+    fn exchange(&mut self, requests: &[Request]) -> Result<Vec<Vec<u8>>> {
+        self.runtime.block_on(self.target.ask(requests))
+    }
+
+    /// SCAN at each node would miss the slots that move or get a new primary meanwhile.
+    fn scan(&mut self, cursor: u64, pattern: &[u8]) -> Result<(u64, Words)> {
+        if !self.target.is_node {
+            return scan_all(self, cursor, pattern);
+        }
+        let slots = (kvorum_kv::slot_of_cursor(cursor).get(), SLOT_COUNT - 1);
+        let (cursor, pattern) = (cursor.to_string(), name_of(self.target.database(), pattern));
+        let options = [
+            cursor.as_bytes(),
+            b"MATCH",
+            &pattern,
+            b"COUNT",
+            KEYS_AT_ONCE,
+        ];
+        let (last, reply) = self.sweep(&[b"SCAN"], slots, &options)?;
+        Ok(match scanned(&reply).ok_or(Error::Protocol)? {
+            (0, keys) => (
+                slot_behind(last).map_or(0, |slot| cursor_of(Slot(slot))),
+                keys,
+            ),
+            page => page,
+        })
+    }
+}
+
+/// Hands the keys that match to `take`, some at a time.
+pub(crate) fn each_page<S: Store>(
+    store: &mut S,
+    pattern: &[u8],
+    mut take: impl FnMut(&mut S, Words) -> Result<()>,
+) -> Result<()> {
+    let mut cursor = 0;
+    loop {
+        let (next, keys) = store.scan(cursor, pattern)?;
+        take(store, keys)?;
+        if next == 0 {
+            return Ok(());
+        }
+        cursor = next;
+    }
+}
+
+fn scan_all(
+    store: &mut (impl Store + ?Sized),
+    cursor: u64,
+    pattern: &[u8],
+) -> Result<(u64, Words)> {
+    let cursor = cursor.to_string();
+    let words = [
+        b"SCAN",
+        cursor.as_bytes(),
+        b"MATCH",
+        pattern,
+        b"COUNT",
+        KEYS_AT_ONCE,
+    ];
+    scanned(&store.ask(Request::new(b"", &words))?).ok_or(Error::Protocol)
+}
+
+/// The cursor and the words of a reply to SCAN and its like.
+pub(crate) fn scanned(reply: &[u8]) -> Option<(u64, Words)> {
+    let (next, words) = walked(reply)?;
+    let words = crate::streams::words(&words_of(words).unwrap_or_default());
+    Some((next.map_or(Some(0), |next| parsed(&next))?, words))
+}
+
+fn slot_behind(slot: u16) -> Option<u16> {
+    (slot < SLOT_COUNT - 1).then(|| slot + 1)
+}
+
+/// A reply that counts something.
+pub(crate) fn number(reply: &[u8]) -> Result<u64> {
+    let number = Elements::new(reply)
+        .integer()
+        .and_then(|number| number.try_into().ok());
+    number.ok_or_else(|| Error::of_reply(reply))
+}
+
+pub(crate) fn parsed<T: std::str::FromStr>(text: &[u8]) -> Option<T> {
+    std::str::from_utf8(text).ok()?.parse().ok()
+}

@@ -1,0 +1,519 @@
+//! The cluster that is written to or exported, through a router or any node.
+//!
+//! Every request here may be sent again: a value is written whole, in one step, and a part of a large one
+//! through a session. So an unknown outcome is none: the request is repeated until there is an answer.
+//!
+//! A collection is made under a name that nobody asks for, in the slot of its key, and takes the key's place
+//! when it is complete. So who reads the key sees all of it or nothing, also after an interruption; what is
+//! left under the other name ends by itself.
+
+use std::time::{Duration, Instant};
+
+use kvorum_base::slot::{SLOT_COUNT, slot_of_key};
+use kvorum_client::{Cluster, Login, Purpose, Request};
+use kvorum_kv::limits::KEY_BYTES_MAX;
+use kvorum_kv::ranges::is_among;
+use kvorum_resp::InputLimits;
+use kvorum_resp::answer::{Element, Elements};
+
+use crate::error::{Error, Result, failed};
+use crate::fields;
+use crate::kind::Kind;
+use crate::source::{NO_END, Record};
+
+/// How long one request is repeated: a failover takes a second, a router that is started again some more.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+/// Between two tries.
+pub(crate) const PAUSE: Duration = Duration::from_millis(50);
+/// Two deadlines that are no further apart are one: older servers tell what is left, and that takes time.
+pub(crate) const END_TOLERANCE_MS: u64 = 1000;
+/// How long an unfinished collection stays without another part.
+const UNFINISHED_MS: &[u8] = b"3600000";
+/// How its name begins.
+const UNFINISHED_PREFIX: &[u8] = b"kvorum-import:{";
+/// How it ends in an ordered database, where it begins with the key.
+const UNFINISHED_SUFFIX: &[u8] = b"\0kvorum-import";
+/// How long a session is used, and for how long it is opened.
+const SESSION_USE: Duration = Duration::from_secs(3600);
+const SESSION_SECONDS: &[u8] = b"86400";
+
+/// Has a node find the shards of keys, if a database is ordered. A server that refuses it has none.
+const ROUTED: &[&[u8]] = &[b"KVORUM.ROUTED"];
+
+/// Whether this is the name of an unfinished collection.
+pub(crate) fn is_unfinished(name: &[u8]) -> bool {
+    name.starts_with(UNFINISHED_PREFIX) || name.ends_with(UNFINISHED_SUFFIX)
+}
+
+/// The patterns that match those names.
+pub(crate) fn unfinished_patterns() -> [Vec<u8>; 2] {
+    [[UNFINISHED_PREFIX, b"*"], [b"*", UNFINISHED_SUFFIX]].map(|parts| parts.concat())
+}
+
+/// What became of a value.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Put {
+    Done,
+    /// Not written: the key is there.
+    There,
+    /// Not written, and never will be.
+    Refused(String),
+}
+
+/// A session for the parts of large collections.
+struct Session {
+    token: Vec<u8>,
+    opened: Instant,
+    /// Requests so far.
+    number: u64,
+}
+
+/// The cluster.
+pub(crate) struct Target {
+    cluster: Cluster,
+    /// A node, which counts and serves only its own part.
+    pub(crate) is_node: bool,
+    /// The ordered databases, as bits.
+    pub(crate) ordered: u16,
+    /// For each slot a text that lies in it.
+    tags: Vec<String>,
+    session: Option<Session>,
+}
+
+impl Target {
+    /// Takes the first of some routers or nodes that answers.
+    pub(crate) async fn connect(addresses: &[String], login: &Login) -> Result<Self> {
+        let mut result = Err("there is no address to write to".into());
+        for at in 0..addresses.len() {
+            result = Self::connect_to(addresses, at, login).await;
+            if result.is_ok() {
+                break;
+            }
+        }
+        result
+    }
+
+    async fn connect_to(addresses: &[String], at: usize, login: &Login) -> Result<Self> {
+        let address = &addresses[at];
+        let seeds = [&addresses[at..], &addresses[..at]].concat();
+        let mut cluster = Cluster::new(&seeds, login.clone(), Purpose::Keys);
+        let info = cluster
+            .ask_at(address, &[b"INFO", b"server", b"cluster"])
+            .await?;
+        let info = String::from_utf8_lossy(&info);
+        if info.starts_with('-') {
+            return Err(failed!("{address}: {}", info.trim_end()));
+        }
+        if !info.contains("server_name:kvorum") {
+            return Err(failed!(
+                "{address} is not a kvorum server: name a router or a node of the cluster"
+            ));
+        }
+        let ordered = Elements::new(&cluster.ask_at(address, ROUTED).await?)
+            .integer()
+            .unwrap_or(0) as u16;
+        Ok(Self {
+            cluster,
+            is_node: info.contains("cluster_enabled:1") && ordered == 0,
+            ordered,
+            tags: tags(),
+            session: None,
+        })
+    }
+
+    pub(crate) fn database(&self) -> u8 {
+        self.cluster.database
+    }
+
+    /// Sends all further requests to this database.
+    pub(crate) fn select(&mut self, database: u8) {
+        self.cluster.database = database;
+    }
+
+    /// Sends all further requests over connections of this name.
+    pub(crate) fn call(&mut self, name: &'static str) {
+        self.cluster.set_name(name);
+    }
+
+    /// Whether there is certainly no key.
+    pub(crate) async fn is_empty(&mut self) -> Result<bool> {
+        let reply = self.ask(&[Request::new(b"", &[b"DBSIZE"])]).await?;
+        Ok(!self.is_node && reply[0] == b":0\r\n")
+    }
+
+    /// Those of some keys that are there.
+    pub(crate) async fn there(&mut self, mut keys: Vec<Vec<u8>>) -> Result<Vec<Vec<u8>>> {
+        let requests = keys.iter().map(|key| Request::new(key, &[b"EXISTS", key]));
+        let replies = self.ask(&requests.collect::<Vec<_>>()).await?;
+        let mut replies = replies.iter();
+        keys.retain(|_| replies.next().is_some_and(|reply| reply == b":1\r\n"));
+        Ok(keys)
+    }
+
+    /// For each value whether it is the same here.
+    pub(crate) async fn same(&mut self, records: &[Record]) -> Result<Vec<bool>> {
+        let mut requests = Vec::new();
+        for record in records {
+            let (key, kind) = (&record.key, record.kind);
+            requests.push(Request::new(key, &[b"PEXPIRETIME", key]));
+            requests.push(Request::with(key, |out| {
+                kind.put_look(key, &record.words(), 0, out);
+            }));
+            if kind != Kind::String {
+                requests.push(Request::with(key, |out| kind.put_len(key, out)));
+            }
+            if kind == Kind::Hash {
+                requests.push(Request::with(key, |out| {
+                    fields::put_ask(key, &record.words(), out);
+                }));
+            }
+        }
+        let replies = self.ask(&requests).await?;
+        let mut replies = replies.iter();
+        let mut next = || replies.next().map_or(&[][..], Vec::as_slice);
+        let same = records.iter().map(|record| {
+            let (kind, words) = (record.kind, record.words());
+            let is_same = is_same_end(next(), record.end) & kind.is_same(&words, next());
+            is_same
+                & (kind == Kind::String || is_len(next(), words.len() / kind.width()))
+                & (kind != Kind::Hash || are_same_ends(next(), &record.field_ends))
+        });
+        Ok(same.collect())
+    }
+
+    /// Whether a collection has this length and ends then, here too.
+    pub(crate) async fn is_like(
+        &mut self,
+        (key, kind): (&[u8], Kind),
+        end: i64,
+        len: usize,
+    ) -> Result<bool> {
+        let requests = [
+            Request::new(key, &[b"PEXPIRETIME", key]),
+            Request::with(key, |out| kind.put_len(key, out)),
+        ];
+        let replies = self.ask(&requests).await?;
+        Ok(is_same_end(&replies[0], end) && is_len(&replies[1], len))
+    }
+
+    /// Whether a collection has these words, a hash with these ends; a list has them from `index` on.
+    pub(crate) async fn has(
+        &mut self,
+        (key, kind): (&[u8], Kind),
+        (words, ends): (&[&[u8]], &[i64]),
+        index: usize,
+    ) -> Result<bool> {
+        let mut requests = vec![Request::with(key, |out| {
+            kind.put_look(key, words, index, out);
+        })];
+        if kind == Kind::Hash {
+            requests.push(Request::with(key, |out| fields::put_ask(key, words, out)));
+        }
+        let replies = self.ask(&requests).await?;
+        Ok(kind.is_same(words, &replies[0])
+            && replies
+                .get(1)
+                .is_none_or(|reply| are_same_ends(reply, ends)))
+    }
+
+    /// Writes values, each in one step; over what is there if it `replaces`.
+    pub(crate) async fn put(&mut self, records: &[Record], replaces: bool) -> Result<Vec<Put>> {
+        let requests = records.iter().map(|record| {
+            let (key, end) = (&record.key[..], text_of(record.end));
+            let words = record.words();
+            if record.kind == Kind::String {
+                let value = words.first().copied().unwrap_or_default();
+                let mut request = command(&[b"SET", key, value]);
+                if let Some(end) = &end {
+                    request.extend(command(&[b"PXAT", end]));
+                }
+                if !replaces {
+                    request.push(b"NX");
+                }
+                return Request::new(key, &request);
+            }
+            let name = self.name_beside(key, b"");
+            let adding = fields::adding(&name, record.kind, &words, &record.field_ends);
+            let mut commands = borrowed(&adding);
+            commands.extend(take_place(&name, key, end.as_deref(), replaces));
+            Request::step(key, &[], &commands)
+        });
+        let requests: Vec<Request> = requests.collect();
+        let replies = self.ask(&requests).await?;
+        replies.iter().map(|reply| outcome(reply)).collect()
+    }
+
+    /// Begins a large collection: gives the name that it has until it is complete. No other has it, since the
+    /// session is in it, and how many requests that had.
+    pub(crate) async fn begin(&mut self, key: &[u8]) -> Result<Vec<u8>> {
+        let young = self.session.take();
+        let young = young.filter(|session| session.opened.elapsed() < SESSION_USE);
+        let session = match young {
+            Some(session) => session,
+            None => {
+                let request = Request::new(b"", &[b"KVORUM.SESSION", SESSION_SECONDS]);
+                let reply = self.ask(&[request]).await?;
+                let token = Elements::new(&reply[0]).text();
+                Session {
+                    token: token.ok_or_else(|| Error::of_reply(&reply[0]))?.to_vec(),
+                    opened: Instant::now(),
+                    number: 0,
+                }
+            }
+        };
+        let unique = [
+            &session.token[..],
+            b"-",
+            session.number.to_string().as_bytes(),
+        ]
+        .concat();
+        let name = self.name_beside(key, &unique);
+        self.session = Some(session);
+        Ok(name)
+    }
+
+    /// Adds to it. It ends by itself if nothing more comes.
+    pub(crate) async fn add(
+        &mut self,
+        name: &[u8],
+        kind: Kind,
+        words: &[&[u8]],
+        ends: &[i64],
+    ) -> Result<Put> {
+        self.run(name, &fields::adding(name, kind, words, ends))
+            .await
+    }
+
+    /// The same by these commands.
+    pub(crate) async fn run(&mut self, name: &[u8], steps: &[Vec<Vec<u8>>]) -> Result<Put> {
+        let mut commands = borrowed(steps);
+        commands.push(command(&[b"PEXPIRE", name, UNFINISHED_MS]));
+        let put = self.once(name, &commands).await?;
+        // SCAN may tell an element twice: then nothing is added, which is as good.
+        Ok(if put == Put::There { Put::Done } else { put })
+    }
+
+    /// What a command is answered with that may be sent again, such as a read of this key.
+    pub(crate) async fn read(&mut self, key: &[u8], words: &[&[u8]]) -> Result<Vec<u8>> {
+        let replies = self.ask(&[Request::new(key, words)]).await?;
+        Ok(replies.into_iter().next().unwrap_or_default())
+    }
+
+    /// Whether a key is there and ends then.
+    pub(crate) async fn ends(&mut self, key: &[u8], end: i64) -> Result<bool> {
+        let reply = self.read(key, &[b"PEXPIRETIME", key]).await?;
+        Ok(is_same_end(&reply, end))
+    }
+
+    /// Puts it into the place of its key; over what is there if it `replaces`.
+    pub(crate) async fn finish(
+        &mut self,
+        (name, key): (&[u8], &[u8]),
+        end: i64,
+        replaces: bool,
+    ) -> Result<Put> {
+        let end = text_of(end);
+        let commands = take_place(name, key, end.as_deref(), replaces);
+        self.once(name, &commands).await
+    }
+
+    /// Removes what was made of a large collection that does not come to its place.
+    pub(crate) async fn abandon(&mut self, name: &[u8]) -> Result<()> {
+        self.ask(&[Request::new(name, &[b"DEL", name])])
+            .await
+            .map(drop)
+    }
+
+    /// A name in the slot of a key. In an ordered database a boundary can separate the two, but rarely does.
+    fn name_beside(&self, key: &[u8], more: &[u8]) -> Vec<u8> {
+        if is_among(self.ordered, self.cluster.database) {
+            let key = &key[..key.len().min(KEY_BYTES_MAX / 2)];
+            return [key, b"\0", more, UNFINISHED_SUFFIX].concat();
+        }
+        let tag = &self.tags[usize::from(slot_of_key(key).get())];
+        command(&[UNFINISHED_PREFIX, tag.as_bytes(), b"}", more]).concat()
+    }
+
+    /// Does something that must not happen twice.
+    async fn once(&mut self, name: &[u8], commands: &[Vec<&[u8]>]) -> Result<Put> {
+        let session = self.session.as_mut().ok_or("no session is open")?;
+        session.number += 1;
+        let number = session.number.to_string();
+        let before = command(&[b"KVORUM.ONCE", &session.token, number.as_bytes()]);
+        let request = Request::step(name, &before, commands);
+        let replies = self.ask(&[request]).await?;
+        outcome(&replies[0])
+    }
+
+    /// Sends requests until each has an answer; gives the answers in their order.
+    pub(crate) async fn ask(&mut self, requests: &[Request]) -> Result<Vec<Vec<u8>>> {
+        Ok(self.cluster.ask(requests, PATIENCE).await?)
+    }
+}
+
+/// Words as one command.
+fn command<'a>(words: &[&'a [u8]]) -> Vec<&'a [u8]> {
+    words.to_vec()
+}
+
+fn borrowed(commands: &[Vec<Vec<u8>>]) -> Vec<Vec<&[u8]>> {
+    let commands = commands.iter().map(|words| words.iter().map(Vec::as_slice));
+    commands.map(Iterator::collect).collect()
+}
+
+fn are_same_ends(reply: &[u8], wanted: &[i64]) -> bool {
+    fields::ends_in(reply).is_ok_and(|found| fields::are_same(&found, wanted))
+}
+
+/// When a key ends, as an argument; `None` if it does not.
+fn text_of(end: i64) -> Option<Vec<u8>> {
+    (end != NO_END).then(|| end.to_string().into_bytes())
+}
+
+/// The commands that put a complete collection into the place of its key. The last but one tells whether they
+/// did.
+fn take_place<'a>(
+    name: &'a [u8],
+    key: &'a [u8],
+    end: Option<&'a [u8]>,
+    replaces: bool,
+) -> Vec<Vec<&'a [u8]>> {
+    let mut commands = vec![match end {
+        Some(end) => command(&[b"PEXPIREAT", name, end]),
+        None => command(&[b"PERSIST", name]),
+    }];
+    if replaces {
+        commands.push(command(&[b"DEL", key]));
+    }
+    commands.push(command(&[b"RENAMENX", name, key]));
+    commands.push(command(&[b"DEL", name]));
+    commands
+}
+
+/// What a write is answered with.
+///
+/// # Errors
+/// If every other write would be refused as well.
+fn outcome(reply: &[u8]) -> Result<Put> {
+    let mut elements = Elements::new(reply);
+    let count = match elements.element() {
+        Some(Element::Null) => return Ok(Put::There),
+        Some(Element::Text(_)) => return Ok(Put::Done),
+        Some(Element::Array(count)) => count,
+        _ => return refusal(said(reply)),
+    };
+    for at in 0..count {
+        match elements.element() {
+            // It has ended meanwhile, so there is nothing to take the place.
+            Some(Element::Error(error)) if error.starts_with(b"ERR no such key") => {}
+            Some(Element::Error(error)) => {
+                return refusal(String::from_utf8_lossy(error).into_owned());
+            }
+            // See `take_place`.
+            Some(Element::Integer(0)) if at + 2 == count => return Ok(Put::There),
+            _ => {}
+        }
+    }
+    Ok(Put::Done)
+}
+
+/// What an error means: only this value is refused, or everything is.
+fn refusal(text: String) -> Result<Put> {
+    let is_general = ["MISCONF", "NOAUTH", "SESSIONLIMIT"];
+    match is_general.iter().any(|word| text.starts_with(word)) {
+        _ if text.starts_with("OOM") => Err(Error::OutOfMemory(text)),
+        true => Err(failed!("the target refuses to write: {text}")),
+        false => Ok(Put::Refused(text)),
+    }
+}
+
+/// Whether some of these words are longer than a request may have them.
+pub(crate) fn is_too_long(words: &[&[u8]]) -> bool {
+    words.iter().any(|word| word.len() as u64 > longest_word())
+}
+
+/// The longest string or element, in bytes.
+pub(crate) fn longest_word() -> u64 {
+    u64::from(InputLimits::default().bulk_bytes_max)
+}
+
+pub(crate) fn said(reply: &[u8]) -> String {
+    let text = String::from_utf8_lossy(reply);
+    text.trim_start_matches('-').trim_end().to_owned()
+}
+
+fn is_len(reply: &[u8], len: usize) -> bool {
+    Elements::new(reply).integer() == Some(len as i64)
+}
+
+fn is_same_end(reply: &[u8], wanted: i64) -> bool {
+    match Elements::new(reply).integer() {
+        Some(end @ 0..) if wanted >= 0 => end.abs_diff(wanted) <= END_TOLERANCE_MS,
+        found => found == Some(wanted),
+    }
+}
+
+/// The first number that lies in each slot.
+fn tags() -> Vec<String> {
+    let mut tags = vec![String::new(); usize::from(SLOT_COUNT)];
+    let (mut left, mut number) = (tags.len(), 0_u32);
+    while left > 0 {
+        let text = number.to_string();
+        let tag = &mut tags[usize::from(slot_of_key(text.as_bytes()).get())];
+        if tag.is_empty() {
+            *tag = text;
+            left -= 1;
+        }
+        number += 1;
+    }
+    tags
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_slot_has_a_tag() {
+        for (slot, tag) in tags().iter().enumerate() {
+            let name = format!("kvorum-import:{{{tag}}}more");
+            assert_eq!(
+                usize::from(slot_of_key(name.as_bytes()).get()),
+                slot,
+                "{tag}"
+            );
+        }
+    }
+
+    #[test]
+    fn replies_to_writes() {
+        let refused = |text: &str| Some(Put::Refused(text.to_owned()));
+        assert_eq!(outcome(b"+OK\r\n").ok(), Some(Put::Done));
+        assert_eq!(outcome(b"$-1\r\n").ok(), Some(Put::There));
+        assert_eq!(outcome(b"-ERR too long\r\n").ok(), refused("ERR too long"));
+        assert!(outcome(b"-OOM no\r\n").is_err());
+        assert!(outcome(b"*2\r\n-OOM no\r\n:0\r\n").is_err());
+        assert_eq!(
+            outcome(b"*4\r\n:1\r\n:0\r\n:1\r\n:0\r\n").ok(),
+            Some(Put::Done)
+        );
+        assert_eq!(
+            outcome(b"*4\r\n:1\r\n:0\r\n:0\r\n:1\r\n").ok(),
+            Some(Put::There)
+        );
+        let ended = b"*4\r\n:1\r\n:1\r\n-ERR no such key\r\n:0\r\n";
+        assert_eq!(outcome(ended).ok(), Some(Put::Done));
+        let wrong = b"*4\r\n-ERR no\r\n:0\r\n-ERR no such key\r\n:0\r\n";
+        assert_eq!(outcome(wrong).ok(), refused("ERR no"));
+    }
+
+    #[test]
+    fn deadlines_are_compared_with_tolerance() {
+        assert!(is_same_end(b":-1\r\n", NO_END));
+        assert!(!is_same_end(b":-2\r\n", NO_END));
+        assert!(!is_same_end(b":5000\r\n", NO_END));
+        assert!(!is_same_end(b":-1\r\n", 5000));
+        assert!(is_same_end(b":5999\r\n", 5000));
+        assert!(!is_same_end(b":7000\r\n", 5000));
+    }
+}

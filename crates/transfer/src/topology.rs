@@ -1,0 +1,64 @@
+//! The nodes and shards of a cluster. The caller finds them: the server's crate owns the status pages.
+
+use kvorum_base::SlotSet;
+use kvorum_client::Login;
+
+use crate::Result;
+
+/// How to find the nodes of a cluster, and to log in there.
+pub struct Connector {
+    pub(crate) login: Login,
+    survey: Box<dyn Fn() -> Result<Topology>>,
+}
+
+/// A cluster, as its running nodes describe it.
+pub struct Topology {
+    /// The cluster's id.
+    pub cluster: Option<String>,
+    /// The nodes that answer; at least one.
+    pub nodes: Vec<Node>,
+    /// The shards that have slots and a primary.
+    pub shards: Vec<Shard>,
+    /// Whether a shard or the shard manager has no primary.
+    pub lacks_primary: bool,
+    /// The bytes that `--max-memory` counts for one replica of each shard.
+    pub memory_bytes: u64,
+    /// The ordered databases.
+    pub ordered: Vec<u8>,
+}
+
+/// A running node.
+pub struct Node {
+    /// The node's id.
+    pub id: u64,
+    /// The address for cluster clients.
+    pub client: String,
+    /// The slots of all its replicas.
+    pub slots: SlotSet,
+    /// Its `--max-memory`; 0 for no limit.
+    pub memory_max_bytes: u64,
+}
+
+/// A shard that has a primary.
+pub struct Shard {
+    /// The slots that it serves.
+    pub slots: SlotSet,
+    /// The client address of the primary.
+    pub primary: String,
+    /// The number of keys.
+    pub keys: u64,
+}
+
+impl Connector {
+    /// `survey` asks the nodes anew at each call.
+    pub fn new(login: Login, survey: impl Fn() -> Result<Topology> + 'static) -> Self {
+        Self {
+            login,
+            survey: Box::new(survey),
+        }
+    }
+
+    pub(crate) fn topology(&self) -> Result<Topology> {
+        (self.survey)()
+    }
+}
