@@ -213,16 +213,19 @@ impl Bucket {
             }
             let upload = store.put_multipart(&path).await?;
             let mut upload = WriteMultipart::new_with_chunk_size(upload, part_bytes as usize);
-            let mut left = size;
-            while left > 0 {
-                upload.wait_for_capacity(PARTS_AT_ONCE).await?;
-                if sees_end.load(Ordering::Relaxed) {
-                    return upload.abort().await;
+            for from in (0..size).step_by(part_bytes as usize) {
+                let room = upload.wait_for_capacity(PARTS_AT_ONCE).await;
+                match room.and_then(|()| part(&content, from, part_bytes.min(size - from))) {
+                    Ok(_) if sees_end.load(Ordering::Relaxed) => return upload.abort().await,
+                    Ok(bytes) => upload.put(bytes.into()),
+                    Err(error) => {
+                        // The parts of an open upload cost money. The first failure is the one to tell.
+                        drop(upload.abort().await);
+                        return Err(error);
+                    }
                 }
-                let bytes = part(&content, size - left, part_bytes.min(left))?;
-                left -= bytes.len() as u64;
-                upload.put(bytes.into());
             }
+            // It aborts the upload itself if it fails.
             upload.finish().await.map(drop)
         });
         loop {

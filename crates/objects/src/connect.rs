@@ -3,17 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::aws::AmazonS3ConfigKey;
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::http::HttpBuilder;
 use object_store::local::LocalFileSystem;
-use object_store::{ClientConfigKey, ClientOptions, ObjectStore, RetryConfig};
+use object_store::{BackoffConfig, ClientConfigKey, ClientOptions, ObjectStore, RetryConfig};
 
-use crate::{Error, Result};
+use crate::{Error, Result, aws};
 
 /// How long a request is repeated that fails for no reason of its own.
 const PATIENCE: Duration = Duration::from_secs(60);
+/// The longest pause between two tries.
+const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// The store behind a root. Keys, regions and the like come from the environment, by the names that the tools
 /// of each store use. A request may take `patience`, unless the environment sets another limit.
@@ -21,7 +23,10 @@ pub(super) fn connect(root: &str, patience: Duration) -> Result<Arc<dyn ObjectSt
     build(root, patience).map_err(|error| Error::new(format!("{root}: {error}")))
 }
 
-fn build(root: &str, patience: Duration) -> object_store::Result<Arc<dyn ObjectStore>> {
+fn build(
+    root: &str,
+    patience: Duration,
+) -> Result<Arc<dyn ObjectStore>, Box<dyn std::error::Error>> {
     // All of TLS here uses one library for its ciphers. Another call finds it installed.
     #[expect(
         deprecated,
@@ -30,28 +35,23 @@ fn build(root: &str, patience: Duration) -> object_store::Result<Arc<dyn ObjectS
     let _ = rustls::crypto::ring::default_provider().install_default();
     let retry = RetryConfig {
         retry_timeout: PATIENCE,
-        ..RetryConfig::default()
+        // Only the time ends the tries: the ten that are the default take a few seconds.
+        max_retries: 1000,
+        backoff: BackoffConfig {
+            max_backoff: PAUSE_MAX,
+            base: 3.0,
+            ..BackoffConfig::default()
+        },
     };
     let scheme = root.split("://").next().unwrap_or_default();
     let limit = |name: &str| variable(name).unwrap_or_else(|| format!("{}s", patience.as_secs()));
     let timeout = ClientConfigKey::Timeout;
     Ok(match scheme {
         "s3" => {
-            let builder = AmazonS3Builder::from_env()
+            let builder = aws::builder()?
                 .with_config(AmazonS3ConfigKey::Client(timeout), limit("AWS_TIMEOUT"))
-                .with_url(root)
-                .with_retry(retry);
-            // Who gives an address without TLS means it.
-            let plain = [AmazonS3ConfigKey::Endpoint, AmazonS3ConfigKey::S3Endpoint]
-                .iter()
-                .filter_map(|key| builder.get_config_value(key))
-                .any(|endpoint| endpoint.starts_with("http://"));
-            let builder = if plain {
-                builder.with_allow_http(true)
-            } else {
-                builder
-            };
-            Arc::new(builder.build()?)
+                .with_url(root);
+            Arc::new(builder.with_retry(retry).build()?)
         }
         "gs" => {
             let builder = GoogleCloudStorageBuilder::from_env()
@@ -78,7 +78,7 @@ fn build(root: &str, patience: Duration) -> object_store::Result<Arc<dyn ObjectS
     })
 }
 
-fn variable(name: &str) -> Option<String> {
+pub(super) fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 

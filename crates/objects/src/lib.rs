@@ -3,6 +3,7 @@
 //! A [`Bucket`] is one store, and an [`Object`] is read like a file. Accounts come from the environment.
 //! Every call waits on the calling thread, or gives an answer that is [`Coming`].
 
+mod aws;
 mod bucket;
 mod connect;
 mod object;

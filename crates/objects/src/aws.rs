@@ -1,0 +1,180 @@
+//! The account for S3: the variables that `object_store` knows, and those of the AWS tools that it does not.
+//!
+//! As in those tools, a variable wins over the profile that `AWS_PROFILE` names.
+
+use std::collections::BTreeMap;
+use std::{fs, io};
+
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
+use object_store::{Certificate, ClientOptions};
+
+use crate::connect::variable;
+use crate::{Error, Result};
+
+/// The settings of a profile, by name.
+type Profile = BTreeMap<String, String>;
+
+/// Settings by which a profile gets its keys from a program or a service.
+const INDIRECT: [&str; 5] = [
+    "role_arn",
+    "sso_session",
+    "sso_start_url",
+    "login_session",
+    "credential_process",
+];
+
+pub(super) fn builder() -> Result<AmazonS3Builder> {
+    let profile = variable("AWS_PROFILE").map_or(Ok(Profile::new()), |name| read_profile(&name))?;
+    let setting = |name: &str| {
+        variable(&format!("AWS_{}", name.to_uppercase())).or(profile.get(name).cloned())
+    };
+    let mut builder = AmazonS3Builder::new();
+    if let Some(path) = setting("ca_bundle") {
+        builder = builder.with_client_options(trusting(&path)?);
+    }
+    // A bucket with Object Lock refuses an upload without a checksum.
+    if !setting("request_checksum_calculation")
+        .is_some_and(|when| when.eq_ignore_ascii_case("when_required"))
+    {
+        builder = builder.with_checksum_algorithm(Checksum::SHA256);
+    }
+    // Not `from_env`: the options with the authorities would replace what it has read.
+    for (name, value) in std::env::vars_os() {
+        let name = name.to_str().filter(|name| name.starts_with("AWS_"));
+        let key = name.and_then(|name| name.to_lowercase().parse().ok());
+        if let Some((key, value)) = key.zip(value.to_str().filter(|value| !value.is_empty())) {
+            builder = builder.with_config(key, value);
+        }
+    }
+    let builder = with_profile(builder, &profile)?;
+    // Who gives an address without TLS means it.
+    let endpoints = [Key::Endpoint, Key::S3Endpoint].map(|key| builder.get_config_value(&key));
+    Ok(
+        match endpoints
+            .iter()
+            .flatten()
+            .any(|url| url.starts_with("http://"))
+        {
+            true => builder.with_allow_http(true),
+            false => builder,
+        },
+    )
+}
+
+/// Adds what the variables have left open.
+fn with_profile(mut builder: AmazonS3Builder, profile: &Profile) -> Result<AmazonS3Builder> {
+    let mut wanted = vec![(Key::Region, "region"), (Key::Endpoint, "endpoint_url")];
+    if builder.get_config_value(&Key::AccessKeyId).is_none() {
+        if let Some(setting) = INDIRECT.iter().find(|name| profile.contains_key(**name)) {
+            return Err(Error::new(format!(
+                "the profile in AWS_PROFILE gets its keys by {setting}, which kvorum does not support. Set \
+                 the variables that 'aws configure export-credentials --format env' prints"
+            )));
+        }
+        wanted.extend([
+            (Key::AccessKeyId, "aws_access_key_id"),
+            (Key::SecretAccessKey, "aws_secret_access_key"),
+            (Key::Token, "aws_session_token"),
+        ]);
+    }
+    for (key, name) in wanted {
+        if let (None, Some(value)) = (builder.get_config_value(&key), profile.get(name)) {
+            builder = builder.with_config(key, value);
+        }
+    }
+    Ok(builder)
+}
+
+fn trusting(path: &str) -> Result<ClientOptions> {
+    let wrong = |why: &dyn std::fmt::Display| {
+        Error::new(format!("cannot use {path} (AWS_CA_BUNDLE): {why}"))
+    };
+    let text = fs::read(path).map_err(|error| wrong(&error))?;
+    let authorities = Certificate::from_pem_bundle(&text).map_err(|error| wrong(&error))?;
+    if authorities.is_empty() {
+        return Err(wrong(&"it holds no certificate in PEM"));
+    }
+    Ok(authorities
+        .into_iter()
+        .fold(ClientOptions::new(), ClientOptions::with_root_certificate))
+}
+
+fn read_profile(name: &str) -> Result<Profile> {
+    let home = variable("HOME").unwrap_or_default();
+    let paths = [
+        ("AWS_CONFIG_FILE", "config"),
+        ("AWS_SHARED_CREDENTIALS_FILE", "credentials"),
+    ]
+    .map(|(named, file)| variable(named).unwrap_or_else(|| format!("{home}/.aws/{file}")));
+    let mut profile = None;
+    for path in &paths {
+        match fs::read_to_string(path) {
+            Ok(text) => add_section(&text, name, &mut profile),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => {
+                return Err(Error::new(format!(
+                    "cannot read {path} for AWS_PROFILE: {error}"
+                )));
+            }
+        }
+    }
+    let places = paths.join(" or ");
+    profile.ok_or_else(|| {
+        Error::new(format!(
+            "the profile {name} (AWS_PROFILE) is not in {places}"
+        ))
+    })
+}
+
+/// Adds the settings below `[NAME]` or `[profile NAME]`.
+fn add_section(text: &str, name: &str, profile: &mut Option<Profile>) {
+    let mut section = None;
+    for line in text.trim_start_matches('\u{feff}').lines().map(str::trim) {
+        if let Some((title, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+            let title = title
+                .trim()
+                .trim_start_matches("profile ")
+                .trim_matches([' ', '"', '\'']);
+            section = if title == name {
+                Some(profile.get_or_insert_default())
+            } else {
+                None
+            };
+        } else if let Some((section, (setting, value))) = section.as_mut().zip(line.split_once('='))
+        {
+            // A comment becomes a setting that nothing asks for.
+            section.insert(setting.trim().to_lowercase(), value.trim().to_owned());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn account(builder: AmazonS3Builder, name: &str) -> Result<String> {
+        let mut profile = None;
+        for text in [
+            "\u{feff}[profile shop]\r\nregion = north\r\n# region = old\r\n[profile sso]\r\nsso_session = a",
+            "[default]\nregion=south\n[ shop ] ; ours\nAWS_ACCESS_KEY_ID=id\naws_session_token = a=\n",
+        ] {
+            add_section(text, name, &mut profile);
+        }
+        let builder = with_profile(builder, &profile.expect("a profile"))?;
+        let values =
+            [Key::Region, Key::AccessKeyId, Key::Token].map(|key| builder.get_config_value(&key));
+        Ok(values.map(Option::unwrap_or_default).join(","))
+    }
+
+    #[test]
+    fn a_profile_gives_what_the_variables_do_not() {
+        let (empty, with_key) = (
+            AmazonS3Builder::new,
+            AmazonS3Builder::new().with_access_key_id("own"),
+        );
+        assert_eq!(account(empty(), "shop").expect("keys"), "north,id,a=");
+        assert_eq!(account(with_key, "shop").expect("keys"), "north,own,");
+        let refusal = account(empty(), "sso").expect_err("no keys");
+        assert!(refusal.0.contains("export-credentials"), "{refusal}");
+    }
+}
