@@ -48,7 +48,11 @@ spec:
             periodSeconds: 2
           volumeMounts:
             - { name: secret, mountPath: /etc/kvorum, readOnly: true }
+            - { name: tmp, mountPath: /tmp }
       volumes:
+        # For `kvorum ctl` in this pod: backups to an object store and imports write temporary files.
+        - name: tmp
+          emptyDir: {}
         - name: secret
           secret: { secretName: kvorum }
 ---

@@ -237,3 +237,23 @@ fn container_of(workload: &Yaml) -> Yaml {
 fn text(value: &Yaml) -> &str {
     value.as_str().expect("a text")
 }
+
+#[test]
+fn ctl_can_write_temporary_files_in_the_pods() {
+    for workload in [
+        manifest("nodes", "StatefulSet"),
+        manifest("routers", "Deployment"),
+    ] {
+        let mut mounts = container_of(&workload)["volumeMounts"].clone().into_iter();
+        let mount = mounts
+            .find(|mount| text(&mount["mountPath"]) == "/tmp")
+            .expect("a mount");
+        assert_ne!(mount["readOnly"].as_bool(), Some(true));
+        let mut volumes = workload["spec"]["template"]["spec"]["volumes"]
+            .clone()
+            .into_iter();
+        assert!(
+            volumes.any(|volume| volume["name"] == mount["name"] && volume["emptyDir"].is_hash())
+        );
+    }
+}
