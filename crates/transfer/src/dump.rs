@@ -19,7 +19,6 @@ use crate::source::{NO_END, NO_KEY};
 use crate::store::{Store, each_page, number};
 use crate::streams::Words;
 use crate::target::is_unfinished;
-use crate::units::now_ms;
 use crate::{fields, parts};
 
 /// A collection of up to this size is read by one command, and so at one moment. About as much is asked for
@@ -45,7 +44,7 @@ pub struct Server {
 /// Makes a file that only this user can read, under a new name that begins with `path`.
 pub(crate) fn temporary(path: &Path) -> Result<(File, PathBuf)> {
     let mut name = path.as_os_str().to_owned();
-    name.push(format!(".{}-{}.tmp", std::process::id(), now_ms()));
+    name.push(format!(".{:x}.tmp", kvorum_secret::random_id()));
     let file = OpenOptions::new()
         .read(true)
         .write(true)
@@ -54,6 +53,18 @@ pub(crate) fn temporary(path: &Path) -> Result<(File, PathBuf)> {
         .open(&name);
     let file = file.map_err(unwritten(path))?;
     Ok((file, name.into()))
+}
+
+/// Makes a file in this folder that vanishes when it is closed. The path is for messages.
+pub(crate) fn scratch_file(folder: &Path) -> Result<(File, PathBuf)> {
+    let (file, path) = temporary(&folder.join("kvorum")).map_err(|error| {
+        match folder == std::env::temp_dir() {
+            true => failed!("{error}. Set TMPDIR to a folder for temporary files"),
+            false => error,
+        }
+    })?;
+    std::fs::remove_file(&path).map_err(unwritten(&path))?;
+    Ok((file, path))
 }
 
 /// A file that is being written.

@@ -20,9 +20,12 @@ use crate::error::{Error, Result, failed};
 use crate::fields;
 use crate::kind::Kind;
 use crate::source::{NO_END, Record};
+use crate::store::number;
 
 /// How long one request is repeated: a failover takes a second, a router that is started again some more.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+/// How long writes are repeated that all get OOM: nodes tell each other of free memory with a delay.
+const MEMORY_PATIENCE: Duration = Duration::from_secs(3);
 /// Between two tries.
 pub(crate) const PAUSE: Duration = Duration::from_millis(50);
 /// Two deadlines that are no further apart are one: older servers tell what is left, and that takes time.
@@ -148,6 +151,13 @@ impl Target {
         let mut replies = replies.iter();
         keys.retain(|_| replies.next().is_some_and(|reply| reply == b":1\r\n"));
         Ok(keys)
+    }
+
+    /// Deletes keys, and counts those that were there.
+    pub(crate) async fn remove(&mut self, keys: &[Vec<u8>]) -> Result<u64> {
+        let requests = keys.iter().map(|key| Request::new(key, &[b"DEL", key]));
+        let replies = self.ask(&requests.collect::<Vec<_>>()).await?;
+        replies.iter().map(|reply| number(reply)).sum()
     }
 
     /// For each value whether it is the same here.
@@ -347,7 +357,27 @@ impl Target {
 
     /// Sends requests until each has an answer; gives the answers in their order.
     pub(crate) async fn ask(&mut self, requests: &[Request]) -> Result<Vec<Vec<u8>>> {
-        Ok(self.cluster.ask(requests, PATIENCE).await?)
+        let mut replies = self.cluster.ask(requests, PATIENCE).await?;
+        // A pipeline gets only a share of the free memory at a time, so OOM is final only if it lasts.
+        let (mut refused_before, mut progressed) = (usize::MAX, Instant::now());
+        loop {
+            let refused =
+                Vec::from_iter((0..replies.len()).filter(|at| replies[*at].starts_with(b"-OOM")));
+            if refused.len() < refused_before {
+                (refused_before, progressed) = (refused.len(), Instant::now());
+            }
+            if refused.is_empty() || progressed.elapsed() > MEMORY_PATIENCE {
+                return Ok(replies);
+            }
+            tokio::time::sleep(PAUSE).await;
+            let again = Vec::from_iter(refused.iter().map(|at| requests[*at].clone()));
+            for (at, reply) in refused
+                .into_iter()
+                .zip(self.cluster.ask(&again, PATIENCE).await?)
+            {
+                replies[at] = reply;
+            }
+        }
     }
 }
 

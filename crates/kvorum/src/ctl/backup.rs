@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use kvorum_kv::limits::VIEW_LIFE_MS_MAX;
 use kvorum_transfer::backup::record::is_late;
-use kvorum_transfer::backup::{self, Backup, Folder, Order, until_of};
+use kvorum_transfer::backup::{self, Backup, Folder, Order, Retention, until_of};
 use kvorum_transfer::units::{amount, now_ms, time};
 use serde_json::json;
 
@@ -44,6 +44,15 @@ struct Writing {
     /// depend on [default: remove none]
     #[arg(long, value_name = "N")]
     keep: Option<NonZeroUsize>,
+    /// Like --keep, and in addition to it: keep the last backup of each of the last N hours
+    #[arg(long, value_name = "N")]
+    keep_hourly: Option<NonZeroUsize>,
+    /// Like --keep, and in addition to it: keep the last backup of each of the last N days
+    #[arg(long, value_name = "N")]
+    keep_daily: Option<NonZeroUsize>,
+    /// Like --keep, and in addition to it: keep the last backup of each of the last N weeks
+    #[arg(long, value_name = "N")]
+    keep_weekly: Option<NonZeroUsize>,
     #[command(flatten)]
     login: LoginFlags,
     /// Print the result as JSON
@@ -100,7 +109,12 @@ fn by_hand(cluster: &[String], options: &Writing) -> Result<(), String> {
         full: options.full,
         hold: options.hold,
         wait: options.wait,
-        keep: options.keep,
+        keep: Retention {
+            last: options.keep,
+            hourly: options.keep_hourly,
+            daily: options.keep_daily,
+            weekly: options.keep_weekly,
+        },
         scratch: std::env::temp_dir(),
         every_ms: None,
     };
@@ -108,6 +122,9 @@ fn by_hand(cluster: &[String], options: &Writing) -> Result<(), String> {
     match options.json {
         true => println!("{}", summary(&made.backup)),
         false => println!("{}", made.line()),
+    }
+    if let Some(warning) = &made.warning {
+        eprintln!("warning: {warning}");
     }
     for name in made.removed.iter().flatten() {
         eprintln!("removed {name}");
@@ -117,8 +134,13 @@ fn by_hand(cluster: &[String], options: &Writing) -> Result<(), String> {
 
 fn list(folder: &Folder, as_json: bool) -> Result<(), String> {
     let (mut rows, mut last_good) = (Vec::new(), None);
+    let newest = folder
+        .last(None)
+        .and_then(|name| Ok(folder.chain(name)?[0]))
+        .ok();
+    let peaks = Vec::from_iter(newest.iter().flat_map(|newest| folder.peaks_of(newest)));
     for name in folder.names() {
-        let (row, line) = match folder.chain(name) {
+        let (mut row, mut line) = match folder.chain(name) {
             Ok(chain) => {
                 if !chain[0].is_partial() {
                     tell_gap(
@@ -133,6 +155,10 @@ fn list(folder: &Folder, as_json: bool) -> Result<(), String> {
                 format!("cannot be restored: {why}"),
             ),
         };
+        if peaks.iter().any(|peak| peak.name == name) {
+            row["before_drop"] = true.into();
+            line.push_str("  LAST BEFORE A SHARP DROP IN KEYS");
+        }
         rows.push(row);
         if !as_json {
             println!("{name}  {line}");
@@ -143,6 +169,10 @@ fn list(folder: &Folder, as_json: bool) -> Result<(), String> {
         return Ok(());
     }
     tell_gap(last_good, now_ms() as u64);
+    if let Some(advice) = newest.and_then(|newest| Some(folder.peak_above(newest)?.advice(newest)))
+    {
+        println!("{advice}");
+    }
     Ok(folder.first().map(drop)?)
 }
 

@@ -1,8 +1,10 @@
 //! `kvorum ctl import` from a real Redis: everything comes over, also after an interruption.
 
+mod accidents;
 mod backups;
 mod backups_interrupted;
 mod backups_scheduled;
+mod bad_stores;
 mod files;
 mod odd;
 

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use kvorum_secret::Secret;
 use kvorum_tls::Mode;
+use kvorum_transfer::backup::Retention;
 use serde::Deserialize;
 
 use super::values::{Interval, Listen, LogFormat, LogLevel, RedisListen, Size, SyncMode};
@@ -203,6 +204,18 @@ pub struct NodeOptions {
     #[arg(long, env = "KVORUM_BACKUP_KEEP", value_name = "N")]
     pub backup_keep: Option<NonZeroUsize>,
 
+    /// Like --backup-keep, and in addition to it: keep the last backup of each of the last N hours
+    #[arg(long, env = "KVORUM_BACKUP_KEEP_HOURLY", value_name = "N")]
+    pub backup_keep_hourly: Option<NonZeroUsize>,
+
+    /// Like --backup-keep, and in addition to it: keep the last backup of each of the last N days
+    #[arg(long, env = "KVORUM_BACKUP_KEEP_DAILY", value_name = "N")]
+    pub backup_keep_daily: Option<NonZeroUsize>,
+
+    /// Like --backup-keep, and in addition to it: keep the last backup of each of the last N weeks
+    #[arg(long, env = "KVORUM_BACKUP_KEEP_WEEKLY", value_name = "N")]
+    pub backup_keep_weekly: Option<NonZeroUsize>,
+
     /// Lowest level to log: error, warn, info, debug [default: info]
     #[arg(long, env = "KVORUM_LOG_LEVEL", value_name = "LEVEL")]
     pub log_level: Option<LogLevel>,
@@ -296,8 +309,14 @@ impl NodeOptions {
     }
 
     fn schedule(&self) -> Result<Option<Schedule>, String> {
+        let keep = Retention {
+            last: self.backup_keep,
+            hourly: self.backup_keep_hourly,
+            daily: self.backup_keep_daily,
+            weekly: self.backup_keep_weekly,
+        };
         let Some(place) = self.backup_to.as_ref().filter(|place| !place.is_empty()) else {
-            return match self.backup_every.is_some() || self.backup_keep.is_some() {
+            return match self.backup_every.is_some() || keep != Retention::default() {
                 true => Err("--backup-every and --backup-keep need --backup-to".to_owned()),
                 false => Ok(None),
             };
@@ -305,7 +324,7 @@ impl NodeOptions {
         Ok(Some(Schedule {
             place: place.clone(),
             every: self.backup_every.unwrap_or(Interval::HOUR).0,
-            keep: self.backup_keep,
+            keep,
         }))
     }
 
@@ -378,6 +397,9 @@ impl NodeOptions {
             backup_to: self.backup_to.or(file.backup_to),
             backup_every: self.backup_every.or(file.backup_every),
             backup_keep: self.backup_keep.or(file.backup_keep),
+            backup_keep_hourly: self.backup_keep_hourly.or(file.backup_keep_hourly),
+            backup_keep_daily: self.backup_keep_daily.or(file.backup_keep_daily),
+            backup_keep_weekly: self.backup_keep_weekly.or(file.backup_keep_weekly),
             log_level: self.log_level.or(file.log_level),
             log_format: self.log_format.or(file.log_format),
             stop_with_stdin: self.stop_with_stdin,

@@ -6,7 +6,6 @@
 //! The place is a setting of the node and not of `CONFIG SET`. So no Redis client chooses where a node
 //! writes, and no restored copy writes over the original's backups.
 
-use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +13,7 @@ use kvorum_client::Login;
 use kvorum_kv::catalog::Catalog;
 use kvorum_transfer::backup::record::for_all_to_read;
 pub use kvorum_transfer::backup::record::{Failure, Good, Record, is_late};
-use kvorum_transfer::backup::{self, Order};
+use kvorum_transfer::backup::{self, Order, Retention};
 use serde::{Deserialize, Serialize};
 
 use super::admin::unix_ms;
@@ -38,8 +37,8 @@ pub struct Schedule {
     pub place: String,
     /// From one backup to the next.
     pub every: Duration,
-    /// How many are kept; `None` for all.
-    pub keep: Option<NonZeroUsize>,
+    /// Which backups stay.
+    pub keep: Retention,
 }
 
 /// What a node says of backups.
@@ -163,6 +162,9 @@ fn back_up(settings: &Settings, schedule: &Schedule) -> Result<String, String> {
     };
     let own = std::slice::from_ref(&settings.advertised.http);
     let made = backup::make(&connector(own, Login::Secret), &order)?;
+    if let Some(warning) = &made.warning {
+        tracing::warn!("{warning}");
+    }
     made.complaint().map_or_else(|| Ok(made.line()), Err)
 }
 
@@ -175,7 +177,7 @@ mod tests {
         let schedule = Schedule {
             place: "/b".into(),
             every: Duration::from_secs(3600),
-            keep: None,
+            keep: Retention::default(),
         };
         let due_ms = |place: &str, failed_ms: Option<u64>| {
             schedule.due_ms(&Record {

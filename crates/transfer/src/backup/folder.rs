@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::Read;
 use std::path::Path;
 
 use kvorum_base::SlotSet;
@@ -12,6 +12,7 @@ use kvorum_secret::to_hex;
 use serde::{Deserialize, Serialize};
 
 use super::place::{LIST, Place};
+use super::retention::{Peak, Retention, peaks_before};
 use super::times::{moment_of_name, name_of_moment};
 use crate::error::{Result, failed};
 use crate::file::open::Opened;
@@ -19,6 +20,8 @@ use crate::moment::View;
 
 /// No writer is at work on an unfinished backup that is so much older than a finished one.
 const ABANDONED_MS: u64 = 24 * 3_600_000;
+/// Requests to a place that wait at the same time. A chain has hundreds of files, and a store may be far.
+const REQUESTS_AT_ONCE: usize = 32;
 pub(super) const FORMAT: u32 = 1;
 
 /// The list of a backup.
@@ -48,6 +51,9 @@ pub struct Backup {
     /// About how many keys the cluster had, and how many bytes `--max-memory` counted for them.
     pub keys: u64,
     pub(super) memory_bytes: u64,
+    /// The last backups before sharp drops in keys. The lists of 0.2.0 lack them, so reading fills them in.
+    #[serde(default)]
+    pub(super) peaks: Option<Vec<Peak>>,
     /// The views that it was read from.
     pub(super) views: Vec<View>,
     pub(super) functions: Piece,
@@ -127,11 +133,10 @@ impl Backup {
         flaws.join("; ")
     }
 
-    fn read(path: &str, bytes: io::Result<Vec<u8>>) -> Result<Self> {
+    fn read(path: &str, bytes: &[u8]) -> Result<Self> {
         let wrong = |why: &dyn std::fmt::Display| failed!("{path}: {why}");
         let damaged = |why: &dyn std::fmt::Display| wrong(&format!("the file is damaged: {why}"));
-        let bytes = bytes.map_err(|error| wrong(&error))?;
-        let sealed: Sealed = serde_json::from_slice(&bytes).map_err(|error| damaged(&error))?;
+        let sealed: Sealed = serde_json::from_slice(bytes).map_err(|error| damaged(&error))?;
         if crc32c(sealed.backup.to_string().as_bytes()) != sealed.checksum {
             return Err(damaged(&"the checksum does not match"));
         }
@@ -197,11 +202,21 @@ impl Folder {
     fn of(place: Place, _lock: Option<File>) -> Result<Self> {
         let (mut backups, mut damaged, mut unfinished) =
             (BTreeMap::new(), BTreeMap::new(), Vec::new());
-        for name in place.names()? {
-            let list = place.list_of(&name)?;
-            match list.map(|list| Backup::read(&format!("{place}/{name}/{LIST}"), list)) {
+        let mut names = place.names()?;
+        names.sort_unstable();
+        let lists = concurrently(&names, |name| {
+            let list = place.list_of(name).transpose()?;
+            Some(list.and_then(|list| Backup::read(&format!("{place}/{name}/{LIST}"), &list)))
+        });
+        for (name, list) in names.into_iter().zip(lists) {
+            match list {
                 None => unfinished.push(name),
-                Some(Ok(backup)) if backup.name() == name => drop(backups.insert(name, backup)),
+                Some(Ok(mut backup)) if backup.name() == name => {
+                    if backup.peaks.is_none() {
+                        backup.peaks = Some(peaks_before(&backup, &backups));
+                    }
+                    backups.insert(name, backup);
+                }
                 Some(Ok(backup)) => {
                     damaged.insert(
                         name,
@@ -258,7 +273,7 @@ impl Folder {
     }
 
     /// The name of the last backup, or of the last one up to a moment. A partial one counts only by its name.
-    pub(super) fn last(&self, until_ms: Option<u64>) -> Result<&str> {
+    pub fn last(&self, until_ms: Option<u64>) -> Result<&str> {
         let (first, place, mut names) = (self.first()?, &self.place, self.names());
         names.retain(|name| until_ms.is_none() || moment_of_name(name) <= until_ms);
         let newest = names
@@ -288,10 +303,39 @@ impl Folder {
         Ok(opened)
     }
 
+    /// Whether all files of these backups can be [opened](Self::open).
+    pub(super) fn has_files_of(&self, backups: &[&Backup]) -> bool {
+        let files = backups
+            .iter()
+            .flat_map(|backup| backup.pieces().map(move |piece| (backup, piece)));
+        let opened = concurrently(&Vec::from_iter(files), |(backup, piece)| {
+            self.open(backup, piece).is_ok()
+        });
+        !opened.contains(&false)
+    }
+
+    /// The last backups before sharp drops in keys that this backup remembers, as far as they still exist.
+    pub fn peaks_of<'a>(&self, backup: &'a Backup) -> impl Iterator<Item = &'a Peak> {
+        let exists = |name| self.backups.contains_key(name) || self.damaged.contains_key(name);
+        backup
+            .peaks
+            .iter()
+            .flatten()
+            .filter(move |peak| exists(&peak.name))
+    }
+
+    /// The largest of them from which the number of keys has not recovered.
+    pub fn peak_above<'a>(&self, backup: &'a Backup) -> Option<&'a Peak> {
+        let above = self
+            .peaks_of(backup)
+            .filter(|peak| peak.is_far_above(backup));
+        above.max_by_key(|peak| peak.keys)
+    }
+
     /// Makes a backup of files that were written.
     pub(super) fn publish(&mut self, backup: Backup, scratch: &Path) -> Result<()> {
         if let Some(parent) = &backup.parent
-            && self.place.list_of(parent)?.is_none_or(|list| list.is_err())
+            && self.place.list_of(parent)?.is_none()
         {
             return Err(failed!(
                 "{parent} was removed during this backup. Run the command again"
@@ -317,25 +361,24 @@ impl Folder {
         abandoned.try_for_each(|name| self.place.remove(&name))
     }
 
-    /// Removes all backups of a cluster but the last so many and those that they rest on; gives their names.
-    pub(super) fn thin(&self, cluster: Option<&str>, keep: usize) -> Result<Vec<String>> {
+    /// Removes all backups of a cluster but the kept ones and those that they rest on; gives their names.
+    pub(super) fn thin(&self, cluster: Option<&str>, keep: Retention) -> Result<Vec<String>> {
         let old = self.unneeded(cluster, keep);
         old.iter().try_for_each(|name| self.place.remove(name))?;
         Ok(old)
     }
 
-    /// The newest come first, so that an interruption leaves none without its parent. Partial backups push no
-    /// whole one out.
-    fn unneeded(&self, cluster: Option<&str>, keep: usize) -> Vec<String> {
+    /// The newest come first, so that an interruption leaves none without its parent.
+    fn unneeded(&self, cluster: Option<&str>, keep: Retention) -> Vec<String> {
         let own = || {
             (self.backups.iter().rev()).filter(|(_, backup)| backup.cluster.as_deref() == cluster)
         };
-        let whole = own().filter(|(_, backup)| !backup.is_partial());
+        let kept = keep.kept(&Vec::from_iter(own().map(|(_, backup)| backup)));
         // A backup whose list is not there yet, or cannot be read now, may rest on the one before it.
         let in_use = (self.unfinished.iter().chain(self.damaged.keys()))
             .filter_map(|name| self.backups.range(..name.clone()).next_back());
         let mut needed = BTreeSet::new();
-        for (name, _) in own().take(keep).chain(whole.take(keep)).chain(in_use) {
+        for name in kept.iter().chain(in_use.map(|(name, _)| name)) {
             let mut next = Some(name);
             while let Some(name) = next.filter(|name| needed.insert(*name)) {
                 next = self
@@ -350,6 +393,29 @@ impl Folder {
             .cloned()
             .collect()
     }
+}
+
+/// The results of `ask` for all items, in their order.
+fn concurrently<T: Sync, A: Send>(items: &[T], ask: impl Fn(&T) -> A + Sync) -> Vec<A> {
+    let ask_all = |share: &[T]| Vec::from_iter(share.iter().map(&ask));
+    let shares = items.chunks(items.len().div_ceil(REQUESTS_AT_ONCE).max(1));
+    std::thread::scope(|scope| {
+        let start = |share| {
+            (
+                share,
+                std::thread::Builder::new().spawn_scoped(scope, move || ask_all(share)),
+            )
+        };
+        let started = Vec::from_iter(shares.map(start));
+        // A node must not end where the system has no further thread.
+        let answers = started
+            .into_iter()
+            .flat_map(|(share, thread)| match thread {
+                Ok(thread) => thread.join().expect("asking does not panic"),
+                Err(_) => ask_all(share),
+            });
+        answers.collect()
+    })
 }
 
 #[cfg(test)]
@@ -380,7 +446,13 @@ mod tests {
                 _ => drop(folder.backups.insert(backup.name(), backup)),
             }
         }
-        let names = folder.unneeded(None, keep);
+        let names = folder.unneeded(
+            None,
+            Retention {
+                last: keep.try_into().ok(),
+                ..Retention::default()
+            },
+        );
         names
             .iter()
             .filter_map(|name| moment_of_name(name))

@@ -11,6 +11,7 @@ mod folder;
 mod place;
 pub mod record;
 pub mod restore;
+mod retention;
 mod times;
 mod write;
 
@@ -18,6 +19,7 @@ use kvorum_rdb::Item;
 
 use self::folder::Piece;
 pub use self::folder::{Backup, Folder};
+pub use self::retention::{Peak, Retention};
 pub use self::times::until_of;
 pub use self::write::{Made, Order, make};
 use crate::error::{Result, failed};

@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 use kvorum_objects::{Bucket, Object, below};
 
 use super::times::moment_of_name;
-use crate::dump::{temporary, unwritten};
+use crate::dump::{scratch_file, unwritten};
 use crate::error::{Error, Result, failed};
 use crate::file::open::Opened;
 
@@ -84,12 +84,16 @@ impl Place {
         Ok(names)
     }
 
-    /// The list of a backup; `None` if it is unfinished. The inner error is that of one backup, the outer one
-    /// that of the place.
-    pub(super) fn list_of(&self, name: &str) -> Result<Option<io::Result<Vec<u8>>>> {
+    /// The list of a backup; `None` if it is unfinished.
+    pub(super) fn list_of(&self, name: &str) -> Result<Option<Vec<u8>>> {
         match self {
-            Self::Disk(path) => Ok(Some(fs::read(path.join(name).join(LIST)))),
-            Self::Store { bucket, folder } => Ok(bucket.content(&key(folder, name, LIST))?.map(Ok)),
+            Self::Disk(path) => {
+                let path = path.join(name).join(LIST);
+                fs::read(&path)
+                    .map(Some)
+                    .map_err(|error| Error::Read(path, error))
+            }
+            Self::Store { bucket, folder } => Ok(bucket.content(&key(folder, name, LIST))?),
         }
     }
 
@@ -158,8 +162,7 @@ impl Place {
                 Ok(written)
             }
             Self::Store { bucket, folder } => {
-                let (content, path) = temporary(&scratch.join("backup"))?;
-                fs::remove_file(&path).map_err(unwritten(&path))?;
+                let (content, path) = scratch_file(scratch)?;
                 let written = write(&content, &path)?;
                 bucket.put_file(&key(folder, name, file), content, || Ok::<_, Error>(()))?;
                 Ok(written)

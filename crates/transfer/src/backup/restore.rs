@@ -25,13 +25,13 @@ use kvorum_rdb::Item;
 use super::check;
 use super::folder::{Backup, Folder};
 use crate::dump::GONE;
-use crate::error::{Result, failed};
+use crate::error::{Error, Result, failed};
 use crate::file::load::Loader;
 use crate::file::{each_key, matches};
 use crate::import::Import;
 use crate::libraries::Libraries;
 use crate::moment::nodes::Nodes;
-use crate::progress::Progress;
+use crate::progress::{Progress, notice};
 use crate::report::Report;
 use crate::store::{Cluster, each_page, number};
 use crate::target::{PATIENCE, Target, unfinished_patterns};
@@ -44,6 +44,11 @@ const SPREAD: Duration = Duration::from_secs(1);
 /// A cluster opens sessions less often than this, as a mean since its last restore.
 const MS_PER_SESSION: u64 = 4;
 
+/// Without `--at`, a backup is refused that has so many times fewer keys than the one before a drop.
+const REFUSED_DROP_FACTOR: u64 = 10;
+
+const ROLLED_BACK: &str = "The backup does not fit, so the restore was undone: the cluster has no keys \
+     and serves clients. Raise --max-memory, or add nodes and shards, and run the command again";
 const IN_USE: &str = "the cluster has keys, so nothing was restored. Restore into an empty \
      cluster, or add keys to this one with --match";
 const CLOSED: &str = "Clients get LOADING errors. Run the same command to resume, or run 'kvorum \
@@ -73,6 +78,7 @@ pub fn run(connector: &Connector, options: &Options) -> Result<(Backup, Report)>
     let folder = Folder::read(&options.from)?;
     let chain = folder.chain(folder.last(options.at)?)?;
     let (backup, is_whole) = (chain[0], options.pattern.is_none());
+    check_drop(&folder, backup, options)?;
     let goes_on = may_begin(&mut nodes, &topology, backup, is_whole)?;
     let libraries =
         read_all(&folder, &chain).map_err(|why| format!("{why}. Nothing is restored"))?;
@@ -119,12 +125,34 @@ pub fn run(connector: &Connector, options: &Options) -> Result<(Backup, Report)>
         }
         Ok(import.report)
     };
-    let mut report = restore().map_err(|why| match is_whole {
-        true => format!("{why}\n{CLOSED}"),
-        false => format!("{why}\nRun the same command to resume"),
-    })?;
+    let mut report = restore().map_err(|why| after_failure(&mut nodes, &why, is_whole))?;
     report.seconds = began.elapsed().as_secs_f64();
     Ok((backup.clone(), report))
+}
+
+/// Points to the backup before a sharp drop in keys. An almost empty backup must be asked for.
+fn check_drop(folder: &Folder, backup: &Backup, options: &Options) -> Result<()> {
+    let Some(peak) = folder.peak_above(backup) else {
+        return Ok(());
+    };
+    let (advice, name) = (peak.advice(backup), backup.name());
+    if options.at.is_none() && backup.keys.saturating_mul(REFUSED_DROP_FACTOR) < peak.keys {
+        return Err(failed!(
+            "{advice}. Nothing is restored; if you do want the last backup, give --at {name}"
+        ));
+    }
+    notice(&format!("warning: {advice}"));
+    Ok(())
+}
+
+/// Says how to go on. The same command would meet full memory again, so then the cluster does not stay
+/// closed.
+fn after_failure(nodes: &mut Nodes<'_>, why: &Error, is_whole: bool) -> Error {
+    match why {
+        _ if !is_whole => failed!("{why}\nRun the same command to resume"),
+        Error::OutOfMemory(_) if roll_back(nodes).is_ok() => failed!("{why}\n{ROLLED_BACK}"),
+        _ => failed!("{why}\n{CLOSED}"),
+    }
 }
 
 /// The backup whose restore has not ended, if there is one.

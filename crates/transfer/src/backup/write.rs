@@ -3,7 +3,6 @@
 //! The views stay in the cluster for a while. If the next backup finds them, it writes only what differs;
 //! slots that have moved meanwhile are written whole.
 
-use std::num::NonZeroUsize;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::thread::sleep;
@@ -19,6 +18,7 @@ use kvorum_secret::to_hex;
 use super::folder::{Backup, CHECKSUM_BYTES, FORMAT, Folder, Piece};
 use super::place::Place;
 use super::record::{Failure, Good, Record, for_all_to_read};
+use super::retention::{Retention, peaks_before};
 use crate::dump::{Dump, Server, unwritten};
 use crate::error::{Error, Result, failed};
 use crate::moment::nodes::Nodes;
@@ -46,7 +46,7 @@ pub struct Order {
     /// For how long a shard without a primary is waited for.
     pub wait: Duration,
     /// Which older backups stay.
-    pub keep: Option<NonZeroUsize>,
+    pub keep: Retention,
     /// A folder for the file that is on its way to an object store.
     pub scratch: PathBuf,
     /// The interval of the schedule that gives the order.
@@ -58,6 +58,8 @@ pub struct Made {
     /// Its list.
     pub backup: Backup,
     took: Duration,
+    /// Points to an earlier backup, if the number of keys has dropped sharply.
+    pub warning: Option<String>,
     /// The older ones that went, or why some have stayed.
     pub removed: Result<Vec<String>>,
 }
@@ -158,6 +160,10 @@ fn back_up(
     if let Some((last, every_ms)) = last.as_ref().zip(order.every_ms) {
         check_schedule(&folder, last, topology, every_ms).map_err(not_made)?;
     }
+    // Before the mark: this reads from the place for any time, and nothing would renew the views meanwhile.
+    let parent = last
+        .as_ref()
+        .filter(|last| !order.full && is_fit_parent(&folder, last));
     let moment = match topology.lacks_primary {
         true => Moment::force(nodes, connector),
         false => Moment::take(nodes),
@@ -165,10 +171,8 @@ fn back_up(
     let mut backup = list_of(moment.map_err(not_made)?, topology, last.as_ref(), order);
     // Asked after the moment: a database may have become ordered just before it.
     backup.ordered = connector.topology().map_err(not_made)?.ordered;
-    let is_full = order.full || !backup.ordered.is_empty();
-    let parent = last
-        .as_ref()
-        .filter(|last| !is_full && last.ordered.is_empty() && is_fit_parent(&folder, last));
+    backup.peaks = Some(peaks_before(&backup, &folder.backups));
+    let parent = parent.filter(|_| backup.ordered.is_empty());
     // A shard without a primary would hold up the renewal of the other views.
     let missing = SlotSet::of_runs(backup.missing.iter().copied());
     let earlier = parent
@@ -193,18 +197,20 @@ fn back_up(
         format!("no backup was made, and the earlier backups are unchanged: {why}")
     })?;
     nodes.let_go(last.as_ref().map_or(&[], |last| &last.views));
-    let took = began.elapsed();
+    Ok(conclude(&mut folder, backup, began.elapsed(), order.keep))
+}
+
+/// Removes what the new backup has made unneeded.
+fn conclude(folder: &mut Folder, backup: Backup, took: Duration, keep: Retention) -> Made {
     let removed = folder
         .tidy(backup.moment_ms)
-        .and_then(|()| match order.keep {
-            Some(keep) => folder.thin(backup.cluster.as_deref(), keep.get()),
-            None => Ok(Vec::new()),
-        });
-    Ok(Made {
+        .and_then(|()| folder.thin(backup.cluster.as_deref(), keep));
+    Made {
+        warning: folder.peak_above(&backup).map(|peak| peak.advice(&backup)),
         backup,
         took,
         removed,
-    })
+    }
 }
 
 /// Refuses what a schedule must not do by itself.
@@ -262,6 +268,7 @@ fn list_of(moment: Moment, topology: &Topology, last: Option<&Backup>, order: &O
         uncertain: moment.uncertain.runs().collect(),
         ordered: Vec::new(),
         parent: None,
+        peaks: None,
         keys: moment.keys,
         memory_bytes: topology.memory_bytes,
         views: moment.views,
@@ -277,14 +284,10 @@ fn is_fit_parent(folder: &Folder, last: &Backup) -> bool {
     folder.chain(&last.name()).is_ok_and(|chain| {
         let files = chain.iter().flat_map(|backup| &backup.files);
         let differences = files.filter(|piece| piece.is_difference);
-        let is_there = |backup: &&Backup| {
-            backup
-                .pieces()
-                .all(|piece| folder.open(backup, piece).is_ok())
-        };
-        chain.len() <= DIFFERENCES_MAX
+        last.ordered.is_empty()
+            && chain.len() <= DIFFERENCES_MAX
             && differences.map(|piece| piece.keys).sum::<u64>() <= last.keys / 2
-            && chain.iter().all(is_there)
+            && folder.has_files_of(&chain)
     })
 }
 
