@@ -1,4 +1,4 @@
-//! What rustls does not tell of a certificate: when it is valid, and its common name (RFC 5280, 4.1).
+//! What rustls does not tell of a certificate: when it is valid, its common name and key (RFC 5280, 4.1).
 
 use std::time::Duration;
 
@@ -16,6 +16,8 @@ pub(crate) struct Facts {
     pub(crate) expiry_seconds: u64,
     /// `None` if it has none, or several.
     pub(crate) common_name: Option<String>,
+    /// Its `subjectPublicKeyInfo`, in DER.
+    pub(crate) public_key: Vec<u8>,
 }
 
 impl Facts {
@@ -37,8 +39,10 @@ fn signed_part(fields: &mut BERReaderSeq<'_, '_>) -> ASN1Result<Facts> {
     let (start_seconds, expiry_seconds) = (fields.next())
         .read_sequence(|times| Ok((seconds(times.next())?, seconds(times.next())?)))?;
     let mut names = common_names(fields.next())?;
+    let public_key = fields.next().read_der()?;
     skip_rest(fields)?;
     Ok(Facts {
+        public_key,
         start_seconds,
         expiry_seconds,
         common_name: names.pop().filter(|_| names.is_empty()).flatten(),

@@ -15,11 +15,12 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, ServerConfig,
-    SignatureScheme,
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, InconsistentKeys, RootCertStore,
+    ServerConfig, SignatureScheme,
 };
 
 use crate::certificate::Facts;
+use crate::pinned::Pinned;
 use crate::reasons;
 use crate::settings::{Role, Settings};
 
@@ -79,7 +80,7 @@ impl Loaded {
         let clients = clients.allow_unauthenticated().build();
         let clients = clients.map_err(|error| error.to_string())?;
         let shown = own.as_ref().filter(|own| match settings.role {
-            Role::Tool | Role::Import => true,
+            Role::Tool | Role::Import | Role::PinnedImport => true,
             Role::Server => false,
             Role::Worker => is_for_clients(own, &*clients),
         });
@@ -89,9 +90,16 @@ impl Loaded {
             Some(_) => clients,
             None => WebPkiClientVerifier::no_client_auth(),
         };
+        let dialled: Arc<dyn ServerCertVerifier> = match settings.role {
+            Role::PinnedImport => Arc::new(Pinned::new(
+                certificates(&settings.flag("ca"), &texts.ca)?,
+                &provider,
+            )),
+            _ => servers.clone(),
+        };
         Ok(Self {
             texts,
-            dial: client_config(&provider, servers.clone(), shown),
+            dial: client_config(&provider, dialled, shown),
             dial_any_name: client_config(&provider, Arc::new(AnyName(servers.clone())), None),
             accept: accept(WebPkiClientVerifier::no_client_auth()),
             accept_client: accept(clients),
@@ -192,7 +200,23 @@ fn own_certificate(
     let expiry_seconds = expiries.fold(u64::MAX, u64::min);
     let private = PrivateKeyDer::from_pem_slice(&texts.key)
         .map_err(|_| format!("{key} holds no private key in PEM, or one with a passphrase"))?;
-    match CertifiedKey::from_der(chain, private, provider) {
+    let own = match settings.role {
+        // Redis takes a client's certificate of X.509 version 1, which rustls cannot parse.
+        Role::Import | Role::PinnedImport => provider
+            .key_provider
+            .load_private_key(private)
+            .and_then(|key| {
+                match key
+                    .public_key()
+                    .is_some_and(|public| public[..] != first.public_key)
+                {
+                    true => Err(InconsistentKeys::KeyMismatch.into()),
+                    false => Ok(CertifiedKey::new(chain, key)),
+                }
+            }),
+        _ => CertifiedKey::from_der(chain, private, provider),
+    };
+    match own {
         Ok(own) => Ok(Some((Arc::new(own), expiry_seconds))),
         Err(Error::InconsistentKeys(_)) => Err(format!(
             "the key {key} does not match the certificate {cert}"

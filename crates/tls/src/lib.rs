@@ -10,7 +10,7 @@
 //! New files count for new connections, and only if they pass the checks of the start.
 //!
 //! - [`settings`]: what a process is given;
-//! - `files`, `certificate`, `reasons`: reading and checking it, and saying what is wrong;
+//! - `files`, `certificate`, `pinned`, `reasons`: reading and checking it, and saying what is wrong;
 //! - `session`: one encrypted connection, without a socket;
 //! - [`stream`], [`blocking`]: that on a socket of tokio, and on one of the standard library;
 //! - [`authority`]: making certificates.
@@ -24,6 +24,7 @@ pub mod authority;
 pub mod blocking;
 mod certificate;
 mod files;
+mod pinned;
 mod reasons;
 mod session;
 pub mod settings;

@@ -5,7 +5,7 @@ use std::io;
 use rustls::{AlertDescription, CertificateError, Error};
 
 use crate::certificate::moment;
-use crate::settings::Settings;
+use crate::settings::{Role, Settings};
 
 /// Said of a server that answers a handshake with something else, or with nothing.
 pub(crate) const NO_TLS: &str =
@@ -19,6 +19,9 @@ pub(crate) fn of_certificate(settings: &Settings, error: &Error) -> String {
     match error {
         CertificateError::ExpiredContext { not_after, .. } => expired(not_after.as_secs()),
         CertificateError::NotValidYetContext { not_before, .. } => early(not_before.as_secs()),
+        CertificateError::ApplicationVerificationFailure => {
+            format!("is not in the file of {}", settings.flag("ca"))
+        }
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
             let flag = settings.flag("ca");
             match &settings.ca {
@@ -72,6 +75,12 @@ fn bare(name: &str) -> &str {
 /// Why a connection has ended. Its kind is `PermissionDenied` where another try would end in the same way.
 pub(crate) fn of_connection(settings: &Settings, error: &Error) -> io::Error {
     let text = match error {
+        Error::InvalidCertificate(_) if settings.role == Role::Import => {
+            let reason = of_certificate(settings, error);
+            format!(
+                "its certificate {reason}. Or give a copy of that certificate with --from-tls-pin"
+            )
+        }
         Error::InvalidCertificate(_) => {
             format!("its certificate {}", of_certificate(settings, error))
         }

@@ -38,6 +38,8 @@ pub enum Role {
     Tool,
     /// The same for the server that an import reads, whose flags begin with `--from-tls`.
     Import,
+    /// As `Import`, but [`Settings::ca`] holds the very certificates that the server may present.
+    PinnedImport,
     /// A node or a router shows it to those who connect. It proves the secret to those that it dials.
     Server,
     /// A process of MapReduce does both, as far as the certificate is made for it.
@@ -86,7 +88,8 @@ impl Settings {
     /// The flag for `ca`, `cert` or `key`.
     pub(crate) fn flag(&self, name: &str) -> String {
         match self.role {
-            Role::Import => format!("--from-tls-{name}"),
+            Role::PinnedImport if name == "ca" => "--from-tls-pin".to_owned(),
+            Role::Import | Role::PinnedImport => format!("--from-tls-{name}"),
             _ => format!("--tls-{name}"),
         }
     }

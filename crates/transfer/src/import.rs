@@ -1,4 +1,4 @@
-//! Copies a running Redis or Valkey into a cluster, once.
+//! Copies and compares keys: the steps of every import, and the passes over a running server.
 //!
 //! Two passes over the keys of the source. The first copies, the second compares every value and deadline.
 //! Nothing is remembered between two runs: with `--replace` what is the same already is left alone, so an
@@ -9,18 +9,16 @@
 //! second pass.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use kvorum_client::{Login, Runtime};
-use kvorum_tls::Tls;
+use kvorum_client::Login;
 use tokio::time::sleep;
 
 use crate::error::{Error, Result, failed};
 use crate::kind::words_of;
-use crate::libraries::Libraries;
 use crate::progress::Progress;
-use crate::report::{Report, name_in, name_of};
-use crate::source::{Address, Head, Load, NO_KEY, Reader, Record, Source};
+use crate::report::{Report, name_in};
+use crate::source::{Head, Load, NO_KEY, Reader, Record, Source};
 use crate::streams;
 use crate::target::{Put, Target, is_too_long};
 
@@ -49,58 +47,10 @@ pub struct Options {
     pub skip: bool,
     /// The keys are not compared afterwards.
     pub no_verify: bool,
-}
-
-/// Copies the keys of a running server, and compares them.
-pub fn from_server(from: &Address, tls: &Tls, options: &Options) -> Result<Report> {
-    Runtime::new()?.block_on(import(from, tls, options))
-}
-
-async fn import(from: &Address, tls: &Tls, options: &Options) -> Result<Report> {
-    let began = Instant::now();
-    let pattern = options.pattern.as_deref();
-    let mut sources = Source::all(from, tls).await?;
-    let target = Target::connect(&options.to, &options.login).await?;
-    let mut total = 0;
-    let (mut report, mut libraries) = (Report::default(), Libraries::default());
-    for source in &mut sources {
-        total += source.keys().await?;
-        let facts = source.facts().await?;
-        report.hashes_with_ends += facts.hashes_with_ends;
-        report.other_databases.extend(facts.other_databases);
-        if pattern.is_none() {
-            source.add_libraries(&mut libraries, &mut report).await?;
-        }
-    }
-    // How many keys match is not known before all were seen.
-    let total = pattern.is_none().then_some(total);
-    let mut import = Import::new(target, options.replace, report, total);
-    if !import.target.is_empty().await? {
-        import.compares_first = options.replace || options.skip;
-        if !import.compares_first {
-            import.refuse_what_is_there(&mut sources, pattern).await?;
-        }
-    }
-    import.copy_libraries(&libraries, options.skip).await?;
-    import.progress = Progress::new("copied", total);
-    for source in &mut sources {
-        let copied = import.copy(source, pattern).await;
-        if let Err(error) = copied {
-            import.progress.end();
-            return Err(import.interrupted(&error));
-        }
-    }
-    import.progress.end();
-    import.report.seconds = began.elapsed().as_secs_f64();
-    if !options.no_verify {
-        import.progress = Progress::new("compared", total);
-        for source in &mut sources {
-            import.compare(source, pattern).await?;
-        }
-        import.progress.end();
-        import.report.compared = Some(import.progress.keys);
-    }
-    Ok(import.report)
+    /// With `replace`: keys that the source does not have are removed.
+    pub prune: bool,
+    /// All databases of a running server are copied, and keep their numbers.
+    pub all_databases: bool,
 }
 
 /// What a pass does with the keys.
@@ -150,7 +100,7 @@ impl Import {
     }
 
     /// Ends the import before it has begun if the target has some of the keys.
-    async fn refuse_what_is_there(
+    pub(crate) async fn refuse_what_is_there(
         &mut self,
         sources: &mut [Source],
         pattern: Option<&str>,
@@ -187,7 +137,7 @@ impl Import {
         ))
     }
 
-    async fn copy(&mut self, source: &mut Source, pattern: Option<&str>) -> Result<()> {
+    pub(crate) async fn copy(&mut self, source: &mut Source, pattern: Option<&str>) -> Result<()> {
         let mut reader = Reader::all(source, pattern);
         for _ in 0..=TIMES_AGAIN {
             self.pass(&mut reader, Task::Copy).await?;
@@ -196,8 +146,7 @@ impl Import {
                     self.copy_stream(reader.source, &key).await?;
                     continue;
                 }
-                let names = self.report.unsupported.entry(name).or_default();
-                names.insert(name_of(&key));
+                self.unsupported(name, &key);
             }
             if reader.changed.is_empty() {
                 break;
@@ -229,11 +178,19 @@ impl Import {
     }
 
     /// Compares all keys, and those again that differ.
-    async fn compare(&mut self, source: &mut Source, pattern: Option<&str>) -> Result<()> {
+    pub(crate) async fn compare(
+        &mut self,
+        source: &mut Source,
+        pattern: Option<&str>,
+    ) -> Result<()> {
         let mut reader = Reader::all(source, pattern);
         self.pass(&mut reader, Task::Compare).await?;
         let others = std::mem::take(&mut reader.others);
-        for (_, key) in others.into_iter().filter(|(name, _)| name == "stream") {
+        for (name, key) in others {
+            if name != "stream" {
+                self.unsupported(name, &key);
+                continue;
+            }
             self.progress.add(1, 0);
             let mut is_same = false;
             for _ in 0..TIMES_AGAIN {
@@ -245,7 +202,7 @@ impl Import {
                 sleep(COMPARE_PAUSE).await;
             }
             if !is_same && !self.excused.contains(&key) {
-                self.report.different.insert(name_of(&key));
+                self.report.different.insert(self.name_of(&key));
             }
         }
         let compared = self.progress.keys;
@@ -258,8 +215,9 @@ impl Import {
             self.pass(&mut reader, Task::Compare).await?;
         }
         self.progress.keys = compared;
-        let different = self.doubtful.drain(..).map(|key| name_of(&key));
-        self.report.different.extend(different);
+        for key in std::mem::take(&mut self.doubtful) {
+            self.report.different.insert(self.name_of(&key));
+        }
         Ok(())
     }
 
@@ -274,7 +232,11 @@ impl Import {
                     next?
                 }
                 Load::TooLong(key) => {
-                    self.refused(&key, TOO_LONG.into());
+                    if task == Task::Copy {
+                        self.refused(&key, TOO_LONG.into());
+                    } else if !self.is_same_string(reader.source, &key).await? {
+                        self.doubt(key);
+                    }
                     self.progress.add(1, 0);
                     reader.next().await?
                 }
@@ -366,6 +328,15 @@ impl Import {
         Ok(())
     }
 
+    fn unsupported(&mut self, kind: String, key: &[u8]) {
+        let name = self.name_of(key);
+        self.report
+            .unsupported
+            .entry(kind)
+            .or_default()
+            .insert(name);
+    }
+
     pub(crate) fn refused(&mut self, key: &[u8], why: String) {
         self.report.refused.insert(self.name_of(key), why);
         self.excused.insert(key.to_vec());
@@ -421,6 +392,20 @@ impl Import {
             Put::Refused(why) => self.refused(&head.key, why),
         }
         Ok(true)
+    }
+
+    /// Whether a string that is too long to be read whole is the same at the target.
+    async fn is_same_string(&mut self, source: &mut Source, key: &[u8]) -> Result<bool> {
+        for first in (0..).step_by(REQUEST_BYTES) {
+            let [first, last] = [first, first + REQUEST_BYTES - 1].map(|at| at.to_string());
+            let words = [b"GETRANGE", key, first.as_bytes(), last.as_bytes()];
+            match source.ask(&words).await? {
+                piece if piece != self.target.read(key, &words).await? => return Ok(false),
+                piece if piece.starts_with(b"$0") => break,
+                _ => {}
+            }
+        }
+        self.target.ends(key, source.end(key).await?).await
     }
 
     /// Whether a large collection is the same at the target.

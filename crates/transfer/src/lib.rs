@@ -2,21 +2,25 @@
 //!
 //! | modules | job |
 //! |---|---|
-//! | [`import`], [`mod@file`] | copy a running Redis, or its RDB and AOF files |
+//! | [`live`], [`mod@file`] | copy a running Redis, or its RDB and AOF files |
+//! | [`import`], `extra` | the steps that imports share |
 //! | [`export`], [`backup`] | write RDB files of one moment; keep and restore backups |
 //! | `source`, `target`, `store`, `moment` | read a Redis; write and read a cluster's keys; read its views |
 //! | `kind`, `fields`, `streams`, `parts`, `libraries`, `dump` | read, write and compare each type of value |
 //! | [`topology`], [`progress`], [`units`], `report`, `error` | what the caller hands in and gets back |
 
+mod address;
 pub mod backup;
 mod dump;
 mod error;
 pub mod export;
+mod extra;
 mod fields;
 pub mod file;
 pub mod import;
 mod kind;
 mod libraries;
+pub mod live;
 mod moment;
 mod parts;
 pub mod progress;
@@ -28,8 +32,8 @@ mod target;
 pub mod topology;
 pub mod units;
 
+pub use address::Address;
 pub use error::{Error, Result};
 pub use moment::nodes::Nodes;
 pub use report::{Named, Report};
-pub use source::Address;
 pub use topology::Connector;

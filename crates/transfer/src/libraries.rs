@@ -139,6 +139,17 @@ impl Import {
         Ok(())
     }
 
+    /// Reports the libraries that the cluster lacks, or has with another source.
+    pub(crate) async fn compare_libraries(&mut self, libraries: &Libraries) -> Result<()> {
+        let there = Libraries::of_cluster(&mut self.target).await?;
+        for (name, source) in &libraries.sources {
+            if there.sources.get(name) != Some(source) {
+                self.report.different.insert(shown(name));
+            }
+        }
+        Ok(())
+    }
+
     /// Tells why the cluster refuses the library, if it does. With REPLACE the request may be sent again.
     async fn load_library(&mut self, source: &[u8]) -> Result<Option<String>> {
         let words: [&[u8]; 4] = [b"FUNCTION", b"LOAD", b"REPLACE", source];

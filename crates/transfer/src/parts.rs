@@ -241,12 +241,12 @@ impl<S: Store> Reading<'_, S> {
     }
 }
 
-fn id_in(reply: &[u8], name: &[u8]) -> Result<Id> {
+pub(crate) fn id_in(reply: &[u8], name: &[u8]) -> Result<Id> {
     text_in(reply, name)
         .and_then(|id| Id::parse(&id))
         .ok_or(Error::Protocol)
 }
 
-fn number_in(reply: &[u8], name: &[u8]) -> Option<u64> {
+pub(crate) fn number_in(reply: &[u8], name: &[u8]) -> Option<u64> {
     parsed(&text_in(reply, name)?)
 }

@@ -69,6 +69,12 @@ pub struct Report {
     pub(crate) compared: Option<u64>,
     /// Those that were not the same.
     pub(crate) different: BTreeSet<String>,
+    /// Keys that only the target has, and how many such keys were removed.
+    pub(crate) extra: Named,
+    pub(crate) removed: u64,
+    /// The run has only compared, so every difference is a failure.
+    #[serde(skip)]
+    pub(crate) is_comparison: bool,
     /// Keys of a file whose deadline had passed.
     pub ended: u64,
     /// What else a file has and kvorum has not, by a sentence about it.
@@ -134,6 +140,11 @@ impl Report {
                 true,
                 "are not the same as at the source: --replace copies them again",
             ),
+            (
+                self.extra.count,
+                self.is_comparison,
+                "are only in the cluster",
+            ),
         ];
         let wrong = counts
             .iter()
@@ -153,11 +164,20 @@ impl Report {
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (copied, seconds) = (self.copied, self.seconds);
-        writeln!(
-            f,
-            "copied {copied} keys, {}, in {seconds:.1} s",
-            amount(self.bytes)
-        )?;
+        if !self.is_comparison {
+            writeln!(
+                f,
+                "copied {copied} keys, {}, in {seconds:.1} s",
+                amount(self.bytes)
+            )?;
+        }
+        if self.removed > 0 {
+            writeln!(
+                f,
+                "removed {} keys that the source does not have",
+                self.removed
+            )?;
+        }
         if self.libraries > 0 {
             writeln!(f, "loaded {} libraries of functions", self.libraries)?;
         }
@@ -168,13 +188,19 @@ impl fmt::Display for Report {
             writeln!(f, "{} keys had passed their deadlines", self.ended)?;
         }
         if let Some(compared) = self.compared {
-            let all = if self.different.is_empty() {
+            let all = if self.different.is_empty() && self.extra.count == 0 {
                 ": all are the same"
             } else {
                 ""
             };
             writeln!(f, "compared {compared} keys{all}")?;
         }
+        self.write_lists(f)
+    }
+}
+
+impl Report {
+    fn write_lists(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write_names(
             f,
             "keys already exist with another value and were kept",
@@ -196,7 +222,7 @@ impl fmt::Display for Report {
         for database in &self.other_databases {
             writeln!(
                 f,
-                "database {database} has keys too, which are not copied: end --from with /{database}"
+                "database {database} has keys too, which are left out: add --all-databases"
             )?;
         }
         let refused = self
@@ -210,7 +236,8 @@ impl fmt::Display for Report {
             &self.different,
             self.unnamed.different,
         )?;
-        Ok(())
+        let extra = "keys are only in the cluster (--replace --prune removes them)";
+        write!(f, "{}", self.extra.listed(extra))
     }
 }
 

@@ -1,18 +1,21 @@
 //! The server that is copied: its keys by SCAN, their values in groups, large ones in parts.
 
 use std::collections::VecDeque;
-use std::str::FromStr;
 
-use kvorum_client::{Link, Login, Places};
-use kvorum_resp::answer::{Element, Elements};
+use kvorum_base::SlotSet;
+use kvorum_base::slot::slot_of_key;
+use kvorum_client::{Link, Places};
+use kvorum_resp::answer::Elements;
 use kvorum_resp::request::put_words;
 use kvorum_tls::Tls;
 
+use crate::address::Address;
 use crate::error::{Error, Result};
 use crate::fields;
 use crate::kind::{Kind, words_of};
 use crate::libraries::{self, Libraries};
 use crate::report::Report;
+use crate::store::number;
 use crate::target::{longest_word, said};
 use crate::units::now_ms;
 
@@ -27,6 +30,8 @@ pub(crate) const PART_BYTES: u64 = 256 << 10;
 pub(crate) const PART_ELEMENTS_MAX: u64 = 4096;
 /// Words of a value that is written in one step: small ones take a server little memory, and as much time.
 pub(crate) const WORDS_MAX: usize = 32 * 1024;
+/// The size of an element if the source denies MEMORY USAGE. A high guess only makes the parts smaller.
+const GUESSED_ELEMENT_BYTES: u64 = 512;
 
 /// What is left out, as the report says it behind a count.
 const UNLISTED: &str = "servers refuse FUNCTION LIST, so their libraries are not copied";
@@ -35,70 +40,6 @@ const UNLISTED: &str = "servers refuse FUNCTION LIST, so their libraries are not
 pub(crate) const NO_END: i64 = -1;
 /// A key that is not there.
 pub(crate) const NO_KEY: i64 = -2;
-
-/// Where a source is: `redis://[[USER:]PASSWORD@]HOST[:PORT][/DATABASE]`, or `rediss://` for TLS.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Address {
-    server: String,
-    login: Login,
-    database: u32,
-    /// Whether the URL asks for TLS.
-    pub is_encrypted: bool,
-}
-
-impl FromStr for Address {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        const FORM: &str = "give it as redis://[[USER:]PASSWORD@]HOST[:PORT][/DATABASE]";
-        let (rest, is_encrypted) = match text.split_once("://") {
-            Some(("redis" | "valkey", rest)) => (rest, false),
-            Some(("rediss" | "valkeys", rest)) => (rest, true),
-            _ => return Err(FORM.into()),
-        };
-        let (login, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
-        let (server, database) = rest.split_once('/').unwrap_or((rest, ""));
-        let has_port = server
-            .rsplit_once(':')
-            .is_some_and(|(_, port)| port.parse::<u16>().is_ok());
-        let database = if database.is_empty() { "0" } else { database };
-        if server.is_empty() || server.starts_with(':') {
-            return Err(FORM.into());
-        }
-        let login = login
-            .split_once(':')
-            .map_or(vec![login], |(user, password)| vec![user, password]);
-        let login = login.into_iter().filter(|word| !word.is_empty());
-        Ok(Self {
-            server: if has_port {
-                server.to_owned()
-            } else {
-                format!("{server}:6379")
-            },
-            login: login_of(login.map(unescaped).collect::<Option<_>>().ok_or(FORM)?),
-            database: database.parse().map_err(|_| FORM)?,
-            is_encrypted,
-        })
-    }
-}
-
-/// The login by the arguments of AUTH.
-fn login_of(mut words: Vec<String>) -> Login {
-    let password = words.pop();
-    Login::new(words.pop(), password)
-}
-
-/// Text in which `%` and two digits stand for a byte.
-fn unescaped(text: &str) -> Option<String> {
-    let mut parts = text.split('%');
-    let mut bytes = parts.next()?.as_bytes().to_vec();
-    for part in parts {
-        let (digits, rest) = part.split_at_checked(2)?;
-        bytes.push(u8::from_str_radix(digits, 16).ok()?);
-        bytes.extend_from_slice(rest.as_bytes());
-    }
-    String::from_utf8(bytes).ok()
-}
 
 /// A key, and what is known of it before its value is read.
 #[derive(Clone, Debug)]
@@ -166,6 +107,8 @@ pub(crate) struct Walk {
 pub(crate) struct Source {
     server: String,
     link: Link,
+    /// All slots, unless it is a primary of a cluster.
+    slots: SlotSet,
     database: u32,
     /// It tells when a key ends (Redis 7); others tell what is left.
     tells_ends: bool,
@@ -177,22 +120,36 @@ impl Source {
     /// The server at this address, or all primaries if it is one of a cluster.
     pub(crate) async fn all(address: &Address, tls: &Tls) -> Result<Vec<Self>> {
         let mut first = Self::connect(&address.server, address, tls).await?;
-        let info = first.ask(&[b"INFO", b"cluster"]).await?;
-        if !String::from_utf8_lossy(&info).contains("cluster_enabled:1") {
+        let Some(primaries) = first.primaries().await? else {
             return Ok(vec![first]);
+        };
+        let mut sources = Vec::new();
+        for (server, slots) in primaries {
+            sources.push(Self {
+                slots,
+                ..Self::connect(&server, address, tls).await?
+            });
+        }
+        Ok(sources)
+    }
+
+    /// The address and the slots of each primary; `None` if the server is no node of a cluster.
+    pub(crate) async fn primaries(&mut self) -> Result<Option<Vec<(String, SlotSet)>>> {
+        let info = self.ask(&[b"INFO", b"cluster"]).await?;
+        if !String::from_utf8_lossy(&info).contains("cluster_enabled:1") {
+            return Ok(None);
         }
         let mut places = Places::new(&[]);
         places
-            .learn(&first.ask(&[b"CLUSTER", b"SLOTS"]).await?)
+            .learn(&self.ask(&[b"CLUSTER", b"SLOTS"]).await?)
             .map_err(Error::Source)?;
-        let host = address.server.rsplit_once(':').map_or("", |(host, _)| host);
-        let mut sources = Vec::new();
-        for server in places.shares().into_keys() {
+        let host = self.server.rsplit_once(':').map_or("", |(host, _)| host);
+        let primaries = places.shares().into_iter().map(|(server, slots)| {
             // A node that was never met does not know its own host.
             let unknown = if server.starts_with(':') { host } else { "" };
-            sources.push(Self::connect(&format!("{unknown}{server}"), address, tls).await?);
-        }
-        Ok(sources)
+            (format!("{unknown}{server}"), slots)
+        });
+        Ok(Some(primaries.collect()))
     }
 
     async fn connect(server: &str, address: &Address, tls: &Tls) -> Result<Self> {
@@ -201,14 +158,12 @@ impl Source {
             link: Link::connect_with(tls, server, &address.login)
                 .await
                 .map_err(Error::Source)?,
-            database: address.database,
+            slots: SlotSet::all(),
+            database: 0,
             tells_ends: false,
             has_field_ends: false,
         };
-        if address.database != 0 {
-            let database = address.database.to_string();
-            source.ask(&[b"SELECT", database.as_bytes()]).await?;
-        }
+        source.select(address.database).await?;
         let mut request = Vec::new();
         put_words(&mut request, &[b"PEXPIRETIME", b"kvorum"]);
         fields::put_ask(b"kvorum", &[b"field", b""], &mut request);
@@ -217,6 +172,16 @@ impl Source {
         source.tells_ends = replies[0].starts_with(b":") || replies[0].starts_with(b"-MOVED");
         source.has_field_ends = !replies[1].starts_with(b"-ERR");
         Ok(source)
+    }
+
+    /// Sends all further requests to this database.
+    pub(crate) async fn select(&mut self, database: u32) -> Result<()> {
+        if database != self.database {
+            self.ask(&[b"SELECT", database.to_string().as_bytes()])
+                .await?;
+            self.database = database;
+        }
+        Ok(())
     }
 
     async fn exchange(&mut self, requests: &[u8], count: usize) -> Result<Vec<Vec<u8>>> {
@@ -309,14 +274,52 @@ impl Source {
         let looks = replies.chunks_exact(2).map(|reply| {
             let name = Elements::new(&reply[0]).text();
             let name = name.ok_or_else(|| self.refusal(b"TYPE", &reply[0]))?;
-            let bytes = match Elements::new(&reply[1]).element() {
-                Some(Element::Integer(bytes)) => bytes.max(0) as u64,
-                Some(Element::Error(error)) => return Err(self.refusal(b"MEMORY USAGE", error)),
-                _ => 0,
-            };
-            Ok((String::from_utf8_lossy(name).into_owned(), bytes))
+            Ok((
+                String::from_utf8_lossy(name).into_owned(),
+                number(&reply[1]).unwrap_or(0),
+            ))
         });
-        looks.collect()
+        let mut looks = looks.collect::<Result<Vec<_>>>()?;
+        self.guess_sizes(keys, &mut looks).await?;
+        Ok(looks)
+    }
+
+    /// Fills in the sizes that MEMORY USAGE has not told, by the lengths of the values.
+    async fn guess_sizes(&mut self, keys: &[Vec<u8>], looks: &mut [(String, u64)]) -> Result<()> {
+        let (mut requests, mut unknown) = (Vec::new(), Vec::new());
+        for (key, (name, bytes)) in keys.iter().zip(looks) {
+            if let (Some(kind), 0) = (Kind::of(name.as_bytes()), *bytes) {
+                kind.put_len(key, &mut requests);
+                unknown.push((
+                    if kind == Kind::String {
+                        1
+                    } else {
+                        GUESSED_ELEMENT_BYTES
+                    },
+                    bytes,
+                ));
+            }
+        }
+        let replies = self.exchange(&requests, unknown.len()).await?;
+        for ((unit, bytes), reply) in unknown.into_iter().zip(replies) {
+            *bytes = unit * number(&reply).unwrap_or(0);
+        }
+        Ok(())
+    }
+
+    /// Those of some keys that belong to this server's slots, and do not exist.
+    pub(crate) async fn absent(&mut self, keys: &[Vec<u8>]) -> Result<Vec<Vec<u8>>> {
+        let is_own = |key: &&Vec<u8>| self.slots.contains(slot_of_key(key));
+        let (own, mut requests) = (Vec::from_iter(keys.iter().filter(is_own)), Vec::new());
+        for key in &own {
+            put_words(&mut requests, &[b"TYPE", key]);
+        }
+        let replies = self.exchange(&requests, own.len()).await?;
+        let absent = own
+            .into_iter()
+            .zip(replies)
+            .filter(|(_, reply)| reply == b"+none\r\n");
+        Ok(absent.map(|(key, _)| key.clone()).collect())
     }
 
     /// Reads whole values. Keys that are gone or have another type by now are given apart.
@@ -632,15 +635,6 @@ impl<'a> Reader<'a> {
 mod tests {
     use super::*;
 
-    fn address(server: &str, login: &[&str], database: u32) -> Address {
-        Address {
-            server: server.to_owned(),
-            login: login_of(login.iter().map(|&word| word.to_owned()).collect()),
-            database,
-            is_encrypted: false,
-        }
-    }
-
     #[test]
     fn what_is_not_copied_is_known() {
         let info = "# Keyspace\r\ndb0:keys=9,expires=0,avg_ttl=0,subexpiry=3\r\n\
@@ -652,40 +646,5 @@ mod tests {
         assert_eq!(facts(0), (3, vec![1, 2]));
         assert_eq!(facts(1), (4, vec![0, 2]));
         assert_eq!(facts(3), (0, vec![0, 1, 2]));
-    }
-
-    #[test]
-    fn addresses_are_read() {
-        let cases = [
-            ("redis://old:6380", address("old:6380", &[], 0)),
-            ("valkey://old/3", address("old:6379", &[], 3)),
-            ("redis://p%40ss@old:1/0", address("old:1", &["p@ss"], 0)),
-            ("redis://:pass@old:1", address("old:1", &["pass"], 0)),
-            (
-                "redis://me:pass@[::1]",
-                address("[::1]:6379", &["me", "pass"], 0),
-            ),
-            (
-                "redis://me:pass@[::1]:7",
-                address("[::1]:7", &["me", "pass"], 0),
-            ),
-        ];
-        for (text, wanted) in cases {
-            assert_eq!(text.parse(), Ok(wanted), "{text}");
-        }
-        let wrong = [
-            "old:6379",
-            "http://old",
-            "redis://",
-            "redis://old/x",
-            "redis://%4@old",
-            "redis://:1",
-        ];
-        for text in wrong {
-            let error = text.parse::<Address>().expect_err(text);
-            assert!(error.contains("redis://["), "{text}: {error}");
-        }
-        let encrypted = "rediss://old".parse::<Address>().expect("an address");
-        assert!(encrypted.is_encrypted && encrypted.server == "old:6379");
     }
 }

@@ -3,10 +3,16 @@
 //! They have more than words, so they go their own way: made beside their key like any large collection, in
 //! the same steps as they came to be, with the ids that they have.
 
+use std::cell::RefCell;
+
+use kvorum_rdb::{Counters, Id, Kind, Part};
 use kvorum_resp::answer::Elements;
 
-use crate::error::Result;
+use crate::error::{Error, Result};
+use crate::file::builder::Builder;
+use crate::parts::{id_in, number_in};
 use crate::source::{NO_KEY, Source, WORDS_MAX};
+use crate::store::parsed;
 use crate::target::{Put, Target, is_too_long};
 use crate::units::now_ms;
 
@@ -55,6 +61,13 @@ impl<'a> Making<'a> {
         self.steps.push(command);
         if self.bytes > STEP_BYTES || self.words >= WORDS_MAX || self.steps.len() >= STEPS_MAX {
             self.send().await?;
+        }
+        Ok(())
+    }
+
+    async fn add_all(&mut self, commands: Vec<Words>) -> Result<()> {
+        for command in commands {
+            self.add(command).await?;
         }
         Ok(())
     }
@@ -115,91 +128,144 @@ pub(crate) async fn copy(
     replaces: bool,
 ) -> Result<Option<Put>> {
     let mut making = Making::begin(target, key).await?;
-    let name = making.name.clone();
-    for command in empty_stream(&name) {
-        making.add(command).await?;
-    }
-    let mut from = b"-".to_vec();
-    while let Some((next, entries)) = page(source, key, &from).await? {
-        for (id, fields) in entries {
-            let mut command = words(&[b"XADD", &name, &id]);
-            command.extend(fields);
-            making.add(command).await?;
-        }
-        from = next;
-    }
-    let info = source.ask(&[b"XINFO", b"STREAM", key]).await?;
-    let mut command = words(&[b"XSETID", &name]);
-    command.push(text_in(&info, b"last-generated-id").unwrap_or_else(|| b"0-0".to_vec()));
-    // Both are told since Redis 7.
-    if let (Some(added), Some(deleted)) = (
-        text_in(&info, b"entries-added"),
-        text_in(&info, b"max-deleted-entry-id"),
-    ) {
-        command.extend(words(&[b"ENTRIESADDED", &added, b"MAXDELETEDID", &deleted]));
-    }
-    making.add(command).await?;
-    for group in lists(&source.ask(&[b"XINFO", b"GROUPS", key]).await?) {
-        copy_group(source, &mut making, key, &group).await?;
-    }
-    making.send().await?;
-    let end = source.end(key).await?;
+    let end = match build(source, &mut making, key).await {
+        Ok(()) => source.end(key).await?,
+        Err(error) if error.is_replaced() => NO_KEY,
+        Err(error) => return Err(error),
+    };
     if end == NO_KEY && making.refused.is_none() {
-        return target.abandon(&name).await.map(|()| None);
+        return making.target.abandon(&making.name).await.map(|()| None);
     }
     making.finish(key, end, replaces).await.map(Some)
 }
 
-async fn copy_group(
-    source: &mut Source,
-    making: &mut Making<'_>,
-    key: &[u8],
-    group: &[u8],
-) -> Result<()> {
-    let name = making.name.clone();
-    let group_name = text_in(group, b"name").unwrap_or_default();
-    let last = text_in(group, b"last-delivered-id").unwrap_or_default();
-    let mut command = words(&[b"XGROUP", b"CREATE", &name, &group_name, &last]);
-    if let Some(read) = text_in(group, b"entries-read") {
-        command.extend(words(&[b"ENTRIESREAD", &read]));
-    }
-    making.add(command).await?;
-    let consumers = source
-        .ask(&[b"XINFO", b"CONSUMERS", key, &group_name])
-        .await?;
-    for consumer in lists(&consumers) {
-        let consumer = text_in(&consumer, b"name").unwrap_or_default();
-        let command = words(&[b"XGROUP", b"CREATECONSUMER", &name, &group_name, &consumer]);
-        making.add(command).await?;
-    }
-    let mut from = b"-".to_vec();
-    loop {
-        let asked = [b"XPENDING", key, &group_name, &from, b"+", ENTRIES_AT_ONCE];
-        let pending = lists(&source.ask(&asked).await?);
-        let Some(last) = pending
-            .last()
-            .and_then(|entry| texts(entry).first().cloned())
-        else {
-            return Ok(());
-        };
-        for entry in &pending {
-            let [id, consumer, idle, times] = &texts(entry)[..] else {
-                return Err("the source reports pending entries in an unknown format".into());
-            };
-            let idle = std::str::from_utf8(idle)
-                .ok()
-                .and_then(|idle| idle.parse::<i64>().ok());
-            let since_ms = now_ms() - idle.unwrap_or(0);
-            making
-                .add(claim([&name, &group_name, consumer], id, since_ms, times))
-                .await?;
+/// The groups are read first: an entry that is pending but deleted needs a placeholder among the entries.
+async fn build(source: &mut Source, making: &mut Making<'_>, key: &[u8]) -> Result<()> {
+    let groups = groups(async |words| source.ask(words).await, key).await?;
+    let pending = groups
+        .iter()
+        .flat_map(|group| &group.pending)
+        .map(|entry| entry.id);
+    let (name, commands) = (making.name.clone(), RefCell::new(Vec::new()));
+    let mut hold = |command| {
+        commands.borrow_mut().push(command);
+        Ok(())
+    };
+    let mut builder = Builder::new(&name, Kind::Stream, pending.collect(), &mut hold)?;
+    let (mut from, mut len) = (b"-".to_vec(), 0);
+    while let Some((next, entries)) = page(source, key, &from).await? {
+        for (id, fields) in entries {
+            let fields: Vec<&[u8]> = fields.iter().map(Vec::as_slice).collect();
+            builder.put(Part::Entry(Id::parse(&id).ok_or(Error::Protocol)?, &fields))?;
+            len += 1;
         }
-        from = behind(&last);
+        making.add_all(commands.take()).await?;
+        from = next;
     }
+    let info = source.ask(&[b"XINFO", b"STREAM", key]).await?;
+    builder.put(Part::Counters(Counters {
+        last: id_in(&info, b"last-generated-id")?,
+        // Both are told since Redis 7.
+        deleted: id_in(&info, b"max-deleted-entry-id").unwrap_or_default(),
+        added: number_in(&info, b"entries-added").unwrap_or(len),
+    }))?;
+    for part in groups.iter().flat_map(Group::parts) {
+        builder.put(part)?;
+        making.add_all(commands.take()).await?;
+    }
+    builder.finish()?;
+    making.add_all(commands.take()).await?;
+    making.send().await
+}
+
+/// A group of consumers.
+struct Group {
+    name: Vec<u8>,
+    last: Id,
+    read: Option<u64>,
+    consumers: Words,
+    pending: Vec<Pending>,
+}
+
+struct Pending {
+    id: Id,
+    consumer: Vec<u8>,
+    delivered_ms: i64,
+    times: u64,
+}
+
+impl Group {
+    fn parts(&self) -> impl Iterator<Item = Part<'_>> {
+        let consumers = self.consumers.iter().map(|name| Part::Consumer(name, 0));
+        let pending = self.pending.iter().map(|entry| Part::Pending {
+            id: entry.id,
+            consumer: &entry.consumer,
+            delivered_ms: entry.delivered_ms,
+            times: entry.times,
+        });
+        std::iter::once(Part::Group(&self.name, self.last, self.read))
+            .chain(consumers)
+            .chain(pending)
+    }
+
+    /// What two copies must agree on. Redis does not tell its own replicas of all repeated deliveries.
+    fn essence(&self) -> impl PartialEq {
+        let pending = self.pending.iter().map(|entry| (entry.id, &entry.consumer));
+        (&self.name, self.last, pending.collect::<Vec<_>>())
+    }
+}
+
+/// The groups of a stream at the server that `ask` sends commands to.
+async fn groups(
+    mut ask: impl AsyncFnMut(&[&[u8]]) -> Result<Vec<u8>>,
+    key: &[u8],
+) -> Result<Vec<Group>> {
+    let mut groups = Vec::new();
+    for info in lists(&ask(&[b"XINFO", b"GROUPS", key]).await?) {
+        let name = text_in(&info, b"name").unwrap_or_default();
+        let consumers = lists(&ask(&[b"XINFO", b"CONSUMERS", key, &name]).await?);
+        let (mut pending, mut from) = (Vec::new(), Some(b"-".to_vec()));
+        while let Some(first) = from.take() {
+            for entry in
+                lists(&ask(&[b"XPENDING", key, &name, &first, b"+", ENTRIES_AT_ONCE]).await?)
+            {
+                let [id, consumer, idle, times] =
+                    texts(&entry).try_into().map_err(|_| Error::Protocol)?;
+                from = Some(behind(&id));
+                pending.push(Pending {
+                    id: Id::parse(&id).ok_or(Error::Protocol)?,
+                    consumer,
+                    delivered_ms: now_ms() - parsed::<i64>(&idle).unwrap_or(0),
+                    times: parsed(&times).ok_or(Error::Protocol)?,
+                });
+            }
+        }
+        groups.push(Group {
+            name,
+            last: id_in(&info, b"last-delivered-id")?,
+            read: number_in(&info, b"entries-read"),
+            consumers: consumers
+                .iter()
+                .filter_map(|info| text_in(info, b"name"))
+                .collect(),
+            pending,
+        });
+    }
+    Ok(groups)
 }
 
 /// Whether a stream is the same at the target.
 pub(crate) async fn is_same(source: &mut Source, target: &mut Target, key: &[u8]) -> Result<bool> {
+    match compare(source, target, key).await {
+        // It has expired or was deleted meanwhile.
+        Err(error) if error.is_replaced() => {
+            Ok(source.end(key).await? == NO_KEY && target.ends(key, NO_KEY).await?)
+        }
+        compared => compared,
+    }
+}
+
+async fn compare(source: &mut Source, target: &mut Target, key: &[u8]) -> Result<bool> {
     let end = source.end(key).await?;
     if !target.ends(key, end).await? {
         return Ok(false);
@@ -226,18 +292,12 @@ pub(crate) async fn is_same(source: &mut Source, target: &mut Target, key: &[u8]
             None => break,
         }
     }
-    if text_in(&here, b"entries-added") != text_in(&here, b"length") {
-        // Of entries that are gone some may be pending at the source, which nobody can claim.
-        return Ok(true);
-    }
-    for group in lists(&source.ask(&[b"XINFO", b"GROUPS", key]).await?) {
-        let name = text_in(&group, b"name").unwrap_or_default();
-        let asked: [&[u8]; 3] = [b"XPENDING", key, &name];
-        if source.ask(&asked).await? != target.read(key, &asked).await? {
-            return Ok(false);
-        }
-    }
-    Ok(true)
+    let here = groups(async |words| source.ask(words).await, key).await?;
+    let there = groups(async |words| target.read(key, words).await, key).await?;
+    Ok(here
+        .iter()
+        .map(Group::essence)
+        .eq(there.iter().map(Group::essence)))
 }
 
 /// The entries from an id on, and the id behind them; `None` if there is none.

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use clap::Args;
 use kvorum_tls::{Role, Settings, Tls};
-use kvorum_transfer::{Address, file, import};
+use kvorum_transfer::{Address, file, import, live};
 
 use super::transfer::addresses;
 use crate::login::LoginFlags;
@@ -46,6 +46,10 @@ pub(super) struct Options {
     /// With rediss://: trust the certificate authorities in this file (PEM) [default: the system's]
     #[arg(long, value_name = "FILE")]
     from_tls_ca: Option<PathBuf>,
+    /// With rediss://: accept only a source that presents one of the certificates in this file
+    /// (PEM), whoever signed it and whichever host it names
+    #[arg(long, value_name = "FILE", conflicts_with = "from_tls_ca")]
+    from_tls_pin: Option<PathBuf>,
     /// With rediss://: present this client certificate to the source (PEM)
     #[arg(long, value_name = "FILE")]
     from_tls_cert: Option<PathBuf>,
@@ -64,6 +68,16 @@ pub(super) struct Options {
     /// import
     #[arg(long, conflicts_with = "skip")]
     replace: bool,
+    /// With --replace: remove the keys that the source does not have [default: list them]
+    #[arg(long, requires = "replace")]
+    prune: bool,
+    /// Copy all databases of a running server and keep their numbers [default: copy the URL's
+    /// database into database 0]
+    #[arg(long)]
+    all_databases: bool,
+    /// Write nothing: compare the cluster with a running server, and fail if they differ
+    #[arg(long, conflicts_with_all = ["replace", "skip", "no_verify"])]
+    compare: bool,
     /// Keep existing keys and libraries unchanged
     #[arg(long)]
     skip: bool,
@@ -87,9 +101,17 @@ pub(super) fn run(cluster: &[String], options: &Options) -> Result<(), String> {
         replace: options.replace,
         skip: options.skip,
         no_verify: options.no_verify,
+        prune: options.prune,
+        all_databases: options.all_databases,
     };
     let report = match &options.from {
-        Origin::Server(from) => import::from_server(from, &source_tls(from, options)?, &order)?,
+        Origin::Server(from) if options.compare => {
+            live::compare(from, &source_tls(from, options)?, &order)?
+        }
+        Origin::Server(from) => live::import(from, &source_tls(from, options)?, &order)?,
+        Origin::File(_) if options.compare => {
+            return Err("--compare needs a running server: give --from redis://HOST".into());
+        }
         Origin::File(path) => file::import(path, &order)?,
     };
     if options.json {
@@ -105,10 +127,13 @@ pub(super) fn run(cluster: &[String], options: &Options) -> Result<(), String> {
 /// The source is another server than the cluster, with authorities of its own.
 fn source_tls(from: &Address, options: &Options) -> Result<Tls, String> {
     let settings = Settings {
-        ca: options.from_tls_ca.clone(),
+        ca: options.from_tls_pin.clone().or(options.from_tls_ca.clone()),
         cert: options.from_tls_cert.clone(),
         key: options.from_tls_key.clone(),
-        role: Role::Import,
+        role: match options.from_tls_pin {
+            Some(_) => Role::PinnedImport,
+            None => Role::Import,
+        },
         ..Settings::default()
     };
     match from.is_encrypted {

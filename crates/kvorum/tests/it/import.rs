@@ -7,6 +7,7 @@ mod backups_scheduled;
 mod bad_stores;
 mod files;
 mod odd;
+mod sources;
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -34,7 +35,7 @@ struct Stage {
     nodes: Vec<Node>,
     router: Router,
     _redis: Running,
-    _dir: TempDir,
+    dir: TempDir,
 }
 
 impl Stage {
@@ -49,7 +50,7 @@ impl Stage {
             nodes,
             router,
             _redis: redis,
-            _dir: dir,
+            dir,
         }
     }
 

@@ -16,7 +16,7 @@ use crate::streams::{Words, claim, empty_stream, words};
 
 type Run<'a> = &'a mut dyn FnMut(Words) -> Result<()>;
 
-pub(super) struct Builder<'a> {
+pub(crate) struct Builder<'a> {
     name: &'a [u8],
     /// `None` for a stream.
     kind: Option<Kind>,
@@ -38,7 +38,7 @@ pub(super) struct Builder<'a> {
 
 impl<'a> Builder<'a> {
     /// Makes a value under a `name` that is free. `pending` is from its outline.
-    pub(super) fn new(
+    pub(crate) fn new(
         name: &'a [u8],
         kind: kvorum_rdb::Kind,
         pending: BTreeSet<Id>,
@@ -64,7 +64,7 @@ impl<'a> Builder<'a> {
         })
     }
 
-    pub(super) fn put(&mut self, part: Part<'_>) -> Result<()> {
+    pub(crate) fn put(&mut self, part: Part<'_>) -> Result<()> {
         let name = self.name;
         let command = match part {
             Part::Text(text) if self.kind == Some(Kind::String) => {
@@ -122,7 +122,7 @@ impl<'a> Builder<'a> {
         (self.run)(command)
     }
 
-    pub(super) fn finish(mut self) -> Result<()> {
+    pub(crate) fn finish(mut self) -> Result<()> {
         if self.trimmed == 0 && self.deleted.is_empty() {
             return self.flush();
         }
@@ -184,6 +184,6 @@ impl<'a> Builder<'a> {
     }
 }
 
-pub(super) fn text(value: &impl ToString) -> Vec<u8> {
+pub(crate) fn text(value: &impl ToString) -> Vec<u8> {
     value.to_string().into_bytes()
 }

@@ -5,7 +5,7 @@
 //! 3. The keys are written ([`load`]). A file does not change, so each is compared directly afterwards.
 
 mod aof;
-mod builder;
+pub(crate) mod builder;
 pub(crate) mod load;
 pub(crate) mod open;
 mod outline;
@@ -21,12 +21,16 @@ use kvorum_rdb::{Item, Key};
 use self::aof::Log;
 use self::load::Loader;
 use self::open::{Opened, Reader};
+use self::outline::digest_of;
 use crate::error::Result;
+use crate::extra;
 use crate::import::{Import, Options};
 use crate::libraries::Libraries;
 use crate::progress::Progress;
 use crate::report::{Report, name_in};
+use crate::store::Cluster;
 use crate::target::Target;
+use crate::units::now_ms;
 
 // What is left out, as the report says it behind a count.
 const MODULE_DATA: &str = "modules have data outside of keys, which is not copied";
@@ -69,6 +73,8 @@ struct Contents<'a> {
     log: Log<'a>,
     /// The keys that commands have changed.
     replayed: Option<Opened>,
+    /// Digests of the keys that the replay could not make.
+    lost: Vec<u64>,
     pattern: &'a [u8],
     /// How many keys there are, if that is known.
     total: Option<u64>,
@@ -97,16 +103,30 @@ impl<'a> Contents<'a> {
         let log = Log::read(files, offset, libraries, report)?;
         let total = (pattern.is_none() && log.is_empty()).then_some(keys);
         let pattern = pattern.unwrap_or("*").as_bytes();
-        let replayed = (!log.is_empty())
+        let (replayed, lost) = (!log.is_empty())
             .then(|| log.replay(base, pattern, report))
-            .transpose()?;
+            .transpose()?
+            .unzip();
         Ok(Self {
+            lost: lost.unwrap_or_default(),
             base,
             log,
             replayed,
             pattern,
             total,
         })
+    }
+
+    /// A sorted digest of the database and the name of each key that has not expired.
+    fn digests(&self) -> Result<Vec<u64>> {
+        let (mut digests, now_ms) = (self.lost.clone(), now_ms());
+        self.each(|key, _, _| {
+            let name = key.name.filter(|_| key.end.is_none_or(|end| end >= now_ms));
+            digests.extend(name.map(|name| digest_of((key.database, name))));
+            Ok(())
+        })?;
+        digests.sort_unstable();
+        Ok(digests)
     }
 
     /// Hands each key that matches to `take`, with its file and a reader that stands before its value.
@@ -157,6 +177,27 @@ pub fn import(path: &Path, options: &Options) -> Result<Report> {
     import.progress.end();
     copied.map_err(|error| import.interrupted(&error))?;
     import.report.seconds = began.elapsed().as_secs_f64();
+    if options.replace && import.compares_first {
+        let digests = contents.digests()?;
+        let cluster = &mut Cluster {
+            runtime,
+            target: &mut import.target,
+        };
+        extra::find(
+            cluster,
+            (0..DATABASES, pattern),
+            options.prune,
+            &mut import.report,
+            |database, mut keys| {
+                keys.retain(|key| {
+                    digests
+                        .binary_search(&digest_of((u64::from(database), key)))
+                        .is_err()
+                });
+                Ok(keys)
+            },
+        )?;
+    }
     Ok(import.report)
 }
 
@@ -198,7 +239,7 @@ pub(crate) fn matches(pattern: &[u8], key: &[u8]) -> bool {
 }
 
 /// The database of this number, if kvorum has it.
-fn known_database(number: u64) -> Option<u8> {
+pub(crate) fn known_database(number: u64) -> Option<u8> {
     u8::try_from(number)
         .ok()
         .filter(|number| *number < DATABASES)

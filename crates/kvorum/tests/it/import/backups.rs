@@ -52,6 +52,11 @@ pub(super) fn name(backup: &Value) -> &str {
 }
 
 pub(super) fn fill_pages(client: &mut Connection) {
+    fill_collections(client);
+    ask::<()>(client, "HPEXPIREAT hash 4102444800000 FIELDS 1 ");
+}
+
+pub(super) fn fill_collections(client: &mut Connection) {
     let (mut pipe, long) = (pipe(), "x".repeat(100));
     for part in 0..ELEMENTS / 500 {
         let words: Vec<String> = (0..500)
@@ -84,7 +89,6 @@ pub(super) fn fill_pages(client: &mut Connection) {
             &format!("XREADGROUP GROUP {group} {long} COUNT 2900 STREAMS events >"),
         );
     }
-    ask::<()>(client, "HPEXPIREAT hash 4102444800000 FIELDS 1 ");
 }
 
 #[test]

@@ -38,6 +38,39 @@ pub(super) struct Write {
     pub(super) is_cut: bool,
 }
 
+impl Write {
+    /// The patterns by which SORT reads other keys.
+    pub(super) fn patterns(&self) -> impl Iterator<Item = Pattern> {
+        let options = if self.words[0] == b"SORT" {
+            &self.words[2..]
+        } else {
+            &[]
+        };
+        let named = options
+            .windows(2)
+            .filter(|pair| is(&pair[0], &["BY", "GET"]));
+        named.filter_map(|pair| {
+            let (prefix, rest) = pair[1].split_at(pair[1].iter().position(|byte| *byte == b'*')?);
+            // An arrow with a name behind it chooses a field of a hash.
+            let arrow = rest.windows(3).position(|three| three.starts_with(b"->"));
+            Some(Pattern(
+                prefix.to_vec(),
+                rest[1..arrow.unwrap_or(rest.len())].to_vec(),
+            ))
+        })
+    }
+}
+
+/// The prefix and the suffix of the keys that a SORT may read.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Pattern(Vec<u8>, Vec<u8>);
+
+impl Pattern {
+    pub(super) fn matches(&self, key: &[u8]) -> bool {
+        key.starts_with(&self.0) && key.ends_with(&self.1)
+    }
+}
+
 /// The original numbers of databases by their present ones, and the other way round.
 #[derive(Default)]
 pub(super) struct Swaps {

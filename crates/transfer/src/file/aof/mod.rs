@@ -14,12 +14,12 @@ use std::collections::BTreeSet;
 
 use kvorum_rdb::Version;
 
-use self::changes::{Change, Swaps};
+use self::changes::{Change, Pattern, Swaps};
 use self::replay::Replay;
 use super::open::Opened;
 use super::outline::{Outline, digest_of};
 use super::{each_key, known_database};
-use crate::dump::{Dump, Server, temporary, unwritten};
+use crate::dump::{Dump, Server, scratch_file};
 use crate::error::Result;
 use crate::libraries::Libraries;
 use crate::progress::Progress;
@@ -57,6 +57,8 @@ pub(super) struct Log<'a> {
     /// Keys that commands name, in any database, and those that they name together with other keys.
     named: KeySet,
     linked: KeySet,
+    /// Keys that match count as named and linked.
+    patterns: BTreeSet<Pattern>,
     bytes: u64,
     flushed: BTreeSet<u64>,
     is_all_flushed: bool,
@@ -75,6 +77,7 @@ impl<'a> Log<'a> {
             offset,
             named: KeySet::new(),
             linked: KeySet::new(),
+            patterns: BTreeSet::new(),
             bytes: 0,
             flushed: BTreeSet::new(),
             is_all_flushed: false,
@@ -92,6 +95,7 @@ impl<'a> Log<'a> {
                         .iter()
                         .map(|word| word.len() as u64 + WORD_BYTES)
                         .sum::<u64>();
+                    log.patterns.extend(write.patterns());
                     for digest in write.keys.iter().map(digest_of) {
                         log.named.insert(digest);
                         if write.keys.len() > 1 {
@@ -117,6 +121,9 @@ impl<'a> Log<'a> {
     }
 
     fn round_of(&self, key: &[u8], rounds: u64) -> Option<u64> {
+        if self.patterns.iter().any(|pattern| pattern.matches(key)) {
+            return Some(0);
+        }
         let digest = (!self.is_empty())
             .then(|| digest_of(key))
             .filter(|digest| self.named.contains(*digest))?;
@@ -127,13 +134,14 @@ impl<'a> Log<'a> {
         })
     }
 
-    /// Makes an RDB file of the matching keys that commands name. It vanishes when it is closed.
+    /// Makes an RDB file of the matching keys that commands name. It vanishes when it is closed. Gives the
+    /// digests of the keys that could not be made, too.
     pub(super) fn replay(
         &self,
         base: Option<&Opened>,
         pattern: &[u8],
         report: &mut Report,
-    ) -> Result<Opened> {
+    ) -> Result<(Opened, Vec<u64>)> {
         let mut bytes = self.bytes;
         if let Some(base) = base {
             each_key(base, |key, reader| {
@@ -157,9 +165,8 @@ impl<'a> Log<'a> {
         base: Option<&Opened>,
         pattern: &[u8],
         report: &mut Report,
-    ) -> Result<Opened> {
-        let (file, path) = temporary(&std::env::temp_dir().join("kvorum-import"))?;
-        std::fs::remove_file(&path).map_err(unwritten(&path))?;
+    ) -> Result<(Opened, Vec<u64>)> {
+        let (file, path) = scratch_file(&std::env::temp_dir())?;
         let mut progress = Progress::new("prepared", None);
         let mut dump = Dump::new(
             &file,
@@ -170,6 +177,7 @@ impl<'a> Log<'a> {
             },
             &mut progress,
         );
+        let mut lost = Vec::new();
         for round in 0..rounds {
             let is_due = |key: &[u8]| self.round_of(key, rounds) == Some(round);
             let mut replay = Replay::new();
@@ -200,10 +208,11 @@ impl<'a> Log<'a> {
                     dump.add(&mut replay, database, pattern)?;
                 }
             }
+            lost.extend(replay.lost_digests(&self.swaps));
             replay.tell_losses(&self.swaps, pattern, report);
         }
         let len = dump.finish()?;
-        Ok(Opened::of_file(path, file, len))
+        Ok((Opened::of_file(path, file, len), lost))
     }
 }
 
@@ -222,7 +231,7 @@ mod tests {
             Log::read(&files, files[0].len, libraries, &mut Report::default()).expect("the log");
         let keys_after = |rounds| {
             let (mut report, mut keys) = (Report::default(), Vec::new());
-            let file = log
+            let (file, _) = log
                 .replay_in(rounds, files.first(), b"*", &mut report)
                 .expect("a replay");
             let read = each_key(&file, |key, reader| {

@@ -11,14 +11,14 @@ use std::io::BufRead;
 
 use kvorum_base::UnixMillis;
 use kvorum_client::Request;
-use kvorum_kv::{Keyspace, LEVEL_MAX, Refusal};
+use kvorum_kv::{Keyspace, LEVEL_MAX, Reach, Refusal};
 use kvorum_rdb::{Encoding, Key, Part, open_payload, read_value};
 use kvorum_resp::{Args, ArgsBuf, OutBuf, Replies, Version};
 
 use super::changes::{ADVICE, Swaps, Write, is};
 use crate::error::{Error, Result, failed};
 use crate::file::builder::{Builder, text};
-use crate::file::outline::Outline;
+use crate::file::outline::{Outline, digest_of};
 use crate::file::{Loss, NOTES, PRODUCERS, known_database, matches};
 use crate::import::TOO_LONG;
 use crate::report::{Report, name_in, name_of};
@@ -91,7 +91,12 @@ impl Replay {
         if matches!(name, b"DEL" | b"SET" | b"RESTORE") {
             self.lost.remove(&place(&write.keys[0]));
         }
-        let done = match write.keys.iter().find_map(|key| self.lost.get(&place(key))) {
+        let named = write.keys.iter().find_map(|key| self.lost.get(&place(key)));
+        let read = write.patterns().find_map(|pattern| {
+            let mut lost = self.lost.iter();
+            lost.find(|((database, key), _)| *database == write.database && pattern.matches(key))
+        });
+        let done = match named.or(read.map(|(_, loss)| loss)) {
             Some(loss) => Err(loss.clone()),
             None if write.is_cut || name != b"RESTORE" && is_too_long(&words) => {
                 Err(Loss::Refused(TOO_LONG.into()))
@@ -121,6 +126,12 @@ impl Replay {
     pub(super) fn select_if_used(&mut self, database: u8) -> Result<bool> {
         self.database = database;
         Ok(number(&self.reply(&[b"DBSIZE"]))? > 0)
+    }
+
+    pub(super) fn lost_digests(&self, swaps: &Swaps) -> impl Iterator<Item = u64> {
+        self.lost
+            .keys()
+            .map(|(database, key)| digest_of((swaps.present(*database), key)))
     }
 
     pub(super) fn tell_losses(self, swaps: &Swaps, pattern: &[u8], report: &mut Report) {
@@ -328,7 +339,11 @@ impl Replay {
         }
         let mut command = Vec::new();
         kvorum_kv::resolve(spec, args, &mut command)?;
-        kvorum_kv::apply(&mut self.keyspace, &command, replies);
+        // As for a client of one Redis, the patterns of SORT may name keys of any slot.
+        let run = |keyspace: &mut Keyspace| kvorum_kv::apply(keyspace, &command, replies);
+        self.keyspace
+            .step(Reach::Cluster, None, run)
+            .expect("a step with all slots and no guard is not taken back");
         self.keyspace.take_aftermath();
         while self.keyspace.has_garbage() {
             self.keyspace.free_garbage();

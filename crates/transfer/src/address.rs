@@ -1,0 +1,132 @@
+//! The URL of a server that is imported.
+
+use std::str::FromStr;
+
+use kvorum_client::Login;
+
+use crate::error::{Result, failed};
+
+/// Where a source is: `redis://[[USER:]PASSWORD@]HOST[:PORT][/DATABASE]`, or `rediss://` for TLS.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Address {
+    pub(crate) server: String,
+    pub(crate) login: Login,
+    pub(crate) database: u32,
+    /// Whether the URL asks for TLS.
+    pub is_encrypted: bool,
+}
+
+impl Address {
+    /// Fails if the URL names one database, although this flag is about all.
+    pub(crate) fn refuse_database(&self, flag: &str) -> Result<()> {
+        match self.database {
+            0 => Ok(()),
+            named => Err(failed!(
+                "{flag} copies all databases: remove /{named} from the URL"
+            )),
+        }
+    }
+}
+
+impl FromStr for Address {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        const FORM: &str = "give it as redis://[[USER:]PASSWORD@]HOST[:PORT][/DATABASE]";
+        let (rest, is_encrypted) = match text.split_once("://") {
+            Some(("redis" | "valkey", rest)) => (rest, false),
+            Some(("rediss" | "valkeys", rest)) => (rest, true),
+            _ => return Err(FORM.into()),
+        };
+        let (login, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
+        let (server, database) = rest.split_once('/').unwrap_or((rest, ""));
+        let has_port = server
+            .rsplit_once(':')
+            .is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+        let database = if database.is_empty() { "0" } else { database };
+        if server.is_empty() || server.starts_with(':') {
+            return Err(FORM.into());
+        }
+        let login = login
+            .split_once(':')
+            .map_or(vec![login], |(user, password)| vec![user, password]);
+        let login = login.into_iter().filter(|word| !word.is_empty());
+        Ok(Self {
+            server: if has_port {
+                server.to_owned()
+            } else {
+                format!("{server}:6379")
+            },
+            login: login_of(login.map(unescaped).collect::<Option<_>>().ok_or(FORM)?),
+            database: database.parse().map_err(|_| FORM)?,
+            is_encrypted,
+        })
+    }
+}
+
+/// The login by the arguments of AUTH.
+fn login_of(mut words: Vec<String>) -> Login {
+    let password = words.pop();
+    Login::new(words.pop(), password)
+}
+
+/// Text in which `%` and two digits stand for a byte.
+fn unescaped(text: &str) -> Option<String> {
+    let mut parts = text.split('%');
+    let mut bytes = parts.next()?.as_bytes().to_vec();
+    for part in parts {
+        let (digits, rest) = part.split_at_checked(2)?;
+        bytes.push(u8::from_str_radix(digits, 16).ok()?);
+        bytes.extend_from_slice(rest.as_bytes());
+    }
+    String::from_utf8(bytes).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn address(server: &str, login: &[&str], database: u32) -> Address {
+        Address {
+            server: server.to_owned(),
+            login: login_of(login.iter().map(|&word| word.to_owned()).collect()),
+            database,
+            is_encrypted: false,
+        }
+    }
+
+    #[test]
+    fn addresses_are_read() {
+        let cases = [
+            ("redis://old:6380", address("old:6380", &[], 0)),
+            ("valkey://old/3", address("old:6379", &[], 3)),
+            ("redis://p%40ss@old:1/0", address("old:1", &["p@ss"], 0)),
+            ("redis://:pass@old:1", address("old:1", &["pass"], 0)),
+            (
+                "redis://me:pass@[::1]",
+                address("[::1]:6379", &["me", "pass"], 0),
+            ),
+            (
+                "redis://me:pass@[::1]:7",
+                address("[::1]:7", &["me", "pass"], 0),
+            ),
+        ];
+        for (text, wanted) in cases {
+            assert_eq!(text.parse(), Ok(wanted), "{text}");
+        }
+        let wrong = [
+            "old:6379",
+            "http://old",
+            "redis://",
+            "redis://old/x",
+            "redis://%4@old",
+            "redis://:1",
+        ];
+        for text in wrong {
+            let error = text.parse::<Address>().expect_err(text);
+            assert!(error.contains("redis://["), "{text}: {error}");
+        }
+        let encrypted = "rediss://old".parse::<Address>().expect("an address");
+        assert!(encrypted.is_encrypted && encrypted.server == "old:6379");
+    }
+}

@@ -1,0 +1,48 @@
+//! Finds the keys that the cluster has and the source of an import does not, such as deleted ones.
+
+use std::ops::Range;
+
+use crate::error::Result;
+use crate::progress::Progress;
+use crate::report::{Report, name_in};
+use crate::store::{Cluster, each_page};
+use crate::streams::Words;
+use crate::target::is_unfinished;
+
+/// Reports those keys, or removes them if it `prunes`. `absent` gets some keys of a database, and gives the
+/// ones that the source lacks.
+pub(crate) fn find(
+    cluster: &mut Cluster<'_>,
+    (databases, pattern): (Range<u8>, Option<&str>),
+    prunes: bool,
+    report: &mut Report,
+    mut absent: impl FnMut(u8, Words) -> Result<Words>,
+) -> Result<()> {
+    let mut progress = Progress::new("scanned", None);
+    for database in databases {
+        cluster.target.select(database);
+        if cluster.count()? == 0 {
+            continue;
+        }
+        each_page(
+            cluster,
+            pattern.unwrap_or("*").as_bytes(),
+            |cluster, mut keys| {
+                progress.add(keys.len() as u64, 0);
+                keys.retain(|key| !is_unfinished(key));
+                let absent = absent(database, keys)?;
+                if prunes {
+                    report.removed += cluster.runtime.block_on(cluster.target.remove(&absent))?;
+                    return Ok(());
+                }
+                // A key may have expired on both sides since the scan.
+                for key in cluster.runtime.block_on(cluster.target.there(absent))? {
+                    report.extra.add(name_in(database.into(), &key));
+                }
+                Ok(())
+            },
+        )?;
+    }
+    progress.end();
+    Ok(())
+}

@@ -1,0 +1,196 @@
+//! Copies a running Redis or Valkey once, or only compares it with the cluster, database by database.
+
+use std::collections::BTreeSet;
+use std::time::Instant;
+
+use kvorum_base::name::DATABASES;
+use kvorum_client::Runtime;
+use kvorum_tls::Tls;
+
+use crate::address::Address;
+use crate::error::Result;
+use crate::extra;
+use crate::file::known_database;
+use crate::import::{Import, Options};
+use crate::libraries::Libraries;
+use crate::progress::Progress;
+use crate::report::Report;
+use crate::source::Source;
+use crate::store::Cluster;
+use crate::target::Target;
+
+/// What is left out, as the report says it behind a count.
+const HIGH_DATABASES: &str =
+    "databases above 15 have keys, and kvorum does not have these databases";
+
+/// A database of the source, and the one of the cluster that takes its keys.
+type Pair = (u32, u8);
+
+struct Live<'a> {
+    runtime: &'a Runtime,
+    options: &'a Options,
+    /// The server, or the primaries of a Redis Cluster.
+    sources: Vec<Source>,
+    /// The databases with keys to copy.
+    pairs: Vec<Pair>,
+    libraries: Libraries,
+    import: Import,
+}
+
+/// Copies the keys of a running server, and compares them.
+pub fn import(from: &Address, tls: &Tls, options: &Options) -> Result<Report> {
+    let runtime = &Runtime::new()?;
+    let mut live = runtime.block_on(Live::connect(runtime, from, tls, options))?;
+    runtime.block_on(live.copy())?;
+    if options.replace {
+        live.find_extra(options.prune)?;
+    }
+    Ok(live.import.report)
+}
+
+/// Compares the keys and libraries of a running server with those of the cluster, and writes nothing.
+pub fn compare(from: &Address, tls: &Tls, options: &Options) -> Result<Report> {
+    let runtime = &Runtime::new()?;
+    let mut live = runtime.block_on(Live::connect(runtime, from, tls, options))?;
+    live.import.report.is_comparison = true;
+    runtime.block_on(live.import.compare_libraries(&live.libraries))?;
+    for pair in live.pairs.clone() {
+        runtime.block_on(live.compare(pair))?;
+    }
+    live.find_extra(false)?;
+    Ok(live.import.report)
+}
+
+impl<'a> Live<'a> {
+    async fn connect(
+        runtime: &'a Runtime,
+        from: &Address,
+        tls: &Tls,
+        options: &'a Options,
+    ) -> Result<Self> {
+        if options.all_databases {
+            from.refuse_database("--all-databases")?;
+        }
+        let mut sources = Source::all(from, tls).await?;
+        let target = Target::connect(&options.to, &options.login).await?;
+        let (mut report, mut libraries, mut others) =
+            (Report::default(), Libraries::default(), BTreeSet::new());
+        for source in &mut sources {
+            others.extend(source.facts().await?.other_databases);
+            if options.pattern.is_none() {
+                source.add_libraries(&mut libraries, &mut report).await?;
+            }
+        }
+        let mut pairs = vec![(from.database, 0)];
+        for other in others {
+            match known_database(other.into()) {
+                _ if !options.all_databases => drop(report.other_databases.insert(other)),
+                Some(known) => pairs.push((other, known)),
+                None => report.leave_out(HIGH_DATABASES, other.to_string()),
+            }
+        }
+        let import = Import::new(target, options.replace, report, None);
+        Ok(Self {
+            runtime,
+            options,
+            sources,
+            pairs,
+            libraries,
+            import,
+        })
+    }
+
+    /// Selects a database on both sides for a pass, which the progress calls `done`.
+    async fn begin(&mut self, (from, to): Pair, done: &'static str) -> Result<()> {
+        let mut total = 0;
+        self.import.target.select(to);
+        for source in &mut self.sources {
+            source.select(from).await?;
+            total += source.keys().await?;
+        }
+        // How many keys match is not known before all were seen.
+        self.import.progress = Progress::new(done, self.options.pattern.is_none().then_some(total));
+        Ok(())
+    }
+
+    async fn copy(&mut self) -> Result<()> {
+        let (options, pattern) = (self.options, self.options.pattern.as_deref());
+        for pair in self.pairs.clone() {
+            self.begin(pair, "looked for").await?;
+            match self.import.target.is_empty().await? {
+                true => {}
+                false if options.replace || options.skip => self.import.compares_first = true,
+                false => {
+                    self.import
+                        .refuse_what_is_there(&mut self.sources, pattern)
+                        .await?;
+                }
+            }
+        }
+        self.import
+            .copy_libraries(&self.libraries, options.skip)
+            .await?;
+        for pair in self.pairs.clone() {
+            let began = Instant::now();
+            self.begin(pair, "copied").await?;
+            for source in &mut self.sources {
+                self.import.report.hashes_with_ends += source.facts().await?.hashes_with_ends;
+                let copied = self.import.copy(source, pattern).await;
+                self.import.progress.end();
+                copied.map_err(|error| self.import.interrupted(&error))?;
+            }
+            self.import.report.seconds += began.elapsed().as_secs_f64();
+            if !options.no_verify {
+                self.compare(pair).await?;
+            }
+            self.import.excused.clear();
+        }
+        Ok(())
+    }
+
+    async fn compare(&mut self, pair: Pair) -> Result<()> {
+        self.begin(pair, "compared").await?;
+        for source in &mut self.sources {
+            self.import
+                .compare(source, self.options.pattern.as_deref())
+                .await?;
+        }
+        self.import.progress.end();
+        *self.import.report.compared.get_or_insert(0) += self.import.progress.keys;
+        Ok(())
+    }
+
+    fn find_extra(&mut self, prunes: bool) -> Result<()> {
+        let Self {
+            runtime,
+            options,
+            sources,
+            pairs,
+            import,
+            ..
+        } = self;
+        let cluster = &mut Cluster {
+            runtime,
+            target: &mut import.target,
+        };
+        let databases = 0..if options.all_databases { DATABASES } else { 1 };
+        let pattern = options.pattern.as_deref();
+        extra::find(
+            cluster,
+            (databases, pattern),
+            prunes,
+            &mut import.report,
+            |database, keys| {
+                let Some((from, _)) = pairs.iter().find(|(_, to)| *to == database) else {
+                    return Ok(keys);
+                };
+                let mut absent = Vec::new();
+                for source in sources.iter_mut() {
+                    runtime.block_on(source.select(*from))?;
+                    absent.extend(runtime.block_on(source.absent(&keys))?);
+                }
+                Ok(absent)
+            },
+        )
+    }
+}
