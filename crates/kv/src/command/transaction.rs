@@ -18,6 +18,9 @@
 //! a limit is taken back whole ([`super::cost`]). Before [`Rule::WholeSteps`] the commands behind
 //! [`TRANSACTION_UNITS_MAX`] are answered with an error instead.
 //!
+//! SELECT chooses the database of the later commands of this one request. The log has only its reply, since
+//! the names of the keys carry their databases.
+//!
 //! A command of no words stands for one that is not about keys and was answered before (PING): its reply
 //! follows, in the stored form.
 //!
@@ -27,7 +30,7 @@
 //! ```
 
 use kvorum_base::Bug;
-use kvorum_base::name::{by_sign, is_its_own_name};
+use kvorum_base::name::{DATABASES, by_sign, is_its_own_name};
 use kvorum_keyspace::{Keyspace, Rule};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, ArgsBuf, Replies, is_one_reply, replay};
@@ -36,7 +39,7 @@ use crate::command::encode::{Decoded, Encoder, number};
 use crate::command::naming::{self, checked_name};
 use crate::command::refusal::{NOT_AN_INTEGER, Refusal};
 use crate::command::renaming::is_copy;
-use crate::command::spec::{ALL_KEYS, Categories, Flags, Group, Keys, NodeCommand, Spec};
+use crate::command::spec::{ALL_KEYS, Categories, Flags, Group, Keys, NodeCommand, Run, Spec};
 use crate::command::streams::makes_consumer;
 use crate::command::{KeysOf, find, is_about_all, name_of, resolve, run, table};
 use crate::limits::{KEPT_REPLY_BYTES_MAX, TRANSACTION_COMMANDS_MAX, TRANSACTION_UNITS_MAX};
@@ -308,6 +311,10 @@ fn is_keyed(spec: &Spec) -> bool {
     spec.may_be_queued() && spec.is_of_shards()
 }
 
+fn is_select(spec: &Spec) -> bool {
+    matches!(spec.run, Run::Node(NodeCommand::Select))
+}
+
 fn not_queued(spec: &Spec) -> Refusal {
     Refusal::new(format!("ERR '{}' cannot be in a transaction", spec.name))
 }
@@ -341,10 +348,18 @@ pub(super) fn commands_of(args: Args<'_>) -> Args<'_> {
 /// The reply to give instead, if one of them cannot be named.
 pub(super) fn named(args: Args<'_>, database: u8) -> Result<Option<ArgsBuf>, Refusal> {
     let transaction = Transaction::parse(args)?;
+    let mut selected = database;
     let named = transaction.parts.iter().map(|part| match part {
         // Not `spec_of`, which takes the sign of a database that a client has written itself.
         Part::Command(words) => match find(*words)? {
-            spec if is_keyed(spec) => naming::named(spec, *words, database),
+            spec if is_keyed(spec) => naming::named(spec, *words, selected),
+            // It stays in the request, where the user's right to it is checked.
+            spec if is_select(spec) => {
+                let number = parse_integer(words.get(1)).ok_or(NOT_AN_INTEGER)?;
+                let known = u8::try_from(number).ok().filter(|known| *known < DATABASES);
+                selected = known.ok_or_else(|| Refusal::new("ERR DB index is out of range"))?;
+                Ok(None)
+            }
             _ => Ok(None),
         },
         Part::Answered(_) => Ok(None),
@@ -388,6 +403,12 @@ fn encode_part(part: Part<'_>, out: &mut Vec<u8>) -> Result<(), Refusal> {
         }
     };
     let spec = Transaction::spec_of(words)?;
+    if is_select(spec) {
+        let mut reply = Vec::new();
+        Replies::stored(&mut reply).ok();
+        put_answer(&reply, &[], out);
+        return Ok(());
+    }
     if !is_keyed(spec) {
         return Err(not_queued(spec));
     }

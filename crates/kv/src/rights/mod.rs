@@ -211,7 +211,7 @@ fn each_command<'a, E>(
             let transaction = transaction_of(spec, args).ok();
             let mut commands = transaction.iter().flat_map(Transaction::commands);
             commands.try_for_each(|words| match Transaction::spec_of(words) {
-                Ok(spec) if spec.may_be_queued() => visit(spec, words),
+                Ok(spec) if spec.may_be_queued() || spec.name == "select" => visit(spec, words),
                 _ => Ok(()),
             })
         }
