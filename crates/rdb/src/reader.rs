@@ -47,6 +47,7 @@ pub struct Reader<R> {
     input: Input<R>,
     version: u16,
     database: u64,
+    stream_database: u64,
     /// The value of the last key, until it is read.
     unread: Option<Encoding>,
 }
@@ -87,6 +88,7 @@ impl<R: BufRead> Reader<R> {
             input,
             version,
             database: 0,
+            stream_database: 0,
             unread: None,
         })
     }
@@ -94,6 +96,12 @@ impl<R: BufRead> Reader<R> {
     /// How many bytes were read. Directly after a key, its value begins there.
     pub fn offset(&self) -> u64 {
         self.input.offset
+    }
+
+    /// The database that is selected in the replication stream behind this snapshot. Known after the first
+    /// call of [`Self::item`].
+    pub fn stream_database(&self) -> u64 {
+        self.stream_database
     }
 
     /// The next item; `None` at the end, if the checksum is right. A value that was not read is checked.
@@ -113,7 +121,12 @@ impl<R: BufRead> Reader<R> {
                 code::END_MS => end = Some(input.time()?),
                 code::SIZES => input.skip_numbers(2)?,
                 code::SLOT_SIZES => input.skip_numbers(3)?,
-                code::PROPERTY => drop((input.string()?, input.string()?)),
+                code::PROPERTY => {
+                    let (name, value) = (input.string()?, input.string()?.unwrap_or_default());
+                    if name.as_deref() == Some(b"repl-stream-db") {
+                        self.stream_database = String::from_utf8_lossy(&value).parse().unwrap_or(0);
+                    }
+                }
                 code::FREQUENCY => input.skip(1)?,
                 code::IDLE => input.skip_numbers(1)?,
                 code::MODULE_DATA => return Ok(Some(Item::ModuleData(skip_module(input)?))),

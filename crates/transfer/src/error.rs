@@ -60,6 +60,14 @@ pub enum Error {
     /// A hash that was begun in a file as one without deadlines has some.
     #[error("a field has a deadline")]
     FieldDeadline,
+    /// The source's stream cannot be followed from the stored position, for this reason.
+    #[error("{0}")]
+    NeedsSnapshot(String),
+    /// The stored position is not the one that this importer wrote.
+    #[error(
+        "another 'ctl import --follow' has taken over, or a client has removed the position from the cluster"
+    )]
+    TakenOver,
     /// Only the operator can help; the text says how.
     #[error("{0}")]
     Failed(String),
@@ -79,6 +87,19 @@ impl Error {
     /// Whether this is an error reply that begins with this text.
     pub(crate) fn is_reply(&self, prefix: &str) -> bool {
         matches!(self, Self::Reply(reply) | Self::SourceRefuses { reply, .. } if reply.starts_with(prefix))
+    }
+
+    /// Whether a server is only down or busy, so that a later try may succeed.
+    pub(crate) fn is_transient(&self) -> bool {
+        match self {
+            Self::Cluster(error) | Self::Source(error) => !error.is_denied(),
+            Self::SourceRefuses { reply, .. } => {
+                let others = ["NOMASTERLINK ", "BUSY ", "ASK ", "OOM "];
+                kvorum_client::Retry::of(reply).is_some()
+                    || others.iter().any(|prefix| reply.starts_with(prefix))
+            }
+            _ => false,
+        }
     }
 
     /// Whether a read has failed only since the key does not hold that value, or no longer.

@@ -3,7 +3,8 @@
 //! | modules | job |
 //! |---|---|
 //! | [`live`], [`mod@file`] | copy a running Redis, or its RDB and AOF files |
-//! | [`import`], `extra` | the steps that imports share |
+//! | [`follow`] | replicate a running Redis until the cut-over |
+//! | [`import`], `extra`, `logged` | the steps that imports share |
 //! | [`export`], [`backup`] | write RDB files of one moment; keep and restore backups |
 //! | `source`, `target`, `store`, `moment` | read a Redis; write and read a cluster's keys; read its views |
 //! | `kind`, `fields`, `streams`, `parts`, `libraries`, `dump` | read, write and compare each type of value |
@@ -17,10 +18,12 @@ pub mod export;
 mod extra;
 mod fields;
 pub mod file;
+pub mod follow;
 pub mod import;
 mod kind;
 mod libraries;
 pub mod live;
+mod logged;
 mod moment;
 mod parts;
 pub mod progress;

@@ -82,6 +82,9 @@ impl Progress {
 
     fn line(&self, seconds: f64) -> String {
         let (done, keys) = (self.done, self.keys);
+        if keys == 0 && self.total.is_none() {
+            return format!("{done} {}", amount(self.bytes));
+        }
         let rate = keys as f64 / seconds.max(0.001);
         let of = self
             .total

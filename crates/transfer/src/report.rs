@@ -83,6 +83,13 @@ pub struct Report {
 }
 
 impl Report {
+    pub(crate) fn of_comparison() -> Self {
+        Self {
+            is_comparison: true,
+            ..Self::default()
+        }
+    }
+
     pub(crate) fn leave_out(&mut self, what: &'static str, name: String) {
         self.left_out.entry(what).or_default().add(name);
     }

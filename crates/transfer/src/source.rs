@@ -152,7 +152,7 @@ impl Source {
         Ok(Some(primaries.collect()))
     }
 
-    async fn connect(server: &str, address: &Address, tls: &Tls) -> Result<Self> {
+    pub(crate) async fn connect(server: &str, address: &Address, tls: &Tls) -> Result<Self> {
         let mut source = Self {
             server: server.to_owned(),
             link: Link::connect_with(tls, server, &address.login)
@@ -184,7 +184,7 @@ impl Source {
         Ok(())
     }
 
-    async fn exchange(&mut self, requests: &[u8], count: usize) -> Result<Vec<Vec<u8>>> {
+    pub(crate) async fn exchange(&mut self, requests: &[u8], count: usize) -> Result<Vec<Vec<u8>>> {
         let replies = self.link.exchange(requests, count).await;
         replies.map_err(Error::Source)
     }
@@ -209,7 +209,7 @@ impl Source {
         }
     }
 
-    fn refusal(&self, command: &[u8], error: &[u8]) -> Error {
+    pub(crate) fn refusal(&self, command: &[u8], error: &[u8]) -> Error {
         Error::SourceRefuses {
             server: self.server.clone(),
             command: said(command),
@@ -389,7 +389,7 @@ impl Source {
         Ok(self.end_of(&reply.unwrap_or_default()))
     }
 
-    fn put_end(&self, key: &[u8], out: &mut Vec<u8>) {
+    pub(crate) fn put_end(&self, key: &[u8], out: &mut Vec<u8>) {
         let command: &[u8] = if self.tells_ends {
             b"PEXPIRETIME"
         } else {
@@ -398,7 +398,7 @@ impl Source {
         put_words(out, &[command, key]);
     }
 
-    fn end_of(&self, reply: &[u8]) -> i64 {
+    pub(crate) fn end_of(&self, reply: &[u8]) -> i64 {
         match Elements::new(reply).integer() {
             Some(left @ 0..) if !self.tells_ends => now_ms() + left,
             Some(end) => end,

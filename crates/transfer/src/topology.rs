@@ -33,6 +33,8 @@ pub struct Node {
     pub id: u64,
     /// The address for cluster clients.
     pub client: String,
+    /// The address of its one-Redis port, if it has one.
+    pub one_redis: Option<String>,
     /// The slots of all its replicas.
     pub slots: SlotSet,
     /// Its `--max-memory`; 0 for no limit.

@@ -2,13 +2,20 @@
 
 use std::path::PathBuf;
 use std::str::FromStr;
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use kvorum_tls::{Role, Settings, Tls};
-use kvorum_transfer::{Address, file, import, live};
+use kvorum_transfer::follow::{self, Status};
+use kvorum_transfer::progress::Event;
+use kvorum_transfer::units::amount;
+use kvorum_transfer::{Address, Report, file, import, live};
 
-use super::transfer::addresses;
+use super::transfer::{addresses, connector_of, show};
 use crate::login::LoginFlags;
+
+/// How often `--follow` shows its lag.
+const STATUS_PAUSE: Duration = Duration::from_secs(1);
 
 /// What `--from` names.
 #[derive(Clone)]
@@ -78,6 +85,13 @@ pub(super) struct Options {
     /// Write nothing: compare the cluster with a running server, and fail if they differ
     #[arg(long, conflicts_with_all = ["replace", "skip", "no_verify"])]
     compare: bool,
+    /// Act as a replica of a running server: copy all its databases into an empty cluster, then apply
+    /// its writes and show the lag. Run the same command to resume
+    #[arg(long, conflicts_with_all = ["pattern", "skip", "compare"])]
+    follow: bool,
+    /// With --follow, after the writers have stopped: catch up, compare both sides, and end the move
+    #[arg(long, requires = "follow")]
+    finish: bool,
     /// Keep existing keys and libraries unchanged
     #[arg(long)]
     skip: bool,
@@ -105,12 +119,15 @@ pub(super) fn run(cluster: &[String], options: &Options) -> Result<(), String> {
         all_databases: options.all_databases,
     };
     let report = match &options.from {
+        Origin::Server(from) if options.follow => follow(cluster, from, options, order)?,
         Origin::Server(from) if options.compare => {
             live::compare(from, &source_tls(from, options)?, &order)?
         }
         Origin::Server(from) => live::import(from, &source_tls(from, options)?, &order)?,
-        Origin::File(_) if options.compare => {
-            return Err("--compare needs a running server: give --from redis://HOST".into());
+        Origin::File(_) if options.compare || options.follow => {
+            return Err(
+                "--follow and --compare need a running server: give --from redis://HOST".into(),
+            );
         }
         Origin::File(path) => file::import(path, &order)?,
     };
@@ -121,7 +138,61 @@ pub(super) fn run(cluster: &[String], options: &Options) -> Result<(), String> {
         print!("{report}");
     }
     let complaint = report.complaint(options.skip, options.ignore_unsupported);
+    if options.finish && complaint.is_none() {
+        eprintln!("the move is finished: point the application at kvorum");
+    }
     complaint.map_or(Ok(()), Err)
+}
+
+fn follow(
+    cluster: &[String],
+    from: &Address,
+    options: &Options,
+    order: import::Options,
+) -> Result<Report, String> {
+    let named = if options.to.is_empty() {
+        cluster
+    } else {
+        &options.to
+    };
+    let order = follow::Order {
+        from: from.clone(),
+        tls: source_tls(from, options)?,
+        options: order,
+        finish: options.finish,
+        ignore_unsupported: options.ignore_unsupported,
+    };
+    let mut shown: Option<(Instant, Status)> = None;
+    let mut tell = |status: Status| {
+        // A line that says "lag 0" must not stay on the screen when that is no longer so.
+        let is_due = |(at, last): (Instant, Status)| {
+            at.elapsed() >= STATUS_PAUSE || is_even(last) && !is_even(status)
+        };
+        if shown.is_none_or(is_due) {
+            shown = Some((Instant::now(), status));
+            match options.json && !options.finish {
+                true => println!("{}", serde_json::json!(status)),
+                false => show(Event::Advanced(&line_of(status))),
+            }
+        }
+    };
+    let report = follow::run(order, &connector_of(named, &options.login), &mut tell);
+    show(Event::Ended);
+    Ok(report?)
+}
+
+fn is_even(status: Status) -> bool {
+    status.lag_bytes == Some(0) && status.stale_keys == 0
+}
+
+fn line_of(status: Status) -> String {
+    let lag = match (status.lag_bytes.zip(status.lag_ms), status.stale_keys) {
+        _ if is_even(status) => "0".to_owned(),
+        (None, _) => "unknown: the source does not answer".to_owned(),
+        (Some((0, _)), stale) => format!("{stale} keys that are copied again"),
+        (Some((bytes, ms)), _) => format!("{}, {ms} ms", amount(bytes)),
+    };
+    format!("following: {} commands applied, lag {lag}", status.commands)
 }
 
 /// The source is another server than the cluster, with authorities of its own.

@@ -136,7 +136,8 @@ enum Command {
     /// times, and then compares every key. It only reads from the source. It skips module types and
     /// lists them at the end. If kvorum already has some of the keys, the import starts only with
     /// --replace or --skip. To resume an interrupted import, run the same command with --replace,
-    /// which writes only the keys that differ.
+    /// which writes only the keys that differ. With --follow, the import keeps applying the writes of
+    /// a running server until you switch over.
     Import(Box<import::Options>),
     /// Write the keys of the cluster into an RDB file
     ///

@@ -6,6 +6,7 @@ mod backups_interrupted;
 mod backups_scheduled;
 mod bad_stores;
 mod files;
+mod follow;
 mod odd;
 mod sources;
 

@@ -363,6 +363,7 @@ impl Survey {
             Node {
                 id: process.node().unwrap_or_default(),
                 client: process.addresses.client.clone(),
+                one_redis: process.redis.clone(),
                 slots: SlotSet::of_runs(groups.flat_map(|group| &group.slots).copied()),
                 memory_max_bytes: process
                     .status

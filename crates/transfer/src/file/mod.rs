@@ -8,7 +8,7 @@ mod aof;
 pub(crate) mod builder;
 pub(crate) mod load;
 pub(crate) mod open;
-mod outline;
+pub(crate) mod outline;
 
 use std::path::Path;
 use std::time::Instant;
@@ -203,7 +203,7 @@ pub fn import(path: &Path, options: &Options) -> Result<Report> {
 
 /// Reads an RDB file to its checksum, takes its libraries, and names what else is no key. Counts its keys and
 /// bytes.
-fn check(
+pub(crate) fn check(
     file: &Opened,
     libraries: &mut Libraries,
     report: &mut Report,

@@ -83,7 +83,7 @@ impl Opened {
         Ok(Self::of_file(path.to_owned(), file, len))
     }
 
-    pub(super) fn of_file(path: PathBuf, file: File, len: u64) -> Self {
+    pub(crate) fn of_file(path: PathBuf, file: File, len: u64) -> Self {
         Self {
             path,
             len,

@@ -129,7 +129,7 @@ pub(super) fn score_text(score: f64) -> Vec<u8> {
     format!("{:?}", score + 0.0).into_bytes()
 }
 
-pub(super) fn digest_of(value: impl Hash) -> u64 {
+pub(crate) fn digest_of(value: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     value.hash(&mut hasher);
     hasher.finish()

@@ -11,6 +11,7 @@ use crate::error::{Result, failed};
 use crate::file::MODULE_DATA;
 use crate::file::builder::text;
 use crate::file::open::Opened;
+use crate::logged::{is, sets_of};
 use crate::progress::Progress;
 use crate::report::name_of;
 use crate::store::parsed;
@@ -180,12 +181,10 @@ impl Reading<'_> {
             [b"DEL" | b"UNLINK", ref keys @ ..] => keys
                 .iter()
                 .try_for_each(|key| self.write(&[b"DEL", key], false))?,
-            [b"MSET" | b"MSETNX", ref pairs @ ..] => self.set_each(pairs, &[])?,
-            [b"MSETEX", count, ref rest @ ..] => {
-                let split = parsed(count)
-                    .and_then(|count: usize| rest.split_at_checked(count.checked_mul(2)?));
-                let (pairs, options) = split.ok_or_else(unusable)?;
-                self.set_each(pairs, options)?;
+            [b"MSET" | b"MSETNX" | b"MSETEX", ..] => {
+                for set in sets_of(&all).ok_or_else(unusable)? {
+                    self.write(&set, false)?;
+                }
             }
             [b"MOVE", key, database] => self.write(
                 &[b"MOVE", key, &text(&self.swaps.original(number(database)?))],
@@ -212,12 +211,6 @@ impl Reading<'_> {
         Ok(())
     }
 
-    fn set_each(&mut self, pairs: &[&[u8]], options: &[&[u8]]) -> Result<()> {
-        pairs
-            .chunks(2)
-            .try_for_each(|pair| self.write(&[&[&b"SET"[..]], pair, options].concat(), false))
-    }
-
     fn write(&mut self, all: &[&[u8]], is_cut: bool) -> Result<()> {
         let request: ArgsBuf = all.iter().collect();
         let args = request.as_args();
@@ -235,11 +228,4 @@ impl Reading<'_> {
             is_cut,
         }))
     }
-}
-
-/// Whether a word is one of these options.
-pub(super) fn is(word: &[u8], options: &[&str]) -> bool {
-    options
-        .iter()
-        .any(|option| word.eq_ignore_ascii_case(option.as_bytes()))
 }

@@ -15,12 +15,13 @@ use kvorum_kv::{Keyspace, LEVEL_MAX, Reach, Refusal};
 use kvorum_rdb::{Encoding, Key, Part, open_payload, read_value};
 use kvorum_resp::{Args, ArgsBuf, OutBuf, Replies, Version};
 
-use super::changes::{ADVICE, Swaps, Write, is};
+use super::changes::{ADVICE, Swaps, Write};
 use crate::error::{Error, Result, failed};
 use crate::file::builder::{Builder, text};
 use crate::file::outline::{Outline, digest_of};
 use crate::file::{Loss, NOTES, PRODUCERS, known_database, matches};
 use crate::import::TOO_LONG;
+use crate::logged::{self, is};
 use crate::report::{Report, name_in, name_of};
 use crate::store::{Store, each_page, number, parsed};
 use crate::streams::Words;
@@ -29,7 +30,6 @@ use crate::units::now_ms;
 
 /// About 550 years.
 const DELAY_MS: i64 = 1 << 44;
-const MALFORMED: &str = "its arguments are malformed";
 
 pub(super) struct Replay {
     keyspace: Keyspace,
@@ -176,12 +176,14 @@ impl Replay {
             ref options @ ..,
         ] = *words
         {
-            let is_absolute = options.iter().any(|word| is(word, &["ABSTTL"]));
-            let end =
-                (life != b"0").then(|| deadline(if is_absolute { b"PXAT" } else { b"PX" }, life));
             let (encoding, value) =
                 open_payload(payload).map_err(|error| failed!("RESTORE: {error}"))?;
-            return self.restore(key, end.transpose()?, encoding, || value);
+            return self.restore(
+                key,
+                logged::deadline_of_restore(life, options)?,
+                encoding,
+                || value,
+            );
         }
         self.translate(words).map_err(|error| {
             let name = name_of(words[0]);
@@ -198,88 +200,23 @@ impl Replay {
 
     /// Runs a command by those that kvorum has.
     fn translate(&mut self, words: &[&[u8]]) -> Result<()> {
-        match *words {
-            [b"SET", key, value, ref options @ ..] => self.set(key, value, options),
-            [b"SETEX", key, time, value] => self.set(key, value, &[b"EX", time]),
-            [b"PSETEX", key, time, value] => self.set(key, value, &[b"PX", time]),
-            [b"EXPIRE", key, time, ..] => self.end(key, deadline(b"EX", time)?),
-            [b"PEXPIRE", key, time, ..] => self.end(key, deadline(b"PX", time)?),
-            [b"EXPIREAT", key, time, ..] => self.end(key, deadline(b"EXAT", time)?),
-            [b"PEXPIREAT", key, time, ..] => self.end(key, deadline(b"PXAT", time)?),
-            [b"XADD" | b"XTRIM", ..] => self.add_or_trim(words),
-            [b"XIDMPRECORD", key, ..] => {
-                self.lack(key, PRODUCERS);
-                Ok(())
-            }
-            // Servers log all ways to give a field a deadline as one of these two.
-            [b"HPEXPIREAT", key, time, ref rest @ ..] => self.run(
-                &[
-                    &[b"HPEXPIREAT", key, &delayed(deadline(b"PXAT", time)?)[..]],
-                    rest,
-                ]
-                .concat(),
-            ),
-            [b"HSETEX", key, ref rest @ ..] => self.set_fields(key, rest),
-            _ => self.run(words),
+        let command = logged::translate(words, DELAY_MS)?;
+        let command = Vec::from_iter(command.as_args().iter());
+        let producers = |words: &[&[u8]]| {
+            words
+                .iter()
+                .filter(|word| is(word, &["IDMP", "IDMPAUTO"]))
+                .count()
+        };
+        if words[0] == b"XIDMPRECORD"
+            || words[0] == b"XADD" && producers(words) > producers(&command)
+        {
+            self.lack(words[1], PRODUCERS);
         }
-    }
-
-    fn set(&mut self, key: &[u8], value: &[u8], options: &[&[u8]]) -> Result<()> {
-        match Life::of(options)? {
-            Life::Kept => self.run(&[b"SET", key, value, b"KEEPTTL"]),
-            Life::Endless => self.run(&[b"SET", key, value]),
-            Life::Until(end) => self.run(&[b"SET", key, value, b"PXAT", &delayed(end)]),
+        match words[0] {
+            b"XIDMPRECORD" => Ok(()),
+            _ => self.run(&command),
         }
-    }
-
-    /// Options may stand before `FIELDS count ...` and behind it.
-    fn set_fields(&mut self, key: &[u8], words: &[&[u8]]) -> Result<()> {
-        let at = words
-            .iter()
-            .position(|word| is(word, &["FIELDS"]))
-            .ok_or(MALFORMED)?;
-        let count: u32 = words
-            .get(at + 1)
-            .and_then(|count| parsed(count))
-            .ok_or(MALFORMED)?;
-        let (fields, behind) = words[at..]
-            .split_at_checked(2 + 2 * count as usize)
-            .ok_or(MALFORMED)?;
-        let mut run = |options: &[&[u8]]| self.run(&[&[b"HSETEX", key], options, fields].concat());
-        match Life::of(&[&words[..at], behind].concat())? {
-            Life::Kept => run(&[b"KEEPTTL"]),
-            Life::Endless => run(&[]),
-            Life::Until(end) => run(&[b"PXAT", &delayed(end)]),
-        }
-    }
-
-    fn end(&mut self, key: &[u8], end: i64) -> Result<()> {
-        self.run(&[b"PEXPIREAT", key, &delayed(end)])
-    }
-
-    /// Leaves out the options of Redis 8 that change no entry.
-    fn add_or_trim(&mut self, words: &[&[u8]]) -> Result<()> {
-        let (mut plain, mut rest) = (words[..2].to_vec(), &words[2..]);
-        while let Some(option) = rest.first() {
-            let (len, is_kept) = match &option.to_ascii_uppercase()[..] {
-                b"KEEPREF" => (1, false),
-                b"IDMPAUTO" => (2, false),
-                b"IDMP" => (3, false),
-                b"NOMKSTREAM" | b"DELREF" | b"ACKED" => (1, true),
-                b"MAXLEN" | b"MINID" => {
-                    (2 + usize::from(matches!(rest, [_, b"=" | b"~", ..])), true)
-                }
-                // The server has made the threshold exact, and kvorum takes no limit with that.
-                b"LIMIT" => (2, false),
-                _ => break,
-            };
-            if is(option, &["IDMP", "IDMPAUTO"]) {
-                self.lack(words[1], PRODUCERS);
-            }
-            let option = rest.split_off(..len).ok_or(MALFORMED)?;
-            plain.extend(option.iter().filter(|_| is_kept));
-        }
-        self.run(&[&plain, rest].concat())
     }
 
     fn restore<R: BufRead>(
@@ -307,7 +244,9 @@ impl Replay {
             part => builder.put(part),
         })?;
         builder.finish()?;
-        Ok(end.map_or(Ok(()), |end| self.end(key, end))?)
+        Ok(end.map_or(Ok(()), |end| {
+            self.run(&[b"PEXPIREAT", key, &text(&put_off(end))])
+        })?)
     }
 
     /// Runs a command of kvorum that must succeed.
@@ -367,41 +306,6 @@ impl Store for Replay {
     }
 }
 
-/// What the options of SET or HSETEX say about the deadline.
-#[derive(Clone, Copy)]
-enum Life {
-    Kept,
-    Endless,
-    Until(i64),
-}
-
-impl Life {
-    fn of(mut options: &[&[u8]]) -> Result<Self> {
-        loop {
-            options = match options {
-                [] => return Ok(Self::Endless),
-                [word, ..] if is(word, &["KEEPTTL"]) => return Ok(Self::Kept),
-                [unit, time, ..] if is(unit, &["EX", "PX", "EXAT", "PXAT"]) => {
-                    return deadline(unit, time).map(Self::Until);
-                }
-                [word, _, rest @ ..] if is(word, &["IFEQ", "IFNE", "IFDEQ", "IFDNE"]) => rest,
-                [_, rest @ ..] => rest,
-            };
-        }
-    }
-}
-
-/// The deadline that an option of SET means.
-fn deadline(unit: &[u8], time: &[u8]) -> Result<i64> {
-    let time: i64 = parsed(time).ok_or(MALFORMED)?;
-    let ms = time.saturating_mul(if is(unit, &["EX", "EXAT"]) { 1000 } else { 1 });
-    Ok(ms.saturating_add(if is(unit, &["EX", "PX"]) { now_ms() } else { 0 }))
-}
-
 fn put_off(end: i64) -> i64 {
     end.max(0).saturating_add(DELAY_MS)
-}
-
-fn delayed(end: i64) -> Vec<u8> {
-    text(&put_off(end))
 }

@@ -1,0 +1,254 @@
+//! Turns commands of the stream into the next transaction for the cluster, and tells the tracker of each.
+
+use std::collections::BTreeSet;
+
+use kvorum_base::name::{name_of, parts_of};
+use kvorum_resp::ArgsBuf;
+
+use super::stale::Tracker;
+use super::transaction::{Boundary, Transaction};
+use crate::error::{Error, Result, failed};
+use crate::file::known_database;
+use crate::logged::{self, is};
+use crate::progress::notice;
+use crate::report::name_in;
+use crate::store::parsed;
+use crate::streams::{Words, words};
+use crate::target::is_too_long;
+
+/// Keys that cannot be copied are named up to this number. The comparison at the end names all.
+const NAMED_MAX: usize = 100;
+
+/// The index of a feed, with its new offset and database.
+pub(super) type Advance = (usize, (u64, u64));
+
+#[derive(Default)]
+pub(super) struct Batch {
+    pub(super) transaction: Transaction,
+    /// The places at which the transaction may be split: behind each unit and each fresh copy.
+    pub(super) cuts: Vec<(Boundary, Option<Advance>)>,
+    pub(super) tracker: Tracker,
+    /// FUNCTION commands, which no transaction can hold. They are idempotent, and run just before it.
+    pub(super) functions: Vec<Words>,
+    /// For each command on keys: the index of its reply, its keys, and whether it is a fresh copy.
+    commands: Vec<(usize, Words, bool)>,
+    /// Stale keys of which no fresh copy can be made.
+    abandoned: BTreeSet<Vec<u8>>,
+}
+
+impl Batch {
+    pub(super) fn new(tracker: Tracker) -> Self {
+        Self {
+            tracker,
+            ..Self::default()
+        }
+    }
+
+    /// Adds a command of the stream. `is_of_cluster` says that its server has only some of the keys.
+    pub(super) fn add(
+        &mut self,
+        database: u64,
+        command: &[&[u8]],
+        is_of_cluster: bool,
+    ) -> Result<()> {
+        let name = || command[0].escape_ascii();
+        let reload = || Err(Error::NeedsSnapshot(format!("the source ran {}", name())));
+        match (command, known_database(database)) {
+            ([b"EVAL" | b"EVALSHA" | b"FCALL", ..], _) => {
+                return Err(failed!(
+                    "the source replicates scripts instead of their effects: upgrade it, or import without --follow"
+                ));
+            }
+            ([b"SWAPDB" | b"SFLUSH" | b"TRIMSLOTS" | b"CLUSTER", ..], _) => return reload(),
+            ([b"FLUSHALL" | b"FLUSHDB", ..], _) if is_of_cluster => return reload(),
+            ([b"FLUSHALL", ..], _) | ([b"FLUSHDB", ..], Some(0)) => {
+                self.transaction.add(0, &command[..1]);
+                self.tracker.forget_stored();
+            }
+            ([b"FLUSHDB", ..], Some(database)) => {
+                self.transaction.add(database, &command[..1]);
+            }
+            ([b"FUNCTION", verb, rest @ ..], _) => self.functions.push(match rest {
+                [.., source] if is(verb, &["LOAD"]) => {
+                    words(&[b"FUNCTION", verb, b"REPLACE", source])
+                }
+                [payload, policy @ ..]
+                    if is(verb, &["RESTORE"])
+                        && !policy.iter().any(|word| is(word, &["FLUSH"])) =>
+                {
+                    words(&[b"FUNCTION", verb, payload, b"REPLACE"])
+                }
+                _ => words(command),
+            }),
+            // The comparison at the end names such databases.
+            (_, None) => self.distrust(&Vec::from_iter(destination(command))),
+            _ if is_too_long(command) => {
+                return Err(Error::NeedsSnapshot(format!(
+                    "an argument of {} exceeds kvorum's limit",
+                    name()
+                )));
+            }
+            (_, Some(database)) => match logged::sets_of(command) {
+                Some(sets) => sets.iter().try_for_each(|set| self.write(database, set))?,
+                None => self.write(database, command)?,
+            },
+        }
+        Ok(())
+    }
+
+    /// Overwrites a stale key with a payload of DUMP and its deadline, or deletes it.
+    pub(super) fn refresh(&mut self, name: Vec<u8>, payload: Option<&[u8]>, deadline: Option<i64>) {
+        let ((database, key), end) = (parts_of(&name), deadline.unwrap_or(0).to_string());
+        let at = match payload {
+            Some(payload) => self.transaction.add(
+                database,
+                &[
+                    b"RESTORE",
+                    key,
+                    end.as_bytes(),
+                    payload,
+                    b"REPLACE",
+                    b"ABSTTL",
+                ],
+            ),
+            None => self.transaction.add(database, &[b"DEL", key]),
+        };
+        self.tracker.overwrite(&name, deadline);
+        self.commands.push((at, vec![name], true));
+        self.allow_cut(None);
+    }
+
+    pub(super) fn allow_cut(&mut self, advance: Option<Advance>) {
+        self.cuts.push((self.transaction.end(), advance));
+    }
+
+    /// Gives a stale key up, and leaves it to the comparison at the end.
+    pub(super) fn abandon(&mut self, name: &[u8], why: &str) {
+        self.tracker.overwrite(name, None);
+        if self.abandoned.insert(name.to_vec()) && self.abandoned.len() <= NAMED_MAX {
+            let (database, key) = parts_of(name);
+            notice(&format!(
+                "warning: the key {} may differ from the source: {why}",
+                name_in(database.into(), key)
+            ));
+        }
+    }
+
+    /// The transaction has committed before this time of the cluster, with these errors. Begins the next.
+    pub(super) fn settle(&mut self, failures: Vec<(usize, String)>, now_ms: i64) {
+        self.tracker.settle(now_ms);
+        self.transaction = Transaction::default();
+        self.cuts.clear();
+        let commands = std::mem::take(&mut self.commands);
+        for (index, why) in failures {
+            match commands
+                .binary_search_by_key(&index, |command| command.0)
+                .map(|at| &commands[at])
+            {
+                Ok((_, names, true)) => self.abandon(&names[0], &why),
+                Ok((_, names, false)) => self.distrust(names),
+                Err(_) => notice(&format!("warning: a command has failed: {why}")),
+            }
+        }
+    }
+
+    fn write(&mut self, database: u8, logged: &[&[u8]]) -> Result<()> {
+        let request: ArgsBuf = logged::translate(logged, 0)?;
+        let (args, name) = (request.as_args(), |key: &[u8]| {
+            name_of(database, key).into_owned()
+        });
+        let command = Vec::from_iter(args.iter());
+        let Some(spec) = kvorum_kv::find(args)
+            .ok()
+            .filter(|spec| spec.is_of_shards() && spec.may_be_queued())
+        else {
+            self.distrust(&Vec::from_iter(command.get(1).map(|key| name(key))));
+            return Ok(());
+        };
+        let mut names = Vec::from_iter(kvorum_kv::keys_of(spec, args).map(name));
+        names.extend(destination(&command));
+        self.track(&command, &names);
+        self.commands
+            .push((self.transaction.add(database, &command), names, false));
+        Ok(())
+    }
+
+    fn track(&mut self, command: &[&[u8]], names: &[Vec<u8>]) {
+        let tracker = &mut self.tracker;
+        match *command {
+            [b"DEL" | b"UNLINK", ..] | [b"SET", _, _] | [b"RESTORE", _, b"0", ..] => {
+                return names.iter().for_each(|name| tracker.overwrite(name, None));
+            }
+            [b"SET", _, _, b"PXAT", end] | [b"RESTORE", _, end, ..] => {
+                return tracker.overwrite(&names[0], parsed(end));
+            }
+            _ => tracker.expose(names),
+        }
+        match (command, names) {
+            ([b"PEXPIREAT", _, end], [name]) => tracker.set_deadline(name, parsed(end)),
+            ([b"PERSIST", _], [name]) => tracker.set_deadline(name, None),
+            ([b"RENAME" | b"RENAMENX" | b"COPY" | b"MOVE", ..], [from, .., to]) => {
+                tracker.set_deadline(to, tracker.deadline(from));
+            }
+            // The tracker knows neither the deadlines of fields nor the keys that SORT reads. PFCOUNT leaves
+            // a cached count in the source's string, and none in kvorum's.
+            ([b"HPEXPIREAT" | b"HPERSIST" | b"SORT" | b"PFCOUNT", ..], _) => self.distrust(names),
+            _ => {}
+        }
+    }
+
+    fn distrust(&mut self, names: &[Vec<u8>]) {
+        for name in names.iter().filter(|name| !self.abandoned.contains(*name)) {
+            self.tracker.mark_stale(name);
+        }
+    }
+}
+
+/// The name of the key that MOVE or COPY makes in a database that it names.
+fn destination(command: &[&[u8]]) -> Option<Vec<u8>> {
+    let (key, database) = match *command {
+        [b"MOVE", key, database] => (key, database),
+        [b"COPY", _, key, ref options @ ..] => (
+            key,
+            options.windows(2).rfind(|pair| is(pair[0], &["DB"]))?[1],
+        ),
+        _ => return None,
+    };
+    Some(name_of(known_database(parsed(database)?)?, key).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The stale keys after these commands have committed at the time 5000.
+    fn stale_after(lines: &str) -> String {
+        let mut batch = Batch::default();
+        for line in lines.split("; ") {
+            let command = Vec::from_iter(line.split(' ').map(str::as_bytes));
+            batch.add(0, &command, false).expect(line);
+        }
+        batch.settle(Vec::new(), 5000);
+        let names = batch.tracker.stale().iter().map(|name| parts_of(name));
+        Vec::from_iter(names.map(|(database, key)| name_in(database.into(), key))).join(", ")
+    }
+
+    #[test]
+    fn keys_are_stale_that_build_on_an_expired_value() {
+        for (lines, wanted) in [
+            ("INCR a; PEXPIREAT a 100", ""),
+            ("SET a 1 PXAT 9000; INCR a; PERSIST a", ""),
+            ("SET a 1 NX PXAT 100; INCR a; PEXPIREAT a 9000", "a"),
+            ("SET a 1 PXAT 100; INCR a; MSET a 2 b 2; INCR a", ""),
+            ("MSETEX 2 a 1 b 1 PXAT 100; SET b 2 KEEPTTL", "b"),
+            (
+                "SADD a 1; PEXPIREAT a 100; SUNIONSTORE b a; DEL a; SMOVE b c 1",
+                "b, c",
+            ),
+            ("SET a 1 PXAT 100; MOVE a 2", "a, a (database 2)"),
+            ("JSON.SET a $ 1; HPERSIST h FIELDS 1 f", "a, h"),
+        ] {
+            assert_eq!(stale_after(lines), wanted, "{lines}");
+        }
+    }
+}

@@ -1,0 +1,235 @@
+//! All that comes from one server: its stream, fresh copies of stale keys, and how far the importer lags.
+//!
+//! A fresh copy is read in one transaction with the server's offset, and takes its place in the stream at
+//! exactly that offset. So no command is lost or repeated on it.
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use kvorum_base::name::{database_of, key_of};
+use kvorum_base::slot::slot_of_key;
+use kvorum_resp::answer::Elements;
+use kvorum_resp::request::put_words;
+
+use super::batch::Batch;
+use super::parser::{Parser, Unit};
+use super::position::Position;
+use super::psync::Receiver;
+use super::upstream::Upstream;
+use crate::error::{Error, Result};
+use crate::source::Source;
+use crate::store::number;
+use crate::streams::lists;
+
+/// Stale keys that are read at once.
+const COPIES_MAX: usize = 2048;
+/// A copy must fit into one write of 32 MiB, beside a full transaction.
+const COPY_BYTES_MAX: usize = 24 << 20;
+/// Limits the load of copies on both sides: a large hash may become stale again and again.
+const COPY_BYTES_PER_MS: usize = 5000;
+
+/// A key as it was at an offset.
+struct Fresh {
+    offset: u64,
+    name: Vec<u8>,
+    payload: Option<Vec<u8>>,
+    deadline: Option<i64>,
+}
+
+pub(super) struct Feed {
+    pub(super) upstream: Upstream,
+    receiver: Receiver,
+    parser: Parser,
+    /// The connection for commands, unless it has failed.
+    source: Option<Source>,
+    /// The replication id that the offsets of `copies` and `samples` belong to.
+    id: String,
+    copies: VecDeque<Fresh>,
+    next_copies: Instant,
+    /// Offsets of the server that are not applied yet, each with a time just before it was read.
+    samples: VecDeque<(u64, Instant)>,
+    /// All that the server did before this time is applied.
+    pub(super) applied_until: Option<Instant>,
+    began: Instant,
+}
+
+impl Feed {
+    pub(super) fn new(upstream: Upstream, receiver: Receiver, offset: u64, database: u64) -> Self {
+        let id = receiver.shared().id.clone();
+        Self {
+            upstream,
+            receiver,
+            parser: Parser::new(offset, database),
+            source: None,
+            id,
+            copies: VecDeque::new(),
+            next_copies: Instant::now(),
+            samples: VecDeque::new(),
+            applied_until: None,
+            began: Instant::now(),
+        }
+    }
+
+    /// The place behind the last unit that was taken.
+    pub(super) fn position(&self) -> Position {
+        Position {
+            slots: self.upstream.slots.runs().collect(),
+            id: self.id.clone(),
+            offset: self.parser.offset,
+            database: self.parser.database,
+        }
+    }
+
+    /// The offset and the database of that position.
+    pub(super) fn place(&self) -> (u64, u64) {
+        (self.parser.offset, self.parser.database)
+    }
+
+    /// Adds the copies that are due to the batch, and takes the next unit if one is there and has room.
+    pub(super) fn next(&mut self, batch: &mut Batch) -> Result<Option<Unit>> {
+        while !batch.transaction.is_full() {
+            let offset = self.parser.offset;
+            if let Some(copy) = self.copies.pop_front_if(|copy| copy.offset <= offset) {
+                if copy.offset == offset {
+                    batch.refresh(copy.name, copy.payload.as_deref(), copy.deadline);
+                }
+            } else if let Some(unit) = self.parser.unit()? {
+                return Ok(Some(unit));
+            } else if !self.read()? {
+                break;
+            }
+        }
+        Ok(None)
+    }
+
+    fn read(&mut self) -> Result<bool> {
+        let mut shared = self.receiver.shared();
+        if shared.id != self.id {
+            // The new primary may lack the last writes of the old one.
+            self.id.clone_from(&shared.id);
+            self.copies.clear();
+        }
+        shared
+            .failure
+            .take()
+            .map_or_else(|| shared.spool.pop_into(self.parser.input()), Err)
+    }
+
+    /// The bytes that are not applied, and the age of the oldest; `None` while the server does not answer.
+    pub(super) fn lag(&self) -> Option<(u64, Duration)> {
+        self.source.as_ref()?;
+        Some(self.samples.back().map_or((0, Duration::ZERO), |last| {
+            (
+                last.0 - self.parser.offset,
+                self.applied_until.unwrap_or(self.began).elapsed(),
+            )
+        }))
+    }
+
+    /// Asks the server for copies and for its offset. All units that were taken must be committed.
+    pub(super) async fn poll(&mut self, batch: &mut Batch) -> Result<()> {
+        self.receiver.shared().applied = self.parser.offset;
+        match self.ask_server(batch).await {
+            Err(error) if !error.is_transient() => return Err(error),
+            _ => {}
+        }
+        while let Some((_, time)) = self
+            .samples
+            .pop_front_if(|sample| sample.0 <= self.parser.offset)
+        {
+            self.applied_until = Some(time);
+        }
+        Ok(())
+    }
+
+    async fn ask_server(&mut self, batch: &mut Batch) -> Result<()> {
+        let mut source = match self.source.take() {
+            Some(source) => source,
+            None => self.upstream.source().await?,
+        };
+        let copies = self.maybe_copy(&mut source, batch).await?;
+        let (asked, info) = (
+            Instant::now(),
+            source.ask(&[b"INFO", b"replication"]).await?,
+        );
+        if self.upstream.is_of_cluster() {
+            self.upstream.primary_by(&mut source).await?;
+        }
+        let info = String::from_utf8_lossy(&info);
+        let field = |name| info.lines().find_map(|line| line.strip_prefix(name));
+        // The offsets of another history say nothing, nor do those of a replica without its primary.
+        if field("master_replid:") == Some(&self.id) && field("master_link_status:") != Some("down")
+        {
+            let offset = field("master_repl_offset:")
+                .and_then(|offset| offset.parse().ok())
+                .ok_or(Error::Protocol)?;
+            while self
+                .samples
+                .pop_back_if(|sample| sample.0 > offset)
+                .is_some()
+            {}
+            self.samples.push_back((offset, asked));
+            self.copies.extend(copies);
+            self.source = Some(source);
+        }
+        Ok(())
+    }
+
+    async fn maybe_copy(&mut self, source: &mut Source, batch: &mut Batch) -> Result<Vec<Fresh>> {
+        let (mut copies, mut bytes) = (Vec::new(), 0);
+        if !self.copies.is_empty() || Instant::now() < self.next_copies {
+            return Ok(copies);
+        }
+        let is_own = |name: &&Vec<u8>| self.upstream.slots.contains(slot_of_key(key_of(name)));
+        let names = Vec::from_iter(
+            batch
+                .tracker
+                .stale()
+                .iter()
+                .filter(is_own)
+                .take(COPIES_MAX)
+                .cloned(),
+        );
+        for names in names.chunk_by(|one, next| database_of(one) == database_of(next)) {
+            source.select(database_of(&names[0]).into()).await?;
+            let mut requests = Vec::new();
+            for key in names.iter().map(|name| key_of(name)) {
+                put_words(&mut requests, &[b"MULTI"]);
+                put_words(&mut requests, &[b"ROLE"]);
+                put_words(&mut requests, &[b"DUMP", key]);
+                source.put_end(key, &mut requests);
+                put_words(&mut requests, &[b"EXEC"]);
+            }
+            let replies = source.exchange(&requests, 5 * names.len()).await?;
+            for (name, replies) in names.iter().zip(replies.chunks_exact(5)) {
+                bytes += replies[4].len();
+                let refusal = replies.iter().find(|reply| reply.starts_with(b"-"));
+                match refusal.map(|reply| source.refusal(b"to give a copy of a key", reply)) {
+                    Some(error) if error.is_transient() => {}
+                    Some(error) => batch.abandon(name, &error.to_string()),
+                    None if replies[4].len() > COPY_BYTES_MAX => {
+                        batch.abandon(name, "it is too large to be copied again");
+                    }
+                    None => copies.push(copy_in(source, name, &replies[4]).ok_or(Error::Protocol)?),
+                }
+            }
+        }
+        self.next_copies =
+            Instant::now() + Duration::from_millis((bytes / COPY_BYTES_PER_MS) as u64);
+        Ok(copies)
+    }
+}
+
+fn copy_in(source: &Source, name: &[u8], reply: &[u8]) -> Option<Fresh> {
+    let [role, payload, end] = lists(reply).try_into().ok()?;
+    Some(Fresh {
+        // The last number in the reply of a primary, and in that of a replica.
+        offset: lists(&role)
+            .iter()
+            .rev()
+            .find_map(|item| number(item).ok())?,
+        name: name.to_vec(),
+        payload: Elements::new(&payload).text().map(<[u8]>::to_vec),
+        deadline: Some(source.end_of(&end)).filter(|end| *end >= 0),
+    })
+}

@@ -1,0 +1,199 @@
+//! The loop that applies the streams: fill a transaction, commit it, ask the source how far it is.
+
+use std::collections::HashSet;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use kvorum_base::name::{DATABASES, name_of};
+use kvorum_client::Request;
+use kvorum_resp::answer::Elements;
+
+use super::Status;
+use super::batch::Batch;
+use super::commit::Committer;
+use super::feed::Feed;
+use super::position::Ledger;
+use super::stale::Tracker;
+use crate::error::{Error, Result};
+use crate::progress::Progress;
+use crate::source::NO_KEY;
+use crate::store::{Cluster, Store, each_page};
+use crate::units::now_ms;
+
+/// From one transaction to the next, unless it is full. With ten small ones in a second, the shard manager
+/// would move their slots together.
+const ROUND: Duration = Duration::from_millis(125);
+/// How far the cluster's clock may be ahead of the source's.
+const CLOCK_MARGIN: Duration = Duration::from_secs(5);
+/// How often old deadlines are forgotten.
+const TIDY: Duration = Duration::from_secs(60);
+
+/// What the tracker knows of the keys in the cluster.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Knowledge {
+    /// Nothing: the importer has resumed.
+    None,
+    /// The keys that had not expired at this time.
+    Since(Instant),
+    All,
+}
+
+pub(super) struct Follower<'a, 'c> {
+    cluster: &'a mut Cluster<'c>,
+    committer: Committer<'a>,
+    feeds: Vec<Feed>,
+    batch: Batch,
+    knowledge: Knowledge,
+    next_round: Instant,
+    tidied: Instant,
+    commands: u64,
+    /// The number of commands that expiry cannot have caused.
+    pub(super) writes: u64,
+}
+
+impl<'a, 'c> Follower<'a, 'c> {
+    pub(super) fn new(
+        cluster: &'a mut Cluster<'c>,
+        ledger: &'a mut Ledger,
+        source: &'a str,
+        (feeds, tracker): (Vec<Feed>, Tracker),
+        knowledge: Knowledge,
+    ) -> Self {
+        let (batch, now) = (Batch::new(tracker), Instant::now());
+        Self {
+            cluster,
+            committer: Committer::new(ledger, source),
+            feeds,
+            batch,
+            knowledge,
+            next_round: now,
+            tidied: now,
+            commands: 0,
+            writes: 0,
+        }
+    }
+
+    /// Applies one transaction's worth of what has been received.
+    pub(super) fn round(&mut self) -> Result<Status> {
+        sleep(self.next_round.saturating_duration_since(Instant::now()));
+        let began = Instant::now();
+        while self.take_units()? {}
+        if !self.batch.transaction.is_full() {
+            self.next_round = began + ROUND;
+        }
+        let positions = &Vec::from_iter(self.feeds.iter().map(Feed::position));
+        self.committer
+            .commit(self.cluster, &mut self.batch, positions)?;
+        for feed in &mut self.feeds {
+            self.cluster.runtime.block_on(feed.poll(&mut self.batch))?;
+        }
+        self.tidy();
+        let lags: Option<Vec<_>> = self.feeds.iter().map(Feed::lag).collect();
+        Ok(Status {
+            commands: self.commands,
+            lag_bytes: lags.as_ref().map(|lags| lags.iter().map(|lag| lag.0).sum()),
+            lag_ms: lags
+                .iter()
+                .flatten()
+                .map(|lag| lag.1.as_millis() as u64)
+                .max(),
+            stale_keys: self.batch.tracker.stale().len(),
+        })
+    }
+
+    /// All that the source did before this time is applied.
+    pub(super) fn applied_until(&self) -> Option<Instant> {
+        self.feeds
+            .iter()
+            .map(|feed| feed.applied_until)
+            .min()
+            .flatten()
+    }
+
+    /// Removes the checkpoint, so that no importer goes on from it.
+    pub(super) fn end(self) -> Result<()> {
+        self.committer.end(self.cluster)
+    }
+
+    /// Takes one unit of each feed. Tells whether any had one.
+    fn take_units(&mut self) -> Result<bool> {
+        let mut has_taken = false;
+        for at in 0..self.feeds.len() {
+            let Some(unit) = self.feeds[at].next(&mut self.batch)? else {
+                continue;
+            };
+            has_taken = true;
+            for (database, command) in unit {
+                let command = Vec::from_iter(command.iter().map(Vec::as_slice));
+                if !matches!(command[0], b"DEL" | b"UNLINK" | b"HDEL" | b"PFCOUNT") {
+                    self.maybe_read_deadlines()?;
+                    self.writes += 1;
+                }
+                self.commands += 1;
+                self.batch
+                    .add(database, &command, self.feeds[at].upstream.is_of_cluster())?;
+            }
+            self.batch.allow_cut(Some((at, self.feeds[at].place())));
+        }
+        Ok(has_taken)
+    }
+
+    /// Tells the tracker of all keys in the cluster. This waits for the first write, so that a run that only
+    /// finishes the move does not pay for it.
+    fn maybe_read_deadlines(&mut self) -> Result<()> {
+        if self.knowledge != Knowledge::None {
+            return Ok(());
+        }
+        let (tracker, mut progress) = (
+            &mut self.batch.tracker,
+            Progress::new("read the deadlines of", None),
+        );
+        tracker.known = Some(HashSet::new());
+        for database in 0..DATABASES {
+            self.cluster.target.select(database);
+            if self.cluster.count()? == 0 {
+                continue;
+            }
+            each_page(self.cluster, b"*", |cluster, keys| {
+                let requests = Vec::from_iter(
+                    keys.iter()
+                        .map(|key| Request::new(key, &[b"PEXPIRETIME", key])),
+                );
+                for (key, reply) in keys.iter().zip(cluster.exchange(&requests)?) {
+                    let end = Elements::new(&reply)
+                        .integer()
+                        .ok_or_else(|| Error::of_reply(&reply))?;
+                    if end != NO_KEY {
+                        // A fresh copy in the open transaction is newer.
+                        let name = name_of(database, key);
+                        tracker.set_deadline(
+                            &name,
+                            tracker.deadline(&name).or((end >= 0).then_some(end)),
+                        );
+                    }
+                }
+                progress.add(keys.len() as u64, 0);
+                Ok(())
+            })?;
+        }
+        progress.end();
+        self.knowledge = Knowledge::Since(Instant::now());
+        Ok(())
+    }
+
+    fn tidy(&mut self) {
+        let Some(applied) = self.applied_until() else {
+            return;
+        };
+        // The keys that had expired unseen are gone at the source by now, or have become stale.
+        if matches!(self.knowledge, Knowledge::Since(read) if applied > read + CLOCK_MARGIN) {
+            (self.knowledge, self.batch.tracker.known) = (Knowledge::All, None);
+        }
+        if self.tidied.elapsed() > TIDY {
+            self.tidied = Instant::now();
+            self.batch
+                .tracker
+                .forget_before(now_ms() - applied.elapsed().as_millis() as i64);
+        }
+    }
+}

@@ -1,0 +1,182 @@
+//! Follows a running Redis as its replica would: loads a snapshot, and then applies the stream of writes.
+//!
+//! ```text
+//! upstream ── psync ──► spool ──► parser ──► feed ──► batch ──► commit ──► cluster
+//!    └───── fresh copies of stale keys ───────┘         └─ stale  └─ position
+//! ```
+//!
+//! Many units of the stream make one transaction over all shards, which also stores the position. That keeps
+//! the source's order and its transactions, and applies nothing twice. Each primary of a Redis Cluster has a
+//! feed of its own.
+//!
+//! Where the stream is not enough there are two repairs. A single key is copied again (`stale`). For anything
+//! larger, such as SWAPDB or a lost backlog, the importer starts over with a snapshot (`start`).
+//!
+//! Keys get their true deadlines at once. To put these off until the end would need no repairs, but a cluster
+//! whose importer was merely stopped would keep its keys for ever.
+
+mod batch;
+mod commit;
+mod feed;
+mod follower;
+mod parser;
+mod position;
+mod psync;
+mod spool;
+mod stale;
+mod start;
+mod transaction;
+mod upstream;
+
+use std::time::{Duration, Instant};
+
+use kvorum_client::Runtime;
+use kvorum_tls::Tls;
+use serde::Serialize;
+
+use self::follower::{Follower, Knowledge};
+use self::position::Ledger;
+use self::upstream::Upstream;
+use crate::address::Address;
+use crate::error::{Error, Result};
+use crate::import::Options;
+use crate::live;
+use crate::progress::notice;
+use crate::report::Report;
+use crate::store::Cluster;
+use crate::target::Target;
+use crate::topology::Connector;
+
+/// Before a new start after a failure.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+const STILL_WRITTEN: &str =
+    "clients still write to the source. Stop them, and run the command again";
+const NO_PORT: &str = "--follow needs a one-Redis port or a router: name one with --to";
+
+/// What to follow, and how.
+pub struct Order {
+    /// The source, or any node of it.
+    pub from: Address,
+    /// The encryption of the source's connections.
+    pub tls: Tls,
+    /// The cluster. `prune` allows one that has other keys.
+    pub options: Options,
+    /// The run catches up, compares both sides, and ends the move if they are equal.
+    pub finish: bool,
+    /// Data that kvorum does not support is no difference.
+    pub ignore_unsupported: bool,
+}
+
+/// How far the importer is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+pub struct Status {
+    /// The commands that were applied since the last snapshot or start.
+    pub commands: u64,
+    /// The bytes of the source's stream that are not applied; `None` while the source does not answer.
+    pub lag_bytes: Option<u64>,
+    /// The oldest write that is not applied is at most this old, or older than this run.
+    pub lag_ms: Option<u64>,
+    /// The keys that wait to be copied again.
+    pub stale_keys: usize,
+}
+
+/// Follows until the process ends, or with [`Order::finish`] until the comparison. `tell` is called after
+/// each transaction, and several times a second while there are none.
+pub fn run(
+    mut order: Order,
+    connector: &Connector,
+    tell: &mut dyn FnMut(Status),
+) -> Result<Report> {
+    order.from.refuse_database("--follow")?;
+    order.options.all_databases = true;
+    let runtime = &Runtime::new()?;
+    // A wrong address must fail at once; later the importer waits for the source.
+    let mut upstreams = runtime.block_on(Upstream::all(&order.from, &order.tls))?;
+    let target = &mut runtime.block_on(Target::connect(&order.options.to, &order.options.login))?;
+    if target.is_node {
+        let nodes = connector.topology()?.nodes.into_iter();
+        order.options.to = nodes.filter_map(|node| node.one_redis).collect();
+        order.options.to.first().ok_or(NO_PORT)?;
+        *target = runtime.block_on(Target::connect(&order.options.to, &order.options.login))?;
+    }
+    let cluster = &mut Cluster { runtime, target };
+    let (mut ledger, mut dead_end) = (Ledger::open(cluster)?, None);
+    loop {
+        let may_resume = ledger.current != dead_end;
+        match follow(cluster, &mut ledger, (&order, &upstreams), may_resume, tell) {
+            Err(Error::NeedsSnapshot(why)) => {
+                notice(&format!("{why}: starting over with a new snapshot"));
+                dead_end.clone_from(&ledger.current);
+            }
+            Err(error @ Error::Cluster(_)) => return Err(error),
+            Err(error) if error.is_transient() => notice(&format!("{error}; trying again")),
+            ended => return ended,
+        }
+        std::thread::sleep(RETRY_PAUSE);
+        upstreams = runtime
+            .block_on(upstreams[0].all_now())
+            .unwrap_or(upstreams);
+    }
+}
+
+fn follow(
+    cluster: &mut Cluster<'_>,
+    ledger: &mut Ledger,
+    (order, upstreams): (&Order, &[Upstream]),
+    may_resume: bool,
+    tell: &mut dyn FnMut(Status),
+) -> Result<Report> {
+    let (started, knowledge) = match &ledger.current {
+        Some(stored) if may_resume && !stored.positions.is_empty() => (
+            start::resume(cluster, upstreams, &stored.positions)?,
+            Knowledge::None,
+        ),
+        _ => (
+            start::load(cluster, ledger, upstreams, order)?,
+            Knowledge::All,
+        ),
+    };
+    let mut follower = Follower::new(cluster, ledger, &order.from.server, started, knowledge);
+    if order.finish {
+        return finish(follower, order, tell);
+    }
+    loop {
+        tell(follower.round()?);
+    }
+}
+
+fn finish(
+    mut follower: Follower<'_, '_>,
+    order: &Order,
+    tell: &mut dyn FnMut(Status),
+) -> Result<Report> {
+    // Keys of the source go on expiring, so the stream need never stand still. Only writes count.
+    let mut writes = None;
+    let mut catch_up = || {
+        let began = Some(Instant::now());
+        loop {
+            let status = follower.round()?;
+            tell(status);
+            if follower.applied_until() < began {
+                continue;
+            } else if *writes.get_or_insert(follower.writes) != follower.writes {
+                return Err(Error::from(STILL_WRITTEN));
+            } else if status.stale_keys == 0 {
+                return Ok(());
+            }
+        }
+    };
+    // The second time finds busy writers before the long comparison.
+    catch_up()?;
+    catch_up()?;
+    let report = match order.options.no_verify {
+        true => Report::of_comparison(),
+        false => live::compare(&order.from, &order.tls, &order.options)?,
+    };
+    catch_up()?;
+    if report.complaint(false, order.ignore_unsupported).is_none() {
+        follower.end()?;
+    }
+    Ok(report)
+}

@@ -1,0 +1,154 @@
+//! Finds the *stale* keys: those whose copy the stream alone may not keep right.
+//!
+//! A replica of Redis expires no key by itself, but the cluster does:
+//!
+//! 1. A key has the deadline 12:00:05.
+//! 2. At 12:00:04 a client of the source prolongs it.
+//! 3. The importer lags by two seconds. The command finds no key in the cluster, and the value is lost.
+//!
+//! So the importer knows every deadline. A command *exposes* its keys if it builds on a value that has one.
+//! They are stale if the deadline had passed when the transaction committed. A key stays stale until a
+//! command overwrites it, and infects the keys that it shares a command with.
+//!
+//! A set in the cluster lists the stale and the exposed keys, for the importer that comes after a kill. Keys
+//! are known by their [names](kvorum_base::name), which include the database.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+
+use crate::file::outline::digest_of;
+
+/// How far the clocks of the shards may be ahead of the node that tells the time.
+const CLOCK_MARGIN_MS: i64 = 1000;
+/// No transaction commits later than this after its importer was killed.
+const HORIZON_MS: i64 = 120_000;
+/// In place of a deadline: the value is in doubt whatever the time.
+const ALWAYS: i64 = i64::MIN;
+
+#[derive(Default)]
+pub(super) struct Tracker {
+    /// By the digest of a name.
+    deadlines: HashMap<u64, i64>,
+    /// After a restart: the digests of the keys that are known. Any other key may have expired while no
+    /// importer ran.
+    pub(super) known: Option<HashSet<u64>>,
+    stale: BTreeSet<Vec<u8>>,
+    /// The keys that the open transaction exposes, each with the earliest deadline that it depends on.
+    exposed: BTreeMap<Vec<u8>, i64>,
+    /// The names that the set in the cluster has.
+    stored: HashSet<Vec<u8>>,
+    /// The names that may have to enter or leave that set.
+    changed: BTreeSet<Vec<u8>>,
+}
+
+impl Tracker {
+    /// Continues with the set that an earlier importer has left.
+    pub(super) fn resume(stored: Vec<Vec<u8>>) -> Self {
+        Self {
+            stale: stored.iter().cloned().collect(),
+            stored: stored.into_iter().collect(),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn stale(&self) -> &BTreeSet<Vec<u8>> {
+        &self.stale
+    }
+
+    pub(super) fn deadline(&self, name: &[u8]) -> Option<i64> {
+        self.deadlines.get(&digest_of(name)).copied()
+    }
+
+    pub(super) fn set_deadline(&mut self, name: &[u8], deadline: Option<i64>) {
+        let digest = digest_of(name);
+        match deadline {
+            Some(deadline) => self.deadlines.insert(digest, deadline),
+            None => self.deadlines.remove(&digest),
+        };
+        if let Some(known) = &mut self.known {
+            known.insert(digest);
+        }
+    }
+
+    /// A command sets or deletes a key, whatever it was.
+    pub(super) fn overwrite(&mut self, name: &[u8], deadline: Option<i64>) {
+        self.set_deadline(name, deadline);
+        self.exposed.remove(name);
+        if self.stale.remove(name) {
+            self.changed.insert(name.to_vec());
+        }
+    }
+
+    /// The result of a command depends on the values of these keys.
+    pub(super) fn expose(&mut self, names: &[Vec<u8>]) {
+        if let Some(earliest) = names
+            .iter()
+            .filter_map(|name| self.in_doubt_from(name))
+            .min()
+        {
+            self.exposed
+                .extend(names.iter().map(|name| (name.clone(), earliest)));
+        }
+    }
+
+    pub(super) fn mark_stale(&mut self, name: &[u8]) {
+        self.stale.insert(name.to_vec());
+        self.changed.insert(name.to_vec());
+    }
+
+    /// A flush of database 0 has removed the set in the cluster.
+    pub(super) fn forget_stored(&mut self) {
+        self.changed.extend(self.stored.drain());
+    }
+
+    /// The names that the set in the cluster must gain with the open transaction, and those that it may lose.
+    pub(super) fn changes(&mut self, now_ms: i64) -> [Vec<Vec<u8>>; 2] {
+        let soon = self
+            .exposed
+            .iter()
+            .filter(|(_, deadline)| **deadline <= now_ms + HORIZON_MS);
+        self.changed.extend(soon.map(|(name, _)| name.clone()));
+        let (mut add, mut remove) = (Vec::new(), Vec::new());
+        for name in &self.changed {
+            match self.stale.contains(name) || self.exposed.contains_key(name) {
+                true if self.stored.insert(name.clone()) => add.push(name.clone()),
+                false if self.stored.remove(name) => remove.push(name.clone()),
+                _ => {}
+            }
+        }
+        self.changed.retain(|name| self.exposed.contains_key(name));
+        [add, remove]
+    }
+
+    /// The transaction has committed before this time of the cluster.
+    pub(super) fn settle(&mut self, now_ms: i64) {
+        for (name, deadline) in std::mem::take(&mut self.exposed) {
+            if deadline <= now_ms + CLOCK_MARGIN_MS {
+                self.mark_stale(&name);
+            }
+        }
+    }
+
+    /// Forgets deadlines that passed long before the stream's present time. The source deletes such keys
+    /// before it uses them, and the stream does not tell of collections that became empty.
+    pub(super) fn forget_before(&mut self, stream_ms: i64) {
+        self.deadlines
+            .retain(|_, deadline| *deadline > stream_ms - HORIZON_MS);
+    }
+
+    fn in_doubt_from(&self, name: &[u8]) -> Option<i64> {
+        let is_unknown = self
+            .known
+            .as_ref()
+            .is_some_and(|known| !known.contains(&digest_of(name)));
+        match is_unknown || self.stale.contains(name) {
+            true => Some(ALWAYS),
+            false => self
+                .exposed
+                .get(name)
+                .copied()
+                .into_iter()
+                .chain(self.deadline(name))
+                .min(),
+        }
+    }
+}

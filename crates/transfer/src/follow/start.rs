@@ -1,0 +1,185 @@
+//! How following begins: behind the checkpoint, or with snapshots that replace all keys of the cluster.
+
+use std::time::{Duration, Instant};
+
+use kvorum_base::name::{DATABASES, name_of};
+use kvorum_client::{Request, Runtime};
+
+use super::Order;
+use super::feed::Feed;
+use super::position::{Checkpoint, Ledger, Position, STALE_KEY};
+use super::psync::Receiver;
+use super::stale::Tracker;
+use super::transaction::Transaction;
+use super::upstream::{Upstream, slots_moved};
+use crate::error::{Error, Result, failed};
+use crate::extra;
+use crate::file::load::Loader;
+use crate::file::open::Opened;
+use crate::file::{check, each_key, known_database};
+use crate::import::Import;
+use crate::libraries::Libraries;
+use crate::progress::{Progress, notice};
+use crate::report::Report;
+use crate::store::{Cluster, Store};
+use crate::streams::texts;
+use crate::target::Target;
+
+/// The keys of a snapshot are written without a guard. So an importer looks this often whether another one
+/// has taken over, and that one waits three times as long.
+const LOOK: Duration = Duration::from_millis(500);
+
+const OLDER_NODES: &str = "a node runs an older program: upgrade all nodes and routers first";
+const OVERWRITE: &str =
+    "Add --replace --prune to remove all keys of the cluster and load those of the source";
+
+pub(super) fn resume(
+    cluster: &mut Cluster<'_>,
+    upstreams: &[Upstream],
+    positions: &[Position],
+) -> Result<(Vec<Feed>, Tracker)> {
+    let slots = upstreams
+        .iter()
+        .map(|upstream| Vec::from_iter(upstream.slots.runs()));
+    if !slots.eq(positions.iter().map(|position| position.slots.clone())) {
+        return Err(slots_moved());
+    }
+    let mut feeds = Vec::new();
+    for (upstream, position) in upstreams.iter().zip(positions) {
+        let (receiver, _) = Receiver::start(upstream, Some(position))?;
+        feeds.push(Feed::new(
+            upstream.clone(),
+            receiver,
+            position.offset,
+            position.database,
+        ));
+    }
+    notice("resuming at the position that the cluster has stored");
+    cluster.target.select(0);
+    let stale = texts(&cluster.ask(Request::new(STALE_KEY, &[b"SMEMBERS", STALE_KEY]))?);
+    Ok((feeds, Tracker::resume(stale)))
+}
+
+pub(super) fn load(
+    cluster: &mut Cluster<'_>,
+    ledger: &mut Ledger,
+    upstreams: &[Upstream],
+    order: &Order,
+) -> Result<(Vec<Feed>, Tracker)> {
+    let (began, runtime, source) = (Instant::now(), cluster.runtime, &order.from.server);
+    let earlier = ledger.current.clone();
+    check_overwrite(cluster, earlier.as_ref(), order, None)?;
+    notice("waiting for the source's snapshot");
+    let (mut feeds, mut files, mut keys) = (Vec::new(), Vec::new(), 0);
+    let (mut libraries, mut report) = (Libraries::default(), Report::default());
+    for upstream in upstreams {
+        let (receiver, snapshot) = Receiver::start(upstream, None)?;
+        let (file, offset) = snapshot.ok_or(Error::Protocol)?;
+        keys += check(&file, &mut libraries, &mut report)
+            .map_err(|error| file.wrong(&error))?
+            .0;
+        let mut reader = file.reader()?;
+        reader.item()?;
+        feeds.push(Feed::new(
+            upstream.clone(),
+            receiver,
+            offset,
+            reader.stream_database(),
+        ));
+        files.push(file);
+    }
+    let positions = Vec::from_iter(feeds.iter().map(Feed::position));
+    check_overwrite(cluster, earlier.as_ref(), order, Some((&positions, keys)))?;
+    let mut reset = Transaction::default();
+    reset.add(0, &[b"DEL", STALE_KEY]);
+    match ledger.commit(cluster, &reset, Some(&Checkpoint::new(source, Vec::new()))) {
+        Err(error) if error.is_reply("ERR 'select'") => return Err(OLDER_NODES.into()),
+        committed => committed?,
+    };
+    if earlier.is_some() {
+        std::thread::sleep((3 * LOOK).saturating_sub(began.elapsed()));
+        cluster.ask(Request::new(b"", &[b"FUNCTION", b"FLUSH"]))?;
+    }
+    extra::find(
+        cluster,
+        (0..DATABASES, None),
+        true,
+        &mut Report::default(),
+        |_, keys| Ok(keys),
+    )?;
+    let target = runtime.block_on(Target::connect(&order.options.to, &order.options.login))?;
+    let mut import = Import::new(target, true, report, None);
+    runtime.block_on(import.copy_libraries(&libraries, false))?;
+    import.progress = Progress::new("copied", Some(keys));
+    let tracker = copy(runtime, &mut import, &files, || ledger.check(cluster))?;
+    ledger.commit(
+        cluster,
+        &Transaction::default(),
+        Some(&Checkpoint::new(source, positions)),
+    )?;
+    import.report.seconds = began.elapsed().as_secs_f64();
+    notice(import.report.to_string().trim_end());
+    Ok((feeds, tracker))
+}
+
+/// Refuses to remove keys that may exist nowhere else. `snapshots` are their positions and their keys.
+fn check_overwrite(
+    cluster: &mut Cluster<'_>,
+    earlier: Option<&Checkpoint>,
+    order: &Order,
+    snapshots: Option<(&[Position], u64)>,
+) -> Result<()> {
+    let mut there = 0;
+    for database in 0..DATABASES {
+        cluster.target.select(database);
+        there += cluster.count()?;
+    }
+    let there = there.saturating_sub(earlier.is_some().into());
+    let ids = |positions: &[Position]| {
+        Vec::from_iter(positions.iter().map(|position| position.id.clone()))
+    };
+    let why = match (earlier, snapshots) {
+        _ if there == 0 || order.options.prune => return Ok(()),
+        (None, _) => format!("--follow needs an empty cluster, but this one has {there} keys"),
+        (Some(earlier), _) if earlier.source != order.from.server => {
+            format!("the cluster has the keys of {}", earlier.source)
+        }
+        (Some(earlier), Some((positions, keys)))
+            if 2 * keys < there && ids(positions) != ids(&earlier.positions) =>
+        {
+            format!(
+                "the source may have lost its data: it has {keys} keys, and the cluster has {there}"
+            )
+        }
+        _ => return Ok(()),
+    };
+    Err(failed!("{why}. No key was changed. {OVERWRITE}"))
+}
+
+/// Writes the keys of the snapshots, and notes their deadlines.
+fn copy(
+    runtime: &Runtime,
+    import: &mut Import,
+    files: &[Opened],
+    mut go_on: impl FnMut() -> Result<()>,
+) -> Result<Tracker> {
+    let (mut loader, mut tracker, mut looked) = (
+        Loader::new(runtime, import),
+        Tracker::default(),
+        Instant::now(),
+    );
+    for file in files {
+        each_key(file, |key, reader| {
+            if looked.elapsed() >= LOOK {
+                go_on()?;
+                looked = Instant::now();
+            }
+            if let Some((database, name)) = known_database(key.database).zip(key.name.as_ref()) {
+                tracker.set_deadline(&name_of(database, name), key.end);
+            }
+            loader.take(key, file, reader)
+        })?;
+    }
+    loader.flush()?;
+    Ok(tracker)
+}

@@ -1,0 +1,95 @@
+//! Gathers commands of any databases into one `KVORUM.EXEC`.
+
+use kvorum_client::Request;
+use kvorum_resp::ArgsBuf;
+
+/// A transaction takes no further unit from this size on: it locks its keys until it ends.
+const COMMANDS_FULL: usize = 8192;
+const BYTES_FULL: usize = 4 << 20;
+
+#[derive(Clone, Default)]
+pub(super) struct Transaction {
+    /// For each command the number of its arguments, and then these.
+    arguments: ArgsBuf,
+    commands: usize,
+    bytes: usize,
+    database: Option<u8>,
+}
+
+/// A place between two commands of a transaction.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Boundary {
+    arguments: usize,
+    commands: usize,
+    database: Option<u8>,
+}
+
+impl Boundary {
+    /// The index in the whole transaction of a reply to the [part](Transaction::part) that begins here.
+    pub(super) fn index_of(self, in_part: usize) -> usize {
+        (self.commands + in_part).saturating_sub(1)
+    }
+}
+
+impl Transaction {
+    /// Adds a command, and gives the index of its reply.
+    pub(super) fn add(&mut self, database: u8, words: &[&[u8]]) -> usize {
+        self.select(database);
+        self.arguments.push(words.len().to_string().as_bytes());
+        for word in words {
+            self.arguments.push(word);
+            self.bytes += word.len();
+        }
+        self.commands += 1;
+        self.commands - 1
+    }
+
+    fn select(&mut self, database: u8) {
+        if self.database.replace(database) != Some(database) {
+            self.add(database, &[b"SELECT", database.to_string().as_bytes()]);
+        }
+    }
+
+    /// The place behind the last command.
+    pub(super) fn end(&self) -> Boundary {
+        Boundary {
+            arguments: self.arguments.as_args().len(),
+            commands: self.commands,
+            database: self.database,
+        }
+    }
+
+    /// One SELECT, and the commands between two places.
+    pub(super) fn part(&self, from: Boundary, to: Boundary) -> Self {
+        let (mut part, all) = (Self::default(), self.arguments.as_args());
+        part.select(from.database.unwrap_or(0));
+        (from.arguments..to.arguments).for_each(|at| part.arguments.push(all.get(at)));
+        Self {
+            commands: 1 + to.commands - from.commands,
+            database: to.database,
+            ..part
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.commands == 0
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.commands >= COMMANDS_FULL || self.bytes >= BYTES_FULL
+    }
+
+    /// The request, which does nothing unless the watched key has this version.
+    pub(super) fn request(&self, watched: &[u8], version: &[u8]) -> Request {
+        let count = self.commands.to_string();
+        let mut words = vec![
+            &b"KVORUM.EXEC"[..],
+            b"1",
+            watched,
+            version,
+            count.as_bytes(),
+        ];
+        words.extend(self.arguments.as_args().iter());
+        Request::new(watched, &words)
+    }
+}

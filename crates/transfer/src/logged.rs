@@ -1,0 +1,161 @@
+//! Commands as a server logs them, in an AOF or for its replicas, and the commands of kvorum that do the same.
+//!
+//! A server logs only what took effect, so conditions are dropped. Each deadline becomes an absolute time in
+//! milliseconds.
+
+use kvorum_resp::ArgsBuf;
+
+use crate::error::Result;
+use crate::store::parsed;
+use crate::units::now_ms;
+
+const MALFORMED: &str = "its arguments are malformed";
+
+/// The command of kvorum, with every deadline put off by `delay_ms`. The name must be in upper case.
+pub(crate) fn translate(words: &[&[u8]], delay_ms: i64) -> Result<ArgsBuf> {
+    let join = |parts: &[&[&[u8]]]| parts.iter().copied().flatten().collect::<ArgsBuf>();
+    // Zero is refused by some commands, and means no deadline to others.
+    let text = |end: i64| {
+        end.max(0)
+            .saturating_add(delay_ms)
+            .max(1)
+            .to_string()
+            .into_bytes()
+    };
+    let with_life = |before: &[&[u8]], options: &[&[u8]], behind: &[&[u8]]| {
+        Ok(match Life::of(options)? {
+            Life::Kept => join(&[before, &[b"KEEPTTL"], behind]),
+            Life::Endless => join(&[before, behind]),
+            Life::Until(end) => join(&[before, &[b"PXAT", &text(end)], behind]),
+        })
+    };
+    let expire = |key: &[u8], unit: &[u8], time: &[u8]| {
+        Ok(join(&[&[b"PEXPIREAT", key, &text(deadline(unit, time)?)]]))
+    };
+    match *words {
+        [b"SET", _, _, ref options @ ..] => with_life(&words[..3], options, &[]),
+        [b"SETEX", key, time, value] => with_life(&[b"SET", key, value], &[b"EX", time], &[]),
+        [b"PSETEX", key, time, value] => with_life(&[b"SET", key, value], &[b"PX", time], &[]),
+        [b"EXPIRE", key, time, ..] => expire(key, b"EX", time),
+        [b"PEXPIRE", key, time, ..] => expire(key, b"PX", time),
+        [b"EXPIREAT", key, time, ..] => expire(key, b"EXAT", time),
+        [b"PEXPIREAT", key, time, ..] => expire(key, b"PXAT", time),
+        [b"XADD" | b"XTRIM", _, ..] => add_or_trim(words),
+        [
+            b"RESTORE" | b"RESTORE-ASKING",
+            key,
+            life,
+            payload,
+            ref options @ ..,
+        ] => {
+            let end = deadline_of_restore(life, options)?.map_or(b"0".to_vec(), text);
+            Ok(join(&[&[
+                b"RESTORE", key, &end, payload, b"REPLACE", b"ABSTTL",
+            ]]))
+        }
+        // Servers log all ways to give a field a deadline as one of these two.
+        [b"HPEXPIREAT", _, time, ref rest @ ..] => Ok(join(&[
+            &words[..2],
+            &[&text(deadline(b"PXAT", time)?)],
+            rest,
+        ])),
+        [b"HSETEX", _, ref rest @ ..] => {
+            // Options may stand before `FIELDS count ...` and behind it.
+            let at = rest
+                .iter()
+                .position(|word| is(word, &["FIELDS"]))
+                .ok_or(MALFORMED)?;
+            let count: u32 = rest
+                .get(at + 1)
+                .and_then(|count| parsed(count))
+                .ok_or(MALFORMED)?;
+            let (fields, behind) = rest[at..]
+                .split_at_checked(2 + 2 * count as usize)
+                .ok_or(MALFORMED)?;
+            with_life(&words[..2], &[&rest[..at], behind].concat(), fields)
+        }
+        _ => Ok(join(&[words])),
+    }
+}
+
+/// One SET for each key of MSET and its like; `None` for any other command.
+pub(crate) fn sets_of<'a>(words: &[&'a [u8]]) -> Option<Vec<Vec<&'a [u8]>>> {
+    let (pairs, options) = match words {
+        [b"MSET" | b"MSETNX", pairs @ ..] => (pairs, &[][..]),
+        [b"MSETEX", count, rest @ ..] => {
+            rest.split_at_checked(parsed::<usize>(count)?.checked_mul(2)?)?
+        }
+        _ => return None,
+    };
+    Some(
+        pairs
+            .chunks(2)
+            .map(|pair| [&[&b"SET"[..]], pair, options].concat())
+            .collect(),
+    )
+}
+
+pub(crate) fn deadline_of_restore(life: &[u8], options: &[&[u8]]) -> Result<Option<i64>> {
+    let is_absolute = options.iter().any(|word| is(word, &["ABSTTL"]));
+    (life != b"0")
+        .then(|| deadline(if is_absolute { b"PXAT" } else { b"PX" }, life))
+        .transpose()
+}
+
+/// Leaves out the options of Redis 8 that change no entry.
+fn add_or_trim(words: &[&[u8]]) -> Result<ArgsBuf> {
+    let (mut plain, mut rest) = (words[..2].to_vec(), &words[2..]);
+    while let Some(option) = rest.first() {
+        let (len, is_kept) = match &option.to_ascii_uppercase()[..] {
+            b"KEEPREF" => (1, false),
+            b"IDMPAUTO" => (2, false),
+            b"IDMP" => (3, false),
+            b"NOMKSTREAM" | b"DELREF" | b"ACKED" => (1, true),
+            b"MAXLEN" | b"MINID" => (2 + usize::from(matches!(rest, [_, b"=" | b"~", ..])), true),
+            // The server has made the threshold exact, and kvorum takes no limit with that.
+            b"LIMIT" => (2, false),
+            _ => break,
+        };
+        let option = rest.split_off(..len).ok_or(MALFORMED)?;
+        plain.extend(option.iter().filter(|_| is_kept));
+    }
+    Ok(plain.iter().chain(rest).collect())
+}
+
+/// What the options of SET or HSETEX say about the deadline.
+#[derive(Clone, Copy)]
+enum Life {
+    Kept,
+    Endless,
+    Until(i64),
+}
+
+impl Life {
+    fn of(mut options: &[&[u8]]) -> Result<Self> {
+        loop {
+            options = match options {
+                [] => return Ok(Self::Endless),
+                [word, ..] if is(word, &["KEEPTTL"]) => return Ok(Self::Kept),
+                [unit, time, ..] if is(unit, &["EX", "PX", "EXAT", "PXAT"]) => {
+                    return deadline(unit, time).map(Self::Until);
+                }
+                [word, _, rest @ ..] if is(word, &["IFEQ", "IFNE", "IFDEQ", "IFDNE"]) => rest,
+                [_, rest @ ..] => rest,
+            };
+        }
+    }
+}
+
+/// The deadline that an option of SET means.
+fn deadline(unit: &[u8], time: &[u8]) -> Result<i64> {
+    let time: i64 = parsed(time).ok_or(MALFORMED)?;
+    let ms = time.saturating_mul(if is(unit, &["EX", "EXAT"]) { 1000 } else { 1 });
+    Ok(ms.saturating_add(if is(unit, &["EX", "PX"]) { now_ms() } else { 0 }))
+}
+
+/// Whether a word is one of these options.
+pub(crate) fn is(word: &[u8], options: &[&str]) -> bool {
+    options
+        .iter()
+        .any(|option| word.eq_ignore_ascii_case(option.as_bytes()))
+}
