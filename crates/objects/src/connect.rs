@@ -73,6 +73,11 @@ fn build(
             let builder = HttpBuilder::new()
                 .with_url(root)
                 .with_client_options(options);
+            // A web address that fails is mostly mistyped, and the user should not wait a minute for that.
+            let retry = RetryConfig {
+                retry_timeout: PATIENCE,
+                ..RetryConfig::default()
+            };
             Arc::new(builder.with_retry(retry).build()?)
         }
     })

@@ -1,4 +1,4 @@
-//! Commands as a server logs them, in an AOF or for its replicas, and the commands of kvorum that do the same.
+//! Commands as a server logs them, in an AOF or for its replicas, and their equivalents in kvorum.
 //!
 //! A server logs only what took effect, so conditions are dropped. Each deadline becomes an absolute time in
 //! milliseconds.

@@ -269,14 +269,11 @@ fn a_key_survives_that_was_prolonged_while_the_importer_was_away() {
     let (_source, nodes) = (start_server(&dir, REDIS_8, port, &flags), one_node(&dir, 3));
     script(port, "PING");
     let (mut importer, target) = (Importer::start(&dir, port, &nodes), nodes[0].redis_port());
-    let wait_for_keys = |count| {
-        wait_for("the keys", || {
-            (say(&mut plain(target), "EXISTS a b") == count).then_some(())
-        });
-    };
     let prolong = || {
         script(port, "RPUSH a 2; PERSIST a; SUNIONSTORE c b; DEL b");
-        wait_for_keys("0");
+        wait_for("expiry", || {
+            (say(&mut plain(target), "EXISTS a b") == "0").then_some(())
+        });
     };
     for is_killed in [false, true] {
         importer.wait_for_lag_0();
@@ -284,7 +281,7 @@ fn a_key_survives_that_was_prolonged_while_the_importer_was_away() {
             port,
             "MULTI; RPUSH a 1; SADD b 1; EXPIRE a 6; EXPIRE b 6; EXEC",
         );
-        wait_for_keys("2");
+        importer.wait_for_lag_0();
         if is_killed {
             importer = importer.restart(prolong);
         } else {
