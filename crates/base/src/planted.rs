@@ -189,6 +189,12 @@ bugs! {
     ReceiptsTakenForComplete = "receipts-taken-for-complete",
     /// A front end waits for a primary although another has a higher term.
     HigherTermIgnored = "higher-term-ignored",
+    /// An invalidation overtakes the reply that it invalidates.
+    InvalidationOvertakes = "invalidation-overtakes",
+    /// A front end that has missed changes does not tell its tracking clients.
+    FeedGapIgnored = "feed-gap-ignored",
+    /// A change of a borrowed key is not reported to tracking clients.
+    BorrowedChangeUntold = "borrowed-change-untold",
 }
 
 /// Which bug one has, if any: a replica one of these, others one of their own kinds.

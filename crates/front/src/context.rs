@@ -52,6 +52,8 @@ impl Context {
             if !matches!(owner, Owner::Sweep | Owner::InOrder | Owner::Survey(_)) {
                 request.version = client.connection.version(asked.seq);
             }
+            request.is_tracked =
+                client.tracker.is_some() && matches!(owner, Owner::Client | Owner::Whole);
             let is_passed_on = matches!(owner, Owner::Client | Owner::Part(_) | Owner::Reads(..));
             request.at_replica = client.is_readonly && request.class == Class::Read && is_passed_on;
         }

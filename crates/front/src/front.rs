@@ -16,6 +16,8 @@ use crate::context::Context;
 use crate::env::Env;
 use crate::event::{Effect, LinkId, PortMode};
 use crate::fanout::Fanout;
+use crate::feeds::Feeds;
+use crate::feeds::source::Sources;
 use crate::monitor::Monitors;
 use crate::pipeline::Pipelines;
 use crate::pubsub::PubSub;
@@ -36,6 +38,8 @@ pub struct Front {
     pub(crate) fanout: Fanout,
     pub(crate) blocking: Blocking,
     pub(crate) pubsub: PubSub,
+    pub(crate) feeds: Feeds,
+    pub(crate) sources: Sources,
     pub(crate) acl: Acl,
     pub(crate) monitors: Monitors,
     pub(crate) scripts: Scripts,

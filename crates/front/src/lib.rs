@@ -7,7 +7,7 @@
 //! | `router_core` | a front end without groups |
 //! | `turn`, `dispatch`, `status` | which part gets an event, a request or an outcome |
 //! | `front` | holds the parts |
-//! | `pipeline`, `fanout`, `blocking`, `pubsub`, `acl`, `monitor` | the parts; each keeps its state private |
+//! | `pipeline`, `fanout`, `blocking`, `pubsub`, `feeds`, `acl`, `monitor` | the parts, with private state |
 //! | `context` | what the parts work with |
 //! | `router` | sub-requests in flight, retries, deadlines |
 //! | `connection` | protocol state, login, database, MULTI queue, order of replies |
@@ -15,7 +15,7 @@
 //! | `env`, `catalog`, `users`, `scripts`, `sentinel` | what is known of the process and the cluster |
 //! | `request`, `outcome`, `ranges`, `settings` | values |
 //! | `statistics`, `pause`, `config` | counts and start-up settings |
-//! | `event`, `receipt`, `limits`, `planted`, `proof`, `merge`, `info` | the ground |
+//! | `event`, `receipt`, `limits`, `planted`, `proof`, `merge`, `info`, `policy` | the ground |
 //!
 //! A one-Redis client is promised this:
 //!
@@ -40,6 +40,7 @@ mod dispatch;
 mod env;
 mod event;
 mod fanout;
+mod feeds;
 mod front;
 mod info;
 pub mod limits;
@@ -49,6 +50,7 @@ mod outcome;
 mod pause;
 mod pipeline;
 pub mod planted;
+pub mod policy;
 mod proof;
 mod pubsub;
 mod ranges;
@@ -71,6 +73,7 @@ pub use backend::remote::wire::put_slots;
 pub use backend::wait_queues::is_nothing;
 pub use config::{Config, LinkKeys, address};
 pub use event::{Effect, Event, LinkId, PortMode, Process};
+pub use feeds::source::ChangedBy;
 pub use front::Front;
 pub use info::{human, put_lines};
 pub use outcome::{Outcome, Reason, Rejection};

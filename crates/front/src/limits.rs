@@ -271,3 +271,27 @@ pub(crate) const HOT_KEYS_OF_REQUEST_MAX: usize = 16;
 pub(crate) const HOT_KEY_BYTES_MAX: usize = 512;
 /// Hot keys that a process reports: the hottest ones.
 pub(crate) const HOT_KEYS_MAX: usize = 256;
+
+/// The memory for the keys that the tracking clients of one process have read, with the cost of a key and of
+/// each of its readers. Beyond it some keys are invalidated although they have not changed.
+pub const TRACKED_BYTES_MAX: usize = 256 << 20;
+/// See [`TRACKED_BYTES_MAX`].
+pub const TRACKED_KEY_BYTES: usize = 200;
+/// See [`TRACKED_BYTES_MAX`].
+pub const TRACKED_READER_BYTES: usize = 16;
+
+/// The prefixes of one tracking client: each new one is compared with all others.
+pub const PREFIXES_MAX: usize = 1024;
+/// Their bytes together.
+pub const PREFIXES_BYTES_MAX: usize = 64 << 10;
+
+/// Ticks between two renewals of a feed.
+pub const FEED_RENEW_TICKS: u64 = 20;
+/// A feed that was not renewed for so long is broken. This bounds the age of a stale copy.
+pub const FEED_SILENCE_TICKS: u64 = 5 * FEED_RENEW_TICKS;
+/// For so long after a renewal a primary sends its changes.
+pub const FEED_LEASE_TICKS: u64 = 2 * FEED_SILENCE_TICKS;
+/// For so long after its last tracking client a front end follows the feeds: the next one need not wait.
+pub const FEED_LINGER_TICKS: u64 = 500;
+/// If the names that change in one turn have more bytes, all keys count as changed.
+pub const FEED_BATCH_BYTES_MAX: usize = 4 << 20;

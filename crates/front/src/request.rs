@@ -8,6 +8,12 @@ use crate::event::PortMode;
 use crate::receipt::ReceiptId;
 use crate::statistics::Stamp;
 
+/// Stands for the client of a request that the front end makes for itself.
+pub(crate) const NO_CLIENT: ConnId = ConnId {
+    index: 0,
+    generation: u32::MAX,
+};
+
 /// Names a request: its connection, its number there, and what it is counted as.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Asked {
@@ -76,6 +82,8 @@ pub(crate) enum Cause {
     Ear,
     /// For the users to be known here. At its deadline it is judged without them.
     Users,
+    /// For the shards to report their changes, which ends by itself.
+    Feeds,
     /// For the end of CLIENT PAUSE.
     Pause,
     /// For the replies to the earlier requests of its connection.

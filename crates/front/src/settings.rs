@@ -12,6 +12,7 @@ use kvorum_kv::limits::TRANSACTION_COMMANDS_MAX;
 use kvorum_resp::number::parse_integer;
 
 use crate::limits::DENIALS_MAX;
+use crate::policy::{DatabasePolicies, Policies, Policy};
 
 /// The row of the catalog for `maxmemory`.
 pub(crate) const MAX_MEMORY_ROW: &[u8] = b"smaxmemory";
@@ -21,6 +22,11 @@ pub const RESTORING_ROW: &[u8] = b"srestoring";
 pub const RESTORER: &str = "kvorum-restore";
 pub(crate) const LOADING: &[u8] =
     b"LOADING kvorum is restoring a backup; see 'kvorum ctl restore --help'";
+
+pub(crate) const POLICY: &str = "maxmemory-policy";
+pub(crate) const DATABASE_POLICIES: &str = "maxmemory-db-policies";
+/// The settings whose flags only the nodes know.
+pub(crate) const OF_NODES: [&str; 3] = ["maxmemory", POLICY, DATABASE_POLICIES];
 
 /// Stands for what each process has in its file or its flags.
 pub(crate) const UNSET: &str = "default";
@@ -46,6 +52,10 @@ pub enum Setting {
     MaxClients,
     /// Bytes of data on each node; 0 for no limit.
     MaxMemory,
+    /// The number of a [`Policy`].
+    Policy,
+    /// The number of [`DatabasePolicies`].
+    DatabasePolicies,
     /// Bytes a second for slots that leave a node.
     MoveBandwidth,
     /// What keeps its order in a pipeline: 0 for the connection, 1 for each key.
@@ -68,13 +78,15 @@ impl Setting {
     pub(crate) fn text(self, value: i64) -> String {
         match self {
             Self::PipelineOrder => PIPELINE_ORDERS[value as usize].to_owned(),
+            Self::Policy => Policy(value as u8).to_string(),
+            Self::DatabasePolicies => DatabasePolicies(value as u64).to_string(),
             _ => value.to_string(),
         }
     }
 }
 
 /// Each setting with its name, whether it is a size, and its values.
-pub(crate) const SETTINGS: [(Setting, &str, bool, RangeInclusive<i64>); 15] = [
+pub(crate) const SETTINGS: [(Setting, &str, bool, RangeInclusive<i64>); 17] = [
     (
         Setting::BusyReplyThreshold,
         "busy-reply-threshold",
@@ -114,6 +126,13 @@ pub(crate) const SETTINGS: [(Setting, &str, bool, RangeInclusive<i64>); 15] = [
         64..=i32::MAX as i64,
     ),
     (Setting::MaxMemory, "maxmemory", true, 0..=i64::MAX),
+    (Setting::Policy, POLICY, false, 0..=Policy::NUMBER_MAX),
+    (
+        Setting::DatabasePolicies,
+        DATABASE_POLICIES,
+        false,
+        0..=i64::MAX,
+    ),
     (
         Setting::MoveBandwidth,
         "move-bandwidth",
@@ -168,6 +187,19 @@ impl Tuning {
             .map(|value| u64::try_from(*value).unwrap_or(u64::MAX))
     }
 
+    /// The policies in force at a node that was started with these.
+    #[must_use]
+    pub fn policies(&self, given: Policies) -> Policies {
+        Policies {
+            default: self
+                .get(Setting::Policy)
+                .map_or(given.default, |number| Policy(number as u8)),
+            databases: self
+                .get(Setting::DatabasePolicies)
+                .map_or(given.databases, DatabasePolicies),
+        }
+    }
+
     pub(crate) fn denials_max(&self) -> usize {
         self.get(Setting::AclLogMaxLen)
             .map_or(DENIALS_MAX, |most| most as usize)
@@ -210,6 +242,14 @@ pub(crate) fn row_of(
                 .position(|word| value.eq_ignore_ascii_case(word.as_bytes()));
             known.ok_or("argument must be 'connection' or 'key'")? as i64
         }
+        _ if setting == Setting::Policy => {
+            String::from_utf8_lossy(value).parse::<Policy>()?.0.into()
+        }
+        _ if setting == Setting::DatabasePolicies => {
+            String::from_utf8_lossy(value)
+                .parse::<DatabasePolicies>()?
+                .0 as i64
+        }
         true => parse_size(value).ok_or("argument must be a memory value")?,
         false => parse_integer(value).ok_or("argument couldn't be parsed into an integer")?,
     };
@@ -226,6 +266,8 @@ pub(crate) fn row_of(
 /// Whether apply goes by the setting of this row, so that every shard needs a copy.
 pub(crate) fn is_of_shards(row: &[u8]) -> bool {
     let names = [
+        POLICY,
+        DATABASE_POLICIES,
         RequestLimits::WORK,
         RequestLimits::REPLY,
         RequestLimits::SCRIPT_MEMORY,

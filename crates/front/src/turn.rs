@@ -162,6 +162,7 @@ impl Front {
             Heard::Map { has_changed } => self.cx.router.follow_map(&self.cx.env, has_changed),
             Heard::Ready(number) => self.blocking.woken(&mut self.cx, Via::Link(link), number),
             Heard::Catalog(encoded) => self.hear_catalog(encoded),
+            Heard::Changed(batch) => self.feeds.hear(&mut self.cx, batch),
             Heard::Ranges(report) => self.hear_ranges(report),
             Heard::AboutClients(words) => self.answer_node(link, words.as_args()),
             Heard::Called(line) => {
@@ -175,6 +176,9 @@ impl Front {
 
     /// Ends a turn: each socket that has output is to be written, once.
     pub fn flush(&mut self) {
+        for batch in self.sources.flush(&mut self.cx) {
+            self.feeds.hear(&mut self.cx, &batch);
+        }
         self.cx.clients.flush(&mut self.cx.env.effects);
         self.cx.router.remote.flush(&mut self.cx.env.effects);
     }
@@ -236,6 +240,8 @@ impl Front {
         self.acl.tick_first_users(&mut self.cx);
         self.blocking.tick_waits(&mut self.cx);
         self.pubsub.tick_ear(&mut self.cx);
+        self.sources.tick(&self.cx.env);
+        self.feeds.tick(&mut self.cx, self.stopping.is_some());
         self.fanout.tick_relays(&mut self.cx);
     }
 

@@ -126,14 +126,18 @@ impl Keyspace {
             return false;
         }
         let entry = self.due_at(position, |due| due.end() == Some(deadline));
-        let key = entry.key().to_vec();
-        if matches!(entry.value(), ValueRef::Collection(held) if held.kind() == Kind::Stream) {
-            // Consumers that wait for it are told that their group is gone.
-            self.aftermath.touched.push(key.clone());
-        }
-        let key = &key[..];
+        let key = &entry.key().to_vec()[..];
+        self.wake_readers_of_stream(Located { key, position });
         self.expire(Located { key, position });
         true
+    }
+
+    /// A key goes without a command. If it is a stream, waiting consumers are told that their group is gone.
+    pub(crate) fn wake_readers_of_stream(&mut self, at: Located<'_>) {
+        let value = self.entry(at).map(Entry::value);
+        if matches!(value, Some(ValueRef::Collection(held)) if held.kind() == Kind::Stream) {
+            self.aftermath.touched.push(at.key.to_vec());
+        }
     }
 
     fn remove_ended_fields(&mut self, mut limit: usize) {

@@ -21,7 +21,7 @@ pub(crate) struct Databases {
     /// In each slot.
     keys: BTreeMap<(u8, Slot), u64>,
     /// In all served slots together, by database.
-    served: [u64; DATABASES as usize],
+    pub(crate) served: [u64; DATABASES as usize],
 }
 
 impl Databases {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use kvorum_base::UnixMillis;
+use kvorum_base::name::{DATABASES, database_of};
 
 use crate::position::Position;
 
@@ -27,7 +28,8 @@ pub(crate) struct Deadlines {
     at: Moments,
     /// When the first fields of hashes end.
     fields: Moments,
-    len: u64,
+    /// How many keys have a deadline of their own.
+    pub(crate) by_database: [u64; DATABASES as usize],
 }
 
 impl Due {
@@ -44,7 +46,7 @@ impl Due {
 impl Deadlines {
     /// How many keys have a deadline of their own.
     pub(crate) fn len(&self) -> u64 {
-        self.len
+        self.by_database.iter().sum()
     }
 
     pub(crate) fn first_field(&self) -> Option<(UnixMillis, Position)> {
@@ -73,10 +75,11 @@ impl Deadlines {
             .sum()
     }
 
-    pub(crate) fn change(&mut self, at: Position, old: Due, new: Due) {
+    pub(crate) fn change(&mut self, at: Position, name: &[u8], old: Due, new: Due) {
         shift(&mut self.at, at, old.end(), new.end());
         shift(&mut self.fields, at, old.first_field, new.first_field);
-        self.len = self.len + u64::from(new.key.is_some()) - u64::from(old.key.is_some());
+        let len = &mut self.by_database[usize::from(database_of(name))];
+        *len = *len + u64::from(new.key.is_some()) - u64::from(old.key.is_some());
     }
 
     /// Takes some out without order or meaning, to free them in bounded steps.

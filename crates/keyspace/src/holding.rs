@@ -31,6 +31,7 @@ impl Keyspace {
             self.meter.add(edit.spent());
             let (collection, garbage, _) = edit.finish();
             if !collection.view().is_empty() {
+                self.trace_write(at);
                 let version = self.next_version(slot);
                 let entry = Entry::of_collection(at.key, collection, None, version);
                 self.put_new(at, entry);
@@ -57,6 +58,8 @@ impl Keyspace {
         self.discard(garbage);
         if is_emptied {
             self.remove(at);
+        } else if is_changed {
+            self.trace_write(at);
         }
         result
     }
@@ -74,6 +77,7 @@ impl Keyspace {
         let (collection, _, _) = edit.finish();
         let nodes = collection.inner_nodes();
         self.save(at);
+        self.trace_write(at);
         self.take_out(at);
         self.free_nodes(nodes);
         let version = self.next_version(at.position.slot());

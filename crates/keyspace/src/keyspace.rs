@@ -40,6 +40,7 @@ use crate::scripts::Scripts;
 use crate::session::SessionRow;
 use crate::slots::Slots;
 use crate::step::Step;
+use crate::traces::Traces;
 use crate::value::{Fresh, ValueRef};
 use crate::warm::Warmed;
 
@@ -106,6 +107,7 @@ pub struct Keyspace {
     pub(crate) memory: Memory,
     /// What became of keys, while somebody wants to know: no part of the state.
     pub(crate) events: Option<Events>,
+    pub(crate) traces: Traces,
     /// What the node has to see to: no part of the state.
     pub(crate) aftermath: Aftermath,
     /// How often chance was asked: no part of the state.
@@ -186,6 +188,7 @@ impl Keyspace {
             meter: Meter::default(),
             memory: Memory::default(),
             events: None,
+            traces: Traces::default(),
             aftermath: Aftermath::default(),
             chance: Chance::default(),
             scripts: Scripts::default(),
@@ -303,7 +306,8 @@ impl Keyspace {
     /// A key, unless it is absent or expired.
     #[must_use]
     pub fn get(&self, key: &[u8]) -> Option<Found<'_>> {
-        let found = self.found(self.locate(key));
+        let at = self.locate(key);
+        let found = self.found(at).inspect(|_| self.trace_read(at));
         let (hits, misses) = self.lookups.get();
         self.lookups.set(match found {
             Some(_) => (hits + 1, misses),
@@ -453,6 +457,7 @@ impl Keyspace {
     /// Writes a whole value. With [`Lifetime::AsBefore`] the key must have been settled.
     pub fn put(&mut self, at: Located<'_>, fresh: Fresh<'_>, lifetime: Lifetime) {
         self.save(at);
+        self.trace_write(at);
         self.meter.on_bytes(fresh.string_len());
         let guess = self.warmed_place(at.position);
         let slot = self.slots.get_mut(at.slot());
@@ -489,6 +494,7 @@ impl Keyspace {
     /// Makes another key hold what one that is there holds, and end when that ends; whatever it held before.
     pub fn put_copy(&mut self, from: Located<'_>, to: Located<'_>) {
         self.save(to);
+        self.trace_write(to);
         // It changes, and is not removed in between for anybody who watches it.
         self.take_out(to);
         let version = self.next_version(to.position.slot());
@@ -519,6 +525,7 @@ impl Keyspace {
         if was_there {
             self.next_version(at.slot());
             self.note_removal(at);
+            self.trace_change(at);
         }
         was_there
     }
@@ -566,6 +573,7 @@ impl Keyspace {
         self.meter.add(KEYLESS_UNITS);
         self.free_garbage();
         self.save_all();
+        self.trace_flush();
         let held: Vec<Slot> = (self.slots.touched_from(0))
             .filter(|(slot, state)| state.keys > 0 && self.served.contains(*slot))
             .map(|(slot, _)| slot)
@@ -640,11 +648,12 @@ impl Keyspace {
     pub(crate) fn index_deadline(&mut self, at: Located<'_>, old: Due, new: Due) {
         if old != new && self.served.contains(at.slot()) && !self.loans.locked.contains_key(at.key)
         {
-            self.deadlines.change(at.position, old, new);
+            self.deadlines.change(at.position, at.key, old, new);
         }
     }
 
     pub(crate) fn change<R>(&mut self, at: Located<'_>, change: impl FnOnce(&mut Entry) -> R) -> R {
+        self.trace_write(at);
         let version = self.next_version(at.position.slot());
         let order = |entry: &Entry| entry.compare(at.key);
         let Some(entry) = self.keys.find_mut(at.position, order) else {
@@ -705,7 +714,7 @@ impl Keyspace {
             if !self.served.contains(slot) {
                 hidden_keys += 1;
             } else if !self.loans.locked.contains_key(entry.key()) {
-                deadlines.change(item.position, Due::default(), entry.due());
+                deadlines.change(item.position, entry.key(), Due::default(), entry.due());
             }
         }
         assert_eq!(hidden_keys, self.hidden_keys);

@@ -59,6 +59,8 @@ pub enum Rule {
     LongStrings,
     /// Writes carry ids under which replicas keep their replies. WAITAOF is a command.
     Receipts,
+    /// Entries name keys to evict.
+    Eviction,
 }
 
 impl Rule {
@@ -80,7 +82,11 @@ impl Rule {
             | Self::PayloadsOfRedis
             | Self::Marks
             | Self::Ranges => 2,
-            Self::Bursts | Self::WholeSteps | Self::LongStrings | Self::Receipts => 3,
+            Self::Bursts
+            | Self::WholeSteps
+            | Self::LongStrings
+            | Self::Receipts
+            | Self::Eviction => 3,
         };
         level >= since
     }

@@ -20,6 +20,7 @@
 //! A node uses it to:
 //!
 //! - move the clock ([`Keyspace::advance_clock`]) and remove what has expired;
+//! - hear which keys were changed ([`Changes`]) or used, and [evict](Keyspace::evict) some;
 //! - take a [`View`] while writes go on, and load it back ([`Loader`]);
 //! - lend keys to other shards ([`loans`]), and run a step that can be taken back ([`Keyspace::step`]);
 //! - move slots: a [`Delta`] is what changed between two moments, and [`Keyspace::stage`] takes it in.
@@ -42,6 +43,7 @@ mod delta;
 mod directory;
 mod entry;
 mod events;
+mod eviction;
 pub mod fences;
 mod frozen;
 mod garbage;
@@ -64,6 +66,7 @@ mod stage;
 mod step;
 mod strings;
 mod sweep;
+mod traces;
 mod tree;
 mod upkeep;
 pub mod value;
@@ -77,16 +80,18 @@ pub use budget::Meter;
 pub use chunks::Chunks;
 pub use delta::{Change, Delta, SessionChange};
 pub use events::KeyEvent;
+pub use eviction::Resident;
 pub use frozen::Frozen;
 pub use keyspace::{Found, Keyspace, Lifetime};
 pub use level::{LEVEL_FIRST, LEVEL_MAX, Rule};
 pub use load::{LoadError, Loader};
 pub use pinned::{NotPinned, PinnedItem, PinnedKeys};
-pub use position::{Located, Locator, Position};
+pub use position::{KeyHash, Located, Locator, Position};
 pub use rows::{NotRun, Once};
 pub use scripts::ScriptCall;
 pub use session::{Recorded, Token};
 pub use step::{Fixed, Limit, Pace, Reach, TakenBack, Terms};
+pub use traces::Changes;
 pub use value::{Fresh, Text, Value, ValueRef};
 pub use view::{Item, KeyItem, MetaItem, SessionItem, SlotItem, View};
 pub use walk::{KeyBucket, KeyWalk, StoredKey};

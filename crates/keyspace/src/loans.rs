@@ -289,6 +289,7 @@ impl Keyspace {
         self.each_due(&lock.wants, |keyspace, name, at, due| {
             keyspace.index_deadline(at, due, Due::default());
             keyspace.loans.locked.insert(Arc::clone(name), id);
+            keyspace.trace_use(at);
         });
         self.meter.on_places(lock.wants.keys.len() as u64);
         self.loans.locks.insert(id, lock);

@@ -19,10 +19,19 @@ pub(crate) const HASH_BITS: u32 = 50;
 const CURSOR_SHIFT: u32 = 11;
 
 /// A place in the order of all keys: slot (14 bits), then hash (50 bits).
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Position(pub(crate) u64);
 
+/// The hash of a key's name, in the low 50 bits. It is the same in every shard and in every slot.
+pub type KeyHash = u64;
+
 impl Position {
+    /// The hash of the key that stands here.
+    #[inline]
+    pub fn key_hash(self) -> KeyHash {
+        self.0 & ((1 << HASH_BITS) - 1)
+    }
+
     /// The first position of a slot.
     pub fn first_of(slot: Slot) -> Self {
         Self(u64::from(slot.get()) << HASH_BITS)

@@ -62,7 +62,8 @@ impl Keyspace {
                 true => (Due::default(), item.value.due()),
                 false => (item.value.due(), Due::default()),
             };
-            self.deadlines.change(item.position, old, new);
+            self.deadlines
+                .change(item.position, item.value.key(), old, new);
         }
         let rows = self
             .rows

@@ -40,6 +40,7 @@ impl Keyspace {
 
     /// Removes those keys of a slot that are meant.
     pub(crate) fn clear_slot(&mut self, slot: Slot, is_meant: impl Fn(&[u8]) -> bool) {
+        self.trace_flush();
         let in_slot = self.keys.range(Position::first_of(slot));
         let keys: Vec<Vec<u8>> = in_slot
             .take_while(|item| item.position.slot() == slot)

@@ -250,6 +250,7 @@ impl Keyspace {
             meter: _,
             memory: _,
             events: _,
+            traces: _,
             chance: _,
             scripts: _,
             lookups: _,

@@ -26,8 +26,8 @@
 //!
 //! What it deliberately does not do: it does not know which slots are owned here, who is leader, or how
 //! much memory a machine has; whoever applies asks or tells that first. It holds everything in memory, and
-//! evicts nothing. A database is a part of a key's name. A command that waits finds nothing here, and is run
-//! again.
+//! chooses no key to evict. A database is a part of a key's name. A command that waits finds nothing here,
+//! and is run again.
 
 pub mod command;
 mod decimal;
@@ -54,18 +54,19 @@ pub use command::{
     wrong_subcommand,
 };
 pub use command::{
-    REFUSAL, answer_question, finds_keys, is_about_all, meets_all_locks, names_all_keys, run_trial,
-    wait_numbers, waits_by_key,
+    NO_LFU, REFUSAL, answer_question, asks_for_usage, finds_keys, is_about_all, meets_all_locks,
+    names_all_keys, run_trial, wait_numbers, waits_by_key,
 };
 pub use command::{burst, mark, page, ranges};
 pub use kvorum_keyspace::catalog::{self, Catalog};
 pub use kvorum_keyspace::collection::{Collection, CollectionRef, Kind};
 pub use kvorum_keyspace::fences::Fences;
 pub use kvorum_keyspace::{
-    Aftermath, Change, Delta, Fixed, Found, Frozen, Item, KeyEvent, KeyItem, Keyspace, LEVEL_FIRST,
-    LEVEL_MAX, Lifetime, Limit, LoadError, Loader, MetaItem, Pace, PinnedItem, Reach, Recorded,
-    Rule, ScriptCall, SessionChange, SessionItem, SlotItem, TakenBack, Terms, Text, Token, Value,
-    ValueRef, Versions, View, WARM_KEYS_MAX, loans, value, warm_bytes,
+    Aftermath, Change, Changes, Delta, Fixed, Found, Frozen, Item, KeyEvent, KeyHash, KeyItem,
+    Keyspace, LEVEL_FIRST, LEVEL_MAX, Lifetime, Limit, LoadError, Loader, MetaItem, Pace,
+    PinnedItem, Position, Reach, Recorded, Resident, Rule, ScriptCall, SessionChange, SessionItem,
+    SlotItem, TakenBack, Terms, Text, Token, Value, ValueRef, Versions, View, WARM_KEYS_MAX, loans,
+    value, warm_bytes,
 };
 pub use limits::{KEYS_REPLY_BYTES_MAX, OUT_OF_MEMORY, TOO_MANY_KEYS, WORK_UNITS_PER_TURN};
 pub use rights::carried::without_rights;

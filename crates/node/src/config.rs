@@ -85,6 +85,8 @@ pub struct Config {
     pub buffer_bytes: u64,
     /// Whether the shard manager adds shards as nodes join.
     pub adds_shards: bool,
+    /// Which keys are evicted, unless CONFIG SET says otherwise.
+    pub policies: kvorum_front::policy::Policies,
     /// How many bytes of moves are sent in a tick by all groups here; `None` for as many as clients leave.
     pub move_bytes_per_tick: Option<u64>,
     /// Replaces [`crate::limits::MEETING_TICKS`].

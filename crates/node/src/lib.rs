@@ -15,7 +15,7 @@
 //!
 //! `store` has all groups, and `shared` the components that they share. `manager` is the shard manager's
 //! group as every node sees it. `moves` has slots on their way to another group, and `transactions` the keys
-//! that shards lend to each other.
+//! that shards lend to each other. `eviction` makes room in a cache.
 
 mod backend;
 mod background;
@@ -24,6 +24,7 @@ pub mod config;
 mod disk_space;
 pub mod effect;
 pub mod event;
+mod eviction;
 pub mod format;
 pub mod group;
 mod health;

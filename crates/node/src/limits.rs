@@ -391,3 +391,45 @@ pub const BUFFER_DIVISOR: u64 = 32;
 
 /// Ticks between two words to the other nodes that this one's disk is short of space.
 pub const SHORT_OF_DISK_TICKS: u64 = 10;
+
+/// Eviction begins below a node's limit by the limit divided by this, so that writes seldom wait.
+pub const EVICTION_MARGIN_DIVISOR: u64 = 32;
+/// That margin need not be larger than the writes that can be on their way.
+pub const EVICTION_MARGIN_BYTES_MAX: u64 = 64 << 20;
+
+/// Plain writes make at most so many logical bytes for each of their own.
+pub const WRITE_GROWTH_MAX: u64 = 32;
+
+/// Victims are among so many of each thousand keys that are coldest. Fewer would make the search longer.
+pub const COLD_PER_MILLE: u64 = 80;
+/// So many random keys show how cold that is.
+pub const EVICTION_SAMPLES: u64 = 512;
+/// Ticks until the next such sample.
+pub const EVICTION_PLAN_TICKS: u64 = 5;
+
+/// The keys that a primary looks at for victims in one turn: about half a millisecond.
+pub const EVICTION_LOOKS_PER_TURN: usize = 16_384;
+/// The bytes of one command that names victims, which is applied in one turn.
+pub const VICTIMS_BYTES_MAX: usize = 64 << 10;
+
+/// The reads of which a replica tells the others in one tick. Further ones count only at its own node.
+pub const TOLD_READS_PER_TICK: usize = 16_384;
+
+/// Ticks between two reports of a node's groups to the nodes that do not have them.
+pub const HOLDINGS_TICKS: u64 = 3;
+
+/// Ticks between two samples of the sizes of a replica's evictable keys.
+pub const WEIGHING_TICKS: u64 = 100;
+
+/// If a node stays over its limit for so long without shrinking, each primary evicts its own coldest keys.
+pub const EVICTION_STALL_TICKS: u64 = 100;
+
+/// Ticks between two lowerings of a cache's limit while its process is nearly out of memory.
+pub const LOWERING_TICKS: u64 = 100;
+/// The lower limit holds for ten minutes: the next snapshot would need the same memory.
+pub const LOWERED_LIMIT_TICKS: u64 = 60_000;
+
+/// The keys whose use a replica tells another node in one tick.
+pub const BRIEFED_KEYS_PER_TICK: usize = 8192;
+/// For so long a replica waits for the next such message.
+pub const BRIEFING_PATIENCE_TICKS: u64 = 100;

@@ -95,6 +95,7 @@ impl Node {
                 }
                 store.tick(effects);
                 store.share_catalog(front);
+                store.follow_policies(front);
                 front.take_ranges(&store.shared.ranges);
                 front.set_bursts(store.takes_bursts());
                 front.set_led(store.leaderships());
@@ -167,6 +168,7 @@ impl Node {
 
     fn end_of_turn(&mut self, effects: &mut Vec<Effect>) {
         self.advance_front();
+        self.store.make_room();
         if self.hands_out_first(effects) {
             effects.push(Effect::Again);
             return;
@@ -186,6 +188,12 @@ impl Node {
         self.hand_over_notices();
         let (store, Clients { front, long_reads }) = (&mut self.store, &mut self.clients);
         store.shared.counters.turns += 1;
+        if store.has_newer_policies() {
+            // The next request may come from the client that has set them.
+            store.share_catalog(front);
+            store.follow_policies(front);
+        }
+        store.measure_room();
         store.answer_waits(front);
         long_reads.go_on(front);
         store.seal(front.take_published(), effects);

@@ -15,6 +15,7 @@ use kvorum_raft::{Body, Entry, Message};
 use crate::config::{Config, LEVEL_FIRST, LEVEL_MAX};
 use crate::effect::{Effect, Level, Link};
 use crate::format::entry;
+use crate::format::eviction::Hint;
 use crate::format::loans::LoanMessage;
 use crate::format::manager::ManagerMessage;
 use crate::format::moves::{MoveMessage, MoveNote};
@@ -169,6 +170,16 @@ impl Peers {
         }
     }
 
+    /// Sends something that may be lost, if the node is known to read it.
+    pub(crate) fn send_hint(&mut self, node: NodeId, hint: Hint) {
+        let message = PeerMessage::Hint(hint);
+        if let Some(peer) = self.peers.get_mut(&node)
+            && peer.level.map(u32::from) >= Some(level_of(&message))
+        {
+            peer.bulk.push(message);
+        }
+    }
+
     /// Asks the primary for a snapshot.
     pub(crate) fn want_state(&mut self, node: NodeId, group: GroupId, replica: ReplicaId) {
         self.push(
@@ -303,9 +314,16 @@ impl Peers {
             .any(|tick| tick >= since_tick)
     }
 
-    /// How much the groups of this node hold, to be told to the others.
+    /// How much the groups of this node hold and cannot evict, to be told to the others.
     pub(crate) fn set_memory_used(&mut self, bytes: u64) {
         self.header.memory_used = bytes;
+    }
+
+    /// Replaces what a silent node has said last.
+    pub(crate) fn assume_memory_used(&mut self, node: NodeId, bytes: u64) {
+        self.peers
+            .entry(node)
+            .and_modify(|peer| peer.memory_used = bytes);
     }
 
     /// How many bytes a node holds, and its limit or 0; `None` if it was never heard.
@@ -441,7 +459,7 @@ fn level_of(message: &PeerMessage) -> u32 {
             | ManagerMessage::Catalog(_)
             | ManagerMessage::Ranges(_),
         ) => Some(LEVEL_FIRST + 1),
-        PeerMessage::ShortOfDisk => Some(LEVEL_FIRST + 2),
+        PeerMessage::ShortOfDisk | PeerMessage::Hint(_) => Some(LEVEL_FIRST + 2),
         PeerMessage::Move(message) => match message.note {
             MoveNote::Piece { level, .. } => Some(level),
             _ => None,
@@ -573,6 +591,7 @@ impl Store {
             }
             PeerMessage::Lost => self.peer_lost(from),
             PeerMessage::ShortOfDisk => self.shared.disk_space.hear(from),
+            PeerMessage::Hint(hint) => self.hear_hint(from, hint),
             PeerMessage::Storing(group) => self.stored_elsewhere(group),
             // A leader goes on: the members are what its log says, and replicas come and go by order.
             PeerMessage::Gone { .. } => {}

@@ -12,6 +12,7 @@ use crate::clock::Clocks;
 use crate::config::{Config, Member};
 use crate::disk_space::DiskSpace;
 use crate::effect::Effect;
+use crate::eviction::Eviction;
 use crate::format::moves::MoveMessage;
 use crate::log::Log;
 use crate::manager::Manager;
@@ -34,6 +35,7 @@ pub(crate) struct Shared {
     pub(crate) hauling_tick: Option<u64>,
     pub(crate) log: Log,
     pub(crate) disk_space: DiskSpace,
+    pub(crate) eviction: Eviction,
     /// The process nearly has all the memory that the system gives it.
     pub(crate) is_memory_exhausted: bool,
     /// A replica's share of [`Config::buffer_bytes`].
@@ -71,6 +73,7 @@ impl Shared {
             now_tick: 0,
             paused_ticks: 0,
             disk_space: DiskSpace::default(),
+            eviction: Eviction::default(),
             is_memory_exhausted: false,
             buffer_bytes: config.buffer_bytes,
             hauling_tick: None,

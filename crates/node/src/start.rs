@@ -332,7 +332,7 @@ impl Group {
             shared.budget.apply_units = u64::MAX;
             let mut clients = Clients::new(&shared.config);
             run_commands(
-                state,
+                (self.id, state),
                 (entry, commands),
                 (&[], &mut Vec::new()),
                 shared,

@@ -32,6 +32,8 @@ pub struct Status {
     pub disk_reserve_bytes: u64,
     /// It takes no more data, since the process nearly has all the memory that the system gives it.
     pub is_memory_exhausted: bool,
+    /// About how many bytes of its data a policy may evict.
+    pub evictable_bytes: u64,
     /// As the shard manager's primary: why slots do not move.
     pub waits_for_room: Option<String>,
     /// Ticks for which the oldest sync has been outstanding.
@@ -111,6 +113,10 @@ pub struct Counters {
     pub expired_keys: u64,
     /// Of these, those removed by primaries: each key once in the cluster.
     pub expired_as_primary: u64,
+    /// Keys removed for lack of memory.
+    pub evicted_keys: u64,
+    /// Those of them in groups that were led here.
+    pub evicted_as_primary: u64,
     /// Entries applied.
     pub entries_applied: u64,
     /// Commands applied.

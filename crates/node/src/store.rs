@@ -221,18 +221,10 @@ impl Store {
 
     pub(crate) fn tick(&mut self, effects: &mut Vec<Effect>) {
         self.shared.tick();
-        let used = self.logical_bytes();
-        let at_limit = self
-            .shared
-            .config
-            .memory_bytes_max
-            .filter(|_| self.shared.is_memory_exhausted);
-        self.shared
-            .peers
-            .set_memory_used(used.max(at_limit.unwrap_or(0)));
+        self.tick_eviction();
         let share = self.shared.config.buffer_bytes / self.shards().count().max(1) as u64;
         self.shared.buffer_bytes = share.max(2 * ENTRY_BYTES_TARGET as u64);
-        self.watch_disk_space(used);
+        self.watch_disk_space(self.logical_bytes());
         let ticks_per_second = (1000 / self.shared.config.tick_ms).max(1);
         if self.shared.now_tick.is_multiple_of(ticks_per_second) {
             self.every_second();
@@ -551,6 +543,7 @@ impl Store {
             disk_free_bytes: self.shared.disk_space.free_bytes,
             disk_reserve_bytes: self.shared.disk_space.reserve_bytes,
             is_memory_exhausted: self.shared.is_memory_exhausted,
+            evictable_bytes: self.evictable_bytes(),
             waits_for_room: self.wait_for_room(),
             log_bytes: log.bytes(),
             unsynced_bytes: log.pending_bytes() as u64,

@@ -65,14 +65,14 @@ pub(crate) struct Allocator(Arc<Mutex<Demand>>);
 
 impl Allocator {
     #[allow(unsafe_code, reason = "mimalloc has only a C function for this")]
-    pub(crate) fn start(mailbox: Mailbox) -> io::Result<Self> {
+    pub(crate) fn start(mailbox: Mailbox, nodes_here: u32) -> io::Result<Self> {
         // SAFETY: The option exists, and nothing else sets one. Other threads read the word as it was or is.
         unsafe { mi_option_set_default(PURGE_DELAY, PURGE_DELAY_MS) };
         let demand = Arc::new(Mutex::new(Demand::default()));
         let (told, mut policy) = (Arc::downgrade(&demand), Policy::default());
         let thread = std::thread::Builder::new().name("kvorum-memory".to_owned());
         thread.spawn(move || {
-            let (available, mut is_exhausted) = (memory::available().unwrap_or(u64::MAX), false);
+            let (available, mut is_exhausted) = (memory::of_process(nodes_here), false);
             while let Some(told) = told.upgrade() {
                 let demand = *told.lock().unwrap_or_else(PoisonError::into_inner);
                 // Asking for the usage allocates. mimalloc ignores a thread that never has.

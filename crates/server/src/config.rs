@@ -75,6 +75,8 @@ pub struct Settings {
     pub max_clients: u32,
     /// Most bytes of data; `None` for any number.
     pub max_memory: Option<u64>,
+    /// Which keys are evicted at that limit.
+    pub policies: kvorum_front::policy::Policies,
     /// How many nodes share this machine's memory and disk.
     pub nodes_here: u32,
     /// Shortest election timeout, in milliseconds.

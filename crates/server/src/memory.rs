@@ -20,7 +20,7 @@ const STEP_BYTES: u64 = 64 << 20;
 const BASE_BYTES: u64 = 128 << 20;
 
 /// The memory that the system gives this process; `None` if nothing is known of it.
-pub(crate) fn available() -> Option<u64> {
+fn available() -> Option<u64> {
     let machine = Some(usage::now().machine_memory_bytes).filter(|bytes| *bytes > 0);
     let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let allowed = allowed(&groups, |file| fs::read_to_string(file).ok());
@@ -30,6 +30,13 @@ pub(crate) fn available() -> Option<u64> {
 /// The most bytes of data of one of so many nodes on this machine.
 pub(crate) fn share(nodes_here: u32) -> Option<u64> {
     Some(part(available()?, nodes_here))
+}
+
+/// The memory for the whole process of one of them. Even an idle one needs some.
+pub(crate) fn of_process(nodes_here: u32) -> u64 {
+    available().map_or(u64::MAX, |bytes| {
+        (bytes / u64::from(nodes_here)).max(bytes.min(2 * BASE_BYTES))
+    })
 }
 
 /// See [`kvorum_node::Config::buffer_bytes`].

@@ -21,8 +21,8 @@ use tokio::sync::Notify;
 use crate::addresses::known_nodes;
 use crate::allocator::Allocator;
 use crate::config::{Advertised, NodeOptions, RedisListen, Settings, warn_of_placeholder};
-use crate::control::copies::check_not_stale;
 use crate::control::backups::{self, Backups};
+use crate::control::copies::check_not_stale;
 use crate::control::jobs::ReadJobs;
 use crate::control::status::NodeStatus;
 use crate::control::{Shared, http, join};
@@ -306,8 +306,8 @@ fn run_lane(
             .front()
             .open_sentinel(sentinel_config(shared, manifest, &port.name, bound)?);
     }
-    let allocator =
-        Allocator::start(mailbox).map_err(|error| format!("cannot start a thread: {error}"))?;
+    let allocator = Allocator::start(mailbox, settings.nodes_here)
+        .map_err(|error| format!("cannot start a thread: {error}"))?;
     let parts = Parts {
         started,
         disk,

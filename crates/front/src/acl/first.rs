@@ -10,7 +10,6 @@
 //!
 //! It repeats this until it has heard of a catalog that needs no first users.
 
-use kvorum_base::ConnId;
 use kvorum_kv::Catalog;
 use kvorum_kv::catalog::{USER_ROW, rows_of};
 
@@ -19,18 +18,12 @@ use crate::context::Context;
 use crate::event::Effect;
 use crate::limits::{FIRST_USERS_DEADLINE_TICKS, FIRST_USERS_TICKS};
 use crate::outcome::Outcome;
-use crate::request::Asked;
+use crate::request::{Asked, NO_CLIENT};
 use crate::router::table::SubRequest;
 use crate::users::{DEFAULT, file};
 
 /// The row of the catalog that says that the cluster has taken its first users.
 const TAKEN_ROW: &[u8] = b"sfirst-users";
-
-/// In the place of a client, for what the front end asks by itself. No place is used so often.
-pub(crate) const NO_CLIENT: ConnId = ConnId {
-    index: 0,
-    generation: u32::MAX,
-};
 
 /// Users that a cluster is to take if it has none.
 #[derive(Debug)]

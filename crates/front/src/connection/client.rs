@@ -13,6 +13,7 @@ use kvorum_resp::{Args, ArgsBuf, Connection, OutBuf};
 use super::backlog::Backlog;
 use super::held::Held;
 use super::profile::Profile;
+use super::tracking::Tracker;
 use crate::backend::local::Order;
 use crate::event::PortMode;
 use crate::limits::{
@@ -70,6 +71,7 @@ pub(crate) struct Client {
     /// The names of the keys that it watches, with the version that each had.
     pub(crate) watched: Vec<(Vec<u8>, i64)>,
     pub(crate) order: Order,
+    pub(crate) tracker: Option<Box<Tracker>>,
     /// Its requests that cannot go on yet, in their order. Later ones are not looked at.
     pub(crate) held: VecDeque<Held>,
     /// The request that must be answered before later ones are looked at.

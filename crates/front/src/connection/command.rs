@@ -174,7 +174,7 @@ pub(crate) fn pause(args: Args<'_>) -> Result<(u64, bool), &'static str> {
     }
 }
 
-/// CLIENT NO-EVICT and NO-TOUCH: nothing is evicted or aged here, whoever asks.
+/// CLIENT NO-EVICT and NO-TOUCH, which have no effect.
 pub(crate) fn on_or_off(args: Args<'_>, replies: &mut Replies<'_>) {
     let mode = args.get(2);
     if mode.eq_ignore_ascii_case(b"on") || mode.eq_ignore_ascii_case(b"off") {

@@ -1,7 +1,8 @@
 //! The connections of clients. They know nothing of shards.
 //!
 //! - [`client`], [`profile`]: the state of one; [`handshake`], [`command`]: the commands that change it;
-//! - [`backlog`], [`held`]: input and requests that wait; [`replies`]: the way back.
+//! - [`backlog`], [`held`]: input and requests that wait; [`replies`]: the way back;
+//! - [`tracking`], [`tracking_options`]: what clients have cached.
 
 mod backlog;
 pub(crate) mod client;
@@ -10,6 +11,8 @@ pub(crate) mod handshake;
 pub(crate) mod held;
 pub(crate) mod profile;
 pub(crate) mod replies;
+pub(crate) mod tracking;
+pub(crate) mod tracking_options;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::{Index, IndexMut};
@@ -52,6 +55,7 @@ pub(crate) struct Clients {
     /// The links of other front ends.
     pub(crate) links: BTreeSet<ConnId>,
     pub(crate) pause: Pause,
+    pub(crate) tracked: tracking::Tracked,
     /// Replies that the other parts have not heard of yet.
     answered: VecDeque<Answered>,
     /// The bytes of all replies so far.
@@ -76,6 +80,7 @@ impl Clients {
 
     pub(crate) fn close(&mut self, conn: ConnId) -> Option<Box<Client>> {
         self.get(conn)?;
+        self.end_tracking(conn);
         self.count -= 1;
         self.links.remove(&conn);
         let mut client = self.table[conn.index as usize].take()?;
@@ -136,6 +141,13 @@ impl Clients {
             self.touched.push(conn);
         }
         self.get_mut(conn)
+    }
+
+    /// Has the output of a touched client written before that of the others.
+    pub(crate) fn flush_first(&mut self, conn: ConnId) {
+        if let Some(at) = self.touched.iter().rposition(|touched| *touched == conn) {
+            self.touched[..=at].rotate_right(1);
+        }
     }
 
     pub(crate) fn is_link(&self, conn: ConnId) -> bool {

@@ -40,6 +40,8 @@ pub(crate) struct Profile {
     pub(crate) is_blocked: bool,
     /// To how many channels, patterns and channels of shards it listens.
     pub(crate) listens: [usize; 3],
+    /// If it tracks keys: whether by prefixes, and the id of the client that is told instead, or 0.
+    pub(crate) tracking: Option<(bool, i64)>,
 }
 
 impl Profile {
@@ -78,20 +80,30 @@ impl Profile {
         now_tick.saturating_sub(self.opened_tick) / TICKS_PER_SECOND
     }
 
+    /// The reply to CLIENT GETREDIR.
+    pub(crate) fn redirect_id(&self) -> i64 {
+        self.tracking.map_or(-1, |(_, id)| id)
+    }
+
     /// Its line in CLIENT LIST.
     pub(crate) fn line(&self, now_tick: u64) -> String {
-        let flags = match (self.is_listening(), self.is_blocked) {
-            (true, true) => "Pb",
-            (true, false) => "P",
-            (false, true) => "b",
-            (false, false) => "N",
-        };
+        let flags = [
+            (self.is_listening(), 'P'),
+            (self.is_blocked, 'b'),
+            (self.tracking.is_some(), 't'),
+            (matches!(self.tracking, Some((true, _))), 'B'),
+        ];
+        let flags: String = flags
+            .into_iter()
+            .filter_map(|(is_set, flag)| is_set.then_some(flag))
+            .collect();
+        let flags = if flags.is_empty() { "N" } else { &flags };
         let [channels, patterns, of_shards] = self.listens;
         format!(
             "id={} addr={} laddr={} fd=0 name={} age={} idle={} flags={flags} db={} sub={channels} \
              psub={patterns} ssub={of_shards} \
              multi=-1 watch=0 qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 \
-             omem=0 tot-mem=0 events=r cmd={} user={} redir=-1 resp={} lib-name={} lib-ver={}",
+             omem=0 tot-mem=0 events=r cmd={} user={} redir={} resp={} lib-name={} lib-ver={}",
             self.serial,
             self.address,
             self.local_address,
@@ -101,6 +113,7 @@ impl Profile {
             self.database,
             self.last_command,
             String::from_utf8_lossy(&self.user),
+            self.redirect_id(),
             self.protocol,
             String::from_utf8_lossy(&self.lib_name),
             String::from_utf8_lossy(&self.lib_ver),

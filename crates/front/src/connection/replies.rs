@@ -35,6 +35,9 @@ impl Clients {
                 code = replies.own_code().map(str::to_owned);
             }
         });
+        if self.tracked.clients() > 0 {
+            self.invalidate_behind(asked);
+        }
         if let Some(code) = code {
             self.statistics.note_code(&code);
         }
@@ -94,6 +97,13 @@ impl Clients {
             self.push_on_link(asked.conn, wire::OUTCOME, |replies| {
                 replies.bulk(&Tag::encode(outcome));
             });
+        }
+        if matches!(outcome, Outcome::Unknown(_))
+            && let Some(tracker) = self
+                .get_mut(asked.conn)
+                .and_then(|client| client.tracker.as_mut())
+        {
+            tracker.has_stray_write = true;
         }
         self.reply(asked, |replies| outcome.tell(replies));
     }

@@ -10,7 +10,6 @@ use kvorum_kv::catalog::{SETTING_ROW, USER_ROW, rows_of};
 use kvorum_resp::answer::Elements;
 use kvorum_resp::{ArgsBuf, replay};
 
-use crate::acl::first::NO_CLIENT;
 use crate::backend::remote::wire::{BURSTS, CATALOG, RANGES};
 use crate::catalog::Change;
 use crate::event::PortMode;
@@ -18,6 +17,7 @@ use crate::front::Front;
 use crate::limits::MAX_MEMORY_TICKS;
 use crate::outcome::Outcome;
 use crate::ranges::RangeTable;
+use crate::request::NO_CLIENT;
 use crate::request::{Asked, Call, Ran};
 use crate::router::table::SubRequest;
 use crate::settings::{MAX_MEMORY_ROW, RESTORING_ROW, Tuning, is_of_shards};

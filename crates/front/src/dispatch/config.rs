@@ -12,11 +12,14 @@ use crate::backend::local::Groups;
 use crate::catalog::Change;
 use crate::event::{Effect, PortMode};
 use crate::front::Front;
-use crate::info::number;
+use crate::info::field;
 use crate::limits::{DENIALS_MAX, INPUT_LIMITS};
 use crate::outcome::SYNTAX;
+use crate::policy::Policy;
 use crate::request::Call;
-use crate::settings::{PIPELINE_ORDERS, SETTINGS, Setting, Tuning, UNSET, row_of};
+use crate::settings::{
+    DATABASE_POLICIES, OF_NODES, PIPELINE_ORDERS, POLICY, SETTINGS, Setting, Tuning, UNSET, row_of,
+};
 use crate::statistics::slow;
 use crate::users::DEFAULT;
 
@@ -27,11 +30,10 @@ const NOTIFICATIONS: &str = "notify-keyspace-events";
 const PASSWORD: &str = "requirepass";
 
 /// What cannot be otherwise. CONFIG SET takes these very values, since programs set them when they start.
-const FIXED: [(&str, &str); 5] = [
+const FIXED: [(&str, &str); 4] = [
     ("appendfsync", "always"),
     ("appendonly", "yes"),
     ("latency-monitor-threshold", "0"),
-    ("maxmemory-policy", "noeviction"),
     ("save", ""),
 ];
 
@@ -81,6 +83,8 @@ impl Front {
                 self.cx.env.process.connections_max.to_string(),
             ),
             ("maxmemory", "0".to_owned()),
+            (POLICY, Policy::default().to_string()),
+            (DATABASE_POLICIES, String::new()),
             ("move-bandwidth", UNSET.to_owned()),
             (NOTIFICATIONS, "AKE".to_owned()),
             ("pipeline-order", PIPELINE_ORDERS[0].to_owned()),
@@ -98,7 +102,11 @@ impl Front {
         if call.mode != PortMode::Redis {
             settings.extend(groups.settings());
         } else if let Some(node) = self.fullest_node(call, groups) {
-            settings.insert("maxmemory", number(&node, "maxmemory").to_string());
+            for name in OF_NODES {
+                settings.extend(
+                    field(&node, &name.replace('-', "_")).map(|value| (name, value.to_owned())),
+                );
+            }
         }
         for (setting, name, ..) in &SETTINGS {
             settings.extend(

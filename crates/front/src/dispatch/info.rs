@@ -17,7 +17,7 @@ use crate::request::Call;
 use crate::statistics::{self, Since};
 
 /// The lines of the fullest node that a one-Redis port shows: that node is the first to refuse writes.
-const OF_FULLEST_NODE: [&str; 9] = [
+const OF_FULLEST_NODE: [&str; 10] = [
     "used_memory",
     "used_memory_human",
     "used_memory_dataset",
@@ -27,6 +27,7 @@ const OF_FULLEST_NODE: [&str; 9] = [
     "mem_aof_buffer",
     "maxmemory",
     "maxmemory_human",
+    "maxmemory_db_policies",
 ];
 
 impl Front {
@@ -123,6 +124,8 @@ impl Front {
                 "used_memory:0\nused_memory_human:0B\nmaxmemory:0\nmaxmemory_human:0B".to_owned()
             };
             let node = self.fullest_node(call, groups).unwrap_or_else(unknown);
+            let policy = field(&node, "maxmemory_policy").unwrap_or("noeviction");
+            info_lines!(text, "maxmemory_policy": policy);
             for name in OF_FULLEST_NODE {
                 if let Some(value) = field(&node, name) {
                     info_lines!(text, "{name}": value);
@@ -214,7 +217,6 @@ impl Front {
             "used_memory_peak_human": human(peak),
             "total_system_memory": process.machine_memory_bytes,
             "total_system_memory_human": human(process.machine_memory_bytes),
-            "maxmemory_policy": "noeviction",
             "number_of_cached_scripts": self.scripts.len(),
             "used_memory_scripts": self.scripts.bytes(),
             "used_memory_scripts_eval": self.scripts.bytes(),
@@ -243,7 +245,7 @@ impl Front {
                     PortMode::Redis => self.blocking.len(),
                     _ => self.cx.router.wait_queues.len(),
                 },
-                "tracking_clients": 0,
+                "tracking_clients": self.cx.clients.tracked.clients(),
                 "pubsub_clients": self.cx.clients.seen_at(mode).filter(|one| one.is_listening()).count(),
                 "watching_clients": self.cx.clients.iter().filter(|one| !one.watched.is_empty()).count(),
                 "clients_in_timeout_table": self.blocking.with_timeout(),
@@ -258,7 +260,7 @@ impl Front {
                 "instantaneous_input_kbps": kilobytes(input_bytes),
                 "instantaneous_output_kbps": kilobytes(output_bytes),
                 "rejected_connections": self.cx.env.process.connections_refused,
-                "evicted_keys": 0,
+                "tracking_total_keys": self.cx.clients.tracked.keys(),
                 "latest_fork_usec": 0,
                 "pubsub_channels": channels,
                 "pubsub_patterns": patterns,
@@ -299,10 +301,11 @@ impl Front {
                 "rdb_last_save_time": self.cx.env.wall.get() / 1000,
             ),
             "Stats" => {
-                let [expired, hits, misses, installed] =
+                let [evicted, expired, hits, misses, installed] =
                     self.fanout.totals().with(&self.own_node(section, groups));
                 info_lines!(text,
                     "expired_keys": expired,
+                    "evicted_keys": evicted,
                     "keyspace_hits": hits,
                     "keyspace_misses": misses,
                     "sync_full": installed,

@@ -238,7 +238,11 @@ impl Front {
             // As in Redis, a client gets the reply before the message that it sent to itself.
             (client.awaits, client.late) = (Some(call.asked.seq), Some(Box::default()));
         }
-        match client.with_rights(spec, call.args) {
+        let with_rights = client.with_rights(spec, call.args);
+        if client.tracker.is_some() {
+            self.track(call);
+        }
+        match with_rights {
             Some(args) => self.run_or_hold(&call.with(spec, &args), groups),
             None => self.run_or_hold(call, groups),
         }
@@ -334,7 +338,9 @@ impl Front {
                 Rejection::NO_PRIMARY
             }
             Cause::Ear => Rejection::unavailable(NO_EAR),
-            Cause::Pause | Cause::Earlier | Cause::Survey | Cause::Users => return Some(held),
+            Cause::Pause | Cause::Earlier | Cause::Survey | Cause::Users | Cause::Feeds => {
+                return Some(held);
+            }
         };
         if !self.cx.env.has_passed(held.deadline_tick) {
             return Some(held);

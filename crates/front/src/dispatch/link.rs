@@ -70,7 +70,7 @@ impl Front {
                 self.cx.clients.reply_ok(asked, Ok(()));
             }
             (b"scripts", true) => self.tell_scripts(call),
-            (b"receipt" | b"copies", true) => return self.submit(call, groups),
+            (b"receipt" | b"copies" | b"feed", true) => return self.submit(call, groups),
             (b"clients", true) if args.len() > 3 => self.answer_front_end(call),
             (b"rows", true) if args.len() == 4 => {
                 self.fanout

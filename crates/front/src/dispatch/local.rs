@@ -49,6 +49,7 @@ impl Front {
             Is::Reset => {
                 handshake::reset(client, seq, self.acl.users());
                 self.monitors.end(conn);
+                self.cx.clients.end_tracking(conn);
                 self.pubsub.stop_listening(&mut self.cx, conn);
                 self.cx
                     .clients
@@ -121,6 +122,12 @@ impl Front {
             | Is::Slow(_)
             | Is::HotKeys => {
                 self.answer_about_clients(call, replies);
+            }
+            Is::ClientCaching
+            | Is::ClientGetredir
+            | Is::ClientTracking
+            | Is::ClientTrackinginfo => {
+                self.answer_about_tracking(call, command, replies);
             }
             Is::ClientPause => self.pause_clients(args, replies),
             Is::ClientUnpause => {

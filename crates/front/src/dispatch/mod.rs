@@ -2,7 +2,7 @@
 //!
 //! - [`input`]: from bytes to a permitted request; then [`Front::run`] chooses among:
 //! - [`keys`]: commands for shards; [`transaction`], [`messages`], [`catalog`], [`config`], [`users`],
-//!   [`info`], [`clients`] and [`local`]: the others;
+//!   [`info`], [`clients`], [`tracking`] and [`local`]: the others;
 //! - [`link`]: what other front ends send; [`topology`]: what they are told;
 //! - [`sentinel`]: what a Sentinel port answers in their place;
 //! - [`outcomes`]: the way back.
@@ -19,6 +19,7 @@ mod messages;
 mod outcomes;
 mod sentinel;
 mod topology;
+mod tracking;
 mod transaction;
 mod users;
 
@@ -57,6 +58,9 @@ impl Front {
             Run::Pure(run) => self.cx.clients.reply(asked, |replies| run(args, replies)),
             Run::Node(command) if command.is_of_transactions() => {
                 return self.transact(call, command, groups);
+            }
+            Run::Node(NodeCommand::ClientTracking) if self.awaits_feeds(call) => {
+                return Err(Cause::Feeds);
             }
             Run::Node(NodeCommand::Function) => return self.change_libraries(call),
             Run::Node(NodeCommand::ConfigSet) => return self.change_rows(call),
@@ -100,10 +104,22 @@ impl Front {
 /// Whether a command neither sees nor changes anything that the earlier ones of its connection touch. EXEC
 /// only makes a request of its queue, and that request waits for its turn.
 fn may_overtake(spec: &Spec) -> bool {
-    use NodeCommand::{ClientReply, Discard, Exec, Multi, Ping, Script, Select, Unwatch};
+    use NodeCommand::{
+        ClientCaching, ClientReply, Discard, Exec, Multi, Ping, Script, Select, Unwatch,
+    };
     matches!(
         spec.run,
         Run::Pure(_)
-            | Run::Node(ClientReply | Discard | Exec | Multi | Ping | Script(_) | Select | Unwatch)
+            | Run::Node(
+                ClientCaching
+                    | ClientReply
+                    | Discard
+                    | Exec
+                    | Multi
+                    | Ping
+                    | Script(_)
+                    | Select
+                    | Unwatch
+            )
     )
 }

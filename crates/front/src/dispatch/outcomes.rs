@@ -176,6 +176,7 @@ impl Front {
                 .watch_answered(asked, request.args.as_args(), outcome),
             Owner::Part(part) => self.fanout.part_answered(cx, request, part, outcome),
             Owner::Sweep => self.fanout.sweep_answered(cx, request, outcome),
+            Owner::Feed => self.feeds.answered(cx, request.slot, outcome),
             Owner::Copies => self.fanout.copies_answered(cx, request, outcome),
             Owner::InOrder => self.fanout.range_answered(cx, request, outcome),
             Owner::Survey(_) => {

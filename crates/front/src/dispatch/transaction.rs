@@ -65,10 +65,14 @@ impl Front {
                 );
                 return Ok(());
             }
-            NodeCommand::Exec => match self.exec(call, groups) {
-                Ok(()) => return Ok(()),
-                refused => refused,
-            },
+            NodeCommand::Exec => {
+                let result = self.exec(call, groups);
+                self.cx.clients.end_tracked_command(call.asked.conn);
+                if result.is_ok() {
+                    return Ok(());
+                }
+                result
+            }
             NodeCommand::Discard if !is_begun => Err("ERR DISCARD without MULTI"),
             _ => {
                 let client = &mut self.cx.clients[call.asked.conn];
@@ -209,7 +213,13 @@ impl Front {
                 Run::Node(command) if !inner.spec.is_message() => {
                     self.answer_local(&inner, command, groups, &mut replies);
                 }
-                _ => {}
+                _ => {
+                    self.cx.clients.track(
+                        &self.cx.env.config,
+                        call.asked,
+                        (inner.spec, inner.args),
+                    );
+                }
             }
             if replies.is_cut() {
                 return Err(TOO_MUCH_SAID);

@@ -28,9 +28,11 @@ use crate::outcome::Outcome;
 use crate::request::{Asked, Call, Cause, Ran};
 use crate::router::table::{Owner, SubRequest};
 use crate::scripts::Scripts;
+use crate::settings::OF_NODES;
 
 /// The lines of a node's INFO that are added up.
-const SUMMED: [&str; 4] = [
+const SUMMED: [&str; 5] = [
+    "evicted_keys_as_primary",
     "expired_keys_as_primary",
     "keyspace_hits",
     "keyspace_misses",
@@ -107,8 +109,11 @@ impl Needs {
             }
             "config|get" => {
                 let mut patterns = args.iter().skip(2).map(<[u8]>::to_ascii_lowercase);
-                self.totals |=
-                    patterns.any(|pattern| kvorum_kv::glob::matches(&pattern, b"maxmemory"));
+                self.totals |= patterns.any(|pattern| {
+                    OF_NODES
+                        .iter()
+                        .any(|name| kvorum_kv::glob::matches(&pattern, name.as_bytes()))
+                });
                 return;
             }
             "config|resetstat" => {

@@ -75,7 +75,14 @@ impl Pipelines {
             deadline_tick,
             ..
         } = *call;
-        let may_share = !cx.env.is_upgrading && cost_of(spec, args) <= MEMBER_COST_MAX;
+        // A feed does not say which member of a burst has changed a key.
+        let needs_author = spec.is_write()
+            && cx.clients[asked.conn]
+                .tracker
+                .as_ref()
+                .is_some_and(|tracker| tracker.options.has_no_loop);
+        let may_share =
+            !cx.env.is_upgrading && !needs_author && cost_of(spec, args) <= MEMBER_COST_MAX;
         let role = Role::of(spec, args).filter(|_| may_share);
         let scope = self.scope_for(cx, call, role.is_some(), groups)?;
         let member = Member {

@@ -68,8 +68,16 @@ impl Router {
             // The client's timeout must not end a try that may have popped something.
             request.patient_until_tick = env.deadline_tick();
         }
+        let writer = request.is_tracked.then_some(request.asked.conn);
         self.table.close_receipt(id);
-        has_id.then(|| self.table.open_receipt(id, env.config.incarnation, to))
+        let receipt = has_id.then(|| self.table.open_receipt(id, env.config.incarnation, to))?;
+        if let Some(conn) = writer {
+            self.writers.insert(
+                (to.group, receipt.number),
+                (conn, env.now_tick + crate::limits::FEED_LEASE_TICKS),
+            );
+        }
+        Some(receipt)
     }
 
     /// The node that can answer the open question of a write.

@@ -15,7 +15,9 @@ mod retries;
 mod sending;
 pub(crate) mod table;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
+
+use kvorum_base::{ConnId, GroupId};
 
 use crate::backend::remote::Remote;
 use crate::backend::wait_queues::WaitQueues;
@@ -38,6 +40,9 @@ pub(crate) struct Router {
     pub(crate) routes_changed: bool,
     /// Room for the encoded id of the write that is being sent.
     id_bytes: Vec<u8>,
+    /// The tracking clients of recent writes, by group and number of the receipt, and until when each is
+    /// kept.
+    pub(crate) writers: BTreeMap<(GroupId, u64), (ConnId, u64)>,
     pub(crate) remote: Remote,
     pub(crate) wait_queues: WaitQueues,
 }

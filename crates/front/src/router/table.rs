@@ -43,6 +43,8 @@ pub(crate) enum Owner {
     /// A request that was split, as its part of this number.
     Part(u32),
     Sweep,
+    /// A subscription to the changes of a shard.
+    Feed,
     /// WAIT or WAITAOF.
     Copies,
     /// A request for keys in order.
@@ -92,6 +94,8 @@ pub(crate) struct SubRequest {
     pub(crate) class: Class,
     /// A replica may answer it, and has not failed to.
     pub(crate) at_replica: bool,
+    /// It is the request of one tracking client.
+    pub(crate) is_tracked: bool,
     pub(crate) deadline_tick: u64,
     pub(super) stage: Stage,
     attempt: u64,
@@ -138,6 +142,7 @@ impl SubRequest {
             home: None,
             range: None,
             at_replica: false,
+            is_tracked: false,
             deadline_tick: call.deadline_tick,
             stage: Stage::Due,
 

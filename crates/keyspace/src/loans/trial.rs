@@ -33,7 +33,10 @@ impl Keyspace {
         let before = (self.clock, std::mem::take(&mut self.memory));
         self.clock = clock;
         self.step.fixed.set(Some(Fixed { clock, seed }));
+        // Its lock has counted one use of each key.
+        let uses = self.traces.uses.take();
         let replies = run(self, trial);
+        self.traces.uses = uses;
         self.step.fixed.set(None);
         (self.clock, self.memory) = before;
         replies

@@ -30,6 +30,7 @@ pub(super) struct Undo {
     /// How many events, calls and messages were noted before.
     noted: (usize, usize, usize),
     touched: (usize, bool),
+    changes: usize,
     lookups: (u64, u64),
 }
 
@@ -75,6 +76,7 @@ impl Keyspace {
         );
         self.step.undo.lookups = self.lookups();
         self.step.undo.touched = (self.aftermath.touched.len(), self.aftermath.removed_unnamed);
+        self.step.undo.changes = self.traces.changes.as_ref().map_or(0, Vec::len);
         self.step.undo.is_on = true;
     }
 
@@ -195,6 +197,10 @@ impl Keyspace {
             self.reset_lookups(self.step.undo.lookups);
             self.scripts.forget_from(calls);
             self.aftermath.messages.truncate(messages);
+            self.traces
+                .changes
+                .iter_mut()
+                .for_each(|all| all.truncate(self.step.undo.changes));
             self.aftermath.touched.truncate(self.step.undo.touched.0);
             self.aftermath.removed_unnamed = self.step.undo.touched.1;
         }

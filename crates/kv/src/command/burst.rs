@@ -84,7 +84,7 @@ impl Role {
         match (spec.keys, spec.run) {
             (Keys::None | Keys::Wrapped { .. } | Keys::Burst, _) => None,
             (Keys::Transaction, _) => Self::of_transaction(&Transaction::parse(args).ok()?),
-            _ if Fence::guards(spec) => None,
+            _ if Fence::guards(spec) || crate::asks_for_usage(spec) => None,
             _ if finds_keys(spec) => {
                 (args.get(1).len() <= SCRIPT_TEXT_BYTES_MAX).then_some(Self::Finding)
             }

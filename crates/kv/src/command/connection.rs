@@ -5,10 +5,9 @@ use kvorum_keyspace::Rule;
 use kvorum_resp::{Args, Replies};
 
 use crate::command::introspect::help;
-use crate::command::refusal::{SYNTAX, printed};
+use crate::command::refusal::printed;
 use crate::command::spec::{
-    Categories, Flags, Group, Keys, LatencyCommand, NodeCommand, ON_ALL_NODES, Pure, SlowCommand,
-    Spec,
+    Categories, Flags, Group, Keys, LatencyCommand, NodeCommand, ON_ALL_NODES, SlowCommand, Spec,
 };
 
 const ANYTIME: Flags = Flags::NOSCRIPT.with(Flags::LOADING).with(Flags::STALE);
@@ -151,20 +150,20 @@ Spec::container("cluster", CLUSTER).docs(
 ];
 
 const CLIENT: &[Spec] = &[
-    tracking("client|caching", 3, caching).docs(
+    client("client|caching", 3, NodeCommand::ClientCaching).docs(
         Group::Connection,
         "6.0.0",
-        "Refused: clients are not told of changes.",
+        "Says whether the keys of the next command are tracked.",
     ),
     client("client|getname", 2, NodeCommand::ClientGetname).docs(
         Group::Connection,
         "2.6.9",
         "Tells the connection's name.",
     ),
-    tracking("client|getredir", 2, no_redirection).docs(
+    client("client|getredir", 2, NodeCommand::ClientGetredir).docs(
         Group::Connection,
         "6.0.0",
-        "Tells which connection is told of changes: none.",
+        "Tells which connection is told of changes.",
     ),
     connection(Spec::pure("client|help", 2, help))
         .flags(LOADING_STALE)
@@ -226,15 +225,15 @@ const CLIENT: &[Spec] = &[
     client("client|setname", 3, NodeCommand::ClientSetname)
         .tips(ON_ALL_NODES)
         .docs(Group::Connection, "2.6.9", "Names the connection."),
-    tracking("client|tracking", -3, no_tracking).docs(
+    client("client|tracking", -3, NodeCommand::ClientTracking).docs(
         Group::Connection,
         "6.0.0",
-        "Refused but for OFF: clients are not told of changes.",
+        "Has the client told when keys change that it may have cached.",
     ),
-    tracking("client|trackinginfo", 2, tracking_info).docs(
+    client("client|trackinginfo", 2, NodeCommand::ClientTrackinginfo).docs(
         Group::Connection,
         "6.2.0",
-        "Tells that the client is not told of changes.",
+        "Tells the connection's options of tracking.",
     ),
     client("client|unblock", -3, NodeCommand::ClientUnblock)
         .flags(Flags::ADMIN)
@@ -430,10 +429,6 @@ const fn client(name: &'static str, arity: i32, command: NodeCommand) -> Spec {
     connection(Spec::node(name, arity, command)).flags(ANYTIME)
 }
 
-const fn tracking(name: &'static str, arity: i32, run: Pure) -> Spec {
-    connection(Spec::pure(name, arity, run)).flags(ANYTIME)
-}
-
 const fn config(name: &'static str, arity: i32, command: NodeCommand) -> Spec {
     Spec::node(name, arity, command).flags(ANYTIME.with(Flags::ADMIN))
 }
@@ -479,51 +474,6 @@ fn no_rewrite(_: Args<'_>, replies: &mut Replies<'_>) {
     replies.error(
         "ERR there is nothing to write: the cluster keeps what CONFIG SET has set, also over restarts",
     );
-}
-
-fn caching(_: Args<'_>, replies: &mut Replies<'_>) {
-    replies.error(
-        "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode \
-         enabled",
-    );
-}
-
-fn no_redirection(_: Args<'_>, replies: &mut Replies<'_>) {
-    replies.integer(-1);
-}
-
-/// It is off, and that is all it can be.
-fn no_tracking(args: Args<'_>, replies: &mut Replies<'_>) {
-    let mode = args.get(2);
-    let mut options = args.iter().skip(3);
-    while let Some(option) = options.next() {
-        let has_value = match option.to_ascii_lowercase().as_slice() {
-            b"redirect" | b"prefix" => true,
-            b"bcast" | b"optin" | b"optout" | b"noloop" => false,
-            _ => return SYNTAX.reply(replies),
-        };
-        if has_value && options.next().is_none() {
-            return SYNTAX.reply(replies);
-        }
-    }
-    if mode.eq_ignore_ascii_case(b"off") {
-        replies.ok();
-    } else if mode.eq_ignore_ascii_case(b"on") {
-        replies.error("ERR clients are not told of changes: turn the caching of your client off");
-    } else {
-        SYNTAX.reply(replies);
-    }
-}
-
-fn tracking_info(_: Args<'_>, replies: &mut Replies<'_>) {
-    replies.map(3);
-    replies.bulk(b"flags");
-    replies.set(1);
-    replies.bulk(b"off");
-    replies.bulk(b"redirect");
-    replies.integer(-1);
-    replies.bulk(b"prefixes");
-    replies.array(0);
 }
 
 fn echo(args: Args<'_>, replies: &mut Replies<'_>) {

@@ -83,6 +83,7 @@ pub use crate::command::everywhere::answer_question;
 pub use crate::command::fence::Fence;
 pub(crate) use crate::command::introspect::access_of;
 pub use crate::command::naming::named;
+pub use crate::command::object::{NO_LFU, asks_for_usage};
 pub use crate::command::operation::Operation;
 pub use crate::command::reach::{
     REFUSAL, finds_keys, is_about_all, meets_all_locks, names_all_keys,
@@ -258,6 +259,7 @@ pub fn begin(spec: &Spec, args: Args<'_>, keyspace: &Keyspace) -> Option<Box<dyn
     match spec.run {
         Run::Long(begin) => {
             keyspace.meter().add(BEGIN_UNITS);
+            keyspace.set_peeking(|| false);
             reach::announce(keyspace, spec, args);
             Some(begin(keyspace, args))
         }
@@ -269,6 +271,7 @@ pub fn begin(spec: &Spec, args: Args<'_>, keyspace: &Keyspace) -> Option<Box<dyn
 #[inline]
 fn prepare(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> bool {
     keyspace.meter().add(units_of(spec));
+    keyspace.set_peeking(|| object::only_peeks(spec));
     let goes_on = !keyspace.is_guarded() || cost::may_begin(keyspace, spec, args);
     if goes_on {
         reach::announce(keyspace, spec, args);

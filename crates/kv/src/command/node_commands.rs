@@ -19,6 +19,10 @@ pub enum NodeCommand {
     ClientKill,
     ClientNoEvict,
     ClientNoTouch,
+    ClientCaching,
+    ClientGetredir,
+    ClientTracking,
+    ClientTrackinginfo,
     ClientReply,
     ClientPause,
     ClientUnblock,
@@ -181,6 +185,10 @@ impl NodeCommand {
             | Self::ClientList
             | Self::ClientNoEvict
             | Self::ClientNoTouch
+            | Self::ClientCaching
+            | Self::ClientGetredir
+            | Self::ClientTracking
+            | Self::ClientTrackinginfo
             | Self::Info
             | Self::ConfigGet
             | Self::ConfigSet

@@ -4,7 +4,7 @@
 //! Redis's names, so they are told what Redis would choose for a value that was set as a whole.
 
 use kvorum_keyspace::collection::{CollectionRef, Element, Kind, score};
-use kvorum_keyspace::{Keyspace, ValueRef};
+use kvorum_keyspace::{Keyspace, Rule, ValueRef};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
@@ -18,6 +18,12 @@ const FREQ: u16 = 77;
 const IDLETIME: u16 = 78;
 const REFCOUNT: u16 = 79;
 const USAGE: u16 = 80;
+
+/// The reply to OBJECT FREQ without an LFU policy, in the words of Redis.
+pub const NO_LFU: &str = "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please \
+    note that when switching between policies at runtime LRU and LFU data will take some time to adjust.";
+const ONLY_ALONE: &str =
+    "ERR each node knows the use of keys by itself: ask outside of MULTI and scripts";
 
 /// The longest string that Redis keeps beside its object, in bytes.
 const EMBEDDED_BYTES_MAX: usize = 44;
@@ -49,7 +55,7 @@ const OBJECT: &[Spec] = &[
     object(Spec::read(FREQ, "object|freq", 3, freq)).docs(
         Group::Generic,
         "4.0.0",
-        "Refused: how often keys are used is not counted, since none is evicted.",
+        "Tells how often a key is used, under an LFU policy.",
     ),
     Spec::pure("object|help", 2, help)
         .flags(Flags::LOADING.with(Flags::STALE))
@@ -58,7 +64,7 @@ const OBJECT: &[Spec] = &[
     object(Spec::read(IDLETIME, "object|idletime", 3, idletime)).docs(
         Group::Generic,
         "2.2.3",
-        "Refused: when keys were used last is not noted, since none is evicted.",
+        "Tells for how many seconds a key was not used, under any other policy that evicts.",
     ),
     object(Spec::read(REFCOUNT, "object|refcount", 3, refcount)).docs(
         Group::Generic,
@@ -168,22 +174,43 @@ fn refcount(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     }
 }
 
+/// Whether a command asks about keys without using them, as far as eviction goes.
+pub(super) fn only_peeks(spec: &Spec) -> bool {
+    (ENCODING..=USAGE).contains(&spec.operation)
+        || matches!(
+            spec.name,
+            "exists" | "type" | "ttl" | "pttl" | "expiretime" | "pexpiretime"
+        )
+}
+
+/// Whether it is OBJECT FREQ or IDLETIME. The use of keys is no part of the state, so the node answers these
+/// itself, and only outside the log.
+#[must_use]
+#[inline]
+pub fn asks_for_usage(spec: &Spec) -> bool {
+    matches!(spec.operation, FREQ | IDLETIME)
+}
+
 fn freq(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
-    if keyspace.get(args.get(2)).is_none() {
-        return replies.null();
-    }
-    replies.error(
-        "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when \
-         switching between policies at runtime LRU and LFU data will take some time to adjust.",
-    );
+    refuse_in_log(keyspace, args, NO_LFU, replies);
 }
 
 fn idletime(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
-    if keyspace.get(args.get(2)).is_none() {
-        return replies.null();
+    let text = "ERR idle times are not tracked: kvorum evicts no keys, and a read changes nothing";
+    refuse_in_log(keyspace, args, text, replies);
+}
+
+fn refuse_in_log(
+    keyspace: &Keyspace,
+    args: Args<'_>,
+    before_eviction: &str,
+    replies: &mut Replies<'_>,
+) {
+    match keyspace.get(args.get(2)) {
+        None => replies.null(),
+        Some(_) if keyspace.follows(Rule::Eviction) => replies.error(ONLY_ALONE),
+        Some(_) => replies.error(before_eviction),
     }
-    replies
-        .error("ERR idle times are not tracked: kvorum evicts no keys, and a read changes nothing");
 }
 
 fn usage(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
@@ -206,7 +233,7 @@ fn doctor(_: Args<'_>, replies: &mut Replies<'_>) {
     replies.verbatim(
         "txt",
         "kvorum counts logical bytes, the same on every replica: see MEMORY USAGE, MEMORY STATS and INFO \
-         memory. At the limit (maxmemory) writes are refused, and nothing is evicted.",
+         memory. At the limit (maxmemory) maxmemory-policy refuses writes or evicts keys.",
     );
 }
 

@@ -352,7 +352,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["object|idletime", "object|freq"],
-        "Refused for an existing key: kvorum evicts nothing, so it does not track the use of keys.",
+        "Needs a policy that evicts, and is refused in `MULTI` and scripts.",
     ),
     (&["object|refcount"], "Always 1."),
     (
@@ -411,9 +411,10 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
         ],
         "No events are watched, so there are none: see `LATENCY HISTOGRAM`, `SLOWLOG` and the metrics over HTTP.",
     ),
+    (&["client|no-evict", "client|no-touch"], "Has no effect."),
     (
-        &["client|no-evict", "client|no-touch"],
-        "Has no effect, since kvorum evicts nothing.",
+        &["client|tracking"],
+        "`REDIRECT` names a connection to the same process: see [Caching](caching.md).",
     ),
     (
         &["multi", "exec", "watch"],

@@ -171,6 +171,14 @@ impl Rights {
         })
     }
 
+    /// Whether the user may read a key.
+    #[must_use]
+    pub fn may_read(&self, key: &[u8]) -> bool {
+        self.selectors
+            .iter()
+            .any(|selector| selector.allows_key(key, READ, &mut { STEPS_MAX }))
+    }
+
     /// Whether the user may listen to a channel, or to a pattern of channels.
     #[must_use]
     pub fn may_listen(&self, name: &[u8], is_pattern: bool) -> bool {

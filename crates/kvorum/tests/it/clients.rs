@@ -36,7 +36,7 @@ pub(crate) fn run(command: &mut Command) -> Result<String, String> {
     Err(format!("{name}: {}\n{out}\n{err}", output.status))
 }
 
-fn with_script(mut command: Command, name: &str) -> Command {
+pub(crate) fn with_script(mut command: Command, name: &str) -> Command {
     let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients");
     command.arg(scripts.join(name));
     command

@@ -144,6 +144,17 @@ fn wrapped(dir: &TempDir, shell: &str, command: &str) -> String {
 }
 
 #[test]
+fn a_node_that_died_full_stops_no_writes_after_a_flush() {
+    let dir = TempDir::new();
+    let mut nodes = cluster_of(&dir, 3, 3, |_| vec!["--max-memory=2mb".to_owned()], &[]);
+    let mut filler = Filler::new(&nodes[0], 4 << 10);
+    filler.fill(&nodes[0], ["LOW ON MEMORY", "OUT OF MEMORY", "OOM"]);
+    nodes[2].kill();
+    assert_eq!(eventually(filler.port, &["FLUSHALL"]), ok());
+    wait_for("writes", || filler.add(10).ok());
+}
+
+#[test]
 fn shards_auto_begins_with_one_and_follows_the_nodes() {
     let dir = TempDir::new();
     let nodes = three_nodes(&dir, BUILT, "auto");

@@ -10,7 +10,7 @@ use crate::resp::{Client, Reply, bulk, ok};
 use crate::routers::Router;
 
 /// Three nodes and two routers, of which one lacks the secret and was told of one node; their ports.
-fn cluster(dir: &TempDir) -> (Vec<Node>, [Router; 2], Vec<u16>) {
+pub(crate) fn cluster(dir: &TempDir) -> (Vec<Node>, [Router; 2], Vec<u16>) {
     let nodes = cluster_of(dir, 3, 3, |_| Vec::new(), &[]);
     wait_for_newest_level(&nodes);
     let routers = [
@@ -25,7 +25,7 @@ fn cluster(dir: &TempDir) -> (Vec<Node>, [Router; 2], Vec<u16>) {
     (nodes, routers, ports)
 }
 
-fn say(client: &mut Client, line: &str) -> Reply {
+pub(crate) fn say(client: &mut Client, line: &str) -> Reply {
     client.ask(&line.split(' ').collect::<Vec<_>>()).unwrap()
 }
 

@@ -81,6 +81,7 @@ impl Client {
             "+" => Reply::Simple(rest.to_owned()),
             "-" => Reply::Error(rest.to_owned()),
             ":" => Reply::Integer(rest.parse().expect("an integer")),
+            "_" => Reply::Bulk(None),
             "$" if rest == "-1" => Reply::Bulk(None),
             "$" => {
                 let mut bytes = vec![0; rest.parse::<usize>().expect("a length") + 2];
@@ -89,7 +90,7 @@ impl Client {
                 Reply::Bulk(Some(String::from_utf8(bytes).expect("text")))
             }
             "*" if rest == "-1" => Reply::Bulk(None),
-            "*" | ">" | "%" => {
+            "*" | ">" | "~" | "%" => {
                 let len = rest.parse::<usize>().expect("a length");
                 let elements = (0..if kind == "%" { 2 * len } else { len }).map(|_| self.reply());
                 Reply::List(elements.collect::<io::Result<_>>()?)

@@ -57,8 +57,27 @@ Other processes follow a change within a second. The reply to a change of `maxme
 /// Takes any value, and changes nothing.
 const NOTIFICATIONS: &str = "notify-keyspace-events";
 
-/// Takes words, and not numbers.
-const ORDER: &str = "pipeline-order";
+/// The settings that take words: name, values, default and meaning. A node must take the quoted values.
+const WORDED: [[&str; 4]; 3] = [
+    [
+        "maxmemory-db-policies",
+        "such as `1=noeviction,2=allkeys-lfu`",
+        "`--maxmemory-db-policies`",
+        "Databases with a policy of their own",
+    ],
+    [
+        "maxmemory-policy",
+        "`noeviction`, `allkeys-lru` and others",
+        "`--maxmemory-policy`",
+        "Which keys are [evicted](../use/caching.md#eviction)",
+    ],
+    [
+        "pipeline-order",
+        "`connection` or `key`",
+        "`connection`",
+        "What keeps its order in [pipelines](../use/pipelines.md)",
+    ],
+];
 
 /// A setting that CONFIG SET changes. A node is asked whether these are all, and have these bounds.
 struct Changeable {
@@ -268,7 +287,12 @@ fn config_set(port: u16) -> String {
             read_only.push(format!("`{name}`"));
         }
     }
-    assert_eq!(changeable.extract_if(.., |name| *name == ORDER).count(), 1);
+    assert_eq!(
+        changeable
+            .extract_if(.., |name| WORDED.iter().any(|[worded, ..]| name == worded))
+            .count(),
+        WORDED.len()
+    );
     assert_eq!(changeable, CHANGEABLE.map(|setting| setting.name));
 
     let mut section = CONFIG_SET.to_owned();
@@ -288,13 +312,17 @@ fn config_set(port: u16) -> String {
         let name = format!("`{name}`");
         section += &row(&[&name, &values, setting.otherwise, setting.meaning]);
     }
-    assert!(takes(ORDER, "key") && takes(ORDER, "connection"));
-    section += &row(&[
-        &format!("`{ORDER}`"),
-        "`connection` or `key`",
-        "`connection`",
-        "What keeps its order in [pipelines](../use/pipelines.md)",
-    ]);
+    for [name, values, otherwise, meaning] in WORDED {
+        assert!(
+            values
+                .split('`')
+                .skip(1)
+                .step_by(2)
+                .all(|value| takes(name, value)),
+            "{name}"
+        );
+        section += &row(&[&format!("`{name}`"), values, otherwise, meaning]);
+    }
     section += &format!(
         "\n- `requirepass` sets the only password of [the user `default`](../operate/access.md#the-user-default).\n  \
          It takes `default` as a password like any other.\n\

@@ -406,7 +406,9 @@ fn config_set_is_for_the_whole_cluster_and_stronger_than_flags() {
             "'maxmemory') - argument must be a memory value",
         ),
         ("timeout 5 TIMEOUT 6", "duplicate parameter"),
-        ("maxmemory-policy allkeys-lru", "always 'noeviction'"),
+        ("appendonly no", "always 'yes'"),
+        ("maxmemory-policy lru", "allkeys-lru"),
+        ("maxmemory-db-policies 16=noeviction", "from 0 to 15"),
         ("port 1", "can't set immutable config"),
     ] {
         assert!(

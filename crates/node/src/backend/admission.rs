@@ -7,7 +7,7 @@ use kvorum_base::name::database_of;
 use kvorum_base::{Bug, GroupId, MoveId, NodeId, Slot};
 use kvorum_front::{Admission, Order, Origin, PortMode, Reason, Rejection, ReplyTo, Request};
 use kvorum_kv::ranges::NOT_IN_RANGES;
-use kvorum_kv::{Keys, Operation, finds_nothing};
+use kvorum_kv::{Keys, Operation, asks_for_usage, finds_nothing};
 
 use super::cluster_commands;
 use super::reach::{Way, must_go_alone};
@@ -149,7 +149,9 @@ impl Store {
         let has_reads = order
             .as_ref()
             .is_some_and(|order| order.reads.contains(&group.id));
-        if (is_write || is_behind_write) && must_go_alone(group, request, has_reads) {
+        if (is_write || is_behind_write || asks_for_usage(request.operation.spec))
+            && must_go_alone(group, request, has_reads)
+        {
             return Admission::Alone;
         }
         self.take(request, order, (at, slot), (way, is_behind_write))

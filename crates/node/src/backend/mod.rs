@@ -266,6 +266,11 @@ impl Groups for Store {
         let timeout_ms = u64::from(config.election_ticks_max) * config.tick_ms;
         vec![
             ("cluster-enabled", "yes".to_owned()),
+            ("maxmemory-policy", config.policies.default.to_string()),
+            (
+                "maxmemory-db-policies",
+                config.policies.databases.to_string(),
+            ),
             ("cluster-node-timeout", timeout_ms.to_string()),
             (
                 "maxmemory",

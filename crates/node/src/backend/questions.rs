@@ -60,7 +60,7 @@ impl Store {
             .collect()
     }
 
-    /// KVORUM.LINK RECEIPT and COPIES. The second is a read, so that a replaced primary does not answer it.
+    /// KVORUM.LINK RECEIPT, COPIES and FEED. The last two are reads, which no replaced primary answers.
     pub(super) fn admit_question(&mut self, request: &Request<'_>) -> Admission {
         let args = request.operation.args;
         match args.len() {
@@ -68,7 +68,9 @@ impl Store {
             3 if let Some(question) = Question::decode(args.get(2)) => {
                 self.log_question(request.to, &question)
             }
-            5 if let Some(slot) = number_at(args, 2).filter(|slot| *slot < SLOT_COUNT.into()) => {
+            3 | 5
+                if let Some(slot) = number_at(args, 2).filter(|slot| *slot < SLOT_COUNT.into()) =>
+            {
                 self.admit_to_slot(request, None, (Slot(slot as u16), false))
             }
             _ => Admission::error("ERR this is no valid question"),
@@ -109,9 +111,22 @@ fn number_at(args: Args<'_>, position: usize) -> Option<u64> {
     str::from_utf8(args.get(position)).ok()?.parse().ok()
 }
 
+/// Answers KVORUM.LINK COPIES or FEED.
+pub(crate) fn answer_link(
+    at: Reading<'_>,
+    raft: &Raft,
+    (to, args): (ReplyTo, Args<'_>),
+    front: &mut Front,
+) {
+    match args.len() {
+        3 => front.subscribe_to_feed(to, (at.group, raft.term()), at.state.keyspace.served()),
+        _ => tell_copies(at, raft, (to, args), front),
+    }
+}
+
 /// Answers KVORUM.LINK COPIES: the slots, the group, an index, and how many disks have the log up to it. The
 /// index is that of the request if it names this group, and else the last one that is committed.
-pub(crate) fn tell_copies(
+fn tell_copies(
     Reading { group, state, .. }: Reading<'_>,
     raft: &Raft,
     (to, args): (ReplyTo, Args<'_>),

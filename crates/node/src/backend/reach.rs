@@ -191,11 +191,13 @@ pub(super) fn hides_key(operation: &Operation<'_>) -> bool {
 /// reads would go there before it.
 #[inline]
 pub(super) fn must_go_alone(group: &Group, request: &Request<'_>, has_reads: bool) -> bool {
-    if request.to.origin != Origin::Client
-        || request.is_alone
-        || !group.may_have_locks()
-        || group.has_planted(Bug::PipelinePassesLock)
-    {
+    if request.to.origin != Origin::Client || request.is_alone {
+        return false;
+    }
+    if kvorum_kv::asks_for_usage(request.operation.spec) {
+        return true;
+    }
+    if !group.may_have_locks() || group.has_planted(Bug::PipelinePassesLock) {
         return false;
     }
     let may_meet_lock = |operation: &Operation<'_>| {

@@ -27,8 +27,14 @@ const DISK_SHORT: &str = "MISCONF the disk of a node is down to its reserve, so 
 const REPLICAS_BEHIND: &str = "TRYAGAIN too many bytes of writes wait for the replicas";
 const DISK_BEHIND: &str = "TRYAGAIN too many bytes of writes wait for the disk of this node";
 const APPLY_BEHIND: &str = "TRYAGAIN too many bytes of writes wait to be carried out";
+const EVICTION_BEHIND: &str =
+    "TRYAGAIN memory is full, and keys are being evicted; nothing was done";
 const KEYS_AWAITED: &str = "TRYAGAIN too many requests wait here for the keys of other shards";
 const READS_BEHIND: &str = "TRYAGAIN too many bytes of reads wait here; nothing was read";
+
+fn may_add_data(operation: &Operation<'_>) -> bool {
+    operation.needs_memory() || operation.finds_keys() || operation.session.is_some()
+}
 
 impl Store {
     /// What becomes of a request for which a group has no room; `None` if it may go on.
@@ -53,7 +59,20 @@ impl Store {
             && request.operation.needs_memory()
         {
             Some(Admission::error(DISK_SHORT))
-        } else if self.memory_is_full(group) && request.operation.needs_memory() {
+        } else if group
+            .evicting
+            .room
+            .is_some_and(|room| !room.takes_more(group))
+            && may_add_data(request.operation)
+        {
+            Some(Admission::Later(
+                EVICTION_BEHIND,
+                group.progress.applied_tick(),
+            ))
+        } else if self.memory_is_full(group)
+            && group.evicting.room.is_none()
+            && request.operation.needs_memory()
+        {
             Some(Admission::error(OUT_OF_MEMORY))
         } else if request.was_held && request.to.origin == Origin::Client && group.admits_held {
             None
@@ -84,6 +103,7 @@ impl Store {
     /// Notes which groups have room, before held requests are tried. Such a group takes all of them: they are
     /// in memory already, and else the first few connections could take the room every time.
     pub(crate) fn look_for_room(&mut self) {
+        self.measure_room();
         for at in 0..self.groups.len() {
             self.groups[at].admits_held = self.overload(&self.groups[at]).is_none();
         }
@@ -95,9 +115,7 @@ impl Store {
         let log = &self.shared.log;
         !log.writable()
             || log.lacks_room()
-                && (operation.needs_memory()
-                    || operation.finds_keys()
-                    || operation.session.is_some()
+                && (may_add_data(operation)
                     || !log
                         .takes(operation.args.payload_bytes() + group.batches.unproposed_bytes()))
     }

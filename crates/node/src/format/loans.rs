@@ -203,7 +203,10 @@ pub fn command_in(logged: &[u8]) -> Option<&[u8]> {
         [255, 255, 1, ..] if let Ok(LoanStep::Run(.., command)) = read_step(logged) => {
             Some(command)
         }
-        _ => (!is_step(logged) && Question::decode(logged).is_none()).then_some(logged),
+        _ => (!is_step(logged)
+            && !super::eviction::is_eviction(logged)
+            && Question::decode(logged).is_none())
+        .then_some(logged),
     }
 }
 

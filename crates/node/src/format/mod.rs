@@ -8,7 +8,7 @@
 //! - [`patch`]: the same as what changed since an earlier file;
 //! - [`manager`]: what nodes and the shard manager say to each other;
 //! - [`delta`]: one thing that changed in a slot that moves to another group;
-//! - [`loans`]: keys that one shard lends to another;
+//! - [`loans`]: keys that one shard lends to another; [`eviction`]: keys that go for lack of memory;
 //! - [`membership`]: who takes part in a group, a part of several of the above.
 //!
 //! The identity of a data directory is a text file for people, and the shell's.
@@ -24,6 +24,7 @@
 pub mod chunk;
 pub mod delta;
 pub mod entry;
+pub mod eviction;
 mod jobs;
 pub mod loans;
 pub mod manager;

@@ -31,6 +31,7 @@
 //! | 14 | loan | as in `loans` |
 //! | 15 | writes a snapshot | group |
 //! | 16 | is short of disk space | - |
+//! | 17 | hint | as in `eviction` |
 //!
 //! | body kind | | |
 //! |---|---|---|
@@ -61,6 +62,7 @@ use kvorum_base::{GroupId, Index, Malformed, Reader, ReplicaId, Term, UnixMillis
 use kvorum_front::listeners::Message as Published;
 use kvorum_raft::{AppendOutcome, Body, Chunk, Entry, Message, SnapshotId};
 
+use super::eviction::Hint;
 use super::loans::{self, LoanMessage};
 use super::manager::{self, ManagerMessage};
 use super::membership::{membership_len, put_membership, read_membership};
@@ -167,6 +169,8 @@ pub enum PeerMessage {
     Storing(GroupId),
     /// The sender has only its reserve of disk space left. From level 3 on.
     ShortOfDisk,
+    /// Something for eviction. From level 3 on.
+    Hint(Hint),
 }
 
 /// Names what a replica asked, in the question and in the answer.
@@ -211,6 +215,7 @@ pub fn bytes(message: &PeerMessage) -> usize {
         PeerMessage::Published(message) => {
             return NUMBERS_BYTES + message.channel.len() + message.text.len();
         }
+        PeerMessage::Hint(hint) => return NUMBERS_BYTES + hint.bytes_max(),
         _ => return NUMBERS_BYTES,
     };
     let more = match &message.body {
@@ -290,6 +295,10 @@ fn put_message(head: &mut Vec<u8>, body: &mut Vec<Bytes>, message: &PeerMessage)
         }
         PeerMessage::StateWanted { group, replica } => put_kind(head, 5, &[group.0, replica.0]),
         PeerMessage::ShortOfDisk => head.push(16),
+        PeerMessage::Hint(hint) => {
+            head.push(17);
+            hint.put(head);
+        }
         PeerMessage::Storing(group) => put_kind(head, 15, &[group.0]),
         PeerMessage::Leads { group, term } => put_kind(head, 7, &[group.0, term.0]),
         PeerMessage::Move(message) => {
@@ -533,6 +542,7 @@ fn read_message(head: &mut Reader<'_>, body: &mut FrameBody<'_>) -> Result<PeerM
         14 => PeerMessage::Loan(loans::read_message(head)?),
         15 => PeerMessage::Storing(GroupId(head.varint("group")?)),
         16 => PeerMessage::ShortOfDisk,
+        17 => PeerMessage::Hint(Hint::read(head)?),
         _ => return Err(head.malformed("message kind")),
     })
 }

@@ -3,14 +3,14 @@
 use kvorum_base::UnixMillis;
 use kvorum_front::{Outcome, Rejection, ReplyTo};
 use kvorum_kv::command::spec::Flags;
-use kvorum_kv::{Keyspace, REFUSAL, Rule, Run, Spec, finds_nothing, keys_of};
+use kvorum_kv::{Keyspace, REFUSAL, Rule, Run, Spec, asks_for_usage, finds_nothing, keys_of};
 use kvorum_resp::Args;
 
 use super::Group;
 use super::reads::{By, Ran};
 use crate::backend::Clients;
 use crate::backend::Notices;
-use crate::backend::questions::tell_copies;
+use crate::backend::questions::answer_link;
 use crate::backend::reach::rejection_for_level;
 use crate::group::long_step::LongSteps;
 use crate::limits::{EXPIRY_LATE_MS_MAX, EXPIRY_WAIT_MS_MAX};
@@ -70,6 +70,8 @@ impl Group {
         self.run_ready_reads((now, since_clock_ms), (shared, clients, &mut long_steps));
         if let Some(state) = &mut self.state {
             state.long_steps = long_steps;
+            // A feed may have begun, and a long step may be next.
+            state.keyspace.list_changes(clients.front.has_feed(self.id));
         }
     }
 
@@ -115,7 +117,7 @@ impl Group {
             if checked != Checked::Free {
                 waits_since = (checked == Checked::Waits).then_some(since_tick);
             } else if matches!(spec.run, Run::Node(_)) {
-                tell_copies(at, &self.raft, (to, args), &mut clients.front);
+                answer_link(at, &self.raft, (to, args), &mut clients.front);
             } else if is_refusal && !state.keyspace.follows(Rule::Loans) {
                 clients.front.refuse(to, rejection_for_level(args));
             } else if is_refusal || !is_served || has_found() {
@@ -124,6 +126,10 @@ impl Group {
                 clients.front.answer(to, |replies| replies.null_array());
             } else if is_early {
                 waits_since = Some(since_tick);
+            } else if asks_for_usage(spec) {
+                clients.front.answer(to, |replies| {
+                    shared.tell_usage(&state.keyspace, (spec, args.get(2)), replies);
+                });
             } else {
                 waits_since =
                     clients.answer_read((to, since_tick), &state.keyspace, (spec, args), time);

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use kvorum_base::crc::crc32c;
 use kvorum_base::{Bug, Index, Slot, Term};
 use kvorum_cluster::Request;
-use kvorum_front::Front;
+use kvorum_front::{ChangedBy, Front};
 use kvorum_kv::{Keyspace, Spec};
 use kvorum_raft::{Entry, Membership, Payload};
 use kvorum_resp::Args;
@@ -232,6 +232,7 @@ impl Group {
         // Followers apply the same; the primary's listeners are enough.
         let is_told = self.raft.is_leader() && clients.front.wants_key_events();
         state.keyspace.note_events(is_told);
+        state.keyspace.list_changes(clients.front.has_feed(self.id));
         state.keyspace.note_calls(clients.front.wants_calls());
         state.keyspace.advance_clock(entry::clock(entry));
         if entry.term != state.applied_term && state.begun == 0 {
@@ -271,10 +272,11 @@ impl Group {
         state.keyspace.set_ceiling(commands.ceiling());
         let mut left = commands.clone();
         left.skip_to(state.begun);
+        let evicted_before = shared.counters.evicted_keys;
         let (applied_before, lookups) =
             (shared.counters.commands_applied, state.keyspace.lookups());
         let (count, is_done) = run_commands(
-            state,
+            (self.id, state),
             (entry, left.clone()),
             (waiting, &mut self.transactions.requests.unfinished),
             shared,
@@ -285,8 +287,11 @@ impl Group {
             self.raft.is_leader(),
             &mut clients.front,
         );
-        if !self.raft.is_leader() {
-            state.keyspace.reset_lookups(lookups);
+        match self.raft.is_leader() {
+            true => {
+                shared.counters.evicted_as_primary += shared.counters.evicted_keys - evicted_before;
+            }
+            false => state.keyspace.reset_lookups(lookups),
         }
         if !self.raft.is_leader() && entry.index > self.progress.last_recovered {
             shared.counters.replicated +=
@@ -344,6 +349,9 @@ impl Group {
                 self.raft.is_leader(),
                 &mut clients.front,
             );
+            if let Some(changes) = state.keyspace.take_changes() {
+                clients.front.feed(self.id, &changes, ChangedBy::default());
+            }
             shared.counters.expired_keys += removed;
             shared.counters.expired_as_primary += removed * u64::from(self.raft.is_leader());
             units += removed * EXPIRED_UNITS;

@@ -139,6 +139,7 @@ impl Group {
         if self.candidacy.preferred != Some(own)
             || now_tick < self.candidacy.next_hand_over_tick
             || !self.follows(own)
+            || self.awaits_briefing(shared)
         {
             return;
         }

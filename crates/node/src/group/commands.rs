@@ -2,8 +2,8 @@
 //! reply.
 
 use kvorum_base::name::database_of;
-use kvorum_base::{Bug, Slot};
-use kvorum_front::{Origin, Question, ReceiptId, Rejection, ReplyTo};
+use kvorum_base::{Bug, GroupId, Slot};
+use kvorum_front::{ChangedBy, Origin, Question, ReceiptId, Rejection, ReplyTo};
 use kvorum_kv::loans::LockedAt;
 use kvorum_kv::ranges::moves_boundary;
 use kvorum_kv::{Command, Keys, Keyspace, Reach, TakenBack, Terms, WARM_KEYS_MAX, warm_bytes};
@@ -15,7 +15,9 @@ use super::receipts::{Receipts, TOO_LATE};
 use crate::backend::admission::MOVING;
 use crate::backend::{Clients, Draft, cluster_commands};
 use crate::config::Config;
+use crate::eviction::apply_eviction;
 use crate::format::entry::Commands;
+use crate::format::eviction::is_eviction;
 use crate::format::loans::{LoanStep, command_in, is_step};
 use crate::group::long_step::ApplyJob;
 use crate::moves::state::{Moves, Whereabouts};
@@ -44,7 +46,7 @@ struct Logged<'a> {
 /// Runs commands until all are run or there is no time left in this turn, or up to a long one.
 /// Says how many were run, and whether those are all.
 pub(crate) fn run_commands(
-    state: &mut State,
+    (id, state): (GroupId, &mut State),
     (entry, mut commands): (&Entry, Commands<'_>),
     (waiting, unfinished): (&[ReplyTo], &mut Vec<Unfinished>),
     shared: &mut Shared,
@@ -96,6 +98,7 @@ pub(crate) fn run_commands(
                 });
                 break 'all false;
             }
+            applying.feed(id, logged, to);
             count += 1;
         }
     };
@@ -150,6 +153,42 @@ impl Applying<'_> {
         self.clients.spent(self.keyspace)
     }
 
+    /// Passes on what the last command has changed, if a front end follows that.
+    #[inline]
+    fn feed(&mut self, group: GroupId, logged: &Logged<'_>, to: Option<ReplyTo>) {
+        if let Some(changes) = self.keyspace.take_changes() {
+            let single = logged
+                .command
+                .as_ref()
+                .filter(|command| !command.is_burst());
+            let by = single.map(|command| ChangedBy {
+                id: logged.id,
+                to,
+                names_its_keys: !command.finds_keys(),
+            });
+            self.clients
+                .front
+                .feed(group, &changes, by.unwrap_or_default());
+        }
+    }
+
+    /// Runs what is no command of a client. Says whether it did: a step of a loan may be long.
+    fn run_internal(&mut self, logged: &[u8], to: Option<ReplyTo>) -> bool {
+        if let Some(question) = Question::decode(logged) {
+            self.answer_question(&question, to);
+        } else if is_eviction(logged) {
+            self.shared.counters.evicted_keys += apply_eviction(self.keyspace, logged);
+        } else {
+            return apply_step(
+                self.keyspace,
+                logged,
+                self.at,
+                self.shared.config.patience_units,
+            );
+        }
+        true
+    }
+
     /// Runs one command, unless a long step has, and answers who waits for it. `Err`: it is long, and has
     /// left no trace.
     #[inline]
@@ -167,11 +206,7 @@ impl Applying<'_> {
         let patience = self.shared.config.patience_units;
         let planted = self.shared.config.planted;
         let Some(command) = command else {
-            if let Some(question) = Question::decode(logged) {
-                self.answer_question(&question, to);
-                return Ok(());
-            }
-            let is_done = ran.is_some() || apply_step(self.keyspace, logged, self.at, patience);
+            let is_done = ran.is_some() || self.run_internal(logged, to);
             return is_done.then_some(()).ok_or(None);
         };
         if id.is_some_and(|id| id.term != self.at.0) && !planted.has(Bug::WriteOutlivesTerm) {

@@ -50,6 +50,7 @@ use kvorum_raft::{self as raft, Entry, Persist, Raft, RoleName};
 use crate::backend::Clients;
 use crate::background::{Background, Chore};
 use crate::effect::{Discarded, Effect, Level};
+use crate::eviction::Evicting;
 use crate::format::entry;
 use crate::limits::{RECEIPT_DEADLINES, UPKEEP_STEPS_PER_TICK};
 use crate::log::Log;
@@ -99,6 +100,7 @@ pub(crate) struct Group {
     pub(crate) transactions: Transactions,
     /// As primary: the loads of its ranges.
     pub(crate) tending: Tending,
+    pub(crate) evicting: Evicting,
     /// What it does for orders to change its members while it leads.
     pub(crate) changing: Changing,
     /// Where replicas live that wrote to this one and are no members as far as its log knows: its log may
@@ -159,6 +161,7 @@ impl Group {
             driver: Driver::default(),
             transactions: Transactions::default(),
             tending: Tending::default(),
+            evicting: Evicting::default(),
             changing: Changing::default(),
             strangers: BTreeMap::new(),
             primary_hint: None,
@@ -290,8 +293,10 @@ impl Group {
         if self.is_away() {
             return;
         }
+        self.count_uses(shared, self.raft.is_leader());
         self.transactions.begin_reads();
         self.run_reads(shared, clients);
+        self.count_uses(shared, true);
         self.recall_awaited(shared, &clients.front);
         if self.drive_moves(shared) | self.transactions.end_reads() {
             self.agree(shared, effects);

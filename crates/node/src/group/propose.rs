@@ -60,7 +60,7 @@ impl Group {
     }
 
     fn propose(&mut self, builder: EntryBuilder, shared: &Shared) -> Result<Index, ProposeRefused> {
-        let ceiling = self.ceiling(shared);
+        let ceiling = self.ceiling(shared, builder.bytes() as u64);
         self.propose_entry(shared.now_tick, &shared.clocks, |term, index, clock| {
             builder.seal(term, index, clock, ceiling)
         })
@@ -72,7 +72,7 @@ impl Group {
     /// What a node has free is there for all of its replicas, and clients may ask for all of it in each of
     /// them before one has told. So each gets its part, and the next entry gets a part of what is left
     /// then. Admission refuses what comes when nothing is ([`crate::backend`]).
-    fn ceiling(&self, shared: &Shared) -> Option<u64> {
+    fn ceiling(&self, shared: &Shared, entry_bytes: u64) -> Option<u64> {
         let Shared {
             peers, topology, ..
         } = shared;
@@ -80,6 +80,9 @@ impl Group {
         if shared.disk_space.is_long_short() || self.lacks_space_elsewhere(shared) {
             // Admission cannot tell whether a script adds data.
             return Some(held);
+        }
+        if let Some(room) = self.evicting.room {
+            return Some(held + room.growth_max(self, entry_bytes));
         }
         let nodes = self.raft.membership().nodes.values();
         let parts =

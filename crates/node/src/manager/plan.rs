@@ -146,11 +146,21 @@ impl Store {
             .filter(|node| **node != self.shared.config.node);
         let silent = others.filter(|node| peers.silent_ticks(**node, now) >= 2 * REPORT_TICKS);
         hearsay.silent.extend(silent);
-        hearsay.memory_limits = cluster
-            .nodes()
-            .keys()
-            .filter_map(|node| Some((*node, peers.memory_at(*node)?.1)))
-            .collect();
+        let limit_of = |node: &NodeId| {
+            let (lasting, limit) = peers.memory_at(*node)?;
+            let hosted = cluster
+                .shards()
+                .iter()
+                .filter(|(_, shard)| shard.replicas.values().any(|replica| replica.node == *node));
+            let bytes: u64 = hosted
+                .filter_map(|(group, _)| hearsay.group_bytes.get(group))
+                .sum();
+            // What a node can evict is room too.
+            let evictable = bytes.saturating_sub(lasting)
+                * u64::from(limit > 0 && self.shared.eviction.is_on());
+            Some((*node, limit.saturating_add(evictable)))
+        };
+        hearsay.memory_limits = cluster.nodes().keys().filter_map(limit_of).collect();
         hearsay.grows = self.shared.config.adds_shards;
         let since_tick = now.saturating_sub(2 * self.shared.config.meeting_ticks);
         let meetings = &self.shared.manager.meetings;

@@ -116,6 +116,7 @@ pub(crate) fn config(node: NodeId, nodes: u64, snapshot_after: u64, cache: u64) 
         known: None,
         buffer_bytes: u64::MAX,
         adds_shards: false,
+        policies: kvorum_front::policy::Policies::default(),
         moved: Default::default(),
         node_dead_ticks: 1000,
         meeting_ticks: kvorum_node::limits::MEETING_TICKS,

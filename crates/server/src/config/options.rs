@@ -8,6 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
+use kvorum_front::policy::Policies;
 use kvorum_secret::Secret;
 use kvorum_tls::Mode;
 use kvorum_transfer::backup::Retention;
@@ -152,6 +153,22 @@ pub struct NodeOptions {
     #[arg(long, env = "KVORUM_MAX_MEMORY", value_name = "SIZE")]
     pub max_memory: Option<Size>,
 
+    /// Which keys are evicted at the memory limit: noeviction, allkeys-lru, allkeys-lfu, allkeys-random,
+    /// volatile-lru, volatile-lfu, volatile-random or volatile-ttl. Give all nodes the same [default:
+    /// noeviction]
+    #[arg(
+        long,
+        alias = "max-memory-policy",
+        env = "KVORUM_MAXMEMORY_POLICY",
+        value_name = "POLICY"
+    )]
+    #[serde(alias = "max-memory-policy")]
+    pub maxmemory_policy: Option<String>,
+
+    /// Databases with a policy of their own, such as 1=noeviction,2=allkeys-lfu. Give all nodes the same
+    #[arg(long, env = "KVORUM_MAXMEMORY_DB_POLICIES", value_name = "LIST")]
+    pub maxmemory_db_policies: Option<String>,
+
     /// Number of nodes that one parent process has started on this machine; they share the memory
     #[arg(long, hide = true)]
     #[serde(skip)]
@@ -231,6 +248,23 @@ pub struct NodeOptions {
 }
 
 impl NodeOptions {
+    fn policies(&self) -> Result<Policies, String> {
+        let default = self
+            .maxmemory_policy
+            .as_deref()
+            .unwrap_or("noeviction")
+            .parse();
+        let databases = self
+            .maxmemory_db_policies
+            .as_deref()
+            .unwrap_or_default()
+            .parse();
+        Ok(Policies {
+            default: default.map_err(|why| format!("--maxmemory-policy: {why}"))?,
+            databases: databases.map_err(|why| format!("--maxmemory-db-policies: {why}"))?,
+        })
+    }
+
     /// Checks everything and fills in what was not said. Reads the files of the configuration, the
     /// secret and TLS.
     ///
@@ -260,7 +294,7 @@ impl NodeOptions {
         let http = beside(&options.http, HTTP_PORT_OFFSET, "http")?;
         let secret = options.secret_file.as_deref().map(Secret::read);
         let advertised = options.advertised([&listen, &replica_listen, &peer_listen, &http])?;
-        let backups = options.schedule()?;
+        let (backups, policies) = (options.schedule()?, options.policies()?);
         let sentinel = SentinelPort::of(&options, &listen)?;
         let files = [options.tls_ca, options.tls_cert, options.tls_key];
         let tls = kvorum_tls::settings::for_server(files, options.tls_mode)?;
@@ -292,6 +326,7 @@ impl NodeOptions {
                 Some(Size(bytes)) => Some(bytes),
                 None => memory::share(options.nodes_here.unwrap_or(1)),
             },
+            policies,
             nodes_here: options.nodes_here.unwrap_or(1).max(1),
             election_ms: options.election_ms.unwrap_or(500),
             join: options.join,
@@ -383,6 +418,8 @@ impl NodeOptions {
             tls_mode: self.tls_mode.or(file.tls_mode),
             max_clients: self.max_clients.or(file.max_clients),
             max_memory: self.max_memory.or(file.max_memory),
+            maxmemory_policy: self.maxmemory_policy.or(file.maxmemory_policy),
+            maxmemory_db_policies: self.maxmemory_db_policies.or(file.maxmemory_db_policies),
             nodes_here: self.nodes_here,
             election_ms: self.election_ms.or(file.election_ms),
             join: if self.join.is_empty() {

@@ -44,6 +44,8 @@ pub struct NodeStatus {
     pub moves_stalled_ms: u64,
     /// Whether its process is so near the end of the system's memory that it takes no more data.
     pub memory_exhausted: bool,
+    /// About how many bytes of its data a policy may evict.
+    pub evictable_bytes: u64,
     /// Whether it has answered a request with OOM in the last seconds.
     pub refuses_for_memory: bool,
     /// When its TLS certificate expires, in Unix seconds.
@@ -332,6 +334,7 @@ impl From<&Status> for NodeStatus {
             disk_reserve_bytes: status.disk_reserve_bytes,
             waits_for_room: status.waits_for_room.clone(),
             memory_exhausted: status.is_memory_exhausted,
+            evictable_bytes: status.evictable_bytes,
             sync_outstanding_ms: status.sync_outstanding_ticks * tick_ms,
             connections: status.front.clients,
             routers: status.front.routers.clone(),
@@ -389,6 +392,7 @@ fn counters(counters: &Counters) -> BTreeMap<String, u64> {
         ("redirects", counters.redirects),
         ("unknown", counters.unknown),
         ("expired_keys", counters.expired_keys),
+        ("evicted_keys", counters.evicted_keys),
         ("entries_applied", counters.entries_applied),
         ("commands_applied", counters.commands_applied),
         ("replicated", counters.replicated),

@@ -23,6 +23,11 @@ const TOTALS: &[Figure<NodeStatus>] = &[
         |node| node.counted("entries_applied"),
     ),
     (
+        "kvorum_evicted_keys_total",
+        "Keys evicted at the memory limit.",
+        |node| node.counted("evicted_keys"),
+    ),
+    (
         "kvorum_expired_keys_total",
         "Keys removed after their time to live.",
         |node| node.counted("expired_keys"),

@@ -393,6 +393,7 @@ impl Options {
             known: None,
             buffer_bytes: u64::MAX,
             adds_shards: false,
+            policies: kvorum_front::policy::Policies::default(),
             moved: Default::default(),
             node_dead_ticks: NODE_DEAD_MS / self.tick_ms,
             move_bytes_per_tick: None,

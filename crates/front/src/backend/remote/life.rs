@@ -26,6 +26,8 @@ pub(crate) enum Heard<'a> {
     Ready(u64),
     Catalog(&'a [u8]),
     Ranges(&'a [u8]),
+    /// A batch of a feed.
+    Changed(&'a [u8]),
     /// A number, and a command about the clients of this router.
     AboutClients(ArgsBuf),
     /// A line for MONITOR.
@@ -226,6 +228,7 @@ impl Remote {
             wire::READY => Heard::Ready(elements.integer()? as u64),
             wire::CATALOG => Heard::Catalog(elements.text()?),
             wire::RANGES => Heard::Ranges(elements.text()?),
+            wire::CHANGED => Heard::Changed(elements.text()?),
             wire::CALLED => Heard::Called(elements.text()?),
             wire::OUTCOME => {
                 *self[index].tag.as_mut()? = elements

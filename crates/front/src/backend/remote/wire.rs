@@ -14,6 +14,7 @@
 //! id command ...                               -> the command, with a receipt: see `crate::receipt`
 //! KVORUM.LINK RECEIPT question                 -> the verdict
 //! KVORUM.LINK COPIES slot group index          -> how many disks have a shard's log: see `fanout/copies.rs`
+//! KVORUM.LINK FEED slot                        -> a position; pushes of changed keys: see `crate::feeds`
 //! KVORUM.LINK CLIENTS NODE|ROUTERS command ... -> rows about clients: see `dispatch/clients.rs`
 //! KVORUM.LINK ROWS number rows                 -> OK; a router's answer to a push with such a command
 //! KVORUM.AWAIT number [command ... | STILL]    -> a try of a waiter, a question, or its end
@@ -41,6 +42,8 @@ use crate::receipt::{Leadership, Led};
 pub(crate) const READY: &[u8] = b"kvorum.ready";
 pub(crate) const CALLED: &[u8] = b"kvorum.called";
 pub(crate) const OUTCOME: &[u8] = b"kvorum.outcome";
+/// A batch of a feed.
+pub(crate) const CHANGED: &[u8] = b"kvorum.changed";
 /// The groups that the node leads: see [`put_led`].
 pub(crate) const LEADS: &[u8] = b"kvorum.leads";
 /// Those to routers: the addresses of all nodes; a command about clients; the catalog; the table of ranges;

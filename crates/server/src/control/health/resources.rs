@@ -173,8 +173,10 @@ impl Facts<'_> {
 }
 
 /// How near a node is to refusing writes; `None` if it has no limit.
+/// Evictable keys do not count: a cache is meant to be full.
 fn memory_percent(node: &NodeStatus) -> Option<u64> {
     node.data_bytes()
+        .saturating_sub(node.evictable_bytes)
         .saturating_mul(100)
         .checked_div(node.memory_max_bytes)
 }

@@ -1,0 +1,199 @@
+//! How a front end with tracking clients hears of every change: it follows the *feed* of each shard.
+//!
+//! It subscribes at the shard's primary, which then pushes the names of changed keys in numbered batches
+//! ([`source`]). It renews the subscription a few times a second. That request is a linearizable read, and
+//! its reply has the feed's position and the shard's slots.
+//!
+//! One rule covers all faults. Unless unbroken feeds cover all slots, the clients are told to drop
+//! everything. A feed breaks when a batch is missing, when the primary or its slots change, or when it is
+//! not renewed in time.
+//!
+//! So shards keep nothing for each key, and it does not matter which replica, loan or receipt has answered a
+//! read. The price is that such a front end gets the name of every changed key.
+
+mod batch;
+pub(crate) mod source;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kvorum_base::{Bug, GroupId, Slot, SlotSet};
+use kvorum_resp::ArgsBuf;
+use kvorum_resp::answer::Elements;
+
+use crate::backend::remote::wire::read_slots;
+use crate::connection::tracking::Writer;
+use crate::context::Context;
+use crate::event::PortMode;
+use crate::limits::{FEED_LINGER_TICKS, FEED_RENEW_TICKS, FEED_SILENCE_TICKS};
+use crate::outcome::Outcome;
+use crate::request::{Asked, Call, NO_CLIENT};
+use crate::router::table::Owner;
+use batch::{Author, Batch, FeedPosition};
+
+#[derive(Default, Debug)]
+pub(crate) struct Feeds {
+    followed: BTreeMap<GroupId, Feed>,
+    /// The slots whose owners are being asked.
+    asked: BTreeSet<Slot>,
+    /// Since when and until when feeds are followed.
+    since_tick: u64,
+    until_tick: u64,
+}
+
+#[derive(Debug)]
+struct Feed {
+    /// That of the next batch.
+    position: FeedPosition,
+    slots: SlotSet,
+    renewed_tick: u64,
+}
+
+impl Feeds {
+    /// Has the feeds followed for a while. Says whether a client can begin to track: all shards have
+    /// answered, or have had their time.
+    pub(crate) fn want(&mut self, cx: &mut Context) -> bool {
+        let now_tick = cx.env.now_tick;
+        if std::mem::replace(&mut self.until_tick, now_tick + FEED_LINGER_TICKS) <= now_tick {
+            self.since_tick = now_tick;
+            self.followed.clear();
+            self.subscribe(cx, Some(Slot::default()));
+        }
+        now_tick >= self.since_tick + FEED_SILENCE_TICKS || self.uncovered().is_none()
+    }
+
+    fn uncovered(&self) -> Option<Slot> {
+        let mut left = SlotSet::all();
+        self.followed
+            .values()
+            .for_each(|feed| left.remove_all(&feed.slots));
+        left.next_from(0)
+    }
+
+    /// A front end that is stopping renews nothing.
+    pub(crate) fn tick(&mut self, cx: &mut Context, is_stopping: bool) {
+        if cx.clients.tracked.clients() > 0 {
+            self.want(cx);
+        }
+        let now_tick = cx.env.now_tick;
+        if now_tick >= self.until_tick || !now_tick.is_multiple_of(FEED_RENEW_TICKS) {
+            return;
+        }
+        cx.router
+            .writers
+            .retain(|_, (_, until_tick)| now_tick < *until_tick);
+        let before = self.followed.len();
+        self.followed
+            .retain(|_, feed| !cx.env.has_passed(feed.renewed_tick + FEED_SILENCE_TICKS));
+        if self.followed.len() < before
+            || now_tick.is_multiple_of(FEED_SILENCE_TICKS) && self.uncovered().is_some()
+        {
+            report_gap(cx);
+        }
+        let firsts = self
+            .followed
+            .values()
+            .map(|feed| feed.slots.next_from(0))
+            .chain([self.uncovered()]);
+        for slot in firsts.filter(|_| !is_stopping).collect::<Vec<_>>() {
+            self.subscribe(cx, slot);
+        }
+    }
+
+    fn subscribe(&mut self, cx: &mut Context, slot: Option<Slot>) {
+        let Some(slot) = slot.filter(|slot| self.asked.insert(*slot)) else {
+            return;
+        };
+        let words: ArgsBuf = ["KVORUM.LINK", "FEED", &slot.to_string()].iter().collect();
+        let spec = kvorum_kv::find(words.as_args()).expect("a command of the table");
+        let asked = Asked {
+            conn: NO_CLIENT,
+            ..Asked::default()
+        };
+        let call = Call::new(
+            asked,
+            PortMode::Redis,
+            (spec, words.as_args()),
+            cx.env.now_tick + FEED_SILENCE_TICKS,
+        );
+        cx.send(&call, slot, Owner::Feed);
+    }
+
+    /// The owner of a slot has answered a subscription, or will not.
+    pub(crate) fn answered(&mut self, cx: &mut Context, slot: Slot, outcome: &Outcome<'_>) {
+        self.asked.remove(&slot);
+        let Some((position, slots)) = outcome.value().ok().and_then(parse_reply) else {
+            return;
+        };
+        let renewed_tick = cx.env.now_tick;
+        if let Some(feed) = self.followed.get_mut(&position.group)
+            && feed.position.epoch == position.epoch
+            && feed.position.number >= position.number
+        {
+            feed.renewed_tick = renewed_tick;
+            return;
+        }
+        self.followed.retain(|_, feed| !feed.slots.meets(&slots));
+        self.followed.insert(
+            position.group,
+            Feed {
+                position,
+                slots,
+                renewed_tick,
+            },
+        );
+        report_gap(cx);
+        self.subscribe(cx, self.uncovered());
+        cx.clients.retries_held = true;
+    }
+
+    /// Takes in a batch. One that does not fit its feed is still true.
+    pub(crate) fn hear(&mut self, cx: &mut Context, bytes: &[u8]) {
+        let Ok(Batch { position, keys }) = Batch::decode(bytes) else {
+            return;
+        };
+        if let Some(feed) = self
+            .followed
+            .get_mut(&position.group)
+            .filter(|feed| feed.position.epoch == position.epoch)
+        {
+            match position.number.cmp(&feed.position.number) {
+                std::cmp::Ordering::Less => return,
+                std::cmp::Ordering::Equal => {}
+                std::cmp::Ordering::Greater => report_gap(cx),
+            }
+            feed.position.number = position.number.saturating_add(1);
+        }
+        let Some(keys) = keys else {
+            return cx.clients.invalidate_all();
+        };
+        let own = cx.env.config.incarnation;
+        let changes = keys.into_iter().map(|(key, (author, has_named))| {
+            let conn = match author {
+                Author::Receipt(sender, number) if sender == own => cx
+                    .router
+                    .writers
+                    .get(&(position.group, number))
+                    .map(|(conn, _)| *conn),
+                Author::Client(node, conn) if node == own => Some(conn),
+                _ => None,
+            };
+            (key, conn.map(|conn| Writer { conn, has_named }))
+        });
+        cx.clients.invalidate(&changes.collect::<Vec<_>>());
+    }
+}
+
+fn report_gap(cx: &mut Context) {
+    if !cx.env.config.planted_in_nodes.has(Bug::FeedGapIgnored) {
+        cx.clients.invalidate_all();
+    }
+}
+
+fn parse_reply(reply: &[u8]) -> Option<(FeedPosition, SlotSet)> {
+    let mut elements = Elements::new(reply);
+    elements.array()?;
+    Some((
+        Batch::decode(elements.text()?).ok()?.position,
+        read_slots(&mut elements)?,
+    ))
+}

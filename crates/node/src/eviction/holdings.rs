@@ -1,0 +1,147 @@
+//! How many of a node's bytes are evictable, and what it tells the other nodes of its memory.
+
+use kvorum_base::Prng;
+use kvorum_kv::{Keyspace, Rule};
+
+use super::Eviction;
+use crate::format::eviction::Hint;
+use crate::group::Group;
+use crate::limits::{
+    EVICTION_SAMPLES, HOLDINGS_TICKS, LOWERED_LIMIT_TICKS, LOWERING_TICKS, WEIGHING_TICKS,
+};
+use crate::shared::Shared;
+use crate::store::Store;
+
+impl Eviction {
+    pub(super) fn evictable_keys(&self, group: &Group) -> u64 {
+        let keyspace = group
+            .keyspace()
+            .filter(|keyspace| self.is_on() && keyspace.follows(Rule::Eviction));
+        let databases = keyspace
+            .into_iter()
+            .flat_map(Keyspace::residents)
+            .zip(self.by_database);
+        let keys = databases.map(|((all, volatile), policy)| match policy.ranking() {
+            None => 0,
+            // A state that is away does not tell its deadlines.
+            Some(_) if policy.is_volatile() && !group.is_away() => volatile,
+            Some(_) => all,
+        });
+        keys.sum()
+    }
+
+    /// An estimate, which is 0 exactly if the policies allow no victim.
+    pub(super) fn evictable_bytes(&self, group: &Group) -> u64 {
+        let (Some(keyspace), keys @ 1..) = (group.keyspace(), self.evictable_keys(group)) else {
+            return 0;
+        };
+        let (bytes, all) = (keyspace.logical_bytes(), keyspace.stored_len());
+        let mean = group
+            .evicting
+            .mean_bytes
+            .filter(|_| keys < all)
+            .unwrap_or(bytes.div_ceil(all));
+        keys.saturating_mul(mean).min(bytes)
+    }
+
+    /// The mean size of the evictable keys, if there are others too: a few queues may have most of the bytes.
+    fn weigh(&self, group: &Group, prng: &mut Prng) -> Option<u64> {
+        let (keyspace, keys) = (group.keyspace()?, self.evictable_keys(group));
+        if keys == 0 || keys == keyspace.stored_len() {
+            return None;
+        }
+        let mut sample =
+            keyspace.sample_residents(keyspace.stored_len().div_ceil(EVICTION_SAMPLES), prng);
+        sample.retain(|key| self.ranking_of(*key).is_some());
+        sample
+            .iter()
+            .map(|key| key.version_and_bytes().1)
+            .sum::<u64>()
+            .checked_div(sample.len() as u64)
+    }
+}
+
+impl Store {
+    pub(crate) fn evictable_bytes(&self) -> u64 {
+        self.shards()
+            .map(|group| self.shared.eviction.evictable_bytes(group))
+            .sum()
+    }
+
+    /// Tells the other nodes how full this one is. Evictable keys count as room for moves and new replicas.
+    ///
+    /// A process that is nearly out of memory says that it has no room. It also lowers its limit by an eighth
+    /// of its cache, again and again until that ends.
+    pub(super) fn tell_memory(&mut self) {
+        let (used, evictable) = (self.logical_bytes(), self.evictable_bytes());
+        let (shared, groups) = (&mut self.shared, &self.groups);
+        let (lowered, now_tick) = (&mut shared.eviction.lowered_limit, shared.now_tick);
+        lowered.take_if(|(_, tick)| evictable == 0 || now_tick >= *tick + LOWERED_LIMIT_TICKS);
+        if shared.is_memory_exhausted
+            && evictable > 0
+            && lowered.is_none_or(|(_, tick)| now_tick >= tick + LOWERING_TICKS)
+        {
+            *lowered = Some((used - evictable / 8, now_tick));
+        }
+        let limit = shared
+            .config
+            .memory_bytes_max
+            .map(|given| lowered.map_or(given, |(lower, _)| lower.min(given)));
+        shared.peers.set_memory_limit(limit);
+        shared.peers.set_memory_used(
+            (used - evictable).max(limit.filter(|_| shared.is_memory_exhausted).unwrap_or(0)),
+        );
+        // The last word of a node that died full must not stop writes for ever.
+        for &node in shared.config.members.keys() {
+            if shared.peers.silent_ticks(node, now_tick) > shared.silent_ticks_max() {
+                let hosted = groups.iter().filter(|group| group.has_replica_on(node));
+                let lasting = hosted
+                    .map(|group| group.logical_bytes() - shared.eviction.evictable_bytes(group));
+                shared.peers.assume_memory_used(node, lasting.sum());
+            }
+        }
+    }
+
+    /// Tells each node of the groups here that it does not have.
+    pub(super) fn tell_holdings(&mut self) {
+        let Shared {
+            eviction,
+            peers,
+            config,
+            now_tick,
+            ..
+        } = &mut self.shared;
+        for group in self
+            .groups
+            .iter_mut()
+            .filter(|group| (*now_tick + group.id.0).is_multiple_of(WEIGHING_TICKS))
+        {
+            group.evicting.mean_bytes =
+                eviction.weigh(group, &mut Prng::new(self.seed ^ *now_tick));
+        }
+        if !now_tick.is_multiple_of(HOLDINGS_TICKS) {
+            return;
+        }
+        eviction
+            .holdings
+            .retain(|_, (tick, _)| *tick + u64::from(config.election_ticks_max) >= *now_tick);
+        for &node in config.members.keys() {
+            let unshared = self
+                .groups
+                .iter()
+                .filter(|group| !group.has_replica_on(node) && group.logical_bytes() > 0);
+            let holdings: Vec<_> = unshared
+                .map(|group| {
+                    (
+                        group.id,
+                        group.logical_bytes(),
+                        eviction.evictable_bytes(group),
+                    )
+                })
+                .collect();
+            if !holdings.is_empty() {
+                peers.send_hint(node, Hint::Holdings(holdings));
+            }
+        }
+    }
+}

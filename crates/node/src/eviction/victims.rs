@@ -1,0 +1,231 @@
+//! Which keys a primary evicts.
+//!
+//! A random sample over all shards that share the full node says how cold its coldest keys are, and how many
+//! of them this shard has. A *hand* then goes round the shard's keys, as in the CLOCK algorithm, and takes
+//! those that are at least as cold. So a shard with only hot keys loses none, whichever shard is written.
+//!
+//! Keys are compared only with others of the same [`Ranking`]. Each ranking loses the same share of its keys.
+
+use std::convert::Infallible;
+
+use kvorum_base::{NodeId, Prng};
+use kvorum_front::ReplyTo;
+use kvorum_front::policy::Ranking;
+use kvorum_kv::{Keyspace, Resident, WARM_KEYS_MAX};
+
+use super::pressure::Load;
+use super::usage::Use;
+use super::{Evicting, Eviction};
+use crate::format::eviction::Victims;
+use crate::group::Group;
+use crate::limits::{
+    COLD_PER_MILLE, EVICTION_LOOKS_PER_TURN, EVICTION_PLAN_TICKS, EVICTION_SAMPLES,
+    EVICTION_STALL_TICKS, VICTIMS_BYTES_MAX,
+};
+use crate::store::Store;
+
+const RANKINGS: usize = Ranking::Ttl as usize + 1;
+
+/// What a sample has shown.
+#[derive(Clone, Copy, Default, Debug)]
+pub(super) struct Plan {
+    made_tick: u64,
+    until_tick: u64,
+    /// The least coldness of a victim, by ranking.
+    thresholds: [u64; RANKINGS],
+    /// This shard's share of the cold keys on the full node.
+    per_mille: u64,
+}
+
+impl Eviction {
+    /// How much a key deserved to go when a plan was made; `None` if its policy keeps it.
+    #[inline]
+    fn coldness(&self, key: Resident<'_>, plan: &Plan, now_tick: u64) -> Option<(Ranking, u64)> {
+        const CHANCE_BITS: u32 = 16;
+        let (ranking, hash) = (self.ranking_of(key)?, key.position.key_hash());
+        let then = |known: Use| Use {
+            idle_ticks: known
+                .idle_ticks
+                .saturating_sub((now_tick - plan.made_tick) as u32),
+            ..known
+        };
+        let known = self.usage.as_ref()?.of(hash).map_or(Use::NONE, then);
+        let coldness = match ranking {
+            Ranking::Lru => known.staleness(),
+            Ranking::Lfu => {
+                u64::from(u8::MAX - known.count) << u32::BITS | u64::from(known.idle_ticks)
+            }
+            Ranking::Ttl => (u64::MAX >> CHANCE_BITS).saturating_sub(key.deadline()?.get()),
+            Ranking::Random => 0,
+        };
+        let chance = (hash ^ plan.made_tick).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+            >> (u64::BITS - CHANCE_BITS);
+        Some((ranking, coldness << CHANCE_BITS | chance))
+    }
+}
+
+impl Evicting {
+    /// Moves the hand on until it has victims of so many bytes, or their names have so many. Gives the
+    /// victims and their bytes.
+    fn choose<'a>(
+        &mut self,
+        keyspace: &'a Keyspace,
+        (eviction, now_tick): (&Eviction, u64),
+        (wanted, names_max): (u64, usize),
+    ) -> (Victims<'a>, u64) {
+        /// The length of a name and a version.
+        const NUMBERS_BYTES: usize = 13;
+        let mut victims = Victims {
+            catalog_version: eviction.catalog_version,
+            keys: Vec::new(),
+        };
+        let (mut bytes, mut names_bytes) = (0, 0);
+        let (mut around, mut some) = (
+            keyspace.residents_from(self.hand),
+            Vec::with_capacity(WARM_KEYS_MAX),
+        );
+        for _ in 0..EVICTION_LOOKS_PER_TURN / WARM_KEYS_MAX {
+            some.extend(around.by_ref().take(WARM_KEYS_MAX));
+            if some.is_empty() {
+                // No further key is that cold.
+                (self.plan.per_mille, self.plan.until_tick) = (0, now_tick + 1);
+                break;
+            }
+            std::hint::black_box(some.iter().fold(0, |sum, key| sum ^ key.database()));
+            eviction
+                .usage
+                .iter()
+                .for_each(|usage| usage.warm(some.iter().map(|key| key.position.key_hash())));
+            for key in some.drain(..) {
+                self.hand = key.position;
+                if bytes >= wanted || names_bytes >= names_max {
+                    return (victims, bytes);
+                }
+                if let Some((ranking, coldness)) = eviction.coldness(key, &self.plan, now_tick)
+                    && coldness >= self.plan.thresholds[ranking as usize]
+                    && keyspace.served().contains(key.position.slot())
+                    && keyspace.loans().lock_on(key.name()).is_none()
+                {
+                    let (version, key_bytes) = key.version_and_bytes();
+                    victims.keys.push((key.name(), version));
+                    bytes += key_bytes;
+                    names_bytes += key.name().len() + NUMBERS_BYTES;
+                }
+            }
+        }
+        (victims, bytes)
+    }
+}
+
+impl Store {
+    /// Samples the shards here that have a replica on a node which needs so many bytes.
+    fn plan_eviction(&self, own: &Group, (node, load): (NodeId, Load), wanted: u64) -> Plan {
+        let (eviction, now_tick) = (&self.shared.eviction, self.shared.now_tick);
+        let mut plan = Plan {
+            made_tick: now_tick,
+            until_tick: now_tick + EVICTION_PLAN_TICKS,
+            ..Plan::default()
+        };
+        // Nodes know different uses, so each primary may take the other's keys for colder.
+        let is_alone = own
+            .evicting
+            .stall
+            .is_some_and(|(_, tick)| now_tick >= tick + EVICTION_STALL_TICKS);
+        let shares = |group: &&Group| {
+            group.id == own.id
+                || !is_alone && group.has_replica_on(node) && group.primary().is_some()
+        };
+        let shards = || {
+            self.shards()
+                .filter(shares)
+                .filter_map(|group| Some((group, group.keyspace()?)))
+        };
+        let keys = shards().map(|(group, keyspace)| {
+            eviction
+                .evictable_keys(group)
+                .max(keyspace.stored_len() / 8)
+        });
+        let spacing = (keys.sum::<u64>() / EVICTION_SAMPLES).max(1);
+        let (mut prng, mut samples) = (
+            Prng::new(self.seed ^ now_tick),
+            [const { Vec::new() }; RANKINGS],
+        );
+        for (group, keyspace) in shards() {
+            for key in keyspace.sample_residents(spacing, &mut prng) {
+                if let Some((ranking, coldness)) = eviction.coldness(key, &plan, now_tick) {
+                    samples[ranking as usize].push((coldness, group.id == own.id));
+                }
+            }
+        }
+        let cold_per_mille = (1000 * wanted / load.evictable).clamp(COLD_PER_MILLE, 1000) as usize;
+        let (mut cold, mut own_cold) = (0, 0);
+        for (sample, threshold) in samples.iter_mut().zip(&mut plan.thresholds) {
+            sample.sort_unstable();
+            let coldest = &sample[sample.len() * (1000 - cold_per_mille) / 1000..];
+            *threshold = coldest.first().map_or(0, |(coldness, _)| *coldness);
+            cold += coldest.len() as u64;
+            own_cold += coldest.iter().filter(|(_, is_own)| *is_own).count() as u64;
+        }
+        let own_bytes = (load.evictable_here * own_cold)
+            .checked_div(cold)
+            .filter(|_| !is_alone)
+            .unwrap_or_else(|| eviction.evictable_bytes(own));
+        plan.per_mille = (1000 * own_bytes).div_ceil(load.evictable);
+        plan
+    }
+
+    /// Has a primary log its share of the victims for a node that needs so many bytes.
+    pub(super) fn evict(&mut self, at: usize, full: (NodeId, Load), wanted: u64) {
+        let (group, now_tick) = (&self.groups[at], self.shared.now_tick);
+        if group.is_away()
+            || !self.shared.log.writable()
+            || self.shared.eviction.evictable_bytes(group) == 0
+        {
+            return;
+        }
+        if now_tick >= group.evicting.plan.until_tick {
+            self.groups[at].evicting.plan = self.plan_eviction(group, full, wanted);
+        }
+        let Group {
+            evicting,
+            batches,
+            state: Some(state),
+            ..
+        } = &mut self.groups[at]
+        else {
+            return;
+        };
+        if full.1.used >= full.1.limit
+            && evicting.stall.is_none_or(|(least, _)| full.1.used < least)
+        {
+            evicting.stall = Some((full.1.used, now_tick));
+        }
+        evicting
+            .chosen
+            .retain(|(batch, _)| *batch > batches.resolved());
+        let (share, chosen) = (
+            (wanted * evicting.plan.per_mille).div_ceil(1000),
+            evicting.chosen.iter().map(|(_, bytes)| bytes).sum::<u64>(),
+        );
+        if share <= chosen + chosen / 4 {
+            return;
+        }
+        let bounds = (
+            share - chosen,
+            VICTIMS_BYTES_MAX.min(self.command_bytes_max / 2),
+        );
+        let (victims, bytes) =
+            evicting.choose(&state.keyspace, (&self.shared.eviction, now_tick), bounds);
+        self.shared.budget.more_to_do |=
+            bytes < bounds.0 && evicting.plan.per_mille > 0 && evicting.stall.is_some();
+        if bytes > 0 {
+            let Ok(()) = batches.open(now_tick).push_command(|out| {
+                victims.put(out);
+                Ok::<(), Infallible>(())
+            });
+            evicting
+                .chosen
+                .push_back((batches.added(ReplyTo::nobody()), bytes));
+        }
+    }
+}

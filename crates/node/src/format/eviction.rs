@@ -1,0 +1,197 @@
+//! The formats of eviction, from level 3 on. A command of an entry names the keys to evict:
+//!
+//! | field | bytes |
+//! |---|---|
+//! | mark | 255, 252 |
+//! | the version of the catalog whose policies have chosen the keys | varint |
+//! | for each key: its name, its version | length and bytes, varint |
+//!
+//! A hint between nodes has a byte for its kind, and then varints:
+//!
+//! | kind | meaning | numbers |
+//! |---|---|---|
+//! | 1 | keys read | count; for each: hash |
+//! | 2 | holdings | count; for each: group, bytes, evictable bytes |
+//! | 3 | usage wanted | group |
+//! | 4 | usage | group, count; for each: hash, idle ticks, uses |
+
+use kvorum_base::cursor::{put_block, put_varint};
+use kvorum_base::{GroupId, Malformed, Reader};
+use kvorum_kv::KeyHash;
+
+use super::{put_numbers, read_count};
+
+const MARK: [u8; 2] = [255, 252];
+
+/// Such a command.
+#[derive(PartialEq, Eq, Debug)]
+pub struct Victims<'a> {
+    /// A shard with a newer catalog evicts none of them: a policy may have changed.
+    pub catalog_version: u64,
+    /// Their names and versions.
+    pub keys: Vec<(&'a [u8], u64)>,
+}
+
+/// Whether a command of an entry is of this kind.
+#[must_use]
+#[inline]
+pub fn is_eviction(logged: &[u8]) -> bool {
+    logged.starts_with(&MARK)
+}
+
+impl<'a> Victims<'a> {
+    /// Appends it.
+    pub fn put(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&MARK);
+        put_varint(out, self.catalog_version);
+        for (name, version) in &self.keys {
+            put_block(out, name);
+            put_varint(out, *version);
+        }
+    }
+
+    /// Reads one.
+    ///
+    /// # Errors
+    /// If the bytes are not exactly one.
+    pub fn read(bytes: &'a [u8]) -> Result<Self, Malformed> {
+        let mut reader = Reader::new(bytes);
+        if reader.take(MARK.len(), "mark")? != MARK {
+            return Err(reader.malformed("mark"));
+        }
+        let (catalog_version, mut keys) = (reader.varint("version of the catalog")?, Vec::new());
+        while !reader.is_empty() {
+            keys.push((reader.block("victim")?, reader.varint("version")?));
+        }
+        Ok(Self {
+            catalog_version,
+            keys,
+        })
+    }
+}
+
+/// A key, for how many ticks it has been idle, and the count of its uses.
+pub type UsageCell = (KeyHash, u32, u8);
+
+/// A group with its bytes, and how many of them are evictable.
+pub type Holding = (GroupId, u64, u64);
+
+/// What one node tells another. It may be lost.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Hint {
+    /// The sender has just served reads of these keys.
+    KeysRead(Vec<KeyHash>),
+    /// The sender's groups that the receiver lacks.
+    Holdings(Vec<Holding>),
+    /// The sender does not know how the keys of this group were used.
+    UsageWanted(GroupId),
+    /// A part of the answer.
+    Usage(GroupId, Vec<UsageCell>),
+}
+
+impl Hint {
+    /// The most bytes of its list.
+    pub(super) fn bytes_max(&self) -> usize {
+        match self {
+            Self::KeysRead(all) => 10 * all.len(),
+            Self::Holdings(all) => 30 * all.len(),
+            Self::UsageWanted(_) => 0,
+            Self::Usage(_, all) => 17 * all.len(),
+        }
+    }
+
+    pub(super) fn put(&self, out: &mut Vec<u8>) {
+        match self {
+            Self::KeysRead(all) => {
+                put_numbers(out, &[1, all.len() as u64]);
+                put_numbers(out, all);
+            }
+            Self::Holdings(all) => {
+                put_numbers(out, &[2, all.len() as u64]);
+                for (group, bytes, evictable) in all {
+                    put_numbers(out, &[group.0, *bytes, *evictable]);
+                }
+            }
+            Self::UsageWanted(group) => put_numbers(out, &[3, group.0]),
+            Self::Usage(group, all) => {
+                put_numbers(out, &[4, group.0, all.len() as u64]);
+                for &(hash, idle_ticks, count) in all {
+                    put_numbers(out, &[hash, idle_ticks.into(), count.into()]);
+                }
+            }
+        }
+    }
+
+    pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+        Ok(match reader.u8("kind of hint")? {
+            1 => Self::KeysRead(list(reader, number)?),
+            2 => Self::Holdings(list(reader, |next| {
+                Ok((GroupId(number(next)?), number(next)?, number(next)?))
+            })?),
+            3 => Self::UsageWanted(GroupId(number(reader)?)),
+            4 => Self::Usage(
+                GroupId(number(reader)?),
+                list(reader, |next| {
+                    Ok((number(next)?, number(next)?, number(next)?))
+                })?,
+            ),
+            _ => return Err(reader.malformed("kind of hint")),
+        })
+    }
+}
+
+fn number<T: TryFrom<u64>>(reader: &mut Reader<'_>) -> Result<T, Malformed> {
+    T::try_from(read_count(reader, "hint")?).map_err(|_| reader.malformed("hint"))
+}
+
+fn list<T>(
+    reader: &mut Reader<'_>,
+    one: fn(&mut Reader<'_>) -> Result<T, Malformed>,
+) -> Result<Vec<T>, Malformed> {
+    (0..number::<u64>(reader)?).map(|_| one(reader)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hints_have_these_bytes() {
+        let all: [(Hint, &[u8]); 4] = [
+            (Hint::KeysRead(vec![7, 8]), &[1, 2, 7, 8]),
+            (Hint::Holdings(vec![(GroupId(5), 9, 6)]), &[2, 1, 5, 9, 6]),
+            (Hint::UsageWanted(GroupId(5)), &[3, 5]),
+            (
+                Hint::Usage(GroupId(5), vec![(7, 300, 2)]),
+                &[4, 5, 1, 7, 172, 2, 2],
+            ),
+        ];
+        for (hint, bytes) in all {
+            let mut out = Vec::new();
+            hint.put(&mut out);
+            assert_eq!(
+                (&out[..], Hint::read(&mut Reader::new(bytes))),
+                (bytes, Ok(hint))
+            );
+            assert!(
+                (0..bytes.len()).all(|end| Hint::read(&mut Reader::new(&bytes[..end])).is_err())
+            );
+        }
+    }
+
+    #[test]
+    fn victims_have_these_bytes() {
+        let (victims, mut bytes) = (
+            Victims {
+                catalog_version: 3,
+                keys: vec![(b"ab", 300), (b"", 1)],
+            },
+            Vec::new(),
+        );
+        victims.put(&mut bytes);
+        assert_eq!(bytes, [255, 252, 3, 2, b'a', b'b', 172, 2, 0, 1]);
+        assert_eq!(Victims::read(&bytes), Ok(victims));
+        let readable = (0..bytes.len()).filter(|end| Victims::read(&bytes[..*end]).is_ok());
+        assert_eq!(Vec::from_iter(readable), [3, 8]);
+    }
+}
