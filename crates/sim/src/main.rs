@@ -34,6 +34,7 @@ kvorum-sim --loans ...                                      either, with nearly 
 kvorum-sim --marks ...                                      either, with marks for backups among transfers
 kvorum-sim --ranges ...                                     either, with ordered databases
 kvorum-sim --failovers ...                                  either, with single faults and no error allowed
+kvorum-sim --caches ...                                     either, with client tracking and eviction
 kvorum-sim --seed S --dangers-of NAME [--trace]             one seed as that bug is hunted, without the bug
 kvorum-sim --planted NAME|all [--first-seed S] [--jobs J]   is the judge any good? (feature `planted`)
 
@@ -58,8 +59,12 @@ impl Args {
         } else {
             COVERED_FROM
         };
-        let is_of_marks = matches!(mark, Mark::MarksCounted | Mark::MarksSpoiled);
-        self.seeds >= from && self.about == if is_of_marks { " --marks" } else { "" }
+        let about = match mark {
+            Mark::MarksCounted | Mark::MarksSpoiled => " --marks",
+            _ if Mark::OF_CACHES.contains(&mark) => " --caches",
+            _ => "",
+        };
+        self.seeds >= from && self.about == about
     }
 }
 
@@ -79,9 +84,15 @@ fn parse() -> Result<Args, String> {
             parsed.is_traced = true;
             continue;
         }
-        if let Some(about) = [" --loans", " --marks", " --ranges", " --failovers"]
-            .into_iter()
-            .find(|flag| flag[1..] == arg)
+        if let Some(about) = [
+            " --loans",
+            " --marks",
+            " --ranges",
+            " --failovers",
+            " --caches",
+        ]
+        .into_iter()
+        .find(|flag| flag[1..] == arg)
         {
             parsed.about = about;
             continue;
@@ -156,6 +167,7 @@ fn judge(args: &Args) -> ExitCode {
                         (_, " --marks") => Options::draw(seed).about_marks(),
                         (_, " --ranges") => Options::draw(seed).about_ranges(),
                         (_, " --failovers") => Options::draw(seed).about_drills(Drill::FAILOVERS),
+                        (_, " --caches") => Options::draw(seed).about_caches(),
                         _ => Options::draw(seed),
                     };
                     let report = scenario::run(options, args.is_traced);

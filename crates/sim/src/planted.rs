@@ -83,7 +83,7 @@ pub fn meant_for(bug: Bug) -> &'static [&'static str] {
     }
 }
 
-/// The same for the bugs of loans, ranges and receipts. A bug without a checker is never caught.
+/// The same for the bugs of loans, ranges, receipts and tracking. A bug without a checker is never caught.
 fn meant_for_loans(bug: Bug) -> &'static [&'static str] {
     match bug {
         Bug::LockIgnored | Bug::ReturnShownEarly => &["conservation"],
@@ -110,6 +110,9 @@ fn meant_for_loans(bug: Bug) -> &'static [&'static str] {
         | Bug::NewOwnerAsked
         | Bug::ReceiptsTakenForComplete
         | Bug::UnknownBurstRepeated => &["exactly-once"],
+        Bug::InvalidationOvertakes | Bug::FeedGapIgnored | Bug::BorrowedChangeUntold => {
+            &["tracking"]
+        }
         Bug::HigherTermIgnored => &["failover"],
         Bug::HandOverLeavesTrace => &["replica-equality"],
         Bug::WalkLeavesRemovals => &["transactions"],
@@ -151,6 +154,7 @@ pub fn needs(bug: Bug) -> &'static [Danger] {
         Bug::StaleOrderExecuted => &[Danger::Kill, Danger::FallingLeaders],
         Bug::DeletedReplicaMadeAgain => &[Danger::Kill],
         Bug::WipedNodeReturns => &[Danger::Wipe],
+        Bug::FeedGapIgnored => &[Danger::LonelyLeader, Danger::Transfer],
         Bug::ManagerNotInSnapshot | Bug::ViewTakenAnew => &[Danger::Snapshot, Danger::Kill],
         _ => &[],
     }
@@ -222,12 +226,30 @@ fn drills(bug: Bug) -> Option<&'static [Drill]> {
     })
 }
 
+/// Other faults would empty the caches, and hide the bug.
+fn options_for_tracking(drawn: Options, bug: Bug) -> Options {
+    Options {
+        nodes: 3,
+        shards: 3,
+        spares: 0,
+        changes: false,
+        evicts: false,
+        storm: ms(5_000),
+        operations_min: 0,
+        dangers: needs(bug).to_vec(),
+        ..drawn.about_caches()
+    }
+}
+
 /// What seed `seed` is about when it hunts for `bug`.
 #[must_use]
 pub fn options(seed: u64, bug: Bug) -> Options {
     let mut options = Options::draw(seed);
     if let Some(drills) = drills(bug) {
         return options.about_drills(drills);
+    }
+    if meant_for(bug) == ["tracking"] {
+        return options_for_tracking(options, bug);
     }
     // Misfortunes get deepest where nothing else happens.
     (options.changes, options.spares) = (false, 0);

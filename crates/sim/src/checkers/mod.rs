@@ -21,4 +21,5 @@ pub mod serializable;
 pub mod sessions;
 pub mod state_machine;
 pub mod strings;
+pub mod tracking;
 pub mod versions;

@@ -98,6 +98,13 @@ impl Connection {
         self.id
     }
 
+    /// Whether the process at the other end is there, and not paused.
+    pub(super) fn is_server_running(&self) -> bool {
+        self.server
+            .upgrade()
+            .is_some_and(|server| server.is_running(self.life))
+    }
+
     /// When what is sent now arrives: never before what was sent earlier.
     fn arrival(&self, last: &Cell<Time>) -> Duration {
         let travel = self.prng.borrow_mut().range(20, TRAVEL_US_MAX);
@@ -425,7 +432,7 @@ impl Client {
             return Some(connection);
         }
         let connection = match self.router() {
-            Some(router) => self.cluster.routers()[router].connect(),
+            Some(router) => self.cluster.routers()[router].connect(None),
             None => self.cluster.hosts()[self.target.get()].connect(self.mode.get(), None),
         };
         self.connection.borrow_mut().clone_from(&connection);
@@ -494,6 +501,7 @@ impl Client {
         {
             self.cluster.hit(Mark::WaitedInVain);
         }
+        super::caches::eviction::check_reply(&self.cluster, &reply);
         let redirect = redirected_to(&reply);
         let answer = Answer::of(reply);
         if let Some(node) = redirect {
@@ -509,7 +517,7 @@ impl Client {
     }
 }
 
-fn encode(request: &[Vec<u8>], out: &mut Vec<u8>) {
+pub(super) fn encode(request: &[Vec<u8>], out: &mut Vec<u8>) {
     out.extend_from_slice(format!("*{}\r\n", request.len()).as_bytes());
     for argument in request {
         out.extend_from_slice(format!("${}\r\n", argument.len()).as_bytes());

@@ -230,12 +230,30 @@ marks! {
     ReadsInOrder = "reads of ordered databases",
     /// The write of a writer that was replaced was refused.
     WritesFenced = "writes kept out by a fence",
+    /// An invalidation named a key that its client had cached.
+    CopiesInvalidated = "cached copies invalidated",
+    /// A tracking client was told to drop everything.
+    CachesEmptied = "caches emptied",
+    /// A copy was still cached, and right, a while after the last write of a seed.
+    CopiesLasting = "cached copies that lasted",
+    /// A key was removed for room.
+    Evicted = "evicted keys",
     /// An older program was replaced by the newer one.
     Upgrades = "nodes upgraded",
     /// A node began to hold data that the older program cannot read.
     LevelsRaised = "levels raised",
     /// Connections were broken under clients.
     Disconnects = "disconnects",
+}
+
+impl Mark {
+    /// The marks that only seeds about caches meet.
+    pub const OF_CACHES: [Self; 4] = [
+        Self::CopiesInvalidated,
+        Self::CachesEmptied,
+        Self::CopiesLasting,
+        Self::Evicted,
+    ];
 }
 
 /// Counts by mark, and what the run as a whole amounts to.

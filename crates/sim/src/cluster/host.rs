@@ -127,6 +127,10 @@ impl Server for Host {
     fn arrived(self: Rc<Self>, life: u64, arrival: Arrival) {
         self.deliver(life, Incoming::Socket(arrival));
     }
+
+    fn is_running(&self, life: u64) -> bool {
+        matches!(&self.state.borrow().process, Some(process) if process.life == life && !process.is_paused)
+    }
 }
 
 impl Host {

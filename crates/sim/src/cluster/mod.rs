@@ -9,6 +9,7 @@
 //! - [`router`]: a router and the machine under it;
 //! - [`workload`]: what clients ask for; `transactions` and `jobs` are parts of it;
 //! - [`spans`]: clients whose requests span shards;
+//! - `caches`: clients that track keys, and eviction;
 //! - [`schedule`]: what goes wrong, and when;
 //! - [`drills`]: one fault at a time, which no client may notice;
 //! - `upgrades`: two programs in one cluster;
@@ -29,6 +30,8 @@
 //!   their transactions that respects real time, and another checks the locks and loans of every state. With
 //!   `--loans` a seed does little else. In a third of the seeds with a group 0, a few requests are enough to
 //!   bring their slots together.
+//! - With `--caches` clients keep copies, which must not stay stale. In a quarter of those seeds a database is
+//!   flooded, and evicts.
 //! - Slots move all the time. Each slot has at most one owner, and its clock never steps back. In half of
 //!   the seeds replicas, shards and nodes come and go too.
 //! - In half of the seeds with a shard manager, the manager is group 0 of the nodes, and operators give and
@@ -45,6 +48,7 @@
 //!   sessions, no acknowledged write lost, the order of a pipeline, expiry, and versions.
 //! - At the end: everything works again once the faults stop.
 
+mod caches;
 pub mod client;
 mod collections;
 pub mod coverage;
@@ -339,6 +343,7 @@ impl Cluster {
             (Mark::SnapshotInstalls, |of| of.snapshots_installed),
             (Mark::SnapshotPieces, |of| of.snapshot_pieces),
             (Mark::Expired, |of| of.expired_keys),
+            (Mark::Evicted, |of| of.evicted_as_primary),
             (Mark::LongSteps, |of| of.long_steps),
             (Mark::TakenBack, |of| of.taken_back),
             (Mark::Carries, |of| of.carries),

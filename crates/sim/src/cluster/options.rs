@@ -14,6 +14,7 @@ use kvorum_node::limits::{LARGE_STATE_BYTES, MEETING_TICKS, MEETINGS_MIN};
 use kvorum_node::log::LogOptions;
 use kvorum_node::{Config, Member, RangeLimits};
 
+use super::caches::eviction;
 use super::drills::Drill;
 use super::founding::CLUSTER;
 use super::spans::{ROUND_MS, Theme};
@@ -151,6 +152,10 @@ pub struct Options {
     pub is_ordered: bool,
     /// Whether one-Redis clients ask only for the order of each key.
     pub orders_by_key: bool,
+    /// Whether there are clients that track keys and cache them.
+    pub has_caches: bool,
+    /// Whether memory is short, and the database of those clients evicts.
+    pub evicts: bool,
     /// How many routers there are.
     pub routers: usize,
     /// The dangers that it meets.
@@ -226,6 +231,8 @@ impl Options {
             is_eager: draw_eager(seed),
             is_ordered,
             orders_by_key: seed % 11 < 2,
+            has_caches: false,
+            evicts: false,
             routers: draw_routers(seed),
             dangers,
             drills: &[],
@@ -330,6 +337,23 @@ impl Options {
         }
     }
 
+    /// The same seed with a short storm in which clients cache what they read.
+    #[must_use]
+    pub fn about_caches(self) -> Self {
+        Self {
+            has_caches: true,
+            evicts: self.seed.is_multiple_of(4),
+            // One shard has no moves, which empty the caches.
+            shards: 1 + self.seed % 3,
+            routers: self.routers.max(1),
+            is_eager: false,
+            themes: &[],
+            // The keys that cannot be evicted must fit into memory.
+            big_value_max: 1_300,
+            ..self.about_loans()
+        }
+    }
+
     /// The same seed with these drills, for clients of a router. Six nodes stand in three zones if one is
     /// lost.
     #[must_use]
@@ -393,7 +417,7 @@ impl Options {
             known: None,
             buffer_bytes: u64::MAX,
             adds_shards: false,
-            policies: kvorum_front::policy::Policies::default(),
+            policies: eviction::policies(self),
             moved: Default::default(),
             node_dead_ticks: NODE_DEAD_MS / self.tick_ms,
             move_bytes_per_tick: None,
@@ -421,7 +445,7 @@ impl Options {
                 1 => 2_000,
                 _ => kvorum_node::limits::TURN_UNITS,
             },
-            memory_bytes_max: None,
+            memory_bytes_max: self.evicts.then_some(eviction::MEMORY_BYTES_MAX),
             clock_skew_ms_max: 1_000,
             log: LogOptions {
                 salt: node as u64,

@@ -1,4 +1,4 @@
-//! Replies as a client reads them, RESP2. Written apart from the store's own codec: it must not share
+//! Replies as a client reads them. Written apart from the store's own codec: it must not share
 //! a mistake with it.
 
 use std::rc::Rc;
@@ -19,13 +19,18 @@ pub enum Reply {
 }
 
 impl Reply {
-    /// Reads one reply off the front of `bytes`; `None` while it is not whole. Returns how many
+    /// Reads one RESP2 reply off the front of `bytes`; `None` while it is not whole. Returns how many
     /// bytes it took.
     ///
     /// # Panics
     /// If the bytes are no reply at all.
     #[must_use]
     pub fn parse(bytes: &[u8]) -> Option<(Self, usize)> {
+        Self::parse_version(bytes, 2)
+    }
+
+    /// Reads a reply of this version of RESP. Maps and pushes become arrays.
+    pub(super) fn parse_version(bytes: &[u8], version: u8) -> Option<(Self, usize)> {
         let end = bytes.windows(2).position(|pair| pair == b"\r\n")?;
         let line = std::str::from_utf8(&bytes[1..end]).expect("a line of text");
         let number = || -> i64 { line.parse().unwrap_or_else(|_| panic!("no number: {line}")) };
@@ -41,11 +46,12 @@ impl Reply {
                 assert_eq!(&value[len..], b"\r\n", "the end of a bulk reply");
                 Some((Self::Bulk(Some(value[..len].into())), after + len + 2))
             }
-            b'*' => {
+            b'_' if version == 3 => Some((Self::Bulk(None), after)),
+            kind @ (b'*' | b'%' | b'>') if kind == b'*' || version == 3 => {
                 let mut items = Vec::new();
                 let mut at = after;
-                for _ in 0..number().max(0) {
-                    let (item, taken) = Self::parse(&bytes[at..])?;
+                for _ in 0..number().max(0) * (1 + i64::from(kind == b'%')) {
+                    let (item, taken) = Self::parse_version(&bytes[at..], version)?;
                     items.push(item);
                     at += taken;
                 }

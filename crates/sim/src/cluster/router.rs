@@ -12,7 +12,7 @@ use kvorum_base::{Prng, UnixMillis};
 use kvorum_front::{Config, Effect, Event, LinkKeys, PortMode, RouterCore};
 
 use super::Cluster;
-use super::client::Connection;
+use super::client::{Connection, Listener};
 use super::coverage::Mark;
 use super::options::{LINK_KEYS, WALL_START_MS, addresses_of, node_id};
 use super::sockets::{Arrival, Server, Sockets};
@@ -58,6 +58,10 @@ pub struct RouterHost {
 impl Server for RouterHost {
     fn arrived(self: Rc<Self>, life: u64, arrival: Arrival) {
         self.deliver(life, Incoming::Socket(arrival));
+    }
+
+    fn is_running(&self, life: u64) -> bool {
+        matches!(&self.state.borrow().process, Some(process) if process.life == life && !process.is_paused)
     }
 }
 
@@ -226,12 +230,13 @@ impl RouterHost {
     }
 
     /// Opens a connection for a client; `None` if nobody listens.
-    pub(super) fn connect(self: &Rc<Self>) -> Option<Rc<Connection>> {
+    pub(super) fn connect(self: &Rc<Self>, listener: Option<Listener>) -> Option<Rc<Connection>> {
         let mut state = self.state.borrow_mut();
         let process = state.process.as_mut()?;
-        let (connection, opened) = process
-            .sockets
-            .accept(&self.cluster(), PortMode::Redis, None);
+        let (connection, opened) =
+            process
+                .sockets
+                .accept(&self.cluster(), PortMode::Redis, listener);
         process.inbox.push_back(Incoming::Socket(opened));
         self.schedule_turn(&mut state);
         Some(connection)

@@ -12,6 +12,7 @@ use std::time::Duration;
 use kvorum_base::GroupId;
 use kvorum_node::Node;
 
+use super::caches::Caches;
 use super::client::{Answer, Client, Request};
 use super::coverage::Coverage;
 use super::judge::Failure;
@@ -82,11 +83,16 @@ async fn play(cluster: Rc<Cluster>) {
     }
     let mut clients = workload::start(&cluster);
     clients.extend(spans::start(&cluster));
+    let caches = Caches::start(&cluster);
+    clients.extend(caches.iter().flat_map(Caches::run_clients));
     schedule::start(&cluster);
     let manager = Manager::start(&cluster);
     storm(&cluster).await;
     schedule::calm(&cluster);
     cluster.is_closing.set(true);
+    if let Some(caches) = &caches {
+        caches.stop();
+    }
     if !clients_end(&cluster, clients).await
         || !moves_end(&cluster, &manager).await
         || !nodes_agree(&cluster, &manager).await
@@ -94,6 +100,9 @@ async fn play(cluster: Rc<Cluster>) {
         || !write_succeeds(&cluster).await
     {
         return;
+    }
+    if let Some(caches) = &caches {
+        caches.judge().await;
     }
     workload::read_everything(&cluster).await;
     spans::judge(&cluster).await;

@@ -26,6 +26,9 @@ pub(super) enum Arrival {
 pub(super) trait Server {
     /// Hands something to its process, if that is still in this life.
     fn arrived(self: Rc<Self>, life: u64, arrival: Arrival);
+
+    /// Whether its process is still in this life, and not paused.
+    fn is_running(&self, life: u64) -> bool;
 }
 
 pub(super) struct Sockets {

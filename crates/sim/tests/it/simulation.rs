@@ -189,3 +189,30 @@ fn each_rule_of_receipts_is_needed() {
         );
     }
 }
+
+#[test]
+fn cached_copies_do_not_stay_stale_while_things_go_wrong() {
+    let mut coverage = Coverage::default();
+    for seed in 1..=4 {
+        let report = run(Options::draw(seed).about_caches(), false);
+        assert_eq!(report.failure, None, "seed {seed}");
+        coverage.merge(&report.coverage);
+    }
+    for mark in Mark::OF_CACHES {
+        assert!(coverage.count(mark) > 50, "few {}", mark.name());
+    }
+}
+
+#[test]
+fn each_rule_of_tracking_is_needed() {
+    for bug in [
+        Bug::InvalidationOvertakes,
+        Bug::FeedGapIgnored,
+        Bug::BorrowedChangeUntold,
+    ] {
+        assert_eq!(
+            planted::hunt(bug.name(), 1, 1, |line| println!("{line}")),
+            Ok(())
+        );
+    }
+}

@@ -1,0 +1,65 @@
+//! A client floods the one database that evicts. Nobody may get `OOM`, and nodes must keep their limit.
+//!
+//! Other checkers do the rest: replicas stay equal, database 0 loses nothing, and copies of evicted keys are
+//! invalidated.
+
+use std::rc::Rc;
+
+use kvorum_front::policy::Policies;
+
+use super::{Caches, DATABASE};
+use crate::cluster::Cluster;
+use crate::cluster::options::Options;
+use crate::cluster::reply::Reply;
+use crate::cluster::workload::request;
+use crate::world::ms;
+
+/// The limit of each node. The flood fills it in about two seconds.
+pub(in crate::cluster) const MEMORY_BYTES_MAX: u64 = 256 << 10;
+
+pub(in crate::cluster) fn policies(options: &Options) -> Policies {
+    let mut policies = Policies::default();
+    if options.evicts {
+        let ranking = ["lru", "lfu", "random"][(options.seed / 4 % 3) as usize];
+        policies.databases = format!("{DATABASE}=allkeys-{ranking}")
+            .parse()
+            .expect("a policy");
+    }
+    policies
+}
+
+pub(super) async fn flood(caches: Rc<Caches>) {
+    let (client, value) = (caches.client(), "x".repeat(800));
+    while !caches.is_stopping.get() {
+        let set = |_| request(&["SET", &format!("flood:{}", client.below(2_000)), &value]);
+        super::ask_anywhere(&client, &(0..8).map(set).collect::<Vec<_>>()).await;
+        caches.cluster.world.sleep(ms(client.below(60))).await;
+    }
+}
+
+pub(in crate::cluster) fn check_reply(cluster: &Cluster, reply: &Reply) {
+    if let Reply::Error(text) = reply
+        && cluster.options.evicts
+        && text.contains("OOM ")
+    {
+        cluster.fail("eviction", format!("a client is told: {text}"));
+    }
+}
+
+/// Checks the nodes of a cluster that has come to rest.
+pub(super) fn check_memory(cluster: &Cluster) {
+    for host in cluster.hosts().iter().filter(|_| cluster.options.evicts) {
+        let bytes = host.with_node(|node| {
+            let states = node.hosted().filter_map(|group| node.inspect(group)?.state);
+            states
+                .map(|(_, keyspace)| keyspace.logical_bytes())
+                .sum::<u64>()
+        });
+        if let Some(bytes) = bytes.filter(|bytes| *bytes > MEMORY_BYTES_MAX) {
+            cluster.fail(
+                "eviction",
+                format!("node {} still holds {bytes} bytes", host.index() + 1),
+            );
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! The modes and requests of tracking clients.
+
+use super::DATABASE;
+use crate::cluster::client::{Client, Request};
+use crate::cluster::options::Options;
+use crate::cluster::workload::request;
+
+/// A key is used only for so long, since a later write would hide a lost invalidation.
+const KEY_LIFE_MS: u64 = 120;
+/// Broadcast clients leave the last one out.
+const PREFIXES: [&str; 3] = ["page:", "user:", "cart:"];
+/// Writes one key that its request names, and one that it does not.
+const SCRIPT: &str =
+    "redis.call('SET', KEYS[1], ARGV[2]) return redis.call('SET', ARGV[1], ARGV[2])";
+
+/// The options of CLIENT TRACKING.
+#[derive(Clone, Copy)]
+pub(super) struct Mode {
+    is_broadcast: bool,
+    opts_in: bool,
+    pub(super) has_no_loop: bool,
+}
+
+/// A request, and what its reply means for the cache.
+#[derive(Default)]
+pub(super) struct Step {
+    pub(super) request: Request,
+    /// The keys whose values the reply begins with.
+    pub(super) reads: Vec<String>,
+    pub(super) writes: Vec<String>,
+    pub(super) unnamed_write: Option<String>,
+    pub(super) is_greeting: bool,
+}
+
+fn step(words: &[&str], reads: &[&str], writes: &[&str]) -> Step {
+    let owned = |keys: &[&str]| keys.iter().map(|key| (*key).to_owned()).collect();
+    Step {
+        request: request(words),
+        reads: owned(reads),
+        writes: owned(writes),
+        ..Step::default()
+    }
+}
+
+fn plain(words: &[&str]) -> Step {
+    step(words, &[], &[])
+}
+
+fn draw_key(client: &Client) -> String {
+    let generation = client.cluster.world.now().as_millis() / KEY_LIFE_MS;
+    let key = format!(
+        "{}{}.{generation}",
+        PREFIXES[client.below(3) as usize],
+        client.below(3)
+    );
+    client
+        .cluster
+        .neighbours
+        .borrow_mut()
+        .note(&[request(&["GET", &key])]);
+    key
+}
+
+impl Mode {
+    pub(super) fn draw(client: &Client) -> Self {
+        let kind = client.below(4);
+        Self {
+            is_broadcast: kind == 0,
+            opts_in: kind == 1,
+            has_no_loop: client.chance(300),
+        }
+    }
+
+    pub(super) fn covers(self, key: &str) -> bool {
+        !self.is_broadcast || PREFIXES[..2].iter().any(|prefix| key.starts_with(prefix))
+    }
+
+    pub(super) fn command(self) -> Vec<&'static str> {
+        let mut words = vec!["CLIENT", "TRACKING", "ON"];
+        if self.is_broadcast {
+            words.extend(["BCAST", "PREFIX", PREFIXES[0], "PREFIX", PREFIXES[1]]);
+        }
+        words.extend(self.opts_in.then_some("OPTIN"));
+        words.extend(self.has_no_loop.then_some("NOLOOP"));
+        words
+    }
+
+    pub(super) fn greeting(self, options: &Options) -> Vec<Step> {
+        let mut steps = vec![plain(&["HELLO", "3"]), plain(&self.command())];
+        if options.evicts {
+            steps.push(plain(&["SELECT", &DATABASE.to_string()]));
+        }
+        for step in &mut steps {
+            step.is_greeting = true;
+        }
+        steps.extend(
+            options
+                .orders_by_key
+                .then(|| plain(&["KVORUM.ORDER", "KEY"])),
+        );
+        steps
+    }
+
+    /// One command or transaction.
+    pub(super) fn draw_steps(self, client: &Client) -> Vec<Step> {
+        let (a, b) = (&*draw_key(client), &*draw_key(client));
+        let value = &*client.below(1 << 40).to_string();
+        let transaction = |second: &[&str], exec| {
+            vec![plain(&["MULTI"]), plain(&["GET", a]), plain(second), exec]
+        };
+        let mut steps = match client.below(24) {
+            0..10 => vec![step(&["GET", a], &[a], &[])],
+            10..14 => vec![step(&["MGET", a, b], &[a, b], &[])],
+            14 => transaction(&["GET", b], step(&["EXEC"], &[a, b], &[])),
+            15 => transaction(&["SET", b, value], step(&["EXEC"], &[a], &[b])),
+            16..20 => vec![step(&["SET", a, value], &[], &[a])],
+            20 => vec![step(
+                &["SET", a, value, "PX", &(1 + client.below(600)).to_string()],
+                &[],
+                &[a],
+            )],
+            21 => vec![step(&["DEL", a], &[], &[a])],
+            22 => vec![step(&["MSET", a, value, b, value], &[], &[a, b])],
+            _ => vec![Step {
+                unnamed_write: Some(b.to_owned()),
+                ..step(&["EVAL", SCRIPT, "1", a, b, value], &[], &[a])
+            }],
+        };
+        if self.opts_in && client.chance(750) {
+            steps.insert(0, plain(&["CLIENT", "CACHING", "YES"]));
+        } else if self.opts_in {
+            steps.iter_mut().for_each(|step| step.reads.clear());
+        }
+        steps
+    }
+}
