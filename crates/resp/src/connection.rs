@@ -183,6 +183,18 @@ impl Connection {
         self.reply_in(self.modes.of(seq), seq, write)
     }
 
+    /// The same, but parked replies stay, so that pushes can be put between them. The caller then calls
+    /// [`Connection::release_next`] until that returns false.
+    ///
+    /// # Panics
+    /// As [`Connection::reply`].
+    pub fn reply_stepwise(&mut self, seq: u32, write: impl FnOnce(&mut Replies<'_>)) -> Outcome {
+        match self.parked.is_empty() {
+            true => self.reply(seq, write),
+            false => self.park(seq, self.modes.of(seq), write),
+        }
+    }
+
     /// The same for the confirmations of SUBSCRIBE and its relatives, which CLIENT REPLY does not suppress.
     ///
     /// # Panics
@@ -220,7 +232,7 @@ impl Connection {
         self.next_reply = self.next_reply.wrapping_add(1);
         if !self.parked.is_empty() {
             self.parked.pop_front();
-            self.release();
+            while self.release_next() {}
         }
         self.modes.answered(self.next_reply);
         outcome
@@ -257,6 +269,22 @@ impl Connection {
         if !self.parked.is_empty() {
             self.parked_bytes += self.parked_back_len() - before;
         }
+    }
+
+    /// Sends a push ahead of the parked replies, unless one of them changes the version.
+    ///
+    /// # Panics
+    /// As [`Connection::push`].
+    pub fn push_ahead(&mut self, write: impl FnOnce(&mut Replies<'_>)) {
+        let version = self.modes.last().version;
+        if self.parked.is_empty() || self.version(self.next_reply) != version {
+            return self.push(write);
+        }
+        write_reply(
+            &mut Replies::client(&mut self.out, version),
+            self.next_reply,
+            write,
+        );
     }
 
     /// The version that this request is answered in.
@@ -419,19 +447,22 @@ impl Connection {
         outcome
     }
 
-    /// Moves the parked replies whose turn it is into the output.
-    fn release(&mut self) {
-        while let Some(Slot::Parked(_)) = self.parked.front() {
+    /// Moves the next reply into the output, if it is parked. Says whether it was.
+    pub fn release_next(&mut self) -> bool {
+        let is_ready = matches!(self.parked.front(), Some(Slot::Parked(_)));
+        if is_ready {
             let Some(Slot::Parked(out)) = self.parked.pop_front() else {
                 unreachable!("the front slot is parked");
             };
             self.parked_bytes -= out.len();
             self.out.append(out);
             self.next_reply = self.next_reply.wrapping_add(1);
+            self.modes.answered(self.next_reply);
         }
         if self.parked.is_empty() {
             self.parked = VecDeque::new();
         }
+        is_ready
     }
 
     fn parked_back_len(&self) -> usize {

@@ -36,7 +36,7 @@ impl Clients {
             }
         });
         if self.tracked.clients() > 0 {
-            self.invalidate_behind(asked);
+            self.release_replies(asked.conn);
         }
         if let Some(code) = code {
             self.statistics.note_code(&code);
@@ -68,7 +68,11 @@ impl Clients {
         };
         let connection = &mut client.connection;
         let before = connection.output_bytes();
-        let written = (connection.reply(seq, write), client.bursts.remove(&seq));
+        let kind = match client.tracker {
+            None => connection.reply(seq, write),
+            Some(_) => connection.reply_stepwise(seq, write),
+        };
+        let written = (kind, client.bursts.remove(&seq));
         client.tries.remove(&seq);
         let bytes = connection.output_bytes().saturating_sub(before);
         if client.awaits == Some(seq) {

@@ -7,6 +7,9 @@
 //! 2. The invalidation arrives first, and the client has nothing to drop.
 //! 3. The reply arrives, and the client keeps the old value for ever.
 //!
+//! A request counts as unanswered until its reply has left in the order of the connection. That may take
+//! long, and the client may have an older copy. So an invalidation that waits is soon sent ahead as well.
+//!
 //! A client's own write invalidates the keys that it names with its reply, since the feed may be later.
 //!
 //! As in Redis, a key is tracked without its database.
@@ -17,13 +20,15 @@ use kvorum_base::name::key_of;
 use kvorum_base::{Bug, ConnId};
 use kvorum_kv::loans::{ByName, Name};
 use kvorum_kv::{Keys, Spec, finds_keys, keys_of};
-use kvorum_resp::{Args, Version};
+use kvorum_resp::{Args, Replies, Version};
 
 use super::Clients;
 use super::client::Client;
 use super::tracking_options::TrackingOptions;
 use crate::config::Config;
-use crate::limits::{TRACKED_BYTES_MAX, TRACKED_KEY_BYTES, TRACKED_READER_BYTES};
+use crate::limits::{
+    LISTENER_BYTES_MAX, TRACKED_BYTES_MAX, TRACKED_KEY_BYTES, TRACKED_READER_BYTES,
+};
 use crate::request::Asked;
 
 /// Where a client of version 2 listens for invalidations.
@@ -54,6 +59,8 @@ pub(crate) struct Tracker {
     /// The keys of unanswered reads, each with the number of its last one.
     reading: BTreeMap<Name, u32>,
     last_read: Option<u32>,
+    /// The client may have a copy whose invalidation waits for a reply.
+    may_be_overdue: bool,
     unanswered: BTreeMap<u32, Unanswered>,
 }
 
@@ -139,6 +146,7 @@ impl Tracker {
             .and_then(|seq| self.unanswered.get_mut(seq));
         read.is_none_or(|read| {
             read.changed.insert(key.into());
+            self.may_be_overdue |= !read.blocks;
             read.blocks
         })
     }
@@ -223,14 +231,56 @@ impl Clients {
         }
     }
 
+    /// Lets the replies of a tracking client leave one by one, each followed by its invalidations.
+    pub(super) fn release_replies(&mut self, conn: ConnId) {
+        while let Some(client) = self.get_mut(conn)
+            && let Some(tracker) = &client.tracker
+        {
+            // The numbers wrap, so the oldest is the first of one half.
+            let mut oldest = [1 << 31, 0]
+                .into_iter()
+                .filter_map(|from| Some(*tracker.unanswered.range(from..).next()?.0));
+            match oldest.find(|seq| client.connection.is_answered(*seq)) {
+                Some(seq) => self.invalidate_behind(conn, seq),
+                None if client.connection.release_next() => {}
+                None => return,
+            }
+        }
+    }
+
+    /// Sends the invalidations that wait for replies. They are sent again behind those.
+    pub(crate) fn send_overdue_invalidations(&mut self) {
+        for conn in self.tracked.clients.clone() {
+            // Refusals and confirmations release replies without their invalidations.
+            self.release_replies(conn);
+            let tracker = self.tracker(conn).expect("a tracking client");
+            if !std::mem::take(&mut tracker.may_be_overdue) {
+                continue;
+            }
+            let requests = || tracker.unanswered.values();
+            if requests().any(|request| request.invalidates_all) {
+                self.send_invalidation(conn, None);
+                continue;
+            }
+            for key in requests()
+                .flat_map(|request| &request.changed)
+                .cloned()
+                .collect::<BTreeSet<_>>()
+            {
+                self.send_invalidation(conn, Some(vec![&key]));
+            }
+        }
+    }
+
     /// Sends the invalidations that have waited for this reply.
-    pub(super) fn invalidate_behind(&mut self, Asked { conn, seq, .. }: Asked) {
+    fn invalidate_behind(&mut self, conn: ConnId, seq: u32) {
         let Some(tracker) = self.tracker(conn) else {
             return;
         };
         let Some(mut request) = tracker.unanswered.remove(&seq) else {
             return;
         };
+        tracker.may_be_overdue |= !request.read.is_empty();
         for key in &request.read {
             if tracker.reading.get(key) == Some(&seq) {
                 tracker.reading.remove(key);
@@ -317,6 +367,10 @@ impl Clients {
                 .and_then(|seq| tracker.unanswered.get_mut(&seq))
             {
                 read.invalidates_all = true;
+                // Earlier reads still make copies, which are no longer in the table.
+                for request in tracker.unanswered.values_mut() {
+                    request.changed.append(&mut request.written);
+                }
             }
             if !std::mem::replace(&mut tracker.is_emptied, true) || tracker.options.is_broadcast {
                 self.send_invalidation(conn, None);
@@ -363,7 +417,7 @@ impl Clients {
             }
             _ => return,
         };
-        self.notice(to, |replies| {
+        let write = |replies: &mut Replies<'_>| {
             replies.push(head.len() + 1);
             replies.texts(head);
             let Some(keys) = keys else {
@@ -371,6 +425,15 @@ impl Clients {
             };
             replies.array(keys.len());
             keys.iter().for_each(|key| replies.bulk(key));
-        });
+        };
+        let is_own = |client: &&mut Client| {
+            to == conn
+                && takes_pushes(client)
+                && client.connection.output_bytes() <= LISTENER_BYTES_MAX
+        };
+        match self.touch(to).filter(is_own) {
+            Some(client) => client.connection.push_ahead(write),
+            None => self.notice(to, write),
+        }
     }
 }

@@ -78,6 +78,7 @@ impl Feeds {
         if now_tick >= self.until_tick || !now_tick.is_multiple_of(FEED_RENEW_TICKS) {
             return;
         }
+        cx.clients.send_overdue_invalidations();
         cx.router
             .writers
             .retain(|_, (_, until_tick)| now_tick < *until_tick);
