@@ -216,3 +216,8 @@ fn each_rule_of_tracking_is_needed() {
         );
     }
 }
+
+#[test]
+fn primaries_that_disagree_on_the_coldest_keys_still_evict() {
+    passes(Options::draw(64).about_caches());
+}

@@ -9,7 +9,7 @@ use kvorum_front::policy::Policies;
 
 use super::{Caches, DATABASE};
 use crate::cluster::Cluster;
-use crate::cluster::options::Options;
+use crate::cluster::options::{Danger, Options};
 use crate::cluster::reply::Reply;
 use crate::cluster::workload::request;
 use crate::world::ms;
@@ -37,9 +37,11 @@ pub(super) async fn flood(caches: Rc<Caches>) {
     }
 }
 
+/// Seeds with full disks are left out: a logged write that is stopped for lack of disk space gets `OOM` too.
 pub(in crate::cluster) fn check_reply(cluster: &Cluster, reply: &Reply) {
     if let Reply::Error(text) = reply
         && cluster.options.evicts
+        && !cluster.options.has(Danger::FullDisk)
         && text.contains("OOM ")
     {
         cluster.fail("eviction", format!("a client is told: {text}"));
