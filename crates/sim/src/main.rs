@@ -52,6 +52,18 @@ struct Args {
 }
 
 impl Args {
+    fn options(&self, seed: u64) -> Options {
+        match (self.dangers_of, self.about) {
+            (Some(bug), _) => planted::options(seed, bug),
+            (_, " --loans") => Options::draw(seed).about_loans(),
+            (_, " --marks") => Options::draw(seed).about_marks(),
+            (_, " --ranges") => Options::draw(seed).about_ranges(),
+            (_, " --failovers") => Options::draw(seed).about_drills(Drill::FAILOVERS),
+            (_, " --caches") => Options::draw(seed).about_caches(),
+            _ => Options::draw(seed),
+        }
+    }
+
     /// Whether such a run fails if this never came to pass.
     fn demands(&self, mark: Mark) -> bool {
         let from = if RARE.contains(&mark) {
@@ -161,16 +173,7 @@ fn judge(args: &Args) -> ExitCode {
                     if seed > last {
                         return;
                     }
-                    let options = match (args.dangers_of, args.about) {
-                        (Some(bug), _) => planted::options(seed, bug),
-                        (_, " --loans") => Options::draw(seed).about_loans(),
-                        (_, " --marks") => Options::draw(seed).about_marks(),
-                        (_, " --ranges") => Options::draw(seed).about_ranges(),
-                        (_, " --failovers") => Options::draw(seed).about_drills(Drill::FAILOVERS),
-                        (_, " --caches") => Options::draw(seed).about_caches(),
-                        _ => Options::draw(seed),
-                    };
-                    let report = scenario::run(options, args.is_traced);
+                    let report = scenario::run(args.options(seed), args.is_traced);
                     if reports.send((seed, report)).is_err() {
                         return;
                     }

@@ -30,8 +30,8 @@
 //!   their transactions that respects real time, and another checks the locks and loans of every state. With
 //!   `--loans` a seed does little else. In a third of the seeds with a group 0, a few requests are enough to
 //!   bring their slots together.
-//! - With `--caches` clients keep copies, which must not stay stale. In a quarter of those seeds a database is
-//!   flooded, and evicts.
+//! - With `--caches` clients keep copies, which must not stay stale. In a quarter of those seeds a database
+//!   is flooded, and evicts.
 //! - Slots move all the time. Each slot has at most one owner, and its clock never steps back. In half of
 //!   the seeds replicas, shards and nodes come and go too.
 //! - In half of the seeds with a shard manager, the manager is group 0 of the nodes, and operators give and

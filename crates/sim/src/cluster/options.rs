@@ -454,10 +454,9 @@ impl Options {
                 ..LogOptions::small(self.segment_bytes)
             },
             snapshot_after_log_bytes: self.snapshot_after,
-            large_state_bytes: if self.plays_large {
-                self.snapshot_after / 8
-            } else {
-                LARGE_STATE_BYTES
+            large_state_bytes: match self.plays_large {
+                true => self.snapshot_after / 8,
+                false => LARGE_STATE_BYTES,
             },
             always_patches: self.plays_large && !self.seed.is_multiple_of(3),
             append_bytes_max: self.append_bytes,
