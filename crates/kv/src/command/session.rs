@@ -235,6 +235,9 @@ fn apply_once(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
         }
         Ok(()) => {
             let (was_full, bytes_before) = (keyspace.is_full(), keyspace.logical_bytes());
+            let hash_if_full =
+                (was_full && crate::finds_keys(inner) && keyspace.follows(crate::Rule::WholeSteps))
+                    .then(|| keyspace.state_hash());
             let mut stored = Vec::new();
             run(
                 inner,
@@ -245,6 +248,10 @@ fn apply_once(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
             // The first to ask gets all of it: what was taken out is nowhere else any more.
             replay(&stored, replies);
             keyspace.meter().add(stored.len() as u64);
+            if stored.starts_with(b"-OOM ") && hash_if_full == Some(keyspace.state_hash()) {
+                // A script was refused at its first write, so it may be sent again too.
+                return;
+            }
             let room = match was_full {
                 true => keyspace.room_since(bytes_before),
                 false => KEPT_REPLY_BYTES_MAX,
