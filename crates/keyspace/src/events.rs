@@ -25,20 +25,20 @@ pub(crate) struct Events {
 impl Keyspace {
     /// Has events noted from now on, or not any more.
     pub fn note_events(&mut self, is_wanted: bool) {
-        if self.events.is_some() != is_wanted {
-            self.events = is_wanted.then(Events::default);
+        if self.traces.events.is_some() != is_wanted {
+            self.traces.events = is_wanted.then(Events::default);
         }
     }
 
     /// What was noted since it was last asked.
     pub fn take_events(&mut self) -> Vec<KeyEvent> {
-        let events = self.events.as_mut();
+        let events = self.traces.events.as_mut();
         events.map_or_else(Vec::new, |events| std::mem::take(&mut events.noted))
     }
 
     /// The running command does something besides its main change, or without any change.
     pub fn note_besides(&mut self, event: &str, name: &[u8]) {
-        if let Some(events) = &mut self.events {
+        if let Some(events) = &mut self.traces.events {
             let (event, name) = (event.to_owned(), name.to_vec());
             events.besides.push(KeyEvent { event, name });
         }
@@ -46,7 +46,7 @@ impl Keyspace {
 
     /// Notes the main change of the running command.
     pub fn note_event(&mut self, event: String, name: &[u8]) {
-        if let Some(events) = &mut self.events {
+        if let Some(events) = &mut self.traces.events {
             let name = name.to_vec();
             events.noted.push(KeyEvent { event, name });
         }
@@ -55,12 +55,12 @@ impl Keyspace {
     /// Whether events are noted.
     #[inline]
     pub fn notes_events(&self) -> bool {
-        self.events.is_some()
+        self.traces.events.is_some()
     }
 
     /// Ends the events of the running command with those that it noted besides.
     pub fn end_command_events(&mut self) {
-        if let Some(Events { noted, besides }) = &mut self.events {
+        if let Some(Events { noted, besides }) = &mut self.traces.events {
             noted.append(besides);
         }
     }

@@ -26,7 +26,7 @@ use crate::databases::Databases;
 use crate::deadlines::{Deadlines, Due};
 use crate::directory::{Directory, Walk};
 use crate::entry::{Entry, Weight};
-use crate::events::Events;
+
 use crate::fences::{self, Fences};
 use crate::garbage::Garbage;
 use crate::hash;
@@ -106,7 +106,6 @@ pub struct Keyspace {
     /// No part of the state.
     pub(crate) memory: Memory,
     /// What became of keys, while somebody wants to know: no part of the state.
-    pub(crate) events: Option<Events>,
     pub(crate) traces: Traces,
     /// What the node has to see to: no part of the state.
     pub(crate) aftermath: Aftermath,
@@ -187,7 +186,7 @@ impl Keyspace {
             warmed: RefCell::default(),
             meter: Meter::default(),
             memory: Memory::default(),
-            events: None,
+
             traces: Traces::default(),
             aftermath: Aftermath::default(),
             chance: Chance::default(),

@@ -7,6 +7,7 @@ use std::cell::{Cell, RefCell};
 
 use kvorum_base::Bug;
 
+use crate::events::Events;
 use crate::keyspace::Keyspace;
 use crate::limits::{CHANGES_BYTES_MAX, KEY_OVERHEAD_BYTES, USES_MAX};
 use crate::loans::Name;
@@ -17,6 +18,7 @@ pub type Changes = Vec<Option<Name>>;
 
 #[derive(Default, Debug)]
 pub(crate) struct Traces {
+    pub(crate) events: Option<Events>,
     pub(crate) changes: Option<Changes>,
     pub(crate) uses: Option<Uses>,
 }

@@ -249,7 +249,7 @@ impl Keyspace {
             warmed: _,
             meter: _,
             memory: _,
-            events: _,
+
             traces: _,
             chance: _,
             scripts: _,

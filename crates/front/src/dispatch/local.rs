@@ -126,9 +126,7 @@ impl Front {
             Is::ClientCaching
             | Is::ClientGetredir
             | Is::ClientTracking
-            | Is::ClientTrackinginfo => {
-                self.answer_about_tracking(call, command, replies);
-            }
+            | Is::ClientTrackinginfo => self.answer_about_tracking(call, command, replies),
             Is::ClientPause => self.pause_clients(args, replies),
             Is::ClientUnpause => {
                 (self.cx.clients.pause, self.cx.clients.retries_held) = (Pause::default(), true);

@@ -68,7 +68,11 @@ struct AllKeys {
 
 impl Keyspace {
     pub(crate) fn begin_undo(&mut self) {
-        let events = self.events.as_ref().map_or(0, |events| events.noted.len());
+        let events = self
+            .traces
+            .events
+            .as_ref()
+            .map_or(0, |events| events.noted.len());
         self.step.undo.noted = (
             events,
             self.scripts.noted_len(),
@@ -191,7 +195,8 @@ impl Keyspace {
         self.discard(garbage);
         if takes_back {
             let (events, calls, messages) = self.step.undo.noted;
-            self.events
+            self.traces
+                .events
                 .iter_mut()
                 .for_each(|all| all.noted.truncate(events));
             self.reset_lookups(self.step.undo.lookups);

@@ -407,8 +407,11 @@ fn config_set_is_for_the_whole_cluster_and_stronger_than_flags() {
         ),
         ("timeout 5 TIMEOUT 6", "duplicate parameter"),
         ("appendonly no", "always 'yes'"),
-        ("maxmemory-policy lru", "allkeys-lru"),
-        ("maxmemory-db-policies 16=noeviction", "from 0 to 15"),
+        ("maxmemory-policy lru", "volatile-random, volatile-ttl"),
+        (
+            "maxmemory-db-policies 16=noeviction",
+            "as in 1=noeviction,2=allkeys-lru",
+        ),
         ("port 1", "can't set immutable config"),
     ] {
         assert!(

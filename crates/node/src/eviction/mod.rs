@@ -20,10 +20,10 @@ use std::collections::{BTreeMap, VecDeque};
 
 use kvorum_base::NodeId;
 use kvorum_base::name::{DATABASES, database_of};
-use kvorum_front::Front;
 use kvorum_front::policy::{Policies, Policy, Ranking};
+use kvorum_front::{Front, ReplyTo};
 use kvorum_kv::{KeyHash, Keyspace, NO_LFU, Position, Resident, Spec, WARM_KEYS_MAX};
-use kvorum_resp::Replies;
+use kvorum_resp::Args;
 
 use crate::format::eviction::{Hint, Holding, Victims};
 
@@ -101,9 +101,10 @@ impl Shared {
     pub(crate) fn tell_usage(
         &self,
         keyspace: &Keyspace,
-        (spec, name): (&Spec, &[u8]),
-        replies: &mut Replies<'_>,
+        (to, spec, args): (ReplyTo, &Spec, Args<'_>),
+        front: &mut Front,
     ) {
+        let name = args.get(2);
         let at = keyspace.locate(name);
         let is_lfu = self.eviction.by_database[usize::from(database_of(name))].ranking()
             == Some(Ranking::Lfu);
@@ -112,7 +113,7 @@ impl Shared {
             .usage
             .as_ref()
             .map(|usage| usage.of(at.position().key_hash()).unwrap_or(usage.unused()));
-        match (known, spec.name == "object|freq") {
+        front.answer(to, |replies| match (known, spec.name == "object|freq") {
             _ if keyspace.found(at).is_none() => replies.null(),
             (Some(known), true) if is_lfu => {
                 replies.integer(known.count.saturating_add(FREQUENCY_OFFSET).into());
@@ -123,7 +124,7 @@ impl Shared {
                 replies.integer(i64::from(known.idle_ticks) * self.config.tick_ms as i64 / 1000);
             }
             (None, false) => replies.error(NO_IDLE_TIMES),
-        }
+        });
     }
 }
 

@@ -110,8 +110,7 @@ impl Group {
                 ),
                 false => Checked::Free,
             };
-            // A write here only looks whether there is something for it. If there is, it must go through the
-            // log.
+            // A write only looks here. If there is something for it, it must go through the log.
             let has_found = || spec.is_write() && !finds_nothing(spec, args, &state.keyspace);
             let is_refusal = std::ptr::eq(spec, &raw const REFUSAL);
             if checked != Checked::Free {
@@ -127,9 +126,7 @@ impl Group {
             } else if is_early {
                 waits_since = Some(since_tick);
             } else if asks_for_usage(spec) {
-                clients.front.answer(to, |replies| {
-                    shared.tell_usage(&state.keyspace, (spec, args.get(2)), replies);
-                });
+                shared.tell_usage(&state.keyspace, (to, spec, args), &mut clients.front);
             } else {
                 waits_since =
                     clients.answer_read((to, since_tick), &state.keyspace, (spec, args), time);

@@ -34,7 +34,10 @@ pub(super) struct Vitals {
 
 impl Vitals {
     pub(super) fn add_to(self, status: &mut NodeStatus) {
-        status.disk_total_bytes = self.disk_total_bytes;
+        // A node that has not measured its free space yet must not look full.
+        if status.disk_free_bytes > 0 || status.disk_full {
+            status.disk_total_bytes = self.disk_total_bytes;
+        }
         status.process.cores = self.cores;
         status.process.cpu_percent = self.cpu_percent;
         status.refuses_for_memory = status.uptime_ms < self.refuses_until_ms;

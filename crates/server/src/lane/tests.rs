@@ -49,18 +49,7 @@ fn rig_in(dir: TempDir, max_clients: u32, segment_bytes: u32) -> Rig {
     let mail_wake = Arc::new(Notify::new());
     let (mailbox, mail) = Mailbox::new(mail_wake.clone());
     let metrics = Arc::new(Metrics::default());
-    let options = NodeOptions {
-        dir: Some(dir.path().to_owned()),
-        ..NodeOptions::default()
-    };
-    let settings = options.settle().expect("settings");
-    let shape = Shape {
-        shards: 1,
-        replicas: 1,
-        grows: false,
-    };
-    let plan = Plan::draw(vec![settings.advertised.clone()], shape);
-    let manifest = Manifest::prepared(1, plan, &Secret::new([1; 32]));
+    let (settings, manifest) = lone_node(&dir);
     let log = LogOptions {
         salt: manifest.log_salt,
         ..LogOptions::small(segment_bytes)
@@ -399,4 +388,19 @@ fn a_pause_ends_also_if_it_began_before_there_was_output() {
         writing.join().expect("written");
         assert!(reading.join().expect("read") == answered.as_bytes());
     }
+}
+
+fn lone_node(dir: &TempDir) -> (crate::config::Settings, Manifest) {
+    let options = NodeOptions {
+        dir: Some(dir.path().to_owned()),
+        ..NodeOptions::default()
+    };
+    let settings = options.settle().expect("settings");
+    let shape = Shape {
+        shards: 1,
+        replicas: 1,
+        grows: false,
+    };
+    let plan = Plan::draw(vec![settings.advertised.clone()], shape);
+    (settings, Manifest::prepared(1, plan, &Secret::new([1; 32])))
 }

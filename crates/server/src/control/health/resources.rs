@@ -190,7 +190,6 @@ fn disk_fault(node: &NodeStatus) -> Option<Kind> {
         .max(node.data_bytes().saturating_mul(2))
         .min(node.disk_total_bytes / 10);
     let is_low = node.disk_total_bytes > 0
-        && node.uptime_ms >= START_MS
         && node.disk_free_bytes < node.disk_reserve_bytes.saturating_add(margin);
     is_low.then_some(Kind::DiskLow)
 }
