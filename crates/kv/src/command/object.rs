@@ -192,20 +192,15 @@ pub fn asks_for_usage(spec: &Spec) -> bool {
 }
 
 fn freq(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
-    refuse_in_log(keyspace, args, NO_LFU, replies);
+    match keyspace.get(args.get(2)) {
+        None => replies.null(),
+        Some(_) => replies.error(NO_LFU),
+    }
 }
 
 fn idletime(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
-    let text = "ERR idle times are not tracked: kvorum evicts no keys, and a read changes nothing";
-    refuse_in_log(keyspace, args, text, replies);
-}
-
-fn refuse_in_log(
-    keyspace: &Keyspace,
-    args: Args<'_>,
-    before_eviction: &str,
-    replies: &mut Replies<'_>,
-) {
+    let before_eviction =
+        "ERR idle times are not tracked: kvorum evicts no keys, and a read changes nothing";
     match keyspace.get(args.get(2)) {
         None => replies.null(),
         Some(_) if keyspace.follows(Rule::Eviction) => replies.error(ONLY_ALONE),

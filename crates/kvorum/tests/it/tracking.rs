@@ -47,6 +47,12 @@ const OF_KVORUM: &[&str] = &[
 const OVER_SHARDS: &str = "> CLIENT TRACKING on; MGET {a}@ {c}@ | OK | nil nil
     ! MSET @ 1 {a}@ 1 | invalidate {a}@ | ! RENAME @ {c}@ | invalidate {c}@";
 
+const OPTIONS: &str = "TRACKING on PREFIX a; TRACKING on BCAST OPTIN; TRACKING on OPTIN OPTOUT;
+    TRACKING on REDIRECT 99999999; TRACKING on REDIRECT x; TRACKING on BCAST PREFIX ab PREFIX a;
+    TRACKING on BCAST PREFIX zz PREFIX yy NOLOOP; TRACKING on BCAST PREFIX z; TRACKING on; TRACKINGINFO;
+    CACHING no; TRACKING off; TRACKING on OPTIN; TRACKING on OPTOUT; CACHING maybe; CACHING yes;
+    TRACKINGINFO; GETREDIR; TRACKING off; GETREDIR";
+
 fn shown(reply: Reply) -> String {
     match reply {
         Reply::Simple(text) | Reply::Error(text) | Reply::Bulk(Some(text)) => text,
@@ -114,13 +120,23 @@ fn clients_hear_of_changes_at_nodes_routers_and_cluster_ports() {
 
 #[test]
 #[ignore = "needs redis-server"]
-fn redis_plays_the_scenes_alike() {
+fn redis_plays_the_scenes_and_takes_the_options_alike() {
     let (dir, port) = (TempDir::new(), free_port(1));
     let _redis = start_redis(&dir, port, &[]);
     wait_for("Redis", || Client::connect(port).ok());
     for scene in SCENES.iter().chain([&OVER_SHARDS]) {
         assert_eq!(play(scene, [port; 2]), Some(()));
     }
+    let (_nodes, _routers, ports) = cluster(&dir);
+    let [ours, theirs] = [ports[2], port].map(|port| {
+        let mut client = Client::connect(port).unwrap();
+        Vec::from_iter(
+            OPTIONS
+                .split(';')
+                .map(|line| say(&mut client, &format!("CLIENT {}", line.trim()))),
+        )
+    });
+    assert_eq!(ours, theirs);
 }
 
 #[test]

@@ -208,9 +208,11 @@ impl Pods {
         }
         for argument in container["args"].clone() {
             let replace = |word: String, (from, to): &(String, String)| word.replace(from, to);
+            // The last volume first: the test's own directory is below /tmp.
             command.arg(
                 replacements
                     .iter()
+                    .rev()
                     .fold(text(&argument).to_owned(), replace),
             );
         }
