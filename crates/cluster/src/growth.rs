@@ -20,24 +20,28 @@ pub(crate) fn next_step(state: &State, hearsay: &Hearsay) -> Option<Command> {
     let room = Room::new(state, hearsay);
     let is_needed = hearsay.grows || !room.nearly_full().is_empty();
     (is_needed && is_at_rest(state, hearsay)).then_some(())?;
-    more_shards(state, hearsay.grows).or_else(|| heavy_slot_move(state, hearsay, &room))
+    // Slots that are still wanted elsewhere wait for room, which the move of a heavy slot may make.
+    let owners = state.slots().cells().iter().map(|owned| &owned.owner);
+    let is_in_place = owners.eq(state.newest().slots.cells());
+    is_in_place
+        .then(|| more_shards(state, hearsay.grows))
+        .flatten()
+        .or_else(|| heavy_slot_move(state, hearsay, &room))
 }
 
-/// Whether nothing is ordered or wanted elsewhere, and all nodes work: a node that replaces another adds no
-/// room.
+/// Whether nothing is ordered, and all nodes work: a node that replaces another adds no room.
 fn is_at_rest(state: &State, hearsay: &Hearsay) -> bool {
     let mut replicas = state
         .shards()
         .values()
         .flat_map(|shard| shard.replicas.values());
-    let owners = state.slots().cells().iter().map(|owned| &owned.owner);
     state.orders().is_empty()
+        && state.moves().is_empty()
         && replicas.all(|replica| state.nodes()[&replica.node].is_in())
         && !hearsay
             .silent
             .iter()
             .any(|node| state.nodes().get(node).is_some_and(|node| node.is_in()))
-        && owners.eq(state.newest().slots.cells())
 }
 
 fn more_shards(state: &State, grows: bool) -> Option<Command> {
@@ -77,9 +81,9 @@ fn heavy_slot_move(state: &State, hearsay: &Hearsay, room: &Room<'_>) -> Option<
     };
     room.nearly_full().into_iter().find_map(|(percent, node)| {
         let steps = hearsay.slot_bytes.iter().filter_map(|(slot, bytes)| {
-            let from = state
-                .owner(*slot)
-                .filter(|from| room.hosts(node, *from) && !is_bundled(*slot))?;
+            let from = state.owner(*slot).filter(|from| {
+                room.hosts(node, *from) && state.wanted(*slot) == Some(*from) && !is_bundled(*slot)
+            })?;
             let targets = state
                 .newest()
                 .shards

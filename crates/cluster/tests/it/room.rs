@@ -79,6 +79,21 @@ fn heavy_slots_leave_a_full_node() {
 }
 
 #[test]
+fn heavy_slots_make_room_for_slots_that_wait() {
+    for to in 2..=4 {
+        let mut world = World::new(&plan(SLOTS, 4, 4, 3));
+        world.hearsay.slot_bytes = (0..20).map(|slot| (Slot(slot), 1 << 20)).collect();
+        let limit = fill(&mut world);
+        world.apply(Command::Assign {
+            slots: SlotRuns::of_runs([(256, SLOTS - 1)]),
+            shard: ShardRef::Group(GroupId(to)),
+        });
+        assert!(settle(&mut world) < limit, "to shard {to}");
+        assert_eq!(wait_for_room(&world.state, &world.hearsay), None);
+    }
+}
+
+#[test]
 fn slots_that_do_not_fit_wait_and_the_plan_says_why() {
     let mut world = World::new(&plan(SLOTS, 2, 2, 1));
     fill(&mut world);
