@@ -249,7 +249,6 @@ impl Keyspace {
             warmed: _,
             meter: _,
             memory: _,
-
             traces: _,
             chance: _,
             scripts: _,
