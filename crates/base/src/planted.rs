@@ -97,6 +97,8 @@ bugs! {
     SealedCancelled = "sealed-cancelled",
     /// A follower answers a read from its state as it is.
     FollowerReadsUnasked = "follower-reads-unasked",
+/// A primary takes itself and an asking follower for a majority, also of five.
+AskerIsMajority = "asker-is-majority",
     /// An order that was refused, or is below one that was taken, is carried out.
     StaleOrderExecuted = "stale-order-executed",
     /// A learner becomes a voter whatever it holds.

@@ -1,6 +1,7 @@
 //! What the parts above the router work with: they send sub-requests, and answer clients.
 
 use kvorum_base::Slot;
+use kvorum_kv::Keys;
 use kvorum_kv::command::table;
 use kvorum_resp::ArgsBuf;
 
@@ -9,7 +10,7 @@ use crate::env::Env;
 use crate::event::PortMode;
 use crate::request::{Asked, Call};
 use crate::router::Router;
-use crate::router::table::{Class, Owner, SubRequest};
+use crate::router::table::{Class, Owner, Replica, SubRequest};
 
 #[derive(Default, Debug)]
 pub(crate) struct Context {
@@ -42,7 +43,7 @@ impl Context {
         self.send(&call, Slot::default(), Owner::Manager(None));
     }
 
-    /// The reads of a client that has said READONLY go to replicas.
+    /// Reads go to the local replica, and those of a client that has said READONLY to any follower.
     pub(crate) fn send_request(&mut self, mut request: SubRequest) {
         let SubRequest { asked, owner, .. } = request;
 
@@ -55,7 +56,18 @@ impl Context {
             request.is_tracked =
                 client.tracker.is_some() && matches!(owner, Owner::Client | Owner::Whole);
             let is_passed_on = matches!(owner, Owner::Client | Owner::Part(_) | Owner::Reads(..));
-            request.at_replica = client.is_readonly && request.class == Class::Read && is_passed_on;
+            request.replica = match request.class {
+                Class::Read if is_passed_on && client.is_readonly => Replica::Follower,
+                Class::Read
+                    if (is_passed_on || owner == Owner::Watch)
+                        && request.mode == PortMode::Redis
+                        && request.spec.is_read()
+                        && request.spec.keys != Keys::None =>
+                {
+                    Replica::Local
+                }
+                _ => Replica::Primary,
+            };
         }
         self.router.push(request, self.env.now_tick);
     }

@@ -15,6 +15,8 @@ use crate::statistics::counters::Counters;
 pub(crate) struct Env {
     pub(crate) config: Config,
     pub(crate) now_tick: u64,
+    /// The last [`crate::Event::Moment`], without its wrapping.
+    pub(crate) now_us: u64,
     pub(crate) pause: crate::pause::Pause,
     pub(crate) wall: UnixMillis,
     pub(crate) process: Process,

@@ -93,6 +93,12 @@ impl Front {
         std::mem::take(&mut self.cx.clients.statistics.latency)
     }
 
+    /// Microseconds of the shell's clock. They may decide when something is done, and nothing else.
+    #[must_use]
+    pub fn now_us(&self) -> u64 {
+        self.cx.env.now_us
+    }
+
     /// Whether [`Self::advance`] would try held requests again.
     #[must_use]
     pub fn retries_held(&self) -> bool {

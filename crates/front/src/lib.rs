@@ -14,7 +14,7 @@
 //! | `backend` | delivery: to the groups here, or over links |
 //! | `env`, `catalog`, `users`, `scripts`, `sentinel` | what is known of the process and the cluster |
 //! | `request`, `outcome`, `ranges`, `settings` | values |
-//! | `statistics`, `pause`, `config` | counts and start-up settings |
+//! | `statistics`, `pause`, `pacer`, `config` | counts and start-up settings |
 //! | `event`, `receipt`, `limits`, `planted`, `proof`, `merge`, `info`, `policy` | the ground |
 //!
 //! A one-Redis client is promised this:
@@ -47,6 +47,7 @@ pub mod limits;
 mod merge;
 mod monitor;
 mod outcome;
+mod pacer;
 mod pause;
 mod pipeline;
 pub mod planted;
@@ -77,6 +78,7 @@ pub use feeds::source::ChangedBy;
 pub use front::Front;
 pub use info::{human, put_lines};
 pub use outcome::{Outcome, Reason, Rejection};
+pub use pacer::Pacer;
 pub use proof::proof;
 pub use pubsub::listeners;
 pub use ranges::{RangeNote, RangeTable, not_for_cluster_clients};

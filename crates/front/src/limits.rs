@@ -215,8 +215,8 @@ pub const WORD_COST: usize = 64;
 pub const BURST_GROWTH: usize = 4;
 
 /// Stretches of commands, each of one shard, that go one after the other. More go together, by loans, which
-/// take about as long as so many commits.
-pub const STRETCHES_MAX: usize = 3;
+/// take three round trips. A stretch takes two, unless its shard is led here.
+pub const STRETCHES_MAX: usize = 2;
 
 /// Ticks for which clients wait for a shared burst that is under way. Then theirs goes beside it.
 pub const SHARED_BURST_TICKS: u64 = 3;
@@ -295,3 +295,21 @@ pub const FEED_LEASE_TICKS: u64 = 2 * FEED_SILENCE_TICKS;
 pub const FEED_LINGER_TICKS: u64 = 500;
 /// If the names that change in one turn have more bytes, all keys count as changed.
 pub const FEED_BATCH_BYTES_MAX: usize = 4 << 20;
+
+/// Overlapping batches that may leave in one round trip. A request waits at most for the gap between two.
+pub const FLIGHTS_PER_ROUND_TRIP: u64 = 16;
+
+/// The shortest such gap, in microseconds: several times the processor time that a batch costs a node.
+pub const FLIGHT_GAP_US_MIN: u64 = 200;
+
+/// Batches that may leave without a gap, after a time with few.
+pub const FLIGHTS_AT_ONCE: u64 = 8;
+
+/// With so many batches in flight no further one overlaps: their answers are late.
+pub const FLIGHTS_MAX: usize = 32;
+
+/// The shortest round trip is remembered for one to two windows of so many microseconds.
+pub const ROUND_TRIP_WINDOW_US: u64 = 5_000_000;
+
+/// Shared bursts may overlap if the quickest takes so many microseconds. Each costs every shard two entries.
+pub const FAR_BURST_US: u64 = 3_000;

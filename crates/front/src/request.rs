@@ -37,6 +37,8 @@ pub(crate) struct Call<'a> {
     pub(crate) args: Args<'a>,
     pub(crate) deadline_tick: u64,
     pub(crate) was_held: bool,
+    /// A follower in this process may answer it.
+    pub(crate) at_follower: bool,
     /// See [`crate::Request::home`].
     pub(crate) home: Option<Slot>,
     /// See [`crate::Request::receipt`].
@@ -57,6 +59,7 @@ impl<'a> Call<'a> {
             args,
             deadline_tick,
             was_held: false,
+            at_follower: false,
             home: None,
             receipt: None,
         }

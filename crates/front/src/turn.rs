@@ -61,6 +61,7 @@ impl Front {
             Event::LinkDrained { link } => self.cx.router.pump_link(&mut self.cx.env, link.index),
             Event::Tick => self.tick(),
             Event::Moment(now_us) => {
+                self.cx.env.now_us += u64::from(now_us.wrapping_sub(self.cx.env.now_us as u32));
                 self.cx.clients.statistics.moment(now_us);
                 self.cx.clients.log_slow();
             }
@@ -86,7 +87,7 @@ impl Front {
     #[must_use]
     pub fn has_work(&self) -> bool {
         !self.cx.clients.resumed.is_empty()
-            || self.pipelines.has_work()
+            || self.pipelines.has_work(self.cx.env.now_us)
             || self.cx.router.has_work()
     }
 

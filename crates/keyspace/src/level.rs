@@ -61,6 +61,8 @@ pub enum Rule {
     Receipts,
     /// Entries name keys to evict.
     Eviction,
+    /// A follower names its term when it asks for a read index.
+    AsksInTerm,
 }
 
 impl Rule {
@@ -86,7 +88,8 @@ impl Rule {
             | Self::WholeSteps
             | Self::LongStrings
             | Self::Receipts
-            | Self::Eviction => 3,
+            | Self::Eviction
+            | Self::AsksInTerm => 3,
         };
         level >= since
     }

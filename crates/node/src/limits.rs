@@ -433,3 +433,16 @@ pub const LOWERED_LIMIT_TICKS: u64 = 60_000;
 pub const BRIEFED_KEYS_PER_TICK: usize = 8192;
 /// For so long a replica waits for the next such message.
 pub const BRIEFING_PATIENCE_TICKS: u64 = 100;
+
+/// Batches of writes may overlap if the quickest commit takes so many microseconds. Below that, the further
+/// syncs and messages cost more time than they save.
+pub(crate) const FAR_COMMIT_US: u64 = 700;
+
+/// The same for rounds of reads, which need no sync.
+pub(crate) const FAR_READ_US: u64 = 300;
+
+/// Ticks for which a one-Redis client's read waits for the state of a follower. Then the primary gets it.
+pub(crate) const LAGGING_TICKS: u64 = 3;
+
+/// Ticks for which the primary then gets all such reads.
+pub(crate) const LAGGING_PAUSE_TICKS: u64 = 300;

@@ -62,7 +62,10 @@ impl Node {
     pub fn step(&mut self, event: Event<'_>, effects: &mut Vec<Effect>) {
         let (store, front) = (&mut self.store, &mut self.clients.front);
         match event {
-            Event::Front(event) => front.step(event, store),
+            Event::Front(event) => {
+                front.step(event, store);
+                store.shared.now_us = front.now_us();
+            }
             Event::Peer { from, frame } => store.peer_frame(from, &frame, front),
             Event::PeerReset { node } => store.peer_reset(node),
             Event::Synced { upto } => store.synced(upto, effects),

@@ -460,6 +460,9 @@ fn level_of(message: &PeerMessage) -> u32 {
             | ManagerMessage::Ranges(_),
         ) => Some(LEVEL_FIRST + 1),
         PeerMessage::ShortOfDisk | PeerMessage::Hint(_) => Some(LEVEL_FIRST + 2),
+        PeerMessage::Asked(ask, _) | PeerMessage::ReadIndex(ask, _) => {
+            ask.term.map(|_| LEVEL_FIRST + 2)
+        }
         PeerMessage::Move(message) => match message.note {
             MoveNote::Piece { level, .. } => Some(level),
             _ => None,
@@ -618,14 +621,13 @@ impl Store {
             PeerMessage::Asked(ask, wish) => {
                 // Whoever is no member has nothing that may be read.
                 if let Some(at) = self.position_of_member(ask.group, ask.replica, from) {
-                    let (now_tick, config) = (self.shared.now_tick, &self.shared.config);
-                    self.groups[at].asked_by_follower(from, ask, wish, now_tick, config);
+                    self.groups[at].asked_by_follower(from, ask, wish, &mut self.shared);
                 }
             }
             PeerMessage::ReadIndex(ask, index) => {
                 let (groups, shared) = (&mut self.groups, &self.shared);
                 if let Some(group) = groups.iter_mut().find(|group| group.id == ask.group) {
-                    group.read_index_told(&ask, index, &shared.log);
+                    group.read_index_told(&ask, index, shared);
                 }
             }
             PeerMessage::Manager(message) => self.manager_message(from, message),

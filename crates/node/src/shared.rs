@@ -21,7 +21,7 @@ use crate::moves::order::MoveOrders;
 use crate::peers::Peers;
 use crate::status::{self, Counters};
 use crate::topology::Topology;
-use crate::turn::{Budget, Outbox};
+use crate::turn::{Budget, Now, Outbox};
 
 /// What the groups of a node share.
 #[derive(Debug)]
@@ -29,6 +29,8 @@ pub(crate) struct Shared {
     pub(crate) config: Config,
     /// Ticks since the start.
     pub(crate) now_tick: u64,
+    /// See [`kvorum_front::Front::now_us`].
+    pub(crate) now_us: u64,
     /// By how much deadlines are later, since shards were busy.
     pub(crate) paused_ticks: u64,
     /// When a parcel of several pieces last made progress.
@@ -71,6 +73,7 @@ impl Shared {
         let clock_keep_ticks = u64::from(config.election_ticks_max) * 4;
         let mut shared = Self {
             now_tick: 0,
+            now_us: 0,
             paused_ticks: 0,
             disk_space: DiskSpace::default(),
             eviction: Eviction::default(),
@@ -99,6 +102,13 @@ impl Shared {
             shared.learn(&known);
         }
         shared
+    }
+
+    pub(crate) fn now(&self) -> Now {
+        Now {
+            tick: self.now_tick,
+            us: self.now_us,
+        }
     }
 
     /// How long a request may have waited by now.

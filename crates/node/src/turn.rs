@@ -4,6 +4,13 @@ use kvorum_base::GroupId;
 
 use crate::effect::{Effect, Level, Note};
 
+/// When a turn happens: in ticks for timeouts, and in microseconds for round trips.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Now {
+    pub(crate) tick: u64,
+    pub(crate) us: u64,
+}
+
 /// The time that the states of all groups have together, in units of about a nanosecond.
 #[derive(Default, Debug)]
 pub(crate) struct Budget {

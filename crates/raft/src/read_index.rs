@@ -21,10 +21,14 @@
 //!
 //! If both followers answer every round, they take a fifth of the cluster's processor time under reads
 //! alone.
+//!
+//! A follower that asks for a read index names its term. That proves as much as its answer to a heartbeat,
+//! for the reads that it had by then. So if the two are a quorum, those reads need no round. The question
+//! confirms no other read: it may have been on its way since before that read came.
 
 use std::collections::VecDeque;
 
-use kvorum_base::{Bug, Index, ReplicaId};
+use kvorum_base::{Bug, Index, ReplicaId, Term};
 
 use crate::effect::Effect;
 use crate::quorum;
@@ -104,6 +108,30 @@ impl Raft {
         }
         self.maybe_confirm_reads();
         Ok(number)
+    }
+
+    /// Whether this replica and that one are a quorum.
+    #[must_use]
+    pub fn is_quorum_with(&self, other: ReplicaId) -> bool {
+        quorum::acknowledged(self.history.newest(), |id| {
+            u64::from(id == self.config.id || id == other)
+        }) > 0
+            || self.config.planted.has(Bug::AskerIsMajority)
+    }
+
+    /// The index for the reads that a follower had when it asked in this term; `None` if they need a round.
+    #[must_use]
+    pub fn read_index_for(&self, follower: ReplicaId, term: Term) -> Option<Index> {
+        (term == self.term() && self.commit_is_of_own_term() && self.is_quorum_with(follower))
+            .then(|| self.log.commit())
+    }
+
+    /// The leader of a term has given this read index, so its entry of that term is committed. A follower that
+    /// has the entry need not wait for the next heartbeat to apply it.
+    pub fn learn_commit(&mut self, index: Index, term: Term) {
+        if term == self.term() && !self.is_leader() && self.log.matches(index, term) {
+            self.log.commit_to(index);
+        }
     }
 
     /// A tick has passed: asks the voters that an open round has spared.

@@ -275,6 +275,7 @@ impl Core {
     ) -> Result<(), String> {
         self.metrics.peer_bytes_in.add(len as u64);
         let sockets = &mut self.sockets;
+        sockets.awake();
         sockets.bell.ring();
         frames.feed(&sockets.scratch[..len], |frame| {
             self.metrics.peer_frames_in.one();

@@ -33,6 +33,7 @@ pub fn meant_for(bug: Bug) -> &'static [&'static str] {
         Bug::ReadWithoutQuorum
         | Bug::ReadNumberReused
         | Bug::ReadBeforeOwnTerm
+        | Bug::AskerIsMajority
         | Bug::FollowerReadsUnasked => &["linearizability"],
         Bug::SessionsNotInSnapshot => &["exactly-once", "replica-equality"],
         Bug::CommittedTruncated => &[
@@ -146,6 +147,7 @@ pub fn needs(bug: Bug) -> &'static [Danger] {
         Bug::DuplicateAppendWritten => &[Danger::Kill, Danger::Weather],
         Bug::ResetMissing => &[Danger::LonelyLeader, Danger::Snapshot, Danger::Kill],
         Bug::ReadWithoutQuorum | Bug::ReadNumberReused => &[Danger::LonelyLeader],
+
         Bug::DeposedRedirects => &[Danger::LonelyLeader, Danger::Partition],
         Bug::ReceivedUnchecked => &[Danger::Weather, Danger::FallingLeaders],
         Bug::StagingNotInSnapshot => &[Danger::Snapshot, Danger::Kill],
@@ -295,6 +297,11 @@ pub fn options(seed: u64, bug: Bug) -> Options {
             (options.is_seated, options.shards) = (true, options.shards.max(2));
         }
 
+        // A primary and one follower must be cut off from the others, which elect a new one.
+        Bug::AskerIsMajority => {
+            (options.nodes, options.routers, options.think_max) = (5, 1, ms(10));
+            (options.upgrades, options.dangers) = (false, vec![Danger::Partition]);
+        }
         Bug::ReturnShownEarly => options.segment_bytes = 32 << 10,
         // A late lock stands for one way to its home and back, and the copy of the return must come then.
         Bug::LateReturnApplied => (options.calm_max, options.latency) = (ms(2_000), ms(10)),

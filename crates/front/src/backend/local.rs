@@ -74,6 +74,11 @@ pub trait Groups {
     /// Whether a group that is led here serves the slot.
     fn leads(&self, slot: Slot) -> bool;
 
+    /// Whether a follower here serves the slot, and can answer a read sooner than its primary.
+    fn follows_closely(&self, _slot: Slot) -> bool {
+        false
+    }
+
     /// The slot of a key, as well as this process knows it.
     fn slot_of(&self, name: &[u8]) -> Slot {
         kvorum_base::slot::slot_of(name)

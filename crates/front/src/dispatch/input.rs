@@ -314,6 +314,7 @@ impl Front {
             args: held.args.as_args(),
             deadline_tick: held.deadline_tick,
             was_held: true,
+            at_follower: false,
             home: None,
             receipt: self.cx.clients[held.asked.conn]
                 .tries

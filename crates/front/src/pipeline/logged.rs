@@ -1,7 +1,8 @@
 //! Bursts that go through a log.
 //!
 //! A burst over shards costs a loan at each but its home. So clients whose bursts need the same shards share
-//! one: while such a burst is under way they gather for the next, as writes do for an entry.
+//! one: while such a burst is under way they gather for the next, as writes do for an entry. Between distant
+//! nodes the bursts [overlap](Pacer).
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -17,8 +18,9 @@ use super::queue::{Flight, Member};
 use super::queues::QueueId;
 use crate::backend::local::Groups;
 use crate::context::Context;
-use crate::limits::{BURST_COST_MAX, HOT_SHARE_DIVISOR, SHARED_BURST_TICKS};
+use crate::limits::{BURST_COST_MAX, FAR_BURST_US, HOT_SHARE_DIVISOR, SHARED_BURST_TICKS};
 use crate::outcome::{Outcome, Rejection};
+use crate::pacer::Pacer;
 use crate::ranges::RangeTable;
 use crate::request::Call;
 use crate::router::table::{Owner, SubRequest};
@@ -42,18 +44,15 @@ pub(super) struct Bursts {
     waiting: BTreeMap<Route, Vec<QueueId>>,
     /// The number of the burst that they wait for, and the tick at which they stop.
     ahead: BTreeMap<Route, (u64, u64)>,
+    pacer: Pacer<FAR_BURST_US>,
 }
 
 impl Bursts {
-    fn due_route(&self) -> Option<Route> {
+    pub(super) fn due_route(&self, now_us: u64) -> Option<Route> {
         self.waiting
             .keys()
-            .find(|route| !self.ahead.contains_key(route))
+            .find(|route| !self.ahead.contains_key(route) || self.pacer.may_overlap(now_us))
             .copied()
-    }
-
-    pub(super) fn has_due(&self) -> bool {
-        self.due_route().is_some()
     }
 
     pub(super) fn tick(&mut self, now_tick: u64) {
@@ -86,7 +85,7 @@ impl Pipelines {
     }
 
     pub(super) fn send_shared_bursts(&mut self, cx: &mut Context, groups: &dyn Groups) {
-        while let Some(route) = self.bursts.due_route() {
+        while let Some(route) = self.bursts.due_route(cx.env.now_us) {
             let (mut ids, mut cost) = (Vec::new(), 0);
             for id in self.bursts.waiting.remove(&route).unwrap_or_default() {
                 let own_cost: usize = self.queues[id].burst().map(Member::cost).sum();
@@ -103,6 +102,9 @@ impl Pipelines {
                 cx.env.now_tick + SHARED_BURST_TICKS,
             );
             self.bursts.ahead.insert(route, ahead);
+            self.bursts
+                .pacer
+                .sent(self.bursts.last_number, cx.env.now_us);
         }
     }
 
@@ -146,6 +148,10 @@ impl Pipelines {
 
     pub(crate) fn burst_answered(&mut self, cx: &mut Context, number: u64, outcome: &Outcome<'_>) {
         self.bursts.ahead.retain(|_, (ahead, _)| *ahead != number);
+        match outcome {
+            Outcome::Done(_) => self.bursts.pacer.answered(number..=number, cx.env.now_us),
+            _ => self.bursts.pacer.forget(number..=number),
+        }
         let (mut replies, doubt) = match outcome {
             Outcome::Done(reply) if let Some(answers) = Answers::parse(reply) => {
                 (Some(answers.replies.into_iter()), None)

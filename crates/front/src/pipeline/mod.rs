@@ -274,8 +274,8 @@ impl Pipelines {
         self.bursts.tick(now_tick);
     }
 
-    pub(crate) fn has_work(&self) -> bool {
-        self.queues.has_due() || self.bursts.has_due()
+    pub(crate) fn has_work(&self, now_us: u64) -> bool {
+        self.queues.has_due() || self.bursts.due_route(now_us).is_some()
     }
 
     pub(crate) fn has_main_queue(&self, conn: ConnId) -> bool {

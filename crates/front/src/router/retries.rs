@@ -7,7 +7,7 @@ use kvorum_base::ConnId;
 use kvorum_kv::Keys;
 
 use super::Router;
-use super::table::{Class, Id, Owner, SubRequest};
+use super::table::{Class, Id, Owner, Replica, SubRequest};
 use crate::backend::Ticket;
 use crate::env::Env;
 use crate::event::PortMode;
@@ -57,6 +57,7 @@ impl Router {
             {
                 self.doubt(env, id);
             }
+            (Outcome::Rejected(_), _) if request.replica == Replica::Local => self.table.recall(id),
             (_, Some(Reason::Misaddressed(right))) => {
                 request.correction = Some(Box::new(*right));
                 self.try_at_once(env, id, REDIRECTED);

@@ -6,7 +6,7 @@ use kvorum_resp::Version;
 
 use super::Router;
 use super::doubts::{MANAGER, words_of};
-use super::table::{Id, Owner, Stage, SubRequest};
+use super::table::{Id, Owner, Replica, Stage, SubRequest};
 use crate::backend::Via;
 use crate::backend::local::{Admission, Groups, Request};
 use crate::backend::remote::link::{Awaited, Way};
@@ -83,12 +83,16 @@ impl Router {
         if request.mode != PortMode::Redis {
             return Ok(Via::Groups);
         }
-        if request.at_replica
+        if request.replica == Replica::Follower
             && let Some(link) = self.remote.replica_link(request.target(), kind, now_tick)
         {
             env.counters.at_replicas += 1;
             return Ok(Via::Link(link));
         }
+        if request.replica == Replica::Local && groups.follows_closely(request.target()) {
+            return Ok(Via::Groups);
+        }
+        request.replica = Replica::Primary;
         if groups.leads(request.target()) {
             return Ok(Via::Groups);
         }
@@ -179,7 +183,7 @@ impl Router {
             operation: &operation,
             mode,
             is_routed: is_link || mode == PortMode::Redis,
-            reads_at_replicas: is_readonly || mode == PortMode::Replica,
+            reads_at_replicas: call.at_follower || is_readonly || mode == PortMode::Replica,
             waits: self.wait_queues.trying(to).is_some(),
             home: call.home,
             receipt: call.receipt,

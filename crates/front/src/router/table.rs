@@ -31,6 +31,16 @@ pub(crate) enum Class {
     Message,
 }
 
+/// Which replica of its shard gets a sub-request. A read is linearizable at each.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Replica {
+    Primary,
+    /// The follower in this process, which saves the way to the primary's node and back.
+    Local,
+    /// Any follower, which takes load off the primary.
+    Follower,
+}
+
 /// Who gets the answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Owner {
@@ -92,8 +102,8 @@ pub(crate) struct SubRequest {
     pub(crate) args: ArgsBuf,
     pub(crate) version: Version,
     pub(crate) class: Class,
-    /// A replica may answer it, and has not failed to.
-    pub(crate) at_replica: bool,
+    /// Who is asked at its first attempt. Later ones go to the primary.
+    pub(crate) replica: Replica,
     /// It is the request of one tracking client.
     pub(crate) is_tracked: bool,
     pub(crate) deadline_tick: u64,
@@ -141,7 +151,7 @@ impl SubRequest {
             class,
             home: None,
             range: None,
-            at_replica: false,
+            replica: Replica::Primary,
             is_tracked: false,
             deadline_tick: call.deadline_tick,
             stage: Stage::Due,
@@ -168,6 +178,7 @@ impl SubRequest {
             args: args.as_args(),
             deadline_tick: self.deadline_tick,
             was_held: self.waits > 0,
+            at_follower: self.replica == Replica::Local,
             home: self.home,
             receipt: None,
         }
@@ -311,7 +322,7 @@ impl Table {
 
     /// Has one sent again, to a primary.
     pub(super) fn recall(&mut self, id: Id) {
-        (self[id].stage, self[id].at_replica) = (Stage::Due, false);
+        (self[id].stage, self[id].replica) = (Stage::Due, Replica::Primary);
         self.due.push_back(id);
     }
 

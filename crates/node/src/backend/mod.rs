@@ -179,6 +179,12 @@ impl Groups for Store {
         self.led_keyspace(slot).is_some()
     }
 
+    fn follows_closely(&self, slot: Slot) -> bool {
+        self.slot_table
+            .group_of(slot)
+            .is_some_and(|at| self.groups[at].follows_closely(&self.shared))
+    }
+
     fn slot_of(&self, name: &[u8]) -> Slot {
         self.slot_of_key(name)
     }

@@ -32,6 +32,7 @@
 //! | 15 | writes a snapshot | group |
 //! | 16 | is short of disk space | - |
 //! | 17 | hint | as in `eviction` |
+//! | 18, 19 | asked, read index, in a term | as 9 and 10, with the term behind the number |
 //!
 //! | body kind | | |
 //! |---|---|---|
@@ -187,6 +188,8 @@ pub struct Ask {
     pub incarnation: u64,
     /// Counts its questions in that life.
     pub number: u64,
+    /// Its term, from level 3 on. Only the primary of that term answers.
+    pub term: Option<Term>,
 }
 
 /// What a replica asks its primary for.
@@ -310,11 +313,11 @@ fn put_message(head: &mut Vec<u8>, body: &mut Vec<Bytes>, message: &PeerMessage)
             loans::put_message(head, message);
         }
         PeerMessage::Asked(ask, wish) => {
-            put_ask(head, 9, ask);
+            put_ask(head, (9, 18), ask);
             head.push(*wish as u8);
         }
         PeerMessage::ReadIndex(ask, index) => {
-            put_ask(head, 10, ask);
+            put_ask(head, (10, 19), ask);
             put_varint(head, index.0);
         }
         PeerMessage::Manager(message) => {
@@ -334,11 +337,14 @@ fn put_kind(head: &mut Vec<u8>, kind: u8, numbers: &[u64]) {
     put_numbers(head, numbers);
 }
 
-fn put_ask(head: &mut Vec<u8>, kind: u8, ask: &Ask) {
-    head.push(kind);
+fn put_ask(head: &mut Vec<u8>, (kind, kind_with_term): (u8, u8), ask: &Ask) {
+    head.push(ask.term.map_or(kind, |_| kind_with_term));
     put_numbers(head, &[ask.group.0, ask.replica.0]);
     head.extend_from_slice(&ask.incarnation.to_le_bytes());
     put_varint(head, ask.number);
+    if let Some(term) = ask.term {
+        put_varint(head, term.0);
+    }
 }
 
 fn put_body(head: &mut Vec<u8>, pieces: &mut Vec<Bytes>, body: &Body) {
@@ -531,8 +537,8 @@ fn read_message(head: &mut Reader<'_>, body: &mut FrameBody<'_>) -> Result<PeerM
             term: term(head)?,
         },
         8 => PeerMessage::Move(moves::read_message(head)?),
-        9 => PeerMessage::Asked(read_ask(head)?, read_wish(head)?),
-        10 => PeerMessage::ReadIndex(read_ask(head)?, index(head)?),
+        kind @ (9 | 18) => PeerMessage::Asked(read_ask(head, kind == 18)?, read_wish(head)?),
+        kind @ (10 | 19) => PeerMessage::ReadIndex(read_ask(head, kind == 19)?, index(head)?),
         11 => PeerMessage::Manager(manager::read_message(head)?),
         kind @ (12 | 13) => PeerMessage::Published(Published {
             is_of_shard: kind == 13,
@@ -547,12 +553,13 @@ fn read_message(head: &mut Reader<'_>, body: &mut FrameBody<'_>) -> Result<PeerM
     })
 }
 
-fn read_ask(head: &mut Reader<'_>) -> Result<Ask, Malformed> {
+fn read_ask(head: &mut Reader<'_>, has_term: bool) -> Result<Ask, Malformed> {
     Ok(Ask {
         group: GroupId(head.varint("group")?),
         replica: ReplicaId(head.varint("replica")?),
         incarnation: head.u64("incarnation")?,
         number: head.varint("number")?,
+        term: has_term.then(|| term(head)).transpose()?,
     })
 }
 

@@ -26,18 +26,18 @@ const UNKNOWN: &str = "UNKNOWN the write was sent to the replicas and not confir
 impl Group {
     /// Asks for a number for the gathered reads, if it is time.
     pub(super) fn ask_for_reads(&mut self, shared: &mut Shared) {
-        if !self.reads.round_due(shared.now_tick) {
+        if !self.reads.round_due(shared.now()) {
+            return;
+        }
+        if self.reads.round_waits(shared.counters.turns) {
+            shared.budget.more_to_do = true;
             return;
         }
         if self.follows(shared.config.node) {
             return self.ask_for_read_index(shared);
         }
-        if self.leading() && self.reads.round_waits(shared.counters.turns) {
-            shared.budget.more_to_do = true;
-            return;
-        }
         match self.leading().then(|| self.raft.read()) {
-            Some(Ok(number)) => self.reads.asked(By::Majority, number),
+            Some(Ok(number)) => self.reads.asked(By::Majority, number, shared.now()),
             Some(Err(_)) | None => self.void_reads(&mut shared.notices),
         }
     }

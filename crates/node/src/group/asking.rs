@@ -1,10 +1,11 @@
 //! What a follower asks its primary, so that it may answer reads itself.
 //!
-//! A follower does not know what is committed just now. It asks the primary, which has a majority confirm
-//! that it leads and then tells its commit index of the moment when the question came; once the follower
-//! has applied that much, its state may be read: whatever was acknowledged before the read came is in it.
-//! The primary does no more work for it than for a read of its own, and for all reads that gathered at
-//! the follower meanwhile only once.
+//! A follower does not know what is committed just now. It asks the primary for its commit index, once for
+//! all reads that have gathered, and reads when it has applied that much. Of three voters the two are a
+//! majority, so the primary answers at once. Otherwise it first has a round of its own confirm that it leads.
+//!
+//! So a one-Redis client's read takes one round trip at any node with a replica. Such a client has not asked
+//! for a follower, and must not wait for one that lags: its reads then go to the primary for a while.
 //!
 //! A question names the life of the node and a number in it. If an answer of an earlier life counted:
 //!
@@ -17,13 +18,13 @@
 //! answer that gets lost is asked for again, under the same number: it is never true for less than when
 //! the reads came.
 
-use kvorum_base::{Bug, Index, NodeId};
+use kvorum_base::{Bug, Index, NodeId, Term};
+use kvorum_kv::Rule;
 
 use super::Group;
 use super::reads::By;
-use crate::config::Config;
 use crate::format::peer::{Ask, Wish};
-use crate::log::Log;
+use crate::limits::{LAGGING_PAUSE_TICKS, LAGGING_TICKS};
 use crate::shared::Shared;
 
 /// A follower's questions.
@@ -33,6 +34,10 @@ pub(super) struct Asking {
     number: u64,
     /// When it was last sent.
     sent_tick: u64,
+    /// The last read index that was told, and its term. It may come before its entry, on the other link.
+    told: Option<(Index, Term)>,
+    /// Reads had to wait for this replica, so the front end sends it none before this tick.
+    lags_until_tick: u64,
 }
 
 impl Group {
@@ -42,14 +47,64 @@ impl Group {
         has_primary && !self.raft.is_leader() && self.state.is_some()
     }
 
+    /// Whether this replica follows, and answers a read in one round trip.
+    pub(crate) fn follows_closely(&self, shared: &Shared) -> bool {
+        self.follows(shared.config.node)
+            && self.names_term()
+            && shared.now_tick >= self.asking.lags_until_tick
+            && self
+                .raft
+                .leader()
+                .is_some_and(|primary| self.raft.is_quorum_with(primary))
+    }
+
+    /// Whether the primary is known to read a question with a term.
+    fn names_term(&self) -> bool {
+        self.keyspace()
+            .is_some_and(|keyspace| keyspace.follows(Rule::AsksInTerm))
+    }
+
+    /// Gives the reads of one-Redis clients back if they have their index, and the state does not reach it.
+    pub(super) fn maybe_give_reads_back(&mut self, shared: &mut Shared) {
+        let applied = if self.is_away() {
+            Index::ZERO
+        } else {
+            self.raft.applied()
+        };
+        if !self.raft.is_leader()
+            && let Some(tick) = shared.now_tick.checked_sub(LAGGING_TICKS)
+        {
+            self.reads.take_lagging((applied, tick), |to, spec, args| {
+                self.asking.lags_until_tick = shared.now_tick + LAGGING_PAUSE_TICKS;
+                shared.notices.give_back(to, spec, args, shared.now_tick);
+            });
+        }
+    }
+
+    /// Commits up to the last read index, once its entry is here.
+    pub(super) fn commit_told(&mut self) {
+        if let Some((index, term)) = self
+            .asking
+            .told
+            .take_if(|(index, _)| *index <= self.raft.last_index())
+        {
+            self.raft.learn_commit(index, term);
+        }
+    }
+
     /// Asks the primary about the gathered reads.
     pub(super) fn ask_for_read_index(&mut self, shared: &mut Shared) {
         self.asking.number += 1;
         let number = self.asking.number;
-        self.reads.asked(By::Primary, number);
+        self.reads.asked(By::Primary, number, shared.now());
         if shared.config.planted.has(Bug::FollowerReadsUnasked) {
             let nobody = |_, _| {};
-            return (self.reads).confirmed((By::Primary, number), Index::ZERO, nobody);
+            return (self.reads).confirmed(
+                (By::Primary, number),
+                Index::ZERO,
+                shared.now(),
+                nobody,
+            );
         }
         self.ask(Wish::ReadIndex, shared);
     }
@@ -83,6 +138,7 @@ impl Group {
             replica: self.replica,
             incarnation: shared.log.incarnation(),
             number: self.asking.number,
+            term: (wish == Wish::ReadIndex && self.names_term()).then(|| self.raft.term()),
         };
         shared.peers.ask(primary, ask, wish);
     }
@@ -93,8 +149,7 @@ impl Group {
         from: NodeId,
         ask: Ask,
         wish: Wish,
-        now_tick: u64,
-        config: &Config,
+        shared: &mut Shared,
     ) {
         if !self.leading() {
             if matches!(wish, Wish::Home) {
@@ -103,8 +158,15 @@ impl Group {
             return;
         }
         match wish {
-            Wish::ReadIndex => self.reads.push_ask(from, ask, now_tick),
-            Wish::Home => self.asked_home(ask.replica, config),
+            Wish::ReadIndex => match ask.term {
+                // The asker would take the index for that of an entry of its own term.
+                Some(term) if term != self.raft.term() => {}
+                Some(term) if let Some(index) = self.raft.read_index_for(ask.replica, term) => {
+                    shared.peers.tell_read_index(from, ask, index);
+                }
+                _ => self.reads.push_ask(from, ask, shared.now_tick),
+            },
+            Wish::Home => self.asked_home(ask.replica, &shared.config),
             Wish::Leadership => {
                 // A refusal changes nothing; whether it worked shows in the status.
                 let _ = self.raft.transfer(Some(ask.replica));
@@ -113,11 +175,13 @@ impl Group {
     }
 
     /// The primary has answered.
-    pub(crate) fn read_index_told(&mut self, ask: &Ask, index: Index, log: &Log) {
-        let is_own = ask.replica == self.replica && ask.incarnation == log.incarnation();
+    pub(crate) fn read_index_told(&mut self, ask: &Ask, index: Index, shared: &Shared) {
+        let is_own = ask.replica == self.replica && ask.incarnation == shared.log.incarnation();
         if is_own {
             let nobody = |_, _| {};
-            (self.reads).confirmed((By::Primary, ask.number), index, nobody);
+            (self.reads).confirmed((By::Primary, ask.number), index, shared.now(), nobody);
+            self.commit_told();
+            self.asking.told = ask.term.map(|term| (index, term));
         }
     }
 }

@@ -1,26 +1,24 @@
 //! Writes on their way into the log: gathered in a batch, proposed as one entry, answered when the
 //! entry is applied.
 //!
-//! A batch is sealed at the end of a turn if no other batch of the group is unacknowledged, or if
-//! enough waits in it, or if it has waited for a tick. So an idle group answers a lone write at once,
-//! a busy one makes few large entries, and a slow link is kept full. (Sealing at every turn makes
-//! tiny entries under load: each costs a message, a record and a wake-up on every replica.) A small
-//! batch may wait one turn longer (`gathering.rs`).
+//! A batch is sealed at the end of a turn if no other batch of the group is unacknowledged, if batches
+//! [overlap](Pacer), if enough waits in it, or if it has waited for a tick. So an idle group answers a lone
+//! write at once, a busy one makes few large entries, and a slow link is kept full. A small batch may wait one
+//! turn longer (`gathering.rs`).
 //!
 //! A proposed batch stays pending when this replica is deposed. Only the log decides: if the entry is
 //! applied in its term the clients get their replies, if another entry is applied at its index the
 //! batch certainly did not happen, and in between nobody knows.
-//!
-//! On two cores, one batch in flight is as fast as free pipelining, with fewer messages and syncs.
 
 use std::collections::VecDeque;
 
 use kvorum_base::{Index, Term};
-use kvorum_front::ReplyTo;
+use kvorum_front::{Pacer, ReplyTo};
 
 use super::gathering::Gathering;
 use crate::format::entry::EntryBuilder;
-use crate::limits::BATCH_BYTES_EAGER;
+use crate::limits::{BATCH_BYTES_EAGER, FAR_COMMIT_US};
+use crate::turn::Now;
 
 /// Numbers a group's batches, from 1, in the order of their commands.
 pub(crate) type BatchNumber = u64;
@@ -72,6 +70,8 @@ pub(crate) struct Batches {
     /// For a mark: batches behind this one are not proposed before this tick.
     held: (BatchNumber, u64),
     gathering: Gathering,
+    /// Of the uncommitted ones, by their indexes.
+    pacer: Pacer<FAR_COMMIT_US>,
     /// Emptied reply lists, to be used again.
     spare: Vec<Vec<ReplyTo>>,
 }
@@ -101,6 +101,7 @@ impl Batches {
             full_bytes,
             held: (0, 0),
             gathering: Gathering::default(),
+            pacer: Pacer::default(),
             spare: Vec::new(),
         }
     }
@@ -182,13 +183,9 @@ impl Batches {
 
     /// The next batch to propose at the end of a turn, by the sealing rule. What is committed is
     /// acknowledged, also before it is applied.
-    pub(crate) fn take_due(
-        &mut self,
-        commit: Index,
-        turn: u64,
-        now_tick: u64,
-    ) -> Option<OpenBatch> {
-        if now_tick < self.held.1 && self.closed.front().unwrap_or(&self.open).number > self.held.0
+    pub(crate) fn take_due(&mut self, commit: Index, turn: u64, now: Now) -> Option<OpenBatch> {
+        self.pacer.answered(..=commit.get(), now.us);
+        if now.tick < self.held.1 && self.closed.front().unwrap_or(&self.open).number > self.held.0
         {
             return None;
         }
@@ -204,7 +201,8 @@ impl Batches {
             last.map_or(0, |last| last.replies.len()),
         );
         let due = self.open.builder.bytes() >= BATCH_BYTES_EAGER
-            || self.open.since_tick < now_tick
+            || self.open.since_tick < now.tick
+            || self.pacer.may_overlap(now.us)
             || last.is_none_or(|last| last.index <= commit)
                 && !self.gathering.waits(turn, open, unanswered);
         due.then(|| self.take_open())
@@ -222,24 +220,25 @@ impl Batches {
         index: Index,
         term: Term,
         replies: Vec<ReplyTo>,
-        now_tick: u64,
+        now: Now,
     ) {
         if let Some(last) = self.pending.back() {
             assert!(last.index < index, "proposed {index} after {}", last.index);
         }
-        let proposed_tick = now_tick;
+        self.pacer.sent(index.get(), now.us);
         self.pending.push_back(PendingBatch {
             index,
             term,
             replies,
             number,
-            proposed_tick,
+            proposed_tick: now.tick,
         });
     }
 
     /// This replica leads a new term: what it proposed in earlier ones is not decided by it any more.
     pub(crate) fn begin_term(&mut self) {
         self.orphans.extend(self.pending.drain(..));
+        self.pacer.forget(..);
     }
 
     /// The batch whose entry is being applied at this index in this term, if it is one of ours.

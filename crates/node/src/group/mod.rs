@@ -226,6 +226,7 @@ impl Group {
         self.maybe_ask_to_lead(shared);
         self.refuse_overdue(shared);
         self.ask_again(shared);
+        self.maybe_give_reads_back(shared);
         self.propose_clock(shared);
         self.propose_checkpoint(shared);
         self.drive_orders(shared);
@@ -266,6 +267,7 @@ impl Group {
 
     /// Brings what came in this turn as far as it goes without new events and without touching the state.
     pub(crate) fn agree(&mut self, shared: &mut Shared, effects: &mut Vec<Effect>) {
+        self.commit_told();
         loop {
             self.propose_level(shared);
             self.drive_transactions(shared);
@@ -335,8 +337,10 @@ impl Group {
                 }
             }
             raft::Effect::ReadConfirmed { number, index } => {
+                let now = shared.now();
                 let tell = |node, ask| shared.peers.tell_read_index(node, ask, index);
-                self.reads.confirmed((By::Majority, number), index, tell);
+                self.reads
+                    .confirmed((By::Majority, number), index, now, tell);
             }
             raft::Effect::ReadsVoid => self.void_reads(&mut shared.notices),
             raft::Effect::RoleChanged {

@@ -36,7 +36,7 @@ impl Group {
             && (self.raft.uncommitted_bytes() as u64) < UNCOMMITTED_BYTES_MAX
             && let Some(batch) = self
                 .batches
-                .take_due(self.raft.commit(), turn, shared.now_tick)
+                .take_due(self.raft.commit(), turn, shared.now())
         {
             let number = batch.number;
             let (commands, bytes) = (batch.replies.len(), batch.builder.bytes());
@@ -46,7 +46,7 @@ impl Group {
                     shared.batches.bytes.note(bytes as u64, 1);
                     let term = self.raft.term();
                     self.batches
-                        .proposed(number, index, term, batch.replies, shared.now_tick);
+                        .proposed(number, index, term, batch.replies, shared.now());
                 }
                 Err(_) => self.refuse(
                     &batch.replies,

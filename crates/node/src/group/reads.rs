@@ -2,7 +2,7 @@
 //!
 //! All reads of a turn share one round: a fresh number that a majority confirms by answering a
 //! heartbeat that carries it. The state may be read once everything is applied that was committed
-//! when the round began. One round is asked for at a time; what comes meanwhile is the next one.
+//! when the round began. What comes meanwhile is the next round, which may [overlap](Pacer).
 //!
 //! Requests of one connection take effect in their order, also where nothing is answered yet: every
 //! pipeline expects `SET k 1`, `GET k`, `INCR k` to give 1 and 2. A round cannot do that: its moment has no
@@ -11,20 +11,21 @@
 //! only pipelines that mix.
 //!
 //! A follower answers reads too, with an index that the primary gives it ([`super::asking`]): a round of
-//! the follower's is one question, and joins a round of the primary's there as one more read.
+//! the follower's is one question.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use kvorum_base::{ConnId, Index, NodeId};
-use kvorum_front::ReplyTo;
+use kvorum_front::{Origin, Pacer, ReplyTo};
 use kvorum_kv::{Keyspace, Spec, WARM_KEYS_MAX, keys_of};
 use kvorum_resp::Args;
 
 use super::gathering::Gathering;
 use crate::backend::long::Pipeline;
 use crate::format::peer::Ask;
-use crate::limits::READS_BYTES_MAX;
+use crate::limits::{FAR_READ_US, READS_BYTES_MAX};
+use crate::turn::Now;
 
 /// One read.
 #[derive(Clone, Debug)]
@@ -54,7 +55,7 @@ pub(crate) struct Round {
     asks: Vec<(NodeId, Ask)>,
     bytes: Vec<u8>,
     ranges: Vec<Range<u32>>,
-    /// When it began.
+    /// When it began, and later when it was confirmed.
     since_tick: u64,
     /// When the oldest of its reads came.
     oldest_tick: u64,
@@ -65,6 +66,7 @@ pub(crate) struct Round {
 pub(crate) struct Reads {
     open: Round,
     gathering: Gathering,
+    pacer: Pacer<FAR_READ_US>,
     /// Asked for, by number; not confirmed. Numbers of the two kinds have nothing to do with each other.
     asked: VecDeque<(By, u64, Round)>,
     /// Confirmed: may run once this index is applied.
@@ -140,6 +142,18 @@ impl Round {
         has_time
     }
 
+    fn take_where(
+        &mut self,
+        is_meant: impl Fn(ReplyTo) -> bool,
+        mut take: impl FnMut(ReplyTo, &'static Spec, Args<'_>),
+    ) {
+        let mut reads = std::mem::take(&mut self.reads);
+        for read in reads.extract_if(.., |read| is_meant(read.reply_to)) {
+            take(read.reply_to, read.spec, self.args(&read));
+        }
+        self.reads = reads;
+    }
+
     fn clear(&mut self) {
         self.reads.clear();
         self.asks.clear();
@@ -186,12 +200,14 @@ impl Reads {
         self.open.asks.push((node, ask));
     }
 
-    /// Whether the gathered reads should be numbered now: no other round is unconfirmed, or they have
-    /// waited for a tick. While the primary is being asked they wait for its answer: it may be one that is
-    /// not heard, and a question for every tick would be kept.
-    pub(crate) fn round_due(&self, now_tick: u64) -> bool {
+    /// Whether the gathered reads should be numbered now: no other round is unconfirmed, or rounds overlap, or
+    /// they have waited for a tick. The last does not count at a follower: its primary may be one that is not
+    /// heard, and a question for every tick would be kept.
+    pub(crate) fn round_due(&self, now: Now) -> bool {
         !self.open.is_empty()
-            && (self.asked.is_empty() || !self.awaits_primary() && self.open.since_tick < now_tick)
+            && (self.asked.is_empty()
+                || self.pacer.may_overlap(now.us)
+                || !self.awaits_primary() && self.open.since_tick < now.tick)
     }
 
     /// Whether a round that is due waits for the next turn, and so for the clients that this one answers.
@@ -202,7 +218,8 @@ impl Reads {
     }
 
     /// The gathered reads have this number now.
-    pub(crate) fn asked(&mut self, by: By, number: u64) {
+    pub(crate) fn asked(&mut self, by: By, number: u64, now: Now) {
+        self.pacer.sent(number, now.us);
         self.gathering.closed(self.open.reads.len());
         let next = self.spare.pop().unwrap_or_default();
         let round = std::mem::replace(&mut self.open, next);
@@ -219,11 +236,14 @@ impl Reads {
         &mut self,
         (by, number): (By, u64),
         index: Index,
+        now: Now,
         mut tell: impl FnMut(NodeId, Ask),
     ) {
         let is_confirmed = |asked: &(By, u64, Round)| asked.0 == by && asked.1 <= number;
         while self.asked.front().is_some_and(is_confirmed) {
-            let (_, _, mut round) = self.asked.pop_front().expect("a front");
+            let (_, number, mut round) = self.asked.pop_front().expect("a front");
+            self.pacer.answered(number..=number, now.us);
+            round.since_tick = now.tick;
             for (node, ask) in round.asks.drain(..) {
                 tell(node, ask);
             }
@@ -289,16 +309,31 @@ impl Reads {
         let confirmed = self.confirmed.iter_mut().map(|(_, round)| round);
         let asked = self.asked.iter_mut().map(|(_, _, round)| round);
         for round in confirmed.chain(asked).chain([&mut self.open]) {
-            let mut reads = std::mem::take(&mut round.reads);
-            for read in reads.extract_if(.., |read| read.reply_to.conn == conn) {
-                take(read.reply_to, read.spec, round.args(&read));
-            }
-            round.reads = reads;
+            round.take_where(|to| to.conn == conn, &mut take);
+        }
+    }
+
+    /// Takes the sub-requests out that have waited since a tick for an index beyond `applied`, and those
+    /// confirmed after them.
+    pub(crate) fn take_lagging(
+        &mut self,
+        (applied, tick): (Index, u64),
+        mut take: impl FnMut(ReplyTo, &'static Spec, Args<'_>),
+    ) {
+        let rounds = self.confirmed.iter_mut();
+        for (_, round) in
+            rounds.skip_while(|(index, round)| *index <= applied || round.since_tick > tick)
+        {
+            round.take_where(|to| to.origin == Origin::SubRequest, &mut take);
+        }
+        while let Some((_, round)) = self.confirmed.pop_back_if(|(_, round)| round.is_empty()) {
+            self.recycle(round);
         }
     }
 
     /// Takes every read that is not confirmed: this replica does not lead. They changed nothing.
     pub(crate) fn void(&mut self, mut refuse: impl FnMut(ReplyTo, &'static Spec, Args<'_>, u64)) {
+        self.pacer.forget(..);
         let asked = std::mem::take(&mut self.asked)
             .into_iter()
             .map(|(_, _, round)| round);
@@ -353,6 +388,8 @@ mod tests {
 
     use super::*;
 
+    const NOW: Now = Now { tick: 5, us: 0 };
+
     /// A read of a client, which comes in tick 5.
     fn push(reads: &mut Reads, (index, seq): (u32, u32), text: &str) {
         let reply_to = ReplyTo {
@@ -373,16 +410,16 @@ mod tests {
         let mut reads = Reads::default();
         push(&mut reads, (1, 0), "GET k");
         assert!(!reads.round_waits(1), "nobody is being answered");
-        reads.asked(By::Majority, 1);
+        reads.asked(By::Majority, 1, NOW);
         push(&mut reads, (2, 0), "GET k");
         push(&mut reads, (3, 0), "GET k");
-        reads.confirmed((By::Majority, 1), Index(1), |_, _| {});
-        assert!(reads.round_due(5) && reads.round_waits(2));
+        reads.confirmed((By::Majority, 1), Index(1), NOW, |_, _| {});
+        assert!(reads.round_due(NOW) && reads.round_waits(2));
         // A client's write takes its read away, so the round is smaller after the wait.
         let conn = reads.open.reads[0].reply_to.conn;
         reads.take_of(conn, |_, _, _| {});
-        assert!(reads.round_due(5) && !reads.round_waits(3));
-        reads.asked(By::Majority, 2);
+        assert!(reads.round_due(NOW) && !reads.round_waits(3));
+        reads.asked(By::Majority, 2, NOW);
         push(&mut reads, (4, 0), "GET k");
         assert!(!reads.round_waits(4), "the last wait has brought nothing");
     }
@@ -396,8 +433,8 @@ mod tests {
         for (index, seq, text) in [(1, 0, "BITCOUNT k"), (1, 1, "GET k"), (2, 0, "GET k")] {
             push(&mut reads, (index, seq), text);
         }
-        reads.asked(By::Majority, 1);
-        reads.confirmed((By::Majority, 1), Index(1), |_, _| {});
+        reads.asked(By::Majority, 1, NOW);
+        reads.confirmed((By::Majority, 1), Index(1), NOW, |_, _| {});
         let mut run = |waits: Option<u64>| {
             let mut ran = Vec::new();
             reads.run_ready(Index(1), &keyspace, |(to, since_tick), spec, _| {

@@ -3,7 +3,7 @@
 //!
 //! They stay in their rounds and are tried again in every turn. At the primary they stand in the queue, or a
 //! hot key would be lent again before they see it. A follower has no say there, and soon sends them to the
-//! primary. A read about all keys waits only for the locks that it found: later ones hide nothing that was
+//! primary, those of its own front end at once. A read about all keys waits only for the locks that it found: later ones hide nothing that was
 //! answered before.
 
 use std::collections::BTreeMap;
@@ -205,9 +205,9 @@ impl Transactions {
             is_news |= read.wants.merge(wants);
         }
         let waited_ticks = shared.now_tick - since_tick;
-        if !at.is_primary
-            && (needs_others || waited_ticks >= LOCKED_AT_FOLLOWER_TICKS && read.upto.is_none())
-        {
+        let has_waited =
+            to.origin == Origin::SubRequest || waited_ticks >= LOCKED_AT_FOLLOWER_TICKS;
+        if !at.is_primary && (needs_others || has_waited && read.upto.is_none()) {
             let primary = shared.topology.primary_of(at.group, &shared.peers);
             clients
                 .front

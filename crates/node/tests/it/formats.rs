@@ -458,7 +458,22 @@ fn messages() -> Vec<(PeerMessage, String)> {
         replica: ReplicaId(300),
         incarnation: 0x0102_0304_0506_0708,
         number: 400,
+        term: None,
     };
+    let in_term = Ask {
+        term: Some(Term(5)),
+        ..ask
+    };
+    messages.extend([
+        (
+            PeerMessage::Asked(in_term, Wish::ReadIndex),
+            "12 08 ac02 0807060504030201 9003 05 00".to_owned(),
+        ),
+        (
+            PeerMessage::ReadIndex(in_term, Index(7)),
+            "13 08 ac02 0807060504030201 9003 05 07".to_owned(),
+        ),
+    ]);
     for (wish, byte) in [
         (Wish::ReadIndex, "00"),
         (Wish::Leadership, "01"),

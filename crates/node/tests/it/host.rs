@@ -590,6 +590,7 @@ fn an_answer_to_an_earlier_life_of_a_follower_is_none() {
             replica: ReplicaId(1),
             incarnation,
             number: 1,
+            term: None,
         };
         let message = PeerMessage::ReadIndex(ask, Index(1));
         let frame = peer::encode(&PeerHeader::default(), &[message]).concat();

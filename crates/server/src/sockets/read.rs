@@ -63,11 +63,12 @@ impl<H: Host> Sockets<H> {
 
     /// Hands the first `len` bytes of the scratch to the host.
     fn hand_in(&mut self, id: SocketId, len: usize) {
+        self.awake();
         let event = match id {
             SocketId::Client(conn) => {
                 self.metrics.client_reads.one();
                 self.metrics.client_bytes_in.add(len as u64);
-                self.awake();
+
                 Event::Bytes {
                     conn,
                     data: &self.scratch[..len],

@@ -51,8 +51,8 @@ pub(crate) async fn tick(keeper: Rc<impl Keeper>) {
 }
 
 impl<H: Host> Sockets<H> {
-    /// To be called before a client's bytes are handed in.
-    pub(super) fn awake(&mut self) {
+    /// To be called before the bytes of a socket are handed in.
+    pub(crate) fn awake(&mut self) {
         if !std::mem::replace(&mut self.clocks.is_awake, true) {
             self.tell_moment();
         }
@@ -61,6 +61,7 @@ impl<H: Host> Sockets<H> {
     /// The driver's first step in a turn.
     pub(crate) fn begin_turn(&mut self) {
         self.metrics.turns.one();
+        self.awake();
         self.tell_wall();
     }
 
@@ -89,7 +90,7 @@ impl<H: Host> Sockets<H> {
         }
     }
 
-    /// How late it is, for how long commands take: twice a turn, however many commands are in it.
+    /// How late it is, for how long commands and round trips take: twice a turn, however much is in it.
     fn tell_moment(&mut self) {
         self.tell(Event::Moment(self.clocks.began.elapsed().as_micros() as u32));
     }

@@ -47,6 +47,8 @@ pub struct Connection {
     life: u64,
     id: ConnId,
     prng: RefCell<Prng>,
+    /// How long bytes take, if that is fixed. Then they are not cut either.
+    travel: Option<Duration>,
     /// When the last bytes that were sent arrive, each way.
     to_node: Cell<Time>,
     to_client: Cell<Time>,
@@ -77,6 +79,11 @@ impl Connection {
             life,
             id,
             prng: RefCell::new(cluster.world.fork_prng()),
+            travel: cluster.options.is_exact.then(|| {
+                listener
+                    .as_ref()
+                    .map_or(Duration::ZERO, |_| cluster.options.latency)
+            }),
             to_node: Cell::new(Time(0)),
             to_client: Cell::new(Time(0)),
             bytes: RefCell::default(),
@@ -108,7 +115,8 @@ impl Connection {
     /// When what is sent now arrives: never before what was sent earlier.
     fn arrival(&self, last: &Cell<Time>) -> Duration {
         let travel = self.prng.borrow_mut().range(20, TRAVEL_US_MAX);
-        let due = (self.world.now() + Duration::from_micros(travel)).max(last.get());
+        let due = (self.world.now() + self.travel.unwrap_or(Duration::from_micros(travel)))
+            .max(last.get());
         last.set(due);
         due - self.world.now()
     }
@@ -124,7 +132,7 @@ impl Connection {
         while !bytes.is_empty() {
             let mut prng = self.prng.borrow_mut();
             let len = match prng.below(4) {
-                0 => 1 + prng.index(bytes.len()),
+                0 if self.travel.is_none() => 1 + prng.index(bytes.len()),
                 _ => bytes.len(),
             };
             drop(prng);

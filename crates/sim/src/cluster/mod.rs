@@ -12,6 +12,7 @@
 //! - `caches`: clients that track keys, and eviction;
 //! - [`schedule`]: what goes wrong, and when;
 //! - [`drills`]: one fault at a time, which no client may notice;
+//! - [`distance`]: how many round trips requests take;
 //! - `upgrades`: two programs in one cluster;
 //! - [`judge`]: what is checked meanwhile;
 //! - [`manager`]: slots move, replicas, shards and nodes come and go;
@@ -52,6 +53,7 @@ mod caches;
 pub mod client;
 mod collections;
 pub mod coverage;
+pub mod distance;
 pub mod drills;
 pub mod founding;
 pub mod host;

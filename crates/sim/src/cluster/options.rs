@@ -178,6 +178,8 @@ pub struct Options {
     pub calm_max: Duration,
     /// How long a frame between two nodes takes in good weather.
     pub latency: Duration,
+    /// Whether the bytes on a link between nodes take exactly as long, and those of clients no time.
+    pub is_exact: bool,
     /// The longest time from an event to the turn that takes it in.
     pub turn_delay_max: Duration,
     /// Length of a tick.
@@ -232,6 +234,7 @@ impl Options {
             is_ordered,
             orders_by_key: seed % 11 < 2,
             has_caches: false,
+            is_exact: false,
             evicts: false,
             routers: draw_routers(seed),
             dangers,

@@ -279,6 +279,9 @@ impl RouterHost {
         let mut effects = Vec::new();
         let wall = UnixMillis(WALL_START_MS + cluster.world.now().as_millis());
         process.router.step(Event::Wall(wall), &mut effects);
+        process
+            .router
+            .step(Event::Moment(cluster.world.now().0 as u32), &mut effects);
         for incoming in std::mem::take(&mut process.inbox) {
             let event = match &incoming {
                 Incoming::Socket(arrival) => process.sockets.event(arrival),

@@ -1,5 +1,6 @@
 //! One binary for all tests of the judge: its own parts, and the labs' scenarios.
 
+mod distance;
 mod lab_2a;
 mod lab_2b;
 mod lab_2c;

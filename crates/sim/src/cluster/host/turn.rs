@@ -48,6 +48,8 @@ impl Host {
             return;
         }
         let mut effects = Vec::new();
+        let moment = kvorum_front::Event::Moment(cluster.world.now().0 as u32);
+        process.node.step(Event::Front(moment), &mut effects);
         for incoming in std::mem::take(&mut process.inbox) {
             process.take_in(incoming, wall, &mut effects);
         }
