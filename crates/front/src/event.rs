@@ -173,4 +173,6 @@ pub struct Process {
     pub writes: u64,
     /// Turns of the event loop.
     pub turns: u64,
+    /// Whether other threads serve the clients' sockets.
+    pub has_io_threads: bool,
 }

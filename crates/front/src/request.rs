@@ -91,7 +91,7 @@ pub(crate) enum Cause {
     Pause,
     /// For the replies to the earlier requests of its connection.
     Earlier,
-    /// For what the nodes know, before it is even queued in a transaction.
+    /// For what other nodes or threads know, before it is even queued in a transaction.
     Survey,
 }
 

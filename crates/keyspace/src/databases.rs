@@ -9,7 +9,9 @@ use std::collections::BTreeMap;
 
 use kvorum_base::name::{DATABASES, database_of};
 use kvorum_base::{Slot, SlotSet};
+use triomphe::Arc;
 
+use crate::counted::own;
 use crate::keyspace::Keyspace;
 use crate::limits::REMOVED_AT_ONCE;
 use crate::position::Position;
@@ -18,8 +20,8 @@ use crate::slots::SlotState;
 /// How many keys are in other databases than 0: derived.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(crate) struct Databases {
-    /// In each slot.
-    keys: BTreeMap<(u8, Slot), u64>,
+    /// In each slot. Copied on write, so that a stand-in is quick to make.
+    keys: Arc<BTreeMap<(u8, Slot), u64>>,
     /// In all served slots together, by database.
     pub(crate) served: [u64; DATABASES as usize],
 }
@@ -29,7 +31,7 @@ impl Databases {
     pub(crate) fn added(&mut self, name: &[u8], slot: Slot, is_served: bool) {
         let database = database_of(name);
         if database != 0 {
-            *self.keys.entry((database, slot)).or_insert(0) += 1;
+            *own(&mut self.keys).entry((database, slot)).or_insert(0) += 1;
             self.served[usize::from(database)] += u64::from(is_served);
         }
     }
@@ -40,12 +42,12 @@ impl Databases {
         if at.0 == 0 {
             return;
         }
-        let Some(keys) = self.keys.get_mut(&at) else {
+        let Some(keys) = own(&mut self.keys).get_mut(&at) else {
             panic!("a key of database {} that was not counted", at.0);
         };
         *keys -= 1;
         if *keys == 0 {
-            self.keys.remove(&at);
+            own(&mut self.keys).remove(&at);
         }
         self.served[usize::from(at.0)] -= u64::from(is_served);
     }
@@ -56,7 +58,7 @@ impl Databases {
             return;
         }
         for database in 1..DATABASES {
-            let keys = self.keys.remove(&(database, slot)).unwrap_or(0);
+            let keys = own(&mut self.keys).remove(&(database, slot)).unwrap_or(0);
             self.served[usize::from(database)] -= if is_served { keys } else { 0 };
         }
     }

@@ -49,6 +49,14 @@ impl Deadlines {
         self.by_database.iter().sum()
     }
 
+    /// One with the same counts and no moments, for a stand-in.
+    pub(crate) fn count_only(&self) -> Self {
+        Self {
+            by_database: self.by_database,
+            ..Self::default()
+        }
+    }
+
     pub(crate) fn first_field(&self) -> Option<(UnixMillis, Position)> {
         self.fields.first_key_value().map(|(&first, _)| first)
     }

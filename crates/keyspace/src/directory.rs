@@ -258,6 +258,14 @@ impl<T: Clone> Directory<T> {
         }
     }
 
+    /// One with the same [`Self::len`] and no items, for a stand-in.
+    pub(crate) fn count_only(&self) -> Self {
+        Self {
+            len: self.len,
+            ..Self::default()
+        }
+    }
+
     /// Becomes again what [`Self::share`] gave.
     pub(crate) fn go_back_to(&mut self, earlier: Self) {
         (self.root, self.len) = (earlier.root, earlier.len);

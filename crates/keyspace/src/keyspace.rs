@@ -198,42 +198,6 @@ impl Keyspace {
         }
     }
 
-    /// What a node looks at while a long step has this keyspace: the same keys, slots and views, but no loans
-    /// and no index of deadlines. It copies no key. No command may run on it.
-    #[must_use]
-    pub fn stand_in(&self) -> Self {
-        let shared = |pinned: &Pinned| Pinned {
-            item: pinned.item.clone(),
-            content: pinned.content.as_ref().map(Directory::share),
-        };
-        Self {
-            locator: self.locator.clone(),
-            keys: self.keys.share(),
-            rows: self.rows.share(),
-            slots: self.slots.clone(),
-            served: Arc::clone(&self.served),
-            databases: self.databases.clone(),
-            hidden_keys: self.hidden_keys,
-            clock: self.clock,
-            since_clock: self.since_clock,
-            level: self.level,
-            pinned: self
-                .pinned
-                .iter()
-                .map(|(name, pinned)| (name.clone(), shared(pinned)))
-                .collect(),
-            catalog: Arc::clone(&self.catalog),
-            ranges: Arc::clone(&self.ranges),
-            served_ranges: self.served_ranges.clone(),
-            sorted: self.sorted.clone(),
-            key_bytes: self.key_bytes,
-            row_bytes: self.row_bytes,
-            lookups: self.lookups.clone(),
-            planted: self.planted,
-            ..Self::new([0; 16])
-        }
-    }
-
     /// Gives this replica a bug, for the simulator.
     pub fn set_planted(&mut self, planted: Planted) {
         self.planted = planted;

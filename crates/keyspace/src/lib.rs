@@ -63,6 +63,7 @@ mod serving;
 mod session;
 mod slots;
 mod stage;
+mod stand_in;
 mod step;
 mod strings;
 mod sweep;

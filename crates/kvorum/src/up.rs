@@ -91,6 +91,10 @@ pub(crate) struct Options {
     /// Encrypt all connections, with certificates that the command creates in DIR/tls
     #[arg(long)]
     tls: bool,
+    /// Number of cores that each node, and the router, may keep busy [default: the cores of this
+    /// process, divided by the number of nodes]
+    #[arg(long, env = "KVORUM_THREADS", value_name = "N")]
+    threads: Option<u16>,
     /// More arguments of each node
     #[arg(skip)]
     node_arguments: Vec<String>,
@@ -118,6 +122,7 @@ impl Options {
             sentinel: false,
             supervise: false,
             tls: false,
+            threads: None,
             node_arguments,
             quiet: true,
         }
@@ -142,6 +147,7 @@ impl Options {
         if self.sentinel {
             arguments.push(format!("--sentinel-name={SENTINEL_NAME}"));
         }
+        arguments.extend(self.threads.map(|threads| format!("--threads={threads}")));
         arguments.extend(self.tls_arguments());
         arguments.extend_from_slice(&self.node_arguments);
         arguments
@@ -323,12 +329,16 @@ impl Cluster {
                 restart_at: None,
             })
             .collect();
+        let threads = kvorum_server::threads::settle(options.threads, options.nodes.into())?;
+        let flags = [
+            options.tls_arguments(),
+            vec![format!("--threads={threads}")],
+        ]
+        .concat();
         let ports: Vec<u16> = nodes.iter().map(|node| node.port).collect();
         let port = Some(options.router_port).filter(|port| *port > 0);
         Ok(Self {
-            router: port.map(|port| {
-                RouterProcess::new(port, &ports, &options.dir, options.tls_arguments())
-            }),
+            router: port.map(|port| RouterProcess::new(port, &ports, &options.dir, flags)),
             options,
             program,
             nodes,

@@ -45,6 +45,11 @@ impl Node {
         })
     }
 
+    /// Whether [`Self::inspect`] shows the keys of all replicas. If not, it does after a few more turns.
+    pub fn show_keys(&mut self) -> bool {
+        kvorum_front::Groups::show_keys(&mut self.store)
+    }
+
     /// The groups that have a replica here, in the order of their ids.
     pub fn hosted(&self) -> impl Iterator<Item = GroupId> + '_ {
         self.store.groups.iter().map(|group| group.id)

@@ -363,9 +363,6 @@ pub(crate) const MANY_KEYS: usize = 20_000;
 /// a request of a million commands takes the event loop a second or two.
 pub(crate) const GRACE_ELECTIONS: u64 = 4;
 
-/// A state that was away at so many ticks in a row stays for the next one, before another long step.
-pub(crate) const AWAY_TICKS_MAX: u64 = 10;
-
 /// Bytes of the receipts of one replica. Beyond it the front end with the most loses its oldest ones, and is
 /// told "unknown" if it asks for them.
 pub const RECEIPTS_BYTES_MAX: usize = 16 << 20;
@@ -446,3 +443,13 @@ pub(crate) const LAGGING_TICKS: u64 = 3;
 
 /// Ticks for which the primary then gets all such reads.
 pub(crate) const LAGGING_PAUSE_TICKS: u64 = 300;
+
+/// With several threads, commands of an entry that are expected to take more units leave the event loop. That
+/// is several times what the hand-over costs.
+pub const PARALLEL_UNITS_MIN: u64 = 100_000;
+
+/// The share of a turn after which such a step begins no further command. The shard's reads wait for it.
+pub(crate) const PARALLEL_TURN_DIVISOR: u64 = 4;
+
+/// For how many ticks stand-ins show the keys, after somebody has wanted to list them.
+pub(crate) const SHOWN_KEYS_TICKS: u64 = 50;

@@ -161,6 +161,7 @@ impl Replay {
                 if group.state.is_some() {
                     self.shared.budget.begin_turn(u64::MAX);
                     self.shared.config.patience_units = u64::MAX;
+                    self.shared.config.parallel_units_min = None;
                     let is_whole = group.apply(&entry, &mut self.shared, &mut self.clients);
                     assert!(
                         is_whole,

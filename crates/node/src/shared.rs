@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kvorum_base::{GroupId, NodeId, ReplicaId};
+use kvorum_kv::Keyspace;
 
 use crate::backend::Notices;
 use crate::background::Background;
@@ -35,6 +36,8 @@ pub(crate) struct Shared {
     pub(crate) paused_ticks: u64,
     /// When a parcel of several pieces last made progress.
     pub(crate) hauling_tick: Option<u64>,
+    /// Until when the stand-ins of parallel steps show the keys, since somebody wants to list them.
+    pub(crate) shows_keys_until_tick: u64,
     pub(crate) log: Log,
     pub(crate) disk_space: DiskSpace,
     pub(crate) eviction: Eviction,
@@ -80,6 +83,7 @@ impl Shared {
             is_memory_exhausted: false,
             buffer_bytes: config.buffer_bytes,
             hauling_tick: None,
+            shows_keys_until_tick: 0,
             peers: Peers::new(&config, log.incarnation()),
             clocks: Clocks::new(config.tick_ms, clock_keep_ticks),
             topology: Topology::new(&config),
@@ -125,6 +129,13 @@ impl Shared {
     /// For how long a node may be silent before it counts as down.
     pub(crate) fn silent_ticks_max(&self) -> u64 {
         u64::from(self.config.election_ticks_max) + self.grace_ticks()
+    }
+
+    /// Whether the stand-in for this keyspace must show its keys. Eviction and ranges look at them at any time.
+    pub(crate) fn needs_keys_of(&self, keyspace: &Keyspace) -> bool {
+        self.eviction.is_on()
+            || keyspace.ordered() != 0
+            || self.now_tick < self.shows_keys_until_tick
     }
 
     /// How many bytes of entries a replica keeps in memory.

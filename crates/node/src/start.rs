@@ -327,13 +327,13 @@ impl Group {
     fn apply_last_again(&mut self, shared: &mut Shared) {
         let Some(state) = &mut self.state else { return };
         if let Some(entry) = self.raft.entry(state.applied.next())
-            && let Content::Commands(commands) = entry::content(entry)
+            && let Content::Commands(mut commands) = entry::content(entry)
         {
             shared.budget.apply_units = u64::MAX;
             let mut clients = Clients::new(&shared.config);
             run_commands(
                 (self.id, state),
-                (entry, commands),
+                (entry, &mut commands),
                 (&[], &mut Vec::new()),
                 shared,
                 &mut clients,

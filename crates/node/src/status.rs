@@ -173,6 +173,8 @@ pub struct Counters {
     pub taken_back: u64,
     /// How often a state has left the event loop for long work.
     pub long_steps: u64,
+    /// How often one has left it to use another core.
+    pub parallel_steps: u64,
     /// Live entries of idle groups that were carried to the head of the log.
     pub carries: u64,
     /// Replicas made here by order.

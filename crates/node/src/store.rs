@@ -199,7 +199,7 @@ impl Store {
 
     /// Whether requests may be waiting for a long step here, or for a large value on its way.
     pub(crate) fn is_busy(&self) -> bool {
-        self.groups.iter().any(Group::is_away)
+        self.groups.iter().any(Group::is_away_long)
             || self
                 .shared
                 .hauling_tick

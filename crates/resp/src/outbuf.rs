@@ -128,6 +128,23 @@ impl OutBuf {
         }
     }
 
+    /// Takes out the first bytes, at most so many, without copying them.
+    #[must_use]
+    pub fn take_front(&mut self, most: usize) -> Self {
+        if self.len() <= most {
+            return std::mem::take(self);
+        }
+        self.seal_tail();
+        let mut front = Self::default();
+        while front.chain_len < most {
+            let len = self.chain[0].len().min(most - front.chain_len);
+            front.chain.push_back(self.chain[0].slice(..len));
+            front.chain_len += len;
+            self.advance(len);
+        }
+        front
+    }
+
     /// The end of what waits now: see [`Self::cut_back`].
     #[must_use]
     pub(crate) fn end(&self) -> End {

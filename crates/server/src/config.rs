@@ -73,6 +73,8 @@ pub struct Settings {
     pub tls: Tls,
     /// Most client connections at a time; at least 1.
     pub max_clients: u32,
+    /// How many cores it keeps busy; at least 1.
+    pub threads: u16,
     /// Most bytes of data; `None` for any number.
     pub max_memory: Option<u64>,
     /// Which keys are evicted at that limit.

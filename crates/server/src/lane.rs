@@ -19,14 +19,16 @@ use std::time::{Duration, Instant};
 use kvorum_base::{GroupId, NodeId};
 use kvorum_front::{self as front, Front, PortMode};
 use kvorum_node::format::manager::Answer;
-use kvorum_node::{BatchSeq, Control, Effect, Event, Level, Link, Node, Note, StopReason};
-use tokio::sync::Notify;
+use kvorum_node::{
+    BatchSeq, Control, Effect, Event, Level, Link, LongStep, Node, Note, StopReason,
+};
+use tokio::sync::{Notify, Semaphore};
 use tokio::task::AbortHandle;
 
 use crate::disk::startup::Started;
 use crate::disk::sync_policy::Turn;
 use crate::disk::{Append, Disk};
-use crate::mail::{DiskReport, Mail};
+use crate::mail::{DiskReport, Inspection, Mail};
 use crate::metrics::Metrics;
 use crate::peers::Peers;
 use crate::peers::dial::{PeerAddress, accept_peers};
@@ -34,7 +36,9 @@ use crate::peers::frames::Frames;
 use crate::peers::handshake::Identity;
 use crate::peers::mesh::Mesh;
 use crate::sockets::accept::{Bound, accept_clients};
-use crate::sockets::{Bell, Host, Keeper, Sockets, TICK, run_driver, runtime, tick};
+use crate::sockets::{
+    Bell, Host, Keeper, Options, Sockets, TICK, relay_input, run_driver, runtime, tick,
+};
 
 /// How often the status is published.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
@@ -70,10 +74,8 @@ pub struct Parts {
     pub sentinel: Option<Bound>,
     /// For the other nodes.
     pub peers: Bound,
-    /// Most client connections at a time.
-    pub max_clients: u32,
-    /// The file of ACL LOAD and ACL SAVE.
-    pub aclfile: Option<std::path::PathBuf>,
+    /// How clients are served.
+    pub sockets: Options,
     /// What this node proves to its peers.
     pub identity: Identity,
     /// All other nodes.
@@ -89,6 +91,8 @@ pub(crate) struct Lane {
     core: RefCell<Core>,
     /// Wakes the driver.
     bell: Rc<Bell>,
+    /// One permit for each parallel step that may run.
+    cores: Semaphore,
     metrics: Arc<Metrics>,
 }
 
@@ -107,6 +111,8 @@ pub(crate) struct Core {
     /// To be removed once the log has started.
     stale_snapshots: Vec<(GroupId, u64)>,
     mail: Receiver<Mail>,
+    /// They wait until the keys of all shards are in sight.
+    inspections: Vec<Inspection>,
     /// The turn is to be ended once more.
     ends_again: bool,
     /// The core has more to do than fits one turn.
@@ -136,6 +142,7 @@ pub fn run(parts: Parts) -> io::Result<End> {
     runtime.shutdown_background();
     let (end, lane) = end?;
     let core = &mut *lane.core();
+    core.sockets.io.stop();
     core.disk.discard(core.sockets.host.take_states());
     Ok(end)
 }
@@ -144,14 +151,10 @@ impl Lane {
     /// Starts listening, dialling and ticking.
     fn start(parts: Parts) -> io::Result<Rc<Self>> {
         let (node, effects) = (parts.started.node, parts.started.effects);
-        let mut sockets = Sockets::new(
-            node,
-            effects,
-            parts.max_clients,
-            parts.metrics.sockets.clone(),
-        );
+        let cores = Semaphore::new(parts.sockets.threads.into());
+        let sockets = Sockets::new(node, effects, parts.sockets, parts.metrics.sockets.clone())?;
         let bell = sockets.bell.clone();
-        sockets.aclfile = parts.aclfile;
+
         let core = Core {
             sockets,
             redis_listener: None,
@@ -162,6 +165,7 @@ impl Lane {
             disk: parts.disk,
             stale_snapshots: parts.started.stale_snapshots,
             mail: parts.mail,
+            inspections: Vec::new(),
             ends_again: false,
             goes_on: false,
             synced_in_turn: false,
@@ -174,6 +178,7 @@ impl Lane {
         let lane = Rc::new(Self {
             core: RefCell::new(core),
             bell,
+            cores,
             metrics: parts.metrics,
         });
         lane.core().publish();
@@ -190,6 +195,7 @@ impl Lane {
         }
         tokio::task::spawn_local(accept_peers(lane.clone(), listener));
         tokio::task::spawn_local(tick(lane.clone()));
+        tokio::task::spawn_local(relay_input(lane.clone()));
         tokio::task::spawn_local(relay(lane.clone(), parts.mail_wake));
         Ok(lane)
     }
@@ -224,6 +230,21 @@ async fn relay(lane: Rc<Lane>, mail_wake: Arc<Notify>) {
     loop {
         mail_wake.notified().await;
         lane.bell.ring();
+    }
+}
+
+/// Runs a step on a thread of the runtime's pool. A long one waits for no other, and keeps none waiting.
+async fn run_elsewhere(lane: Rc<Lane>, mut step: Box<LongStep>) {
+    let _core = match step.is_parallel() {
+        true => lane.cores.acquire().await.ok(),
+        false => None,
+    };
+    let running = tokio::task::spawn_blocking(move || {
+        step.run();
+        step
+    });
+    if let Ok(step) = running.await {
+        lane.core().step(Event::LongStepEnded(step));
     }
 }
 
@@ -318,6 +339,11 @@ impl Core {
         }
         self.sockets.finish_turn();
         self.maybe_publish();
+        if !self.inspections.is_empty() && self.sockets.host.show_keys() {
+            for Inspection(look) in self.inspections.drain(..) {
+                look(&self.sockets.host);
+            }
+        }
         self.end.take()
     }
 
@@ -364,9 +390,9 @@ impl Core {
                 }
                 Event::Control(control)
             }
-            Mail::LongStep(step) => Event::LongStepEnded(step),
+
             Mail::Pipeline(pipeline) => return self.sockets.open_internal(pipeline),
-            Mail::Inspect(inspection) => return inspection.0(&self.sockets.host),
+            Mail::Inspect(inspection) => return self.inspections.push(inspection),
             Mail::Publish => return self.want_status(),
         };
         self.hand_in(event);
@@ -411,6 +437,7 @@ impl Core {
             {
                 let turn = Turn {
                     peers: !self.mesh.is_empty(),
+                    has_threads: self.sockets.io.is_on(),
                     ..Turn::default()
                 };
                 let append = Append {
@@ -465,11 +492,7 @@ impl Core {
                 self.disk.store_snapshot(group, number, writer, is_awaited);
             }
             Effect::RunLongStep(step) => {
-                if let Err(error) = self.disk.run_long_step(step) {
-                    self.end = Some(End::Broken(format!(
-                        "no thread can be started for a long request: {error}"
-                    )));
-                }
+                drop(tokio::task::spawn_local(run_elsewhere(lane.clone(), step)));
             }
             Effect::Discard(discarded) => self.disk.discard(discarded),
             Effect::DropSnapshot { group, number } => self.disk.drop_snapshot(group, number),

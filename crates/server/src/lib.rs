@@ -9,7 +9,7 @@
 //! - [`router`]: a router in that loop;
 //! - [`process`]: a node from its settings to its end, and when it is refused;
 //! - `allocator`: when it gives freed memory back;
-//! - [`config`], [`lock`], [`identity`], `memory`: what a process is given, and who it is;
+//! - [`config`], [`lock`], [`identity`], `memory`, [`threads`]: what a process is given, and who it is;
 //! - [`secrets`], [`credentials`]: what it proves to others, and what it accepts of them;
 //! - [`control`]: the making of a cluster, orders to it, and what is shown of it, on a thread of its own;
 //! - `web`, `signals`: what is under that thread, and under the router's;
@@ -40,5 +40,6 @@ mod signals;
 pub mod sockets;
 #[cfg(test)]
 pub(crate) mod testing;
+pub mod threads;
 mod usage;
 mod web;

@@ -19,8 +19,6 @@ const MAILBOX_LEN: usize = 4096;
 pub enum Mail {
     /// From the disk threads.
     Disk(DiskReport),
-    /// From the thread of a long step.
-    LongStep(Box<kvorum_node::LongStep>),
     /// From an operator.
     Control(Control),
     /// Publish the status now instead of at the next second.

@@ -319,8 +319,11 @@ fn run_lane(
         redis,
         sentinel: ports.sentinel,
         peers: ports.peers,
-        max_clients,
-        aclfile: settings.aclfile.clone(),
+        sockets: crate::sockets::Options {
+            max_clients,
+            threads: settings.threads,
+            aclfile: settings.aclfile.clone(),
+        },
         identity: Identity {
             cluster: manifest.plan.outward_id(),
             node: NodeId(manifest.node),

@@ -107,6 +107,11 @@ pub trait Groups {
         u64::MAX
     }
 
+    /// Whether [`Self::answer`] can list keys now. If not, other threads have them, and it can in a moment.
+    fn show_keys(&mut self) -> bool {
+        true
+    }
+
     /// The redirect for a slot, if a cluster client is known to be wrong at this port.
     fn redirection(&mut self, _mode: PortMode, _slot: Slot) -> Option<Rejection> {
         None

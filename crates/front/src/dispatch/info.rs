@@ -172,7 +172,7 @@ impl Front {
                 "server_time_usec": self.cx.env.wall.get() * 1000,
                 "hz": 1000 / self.cx.env.config.tick_ms,
                 "configured_hz": 1000 / self.cx.env.config.tick_ms,
-                "io_threads_active": 0,
+                "io_threads_active": u8::from(self.cx.env.process.has_io_threads),
             ),
             "Memory" => self.of_memory(text),
             "Persistence" => info_lines!(text,

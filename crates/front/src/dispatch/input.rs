@@ -221,6 +221,10 @@ impl Front {
     fn prepare(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Ran {
         if call.mode == PortMode::Redis {
             self.fanout.survey(&mut self.cx, call, &self.scripts)?;
+        } else if matches!(call.spec.run, Run::Node(NodeCommand::ClusterGetkeysinslot))
+            && !groups.show_keys()
+        {
+            return Err(Cause::Survey);
         }
         let spelled_out = self.scripts.spelled_out(call.spec, call.args);
         let spelled_out = spelled_out.as_ref();

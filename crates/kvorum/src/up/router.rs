@@ -18,7 +18,7 @@ pub(super) struct RouterProcess {
     cluster: String,
     /// Holds the cluster's secret, for its owner alone: all users can read arguments.
     secret_file: PathBuf,
-    tls_arguments: Vec<String>,
+    flags: Vec<String>,
     /// `None` once it has ended.
     child: Option<Child>,
     /// When to start it again.
@@ -27,7 +27,7 @@ pub(super) struct RouterProcess {
 
 impl RouterProcess {
     /// A router that is not started yet.
-    pub(super) fn new(port: u16, nodes: &[u16], dir: &Path, tls_arguments: Vec<String>) -> Self {
+    pub(super) fn new(port: u16, nodes: &[u16], dir: &Path, flags: Vec<String>) -> Self {
         let secret_file = dir.join("router.secret");
         let addresses: Vec<String> = nodes
             .iter()
@@ -37,7 +37,7 @@ impl RouterProcess {
             port,
             cluster: addresses.join(","),
             secret_file: std::path::absolute(&secret_file).unwrap_or(secret_file),
-            tls_arguments,
+            flags,
             child: None,
             restart_at: None,
         }
@@ -93,7 +93,7 @@ impl RouterProcess {
             "--secret-file".to_owned(),
             self.secret_file.display().to_string(),
         ];
-        [&own[..], &self.tls_arguments].concat()
+        [&own[..], &self.flags].concat()
     }
 
     /// Whether our own process gets requests to nodes; else why not.

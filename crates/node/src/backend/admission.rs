@@ -180,7 +180,7 @@ impl Store {
         let group = &self.groups[at];
         // Many clients wait for work that does not come. A majority is asked whether that is so, as for a
         // read, so they cost the log nothing.
-        let waits_in = group.keyspace().filter(|_| request.waits);
+        let waits_in = group.keys().filter(|_| request.waits);
         let only_looks = waits_in.is_some_and(|keys| finds_nothing(spec, args, keys));
         let may_overtake = self.shared.config.planted.has(Bug::ReadOvertakesWrite);
         let to = ReplyTo { slot, ..request.to };

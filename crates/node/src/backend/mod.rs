@@ -26,7 +26,8 @@ use kvorum_kv::{Keyspace, NO_VIEW, NodeCommand, Run, Spec};
 use kvorum_resp::limits::{REPLY_BYTES_MAX, REPLY_TOO_LONG};
 use kvorum_resp::{Args, ArgsBuf, Replies, replay};
 
-use crate::limits::{RECEIPT_REPLY_BYTES_MAX, TOLD_BYTES_PER_UNIT};
+use crate::group::Group;
+use crate::limits::{RECEIPT_REPLY_BYTES_MAX, SHOWN_KEYS_TICKS, TOLD_BYTES_PER_UNIT};
 use crate::store::Store;
 use admission::Elsewhere;
 use long::LongReads;
@@ -98,6 +99,10 @@ impl Draft {
         }
     }
 
+    pub(crate) fn bytes(&self) -> usize {
+        self.stored.len()
+    }
+
     /// Answers a client, if there is one. Gives the stored reply back, unless it is too long for a receipt.
     pub(crate) fn send(self, to: Option<ReplyTo>, front: &mut Front) -> Option<Vec<u8>> {
         match to {
@@ -160,10 +165,9 @@ impl Notices {
 }
 
 impl Store {
-    /// The keyspace of the group that serves a slot and is led here.
-    fn led_keyspace(&self, slot: Slot) -> Option<&Keyspace> {
-        let group = &self.groups[self.slot_table.group_of(slot)?];
-        group.keyspace().filter(|_| group.leading())
+    /// The group that serves a slot and is led here.
+    fn led_group(&self, slot: Slot) -> Option<&Group> {
+        Some(&self.groups[self.slot_table.group_of(slot)?]).filter(|group| group.leading())
     }
 
     /// The group that has a pinned view, and its keyspace. A view stays there, wherever the slots go.
@@ -176,7 +180,7 @@ impl Store {
 
 impl Groups for Store {
     fn leads(&self, slot: Slot) -> bool {
-        self.led_keyspace(slot).is_some()
+        self.led_group(slot).is_some()
     }
 
     fn follows_closely(&self, slot: Slot) -> bool {
@@ -194,14 +198,16 @@ impl Groups for Store {
     }
 
     fn versions(&self, replica: usize, names: &[&[u8]]) -> Option<Vec<u8>> {
-        kvorum_kv::burst::versions(self.groups.get(replica)?.keyspace()?, names)
+        kvorum_kv::burst::versions(self.groups.get(replica)?.keys()?, names)
     }
 
     fn lacks(&self, name: &[u8]) -> bool {
-        let keyspace = self.keyspace_of(self.slot_of_key(name));
-        keyspace.is_some_and(|keyspace| {
-            keyspace.serves(name) && keyspace.found(keyspace.locate(name)).is_none()
-        })
+        let group = self.slot_table.group_of(self.slot_of_key(name));
+        group
+            .and_then(|at| self.groups[at].keys())
+            .is_some_and(|keyspace| {
+                keyspace.serves(name) && keyspace.found(keyspace.locate(name)).is_none()
+            })
     }
 
     fn submit(&mut self, request: &Request<'_>, order: Option<&mut Order>) -> Admission {
@@ -217,9 +223,20 @@ impl Groups for Store {
             spec.waits
                 .and_then(|waits| (waits.served)(keyspace, args, key))
         };
-        self.led_keyspace(self.slot_of_key(key))
-            .filter(|keyspace| keyspace.serves(key))
-            .map_or(u64::MAX, |keyspace| served(keyspace).unwrap_or(0))
+        let group = self.led_group(self.slot_of_key(key)).filter(|group| {
+            group
+                .keyspace()
+                .is_some_and(|keyspace| keyspace.serves(key))
+        });
+        // If the keys are out of sight, the first waiter finds out.
+        group.map_or(u64::MAX, |group| {
+            group.keys().map_or(1, |keys| served(keys).unwrap_or(0))
+        })
+    }
+
+    fn show_keys(&mut self) -> bool {
+        self.shared.shows_keys_until_tick = self.shared.now_tick + SHOWN_KEYS_TICKS;
+        !self.groups.iter().any(Group::hides_keys)
     }
 
     fn redirection(&mut self, mode: PortMode, slot: Slot) -> Option<Rejection> {

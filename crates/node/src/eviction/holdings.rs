@@ -23,8 +23,7 @@ impl Eviction {
             .zip(self.by_database);
         let keys = databases.map(|((all, volatile), policy)| match policy.ranking() {
             None => 0,
-            // A state that is away does not tell its deadlines.
-            Some(_) if policy.is_volatile() && !group.is_away() => volatile,
+            Some(_) if policy.is_volatile() => volatile,
             Some(_) => all,
         });
         keys.sum()

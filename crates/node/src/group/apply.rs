@@ -275,9 +275,9 @@ impl Group {
         let evicted_before = shared.counters.evicted_keys;
         let (applied_before, lookups) =
             (shared.counters.commands_applied, state.keyspace.lookups());
-        let (count, is_done) = run_commands(
+        let count = run_commands(
             (self.id, state),
-            (entry, left.clone()),
+            (entry, &mut left),
             (waiting, &mut self.transactions.requests.unfinished),
             shared,
             clients,
@@ -297,8 +297,8 @@ impl Group {
             shared.counters.replicated +=
                 (shared.counters.commands_applied - applied_before).max(count as u64);
         }
+        let is_done = left.rest().is_empty();
         if !is_done {
-            left.by_ref().take(count).for_each(drop);
             state.begun = left.place();
             if let Some(batch) = &mut pending {
                 batch.answered(count);

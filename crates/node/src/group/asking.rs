@@ -66,7 +66,7 @@ impl Group {
 
     /// Gives the reads of one-Redis clients back if they have their index, and the state does not reach it.
     pub(super) fn maybe_give_reads_back(&mut self, shared: &mut Shared) {
-        let applied = if self.is_away() {
+        let applied = if self.is_away_long() {
             Index::ZERO
         } else {
             self.raft.applied()

@@ -182,8 +182,13 @@ impl Batches {
     }
 
     /// The next batch to propose at the end of a turn, by the sealing rule. What is committed is
-    /// acknowledged, also before it is applied.
-    pub(crate) fn take_due(&mut self, commit: Index, turn: u64, now: Now) -> Option<OpenBatch> {
+    /// acknowledged, also before it is applied, unless the replica `is_applying` a backlog.
+    pub(crate) fn take_due(
+        &mut self,
+        commit: Index,
+        (turn, now): (u64, Now),
+        is_applying: bool,
+    ) -> Option<OpenBatch> {
         self.pacer.answered(..=commit.get(), now.us);
         if now.tick < self.held.1 && self.closed.front().unwrap_or(&self.open).number > self.held.0
         {
@@ -203,7 +208,8 @@ impl Batches {
         let due = self.open.builder.bytes() >= BATCH_BYTES_EAGER
             || self.open.since_tick < now.tick
             || self.pacer.may_overlap(now.us)
-            || last.is_none_or(|last| last.index <= commit)
+            || !is_applying
+                && last.is_none_or(|last| last.index <= commit)
                 && !self.gathering.waits(turn, open, unanswered);
         due.then(|| self.take_open())
     }

@@ -1,47 +1,54 @@
-//! Work on a keyspace that is too long for the event loop.
+//! Work on a keyspace outside the event loop.
 //!
-//! At the end of its turn the group hands the keyspace to the shell, with the jobs that have come up
+//! At the end of a turn the group hands the keyspace to the shell, with the jobs that have come up
 //! ([`Effect::RunLongStep`]). An event brings it back with their results. Whoever asked for a job then finds
 //! its result, and goes on as if it had just done the work.
 //!
 //! Meanwhile the state is *away*: the replica applies, reads and lends nothing. It still leads, takes
-//! requests in and commits them, for which a [stand-in](Keyspace::stand_in) is enough. Deadlines pause
-//! ([`kvorum_front::Front::note_busy`]). A snapshot may replace the state; then the results are dropped.
+//! requests in and commits them, for which a [stand-in](Keyspace::stand_in) is enough. A snapshot may replace
+//! the state; then the results are dropped.
+//!
+//! A *long* step may take seconds, so deadlines pause ([`kvorum_front::Front::note_busy`]). A *parallel* step
+//! takes milliseconds, and only serves to use another core. A busy shard is away nearly all the time, so
+//! such a step pauses nothing, and its stand-in mostly hides the keys.
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_base::GroupId;
 use kvorum_front::RequestKey;
 use kvorum_kv::loans::{LoanId, LockedAt};
-use kvorum_kv::{Command, Keyspace, Pace, Spec, Terms};
+use kvorum_kv::{Keyspace, Pace, Spec, Terms};
 use kvorum_resp::ArgsBuf;
 
+use super::offload::{Applied, ApplyJob, Costs, Extent};
 use crate::effect::{Discarded, Effect};
-use crate::format::loans::command_in;
 use crate::group::Group;
-use crate::limits::AWAY_TICKS_MAX;
 use crate::shared::Shared;
-use crate::transactions::apply::{Ran, apply_step, look, run_as_step};
+use crate::transactions::apply::{Ran, look};
 use crate::transactions::pack;
 
 /// A keyspace with work to do.
 #[derive(Debug)]
 pub struct LongStep {
     pub(crate) group: GroupId,
-    ticket: u64,
+    away: Away,
     keyspace: Keyspace,
-    jobs: Jobs,
+    read: Option<ReadJob>,
+    parcel: Option<(LoanId, LockedAt)>,
+    apply: Option<ApplyJob>,
     results: Results,
 }
 
-/// The next command of the entry that is being applied.
-#[derive(Debug)]
-pub(crate) struct ApplyJob {
-    pub(crate) logged: Bytes,
-    /// Its reply is kept as a receipt.
-    pub(crate) has_id: bool,
-    pub(crate) entry: LockedAt,
-    /// `None` for a step of a loan.
-    pub(crate) terms: Option<Terms>,
+/// The step that has a keyspace.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Away {
+    /// Tells it from all other steps of this node.
+    ticket: u64,
+    is_parallel: bool,
+    /// What the stand-in does not show.
+    hides_keys: bool,
+    hides_locks: bool,
 }
 
 #[derive(Debug)]
@@ -56,75 +63,57 @@ pub(crate) struct ReadJob {
 struct Jobs {
     read: Option<ReadJob>,
     parcel: Option<(LoanId, LockedAt)>,
-    apply: Option<ApplyJob>,
+    apply: Option<Extent>,
 }
 
 #[derive(Default, Debug)]
 struct Results {
     read: Option<(RequestKey, Ran)>,
     parcel: Option<((LoanId, LockedAt), Bytes)>,
-    apply: Option<Ran>,
-    /// The work of `apply`.
-    units: u64,
+    apply: Option<Applied>,
 }
 
 /// The long steps of one state. No part of what is replicated.
 #[derive(Default, Debug)]
 pub(crate) struct LongSteps {
-    /// The ticket of the one that has the keyspace.
-    away: Option<u64>,
-    /// The last tick at which the state was here.
-    home_tick: u64,
+    away: Option<Away>,
+    /// The state was away at a tick, whose work on it is still to be done.
+    pub(super) has_missed_tick: bool,
+    pub(super) costs: Costs,
     jobs: Jobs,
     results: Results,
 }
 
 impl LongStep {
+    /// Whether it only serves to use another core. Then it is short, and may wait for a thread.
+    #[must_use]
+    pub fn is_parallel(&self) -> bool {
+        self.away.is_parallel
+    }
+
     /// Does the work. It may take as long as the limits allow.
     pub fn run(&mut self) {
         let (keyspace, results) = (&mut self.keyspace, &mut self.results);
-        let long = |terms| Terms {
-            pace: Some(Pace::Long),
-            ..terms
-        };
-        let Jobs {
-            read,
-            parcel,
-            apply,
-        } = std::mem::take(&mut self.jobs);
-        if let Some(job) = read {
+        if let Some(job) = self.read.take() {
+            let terms = Terms {
+                pace: Some(Pace::Long),
+                ..job.terms
+            };
             results.read = Some((
                 job.request,
-                look(keyspace, (job.spec, job.args.as_args()), long(job.terms)),
+                look(keyspace, (job.spec, job.args.as_args()), terms),
             ));
         }
-        if let Some(lock) = parcel {
+        if let Some(lock) = self.parcel {
             results.parcel = pack(keyspace, lock).map(|bytes| (lock, bytes));
         }
-        let spent = keyspace.spent();
-        results.apply = apply.map(|job| match command_in(&job.logged).zip(job.terms) {
-            Some((command, terms)) => run_as_step(
-                keyspace,
-                (&job.logged, &Command::decode(command)),
-                long(terms),
-                job.has_id,
-            ),
-            None => {
-                apply_step(keyspace, &job.logged, job.entry, u64::MAX);
-                Ran::default()
-            }
-        });
-        results.units = keyspace.spent() - spent;
+        results.apply = self.apply.take().map(|job| job.run(keyspace));
     }
 }
 
 impl LongSteps {
     pub(crate) fn is_away(&self) -> bool {
         self.away.is_some()
-    }
-
-    pub(super) fn tick_at_home(&mut self, now_tick: u64) {
-        self.home_tick = now_tick;
     }
 
     pub(crate) fn has_read(&self, request: RequestKey) -> bool {
@@ -139,11 +128,11 @@ impl LongSteps {
         self.is_away() || self.jobs.apply.is_some()
     }
 
-    pub(crate) fn apply(&mut self, job: ApplyJob) {
-        self.jobs.apply = Some(job);
+    pub(super) fn apply(&mut self, extent: Extent) {
+        self.jobs.apply = Some(extent);
     }
 
-    pub(crate) fn take_applied(&mut self) -> Option<Ran> {
+    pub(super) fn take_applied(&mut self) -> Option<Applied> {
         self.results.apply.take()
     }
 
@@ -172,46 +161,82 @@ impl LongSteps {
 }
 
 impl Group {
+    fn away(&self) -> Option<Away> {
+        self.state.as_ref()?.long_steps.away
+    }
+
     pub(crate) fn is_away(&self) -> bool {
-        self.state
-            .as_ref()
-            .is_some_and(|state| state.long_steps.is_away())
+        self.away().is_some()
+    }
+
+    pub(crate) fn is_away_long(&self) -> bool {
+        self.away().is_some_and(|away| !away.is_parallel)
+    }
+
+    pub(crate) fn hides_keys(&self) -> bool {
+        self.away().is_some_and(|away| away.hides_keys)
+    }
+
+    pub(crate) fn hides_locks(&self) -> bool {
+        self.away().is_some_and(|away| away.hides_locks)
+    }
+
+    /// The keyspace, if keys can be looked up in it.
+    pub(crate) fn keys(&self) -> Option<&Keyspace> {
+        self.keyspace().filter(|_| !self.hides_keys())
     }
 
     /// Hands the keyspace over, if there is a job.
-    pub(super) fn maybe_begin_long_step(&mut self, shared: &mut Shared) {
-        let has_jobs =
-            |Jobs {
-                 read,
-                 parcel,
-                 apply,
-             }: &Jobs| read.is_some() || parcel.is_some() || apply.is_some();
-        let (stands_still, now_tick) = (self.stands_still(), shared.now_tick);
+    pub(crate) fn maybe_begin_long_step(&mut self, shared: &mut Shared) {
+        let stands_still = self.stands_still();
         let Some(state) = &mut self.state else { return };
-        let LongSteps {
-            jobs,
-            results,
-            home_tick,
-            ..
-        } = &state.long_steps;
-        // Expiry, upkeep and snapshots happen at ticks, and need the state.
-        if !has_jobs(jobs)
-            || results.apply.is_some()
-            || stands_still
-            || now_tick > home_tick + AWAY_TICKS_MAX
-        {
+        let LongSteps { jobs, results, .. } = &mut state.long_steps;
+        let only_applies = jobs.read.is_none() && jobs.parcel.is_none();
+        if only_applies && jobs.apply.is_none() || results.apply.is_some() || stands_still {
             return;
         }
-        shared.counters.long_steps += 1;
-        let (ticket, stand_in) = (shared.counters.long_steps, state.keyspace.stand_in());
-        state.long_steps.away = Some(ticket);
+        let Jobs {
+            read,
+            parcel,
+            apply,
+        } = std::mem::take(jobs);
+        let is_parallel = only_applies && apply == Some(Extent::Parallel);
+        shared.counters.parallel_steps += u64::from(is_parallel);
+        shared.counters.long_steps += u64::from(!is_parallel);
+        let away = Away {
+            ticket: shared.counters.parallel_steps + shared.counters.long_steps,
+            is_parallel,
+            hides_keys: is_parallel && !shared.needs_keys_of(&state.keyspace),
+            hides_locks: !state.keyspace.loans().locks().is_empty(),
+        };
+        let apply = apply.map(|extent| {
+            let entry = self
+                .raft
+                .entry(state.applied.next())
+                .expect("the entry that is being applied");
+            let waiting = self
+                .batches
+                .applying(entry.index, entry.term)
+                .map_or(&[][..], |batch| &batch.replies);
+            ApplyJob {
+                entry: entry.clone(),
+                place: state.begun,
+                awaited: waiting.iter().map(|to| to.is_awaited()).collect(),
+                moves: Arc::clone(&state.moves),
+                bounds: extent.bounds(&shared.config),
+            }
+        });
+        let stand_in = state.keyspace.stand_in(!away.hides_keys);
         shared.outbox.later(Effect::RunLongStep(Box::new(LongStep {
             group: self.id,
-            ticket,
+            away,
             keyspace: std::mem::replace(&mut state.keyspace, stand_in),
-            jobs: std::mem::take(&mut state.long_steps.jobs),
-            results: std::mem::take(&mut state.long_steps.results),
+            read,
+            parcel,
+            apply,
+            results: std::mem::take(results),
         })));
+        state.long_steps.away = Some(away);
     }
 
     /// Takes the keyspace back. Gives what is left to free: the stand-in holds all that was written over.
@@ -220,18 +245,30 @@ impl Group {
         mut step: Box<LongStep>,
         shared: &mut Shared,
     ) -> Discarded {
-        if let Some(state) = self
+        let Some(state) = self
             .state
             .as_mut()
-            .filter(|state| state.long_steps.away == Some(step.ticket))
-        {
-            std::mem::swap(&mut state.keyspace, &mut step.keyspace);
-            self.timing.count_work(step.results.units);
-            (state.long_steps.away, state.long_steps.results) =
-                (None, std::mem::take(&mut step.results));
+            .filter(|state| state.long_steps.away == Some(step.away))
+        else {
+            return Discarded::new(step);
+        };
+        std::mem::swap(&mut state.keyspace, &mut step.keyspace);
+        if let Some(applied) = &step.results.apply {
+            self.timing.count_work(applied.units);
+            if !self.raft.is_leader() {
+                state.keyspace.reset_lookups(step.keyspace.lookups());
+            }
+        }
+        (state.long_steps.away, state.long_steps.results) =
+            (None, std::mem::take(&mut step.results));
+        if !step.is_parallel() {
             self.transactions.look_again();
             shared.notices.groups_changed = true;
         }
-        Discarded::new(step)
+        // Memory may have run out meanwhile, and only the stand-in has dropped its views.
+        let views = shared
+            .is_memory_exhausted
+            .then(|| state.keyspace.take_view_contents());
+        Discarded::new((step, views))
     }
 }

@@ -7,8 +7,9 @@
 //! - [`candidacy`]: whether this replica should lead;
 //! - [`propose`]: what a primary appends, and when;
 //! - [`apply`]: what every replica does with a committed entry; [`commands`]: with its commands;
+//! - [`execution`]: what one of them does to the keyspace;
 //! - [`receipts`]: replies that are kept for front ends that may lose them;
-//! - [`long_step`]: work that leaves the event loop;
+//! - [`long_step`]: work that leaves the event loop; [`offload`]: commands that do;
 //! - [`checkpoint`]: whether the replicas agree;
 //! - [`snapshot`]: storing whole states; [`snapshot_timing`]: when; [`snapshot_files`]: in what form;
 //! - [`snapshot_sending`], [`snapshot_receiving`]: whole states from a primary to a follower;
@@ -27,10 +28,12 @@ mod cache;
 mod candidacy;
 pub(crate) mod checkpoint;
 pub(crate) mod commands;
+mod execution;
 mod gathering;
 mod level;
 pub(crate) mod loading;
 pub(crate) mod long_step;
+mod offload;
 mod propose;
 pub(crate) mod reads;
 pub(crate) mod receipts;
@@ -227,28 +230,30 @@ impl Group {
         self.refuse_overdue(shared);
         self.ask_again(shared);
         self.maybe_give_reads_back(shared);
-        self.propose_clock(shared);
         self.propose_checkpoint(shared);
         self.drive_orders(shared);
         self.maybe_ask_for_state(shared.now_tick, &shared.config, &mut shared.peers);
-        if let Some(state) = self
-            .state
-            .as_mut()
-            .filter(|state| !state.long_steps.is_away())
-        {
-            state.long_steps.tick_at_home(shared.now_tick);
-            state.receipts.forget_idle(
-                shared
-                    .now_tick
-                    .saturating_sub(RECEIPT_DEADLINES * shared.deadline_ticks()),
-            );
-            self.keep_up(&mut shared.background);
-        }
+        self.tend_state(shared);
         self.send_chunks(shared);
         self.progress.await_whole(false);
         self.send_asked(shared);
         self.maybe_count_snapshot(&mut shared.log, effects);
         self.maybe_store_snapshot(shared, effects);
+    }
+
+    /// The work of a tick that needs the keyspace. If that is away, it is done at the return.
+    fn tend_state(&mut self, shared: &mut Shared) {
+        let Some(state) = &mut self.state else { return };
+        state.long_steps.has_missed_tick = state.long_steps.is_away();
+        if !state.long_steps.is_away() {
+            state.receipts.forget_idle(
+                shared
+                    .now_tick
+                    .saturating_sub(RECEIPT_DEADLINES * shared.deadline_ticks()),
+            );
+            self.propose_clock(shared);
+            self.keep_up(&mut shared.background);
+        }
     }
 
     /// Frees memory and indexes keys, as far as clients leave time for it.
@@ -286,6 +291,13 @@ impl Group {
         clients: &mut Clients,
         effects: &mut Vec<Effect>,
     ) {
+        if self
+            .state
+            .as_ref()
+            .is_some_and(|state| state.long_steps.has_missed_tick)
+        {
+            self.tend_state(shared);
+        }
         loop {
             self.agree(shared, effects);
             if !self.apply_committed(shared, clients) {
@@ -303,7 +315,6 @@ impl Group {
         if self.drive_moves(shared) | self.transactions.end_reads() {
             self.agree(shared, effects);
         }
-        self.maybe_begin_long_step(shared);
     }
 
     /// Carries out what consensus asks for; says whether there was anything.

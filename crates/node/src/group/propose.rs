@@ -29,14 +29,16 @@ impl Group {
             return;
         }
         let turn = shared.counters.turns;
+        // An entry waits behind the one that another thread applies, so a further one would only be smaller.
+        let is_applying = self.is_away() && self.raft.commit() > self.raft.applied().next();
         // While the leadership is handed over they wait as well: soon it is clear who leads.
         // So they do at a primary that removes itself: it would never hear what became of later entries.
         while !self.raft.transferring()
             && self.raft.membership().is_voter(self.replica)
             && (self.raft.uncommitted_bytes() as u64) < UNCOMMITTED_BYTES_MAX
-            && let Some(batch) = self
-                .batches
-                .take_due(self.raft.commit(), turn, shared.now())
+            && let Some(batch) =
+                self.batches
+                    .take_due(self.raft.commit(), (turn, shared.now()), is_applying)
         {
             let number = batch.number;
             let (commands, bytes) = (batch.replies.len(), batch.builder.bytes());

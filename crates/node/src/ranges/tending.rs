@@ -169,9 +169,6 @@ impl Tending {
 impl Group {
     /// A tick: proposes the next step, and adds the ranges to a report if that is due.
     pub(super) fn tend_ranges(&mut self, shared: &Shared, report: &mut Vec<u8>) {
-        if self.is_away() {
-            return;
-        }
         let may_drive = self.may_drive();
         let state = self.state.as_ref().filter(|_| may_drive);
         let Some(state) = state.filter(|state| state.keyspace.ordered() != 0) else {

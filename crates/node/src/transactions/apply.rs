@@ -83,10 +83,9 @@ pub(crate) fn may_meet_lock(keyspace: &Keyspace, command: &Command<'_>) -> bool 
 }
 
 /// What came of a step.
-#[derive(Default, Debug)]
+#[derive(Debug)]
 pub(crate) enum Ran {
     /// Nobody waits for it here.
-    #[default]
     Unseen,
     Replied(Draft),
     /// A read that goes on in later turns.
@@ -118,31 +117,41 @@ pub(crate) fn run_as_step(
             false => TakenBack::Wants(Wants::default()),
         });
     };
-    let apply = |keyspace: &mut Keyspace, replies: &mut Replies<'_>| match command.is_burst()
-        && !tried.is_empty()
-    {
-        true => command.apply_with_trials(keyspace, &tried, replies),
-        false => command.apply(keyspace, replies),
-    };
     let mut ran = Ran::Unseen;
-    let counts = keyspace.step(terms, fixed, |keyspace| match terms.is_awaited {
-        true if let Some(work) = command.begin(keyspace) => ran = Ran::Begun(work),
-        true => {
-            ran = Ran::Replied(Draft::of(keyspace.reply_room(), |replies| {
-                apply(keyspace, replies);
-            }));
-        }
-        false if command.spec().is_read() => {}
-        false if has_id => {
-            ran = Ran::Replied(Draft::for_receipt(|replies| apply(keyspace, replies)));
-        }
-        false => apply(keyspace, &mut Replies::nobody()),
+    let counts = keyspace.step(terms, fixed, |keyspace| {
+        ran = run_for_draft(keyspace, (command, &tried), terms.is_awaited, has_id);
     });
     if let Err(why) = counts {
         return Ran::TakenBack(why);
     }
     trials.iter().for_each(|id| keyspace.end_trial(*id));
     ran
+}
+
+/// Runs a command, with the replies of its trials, and keeps its reply if a client or a receipt needs that.
+pub(crate) fn run_for_draft(
+    keyspace: &mut Keyspace,
+    (command, tried): (&Command<'_>, &[Vec<u8>]),
+    is_awaited: bool,
+    has_id: bool,
+) -> Ran {
+    if is_awaited && let Some(work) = command.begin(keyspace) {
+        return Ran::Begun(work);
+    }
+    let room = keyspace.reply_room();
+    let mut apply = |replies: &mut Replies<'_>| match command.is_burst() && !tried.is_empty() {
+        true => command.apply_with_trials(keyspace, tried, replies),
+        false => command.apply(keyspace, replies),
+    };
+    match is_awaited {
+        true => Ran::Replied(Draft::of(room, apply)),
+        false if command.spec().is_read() => Ran::Unseen,
+        false if has_id => Ran::Replied(Draft::for_receipt(apply)),
+        false => {
+            apply(&mut Replies::nobody());
+            Ran::Unseen
+        }
+    }
 }
 
 /// Runs a read as a step.

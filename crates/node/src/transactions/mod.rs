@@ -150,7 +150,7 @@ impl Group {
         if !self.may_drive() || !self.lends() {
             return;
         }
-        if !self.is_away() {
+        if !self.is_away_long() {
             self.transactions.inbox.push((from, message));
         } else {
             let (inbox, kind) = (&mut self.transactions.inbox, |one: &LoanMessage| {
@@ -266,7 +266,7 @@ impl Group {
         self.transactions.term != self.raft.term()
             || index > self.raft.applied()
             || batch > self.batches.resolved()
-            || self.is_away()
+            || self.hides_locks()
     }
 
     /// A move wants to seal these slots: their loans come back, and no new ones begin. Says whether it may

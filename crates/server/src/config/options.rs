@@ -147,6 +147,11 @@ pub struct NodeOptions {
     #[arg(long, env = "KVORUM_MAX_CLIENTS", value_name = "N")]
     pub max_clients: Option<u32>,
 
+    /// Number of cores to use. Above 1, other threads serve the clients' sockets, and shards apply
+    /// costly writes side by side [default: the cores that the process may use]
+    #[arg(long, env = "KVORUM_THREADS", value_name = "N")]
+    pub threads: Option<u16>,
+
     /// Memory limit for data. Above the limit, the node refuses writes that need more memory. 0
     /// means no limit: clients can then use all memory, until the system kills the process
     /// [default: half of the machine's memory or of the control group's limit]
@@ -169,7 +174,7 @@ pub struct NodeOptions {
     #[arg(long, env = "KVORUM_MAXMEMORY_DB_POLICIES", value_name = "LIST")]
     pub maxmemory_db_policies: Option<String>,
 
-    /// Number of nodes that one parent process has started on this machine; they share the memory
+    /// Number of nodes that one parent process has started on this machine; they share memory and cores
     #[arg(long, hide = true)]
     #[serde(skip)]
     pub nodes_here: Option<u32>,
@@ -321,6 +326,7 @@ impl NodeOptions {
             links_need_secret: options.links_need_secret,
             tls,
             max_clients: options.max_clients.unwrap_or(10_000).max(1),
+            threads: crate::threads::settle(options.threads, options.nodes_here.unwrap_or(1))?,
             max_memory: match options.max_memory {
                 Some(Size(0)) => None,
                 Some(Size(bytes)) => Some(bytes),
@@ -417,6 +423,7 @@ impl NodeOptions {
             tls_ca: self.tls_ca.or(file.tls_ca),
             tls_mode: self.tls_mode.or(file.tls_mode),
             max_clients: self.max_clients.or(file.max_clients),
+            threads: self.threads.or(file.threads),
             max_memory: self.max_memory.or(file.max_memory),
             maxmemory_policy: self.maxmemory_policy.or(file.maxmemory_policy),
             maxmemory_db_policies: self.maxmemory_db_policies.or(file.maxmemory_db_policies),

@@ -409,6 +409,7 @@ fn counters(counters: &Counters) -> BTreeMap<String, u64> {
         ("loans", counters.loans),
         ("loan_bytes", counters.loan_bytes),
         ("long_steps", counters.long_steps),
+        ("parallel_steps", counters.parallel_steps),
         ("taken_back", counters.taken_back),
         ("moves_broken", counters.moves_broken),
         ("truncations", counters.truncations),

@@ -78,7 +78,6 @@ pub struct Disk {
     segments: Sender<SegmentJob>,
     bulk: bulk::Bulk,
     discards: Sender<Discarded>,
-    mailbox: Mailbox,
     /// Appends given to the log thread and not yet reported.
     outstanding: u64,
 }
@@ -136,7 +135,6 @@ impl Disk {
             segments,
             bulk,
             discards,
-            mailbox: mailbox.clone(),
             outstanding: 0,
         })
     }
@@ -236,18 +234,6 @@ impl Disk {
     /// Drops something large.
     pub fn discard(&self, discarded: Discarded) {
         let _ = self.discards.send(discarded);
-    }
-
-    /// Runs a long step on a thread of its own. Each group has one at most, so none waits for another.
-    ///
-    /// # Errors
-    /// If the thread cannot be started.
-    pub fn run_long_step(&self, mut step: Box<kvorum_node::LongStep>) -> io::Result<()> {
-        let mailbox = self.mailbox.clone();
-        spawn("long-step", move || {
-            step.run();
-            mailbox.send(Mail::LongStep(step));
-        })
     }
 
     /// Removes a snapshot file.

@@ -319,6 +319,8 @@ fn node_config(
         deadline_ticks: u64::from(ticks(DEADLINE_MS)),
         checkpoint_ticks: u64::from(ticks(CHECKPOINT_MS)),
         patience_units: kvorum_node::limits::PATIENCE_UNITS,
+        parallel_units_min: (settings.threads > 1)
+            .then_some(kvorum_node::limits::PARALLEL_UNITS_MIN),
         turn_units: kvorum_node::limits::TURN_UNITS,
         memory_bytes_max: settings.max_memory,
         clock_skew_ms_max: CLOCK_SKEW_MS_MAX,

@@ -3,7 +3,7 @@
 //! Syncing inline saves two wake-ups, which is a quarter of the throughput of a lone node under
 //! nothing but writes. But while the lane waits for the disk it answers no reads, and a lane that hangs
 //! in a sync cannot hand its leadership over. So the log thread is the rule, and inline the exception
-//! when all of this holds: the node has no peers; the last few turns answered no reads; the batch is
+//! when all of this holds: the node has no peers and one thread; the last few turns answered no reads; the batch is
 //! small; no snapshot is being written; and syncs have been fast.
 
 use crate::config::SyncMode;
@@ -33,6 +33,8 @@ pub enum Where {
 pub struct Turn {
     /// Whether other nodes hold replicas of what is here.
     pub peers: bool,
+    /// Whether other threads get their work from the lane.
+    pub has_threads: bool,
     /// Size of the batch; filled in by the disk.
     pub frame_bytes: usize,
     /// Whether a snapshot is being written; filled in by the disk.
@@ -71,6 +73,7 @@ impl SyncPolicy {
             SyncMode::Inline => true,
             SyncMode::Auto => {
                 !turn.peers
+                    && !turn.has_threads
                     && self.quiet_turns > QUIET_TURNS
                     && turn.frame_bytes <= INLINE_BYTES_MAX
                     && !turn.bulk_writing
@@ -102,6 +105,7 @@ mod tests {
 
     const WRITES: Turn = Turn {
         peers: false,
+        has_threads: false,
         frame_bytes: 512,
         bulk_writing: false,
     };
@@ -129,6 +133,10 @@ mod tests {
     #[test]
     fn each_condition_alone_prevents_it() {
         for turn in [
+            Turn {
+                has_threads: true,
+                ..WRITES
+            },
             Turn {
                 peers: true,
                 ..WRITES

@@ -41,10 +41,17 @@ struct Rig {
 const FAULTS: &str = "faults";
 
 fn rig(max_clients: u32) -> Rig {
-    rig_in(TempDir::new("lane"), max_clients, 1 << 20)
+    rig_in(TempDir::new("lane"), (max_clients, 1), 1 << 20)
 }
 
-fn rig_in(dir: TempDir, max_clients: u32, segment_bytes: u32) -> Rig {
+/// Runs a test without I/O threads, and with three.
+fn with_any_threads(test: impl Fn(Rig)) {
+    for threads in [1, 4] {
+        test(rig_in(TempDir::new("lane"), (10, threads), 1 << 20));
+    }
+}
+
+fn rig_in(dir: TempDir, (max_clients, threads): (u32, u16), segment_bytes: u32) -> Rig {
     let runtime = runtime().expect("a runtime");
     let mail_wake = Arc::new(Notify::new());
     let (mailbox, mail) = Mailbox::new(mail_wake.clone());
@@ -83,8 +90,11 @@ fn rig_in(dir: TempDir, max_clients: u32, segment_bytes: u32) -> Rig {
         redis: None,
         sentinel: None,
         peers: any(),
-        max_clients,
-        aclfile: None,
+        sockets: Options {
+            max_clients,
+            threads,
+            aclfile: None,
+        },
         identity: Identity {
             cluster: manifest.cluster(),
             node: NodeId(1),
@@ -179,14 +189,15 @@ fn many_events_cause_no_empty_turn() {
 
 #[test]
 fn a_pipeline_is_one_read_and_one_write() {
-    let rig = rig(10);
-    let mut clients = rig.connect(1);
-    let reads = rig.lane.metrics.sockets.client_reads.get();
-    clients[0]
-        .write_all(&b"PING\r\n".repeat(1000))
-        .expect("sent");
-    rig.run_until("answered", |metrics| metrics.client_bytes_out.get() == 7000);
-    assert_eq!(rig.lane.metrics.sockets.client_reads.get() - reads, 1);
+    with_any_threads(|rig| {
+        let mut clients = rig.connect(1);
+        let reads = rig.lane.metrics.sockets.client_reads.get();
+        clients[0]
+            .write_all(&b"PING\r\n".repeat(1000))
+            .expect("sent");
+        rig.run_until("answered", |metrics| metrics.client_bytes_out.get() == 7000);
+        assert_eq!(rig.lane.metrics.sockets.client_reads.get() - reads, 1);
+    });
 }
 
 /// A process that was stopped for a while must not live through all the ticks that it missed: it would
@@ -213,7 +224,7 @@ fn missed_ticks_are_one_tick() {
 fn a_long_apply_leaves_room_for_everything_else() {
     const SETS: usize = 14;
     const VALUE: usize = 1 << 20;
-    let rig = rig_in(TempDir::new("lane"), 10, 32 << 20);
+    let rig = rig_in(TempDir::new("lane"), (10, 1), 32 << 20);
     let mut clients = rig.connect(1);
     let mut client = clients.remove(0);
     client.write_all(b"SET a 1\r\n").expect("sent");
@@ -250,7 +261,7 @@ fn a_stale_snapshot_goes_once_the_log_has_started() {
     let stale = snapshots.join("group-1-snapshot-7");
     std::fs::write(&stale, b"state").expect("written");
     std::fs::write(dir.path().join(FAULTS), "sync-hang").expect("written");
-    let rig = rig_in(dir, 10, 1 << 20);
+    let rig = rig_in(dir, (10, 1), 1 << 20);
     let turns = rig.lane.metrics.sockets.turns.get();
     rig.run_until("some ticks", |metrics| metrics.turns.get() > turns + 5);
     assert!(stale.exists(), "nothing is synced yet");
@@ -271,24 +282,25 @@ fn a_client_too_many_is_told() {
 
 #[test]
 fn a_place_is_used_again_under_another_generation() {
-    let rig = rig(10);
-    let clients = rig.connect(1);
-    drop(clients);
-    rig.run_until("closed", |metrics| metrics.clients_open.get() == 0);
-    let _again = rig.connect(1);
-    assert!(rig.lane.core().sockets.table.get(FIRST).is_none());
-    let fresh = ConnId {
-        index: 0,
-        generation: 2,
-    };
-    assert!(
-        rig.lane
-            .core()
-            .sockets
-            .table
-            .get(SocketId::Client(fresh))
-            .is_some()
-    );
+    with_any_threads(|rig| {
+        let clients = rig.connect(1);
+        drop(clients);
+        rig.run_until("closed", |metrics| metrics.clients_open.get() == 0);
+        let _again = rig.connect(1);
+        assert!(rig.lane.core().sockets.table.get(FIRST).is_none());
+        let fresh = ConnId {
+            index: 0,
+            generation: 2,
+        };
+        assert!(
+            rig.lane
+                .core()
+                .sockets
+                .table
+                .get(SocketId::Client(fresh))
+                .is_some()
+        );
+    });
 }
 
 /// A client that does not read fills its socket, then its output; then it is not read any more. When it
@@ -297,35 +309,36 @@ fn a_place_is_used_again_under_another_generation() {
 fn a_blocked_client_gets_everything_later() {
     const PINGS: usize = 2_000_000;
     let (asked, answered) = (6 * PINGS as u64, 7 * PINGS as u64);
-    let rig = rig(10);
-    let mut client = rig.connect(1).remove(0);
-    let writer = {
-        let mut client = client.try_clone().expect("a clone");
-        std::thread::spawn(move || client.write_all(&b"PING\r\n".repeat(PINGS)).expect("sent"))
-    };
-    let full = |metrics: &SocketMetrics| metrics.client_bytes_in.get() > 1 << 20;
-    rig.run_until("the first megabyte", full);
-    let paused = |core: &mut Core| {
-        core.sockets
-            .table
-            .get(FIRST)
-            .is_some_and(|client| client.paused)
-    };
-    rig.run_until("a pause", |_| paused(&mut rig.lane.core()));
-    assert!(
-        rig.lane.metrics.sockets.client_bytes_in.get() < asked,
-        "not read while nothing can be written"
-    );
-    let reader = std::thread::spawn(move || {
-        let mut replies = vec![0; 7 * PINGS];
-        client.read_exact(&mut replies).expect("all replies");
-        assert!(replies.chunks(7).all(|reply| reply == b"+PONG\r\n"));
+    with_any_threads(|rig| {
+        let mut client = rig.connect(1).remove(0);
+        let writer = {
+            let mut client = client.try_clone().expect("a clone");
+            std::thread::spawn(move || client.write_all(&b"PING\r\n".repeat(PINGS)).expect("sent"))
+        };
+        let full = |metrics: &SocketMetrics| metrics.client_bytes_in.get() > 1 << 20;
+        rig.run_until("the first megabyte", full);
+        let paused = |core: &mut Core| {
+            core.sockets
+                .table
+                .get(FIRST)
+                .is_some_and(|client| client.paused)
+        };
+        rig.run_until("a pause", |_| paused(&mut rig.lane.core()));
+        assert!(
+            rig.lane.metrics.sockets.client_bytes_in.get() < asked,
+            "not read while nothing can be written"
+        );
+        let reader = std::thread::spawn(move || {
+            let mut replies = vec![0; 7 * PINGS];
+            client.read_exact(&mut replies).expect("all replies");
+            assert!(replies.chunks(7).all(|reply| reply == b"+PONG\r\n"));
+        });
+        rig.run_until("all written", |metrics| {
+            metrics.client_bytes_out.get() == answered
+        });
+        writer.join().expect("written");
+        reader.join().expect("read");
     });
-    rig.run_until("all written", |metrics| {
-        metrics.client_bytes_out.get() == answered
-    });
-    writer.join().expect("written");
-    reader.join().expect("read");
 }
 
 /// In one turn a client asks for more than may wait for it, so the core decides on a pause; then the socket
@@ -334,29 +347,30 @@ fn a_blocked_client_gets_everything_later() {
 fn a_pause_ends_also_if_nothing_was_blocked() {
     const VALUE: usize = 60_000;
     const GETS: usize = 40;
-    let rig = rig(10);
-    let mut client = rig.connect(1).remove(0);
-    let set = format!(
-        "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${VALUE}\r\n{}\r\n",
-        "v".repeat(VALUE)
-    );
-    client.write_all(set.as_bytes()).expect("sent");
-    rig.run_until("stored", |metrics| metrics.client_bytes_out.get() == 5);
-    client.read_exact(&mut [0; 5]).expect("an OK");
-    let reply = (VALUE + "$60000\r\n\r\n".len()) as u64;
-    for round in 1..=20 {
-        client.write_all(&b"GET k\r\n".repeat(GETS)).expect("sent");
-        let mut reader = client.try_clone().expect("a clone");
-        let reading = std::thread::spawn(move || {
-            let mut replies = vec![0; GETS * reply as usize];
-            reader.read_exact(&mut replies).expect("all replies");
-        });
-        let wanted = 5 + round * GETS as u64 * reply;
-        rig.run_until("all answered", |metrics| {
-            metrics.client_bytes_out.get() >= wanted
-        });
-        reading.join().expect("read");
-    }
+    with_any_threads(|rig| {
+        let mut client = rig.connect(1).remove(0);
+        let set = format!(
+            "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${VALUE}\r\n{}\r\n",
+            "v".repeat(VALUE)
+        );
+        client.write_all(set.as_bytes()).expect("sent");
+        rig.run_until("stored", |metrics| metrics.client_bytes_out.get() == 5);
+        client.read_exact(&mut [0; 5]).expect("an OK");
+        let reply = (VALUE + "$60000\r\n\r\n".len()) as u64;
+        for round in 1..=20 {
+            client.write_all(&b"GET k\r\n".repeat(GETS)).expect("sent");
+            let mut reader = client.try_clone().expect("a clone");
+            let reading = std::thread::spawn(move || {
+                let mut replies = vec![0; GETS * reply as usize];
+                reader.read_exact(&mut replies).expect("all replies");
+            });
+            let wanted = 5 + round * GETS as u64 * reply;
+            rig.run_until("all answered", |metrics| {
+                metrics.client_bytes_out.get() >= wanted
+            });
+            reading.join().expect("read");
+        }
+    });
 }
 
 /// What is answered behind a slow write waits inside, so the core decides on a pause; then the write is
@@ -364,30 +378,32 @@ fn a_pause_ends_also_if_nothing_was_blocked() {
 #[test]
 fn a_pause_ends_also_if_it_began_before_there_was_output() {
     const ECHOES: usize = 20;
-    let rig = rig(10);
-    let client = rig.connect(1).remove(0);
-    let word = "w".repeat(60_000);
-    let asked = format!(
-        "SET k v\r\n{}",
-        format!("*2\r\n$4\r\nECHO\r\n$60000\r\n{word}\r\n").repeat(ECHOES)
-    );
-    let answered = format!("+OK\r\n{}", format!("$60000\r\n{word}\r\n").repeat(ECHOES));
-    for round in 1..=20 {
-        let (mut writer, asked) = (client.try_clone().expect("a clone"), asked.clone());
-        let writing = std::thread::spawn(move || writer.write_all(asked.as_bytes()).expect("sent"));
-        let (mut reader, len) = (client.try_clone().expect("a clone"), answered.len());
-        let reading = std::thread::spawn(move || {
-            let mut replies = vec![0; len];
-            reader.read_exact(&mut replies).expect("all replies");
-            replies
-        });
-        let wanted = round * answered.len() as u64;
-        rig.run_until("all answered", |metrics| {
-            metrics.client_bytes_out.get() >= wanted
-        });
-        writing.join().expect("written");
-        assert!(reading.join().expect("read") == answered.as_bytes());
-    }
+    with_any_threads(|rig| {
+        let client = rig.connect(1).remove(0);
+        let word = "w".repeat(60_000);
+        let asked = format!(
+            "SET k v\r\n{}",
+            format!("*2\r\n$4\r\nECHO\r\n$60000\r\n{word}\r\n").repeat(ECHOES)
+        );
+        let answered = format!("+OK\r\n{}", format!("$60000\r\n{word}\r\n").repeat(ECHOES));
+        for round in 1..=20 {
+            let (mut writer, asked) = (client.try_clone().expect("a clone"), asked.clone());
+            let writing =
+                std::thread::spawn(move || writer.write_all(asked.as_bytes()).expect("sent"));
+            let (mut reader, len) = (client.try_clone().expect("a clone"), answered.len());
+            let reading = std::thread::spawn(move || {
+                let mut replies = vec![0; len];
+                reader.read_exact(&mut replies).expect("all replies");
+                replies
+            });
+            let wanted = round * answered.len() as u64;
+            rig.run_until("all answered", |metrics| {
+                metrics.client_bytes_out.get() >= wanted
+            });
+            writing.join().expect("written");
+            assert!(reading.join().expect("read") == answered.as_bytes());
+        }
+    });
 }
 
 fn lone_node(dir: &TempDir) -> (crate::config::Settings, Manifest) {

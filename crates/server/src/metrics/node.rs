@@ -113,6 +113,11 @@ const TOTALS: &[Figure<NodeStatus>] = &[
         |node| node.counted("long_steps"),
     ),
     (
+        "kvorum_parallel_steps_total",
+        "Times that a replica here applied a batch of writes on another thread.",
+        |node| node.counted("parallel_steps"),
+    ),
+    (
         "kvorum_moves_broken_total",
         "Streams of moves that arrived wrong and were begun anew.",
         |node| node.counted("moves_broken"),

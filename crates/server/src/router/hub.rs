@@ -11,7 +11,7 @@ use tokio::task::AbortHandle;
 
 use super::http::Shared;
 use crate::sockets::accept::{Bound, accept_clients};
-use crate::sockets::{Host, Keeper, Sockets, run_driver, runtime, tick};
+use crate::sockets::{Host, Keeper, Options, Sockets, relay_input, run_driver, runtime, tick};
 
 /// How often the status is published.
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(250);
@@ -49,24 +49,27 @@ impl Keeper for Hub {
 pub(crate) fn run(
     router: RouterCore,
     clients: Bound,
-    (max_clients, aclfile): (u32, Option<std::path::PathBuf>),
+    options: Options,
     shared: Arc<Shared>,
 ) -> io::Result<()> {
     let runtime = runtime()?;
     let end = runtime.block_on(async {
-        let mut sockets = Sockets::new(router, Vec::new(), max_clients, shared.metrics.clone());
-        sockets.aclfile = aclfile;
+        let sockets = Sockets::new(router, Vec::new(), options, shared.metrics.clone())?;
         let hub = Rc::new(Hub {
             sockets: RefCell::new(sockets),
             shared,
         });
         let accepting = accept_clients(&hub, clients, PortMode::Redis)?;
         tokio::task::spawn_local(tick(hub.clone()));
+        tokio::task::spawn_local(relay_input(hub.clone()));
         tokio::task::spawn_local(hub.clone().watch_for_stop(accepting));
-        run_driver(async move { hub.drive().await }).await
+        let driven = hub.clone();
+        run_driver(async move { driven.drive().await })
+            .await
+            .map(|()| hub)
     });
     runtime.shutdown_background();
-    end
+    end.map(|hub| hub.sockets().io.stop())
 }
 
 impl Hub {

@@ -21,7 +21,7 @@ use crate::logs::Logs;
 use crate::process::{die_of_panics, install_tls, raise_descriptors, refuse, warn_of_settings};
 use crate::secrets::{Secrets, fingerprint};
 use crate::sockets::accept::bind;
-use crate::sockets::{TICK, link_keys};
+use crate::sockets::{Options, TICK, link_keys};
 use kvorum_secret::random_id;
 
 pub use options::{RouterOptions, RouterSettings};
@@ -87,7 +87,11 @@ fn start(settings: &RouterSettings, logs: &Logs) -> Result<(), String> {
     hub::run(
         router,
         clients,
-        (max_clients, settings.aclfile.clone()),
+        Options {
+            max_clients,
+            threads: settings.threads,
+            aclfile: settings.aclfile.clone(),
+        },
         shared,
     )
     .map_err(|error| format!("the router cannot start: {error}"))

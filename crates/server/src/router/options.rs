@@ -104,6 +104,11 @@ pub struct RouterOptions {
     )]
     pub max_clients: u32,
 
+    /// Number of cores to use. Above 1, other threads serve the clients' sockets [default: the cores
+    /// that the process may use]
+    #[arg(long, env = "KVORUM_THREADS", value_name = "N")]
+    pub threads: Option<u16>,
+
     /// Lowest level to log: error, warn, info, debug [default: info]
     #[arg(long, env = "KVORUM_LOG_LEVEL", value_name = "LEVEL")]
     pub log_level: Option<LogLevel>,
@@ -148,6 +153,8 @@ pub struct RouterSettings {
     pub splits_transactions: bool,
     /// Most client connections at a time; at least 1.
     pub max_clients: u32,
+    /// How many cores it keeps busy; at least 1.
+    pub threads: u16,
     /// Least important log lines to write.
     pub log_level: LogLevel,
     /// How they look.
@@ -211,6 +218,7 @@ impl RouterOptions {
             deadline_ms: self.deadline_ms,
             splits_transactions: self.split_transactions,
             max_clients: self.max_clients.max(1),
+            threads: crate::threads::settle(self.threads, 1)?,
             log_level: self.log_level.unwrap_or(LogLevel::Info),
             log_format: self.log_format.unwrap_or(LogFormat::Text),
             stop_with_stdin: self.stop_with_stdin,
@@ -244,6 +252,7 @@ mod tests {
             deadline_ms: 5000,
             split_transactions: false,
             max_clients: 1,
+            threads: None,
             log_level: None,
             log_format: None,
             stop_with_stdin: false,

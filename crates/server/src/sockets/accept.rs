@@ -26,6 +26,15 @@ pub(crate) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
 /// The reply to a client for whom there is no room.
 pub(super) const TOO_MANY: &[u8] = b"-ERR max number of clients reached\r\n";
 
+/// A client that has just connected.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Caller {
+    pub(super) address: SocketAddr,
+    mode: PortMode,
+    /// The I/O thread that is to serve it.
+    thread: Option<usize>,
+}
+
 /// A bound address, which refuses connections until it listens.
 #[derive(Debug)]
 pub struct Bound {
@@ -93,43 +102,66 @@ pub(crate) fn accept_clients(
     let (keeper, listener) = (keeper.clone(), bound.listen()?);
     let task = tokio::task::spawn_local(async move {
         loop {
-            match listener.accept().await {
-                Ok((stream, address)) => arrive(&keeper, stream, address, mode),
-                Err(error) => {
-                    tracing::warn!("cannot accept a client: {error}");
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
-                }
+            let accepted = listener.accept().await;
+            if let Err(error) =
+                accepted.and_then(|(socket, address)| arrive(&keeper, socket, address, mode))
+            {
+                tracing::warn!("cannot accept a client: {error}");
+                tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }
     });
     Ok(task.abort_handle())
 }
 
-fn arrive(keeper: &Rc<impl Keeper>, socket: TcpStream, address: SocketAddr, mode: PortMode) {
+fn arrive(
+    keeper: &Rc<impl Keeper>,
+    socket: TcpStream,
+    address: SocketAddr,
+    mode: PortMode,
+) -> std::io::Result<()> {
+    let (socket, thread) = keeper.sockets().io.assign(socket)?;
+    let caller = Caller {
+        address,
+        mode,
+        thread,
+    };
     tune(&socket, KEEPALIVE_IDLE, KEEPALIVE_INTERVAL);
     if kvorum_tls::of_process().is_on() {
-        greet(keeper, socket, address, mode);
+        greet(keeper, socket, caller);
     } else if keeper.sockets().is_full() {
         keeper.sockets().metrics.clients_refused.one();
         // The socket is new and its buffer empty: this does not block, and may be lost.
         let _ = SockRef::from(&socket).send(TOO_MANY);
     } else {
-        admit(keeper, Stream::plain(socket), address, mode);
+        admit(keeper, Stream::plain(socket), caller);
     }
+    Ok(())
 }
 
 /// Hands a client to the front end.
 pub(super) fn admit(
     keeper: &Rc<impl Keeper>,
     stream: Stream,
-    address: SocketAddr,
-    mode: PortMode,
+    Caller {
+        address,
+        mode,
+        thread,
+    }: Caller,
 ) -> ConnId {
-    let mut sockets = keeper.sockets();
-    let Stream { reader, writer } = stream;
-    let local_address = writer.socket().local_addr().map(|local| local.to_string());
-    let socket = |id| table::Socket::new(writer, read(keeper.clone(), id, reader));
-    let conn = sockets.table.insert_client(socket);
+    let sockets = &mut *keeper.sockets();
+    let local_address = stream
+        .writer
+        .socket()
+        .local_addr()
+        .map(|local| local.to_string());
+    let conn = sockets.table.insert_client(|conn| match thread {
+        Some(thread) => sockets.io.hand_over(conn, stream, thread),
+        None => table::Socket::here(
+            stream.writer,
+            read(keeper.clone(), table::SocketId::Client(conn), stream.reader),
+        ),
+    });
     sockets.metrics.clients_accepted.one();
     sockets.metrics.clients_open.set(sockets.table.clients());
     sockets.step(Event::Opened {

@@ -51,7 +51,7 @@ fn connected(keeper: &Rc<impl Keeper>, link: LinkId, address: String, stream: St
         return;
     }
     let Stream { reader, writer } = stream;
-    let socket = Socket::new(writer, read_link(keeper.clone(), link, address, reader));
+    let socket = Socket::here(writer, read_link(keeper.clone(), link, address, reader));
     sockets.table.insert_link(link, socket);
     sockets.step(Event::LinkUp { link });
 }

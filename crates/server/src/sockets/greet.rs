@@ -7,13 +7,13 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use kvorum_front::{Event, PortMode};
+use kvorum_front::Event;
 use kvorum_tls::stream::{HANDSHAKE_PATIENCE, Stream};
 use kvorum_tls::{Arrival, PLAIN_REFUSAL};
 use tokio::net::TcpStream;
 
 use super::Keeper;
-use super::accept::{TOO_MANY, admit};
+use super::accept::{Caller, TOO_MANY, admit};
 
 /// Connections beyond `--max-clients` that get a handshake, so that they can read why they are refused.
 const SPARE: u64 = 16;
@@ -28,7 +28,7 @@ pub(super) struct Greeted {
 }
 
 /// Starts a task that admits a client or turns it away.
-pub(super) fn greet(keeper: &Rc<impl Keeper>, socket: TcpStream, from: SocketAddr, mode: PortMode) {
+pub(super) fn greet(keeper: &Rc<impl Keeper>, socket: TcpStream, caller: Caller) {
     let mut sockets = keeper.sockets();
     if sockets.table.clients() + sockets.greeted.count >= u64::from(sockets.max_clients) + SPARE {
         return sockets.metrics.clients_refused.one();
@@ -37,15 +37,15 @@ pub(super) fn greet(keeper: &Rc<impl Keeper>, socket: TcpStream, from: SocketAdd
     let keeper = keeper.clone();
     tokio::task::spawn_local(async move {
         match arrival(socket).await {
-            Ok(Arrival::Allowed(stream)) => welcome(&keeper, stream, from, mode).await,
+            Ok(Arrival::Allowed(stream)) => welcome(&keeper, stream, caller).await,
             Ok(Arrival::Forbidden(stream)) => {
-                maybe_log(&*keeper, from, "the client does not use TLS");
+                maybe_log(&*keeper, caller.address, "the client does not use TLS");
                 let reply = format!("-ERR {PLAIN_REFUSAL}\r\n");
                 stream.turn_away(reply.as_bytes()).await;
             }
             // Load balancers connect only to see whether they can.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {}
-            Err(error) => maybe_log(&*keeper, from, &error.to_string()),
+            Err(error) => maybe_log(&*keeper, caller.address, &error.to_string()),
         }
         keeper.sockets().greeted.count -= 1;
     });
@@ -63,13 +63,13 @@ async fn arrival(socket: TcpStream) -> io::Result<Arrival<Stream>> {
     tls.accept_client(socket).await
 }
 
-async fn welcome(keeper: &Rc<impl Keeper>, stream: Stream, from: SocketAddr, mode: PortMode) {
+async fn welcome(keeper: &Rc<impl Keeper>, stream: Stream, caller: Caller) {
     if keeper.sockets().is_full() {
         keeper.sockets().metrics.clients_refused.one();
         return stream.turn_away(TOO_MANY).await;
     }
     let name = stream.common_name();
-    let conn = admit(keeper, stream, from, mode);
+    let conn = admit(keeper, stream, caller);
     if let Some(name) = &name {
         keeper.sockets().step(Event::Certified { conn, name });
     }

@@ -8,11 +8,8 @@
 //! the turn, and carries out the effects. So a turn carries what all clients sent meanwhile, and writes once
 //! to each socket.
 //!
-//! That the driver runs last follows from the order of tokio's run queue, which is first in, first out:
-//! a reading task wakes the driver, and so puts it behind every socket found ready with its own. For
-//! this the runtime must be a `LocalRuntime` (a `LocalSet` is a second scheduler, which stops after 61
-//! tasks) and must not look for new events in the middle of a turn (`event_interval`). A test counts
-//! turns, so that a tokio that behaves otherwise is noticed.
+//! With several threads, the accepted sockets belong to I/O threads (`io_threads`). Dialled links stay here:
+//! each carries a whole turn in one write, so another thread would save little and delay all.
 
 pub mod accept;
 pub(crate) mod access;
@@ -20,9 +17,13 @@ mod bell;
 mod dial;
 mod greet;
 pub(crate) mod internal;
+mod io_thread;
+mod io_threads;
 mod read;
+mod runtime;
 pub(crate) mod table;
 mod time;
+mod wire;
 mod write;
 
 use std::cell::RefMut;
@@ -34,22 +35,32 @@ use std::sync::Arc;
 
 use kvorum_base::ConnId;
 use kvorum_front::{Effect, Event, Front, Process};
-use tokio::runtime::{Builder, LocalOptions, LocalRuntime};
 
 use crate::metrics::front::SocketMetrics;
 use crate::secrets::Secrets;
 use crate::usage;
 pub(crate) use access::link_keys;
 pub(crate) use bell::Bell;
-use table::{SocketId, Table};
+use io_thread::Order;
+use io_threads::IoThreads;
+pub(crate) use io_threads::relay_input;
+pub(crate) use runtime::{run_driver, runtime};
+use table::{Place, SocketId, Table};
 use time::Clocks;
 pub use time::TICK;
 pub(crate) use time::tick;
+use wire::SCRATCH_BYTES;
 
-/// The buffer that all sockets are read into.
-const SCRATCH_BYTES: usize = 256 << 10;
-/// Tasks that tokio runs before it looks for new events by itself: more than a turn has.
-const EVENT_INTERVAL: u32 = 1024;
+/// How clients are served.
+#[derive(Debug)]
+pub struct Options {
+    /// Most client connections at a time.
+    pub max_clients: u32,
+    /// How many cores the process keeps busy.
+    pub threads: u16,
+    /// The file of ACL LOAD and ACL SAVE.
+    pub aclfile: Option<PathBuf>,
+}
 
 /// A pure core with a front end: a node or a router.
 pub(crate) trait Host: 'static {
@@ -77,6 +88,7 @@ pub(crate) struct Sockets<H: Host> {
     pub(crate) effects: Vec<H::Effect>,
     pub(crate) scratch: Box<[u8]>,
     pub(crate) table: Table,
+    pub(crate) io: IoThreads,
     /// Wakes the driver.
     pub(crate) bell: Rc<Bell>,
     clocks: Clocks,
@@ -87,7 +99,7 @@ pub(crate) struct Sockets<H: Host> {
     max_clients_given: u32,
     /// What the front end proves and accepts.
     pub(crate) secrets: Option<Arc<Secrets>>,
-    pub(crate) aclfile: Option<PathBuf>,
+    aclfile: Option<PathBuf>,
     greeted: greet::Greeted,
     internal: BTreeMap<ConnId, internal::Collected>,
     /// The address for clients behind each address that turned out to be an HTTP interface.
@@ -98,37 +110,24 @@ pub(crate) struct Sockets<H: Host> {
     dead: Vec<(SocketId, String)>,
 }
 
-/// A runtime of the shape that the loop needs.
-pub(crate) fn runtime() -> io::Result<LocalRuntime> {
-    Builder::new_current_thread()
-        .enable_all()
-        .event_interval(EVENT_INTERVAL)
-        // A task that another thread woke runs first; behind the driver it would cause an empty turn.
-        .global_queue_interval(1)
-        .build_local(LocalOptions::default())
-}
-
-/// Runs a driver to its end, as a task. The future of `block_on` has no place in the run queue: tokio asks
-/// the kernel for events once more before each poll of it.
-pub(crate) async fn run_driver<T: 'static>(
-    driver: impl Future<Output = T> + 'static,
-) -> io::Result<T> {
-    Ok(tokio::task::spawn_local(driver).await?)
-}
-
 impl<H: Host> Sockets<H> {
     /// Takes a host, and the effects of its start.
     pub(crate) fn new(
         host: H,
         effects: Vec<H::Effect>,
-        max_clients: u32,
+        Options {
+            max_clients,
+            threads,
+            aclfile,
+        }: Options,
         metrics: Arc<SocketMetrics>,
-    ) -> Self {
+    ) -> io::Result<Self> {
         let mut sockets = Self {
             host,
             effects,
             scratch: vec![0; SCRATCH_BYTES].into_boxed_slice(),
             table: Table::default(),
+            io: IoThreads::start(threads)?,
             bell: Rc::default(),
             clocks: Clocks::new(),
             metrics,
@@ -136,7 +135,7 @@ impl<H: Host> Sockets<H> {
             max_clients_set: None,
             max_clients_given: max_clients,
             secrets: None,
-            aclfile: None,
+            aclfile,
             greeted: greet::Greeted::default(),
             client_addresses: BTreeMap::new(),
             internal: BTreeMap::new(),
@@ -144,7 +143,7 @@ impl<H: Host> Sockets<H> {
             dead: Vec::new(),
         };
         sockets.tell_wall();
-        sockets
+        Ok(sockets)
     }
 
     /// Hands an event to the host, in the driver.
@@ -186,6 +185,7 @@ impl<H: Host> Sockets<H> {
     /// Takes the emptied queue of effects back, and tells the host what became of sockets meanwhile. Says
     /// whether the turn has to be ended again.
     pub(crate) fn after_effects(&mut self, emptied: Vec<H::Effect>) -> bool {
+        self.hand_in_resumed();
         let again = !(self.effects.is_empty() && self.drained.is_empty() && self.dead.is_empty());
         if self.effects.is_empty() {
             self.effects = emptied;
@@ -196,6 +196,7 @@ impl<H: Host> Sockets<H> {
         for (id, reason) in std::mem::take(&mut self.dead) {
             self.close(id, &reason);
         }
+        self.io.send_orders();
         again
     }
 
@@ -214,6 +215,7 @@ impl<H: Host> Sockets<H> {
             reads: self.metrics.client_reads.get(),
             writes: self.metrics.client_writes.get(),
             turns: self.metrics.turns.get(),
+            has_io_threads: self.io.is_on(),
         }));
     }
 
@@ -224,8 +226,10 @@ impl<H: Host> Sockets<H> {
 
     /// Forgets a socket and tells the host, once. Only a link's end needs a reason.
     fn close(&mut self, id: SocketId, reason: &str) {
-        if self.table.remove(id).is_none() && !self.finish_internal(id) {
-            return;
+        match self.table.remove(id).map(|socket| socket.place) {
+            Some(Place::Thread(handed)) => self.io.order(&handed, Order::Close),
+            None if !self.finish_internal(id) => return,
+            Some(Place::Here(_)) | None => {}
         }
         self.metrics.clients_open.set(self.table.clients());
         self.step(match id {

@@ -8,14 +8,14 @@
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 
 use kvorum_base::ConnId;
 use kvorum_front::Event;
 use kvorum_tls::stream::Reader;
 use tokio::io::{AsyncRead, ReadBuf};
 
-use super::table::SocketId;
+use super::table::{Place, SocketId};
 use super::{Host, Keeper, Sockets};
 
 /// Reads until the connection ends.
@@ -35,8 +35,10 @@ impl<H: Host> Sockets<H> {
         context: &mut Context<'_>,
     ) -> Poll<bool> {
         while let Some(socket) = self.table.get(id) {
-            if socket.paused {
-                socket.paused_reader = Some(context.waker().clone());
+            if socket.paused
+                && let Place::Here(own) = &mut socket.place
+            {
+                own.paused_reader = Some(context.waker().clone());
                 return Poll::Pending;
             }
             let mut buffer = ReadBuf::new(&mut self.scratch);
@@ -66,8 +68,7 @@ impl<H: Host> Sockets<H> {
         self.awake();
         let event = match id {
             SocketId::Client(conn) => {
-                self.metrics.client_reads.one();
-                self.metrics.client_bytes_in.add(len as u64);
+                self.count_read(len);
 
                 Event::Bytes {
                     conn,
@@ -81,6 +82,11 @@ impl<H: Host> Sockets<H> {
         };
         self.host.hear(event, &mut self.effects);
         self.bell.ring();
+    }
+
+    pub(super) fn count_read(&self, len: usize) {
+        self.metrics.client_reads.one();
+        self.metrics.client_bytes_in.add(len as u64);
     }
 
     /// A client is not to be read.
@@ -102,8 +108,9 @@ impl<H: Host> Sockets<H> {
         let socket = self.table.get(SocketId::Client(conn));
         if let Some(socket) = socket.filter(|socket| !socket.closing) {
             socket.paused = false;
-            if let Some(reader) = socket.paused_reader.take() {
-                reader.wake();
+            match &mut socket.place {
+                Place::Here(own) => own.paused_reader.take().into_iter().for_each(Waker::wake),
+                Place::Thread(_) => self.io.resumed.push(conn),
             }
         }
     }

@@ -17,37 +17,70 @@ pub(crate) enum SocketId {
     Link(LinkId),
 }
 
-/// One socket. It closes when it is dropped.
+/// One socket.
 #[derive(Debug)]
 pub(crate) struct Socket {
-    pub(super) writer: Writer,
-    /// Ends the task that reads.
-    reader: AbortHandle,
+    pub(super) place: Place,
     /// The front end has asked not to read on.
     pub(crate) paused: bool,
-    /// The reading task, waiting for the end of a pause.
-    pub(super) paused_reader: Option<Waker>,
-    /// The socket took less than everything; a task writes the rest.
+    /// The socket took less than everything; the rest is written when it has room.
     pub(super) blocked: bool,
     /// To be closed once the output is written.
     pub(super) closing: bool,
 }
 
+/// Which thread reads and writes a socket.
+#[derive(Debug)]
+pub(super) enum Place {
+    Here(Own),
+    Thread(Handed),
+}
+
+/// A socket of the event loop. It closes when it is dropped.
+#[derive(Debug)]
+pub(super) struct Own {
+    pub(super) writer: Writer,
+    /// Ends the task that reads.
+    reader: AbortHandle,
+    /// The reading task, waiting for the end of a pause.
+    pub(super) paused_reader: Option<Waker>,
+}
+
+/// A socket of an I/O thread.
+#[derive(Default, Debug)]
+pub(super) struct Handed {
+    pub(super) conn: ConnId,
+    pub(super) thread: usize,
+    /// What is left of the output window.
+    pub(super) writable_bytes: usize,
+    /// Input that the front end has taken since the input window was last opened.
+    pub(super) taken_bytes: usize,
+    /// What came during a pause, and whether the end of the input did.
+    pub(super) unread: Vec<u8>,
+    pub(super) has_ended: bool,
+}
+
 impl Socket {
-    /// Starts the task that reads. It first runs when the calling task has ended or waits.
-    pub(super) fn new(writer: Writer, read: impl Future<Output = ()> + 'static) -> Self {
+    pub(super) fn at(place: Place) -> Self {
         Self {
-            writer,
-            reader: tokio::task::spawn_local(read).abort_handle(),
+            place,
             paused: false,
-            paused_reader: None,
             blocked: false,
             closing: false,
         }
     }
+
+    /// Starts the task that reads. It first runs when the calling task has ended or waits.
+    pub(super) fn here(writer: Writer, read: impl Future<Output = ()> + 'static) -> Self {
+        Self::at(Place::Here(Own {
+            writer,
+            reader: tokio::task::spawn_local(read).abort_handle(),
+            paused_reader: None,
+        }))
+    }
 }
 
-impl Drop for Socket {
+impl Drop for Own {
     fn drop(&mut self) {
         self.reader.abort();
     }
@@ -73,9 +106,9 @@ impl Table {
         (self.rows.len() - self.free.len()) as u64
     }
 
-    pub(super) fn insert_client(&mut self, make: impl FnOnce(SocketId) -> Socket) -> ConnId {
+    pub(super) fn insert_client(&mut self, make: impl FnOnce(ConnId) -> Socket) -> ConnId {
         let conn = self.reserve();
-        self.rows[conn.index as usize].socket = Some(make(SocketId::Client(conn)));
+        self.rows[conn.index as usize].socket = Some(make(conn));
         conn
     }
 

@@ -347,6 +347,7 @@ impl Cluster {
             (Mark::Expired, |of| of.expired_keys),
             (Mark::Evicted, |of| of.evicted_as_primary),
             (Mark::LongSteps, |of| of.long_steps),
+            (Mark::ParallelSteps, |of| of.parallel_steps),
             (Mark::TakenBack, |of| of.taken_back),
             (Mark::Carries, |of| of.carries),
             (Mark::StreamsBegunAnew, |of| of.streams_anew),

@@ -443,6 +443,9 @@ impl Options {
                 true => [300, 6_000, 40_000][node % 3],
                 false => kvorum_node::limits::PATIENCE_UNITS,
             },
+            // One replica hands all commands over, one some, and one none.
+            parallel_units_min: [Some(0), Some(1_000), None][(node + self.seed as usize / 5) % 3]
+                .filter(|_| self.seed % 5 < 2),
             turn_units: match node {
                 // One is slow: it applies an entry over many turns.
                 1 => 2_000,

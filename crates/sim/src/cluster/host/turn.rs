@@ -220,7 +220,7 @@ impl Host {
 
     /// Most long steps take a moment, and some longer than an election.
     fn run_later(self: &Rc<Self>, state: &mut State, mut step: Box<kvorum_node::LongStep>) {
-        let most_us = if state.prng.chance(1, 200) {
+        let most_us = if !step.is_parallel() && state.prng.chance(1, 200) {
             1_500_000
         } else {
             2_000

@@ -1,0 +1,222 @@
+//! What one command of an entry does to a keyspace: is its slot still served, may it meet a lock, is it long.
+//!
+//! Nothing here knows a client, so it runs on any thread. [`super::commands`] passes the results on.
+
+use kvorum_base::name::database_of;
+use kvorum_base::{Bug, Slot};
+use kvorum_front::{Question, ReceiptId};
+use kvorum_kv::loans::LockedAt;
+use kvorum_kv::ranges::moves_boundary;
+use kvorum_kv::{Command, Keys, Keyspace, Reach, Terms, WARM_KEYS_MAX, warm_bytes};
+
+use crate::eviction::apply_eviction;
+use crate::format::entry::Commands;
+use crate::format::eviction::is_eviction;
+use crate::format::loans::{command_in, is_step};
+use crate::moves::state::{Moves, Whereabouts};
+use crate::transactions::apply::{Ran, apply_step, may_meet_lock, run_as_step};
+
+/// Read ahead for a group of small commands. Each length in an entry tells where the next one is, so a
+/// decoder would wait for one cache line after the other.
+const WARM_BYTES: usize = 128 * WARM_KEYS_MAX;
+
+/// The keys of a longer command are not fetched ahead.
+const WARMED_BYTES_MAX: usize = 64 << 10;
+
+/// One command of an entry.
+#[derive(Default)]
+pub(super) struct Logged<'a> {
+    pub(super) id: Option<ReceiptId>,
+    /// Its bytes behind the id, and the client's command that they are or carry.
+    pub(super) bytes: &'a [u8],
+    pub(super) command: Option<Command<'a>>,
+}
+
+/// What came of a command.
+#[derive(Debug)]
+pub(super) enum Executed {
+    /// It needs no step, and has not run yet: the caller knows where its reply goes.
+    Plain,
+    Ran(Ran),
+    /// It takes more than the patience, and has left no trace.
+    Long,
+    NotServed(NotServed),
+    /// Its id names another term.
+    TooLate,
+    /// It asks for a receipt.
+    Asked(Box<Question>),
+    Evicted(u64),
+    LoanStep,
+}
+
+/// Why a command must not be applied: whose its slot is, as of this entry.
+#[derive(Debug)]
+pub(super) struct NotServed {
+    pub(super) slot: Slot,
+    pub(super) whose: Option<Whereabouts>,
+}
+
+/// What the commands of an entry depend on, beside the keyspace.
+pub(super) struct Executor<'a> {
+    pub(super) at: LockedAt,
+    pub(super) moves: &'a Moves,
+    pub(super) patience_units: u64,
+}
+
+impl<'a> Logged<'a> {
+    /// Becomes the command of these bytes, in the memory of the last one.
+    #[inline]
+    pub(super) fn decode(&mut self, logged: &'a [u8]) {
+        (self.id, self.bytes) = ReceiptId::split(logged);
+        match (&mut self.command, command_in(self.bytes)) {
+            (Some(command), Some(bytes)) => command.decode_again(bytes),
+            (command, bytes) => *command = bytes.map(Command::decode),
+        }
+    }
+}
+
+impl Executor<'_> {
+    #[inline(always)]
+    pub(super) fn execute(
+        &self,
+        keyspace: &mut Keyspace,
+        logged: &Logged<'_>,
+        is_awaited: bool,
+    ) -> Executed {
+        keyspace.leave_mark();
+        let Some(command) = &logged.command else {
+            return self.execute_internal(keyspace, logged.bytes);
+        };
+        if logged.id.is_some_and(|id| id.term != self.at.0)
+            && !keyspace.has_planted(Bug::WriteOutlivesTerm)
+        {
+            return Executed::TooLate;
+        }
+        if moves_boundary(command.spec()) {
+            keyspace.set_leaving(self.moves.leaving());
+        }
+        let reach = if is_step(logged.bytes) {
+            Reach::Cluster
+        } else {
+            Reach::Shard
+        };
+        if let Some(refusal) = refusal_of(self.moves, keyspace, command, reach)
+            && !keyspace.has_planted(Bug::WriteAfterSealed)
+        {
+            return Executed::NotServed(refusal);
+        }
+        let terms = Terms {
+            reach: (reach == Reach::Cluster || may_meet_lock(keyspace, command)).then_some(reach),
+            pace: command.pace(keyspace, self.patience_units),
+            is_awaited,
+        };
+        if terms.reach.is_none() && terms.pace.is_none() {
+            return Executed::Plain;
+        }
+        match run_as_step(
+            keyspace,
+            (logged.bytes, command),
+            terms,
+            logged.id.is_some(),
+        ) {
+            ran if ran.is_long() => Executed::Long,
+            ran => Executed::Ran(ran),
+        }
+    }
+
+    /// Runs what is no command of a client.
+    fn execute_internal(&self, keyspace: &mut Keyspace, logged: &[u8]) -> Executed {
+        if let Some(question) = Question::decode(logged) {
+            Executed::Asked(Box::new(question))
+        } else if is_eviction(logged) {
+            Executed::Evicted(apply_eviction(keyspace, logged))
+        } else if apply_step(keyspace, logged, self.at, self.patience_units) {
+            Executed::LoanStep
+        } else {
+            Executed::Long
+        }
+    }
+}
+
+/// Calls `each` with the commands in order, for as long as it returns true. Their keys are fetched into the
+/// cache some commands ahead.
+#[inline]
+pub(super) fn each_logged(
+    mut commands: Commands<'_>,
+    keyspace: &mut Keyspace,
+    mut each: impl FnMut(&mut Keyspace, &Logged<'_>) -> bool,
+) {
+    let mut group = Vec::with_capacity(WARM_KEYS_MAX);
+    while !commands.rest().is_empty() {
+        decode_group(&mut commands, &mut group);
+        warm_keys(keyspace, &group);
+        if !group.iter().all(|logged| each(keyspace, logged)) {
+            return;
+        }
+    }
+}
+
+/// Decodes the next commands into the places of the last ones.
+fn decode_group<'a>(commands: &mut Commands<'a>, group: &mut Vec<Logged<'a>>) {
+    let (rest, mut len) = (commands.rest(), 0);
+    warm_bytes(&rest[..rest.len().min(WARM_BYTES)]);
+    for logged in commands.take(WARM_KEYS_MAX) {
+        if group.len() == len {
+            group.push(Logged::default());
+        }
+        group[len].decode(logged);
+        len += 1;
+    }
+    group.truncate(len);
+}
+
+/// Fetches keys into the cache. A burst fetches its own, and to list those of a large command takes long.
+#[inline]
+fn warm_keys(keyspace: &mut Keyspace, group: &[Logged<'_>]) {
+    let small = group
+        .iter()
+        .filter(|logged| logged.bytes.len() <= WARMED_BYTES_MAX)
+        .flat_map(|logged| &logged.command);
+    keyspace.warm(small.filter(|command| !command.is_burst()), Command::keys);
+    keyspace.warm_slots();
+}
+
+/// Ownership is decided here and nowhere else: the slot may have been sealed between admission and this
+/// entry, and what the source acknowledged after that would be lost.
+fn refusal_of(
+    moves: &Moves,
+    keyspace: &Keyspace,
+    command: &Command<'_>,
+    reach: Reach,
+) -> Option<NotServed> {
+    if !moves.has_sealed && keyspace.ordered() == 0 {
+        return None;
+    }
+    let gone = match reach {
+        Reach::Shard => command.slot_not_served(keyspace),
+        // Keys can be borrowed, but the record of a session lies with the first one.
+        Reach::Cluster if !matches!(command.spec().keys, Keys::Wrapped { .. }) => None,
+        Reach::Cluster => command
+            .keys()
+            .next()
+            .map(|name| keyspace.slot_of(name))
+            .filter(|slot| !keyspace.served().contains(*slot)),
+    };
+    if let Some(slot) = gone {
+        // The slot of another shard's range says nothing: admission looks into the table.
+        let is_ordered = command
+            .keys()
+            .any(|name| keyspace.is_ordered(database_of(name)));
+        let whose = moves
+            .whereabouts(slot)
+            .filter(|_| !is_ordered)
+            .map(|(_, whose)| whose);
+        return Some(NotServed { slot, whose });
+    }
+    // A command about all keys would miss those that are sealed.
+    let misses = command.keys().next().is_none() && command.changes_all() && moves.is_sealing();
+    misses.then_some(NotServed {
+        slot: Slot::default(),
+        whose: Some(Whereabouts::Moving),
+    })
+}

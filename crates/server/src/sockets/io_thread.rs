@@ -1,0 +1,264 @@
+//! An I/O thread: it reads, decrypts, encrypts and writes the sockets of some clients.
+//!
+//! Its loop has the shape of the event loop. It reads all sockets that are ready, and then reports them in one
+//! batch. It gets one batch of orders for a turn of the event loop. With nothing to do it waits in the kernel.
+//!
+//! To the front end it is only a larger buffer of the socket. Each direction of a connection has a window, as
+//! in TCP, so neither side can run far ahead of the other.
+
+use std::cell::RefCell;
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, Waker, ready};
+use std::thread::JoinHandle;
+
+use kvorum_base::ConnId;
+use kvorum_resp::OutBuf;
+use kvorum_tls::stream::{Reader, Stream, Writer};
+use tokio::io::{AsyncRead, ReadBuf};
+use tokio::runtime::Handle;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::task::{AbortHandle, spawn_local};
+
+use super::bell::Bell;
+use super::runtime::{run_driver, runtime};
+use super::wire::{CLOSE_PATIENCE, SCRATCH_BYTES, write_all};
+
+/// Bytes of a client that may be read before the event loop has taken them.
+pub(super) const INPUT_WINDOW_BYTES: usize = SCRATCH_BYTES;
+/// Bytes for a client that may wait here.
+pub(super) const OUTPUT_WINDOW_BYTES: usize = 1 << 20;
+/// A window is opened again in steps of at least so many bytes, so small requests need few such messages.
+pub(super) const WINDOW_STEP_BYTES: usize = 64 << 10;
+
+/// What the event loop wants done with a connection.
+#[derive(Debug)]
+pub(super) enum Order {
+    Open(Stream),
+    Write(OutBuf),
+    /// So many more bytes may be read.
+    Read(usize),
+    /// Write what waits, and close.
+    Close,
+}
+
+/// What has happened at a connection.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Report {
+    /// The next so many bytes of the batch came.
+    Read(usize),
+    /// The client sends no more.
+    Ended,
+    /// The socket has taken so many more bytes.
+    Written(usize),
+    Failed,
+}
+
+#[derive(Default, Debug)]
+pub(super) struct Reports {
+    pub(super) reports: Vec<(ConnId, Report)>,
+    pub(super) bytes: Vec<u8>,
+}
+
+pub(super) type Orders = Vec<(ConnId, Order)>;
+
+/// The event loop's end of a thread. The thread ends when it has carried out the last orders.
+#[derive(Debug)]
+pub(super) struct IoThread {
+    pub(super) orders: UnboundedSender<Orders>,
+    /// Its sockets must be registered here.
+    pub(super) runtime: Handle,
+    pub(super) running: JoinHandle<()>,
+}
+
+struct Connection {
+    conn: ConnId,
+    writer: Writer,
+    /// End the task that reads, and the one that writes while the socket is full.
+    reading: AbortHandle,
+    writing: Option<AbortHandle>,
+    /// What is left of the input window, and the task that waits for more.
+    readable_bytes: usize,
+    reader: Option<Waker>,
+    out: OutBuf,
+    unreported_bytes: usize,
+}
+
+/// What the tasks of the thread share.
+struct Connections {
+    /// By the index of their ids.
+    open: Vec<Option<Box<Connection>>>,
+    scratch: Box<[u8]>,
+    batch: Reports,
+    bell: Rc<Bell>,
+}
+
+impl IoThread {
+    pub(super) fn start(number: usize, reports: UnboundedSender<Reports>) -> io::Result<Self> {
+        let (orders, ordered) = unbounded_channel();
+        let (tell, started) = std::sync::mpsc::channel();
+        let thread = std::thread::Builder::new().name(format!("kvorum-io-{number}"));
+        let running = thread.spawn(move || match runtime() {
+            Ok(runtime) => {
+                let _ = tell.send(Ok(runtime.handle().clone()));
+                let _ = runtime.block_on(run_driver(serve(ordered, reports)));
+            }
+            Err(error) => drop(tell.send(Err(error))),
+        })?;
+        let runtime = started.recv().map_err(io::Error::other)??;
+        Ok(Self {
+            orders,
+            runtime,
+            running,
+        })
+    }
+}
+
+async fn serve(mut ordered: UnboundedReceiver<Orders>, reports: UnboundedSender<Reports>) {
+    let bell = Rc::<Bell>::default();
+    let shared = Rc::new(RefCell::new(Connections {
+        open: Vec::new(),
+        scratch: vec![0; SCRATCH_BYTES].into_boxed_slice(),
+        batch: Reports::default(),
+        bell: bell.clone(),
+    }));
+    let reporting = shared.clone();
+    spawn_local(async move {
+        loop {
+            bell.wait().await;
+            // The event loop may have ended.
+            let _ = reports.send(std::mem::take(&mut reporting.borrow_mut().batch));
+        }
+    });
+    let mut batches = Vec::new();
+    while ordered.recv_many(&mut batches, usize::MAX).await > 0 {
+        for (conn, order) in batches.drain(..).flatten() {
+            shared.borrow_mut().carry_out(&shared, conn, order);
+        }
+        // Otherwise a stream of orders would keep the sockets from being read.
+        tokio::task::yield_now().await;
+    }
+}
+
+impl Connections {
+    fn carry_out(&mut self, shared: &Rc<RefCell<Self>>, conn: ConnId, order: Order) {
+        let at = conn.index as usize;
+        match order {
+            Order::Open(Stream { mut reader, writer }) => {
+                let shared = shared.clone();
+                let read =
+                    poll_fn(move |context| shared.borrow_mut().poll_read(at, &mut reader, context));
+                self.open.resize_with(self.open.len().max(at + 1), || None);
+                self.open[at] = Some(Box::new(Connection {
+                    conn,
+                    writer,
+                    reading: spawn_local(read).abort_handle(),
+                    writing: None,
+                    readable_bytes: INPUT_WINDOW_BYTES,
+                    reader: None,
+                    out: OutBuf::new(),
+                    unreported_bytes: 0,
+                }));
+            }
+            Order::Write(out) if self.get(at).writing.is_some() => self.get(at).out.append(out),
+            Order::Write(out) => {
+                self.get(at).out = out;
+                if !self.write(at) {
+                    let shared = shared.clone();
+                    let write = poll_fn(move |context| shared.borrow_mut().poll_write(at, context));
+                    self.get(at).writing = Some(spawn_local(write).abort_handle());
+                }
+            }
+            Order::Read(bytes) => {
+                self.get(at).readable_bytes += bytes;
+                self.get(at).reader.take().into_iter().for_each(Waker::wake);
+            }
+            Order::Close => self.open[at].take().expect("an open connection").close(),
+        }
+    }
+
+    /// Only an order closes a connection, and its tasks end with it.
+    fn get(&mut self, at: usize) -> &mut Connection {
+        self.open[at].as_mut().expect("an open connection")
+    }
+
+    fn report(&mut self, at: usize, report: Report) {
+        let conn = self.get(at).conn;
+        self.batch.reports.push((conn, report));
+        self.bell.ring();
+    }
+
+    /// Reads until the connection ends.
+    fn poll_read(&mut self, at: usize, reader: &mut Reader, context: &mut Context<'_>) -> Poll<()> {
+        let end = loop {
+            let room = self.get(at).readable_bytes;
+            if room == 0 {
+                self.get(at).reader = Some(context.waker().clone());
+                return Poll::Pending;
+            }
+            let mut buffer = ReadBuf::new(&mut self.scratch[..room]);
+            let len = match ready!(Pin::new(&mut *reader).poll_read(context, &mut buffer)) {
+                Err(_) => break Report::Failed,
+                Ok(()) if buffer.filled().is_empty() => break Report::Ended,
+                Ok(()) => buffer.filled().len(),
+            };
+            self.batch.bytes.extend_from_slice(&self.scratch[..len]);
+            self.get(at).readable_bytes -= len;
+            self.report(at, Report::Read(len));
+        };
+        self.report(at, end);
+        Poll::Ready(())
+    }
+
+    /// Writes what the socket takes; says whether nothing is left to wait for.
+    fn write(&mut self, at: usize) -> bool {
+        let Connection {
+            writer,
+            out,
+            unreported_bytes,
+            ..
+        } = self.get(at);
+        let written = write_all(writer, out, |len| *unreported_bytes += len);
+        if written.is_err() {
+            self.report(at, Report::Failed);
+        } else if *unreported_bytes >= WINDOW_STEP_BYTES {
+            let bytes = std::mem::take(unreported_bytes);
+            self.report(at, Report::Written(bytes));
+        }
+        written.unwrap_or(true)
+    }
+
+    /// Goes on with the output of a socket that was full.
+    fn poll_write(&mut self, at: usize, context: &mut Context<'_>) -> Poll<()> {
+        while !self.write(at) {
+            // The next write meets any error.
+            let _ = ready!(self.get(at).writer.socket().poll_write_ready(context));
+        }
+        self.get(at).writing = None;
+        Poll::Ready(())
+    }
+}
+
+impl Connection {
+    fn close(self) {
+        let Self {
+            writer,
+            reading,
+            writing,
+            mut out,
+            ..
+        } = self;
+        reading.abort();
+        if let Some(writing) = writing {
+            writing.abort();
+            spawn_local(tokio::time::timeout(CLOSE_PATIENCE, async move {
+                while !write_all(&writer, &mut out, drop)? {
+                    writer.socket().writable().await?;
+                }
+                io::Result::Ok(())
+            }));
+        }
+    }
+}

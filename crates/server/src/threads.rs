@@ -1,0 +1,25 @@
+//! How many cores a process keeps busy.
+
+/// The most threads that an operator can ask for.
+const THREADS_MAX: u16 = 256;
+
+/// The cores that each of so many processes gets of those that this one may use. The processors that it is
+/// bound to and the quota of its control group both count.
+fn share(processes: u32) -> u16 {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    (cores / processes.max(1) as usize).clamp(1, THREADS_MAX.into()) as u16
+}
+
+/// What `--threads` says, or else the share of one of so many processes.
+///
+/// # Errors
+/// With a sentence for the operator.
+pub fn settle(given: Option<u16>, processes: u32) -> Result<u16, String> {
+    match given {
+        None => Ok(share(processes)),
+        Some(threads @ 1..=THREADS_MAX) => Ok(threads),
+        Some(threads) => Err(format!(
+            "--threads {threads}: give a number from 1 to {THREADS_MAX}, or leave it out to use all cores"
+        )),
+    }
+}
