@@ -8,6 +8,9 @@ Prints a Markdown table:
   CPU us     microseconds of processor time per request, in all of the server's processes
   generator  the share of a core that the load generator used with Redis; near 100 % it limits Redis's rate
 
+With --round-trip, a relay delays the bytes between the nodes, and a second table has the latencies. Redis has no
+replica, and so no delay.
+
 Needs redis-server and redis-benchmark, version 7 or later. docs/reference/benchmarks.md describes the method.
 """
 
@@ -20,8 +23,16 @@ from dataclasses import asdict
 from fnmatch import fnmatchcase
 
 from alternation import quietest, run_rounds
+from distant import distant_cluster
 from everyday_loads import LOADS, Load
-from everyday_report import REDIS, Result, overall, print_table, summarise
+from everyday_report import (
+    REDIS,
+    Result,
+    overall,
+    print_latencies,
+    print_table,
+    summarise,
+)
 from everyday_runs import Runner
 from generators import redis_version
 from host import describe_machine
@@ -62,6 +73,9 @@ def main() -> None:
     print(f"{setup['machine']}, {setup['file_system']}.")
     print(f"Rounds: {options.rounds}, with runs of about {options.seconds:g} s. Keys: {options.keys:,}.\n")
     print_table(results, options.rounds)
+    if options.round_trip:
+        print(f"\nMilliseconds for a request or a pipeline, at a round trip of {options.round_trip:g} ms:\n")
+        print_latencies(results)
     totals = {name: asdict(total) for name, total in overall(results).items()}
     save_json(options.json, {"setup": setup, "overall": totals, "loads": [asdict(result) for result in results]})
 
@@ -75,6 +89,7 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--shards", type=counts, default=[3, 1], help="shards of each cluster (default 3,1)")
     parser.add_argument("--keys", type=count, default=100_000, help="distinct random keys (default 100000)")
     parser.add_argument("--pipeline-order", choices=["connection", "key"], help="sets it in every cluster")
+    parser.add_argument("--round-trip", type=duration, metavar="MS", help="between two nodes (default: no delay)")
     parser.add_argument("--json", metavar="FILE", help="also write the figures and every run to this file")
     options = parser.parse_args()
     options.kvorum = options.kvorum or ["kvorum"]
@@ -105,6 +120,7 @@ def describe_setup(options: argparse.Namespace) -> dict[str, object]:
         "rounds": options.rounds,
         "seconds": options.seconds,
         "keys": options.keys,
+        "round_trip_ms": options.round_trip,
     }
 
 
@@ -124,7 +140,11 @@ def measure(load: Load, clusters: dict[str, tuple[str, int]], options: argparse.
         servers: dict[str, Cluster | Redis] = {REDIS: stack.enter_context(redis_server(options.port, options.dir))}
         for position, (name, (binary, shards)) in enumerate(clusters.items()):
             port = options.port + position * PORTS_PER_CLUSTER
-            servers[name] = cluster = stack.enter_context(kvorum_up(binary, port, options.dir, shards=shards))
+            servers[name] = cluster = stack.enter_context(
+                distant_cluster(binary, port, options.dir, shards, options.round_trip)
+                if options.round_trip
+                else kvorum_up(binary, port, options.dir, shards=shards)
+            )
             cluster.settle_primaries()
             if options.pipeline_order:
                 call(cluster.one_redis_port, "CONFIG", "SET", "pipeline-order", options.pipeline_order)

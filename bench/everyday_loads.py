@@ -7,7 +7,8 @@ import time
 from collections.abc import Callable
 from dataclasses import KW_ONLY, dataclass
 from functools import cache
-from itertools import count
+from itertools import count, pairwise
+from typing import NamedTuple
 
 from generators import redis_benchmark
 from resp import Client, encode, key
@@ -29,6 +30,14 @@ return #cjson.encode(rows)"""
 SET_AND_COUNT = "redis.call('SET', KEYS[1], ARGV[1]) return redis.call('INCR', KEYS[2])"
 
 
+class Sent(NamedTuple):
+    """How long a run took, and how long a client waited for a request or a pipeline."""
+
+    seconds: float
+    p50_ms: float
+    p99_ms: float
+
+
 @dataclass(frozen=True)
 class Repeated:
     """One command, which redis-benchmark repeats. A batch is one pipeline from each client."""
@@ -42,15 +51,15 @@ class Repeated:
     def batch_requests(self) -> int:
         return self.clients * self.pipeline
 
-    def prepare(self, port: int, batches: int, keys: int, timeout: float) -> Callable[[], float]:
-        """Returns a function that sends the batches and returns the seconds that they took."""
+    def prepare(self, port: int, batches: int, keys: int, timeout: float) -> Callable[[], Sent]:
+        """Returns a function that sends the batches."""
         requests = batches * self.batch_requests
         flags = ["-c", self.clients, "-P", self.pipeline, "-n", requests, "-r", self.keys or keys]
 
-        def send() -> float:
-            rate = redis_benchmark(port, *flags, *self.command, timeout=timeout).rate
+        def send() -> Sent:
+            rate, p50_ms, p99_ms = redis_benchmark(port, *flags, *self.command, timeout=timeout)
             # redis-benchmark counts whole milliseconds. For a shorter run it reports zero or infinity, by its version.
-            return requests / rate if 0 < rate < math.inf else 0.001
+            return Sent(requests / rate if 0 < rate < math.inf else 0.001, p50_ms, p99_ms)
 
         return send
 
@@ -64,20 +73,22 @@ class Mixed:
     batch_requests: int
     reply_lines: int
 
-    def prepare(self, port: int, batches: int, keys: int, timeout: float) -> Callable[[], float]:
-        """Builds all bytes, and returns a function that sends them and returns the seconds that they took."""
+    def prepare(self, port: int, batches: int, keys: int, timeout: float) -> Callable[[], Sent]:
+        """Builds all bytes, and returns a function that sends them."""
         templates = self.templates(keys)
         serials = (next(_serials) for _ in range(batches))
         writes = [templates[serial % len(templates)].replace(SERIAL.encode(), b"%d" % serial) for serial in serials]
 
-        def send() -> float:
+        def send() -> Sent:
             with Client(port) as client:
-                begin = time.monotonic()
+                times = [time.monotonic()]
                 for commands in writes:
                     client.exchange(commands, self.reply_lines)
-                    if time.monotonic() - begin > timeout:
+                    times.append(time.monotonic())
+                    if times[-1] - times[0] > timeout:
                         raise TimeoutError(f"a run did not finish in {timeout:.0f} s")
-                return time.monotonic() - begin
+            waits = sorted(1000 * (end - begin) for begin, end in pairwise(times))
+            return Sent(times[-1] - times[0], waits[batches // 2], waits[batches * 99 // 100])
 
         return send
 

@@ -22,6 +22,8 @@ class Figures:
     commits_per_request: float
     processor_us_per_request: float
     generator_cores: float
+    p50_ms: float
+    p99_ms: float
 
 
 @dataclass(frozen=True)
@@ -53,6 +55,8 @@ def summarise(rounds: Sequence[Round[Run]]) -> dict[str, Figures]:
             commits_per_request=sum(run.commits for run in runs) / requests,
             processor_us_per_request=1e6 * sum(run.server_processor_seconds for run in runs) / requests,
             generator_cores=median(run.generator_processor_seconds / run.seconds for run in runs),
+            p50_ms=median(run.p50_ms for run in runs),
+            p99_ms=median(run.p99_ms for run in runs),
         )
     return figures
 
@@ -85,3 +89,11 @@ def print_table(results: Sequence[Result], rounds: int) -> None:
     for result in results:
         if len(result.rounds) < rounds:
             print(f"- The time limit allowed {len(result.rounds)} of {rounds} rounds for {result.title}.")
+
+
+def print_latencies(results: Sequence[Result]) -> None:
+    clusters = overall(results)
+    print_header("load", *(title for name in clusters for title in (f"{name}: requests/s", "median", "p99")))
+    for result in results:
+        figures = (result.servers[name] for name in clusters)
+        print_row(result.title, *(number(cell) for own in figures for cell in (own.rate, own.p50_ms, own.p99_ms)))

@@ -25,6 +25,8 @@ class Run:
     commits: int
     server_processor_seconds: float
     generator_processor_seconds: float
+    p50_ms: float = 0
+    p99_ms: float = 0
 
     @property
     def rate(self) -> float:
@@ -70,12 +72,13 @@ class Runner:
         send = traffic.prepare(self._port, batches, self._keys, self._seconds + OVERRUN_SECONDS_MAX)
         commits_before = self._commits()
         server_before, generator_before = processor_seconds(self._pids), own_processor_seconds()
-        seconds = send()
+        seconds, p50_ms, p99_ms = send()
         generator = own_processor_seconds() - generator_before
         self._wait_until_idle()
         server = processor_seconds(self._pids) - server_before
         self._batches = next_batches(batches, seconds, self._seconds)
-        return Run(batches * traffic.batch_requests, seconds, self._commits() - commits_before, server, generator)
+        commits = self._commits() - commits_before
+        return Run(batches * traffic.batch_requests, seconds, commits, server, generator, p50_ms, p99_ms)
 
     def _commits(self) -> int:
         return self._cluster.committed_entries() if self._cluster else 0

@@ -6,6 +6,7 @@ import re
 import resource
 import threading
 import time
+from collections import defaultdict
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
@@ -51,6 +52,16 @@ def processor_seconds(pids: Iterable[int]) -> float:
     """User and system time of these processes, with all their threads."""
     # The clock id is that of clock_getcpuclockid(3), which Python lacks. /proc counts only in steps of 10 ms.
     return sum(time.clock_gettime(~pid << 3 | 2) for pid in pids)
+
+
+def thread_seconds(pid: int) -> defaultdict[str, float]:
+    """The same for the live threads of one process, by their names without numbers. The first thread is "main"."""
+    seconds: defaultdict[str, float] = defaultdict(float)
+    for thread in Path(f"/proc/{pid}/task").iterdir():
+        with suppress(OSError):
+            name = "main" if thread.name == str(pid) else (thread / "comm").read_text().rstrip("-0123456789\n")
+            seconds[name] += int((thread / "schedstat").read_text().split()[0]) / 1e9
+    return seconds
 
 
 def own_processor_seconds() -> float:
