@@ -30,6 +30,15 @@ impl Front {
             match kvorum_kv::waits_ms(call.spec, call.args) {
                 Ok(None) => {}
                 Ok(Some(ms)) => return self.blocking.wait_for_keys(&mut self.cx, call, ms),
+                Err(_)
+                    if call.mode != PortMode::Redis
+                        && kvorum_kv::waits_across_slots(call.spec, call.args) =>
+                {
+                    self.cx
+                        .clients
+                        .conclude(call.asked, &Rejection::CROSS_SLOT.into());
+                    return Ok(());
+                }
                 Err(refusal) => {
                     self.cx.clients.reply_error(call.asked, refusal.text());
                     return Ok(());

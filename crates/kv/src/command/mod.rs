@@ -224,6 +224,13 @@ pub fn waits_ms(spec: &Spec, args: Args<'_>) -> Result<Option<u64>, Refusal> {
     (waits.for_ms)(args)
 }
 
+/// Whether a Redis Cluster refuses a request that may wait for its slots, before it reads the arguments.
+#[must_use]
+pub fn waits_across_slots(spec: &Spec, args: Args<'_>) -> bool {
+    slot_of_keys(keys_of(spec, args)).is_err()
+        && (spec.group != spec::Group::Stream || streams::is_well_formed(args))
+}
+
 /// Whether a request that waits would find nothing just now, in any of its keys, be refused by none, and
 /// change nothing.
 #[must_use]

@@ -35,7 +35,7 @@ pub(super) use deleting::SPECS as DELETING;
 pub(super) use groups::{SPECS as GROUPS, makes_consumer};
 pub(super) use info::SPECS as INFO;
 pub(super) use ranges::tell_entries;
-pub(super) use reading::{SPECS as READING, keys_at};
+pub(super) use reading::{SPECS as READING, is_well_formed, keys_at};
 pub use waiting::{begin_waiting, go_on_waiting};
 
 use adding::{Options, Wanted};

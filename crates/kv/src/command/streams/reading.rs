@@ -106,6 +106,19 @@ pub(in crate::command) fn keys_at<'a>(
     0..0
 }
 
+/// Whether a request has only known options before its keys, and an id for each key.
+pub(in crate::command) fn is_well_formed(args: Args<'_>) -> bool {
+    let (keys, mut at) = (keys_at(1, args.len(), &|at| args.get(at)), 1);
+    while at + 1 < keys.start {
+        at += match args.keyword(at).as_deref() {
+            Some(b"claim") => 2,
+            Some(option @ (b"group" | b"block" | b"count" | b"noack")) => words_of(option),
+            _ => return false,
+        };
+    }
+    keys.end + keys.len() == args.len()
+}
+
 /// How many words an option has, itself included. CLAIM and its number pass as two options, so that the keys
 /// of a request are the same at every level.
 fn words_of(option: &[u8]) -> usize {
