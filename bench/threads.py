@@ -105,5 +105,5 @@ class Runner:
 
     def _spent(self) -> list[float]:
         threads = thread_seconds(self._pid)
-        known = [threads["main"], threads["kvorum-io"], threads["kvorum-work"]]
+        known = [threads["main"], threads["kvorum-io"], threads["kvorum-apply"]]
         return [*known, processor_seconds([self._pid]) - sum(known)]

@@ -192,6 +192,11 @@ impl Front {
         }
     }
 
+    /// Another thread has given a keyspace back.
+    pub fn keys_are_back(&mut self) {
+        self.cx.router.wait_queues.stir_hidden();
+    }
+
     /// Wakes the clients that wait for keys which scripts have changed. A primary sends the scripts'
     /// messages.
     pub fn see_to(&mut self, left: &Aftermath, is_primary: bool) {

@@ -308,6 +308,9 @@ pub const FLIGHTS_AT_ONCE: u64 = 8;
 /// With so many batches in flight no further one overlaps: their answers are late.
 pub const FLIGHTS_MAX: usize = 32;
 
+/// A batch is overdue after two usual round trips and so many microseconds.
+pub const FLIGHT_LATE_US: u64 = 100_000;
+
 /// The shortest round trip is remembered for one to two windows of so many microseconds.
 pub const ROUND_TRIP_WINDOW_US: u64 = 5_000_000;
 

@@ -12,7 +12,8 @@ use std::collections::VecDeque;
 use std::ops::RangeBounds;
 
 use crate::limits::{
-    FLIGHT_GAP_US_MIN, FLIGHTS_AT_ONCE, FLIGHTS_MAX, FLIGHTS_PER_ROUND_TRIP, ROUND_TRIP_WINDOW_US,
+    FLIGHT_GAP_US_MIN, FLIGHT_LATE_US, FLIGHTS_AT_ONCE, FLIGHTS_MAX, FLIGHTS_PER_ROUND_TRIP,
+    ROUND_TRIP_WINDOW_US,
 };
 
 /// A new round trip has this share in the mean, as a divisor.
@@ -40,6 +41,14 @@ impl<const FAR_US: u64> Pacer<FAR_US> {
     pub fn may_overlap(&self, now_us: u64) -> bool {
         let mostly_waits = self.least_us() >= FAR_US && self.mean_us <= 2 * self.least_us();
         mostly_waits && now_us >= self.next_us && self.flights.len() < FLIGHTS_MAX
+    }
+
+    /// Whether a batch has been in flight for much longer than usual.
+    #[must_use]
+    pub fn is_overdue(&self, now_us: u64) -> bool {
+        self.flights
+            .front()
+            .is_some_and(|(_, sent_us)| now_us > sent_us + 2 * self.mean_us + FLIGHT_LATE_US)
     }
 
     /// The batch of this number leaves.

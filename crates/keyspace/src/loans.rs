@@ -29,6 +29,7 @@ use bytes::Bytes;
 use kvorum_base::name::DATABASES;
 use kvorum_base::{Bug, GroupId, Index, SlotSet, Term, UnixMillis};
 
+use crate::counted::own;
 use crate::deadlines::Due;
 use crate::entry::Entry;
 use crate::keyspace::Keyspace;
@@ -104,8 +105,8 @@ pub struct Borrowed {
 pub struct Loans {
     locks: BTreeMap<LoanId, Lock>,
     pub(crate) borrowed: BTreeMap<LoanId, Borrowed>,
-    /// The keys of all locks: derived.
-    pub(crate) locked: ByName<LoanId>,
+    /// The keys of all locks: derived. Copied on write, since a stand-in shares them.
+    pub(crate) locked: triomphe::Arc<ByName<LoanId>>,
     /// The keys of all open loans, each with its place in its parcel: derived.
     pub(crate) open: ByName<(LoanId, usize)>,
 }
@@ -154,6 +155,40 @@ impl Loans {
         match self.locks.first_key_value()? {
             (id, lock) if lock.wants.is_all() => Some(*id),
             _ => self.locked.get(name).copied(),
+        }
+    }
+
+    /// The same loans for a stand-in: with whom they are, and which keys are locked, but no parcels.
+    pub(crate) fn outline(&self) -> Self {
+        let locks = self.locks.iter().map(|(id, lock)| {
+            let wants = Wants {
+                all_here: lock.wants.is_all(),
+                ..Wants::default()
+            };
+            (
+                *id,
+                Lock {
+                    wants,
+                    tried: Default::default(),
+                    returning: Parcel::default(),
+                    ..*lock
+                },
+            )
+        });
+        let borrowed = self.borrowed.iter().map(|(id, loan)| {
+            (
+                *id,
+                Borrowed {
+                    parcel: Parcel::default(),
+                    ..*loan
+                },
+            )
+        });
+        Self {
+            locks: locks.collect(),
+            borrowed: borrowed.collect(),
+            locked: self.locked.clone(),
+            open: ByName::default(),
         }
     }
 
@@ -288,7 +323,7 @@ impl Keyspace {
     fn lock(&mut self, id: LoanId, lock: Lock) {
         self.each_due(&lock.wants, |keyspace, name, at, due| {
             keyspace.index_deadline(at, due, Due::default());
-            keyspace.loans.locked.insert(Arc::clone(name), id);
+            own(&mut keyspace.loans.locked).insert(Arc::clone(name), id);
             keyspace.trace_use(at);
         });
         self.meter.on_places(lock.wants.keys.len() as u64);
@@ -462,10 +497,10 @@ impl Keyspace {
             return;
         };
         self.each_due(&wants, |keyspace, name, at, due| {
-            keyspace.loans.locked.swap_remove(name);
+            own(&mut keyspace.loans.locked).swap_remove(name);
             keyspace.index_deadline(at, Due::default(), due);
         });
-        shrink(&mut self.loans.locked);
+        shrink(own(&mut self.loans.locked));
         self.follow_clock(returning.clock);
         if returning.is_confirmed || self.planted.has(Bug::UnconfirmedTrialRun) {
             self.run_trial((id, tried.0), &wants.trial, run);

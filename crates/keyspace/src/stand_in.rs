@@ -1,6 +1,6 @@
 //! What a node looks at while another thread has a keyspace.
 //!
-//! A stand-in has the same counts, slots, ranges and pinned views, but no loans and no index of deadlines. No
+//! A stand-in has the same counts, slots, ranges and pinned views, an outline of the loans, and no index of deadlines. No
 //! command may run on it. It copies no key, but one that shows the keys is a view: each write to the true
 //! keyspace then copies what it changes.
 
@@ -11,6 +11,12 @@ use crate::keyspace::Keyspace;
 use crate::pinned::Pinned;
 
 impl Keyspace {
+    /// Whether it holds pinned views.
+    #[must_use]
+    pub fn has_views(&self) -> bool {
+        !self.pinned.is_empty()
+    }
+
     /// A stand-in. Unless it `shows_keys`, it knows how many keys there are and finds none.
     #[must_use]
     pub fn stand_in(&self, shows_keys: bool) -> Self {
@@ -31,6 +37,7 @@ impl Keyspace {
             served: Arc::clone(&self.served),
             databases: self.databases.clone(),
             hidden_keys: self.hidden_keys,
+            loans: self.loans.outline(),
             clock: self.clock,
             since_clock: self.since_clock,
             level: self.level,

@@ -442,14 +442,11 @@ pub(crate) const FAR_READ_US: u64 = 300;
 pub(crate) const LAGGING_TICKS: u64 = 3;
 
 /// Ticks for which the primary then gets all such reads.
-pub(crate) const LAGGING_PAUSE_TICKS: u64 = 300;
+pub(crate) const LAGGING_PAUSE_TICKS: u64 = 100;
 
 /// With several threads, commands of an entry that are expected to take more units leave the event loop. That
 /// is several times what the hand-over costs.
 pub const PARALLEL_UNITS_MIN: u64 = 100_000;
-
-/// The share of a turn after which such a step begins no further command. The shard's reads wait for it.
-pub(crate) const PARALLEL_TURN_DIVISOR: u64 = 4;
 
 /// For how many ticks stand-ins show the keys, after somebody has wanted to list them.
 pub(crate) const SHOWN_KEYS_TICKS: u64 = 50;

@@ -81,7 +81,10 @@ impl Node {
                 result,
             } => store.snapshot_stored(group, number, result, effects),
             Event::StateLoaded { group, result } => store.state_loaded(group, *result, effects),
-            Event::LongStepEnded(step) => effects.push(Effect::Discard(store.end_long_step(step))),
+            Event::LongStepEnded(step) => {
+                effects.extend(store.end_long_step(step).map(Effect::Discard));
+                front.keys_are_back();
+            }
             Event::Tick => {
                 if store.is_busy() {
                     front.note_busy();

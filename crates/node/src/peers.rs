@@ -170,9 +170,12 @@ impl Peers {
         }
     }
 
-    /// Sends something that may be lost, if the node is known to read it.
     pub(crate) fn send_hint(&mut self, node: NodeId, hint: Hint) {
-        let message = PeerMessage::Hint(hint);
+        self.send_if_known(node, PeerMessage::Hint(hint));
+    }
+
+    /// Sends something that may be lost, if the node is known to read it.
+    pub(crate) fn send_if_known(&mut self, node: NodeId, message: PeerMessage) {
         if let Some(peer) = self.peers.get_mut(&node)
             && peer.level.map(u32::from) >= Some(level_of(&message))
         {
@@ -459,7 +462,9 @@ fn level_of(message: &PeerMessage) -> u32 {
             | ManagerMessage::Catalog(_)
             | ManagerMessage::Ranges(_),
         ) => Some(LEVEL_FIRST + 1),
-        PeerMessage::ShortOfDisk | PeerMessage::Hint(_) => Some(LEVEL_FIRST + 2),
+        PeerMessage::ShortOfDisk | PeerMessage::Hint(_) | PeerMessage::RangeRead(..) => {
+            Some(LEVEL_FIRST + 2)
+        }
         PeerMessage::Asked(ask, _) | PeerMessage::ReadIndex(ask, _) => {
             ask.term.map(|_| LEVEL_FIRST + 2)
         }
@@ -595,6 +600,7 @@ impl Store {
             PeerMessage::Lost => self.peer_lost(from),
             PeerMessage::ShortOfDisk => self.shared.disk_space.hear(from),
             PeerMessage::Hint(hint) => self.hear_hint(from, hint),
+            PeerMessage::RangeRead(group, name) => self.range_read_elsewhere(group, &name),
             PeerMessage::Storing(group) => self.stored_elsewhere(group),
             // A leader goes on: the members are what its log says, and replicas come and go by order.
             PeerMessage::Gone { .. } => {}

@@ -190,10 +190,10 @@ impl Store {
         self.slot_table.update(&self.groups);
     }
 
-    pub(crate) fn end_long_step(&mut self, step: Box<crate::LongStep>) -> Discarded {
+    pub(crate) fn end_long_step(&mut self, step: Box<crate::LongStep>) -> Option<Discarded> {
         match self.groups.iter_mut().find(|group| group.id == step.group) {
             Some(group) => group.end_long_step(step, &mut self.shared),
-            None => Discarded::new(step),
+            None => Some(Discarded::new(step)),
         }
     }
 

@@ -301,4 +301,18 @@ mod tests {
         out.put(b"ab");
         out.advance(3);
     }
+
+    #[test]
+    fn the_front_is_taken_wherever_it_ends() {
+        let mut whole = OutBuf::new();
+        whole.put(b"head");
+        whole.put_shared(&Bytes::from(vec![7; SHARED_BYTES_MIN]));
+        whole.put(b"tail");
+        for most in [0, 2, 4, 9, whole.len() - 1, whole.len(), usize::MAX] {
+            let mut rest = whole.clone();
+            let front = rest.take_front(most);
+            assert_eq!(front.len(), most.min(whole.len()));
+            assert_eq!([front.to_vec(), rest.to_vec()].concat(), whole.to_vec());
+        }
+    }
 }

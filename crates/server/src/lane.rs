@@ -19,16 +19,14 @@ use std::time::{Duration, Instant};
 use kvorum_base::{GroupId, NodeId};
 use kvorum_front::{self as front, Front, PortMode};
 use kvorum_node::format::manager::Answer;
-use kvorum_node::{
-    BatchSeq, Control, Effect, Event, Level, Link, LongStep, Node, Note, StopReason,
-};
-use tokio::sync::{Notify, Semaphore};
+use kvorum_node::{BatchSeq, Control, Effect, Event, Level, Link, Node, Note, StopReason};
+use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
 use crate::disk::startup::Started;
 use crate::disk::sync_policy::Turn;
 use crate::disk::{Append, Disk};
-use crate::mail::{DiskReport, Inspection, Mail};
+use crate::mail::{DiskReport, Inspection, Mail, Mailbox};
 use crate::metrics::Metrics;
 use crate::peers::Peers;
 use crate::peers::dial::{PeerAddress, accept_peers};
@@ -39,6 +37,7 @@ use crate::sockets::accept::{Bound, accept_clients};
 use crate::sockets::{
     Bell, Host, Keeper, Options, Sockets, TICK, relay_input, run_driver, runtime, tick,
 };
+use crate::step_threads::StepThreads;
 
 /// How often the status is published.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
@@ -60,6 +59,8 @@ pub struct Parts {
     pub disk: Disk,
     /// What other threads send.
     pub mail: Receiver<Mail>,
+    /// Where they send it.
+    pub mailbox: Mailbox,
     /// Told by the mailbox that there is mail.
     pub mail_wake: Arc<Notify>,
     /// Counters.
@@ -91,8 +92,6 @@ pub(crate) struct Lane {
     core: RefCell<Core>,
     /// Wakes the driver.
     bell: Rc<Bell>,
-    /// One permit for each parallel step that may run.
-    cores: Semaphore,
     metrics: Arc<Metrics>,
 }
 
@@ -108,6 +107,7 @@ pub(crate) struct Core {
     /// Links to peers that failed while effects were carried out.
     pub(crate) broken_links: Vec<(NodeId, Link, u64, String)>,
     disk: Disk,
+    steps: StepThreads,
     /// To be removed once the log has started.
     stale_snapshots: Vec<(GroupId, u64)>,
     mail: Receiver<Mail>,
@@ -142,7 +142,9 @@ pub fn run(parts: Parts) -> io::Result<End> {
     runtime.shutdown_background();
     let (end, lane) = end?;
     let core = &mut *lane.core();
-    core.sockets.io.stop();
+    if end == End::Shutdown {
+        core.sockets.io.stop();
+    }
     core.disk.discard(core.sockets.host.take_states());
     Ok(end)
 }
@@ -151,7 +153,7 @@ impl Lane {
     /// Starts listening, dialling and ticking.
     fn start(parts: Parts) -> io::Result<Rc<Self>> {
         let (node, effects) = (parts.started.node, parts.started.effects);
-        let cores = Semaphore::new(parts.sockets.threads.into());
+        let steps = StepThreads::new(parts.sockets.threads, parts.mailbox);
         let sockets = Sockets::new(node, effects, parts.sockets, parts.metrics.sockets.clone())?;
         let bell = sockets.bell.clone();
 
@@ -163,6 +165,7 @@ impl Lane {
             metrics: parts.metrics.clone(),
             broken_links: Vec::new(),
             disk: parts.disk,
+            steps,
             stale_snapshots: parts.started.stale_snapshots,
             mail: parts.mail,
             inspections: Vec::new(),
@@ -178,7 +181,6 @@ impl Lane {
         let lane = Rc::new(Self {
             core: RefCell::new(core),
             bell,
-            cores,
             metrics: parts.metrics,
         });
         lane.core().publish();
@@ -230,21 +232,6 @@ async fn relay(lane: Rc<Lane>, mail_wake: Arc<Notify>) {
     loop {
         mail_wake.notified().await;
         lane.bell.ring();
-    }
-}
-
-/// Runs a step on a thread of the runtime's pool. A long one waits for no other, and keeps none waiting.
-async fn run_elsewhere(lane: Rc<Lane>, mut step: Box<LongStep>) {
-    let _core = match step.is_parallel() {
-        true => lane.cores.acquire().await.ok(),
-        false => None,
-    };
-    let running = tokio::task::spawn_blocking(move || {
-        step.run();
-        step
-    });
-    if let Ok(step) = running.await {
-        lane.core().step(Event::LongStepEnded(step));
     }
 }
 
@@ -391,6 +378,10 @@ impl Core {
                 Event::Control(control)
             }
 
+            Mail::LongStep(step, thread) => {
+                self.steps.finished(thread);
+                Event::LongStepEnded(step)
+            }
             Mail::Pipeline(pipeline) => return self.sockets.open_internal(pipeline),
             Mail::Inspect(inspection) => return self.inspections.push(inspection),
             Mail::Publish => return self.want_status(),
@@ -492,7 +483,11 @@ impl Core {
                 self.disk.store_snapshot(group, number, writer, is_awaited);
             }
             Effect::RunLongStep(step) => {
-                drop(tokio::task::spawn_local(run_elsewhere(lane.clone(), step)));
+                if let Err(error) = self.steps.run(step) {
+                    self.end = Some(End::Broken(format!(
+                        "no thread can be started for a request: {error}"
+                    )));
+                }
             }
             Effect::Discard(discarded) => self.disk.discard(discarded),
             Effect::DropSnapshot { group, number } => self.disk.drop_snapshot(group, number),

@@ -4,7 +4,7 @@
 //! and carries out the effects, and decides nothing about the data:
 //!
 //! - [`sockets`]: the loop that serves clients and links, in a node and in a router;
-//! - [`lane`]: a node in that loop, with its [`peers`];
+//! - [`lane`]: a node in that loop, with its [`peers`] and its `step_threads`;
 //! - [`disk`]: the log's segments, syncs, snapshot files, on threads of their own;
 //! - [`router`]: a router in that loop;
 //! - [`process`]: a node from its settings to its end, and when it is refused;
@@ -38,6 +38,7 @@ pub mod router;
 pub mod secrets;
 mod signals;
 pub mod sockets;
+mod step_threads;
 #[cfg(test)]
 pub(crate) mod testing;
 pub mod threads;

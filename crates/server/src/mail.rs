@@ -19,6 +19,8 @@ const MAILBOX_LEN: usize = 4096;
 pub enum Mail {
     /// From the disk threads.
     Disk(DiskReport),
+    /// From the thread of a step, with its number if it takes further ones.
+    LongStep(Box<kvorum_node::LongStep>, Option<usize>),
     /// From an operator.
     Control(Control),
     /// Publish the status now instead of at the next second.

@@ -306,12 +306,13 @@ fn run_lane(
             .front()
             .open_sentinel(sentinel_config(shared, manifest, &port.name, bound)?);
     }
-    let allocator = Allocator::start(mailbox, settings.nodes_here)
+    let allocator = Allocator::start(mailbox.clone(), settings.nodes_here)
         .map_err(|error| format!("cannot start a thread: {error}"))?;
     let parts = Parts {
         started,
         disk,
         mail,
+        mailbox,
         mail_wake,
         metrics: shared.metrics.clone(),
         clients: ports.clients,

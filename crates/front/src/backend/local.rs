@@ -107,6 +107,11 @@ pub trait Groups {
         u64::MAX
     }
 
+    /// Whether that cannot be told before [`crate::Front::keys_are_back`]: another thread has the key.
+    fn hides(&self, _key: &[u8]) -> bool {
+        false
+    }
+
     /// Whether [`Self::answer`] can list keys now. If not, other threads have them, and it can in a moment.
     fn show_keys(&mut self) -> bool {
         true

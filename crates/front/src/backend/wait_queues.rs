@@ -74,6 +74,8 @@ pub(crate) struct WaitQueues {
     /// When waiters were woken; they may have come since.
     woken: BTreeSet<(u64, Waiter)>,
     stirred: BTreeSet<Vec<u8>>,
+    /// Stirred keys that another thread has.
+    hidden: BTreeSet<Vec<u8>>,
 }
 
 impl WaitQueues {
@@ -220,6 +222,10 @@ impl WaitQueues {
         self.stirred.extend(self.queues.keys().cloned());
     }
 
+    pub(crate) fn stir_hidden(&mut self) {
+        self.stirred.append(&mut self.hidden);
+    }
+
     pub(crate) fn is_stirred(&self) -> bool {
         !self.stirred.is_empty()
     }
@@ -238,6 +244,8 @@ impl WaitQueues {
                 groups.servable(key, entry.spec, args)
             }
         };
+        self.hidden
+            .extend(self.stirred.extract_if(.., |key| groups.hides(key)));
         self.wake(env.now_tick, servable)
     }
 

@@ -1,8 +1,8 @@
 //! Which back end a sub-request goes to, and how it gets there.
 
 use kvorum_base::ConnId;
-use kvorum_kv::Operation;
-use kvorum_resp::Version;
+use kvorum_kv::{Keys, Operation, Spec, burst};
+use kvorum_resp::{Args, Version};
 
 use super::Router;
 use super::doubts::{MANAGER, words_of};
@@ -89,7 +89,10 @@ impl Router {
             env.counters.at_replicas += 1;
             return Ok(Via::Link(link));
         }
-        if request.replica == Replica::Local && groups.follows_closely(request.target()) {
+        if request.replica == Replica::Local
+            && groups.follows_closely(request.target())
+            && !may_tell_time(request.spec, request.args.as_args())
+        {
             return Ok(Via::Groups);
         }
         request.replica = Replica::Primary;
@@ -252,5 +255,14 @@ impl Router {
             Some(Via::Groups) => self.wait_queues.leave((conn, number)),
             _ => {}
         }
+    }
+}
+
+/// Whether a read may tell a time to live. Transactions tell it by the primary's clock, and it must not grow
+/// between two reads of a client.
+fn may_tell_time(spec: &Spec, args: Args<'_>) -> bool {
+    match spec.keys {
+        Keys::Burst => burst::members(args).any(|member| may_tell_time(member.spec, member.args())),
+        _ => matches!(spec.name, "ttl" | "pttl" | "httl" | "hpttl") || kvorum_kv::finds_keys(spec),
     }
 }

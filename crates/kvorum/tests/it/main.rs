@@ -73,6 +73,7 @@ mod several_addresses;
 mod standing;
 mod stock;
 mod strangers;
+mod threads;
 mod tls;
 mod together;
 mod tools;

@@ -1,6 +1,7 @@
 //! TLS on every port, with real clients: who gets in, and what the others are told.
 
 mod changes;
+mod threads;
 mod tools;
 
 use std::fs;

@@ -141,9 +141,7 @@ impl Store {
             if !keyspace.serves(name) {
                 return Admission::Later(NOT_IN_RANGES, 0);
             }
-            self.groups[at]
-                .tending
-                .count(slot, name, &self.shared.config.ranges);
+            self.groups[at].count_range_request(name, &mut self.shared);
         }
         let group = &self.groups[at];
         let has_reads = order

@@ -70,22 +70,20 @@ impl Store {
 
     /// Counts the members of a burst as requests of a group, and as load of their ranges.
     pub(super) fn count_members(&mut self, at: usize, burst: &Operation<'_>) {
-        let Group { state, tending, .. } = &mut self.groups[at];
-        let Some(state) = state
-            .as_ref()
-            .filter(|_| burst::runs_members(burst.spec, burst.args))
-        else {
+        let (group, shared) = (&mut self.groups[at], &mut self.shared);
+        if !burst::runs_members(burst.spec, burst.args) {
             return;
-        };
-        let (keyspace, shared) = (&state.keyspace, &mut self.shared);
+        }
+        let has_ranges = group
+            .keyspace()
+            .is_some_and(|keyspace| keyspace.ordered() != 0);
         for member in burst::members(burst.args) {
             shared.counters.count_request(member.spec.is_write());
-            if keyspace.ordered() != 0
+            if has_ranges
                 && let Some(name) = keys_of(member.spec, member.args()).next()
                 && shared.ranges.is_ordered(name)
-                && keyspace.serves(name)
             {
-                tending.count(keyspace.slot_of(name), name, &shared.config.ranges);
+                group.count_range_request(name, shared);
             }
         }
     }

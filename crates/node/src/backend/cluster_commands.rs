@@ -27,6 +27,7 @@ use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, OutBuf, Replies};
 
 use crate::config::Config;
+use crate::group::Group;
 use crate::manager::MANAGER;
 use crate::store::Store;
 
@@ -122,6 +123,10 @@ impl Store {
             None => replies.error("ERR value is not an integer or out of range"),
             Some(&[slot @ 0..SLOTS]) => {
                 replies.integer(state(slot).map_or(0, |(keys, slot)| keys.slot_len(slot)) as i64);
+            }
+            // The front end waits for the keys, but EXEC may come long after the command was queued.
+            Some([0..SLOTS, (0..)]) if self.groups.iter().any(Group::hides_keys) => {
+                replies.error("TRYAGAIN a shard is busy: send this command outside MULTI");
             }
             Some(&[slot @ 0..SLOTS, limit @ (0..)]) => {
                 let limit = limit.min(KEYS_MAX) as usize;

@@ -223,15 +223,15 @@ impl Groups for Store {
             spec.waits
                 .and_then(|waits| (waits.served)(keyspace, args, key))
         };
-        let group = self.led_group(self.slot_of_key(key)).filter(|group| {
-            group
-                .keyspace()
-                .is_some_and(|keyspace| keyspace.serves(key))
-        });
-        // If the keys are out of sight, the first waiter finds out.
-        group.map_or(u64::MAX, |group| {
-            group.keys().map_or(1, |keys| served(keys).unwrap_or(0))
-        })
+        self.led_group(self.slot_of_key(key))
+            .and_then(Group::keyspace)
+            .filter(|keyspace| keyspace.serves(key))
+            .map_or(u64::MAX, |keyspace| served(keyspace).unwrap_or(0))
+    }
+
+    fn hides(&self, key: &[u8]) -> bool {
+        self.led_group(self.slot_of_key(key))
+            .is_some_and(Group::hides_keys)
     }
 
     fn show_keys(&mut self) -> bool {

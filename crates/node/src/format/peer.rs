@@ -33,6 +33,7 @@
 //! | 16 | is short of disk space | - |
 //! | 17 | hint | as in `eviction` |
 //! | 18, 19 | asked, read index, in a term | as 9 and 10, with the term behind the number |
+//! | 20 | read in a range | group, the name of the key as length and bytes |
 //!
 //! | body kind | | |
 //! |---|---|---|
@@ -172,6 +173,8 @@ pub enum PeerMessage {
     ShortOfDisk,
     /// Something for eviction. From level 3 on.
     Hint(Hint),
+    /// A sample of the keys of ordered databases that a follower has read. From level 3 on.
+    RangeRead(GroupId, Bytes),
 }
 
 /// Names what a replica asked, in the question and in the answer.
@@ -219,6 +222,7 @@ pub fn bytes(message: &PeerMessage) -> usize {
             return NUMBERS_BYTES + message.channel.len() + message.text.len();
         }
         PeerMessage::Hint(hint) => return NUMBERS_BYTES + hint.bytes_max(),
+        PeerMessage::RangeRead(_, name) => return NUMBERS_BYTES + name.len(),
         _ => return NUMBERS_BYTES,
     };
     let more = match &message.body {
@@ -301,6 +305,10 @@ fn put_message(head: &mut Vec<u8>, body: &mut Vec<Bytes>, message: &PeerMessage)
         PeerMessage::Hint(hint) => {
             head.push(17);
             hint.put(head);
+        }
+        PeerMessage::RangeRead(group, name) => {
+            put_kind(head, 20, &[group.0]);
+            put_block(head, name);
         }
         PeerMessage::Storing(group) => put_kind(head, 15, &[group.0]),
         PeerMessage::Leads { group, term } => put_kind(head, 7, &[group.0, term.0]),
@@ -549,6 +557,10 @@ fn read_message(head: &mut Reader<'_>, body: &mut FrameBody<'_>) -> Result<PeerM
         15 => PeerMessage::Storing(GroupId(head.varint("group")?)),
         16 => PeerMessage::ShortOfDisk,
         17 => PeerMessage::Hint(Hint::read(head)?),
+        20 => PeerMessage::RangeRead(
+            GroupId(head.varint("group")?),
+            Bytes::copy_from_slice(head.block("key")?),
+        ),
         _ => return Err(head.malformed("message kind")),
     })
 }

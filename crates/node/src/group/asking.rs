@@ -19,12 +19,13 @@
 //! the reads came.
 
 use kvorum_base::{Bug, Index, NodeId, Term};
+use kvorum_front::ReplyTo;
 use kvorum_kv::Rule;
 
 use super::Group;
 use super::reads::By;
 use crate::format::peer::{Ask, Wish};
-use crate::limits::{LAGGING_PAUSE_TICKS, LAGGING_TICKS};
+use crate::limits::LAGGING_PAUSE_TICKS;
 use crate::shared::Shared;
 
 /// A follower's questions.
@@ -64,21 +65,26 @@ impl Group {
             .is_some_and(|keyspace| keyspace.follows(Rule::AsksInTerm))
     }
 
-    /// Gives the reads of one-Redis clients back if they have their index, and the state does not reach it.
+    /// Gives the reads of one-Redis clients back if their index does not come, or the state does not reach it.
     pub(super) fn maybe_give_reads_back(&mut self, shared: &mut Shared) {
+        if self.raft.is_leader() || self.reads.is_idle() {
+            return;
+        }
         let applied = if self.is_away_long() {
             Index::ZERO
         } else {
             self.raft.applied()
         };
-        if !self.raft.is_leader()
-            && let Some(tick) = shared.now_tick.checked_sub(LAGGING_TICKS)
-        {
-            self.reads.take_lagging((applied, tick), |to, spec, args| {
+        let is_running = |to: ReplyTo| {
+            self.state
+                .as_ref()
+                .is_some_and(|state| state.long_steps.has_read(to.key()))
+        };
+        self.reads
+            .take_lagging((applied, shared.now()), is_running, |to, spec, args| {
                 self.asking.lags_until_tick = shared.now_tick + LAGGING_PAUSE_TICKS;
                 shared.notices.give_back(to, spec, args, shared.now_tick);
             });
-        }
     }
 
     /// Commits up to the last read index, once its entry is here.

@@ -46,9 +46,10 @@ struct Away {
     /// Tells it from all other steps of this node.
     ticket: u64,
     is_parallel: bool,
-    /// What the stand-in does not show.
+    /// The read that it runs.
+    read: Option<RequestKey>,
+    /// The stand-in finds no keys.
     hides_keys: bool,
-    hides_locks: bool,
 }
 
 #[derive(Debug)]
@@ -121,6 +122,7 @@ impl LongSteps {
             .read
             .as_ref()
             .is_some_and(|job| job.request == request)
+            || self.away.is_some_and(|away| away.read == Some(request))
     }
 
     /// Whether apply has to wait for one.
@@ -177,10 +179,6 @@ impl Group {
         self.away().is_some_and(|away| away.hides_keys)
     }
 
-    pub(crate) fn hides_locks(&self) -> bool {
-        self.away().is_some_and(|away| away.hides_locks)
-    }
-
     /// The keyspace, if keys can be looked up in it.
     pub(crate) fn keys(&self) -> Option<&Keyspace> {
         self.keyspace().filter(|_| !self.hides_keys())
@@ -206,8 +204,8 @@ impl Group {
         let away = Away {
             ticket: shared.counters.parallel_steps + shared.counters.long_steps,
             is_parallel,
+            read: read.as_ref().map(|job| job.request),
             hides_keys: is_parallel && !shared.needs_keys_of(&state.keyspace),
-            hides_locks: !state.keyspace.loans().locks().is_empty(),
         };
         let apply = apply.map(|extent| {
             let entry = self
@@ -239,18 +237,19 @@ impl Group {
         state.long_steps.away = Some(away);
     }
 
-    /// Takes the keyspace back. Gives what is left to free: the stand-in holds all that was written over.
+    /// Takes the keyspace back. Gives what may take long to free: keys and views of the stand-in hold all that
+    /// was written over.
     pub(crate) fn end_long_step(
         &mut self,
         mut step: Box<LongStep>,
         shared: &mut Shared,
-    ) -> Discarded {
+    ) -> Option<Discarded> {
         let Some(state) = self
             .state
             .as_mut()
             .filter(|state| state.long_steps.away == Some(step.away))
         else {
-            return Discarded::new(step);
+            return Some(Discarded::new(step));
         };
         std::mem::swap(&mut state.keyspace, &mut step.keyspace);
         if let Some(applied) = &step.results.apply {
@@ -269,6 +268,7 @@ impl Group {
         let views = shared
             .is_memory_exhausted
             .then(|| state.keyspace.take_view_contents());
-        Discarded::new((step, views))
+        (!step.away.hides_keys || step.keyspace.has_views() || views.is_some())
+            .then(|| Discarded::new((step, views)))
     }
 }

@@ -11,7 +11,7 @@ use kvorum_raft::Entry;
 use super::execution::{Executed, Executor, each_logged};
 use crate::config::Config;
 use crate::format::entry::{self, Content};
-use crate::limits::{PARALLEL_TURN_DIVISOR, TOLD_BYTES_PER_UNIT};
+use crate::limits::TOLD_BYTES_PER_UNIT;
 use crate::moves::state::Moves;
 use crate::shared::Shared;
 use crate::transactions::apply::{Ran, run_for_draft};
@@ -21,7 +21,7 @@ use crate::transactions::apply::{Ran, run_for_draft};
 pub(super) enum Extent {
     /// The next one, for as long as it takes.
     Long,
-    /// As many as fit into a part of a turn, up to a long one.
+    /// As many as fit into the time of a turn, up to a long one.
     Parallel,
 }
 
@@ -65,10 +65,7 @@ impl Extent {
     pub(super) fn bounds(self, config: &Config) -> (u64, u64) {
         match self {
             Self::Long => (0, u64::MAX),
-            Self::Parallel => (
-                config.turn_units / PARALLEL_TURN_DIVISOR,
-                config.patience_units,
-            ),
+            Self::Parallel => (config.turn_units, config.patience_units),
         }
     }
 }

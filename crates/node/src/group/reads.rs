@@ -24,7 +24,7 @@ use kvorum_resp::Args;
 use super::gathering::Gathering;
 use crate::backend::long::Pipeline;
 use crate::format::peer::Ask;
-use crate::limits::{FAR_READ_US, READS_BYTES_MAX};
+use crate::limits::{FAR_READ_US, LAGGING_TICKS, READS_BYTES_MAX};
 use crate::turn::Now;
 
 /// One read.
@@ -313,18 +313,32 @@ impl Reads {
         }
     }
 
-    /// Takes the sub-requests out that have waited since a tick for an index beyond `applied`, and those
-    /// confirmed after them.
+    /// Takes the sub-requests out that have waited too long for their index, or for one beyond `applied`, and
+    /// all later ones. Those that another thread runs stay.
     pub(crate) fn take_lagging(
         &mut self,
-        (applied, tick): (Index, u64),
+        (applied, now): (Index, Now),
+        is_running: impl Fn(ReplyTo) -> bool,
         mut take: impl FnMut(ReplyTo, &'static Spec, Args<'_>),
     ) {
-        let rounds = self.confirmed.iter_mut();
-        for (_, round) in
-            rounds.skip_while(|(index, round)| *index <= applied || round.since_tick > tick)
-        {
-            round.take_where(|to| to.origin == Origin::SubRequest, &mut take);
+        let confirmed = self.confirmed.iter_mut().map(|(index, round)| {
+            (
+                *index > applied && now.tick >= round.since_tick + LAGGING_TICKS,
+                round,
+            )
+        });
+        let unconfirmed = self
+            .asked
+            .iter_mut()
+            .map(|(.., round)| round)
+            .chain([&mut self.open]);
+        let rounds =
+            confirmed.chain(unconfirmed.map(|round| (self.pacer.is_overdue(now.us), round)));
+        for (_, round) in rounds.skip_while(|(lags, _)| !lags) {
+            round.take_where(
+                |to| to.origin == Origin::SubRequest && !is_running(to),
+                &mut take,
+            );
         }
         while let Some((_, round)) = self.confirmed.pop_back_if(|(_, round)| round.is_empty()) {
             self.recycle(round);

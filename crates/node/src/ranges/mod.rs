@@ -13,15 +13,15 @@ pub(crate) mod tending;
 
 use std::sync::Arc;
 
-use kvorum_base::Slot;
 use kvorum_base::slot::slot_of;
+use kvorum_base::{GroupId, Slot};
 use kvorum_front::RangeTable;
 use kvorum_kv::ranges::Place;
 
 use crate::format::manager::ManagerMessage;
 use crate::limits::{
-    RANGE_BUSY_PER_SECOND, RANGE_BYTES_MAX, RANGE_BYTES_MIN, RANGE_QUIET_SECONDS, RANGES_PER_SHARD,
-    WALK_KEYS,
+    RANGE_BUSY_PER_SECOND, RANGE_BYTES_MAX, RANGE_BYTES_MIN, RANGE_QUIET_SECONDS, RANGE_SAMPLES,
+    RANGES_PER_SHARD, WALK_KEYS,
 };
 use crate::shared::Shared;
 use crate::store::Store;
@@ -37,6 +37,13 @@ pub struct RangeLimits {
     pub quiet_seconds: u32,
     /// See [`WALK_KEYS`].
     pub walk_keys: u64,
+}
+
+impl RangeLimits {
+    /// A busy range gets all of its samples in a second.
+    pub(crate) fn requests_per_sample(&self) -> u64 {
+        self.busy_per_second.div_ceil(RANGE_SAMPLES as u64)
+    }
 }
 
 impl Default for RangeLimits {
@@ -66,6 +73,14 @@ impl Shared {
 }
 
 impl Store {
+    /// A follower tells of one of its reads.
+    pub(crate) fn range_read_elsewhere(&mut self, id: GroupId, name: &[u8]) {
+        let limits = self.shared.config.ranges;
+        if let Some(group) = self.group_mut(id) {
+            group.count_range_load(name, limits.requests_per_sample(), &limits);
+        }
+    }
+
     /// A tick: the primaries here see to their ranges, and tell all nodes of them.
     pub(crate) fn tend_ranges(&mut self) {
         let mut report = Vec::new();

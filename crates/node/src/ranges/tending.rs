@@ -9,11 +9,12 @@
 //!    boundary. Empty ones too: keys that grow and expire would otherwise use up the slots.
 //!
 //! All of it is proposed like a client's write, and judged again where it is applied. Loads are this
-//! primary's own counts, and begin anew with the next.
+//! primary's own counts, with a sample of the reads at its followers, and begin anew with the next.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 
+use bytes::Bytes;
 use kvorum_base::name::key_of;
 use kvorum_base::{Slot, SlotSet};
 use kvorum_front::{RangeNote, ReplyTo};
@@ -21,6 +22,7 @@ use kvorum_kv::Keyspace;
 use kvorum_kv::ranges::{Place, Range, Step};
 
 use super::RangeLimits;
+use crate::format::peer::PeerMessage;
 use crate::group::Group;
 use crate::group::batch::BatchNumber;
 use crate::limits::{BOUND_BYTES_MAX, RANGE_BUSY_SECONDS, RANGE_SAMPLES, RANGE_SMALL_DIVISOR};
@@ -30,6 +32,8 @@ use crate::shared::Shared;
 #[derive(Debug, Default)]
 pub(crate) struct Tending {
     loads: BTreeMap<Slot, Load>,
+    /// As a follower: the reads since it last told the primary of one.
+    untold_reads: u64,
     /// The batch with its last step.
     proposed: BatchNumber,
     /// What the nodes were last told: a sum over the bounds.
@@ -71,14 +75,11 @@ impl Load {
 }
 
 impl Tending {
-    /// A request for a key of this slot's range was admitted.
-    pub(crate) fn count(&mut self, slot: Slot, name: &[u8], limits: &RangeLimits) {
+    /// A request for a key of this slot's range was admitted, which stands for so many.
+    fn count(&mut self, (slot, name): (Slot, &[u8]), stands_for: u64, limits: &RangeLimits) {
         let load = self.loads.entry(slot).or_default();
-        load.count += 1;
-        if load
-            .count
-            .is_multiple_of(limits.busy_per_second.div_ceil(RANGE_SAMPLES as u64))
-        {
+        load.count += stands_for;
+        if load.count % limits.requests_per_sample() < stands_for {
             if load.samples.len() == RANGE_SAMPLES {
                 load.samples.remove(0);
             }
@@ -167,12 +168,40 @@ impl Tending {
 }
 
 impl Group {
+    /// Counts an admitted request for a key of an ordered database.
+    pub(crate) fn count_range_request(&mut self, name: &[u8], shared: &mut Shared) {
+        let limits = &shared.config.ranges;
+        if self.leading() {
+            return self.count_range_load(name, 1, limits);
+        }
+        self.tending.untold_reads = (self.tending.untold_reads + 1) % limits.requests_per_sample();
+        if self.tending.untold_reads == 0
+            && let Some(primary) = self.primary()
+        {
+            shared.peers.send_if_known(
+                primary,
+                PeerMessage::RangeRead(self.id, Bytes::copy_from_slice(name)),
+            );
+        }
+    }
+
+    /// Counts so many requests in the range of this key.
+    pub(crate) fn count_range_load(&mut self, name: &[u8], requests: u64, limits: &RangeLimits) {
+        if let Some(keyspace) = self.keyspace().filter(|keyspace| keyspace.serves(name)) {
+            let slot = keyspace.slot_of(name);
+            self.tending.count((slot, name), requests, limits);
+        }
+    }
+
     /// A tick: proposes the next step, and adds the ranges to a report if that is due.
     pub(super) fn tend_ranges(&mut self, shared: &Shared, report: &mut Vec<u8>) {
         let may_drive = self.may_drive();
         let state = self.state.as_ref().filter(|_| may_drive);
         let Some(state) = state.filter(|state| state.keyspace.ordered() != 0) else {
-            self.tending = Tending::default();
+            self.tending = Tending {
+                untold_reads: self.tending.untold_reads,
+                ..Tending::default()
+            };
             return;
         };
         let (keyspace, tending, limits) =
@@ -234,7 +263,7 @@ mod tests {
     fn middle(key_of: impl Fn(u64) -> u64) -> Option<u64> {
         let (mut tending, limits) = (Tending::default(), RangeLimits::default());
         for request in 0..2 * limits.busy_per_second {
-            tending.count(Slot(1), &key_of(request).to_be_bytes(), &limits);
+            tending.count((Slot(1), &key_of(request).to_be_bytes()), 1, &limits);
         }
         Some(u64::from_be_bytes(
             tending.loads[&Slot(1)].middle()?.try_into().ok()?,

@@ -266,7 +266,6 @@ impl Group {
         self.transactions.term != self.raft.term()
             || index > self.raft.applied()
             || batch > self.batches.resolved()
-            || self.hides_locks()
     }
 
     /// A move wants to seal these slots: their loans come back, and no new ones begin. Says whether it may

@@ -473,6 +473,10 @@ fn messages() -> Vec<(PeerMessage, String)> {
             PeerMessage::ReadIndex(in_term, Index(7)),
             "13 08 ac02 0807060504030201 9003 05 07".to_owned(),
         ),
+        (
+            PeerMessage::RangeRead(GroupId(8), "k".into()),
+            "14 08 01 6b".to_owned(),
+        ),
     ]);
     for (wish, byte) in [
         (Wish::ReadIndex, "00"),

@@ -1,7 +1,9 @@
 //! A few nodes on a bench: every message, sync and tick by hand, for scenario scripts.
 
 mod batches;
+mod followers;
 mod loading;
+mod parallel;
 mod scripts;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -73,6 +75,7 @@ pub(crate) struct Bench {
     /// The most logical bytes of each node.
     pub(crate) memory: Option<u64>,
     pub(crate) turn_units: u64,
+    parallel_units_min: Option<u64>,
     /// While present, long steps wait here.
     pub(crate) held_steps: Option<Vec<(NodeId, Box<kvorum_node::LongStep>)>>,
     /// A turn that leaves work for the next one has to wait for it until something happens.
@@ -188,6 +191,7 @@ impl Bench {
             cache: 1 << 20,
             preferred: None,
             memory: None,
+            parallel_units_min: None,
             held_steps: None,
             turn_units: kvorum_node::limits::TURN_UNITS,
             is_patient: false,
@@ -230,6 +234,7 @@ impl Bench {
         let mut config = Config {
             memory_bytes_max: self.memory,
             turn_units: self.turn_units,
+            parallel_units_min: self.parallel_units_min,
             level_max: self.program,
             ..config(id, nodes, self.snapshot_after, self.cache)
         };
@@ -701,4 +706,19 @@ fn what_is_queued_is_not_counted_as_done() {
     let commands = bench.status_of(NodeId(1)).front.commands;
     let names: Vec<&str> = commands.iter().map(|command| command.name).collect();
     assert_eq!(names, ["exec", "multi"]);
+}
+
+#[test]
+fn a_command_that_waits_is_refused_for_its_slots_before_its_arguments() {
+    let mut bench = Bench::alone();
+    for (line, error) in [
+        ("BLPOP a b soon", "-CROSSSLOT"),
+        ("XREADGROUP GROUP g c COUNT x STREAMS a b > >", "-CROSSSLOT"),
+        // Redis finds no keys in these.
+        ("XREADGROUP GROUP g c SOON STREAMS a b > >", "-ERR"),
+        ("XREADGROUP GROUP g c STREAMS a b c > >", "-ERR"),
+    ] {
+        let reply = bench.ask(&[line]);
+        assert!(reply.contains(error), "{line}: {reply}");
+    }
 }

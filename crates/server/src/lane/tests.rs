@@ -15,7 +15,7 @@ use crate::disk::faults::Faults;
 use crate::disk::segments::SegmentFiles;
 use crate::disk::{DiskOptions, startup};
 use crate::identity::{KeptManifest, Manifest, Plan, Shape};
-use crate::mail::Mailbox;
+
 use crate::metrics::front::SocketMetrics;
 use crate::sockets::TICK;
 use crate::sockets::accept::bind;
@@ -83,6 +83,7 @@ fn rig_in(dir: TempDir, (max_clients, threads): (u32, u16), segment_bytes: u32) 
         started: started.expect("a core"),
         disk,
         mail,
+        mailbox,
         mail_wake,
         metrics,
         clients,

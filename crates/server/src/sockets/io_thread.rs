@@ -13,6 +13,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker, ready};
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use kvorum_base::ConnId;
 use kvorum_resp::OutBuf;
@@ -20,7 +21,8 @@ use kvorum_tls::stream::{Reader, Stream, Writer};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
-use tokio::task::{AbortHandle, spawn_local};
+use tokio::task::{AbortHandle, JoinSet, spawn_local, yield_now};
+use tokio::time::timeout;
 
 use super::bell::Bell;
 use super::runtime::{run_driver, runtime};
@@ -32,6 +34,11 @@ pub(super) const INPUT_WINDOW_BYTES: usize = SCRATCH_BYTES;
 pub(super) const OUTPUT_WINDOW_BYTES: usize = 1 << 20;
 /// A window is opened again in steps of at least so many bytes, so small requests need few such messages.
 pub(super) const WINDOW_STEP_BYTES: usize = 64 << 10;
+
+/// A batch with so many reports waits for no further one.
+const REPORTS_ENOUGH: usize = 16;
+/// How long closed connections may take their last output when the process ends.
+const STOP_PATIENCE: Duration = Duration::from_secs(5);
 
 /// What the event loop wants done with a connection.
 #[derive(Debug)]
@@ -91,6 +98,8 @@ struct Connections {
     /// By the index of their ids.
     open: Vec<Option<Box<Connection>>>,
     scratch: Box<[u8]>,
+    /// The tasks that write the last output of closed connections.
+    closing: JoinSet<()>,
     batch: Reports,
     bell: Rc<Bell>,
 }
@@ -121,24 +130,43 @@ async fn serve(mut ordered: UnboundedReceiver<Orders>, reports: UnboundedSender<
     let shared = Rc::new(RefCell::new(Connections {
         open: Vec::new(),
         scratch: vec![0; SCRATCH_BYTES].into_boxed_slice(),
+        closing: JoinSet::new(),
         batch: Reports::default(),
         bell: bell.clone(),
     }));
-    let reporting = shared.clone();
-    spawn_local(async move {
-        loop {
-            bell.wait().await;
-            // The event loop may have ended.
-            let _ = reports.send(std::mem::take(&mut reporting.borrow_mut().batch));
-        }
-    });
+    spawn_local(report(shared.clone(), bell, reports));
     let mut batches = Vec::new();
     while ordered.recv_many(&mut batches, usize::MAX).await > 0 {
         for (conn, order) in batches.drain(..).flatten() {
             shared.borrow_mut().carry_out(&shared, conn, order);
         }
         // Otherwise a stream of orders would keep the sockets from being read.
-        tokio::task::yield_now().await;
+        yield_now().await;
+    }
+    let closing = std::mem::take(&mut shared.borrow_mut().closing);
+    let _ = timeout(STOP_PATIENCE, closing.join_all()).await;
+}
+
+/// Sends the reports once no further socket is ready, or they are many. Each batch costs the event loop a
+/// wake-up, which takes as long as several requests.
+async fn report(
+    shared: Rc<RefCell<Connections>>,
+    bell: Rc<Bell>,
+    reports: UnboundedSender<Reports>,
+) {
+    loop {
+        bell.wait().await;
+        let mut seen = 0;
+        while let count @ ..REPORTS_ENOUGH = { shared.borrow().batch.reports.len() }
+            && count > seen
+        {
+            seen = count;
+            yield_now().await;
+        }
+        let batch = std::mem::take(&mut shared.borrow_mut().batch);
+        if !batch.reports.is_empty() && reports.send(batch).is_err() {
+            return;
+        }
     }
 }
 
@@ -175,7 +203,10 @@ impl Connections {
                 self.get(at).readable_bytes += bytes;
                 self.get(at).reader.take().into_iter().for_each(Waker::wake);
             }
-            Order::Close => self.open[at].take().expect("an open connection").close(),
+            Order::Close => self.open[at]
+                .take()
+                .expect("an open connection")
+                .close(&mut self.closing),
         }
     }
 
@@ -242,7 +273,7 @@ impl Connections {
 }
 
 impl Connection {
-    fn close(self) {
+    fn close(self, closing: &mut JoinSet<()>) {
         let Self {
             writer,
             reading,
@@ -253,12 +284,14 @@ impl Connection {
         reading.abort();
         if let Some(writing) = writing {
             writing.abort();
-            spawn_local(tokio::time::timeout(CLOSE_PATIENCE, async move {
+            let write = async move {
                 while !write_all(&writer, &mut out, drop)? {
                     writer.socket().writable().await?;
                 }
                 io::Result::Ok(())
-            }));
+            };
+            while closing.try_join_next().is_some() {}
+            closing.spawn_local(async { drop(timeout(CLOSE_PATIENCE, write).await) });
         }
     }
 }

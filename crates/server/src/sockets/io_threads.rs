@@ -95,16 +95,12 @@ impl IoThreads {
     /// Ends the threads, once they have given the last replies to the sockets.
     pub(crate) fn stop(&mut self) {
         self.send_orders();
-        for (
-            IoThread {
-                orders, running, ..
-            },
-            _,
-        ) in self.threads.drain(..)
-        {
-            drop(orders);
-            let _ = running.join();
-        }
+        let ending: Vec<_> = self
+            .threads
+            .drain(..)
+            .map(|(thread, _)| thread.running)
+            .collect();
+        ending.into_iter().for_each(|thread| drop(thread.join()));
     }
 }
 

@@ -17,7 +17,6 @@ const EVENT_INTERVAL: u32 = 1024;
 pub(crate) fn runtime() -> io::Result<LocalRuntime> {
     Builder::new_current_thread()
         .enable_all()
-        .thread_name("kvorum-work")
         .event_interval(EVENT_INTERVAL)
         // A task that another thread woke runs first; behind the driver it would cause an empty turn.
         .global_queue_interval(1)

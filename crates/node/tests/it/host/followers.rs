@@ -1,0 +1,89 @@
+//! Reads of one-Redis clients at the node of a follower. The bench has no links, so a read that the front end
+//! sends to the primary stays without a reply.
+
+use super::*;
+use crate::budget::{NODES, group};
+
+/// With the primary and a follower.
+fn cluster() -> (Bench, NodeId, NodeId) {
+    let (bench, primary) = Bench::with_threads();
+    (bench, primary, NODES[primary.get() as usize % 3])
+}
+
+#[test]
+fn a_read_takes_two_frames_and_sees_a_commit_that_no_heartbeat_has_told() {
+    let (mut bench, primary, follower) = cluster();
+    assert_eq!(bench.exchange("c", primary, "INCR k"), "c: :2\n");
+    assert!(group(&bench, follower).commit < group(&bench, primary).commit);
+    let frames = |bench: &Bench| {
+        NODES
+            .map(|id| bench.node(id).status().counters.frames_sent)
+            .iter()
+            .sum::<u64>()
+    };
+    let before = frames(&bench);
+    assert_eq!(
+        bench.exchange("redis-c", follower, "GET k"),
+        "redis-c: $1 2\n"
+    );
+    assert_eq!(frames(&bench) - before, 2);
+}
+
+#[test]
+fn a_time_to_live_is_read_at_the_primary() {
+    let (mut bench, _, follower) = cluster();
+    assert_eq!(bench.exchange("redis-c", follower, "PTTL k"), "");
+    assert_eq!(bench.exchange("redis-d", follower, "PTTL k; GET k"), "");
+    assert_eq!(bench.node(follower).counters().reads, 0);
+}
+
+#[test]
+fn a_question_of_another_term_gets_no_answer() {
+    let (mut bench, primary, follower) = cluster();
+    let own = group(&bench, primary).term;
+    for (term, answers) in [(own - 1, 0), (own + 1, 0), (own, 1)] {
+        let ask = Ask {
+            group: GROUP,
+            replica: ReplicaId(follower.get()),
+            incarnation: 1,
+            number: 1,
+            term: Some(Term(term)),
+        };
+        let header = PeerHeader {
+            level: kvorum_node::LEVEL_MAX,
+            ..PeerHeader::default()
+        };
+        let frame = peer::encode(&header, &[PeerMessage::Asked(ask, peer::Wish::ReadIndex)]);
+        bench
+            .network
+            .push_back((follower, primary, Link::Urgent, frame));
+        bench.deliver_one();
+        assert_eq!(bench.network.len(), answers, "term {term} of {own}");
+    }
+}
+
+#[test]
+fn a_follower_that_lags_or_is_not_heard_gives_its_reads_to_the_primary() {
+    for lags in [true, false] {
+        let (mut bench, primary, follower) = cluster();
+        bench.cut.push(if lags {
+            (primary, follower)
+        } else {
+            (follower, primary)
+        });
+        bench.exchange("c", primary, "INCR k");
+        bench.cut.retain(|_| !lags);
+        assert_eq!(bench.exchange("redis-c", follower, "GET k"), "");
+        assert_eq!(group(&bench, follower).waiting_reads, 1);
+        bench.event(follower, Event::Front(front::Event::Moment(200_000)));
+        bench.tick(3);
+        assert_eq!(bench.exchange("redis-d", follower, "GET k"), "");
+        assert_eq!(group(&bench, follower).waiting_reads, 0);
+        bench.cut.clear();
+        bench.tick(120);
+        assert_eq!(
+            bench.exchange("redis-e", follower, "GET k"),
+            "redis-e: $1 2\n"
+        );
+    }
+}

@@ -1,0 +1,85 @@
+//! The threads that work on keyspaces outside the event loop.
+//!
+//! A long step gets a thread of its own, so it waits for no other and keeps none waiting. Parallel steps share
+//! one thread for each core. The thread that has finished last gets the next step, which is mostly of the same
+//! shard. A pool that takes its threads in turn moves shards between cores, and often two onto one.
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::mpsc::{Sender, channel};
+use std::thread::Builder;
+
+use kvorum_node::LongStep;
+
+use crate::mail::{Mail, Mailbox};
+
+/// The threads of one node. Each starts when it is first needed.
+#[derive(Debug)]
+pub(crate) struct StepThreads {
+    threads: Vec<Sender<Box<LongStep>>>,
+    threads_max: usize,
+    idle: Vec<usize>,
+    /// At most one for each shard.
+    waiting: VecDeque<Box<LongStep>>,
+    mailbox: Mailbox,
+}
+
+impl StepThreads {
+    pub(crate) fn new(cores: u16, mailbox: Mailbox) -> Self {
+        Self {
+            threads: Vec::new(),
+            threads_max: cores.into(),
+            idle: Vec::new(),
+            waiting: VecDeque::new(),
+            mailbox,
+        }
+    }
+
+    /// Has a step run. [`Mail::LongStep`] brings it back.
+    pub(crate) fn run(&mut self, step: Box<LongStep>) -> io::Result<()> {
+        if !step.is_parallel() {
+            return self.spawn("long-step".to_owned(), None, [step]);
+        }
+        if self.idle.is_empty() && self.threads.len() < self.threads_max {
+            let ((sender, steps), number) = (channel(), self.threads.len());
+            self.spawn(format!("kvorum-apply-{}", number + 1), Some(number), steps)?;
+            self.threads.push(sender);
+            self.idle.push(number);
+        }
+        self.waiting.push_back(step);
+        self.maybe_hand_out();
+        Ok(())
+    }
+
+    /// The thread of this number has brought its step back.
+    pub(crate) fn finished(&mut self, thread: Option<usize>) {
+        self.idle.extend(thread);
+        self.maybe_hand_out();
+    }
+
+    fn maybe_hand_out(&mut self) {
+        if !self.idle.is_empty()
+            && let Some(step) = self.waiting.pop_front()
+            && let Some(thread) = self.idle.pop()
+        {
+            // A thread ends only with its sender.
+            let _ = self.threads[thread].send(step);
+        }
+    }
+
+    fn spawn(
+        &self,
+        name: String,
+        thread: Option<usize>,
+        steps: impl IntoIterator<Item = Box<LongStep>> + Send + 'static,
+    ) -> io::Result<()> {
+        let mailbox = self.mailbox.clone();
+        let run = move || {
+            for mut step in steps {
+                step.run();
+                mailbox.send(Mail::LongStep(step, thread));
+            }
+        };
+        Builder::new().name(name).spawn(run).map(drop)
+    }
+}
