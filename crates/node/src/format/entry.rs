@@ -269,7 +269,11 @@ fn seal(mut bytes: Vec<u8>, term: Term, index: Index, clock: UnixMillis, kind: u
     bytes[KIND_AT] = kind;
     let checksum = checksum(&bytes).to_le_bytes();
     bytes[CHECKSUM_AT..TERM_AT].copy_from_slice(&checksum);
-    Bytes::from(bytes)
+    // A log cache counts lengths, and a vector may hold twice as much. The allocator would not shrink it.
+    match bytes.capacity() - bytes.len() > bytes.len() / 4 {
+        true => Bytes::copy_from_slice(&bytes),
+        false => Bytes::from(bytes),
+    }
 }
 
 fn checksum(bytes: &[u8]) -> u32 {
