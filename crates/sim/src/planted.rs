@@ -271,6 +271,11 @@ pub fn options(seed: u64, bug: Bug) -> Options {
             options.dangers.push(*danger);
         }
     }
+    favouring(bug, options)
+}
+
+/// The same seed in the circumstances that a bug needs to do harm.
+fn favouring(bug: Bug, mut options: Options) -> Options {
     match bug {
         // With the new leader's own entry in the same message there is nothing to count.
         Bug::OldTermCommit => options.append_bytes = 1,

@@ -27,8 +27,8 @@ const BACKGROUND: [&str; 6] = ["SET a 1", "SET b 1", "SET c 1", "GET a", "GET b"
 
 /// The median number of round trips for each pipeline, sent to the one-Redis port of the first node.
 ///
-/// Semicolons separate commands. The words `a`, `b` and `c` stand for fresh keys of the shards that the first,
-/// second and third node lead.
+/// Semicolons separate commands. The words `a`, `b` and `c` stand for fresh keys of the shards that the
+/// first, second and third node lead.
 ///
 /// # Panics
 /// If a request fails, or a checker does.

@@ -315,6 +315,13 @@ impl Judge {
         let Some((applied, keyspace)) = replica.state else {
             return Ok(());
         };
+        // No command changes the moves, and a busy state may never be seen between two entries.
+        if let Some(moves) = replica.moves.filter(|_| self.managers.is_some())
+            && let ended = &mut self.groups.entry(id).or_default().ended
+            && moves.ended.len() > ended.len()
+        {
+            ended.extend(moves.ended.iter().map(|(id, how)| (*id, *how)));
+        }
         if !replica.is_whole {
             // It is like no other replica's, and clients see it all the same.
             if id != MANAGER {
@@ -340,10 +347,7 @@ impl Judge {
         if id != MANAGER {
             self.clock.applied(id, keyspace.clock(), self.now);
             let moves = replica.moves.expect("a state has its moves");
-            if self.managers.is_some() && moves.ended.len() > group.ended.len() {
-                let ended = moves.ended.iter();
-                group.ended.extend(ended.map(|(id, how)| (*id, *how)));
-            }
+
             self.owners
                 .observe(id, applied, keyspace, moves)
                 .map_err(named("one-owner"))?;

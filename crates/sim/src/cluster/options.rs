@@ -156,6 +156,8 @@ pub struct Options {
     pub has_caches: bool,
     /// Whether memory is short, and the database of those clients evicts.
     pub evicts: bool,
+    /// Whether even single commands are worth a parallel step, which takes up to two milliseconds.
+    pub has_threads: bool,
     /// How many routers there are.
     pub routers: usize,
     /// The dangers that it meets.
@@ -235,6 +237,7 @@ impl Options {
             orders_by_key: seed % 11 < 2,
             has_caches: false,
             is_exact: false,
+            has_threads: seed % 5 < 2,
             evicts: false,
             routers: draw_routers(seed),
             dangers,
@@ -396,6 +399,22 @@ impl Options {
         self.dangers.contains(&danger)
     }
 
+    /// Each replica hands over at another point. That delays elections, which a drill has no time for.
+    fn patience_units(&self, node: usize) -> u64 {
+        match self.seed.is_multiple_of(3) && self.drills.is_empty()
+            || self.themes == [Theme::Limits]
+        {
+            true => [300, 6_000, 40_000][node % 3],
+            false => kvorum_node::limits::PATIENCE_UNITS,
+        }
+    }
+
+    /// One replica hands all commands to other threads, one some, and one none.
+    fn parallel_units_min(&self, node: usize) -> Option<u64> {
+        [Some(0), Some(1_000), None][(node + self.seed as usize / 5) % 3]
+            .filter(|_| self.has_threads)
+    }
+
     /// What node `node` (from 0) is told in its life number `life`.
     #[must_use]
     pub fn config(&self, node: usize, life: u64) -> Config {
@@ -436,16 +455,8 @@ impl Options {
             election_ticks_max: (1000 / self.tick_ms) as u32,
             deadline_ticks: self.deadline_ms / self.tick_ms,
             checkpoint_ticks: 1000 / self.tick_ms,
-            // Each replica hands over at another point. That delays elections, which a drill has no time for.
-            patience_units: match self.seed.is_multiple_of(3) && self.drills.is_empty()
-                || self.themes == [Theme::Limits]
-            {
-                true => [300, 6_000, 40_000][node % 3],
-                false => kvorum_node::limits::PATIENCE_UNITS,
-            },
-            // One replica hands all commands over, one some, and one none.
-            parallel_units_min: [Some(0), Some(1_000), None][(node + self.seed as usize / 5) % 3]
-                .filter(|_| self.seed % 5 < 2),
+            patience_units: self.patience_units(node),
+            parallel_units_min: self.parallel_units_min(node),
             turn_units: match node {
                 // One is slow: it applies an entry over many turns.
                 1 => 2_000,

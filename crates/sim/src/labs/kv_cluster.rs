@@ -120,6 +120,8 @@ impl Setup {
             is_seated: false,
             routers: 0,
             plays_large: false,
+            // A follower that takes so long for each command falls behind, and cannot trim its log.
+            has_threads: drawn.has_threads && !is_trimmed,
             dangers: Vec::new(),
             latency: Duration::ZERO,
             tick_ms: if seed.is_multiple_of(2) { 10 } else { 20 },
