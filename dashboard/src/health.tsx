@@ -74,7 +74,7 @@ function NodeCard({ node: { node, resources: uses, reason }, faults }: { node: N
               used={uses.cpu_percent}
               limit={100 * uses.cores}
               write={(percent) => `${count(percent)} %`}
-              note={`${some(uses.cores, "core")}. Requests run on one core.`}
+              note={`${some(uses.cores, "core")}. 100 % is one core.`}
             />
           )}
         </>

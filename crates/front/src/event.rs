@@ -103,8 +103,8 @@ pub enum Event<'a> {
     /// One tick of time has passed.
     Tick,
     /// What a clock of the shell says now, in microseconds since any moment; it may wrap. For how long
-    /// commands and round trips take. Sent when a wait for sockets is over, before what they delivered, and when the
-    /// replies of a turn are written.
+    /// commands and round trips take. Sent when a wait for sockets is over, before what they delivered, and
+    /// when the replies of a turn are written.
     Moment(u32),
     /// What the wall clock says now, for TIME.
     Wall(UnixMillis),

@@ -1,8 +1,8 @@
 //! What a node looks at while another thread has a keyspace.
 //!
-//! A stand-in has the same counts, slots, ranges and pinned views, an outline of the loans, and no index of deadlines. No
-//! command may run on it. It copies no key, but one that shows the keys is a view: each write to the true
-//! keyspace then copies what it changes.
+//! A stand-in has the same counts, slots, ranges and pinned views, an outline of the loans, and no index of
+//! deadlines. No command may run on it. It copies no key, but one that shows the keys is a view: each write
+//! to the true keyspace then copies what it changes.
 
 use std::sync::Arc;
 

@@ -104,7 +104,7 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    /// Nodes that are measured, each primary of one shard, and no router.
+    /// Nodes that are measured, each with one thread and primary of one shard, and no router.
     pub(crate) fn measured(
         nodes: u16,
         dir: PathBuf,
@@ -122,7 +122,7 @@ impl Options {
             sentinel: false,
             supervise: false,
             tls: false,
-            threads: None,
+            threads: Some(1),
             node_arguments,
             quiet: true,
         }

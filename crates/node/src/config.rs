@@ -32,7 +32,7 @@ pub struct Config {
     pub members: BTreeMap<NodeId, Member>,
     /// The groups that this node was made a member of when the cluster was made.
     pub groups: Vec<GroupSpec>,
-    /// Whether clients are told where replicas are, for reads.
+    /// Whether clients are told where replicas are, and one-Redis clients read at the local one.
     pub announces_replicas: bool,
     /// The cluster as it was made, for the nodes that hold a replica of the shard manager from the beginning.
     pub founding: Option<Arc<kvorum_cluster::Plan>>,

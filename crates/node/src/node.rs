@@ -9,8 +9,8 @@
 //! So commands count their work in units of about a nanosecond, and a turn applies and reads a fixed amount
 //! for all groups together. An entry continues in the next turn, between two commands. Until the entry is
 //! whole, the node does not compare, store or send the state under an index (`State::whole` in
-//! `group/apply.rs`). A single command that takes longer leaves the event loop (`group/long_step.rs`), and with
-//! several threads so does every costly entry.
+//! `group/apply.rs`). A single command that takes longer leaves the event loop (`group/long_step.rs`), and
+//! with several threads so does every costly entry.
 //!
 //! A turn that has both a batch to hand out and entries to apply hands out first. It ends with the write and
 //! the frames of the next batch, and asks to be stepped `Again`. Then it applies the last batch while the

@@ -131,7 +131,8 @@ impl Shared {
         u64::from(self.config.election_ticks_max) + self.grace_ticks()
     }
 
-    /// Whether the stand-in for this keyspace must show its keys. Eviction and ranges look at them at any time.
+    /// Whether the stand-in for this keyspace must show its keys. Eviction and ranges look at them at any
+    /// time.
     pub(crate) fn needs_keys_of(&self, keyspace: &Keyspace) -> bool {
         self.eviction.is_on()
             || keyspace.ordered() != 0

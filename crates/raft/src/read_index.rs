@@ -126,8 +126,8 @@ impl Raft {
             .then(|| self.log.commit())
     }
 
-    /// The leader of a term has given this read index, so its entry of that term is committed. A follower that
-    /// has the entry need not wait for the next heartbeat to apply it.
+    /// The leader of a term has given this read index, so its entry of that term is committed. A follower
+    /// that has the entry need not wait for the next heartbeat to apply it.
     pub fn learn_commit(&mut self, index: Index, term: Term) {
         if term == self.term() && !self.is_leader() && self.log.matches(index, term) {
             self.log.commit_to(index);

@@ -1,8 +1,8 @@
 //! The threads that work on keyspaces outside the event loop.
 //!
-//! A long step gets a thread of its own, so it waits for no other and keeps none waiting. Parallel steps share
-//! one thread for each core. The thread that has finished last gets the next step, which is mostly of the same
-//! shard. A pool that takes its threads in turn moves shards between cores, and often two onto one.
+//! A long step gets a thread of its own, so it waits for no other and keeps none waiting. Parallel steps
+//! share one thread for each core. The thread that has finished last gets the next step, which is mostly of
+//! the same shard. A pool that takes its threads in turn moves shards between cores, and often two onto one.
 
 use std::collections::VecDeque;
 use std::io;

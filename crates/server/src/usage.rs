@@ -26,6 +26,8 @@ pub(crate) struct DetailedUsage {
     pub(crate) basic: Usage,
     pub(crate) virtual_bytes: u64,
     pub(crate) threads: u64,
+    /// The processor time of the first one, which runs the event loop.
+    pub(crate) event_loop_us: u64,
     pub(crate) open_files: u64,
     pub(crate) open_files_max: u64,
     /// When it began, in Unix time.
@@ -44,11 +46,14 @@ pub(crate) fn whole() -> DetailedUsage {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
     let boot = fs::read_to_string("/proc/stat").unwrap_or_default();
+    let first = fs::read_to_string(format!("/proc/self/task/{}/stat", std::process::id()))
+        .unwrap_or_default();
     let files = fs::read_dir("/proc/self/fd").map_or(0, Iterator::count) as u64;
     DetailedUsage {
         basic: basic(&status, &stat),
         virtual_bytes: kib_of(&status, "VmSize:").unwrap_or_default(),
         threads: number_of(&status, "Threads:").unwrap_or_default(),
+        event_loop_us: processor_times(&first).map_or(0, |(user, system)| user + system),
         // One of them was this look.
         open_files: files.saturating_sub(1),
         open_files_max: getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX),

@@ -107,7 +107,7 @@ fn a_request_that_is_passed_on_counts_once_and_a_link_is_no_client() {
             .sum::<u64>()
     };
     wait_for("the counters", || {
-        (total("reads") >= 20 && status(entrance).routing.counters["sent"] >= 40).then_some(())
+        (total("reads") >= 20 && status(entrance).routing.counters["sent"] >= 20).then_some(())
     });
     assert_eq!((total("reads"), total("writes")), (20, 20));
     wait_for("one client and no router", || {

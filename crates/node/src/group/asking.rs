@@ -51,6 +51,7 @@ impl Group {
     /// Whether this replica follows, and answers a read in one round trip.
     pub(crate) fn follows_closely(&self, shared: &Shared) -> bool {
         self.follows(shared.config.node)
+            && shared.config.announces_replicas
             && self.names_term()
             && shared.now_tick >= self.asking.lags_until_tick
             && self
@@ -65,7 +66,8 @@ impl Group {
             .is_some_and(|keyspace| keyspace.follows(Rule::AsksInTerm))
     }
 
-    /// Gives the reads of one-Redis clients back if their index does not come, or the state does not reach it.
+    /// Gives the reads of one-Redis clients back if their index does not come, or the state does not reach
+    /// it.
     pub(super) fn maybe_give_reads_back(&mut self, shared: &mut Shared) {
         if self.raft.is_leader() || self.reads.is_idle() {
             return;

@@ -3,8 +3,8 @@
 //!
 //! A batch is sealed at the end of a turn if no other batch of the group is unacknowledged, if batches
 //! [overlap](Pacer), if enough waits in it, or if it has waited for a tick. So an idle group answers a lone
-//! write at once, a busy one makes few large entries, and a slow link is kept full. A small batch may wait one
-//! turn longer (`gathering.rs`).
+//! write at once, a busy one makes few large entries, and a slow link is kept full. A small batch may wait
+//! one turn longer (`gathering.rs`).
 //!
 //! A proposed batch stays pending when this replica is deposed. Only the log decides: if the entry is
 //! applied in its term the clients get their replies, if another entry is applied at its index the

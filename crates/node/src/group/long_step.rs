@@ -237,8 +237,8 @@ impl Group {
         state.long_steps.away = Some(away);
     }
 
-    /// Takes the keyspace back. Gives what may take long to free: keys and views of the stand-in hold all that
-    /// was written over.
+    /// Takes the keyspace back. Gives what may take long to free: keys and views of the stand-in hold all
+    /// that was written over.
     pub(crate) fn end_long_step(
         &mut self,
         mut step: Box<LongStep>,

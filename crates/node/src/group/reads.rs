@@ -200,9 +200,9 @@ impl Reads {
         self.open.asks.push((node, ask));
     }
 
-    /// Whether the gathered reads should be numbered now: no other round is unconfirmed, or rounds overlap, or
-    /// they have waited for a tick. The last does not count at a follower: its primary may be one that is not
-    /// heard, and a question for every tick would be kept.
+    /// Whether the gathered reads should be numbered now: no other round is unconfirmed, or rounds overlap,
+    /// or they have waited for a tick. The last does not count at a follower: its primary may be one that is
+    /// not heard, and a question for every tick would be kept.
     pub(crate) fn round_due(&self, now: Now) -> bool {
         !self.open.is_empty()
             && (self.asked.is_empty()

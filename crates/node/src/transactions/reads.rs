@@ -3,8 +3,8 @@
 //!
 //! They stay in their rounds and are tried again in every turn. At the primary they stand in the queue, or a
 //! hot key would be lent again before they see it. A follower has no say there, and soon sends them to the
-//! primary, those of its own front end at once. A read about all keys waits only for the locks that it found: later ones hide nothing that was
-//! answered before.
+//! primary, those of its own front end at once. A read about all keys waits only for the locks that it found:
+//! later ones hide nothing that was answered before.
 
 use std::collections::BTreeMap;
 

@@ -3,8 +3,8 @@
 //! Syncing inline saves two wake-ups, which is a quarter of the throughput of a lone node under
 //! nothing but writes. But while the lane waits for the disk it answers no reads, and a lane that hangs
 //! in a sync cannot hand its leadership over. So the log thread is the rule, and inline the exception
-//! when all of this holds: the node has no peers and one thread; the last few turns answered no reads; the batch is
-//! small; no snapshot is being written; and syncs have been fast.
+//! when all of this holds: the node has no peers and one thread; the last few turns answered no reads; the
+//! batch is small; no snapshot is being written; and syncs have been fast.
 
 use crate::config::SyncMode;
 

@@ -3,11 +3,18 @@
 use super::{Figure, Kind, Page};
 use crate::usage;
 
-const TOTALS: &[Figure<usage::DetailedUsage>] = &[(
-    "process_cpu_seconds_total",
-    "Processor time, user and system.",
-    |usage| (usage.basic.cpu_user_us + usage.basic.cpu_system_us) as f64 / 1e6,
-)];
+const TOTALS: &[Figure<usage::DetailedUsage>] = &[
+    (
+        "process_cpu_seconds_total",
+        "Processor time, user and system.",
+        |usage| (usage.basic.cpu_user_us + usage.basic.cpu_system_us) as f64 / 1e6,
+    ),
+    (
+        "kvorum_event_loop_cpu_seconds_total",
+        "Processor time of the thread that runs the event loop.",
+        |usage| usage.event_loop_us as f64 / 1e6,
+    ),
+];
 
 const NOW: &[Figure<usage::DetailedUsage>] = &[
     (

@@ -1,7 +1,8 @@
 //! An I/O thread: it reads, decrypts, encrypts and writes the sockets of some clients.
 //!
-//! Its loop has the shape of the event loop. It reads all sockets that are ready, and then reports them in one
-//! batch. It gets one batch of orders for a turn of the event loop. With nothing to do it waits in the kernel.
+//! Its loop has the shape of the event loop. It reads all sockets that are ready, and then reports them in
+//! one batch. It gets one batch of orders for a turn of the event loop. With nothing to do it waits in the
+//! kernel.
 //!
 //! To the front end it is only a larger buffer of the socket. Each direction of a connection has a window, as
 //! in TCP, so neither side can run far ahead of the other.
@@ -36,7 +37,7 @@ pub(super) const OUTPUT_WINDOW_BYTES: usize = 1 << 20;
 pub(super) const WINDOW_STEP_BYTES: usize = 64 << 10;
 
 /// A batch with so many reports waits for no further one.
-const REPORTS_ENOUGH: usize = 16;
+const REPORTS_ENOUGH: usize = 64;
 /// How long closed connections may take their last output when the process ends.
 const STOP_PATIENCE: Duration = Duration::from_secs(5);
 

@@ -112,7 +112,8 @@ pub(crate) async fn relay_input(keeper: Rc<impl Keeper>) {
         batches
             .drain(..)
             .for_each(|batch| keeper.sockets().take_reports(&batch));
-        // The driver comes first; then ticks and the loop's own sockets, which a stream of reports would starve.
+        // The driver comes first; then ticks and the loop's own sockets, which a stream of reports would
+        // starve.
         tokio::task::yield_now().await;
     }
 }
@@ -147,8 +148,8 @@ impl<H: Host> Sockets<H> {
         }
     }
 
-    /// Hands a client's bytes, and perhaps their end, to the host. During a pause they wait, and so the window
-    /// stays shut.
+    /// Hands a client's bytes, and perhaps their end, to the host. During a pause they wait, and so the
+    /// window stays shut.
     fn take_input(&mut self, conn: ConnId, data: &[u8], has_ended: bool) {
         let Some(Socket {
             place: Place::Thread(handed),

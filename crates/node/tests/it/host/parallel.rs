@@ -91,15 +91,8 @@ fn a_waiting_client_is_served_although_the_state_is_always_away() {
     bench.exchange("c", primary, "INCR k");
     assert_eq!(bench.exchange("d", primary, "BLPOP jobs 0"), "");
     let mut replies = String::new();
-    for line in [
-        "INCR k",
-        "INCR k",
-        "RPUSH jobs x",
-        "INCR k",
-        "INCR k",
-        "INCR k",
-        "INCR k",
-    ] {
+    for round in 0..10 {
+        let line = if round == 2 { "RPUSH jobs x" } else { "INCR k" };
         bench.exchange("c", primary, line);
         replies += &bench.end_steps();
     }
