@@ -311,6 +311,7 @@ impl Reads {
         for round in confirmed.chain(asked).chain([&mut self.open]) {
             round.take_where(|to| to.conn == conn, &mut take);
         }
+        self.maybe_clear_open();
     }
 
     /// Takes the sub-requests out that have waited too long for their index, or for one beyond `applied`, and
@@ -343,6 +344,7 @@ impl Reads {
         while let Some((_, round)) = self.confirmed.pop_back_if(|(_, round)| round.is_empty()) {
             self.recycle(round);
         }
+        self.maybe_clear_open();
     }
 
     /// Takes every read that is not confirmed: this replica does not lead. They changed nothing.
@@ -365,10 +367,12 @@ impl Reads {
             .chain(self.confirmed.iter_mut().map(|(_, round)| round))
             .chain([&mut self.open]);
         let late = |read: &mut Read| read.since_tick <= tick;
-        rounds
+        let overdue = rounds
             .filter(|round| round.oldest_tick <= tick)
             .flat_map(|round| round.reads.extract_if(.., late).map(|read| read.reply_to))
-            .collect()
+            .collect();
+        self.maybe_clear_open();
+        overdue
     }
 
     /// Whether reads wait for nothing but the state.
@@ -383,6 +387,14 @@ impl Reads {
 
     pub(crate) fn is_idle(&self) -> bool {
         self.open.is_empty() && self.asked.is_empty() && self.confirmed.is_empty()
+    }
+
+    /// An open round whose reads were taken out is never asked for, and would keep their bytes for ever.
+    fn maybe_clear_open(&mut self) {
+        if self.open.is_empty() {
+            self.bytes -= self.open.bytes.len();
+            self.open.clear();
+        }
     }
 
     fn recycle(&mut self, mut round: Round) {
@@ -436,6 +448,16 @@ mod tests {
         reads.asked(By::Majority, 2, NOW);
         push(&mut reads, (4, 0), "GET k");
         assert!(!reads.round_waits(4), "the last wait has brought nothing");
+    }
+
+    #[test]
+    fn reads_that_are_taken_out_leave_no_bytes() {
+        let mut reads = Reads::default();
+        push(&mut reads, (0, 0), "GET k");
+        reads.take_of(ConnId::default(), |_, _, _| {});
+        assert_eq!(reads.bytes, 0);
+        push(&mut reads, (0, 1), "GET k");
+        assert_eq!((reads.take_overdue(5).len(), reads.bytes), (1, 0));
     }
 
     /// 1. A client sends BITCOUNT and GET of a key. The first has to wait.
