@@ -221,6 +221,8 @@ impl Store {
 
     pub(crate) fn tick(&mut self, effects: &mut Vec<Effect>) {
         self.shared.tick();
+        let states = self.groups.iter().flat_map(|group| &group.state);
+        self.shared.moving.decided = states.map(|state| Arc::clone(&state.moves)).collect();
         self.tick_eviction();
         let share = self.shared.config.buffer_bytes / self.shards().count().max(1) as u64;
         self.shared.buffer_bytes = share.max(2 * ENTRY_BYTES_TARGET as u64);

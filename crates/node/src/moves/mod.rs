@@ -29,6 +29,8 @@ pub(crate) struct Moving {
     /// What the shard manager wants moved.
     pub(crate) orders: order::MoveOrders,
     pub(crate) bandwidth: bandwidth::Bandwidth,
+    /// What the logs of all replicas here had decided at the last tick.
+    pub(crate) decided: Vec<std::sync::Arc<state::Moves>>,
     /// When a replica here last applied a piece of a move.
     pub(crate) staged_tick: Option<u64>,
     /// What one group here says to another one here.

@@ -142,9 +142,14 @@ impl Moves {
             .iter()
             .filter(|(_, into)| into.slots.contains(slot));
         let incoming = incoming.map(|(id, into)| (*id, Whereabouts::At(into.from)));
-        let given = self.given.get(&slot);
-        let given = given.map(|(id, to)| (*id, Whereabouts::At(*to)));
-        sealed.chain(incoming).chain(given).max()
+        sealed.chain(incoming).chain(self.given_away(slot)).max()
+    }
+
+    /// Where a slot has gone from here for good, and by which move.
+    pub(crate) fn given_away(&self, slot: Slot) -> Option<(MoveId, Whereabouts)> {
+        self.given
+            .get(&slot)
+            .map(|(id, to)| (*id, Whereabouts::At(*to)))
     }
 
     fn is_over(&self, id: MoveId) -> bool {

@@ -303,7 +303,8 @@ impl<'a> Primary<'a> {
             .is_some_and(|cluster| cluster.is_retired(group))
     }
 
-    /// The other shard that has a key, as far as known here.
+    /// The other shard that has a key, as far as known here. The replicas of other shards here know of
+    /// their moves even if the shard manager is not heard.
     pub(super) fn owner_of(&self, name: &[u8]) -> Option<GroupId> {
         let (topology, slot) = (&self.shared.topology, self.shared.ranges.slot_of(name));
         let is_news = |id| {
@@ -312,7 +313,16 @@ impl<'a> Primary<'a> {
                 .as_ref()
                 .is_none_or(|cluster| id >= cluster.brought_by(slot))
         };
-        let owner = match self.moves.whereabouts(slot).filter(|(id, _)| is_news(*id)) {
+        let others = self
+            .shared
+            .moving
+            .decided
+            .iter()
+            .filter_map(|moves| moves.given_away(slot));
+        let newest = others
+            .chain(self.moves.whereabouts(slot))
+            .max_by_key(|(id, _)| *id);
+        let owner = match newest.filter(|(id, _)| is_news(*id)) {
             Some((_, Whereabouts::Moving)) => return None,
             Some((_, Whereabouts::At(group))) => group,
             None => {

@@ -510,6 +510,10 @@ impl Client {
             self.cluster.hit(Mark::WaitedInVain);
         }
         super::caches::eviction::check_reply(&self.cluster, &reply);
+        if let Reply::Error(text) = &reply {
+            self.cluster
+                .trace(|| format!("client {} is told {text}", self.number));
+        }
         let redirect = redirected_to(&reply);
         let answer = Answer::of(reply);
         if let Some(node) = redirect {

@@ -193,6 +193,7 @@ async fn count(client: Client, may_be_unknown: Rc<Cell<bool>>) {
             continue;
         }
         let Some(numbers) = numbers_in(&answers) else {
+            cluster.trace_status();
             return cluster.fail("failover", format!("client {own} got {answers:?}"));
         };
         if keys.is_empty() && !may_be_unknown.get() && numbers != [1] {

@@ -167,6 +167,14 @@ fn clients_do_not_notice_a_failover() {
     });
 }
 
+/// In these seeds a node hears no shard manager for seconds, while a key moves between two other shards.
+#[test]
+fn a_home_finds_a_moved_key_without_the_shard_manager() {
+    for seed in [543_031, 543_070] {
+        passes(Options::draw(seed).about_drills(Drill::FAILOVERS));
+    }
+}
+
 #[test]
 fn six_nodes_in_three_zones_lose_a_zone_and_no_shard() {
     on_seeds(2, |seed| {
