@@ -20,7 +20,7 @@ from launcher import add_only, add_seconds, counts, duration, new_parser
 from servers import PORTS_PER_CLUSTER, Cluster, kvorum_up
 from summary import number, print_header, print_row, ratios, with_range
 
-KEYS = 100_000
+CLIENTS, KEYS = 50, 100_000
 KINDS = ("event loop", "I/O", "apply", "other")
 SET, GET = ["SET", RANDOM_KEY, VALUE], ["GET", RANDOM_KEY]
 COUNT_UP = "local sum = 0 for i = 1, 50000 do sum = sum + i % 7 end return redis.call('INCRBY', KEYS[1], sum)"
@@ -30,7 +30,6 @@ class Load(NamedTuple):
     command: list[str]
     pipeline: int = 1
     has_tls: bool = False
-    clients: int = 50
 
 
 LOADS = {
@@ -38,7 +37,6 @@ LOADS = {
     "SET": Load(SET),
     "GET with TLS": Load(GET, has_tls=True),
     "SET with TLS": Load(SET, has_tls=True),
-    "SET with TLS, c200": Load(SET, has_tls=True, clients=200),
     "GET, P16": Load(GET, 16),
     "SET, P16": Load(SET, 16),
     "rate limiter script": Load(["EVAL", RATE_LIMITER, "1", f"hits:{RANDOM_KEY}", "60000"]),
@@ -90,7 +88,7 @@ class Runner:
 
     def __init__(self, cluster: Cluster, load: Load, seconds: float) -> None:
         self._port, self._load, self._seconds = cluster.one_redis_port, load, seconds
-        self._flags: list[object] = ["-c", load.clients, "-r", KEYS]
+        self._flags: list[object] = ["-c", CLIENTS, "-r", KEYS]
         self._flags += ["--tls", "--cacert", cluster.directory / "tls" / "ca.crt"] * load.has_tls
         self._pid = next(pid for pid in cluster.process.pids() if "kvorum-log" in thread_seconds(pid))
         redis_benchmark(self._port, *self._flags, "-P", 100, "-n", 3 * KEYS, *SET)
@@ -99,7 +97,7 @@ class Runner:
         self.run()
 
     def run(self) -> Run:
-        requests, before = self._batches * self._load.clients * self._load.pipeline, self._spent()
+        requests, before = self._batches * CLIENTS * self._load.pipeline, self._spent()
         flags = [*self._flags, "-P", self._load.pipeline, "-n", requests]
         rate = redis_benchmark(self._port, *flags, *self._load.command).rate
         self._batches = next_batches(self._batches, requests / rate, self._seconds)

@@ -185,7 +185,7 @@ pub const REFUSED: &[Refused] = &[
     refused(
         Group::Server.name(),
         &["hotkeys"],
-        "kvorum does not count how often clients use a key",
+        "use KVORUM.HOTKEYS or 'kvorum ctl top'",
     ),
     refused(
         "scripting",
@@ -236,6 +236,10 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
         &["cluster|slots", "cluster|nodes", "cluster|shards"],
         "A node that is silent for two election timeouts is marked `fail` in `NODES` and `SHARDS`, and \
          `SLOTS` leaves its replicas out.",
+    ),
+    (
+        &["cluster|getkeysinslot"],
+        "Inside `MULTI` it may get `TRYAGAIN` while another thread applies the writes of a shard.",
     ),
     (
         &["cluster|slot-stats"],
@@ -474,7 +478,8 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["eval", "eval_ro", "evalsha", "evalsha_ro"],
-        "Each replica runs the script, with the same result. A script that passes \
+        "Each replica runs the script, with the same result; the forms with `_RO` run as reads. \
+         A script that passes \
          [a limit](limits.md) writes nothing. It may use undeclared keys; a cluster client's \
          script only those of its shard. `TIME` is the clock of the log, whose microseconds only tell \
          scripts apart. `PUBLISH` and `WAIT` reply 0, blocking commands do not wait, and commands about \

@@ -31,7 +31,8 @@ commands with Redis 8 and Valkey 9.
 - **Pipelines.** At ports 7151 and 7379, the commands of a connection [keep their order](pipelines.md) and
   share commits. They do not time out while earlier commands of the pipeline get answers.
 - **Memory.** A node at its limit (`maxmemory`) refuses commands that need more memory with `OOM`, also in
-  the middle of a pipeline or a transaction. A [policy](caching.md) can evict keys instead.
+  the middle of a pipeline. A transaction or script [runs whole or not at all](limits.md). A
+  [policy](caching.md) can evict keys instead.
 - **Time.** A key or a hash field expires when the clock in the log has passed its deadline, on all replicas
   alike. A read of that key over 20 ms after the deadline waits for the log, until a second after the
   deadline.

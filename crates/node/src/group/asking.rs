@@ -4,8 +4,9 @@
 //! all reads that have gathered, and reads when it has applied that much. Of three voters the two are a
 //! majority, so the primary answers at once. Otherwise it first has a round of its own confirm that it leads.
 //!
-//! So a one-Redis client's read takes one round trip at any node with a replica. Such a client has not asked
-//! for a follower, and must not wait for one that lags: its reads then go to the primary for a while.
+//! So with three voters a one-Redis client's read takes one round trip at any node with a replica. Such a
+//! client has not asked for a follower, and must not wait for one that lags: its reads then go to the primary
+//! for a while.
 //!
 //! A question names the life of the node and a number in it. If an answer of an earlier life counted:
 //!

@@ -154,7 +154,7 @@ pub struct NodeOptions {
 
     /// Memory limit for data. Above the limit, the node refuses writes that need more memory. 0
     /// means no limit: clients can then use all memory, until the system kills the process
-    /// [default: half of the machine's memory or of the control group's limit]
+    /// [default: half of the machine's memory or of the control group's limit; less under 1.25 GiB]
     #[arg(long, env = "KVORUM_MAX_MEMORY", value_name = "SIZE")]
     pub max_memory: Option<Size>,
 

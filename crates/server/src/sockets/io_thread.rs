@@ -37,7 +37,7 @@ pub(super) const OUTPUT_WINDOW_BYTES: usize = 1 << 20;
 pub(super) const WINDOW_STEP_BYTES: usize = 64 << 10;
 
 /// A batch with so many reports waits for no further one.
-const REPORTS_ENOUGH: usize = 64;
+const REPORTS_ENOUGH: usize = 16;
 /// How long closed connections may take their last output when the process ends.
 const STOP_PATIENCE: Duration = Duration::from_secs(5);
 

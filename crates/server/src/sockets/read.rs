@@ -1,4 +1,4 @@
-//! Reading from clients and links.
+//! Reading from the event loop's own sockets: links, and clients if there are no I/O threads.
 //!
 //! One task for each connection, and one buffer for all of them: a read borrows the shared scratch only
 //! within its poll, and the core takes from it what it needs. Reading with `poll_read` matters: a read

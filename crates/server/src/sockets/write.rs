@@ -1,7 +1,8 @@
 //! Writing to clients and links.
 //!
-//! The driver writes each connection's output once a turn, itself: waking a task for it would cost more
-//! than the write. Only a socket that did not take everything gets a task, which ends when it has.
+//! Once a turn the driver writes each connection's output, or hands it to the connection's I/O thread. Waking
+//! a task would cost more than the write. Only a socket of the event loop that did not take everything gets a
+//! task, which ends when it has.
 
 use std::io;
 use std::rc::Rc;
