@@ -299,7 +299,7 @@ pub const FEED_BATCH_BYTES_MAX: usize = 4 << 20;
 /// Overlapping batches that may leave in one round trip. A request waits at most for the gap between two.
 pub const FLIGHTS_PER_ROUND_TRIP: u64 = 16;
 
-/// The shortest such gap, in microseconds: several times the processor time that a batch costs a node.
+/// The shortest gap between overlapping batches, in microseconds: several times what one costs a node.
 pub const FLIGHT_GAP_US_MIN: u64 = 200;
 
 /// Batches that may leave without a gap, after a time with few.

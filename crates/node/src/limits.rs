@@ -435,13 +435,13 @@ pub const BRIEFING_PATIENCE_TICKS: u64 = 100;
 /// syncs and messages cost more time than they save.
 pub(crate) const FAR_COMMIT_US: u64 = 700;
 
-/// The same for rounds of reads, which need no sync.
+/// Rounds of reads may overlap if the quickest takes so many microseconds. They need no sync.
 pub(crate) const FAR_READ_US: u64 = 300;
 
 /// Ticks for which a one-Redis client's read waits for the state of a follower. Then the primary gets it.
 pub(crate) const LAGGING_TICKS: u64 = 3;
 
-/// Ticks for which the primary then gets all such reads.
+/// Ticks for which a follower that has lagged leaves one-Redis clients' reads to the primary.
 pub(crate) const LAGGING_PAUSE_TICKS: u64 = 100;
 
 /// With several threads, commands of an entry that are expected to take more units leave the event loop. That

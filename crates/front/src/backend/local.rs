@@ -107,7 +107,7 @@ pub trait Groups {
         u64::MAX
     }
 
-    /// Whether that cannot be told before [`crate::Front::keys_are_back`]: another thread has the key.
+    /// Whether another thread has this key, so that its waiters need [`crate::Front::keys_are_back`] first.
     fn hides(&self, _key: &[u8]) -> bool {
         false
     }
