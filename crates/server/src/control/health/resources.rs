@@ -185,10 +185,12 @@ fn disk_fault(node: &NodeStatus) -> Option<Kind> {
     if node.disk_full && node.lost.is_none() && node.uptime_ms >= START_MS {
         return Some(Kind::DiskFull);
     }
-    // The log and the next snapshots each grow to about the size of the data.
+    // The log and the next snapshots each grow to about the size of the data. A small disk gets a smaller
+    // margin, but always one that covers the snapshots: they are written too fast for a warning to help.
+    let data = node.data_bytes();
     let margin = DISK_MARGIN_BYTES
-        .max(node.data_bytes().saturating_mul(2))
-        .min(node.disk_total_bytes / 10);
+        .max(data.saturating_mul(2))
+        .min(data.saturating_add(node.disk_total_bytes / 10));
     let is_low = node.disk_total_bytes > 0
         && node.disk_free_bytes < node.disk_reserve_bytes.saturating_add(margin);
     is_low.then_some(Kind::DiskLow)

@@ -45,7 +45,10 @@ fn the_margin_of_a_disk_grows_with_the_data() {
         (1000 * GB, 3 * GB, 0, false),
         (1000 * GB, 2 * GB, 0, true),
         (1000 * GB, 20 * GB, 10 * GB, true),
-        (5 * GB, 2 * GB, GB, false),
+        (5 * GB, 2 * GB, 0, false),
+        (5 * GB, 2 * GB + GB / 2, GB, false),
+        // The next snapshots would leave nothing beyond the reserve.
+        (5 * GB, 2 * GB, GB, true),
         (0, 0, 0, false),
     ] {
         let node = json!({
