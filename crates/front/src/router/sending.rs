@@ -258,11 +258,16 @@ impl Router {
     }
 }
 
-/// Whether a read may tell a time to live. Transactions tell it by the primary's clock, and it must not grow
-/// between two reads of a client.
+/// Whether a read may tell a time to live or an idle time. Transactions tell them by the primary's clock, and
+/// time must not go back between two reads of a client.
 fn may_tell_time(spec: &Spec, args: Args<'_>) -> bool {
     match spec.keys {
         Keys::Burst => burst::members(args).any(|member| may_tell_time(member.spec, member.args())),
-        _ => matches!(spec.name, "ttl" | "pttl" | "httl" | "hpttl") || kvorum_kv::finds_keys(spec),
+        _ => {
+            matches!(
+                spec.name,
+                "ttl" | "pttl" | "httl" | "hpttl" | "xpending" | "xinfo|consumers"
+            ) || kvorum_kv::finds_keys(spec)
+        }
     }
 }

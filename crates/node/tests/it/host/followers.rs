@@ -30,10 +30,18 @@ fn a_read_takes_two_frames_and_sees_a_commit_that_no_heartbeat_has_told() {
 }
 
 #[test]
-fn a_time_to_live_is_read_at_the_primary() {
+fn times_to_live_and_idle_times_are_read_at_the_primary() {
     let (mut bench, _, follower) = cluster();
     assert_eq!(bench.exchange("redis-c", follower, "PTTL k"), "");
     assert_eq!(bench.exchange("redis-d", follower, "PTTL k; GET k"), "");
+    assert_eq!(
+        bench.exchange("redis-e", follower, "XPENDING s g - + 1"),
+        ""
+    );
+    assert_eq!(
+        bench.exchange("redis-f", follower, "XINFO CONSUMERS s g"),
+        ""
+    );
     assert_eq!(bench.node(follower).counters().reads, 0);
 }
 
