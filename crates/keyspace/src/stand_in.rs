@@ -11,10 +11,10 @@ use crate::keyspace::Keyspace;
 use crate::pinned::Pinned;
 
 impl Keyspace {
-    /// Whether it holds pinned views.
+    /// Whether it holds pinned views, or views that it has yet to free.
     #[must_use]
     pub fn has_views(&self) -> bool {
-        !self.pinned.is_empty()
+        !self.pinned.is_empty() || self.has_garbage()
     }
 
     /// A stand-in. Unless it `shows_keys`, it knows how many keys there are and finds none.
