@@ -54,14 +54,16 @@ impl Cluster {
         wait_for("a status", || Some(self.up.status(1)?.status?.ranges))
     }
 
+    fn range_of(&self, key: &str) -> Option<RangePicture> {
+        self.ranges()
+            .into_iter()
+            .rfind(|range| range.database == 0 && *range.from <= *key)
+    }
+
     fn move_range(&self, key: &str, shard: u64) {
         self.ctl(succeeds, &format!("ranges move {key} {shard}"));
         wait_for("the range's arrival", || {
-            let range = self
-                .ranges()
-                .into_iter()
-                .rfind(|range| range.database == 0 && *range.from <= *key);
-            range.filter(|range| range.shard == shard)
+            self.range_of(key).filter(|range| range.shard == shard)
         });
     }
 }
@@ -178,6 +180,22 @@ fn ranges_split_move_and_join_by_themselves_while_clients_write() {
     );
     let wanted = map.iter().flat_map(|(key, value)| [bulk(key), bulk(value)]);
     assert_eq!(found, Reply::List(wanted.collect()));
+}
+
+#[test]
+fn reads_at_every_node_count_as_the_load_of_their_range() {
+    let dir = TempDir::new();
+    let cluster = Cluster::ordered(&dir);
+    // The first node leads one of the three shards, and follows the others.
+    let mut client = cluster.client(1);
+    for key in ["apple", "kiwi", "zucchini"] {
+        wait_for("the load of the range", || {
+            (0..200).for_each(|_| drop(insist(&mut client, &["GET", key])));
+            cluster
+                .range_of(key)
+                .filter(|range| range.requests_per_second > 0)
+        });
+    }
 }
 
 #[test]
