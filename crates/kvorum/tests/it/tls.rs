@@ -22,11 +22,10 @@ use crate::process::{BUILT, PATIENCE, TempDir, free_port, refused, succeeds, wai
 use crate::resp::{Client, Reply, bulk, ok};
 use crate::routers::Router;
 
-/// Small segments make a restart quick. A patient election lets no busy machine fail a request.
-const QUICK: [(&str, &str); 2] = [
-    ("KVORUM_TEST_SEGMENT_BYTES", "8388608"),
-    ("KVORUM_ELECTION_MS", "1500"),
-];
+/// Small segments make a restart quick.
+const SMALL_SEGMENTS: (&str, &str) = ("KVORUM_TEST_SEGMENT_BYTES", "8388608");
+/// A patient election lets no busy machine fail a request.
+const QUICK: [(&str, &str); 2] = [SMALL_SEGMENTS, ("KVORUM_ELECTION_MS", "1500")];
 
 /// A folder with `ca.crt`, and with certificates beside their keys.
 struct Files(PathBuf);

@@ -38,7 +38,8 @@ fn serves_through_kills(threads: &str) {
         "--router-port",
         &router.to_string(),
     ];
-    let up = Up::launch_in(&QUICK, &dir, port, 3, &flags);
+    // With the default election timeout, since two patient elections outlast a request's deadline.
+    let up = Up::launch_in(&[SMALL_SEGMENTS], &dir, port, 3, &flags);
     let tls = Files(dir.path().join("data/tls")).client(None);
     let connect = |port| Client::connect_with(&tls, port, PATIENCE).expect("connected");
     let (ports, value) = ([port + 151, router], "v".repeat(VALUE_BYTES));
