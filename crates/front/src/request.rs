@@ -91,7 +91,9 @@ pub(crate) enum Cause {
     Pause,
     /// For the replies to the earlier requests of its connection.
     Earlier,
-    /// For what other nodes or threads know, before it is even queued in a transaction.
+    /// For the end of the parallel steps that hide their keys.
+    Keys,
+    /// For what other nodes know, before it is even queued in a transaction.
     Survey,
 }
 

@@ -221,10 +221,6 @@ impl Front {
     fn prepare(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Ran {
         if call.mode == PortMode::Redis {
             self.fanout.survey(&mut self.cx, call, &self.scripts)?;
-        } else if matches!(call.spec.run, Run::Node(NodeCommand::ClusterGetkeysinslot))
-            && !groups.show_keys()
-        {
-            return Err(Cause::Survey);
         }
         let spelled_out = self.scripts.spelled_out(call.spec, call.args);
         let spelled_out = spelled_out.as_ref();
@@ -343,7 +339,12 @@ impl Front {
                 Rejection::NO_PRIMARY
             }
             Cause::Ear => Rejection::unavailable(NO_EAR),
-            Cause::Pause | Cause::Earlier | Cause::Survey | Cause::Users | Cause::Feeds => {
+            Cause::Pause
+            | Cause::Earlier
+            | Cause::Survey
+            | Cause::Users
+            | Cause::Feeds
+            | Cause::Keys => {
                 return Some(held);
             }
         };

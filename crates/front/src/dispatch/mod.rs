@@ -23,6 +23,7 @@ mod tracking;
 mod transaction;
 mod users;
 
+use kvorum_kv::command::table;
 use kvorum_kv::{NodeCommand, Run, Spec};
 
 use crate::backend::local::Groups;
@@ -56,6 +57,11 @@ impl Front {
                 return self.run_on_keys(call, groups);
             }
             Run::Pure(run) => self.cx.clients.reply(asked, |replies| run(args, replies)),
+            Run::Node(NodeCommand::ClusterGetkeysinslot | NodeCommand::Exec)
+                if self.lists_local_keys(call) && !groups.show_keys() =>
+            {
+                return Err(Cause::Keys);
+            }
             Run::Node(command) if command.is_of_transactions() => {
                 return self.transact(call, command, groups);
             }
@@ -98,6 +104,18 @@ impl Front {
             Run::Container => unreachable!("{} was found without a subcommand", spec.name),
         }
         Ok(())
+    }
+
+    /// Whether a cluster client sends CLUSTER GETKEYSINSLOT, or has queued it.
+    fn lists_local_keys(&mut self, call: &Call<'_>) -> bool {
+        let lists = |spec: &Spec| matches!(spec.run, Run::Node(NodeCommand::ClusterGetkeysinslot));
+        let queue = self.cx.clients[call.asked.conn].connection.transaction();
+        let queued = queue.iter().flat_map(|queue| queue.queued());
+        call.mode != PortMode::Redis
+            && (lists(call.spec)
+                || queued
+                    .filter_map(|args| table::of_request(args.as_args()))
+                    .any(lists))
     }
 }
 

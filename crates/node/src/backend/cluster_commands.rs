@@ -124,7 +124,7 @@ impl Store {
             Some(&[slot @ 0..SLOTS]) => {
                 replies.integer(state(slot).map_or(0, |(keys, slot)| keys.slot_len(slot)) as i64);
             }
-            // The front end waits for the keys, but EXEC may come long after the command was queued.
+            // The front end waits for the keys, but a transaction may then take long to commit.
             Some([0..SLOTS, (0..)]) if self.groups.iter().any(Group::hides_keys) => {
                 replies.error("TRYAGAIN a shard is busy: send this command outside MULTI");
             }

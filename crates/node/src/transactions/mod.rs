@@ -173,7 +173,8 @@ impl Group {
                 primary.drive();
             }
         }
-        self.transactions.is_stirred = false;
+        // News waits for the state's return.
+        self.transactions.is_stirred &= self.is_away();
     }
 
     /// Forgets what belongs to a term that this replica does not lead. Requests that were never proposed go

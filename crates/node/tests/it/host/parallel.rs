@@ -6,7 +6,12 @@ use crate::budget::{NODES, group, primary};
 impl Bench {
     /// Three nodes at the newest level, and their primary. Any command is worth a parallel step.
     pub(super) fn with_threads() -> (Self, NodeId) {
+        Self::with_threads_and(None)
+    }
+
+    fn with_threads_and(second_shard: Option<Slot>) -> (Self, NodeId) {
         let mut bench = Self::new();
+        (bench.second_shard, bench.preferred) = (second_shard, second_shard.map(|_| NODES[0]));
         (bench.program, bench.parallel_units_min) = (kvorum_node::LEVEL_MAX, Some(0));
         bench.make(3);
         bench.tick(300);
@@ -82,6 +87,36 @@ fn keys_are_listed_although_the_state_is_always_away() {
     assert_eq!(bench.end_steps(), "c: :2\n");
     bench.tick(1);
     assert_eq!(bench.trace, "d: *1 $1 k\n");
+}
+
+#[test]
+fn a_transaction_lists_keys_long_after_it_queued_the_command() {
+    let (mut bench, primary) = Bench::with_threads();
+    bench.exchange("d", primary, "MULTI; CLUSTER GETKEYSINSLOT 7629 5");
+    bench.tick(200);
+    bench.held_steps = Some(Vec::new());
+    bench.exchange("c", primary, "INCR k");
+    bench.exchange("c", primary, "INCR k");
+    assert_eq!(bench.exchange("d", primary, "EXEC"), "");
+    bench.end_steps();
+    bench.tick(1);
+    assert_eq!(bench.trace, "d: *1 *1 $1 k\n");
+}
+
+#[test]
+fn a_request_over_shards_goes_on_when_the_state_returns() {
+    let (mut bench, primary) = Bench::with_threads_and(Some(Slot(15495)));
+    // This uses up the periodic look at the queue, and no tick follows.
+    assert_eq!(
+        bench.exchange("redis-e", primary, "MSET a 1 k 1"),
+        "redis-e: +OK\n"
+    );
+    bench.held_steps = Some(Vec::new());
+    bench.exchange("c", primary, "INCR k");
+    bench.exchange("d", primary, "INCR a");
+    assert_eq!(bench.exchange("redis-e", primary, "MSET a 5 k 5"), "");
+    let replies: String = (0..10).map(|_| bench.end_steps()).collect();
+    assert!(replies.ends_with("redis-e: +OK\n"), "{replies}");
 }
 
 #[test]
