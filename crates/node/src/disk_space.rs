@@ -28,6 +28,8 @@ pub(crate) struct DiskSpace {
     short_ticks: u64,
     /// The other nodes that are short, and for how many ticks more that is believed.
     others: BTreeMap<NodeId, u64>,
+    /// Ticks since any node became short.
+    settled_ticks: u64,
 }
 
 impl DiskSpace {
@@ -42,7 +44,9 @@ impl DiskSpace {
     }
 
     pub(crate) fn hear(&mut self, node: NodeId) {
-        self.others.insert(node, 5 * SHORT_OF_DISK_TICKS);
+        if self.others.insert(node, 5 * SHORT_OF_DISK_TICKS).is_none() {
+            self.settled_ticks = 0;
+        }
     }
 }
 
@@ -69,6 +73,14 @@ impl Group {
     #[inline]
     pub(crate) fn lacks_space_elsewhere(&self, shared: &Shared) -> bool {
         !shared.disk_space.others.is_empty() && !self.has_majority_with_space(shared)
+    }
+
+    /// Whether entries may add no data. Writes that were admitted before the shortage still may: apply could
+    /// only refuse them with OOM, which names the wrong cause.
+    pub(crate) fn must_not_grow(&self, shared: &Shared) -> bool {
+        let space = &shared.disk_space;
+        space.is_long_short()
+            || space.settled_ticks > SHORT_OF_DISK_TICKS && self.lacks_space_elsewhere(shared)
     }
 }
 
@@ -119,6 +131,11 @@ impl Store {
             peers.tell_short_of_disk();
         }
         space.short_ticks = if is_short { space.short_ticks + 1 } else { 0 };
+        space.settled_ticks = if space.short_ticks == 1 {
+            0
+        } else {
+            space.settled_ticks + 1
+        };
         space.others.retain(|_, ticks| {
             *ticks -= 1;
             *ticks > 0

@@ -79,7 +79,7 @@ impl Group {
             peers, topology, ..
         } = shared;
         let held = self.state.as_ref()?.keyspace.logical_bytes();
-        if shared.disk_space.is_long_short() || self.lacks_space_elsewhere(shared) {
+        if self.must_not_grow(shared) {
             // Admission cannot tell whether a script adds data.
             return Some(held);
         }

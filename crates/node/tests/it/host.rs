@@ -1,6 +1,7 @@
 //! A few nodes on a bench: every message, sync and tick by hand, for scenario scripts.
 
 mod batches;
+mod disk_space;
 mod followers;
 mod loading;
 mod parallel;

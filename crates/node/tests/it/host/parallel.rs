@@ -30,7 +30,7 @@ impl Bench {
     }
 
     /// Lets the steps end that were held so far. Later ones are held too.
-    fn end_steps(&mut self) -> String {
+    pub(super) fn end_steps(&mut self) -> String {
         for (id, mut step) in self.held_steps.replace(Vec::new()).expect("steps are held") {
             assert!(step.is_parallel());
             step.run();
