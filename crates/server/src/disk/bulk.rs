@@ -6,9 +6,10 @@
 //! ```
 //!
 //! A file written at full speed holds up the log's own syncs for hundreds of milliseconds. So it goes
-//! in steps of 256 KiB to 1 MiB, each synced, with pauses that keep to a [`Pace`]. Then the file gets its
-//! name, the directory is synced, and the file is read back from the disk, in the same way: the log behind a
-//! snapshot is freed on its word, so the word must be good.
+//! in steps of 256 KiB to 1 MiB, each synced, with pauses that keep to a [`Pace`]. Then the file is read
+//! back from the disk in the same way, since the log behind a snapshot is freed on its word. Last it gets its
+//! name, and the directory is synced. Another thread removes old files, so that their room does not wait for
+//! the next snapshot.
 //!
 //! No piece stays in the system's cache (`direct.rs`).
 
@@ -44,25 +45,20 @@ const READ_PER_WRITTEN: u64 = 4;
 /// A step takes no further piece beyond this.
 const STEP_BYTES_MAX: u64 = 1 << 20;
 
-/// What the bulk thread is asked.
+/// A snapshot to store.
 #[derive(Debug)]
-enum Job {
-    Store {
-        group: GroupId,
-        number: u64,
-        writer: Box<SnapshotWriter>,
-        is_awaited: bool,
-    },
-    Remove {
-        group: GroupId,
-        number: u64,
-    },
+struct Job {
+    group: GroupId,
+    number: u64,
+    writer: Box<SnapshotWriter>,
+    is_awaited: bool,
 }
 
 /// The handle on the bulk thread.
 #[derive(Debug)]
 pub struct Bulk {
     jobs: Sender<Job>,
+    removals: Sender<(GroupId, u64)>,
     writing: Arc<AtomicBool>,
     granted: Arc<AtomicU64>,
     awaited: Arc<AtomicUsize>,
@@ -92,6 +88,7 @@ impl Bulk {
                 let _ = faults.take_room(entry.metadata()?.len());
             }
         }
+        let removals = start_removals(dir.to_owned(), remover, faults.clone())?;
         let (jobs, queue) = channel();
         let writing = Arc::new(AtomicBool::new(false));
         let awaited = Arc::new(AtomicUsize::new(0));
@@ -100,7 +97,6 @@ impl Bulk {
         let worker = Worker {
             granted: granted.clone(),
             dir: dir.to_owned(),
-            remover,
             bandwidth: bandwidth.clone(),
             faults,
             metrics,
@@ -111,6 +107,7 @@ impl Bulk {
         spawn("kvorum-bulk", move || worker.run(&queue))?;
         Ok(Self {
             jobs,
+            removals,
             writing,
             granted,
             awaited,
@@ -141,7 +138,7 @@ impl Bulk {
     ) {
         self.awaited
             .fetch_add(usize::from(is_awaited), Ordering::Relaxed);
-        let _ = self.jobs.send(Job::Store {
+        let _ = self.jobs.send(Job {
             group,
             number,
             writer,
@@ -150,8 +147,28 @@ impl Bulk {
     }
 
     pub(super) fn remove(&self, group: GroupId, number: u64) {
-        let _ = self.jobs.send(Job::Remove { group, number });
+        let _ = self.removals.send((group, number));
     }
+}
+
+fn start_removals(
+    dir: PathBuf,
+    remover: Remover,
+    faults: Faults,
+) -> io::Result<Sender<(GroupId, u64)>> {
+    let (removals, queue) = channel();
+    spawn("kvorum-unlink", move || {
+        for (group, number) in queue {
+            let path = path_of(&dir, group, number);
+            let bytes = path.metadata().map_or(0, |metadata| metadata.len());
+            // A file that cannot be removed takes room and does no harm.
+            match remover.remove(&path) {
+                Ok(()) => faults.give_room(bytes),
+                Err(error) => tracing::warn!("cannot remove {}: {error}", path.display()),
+            }
+        }
+    })?;
+    Ok(removals)
 }
 
 /// Where a snapshot's file is.
@@ -232,7 +249,6 @@ impl SnapshotFile {
 
 struct Worker {
     dir: PathBuf,
-    remover: Remover,
     bandwidth: Arc<AtomicU64>,
     faults: Faults,
     metrics: Arc<Metrics>,
@@ -246,40 +262,28 @@ struct Worker {
 impl Worker {
     fn run(&self, jobs: &Receiver<Job>) {
         keep_ballast(&self.dir);
-        while let Ok(job) = jobs.recv() {
-            match job {
-                Job::Store {
-                    group,
-                    number,
-                    mut writer,
-                    is_awaited,
-                } => {
-                    self.writing.store(true, Ordering::Relaxed);
-                    maybe_drop_ballast(&self.dir);
-                    let result = self.store(group, number, self.pieces_of(group, &mut writer));
-                    keep_ballast(&self.dir);
-                    self.writing.store(false, Ordering::Relaxed);
-                    self.awaited
-                        .fetch_sub(usize::from(is_awaited), Ordering::Relaxed);
-                    if let Ok(bytes) = result {
-                        self.metrics.snapshot_stored(bytes);
-                    }
-                    self.mailbox.send(Mail::Disk(DiskReport::SnapshotStored {
-                        group,
-                        number,
-                        result: result.map_err(|error| error.to_string()),
-                    }));
-                }
-                // A file that cannot be removed takes room and does no harm.
-                Job::Remove { group, number } => {
-                    let path = path_of(&self.dir, group, number);
-                    let bytes = path.metadata().map_or(0, |metadata| metadata.len());
-                    match self.remover.remove(&path) {
-                        Ok(()) => self.faults.give_room(bytes),
-                        Err(error) => tracing::warn!("cannot remove {}: {error}", path.display()),
-                    }
-                }
+        for Job {
+            group,
+            number,
+            mut writer,
+            is_awaited,
+        } in jobs
+        {
+            self.writing.store(true, Ordering::Relaxed);
+            maybe_drop_ballast(&self.dir);
+            let result = self.store(group, number, self.pieces_of(group, &mut writer));
+            keep_ballast(&self.dir);
+            self.writing.store(false, Ordering::Relaxed);
+            self.awaited
+                .fetch_sub(usize::from(is_awaited), Ordering::Relaxed);
+            if let Ok(bytes) = result {
+                self.metrics.snapshot_stored(bytes);
             }
+            self.mailbox.send(Mail::Disk(DiskReport::SnapshotStored {
+                group,
+                number,
+                result: result.map_err(|error| error.to_string()),
+            }));
         }
     }
 
@@ -314,9 +318,9 @@ impl Worker {
         let result = self
             .write_paced(&temporary, &mut room, pieces)
             .and_then(|(bytes, crc)| {
+                read_back(&temporary, bytes, crc, self.pace())?;
                 std::fs::rename(&temporary, &path)?;
                 sync_dir(&self.dir)?;
-                read_back(&path, bytes, crc, self.pace())?;
                 Ok(bytes)
             });
         if result.is_err() {
@@ -467,7 +471,6 @@ mod tests {
         let worker = Worker {
             granted: Arc::new(u64::MAX.into()),
             dir: dir.path().to_owned(),
-            remover: Remover::start().expect("started"),
             bandwidth: Arc::new(u64::MAX.into()),
             faults,
             metrics: Arc::new(Metrics::default()),

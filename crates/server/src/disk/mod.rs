@@ -1,4 +1,4 @@
-//! The disk, behind four threads.
+//! The disk, behind threads.
 //!
 //! - The **log thread** writes a batch to its segment and syncs it. The lane may do the same itself
 //!   where waiting costs nobody ([`sync_policy`]).

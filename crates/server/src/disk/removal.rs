@@ -9,6 +9,8 @@ use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
@@ -28,13 +30,37 @@ const ROOM_BYTES_MIN: u64 = 1 << 30;
 
 /// The handle on the thread that frees the blocks.
 #[derive(Clone, Debug)]
-pub(super) struct Remover(SyncSender<File>);
+pub(super) struct Remover {
+    files: SyncSender<Removed>,
+    unfreed_bytes: Arc<AtomicU64>,
+}
+
+/// A file without a name. Its bytes count as unfreed until it is dropped.
+struct Removed {
+    file: File,
+    bytes: u64,
+    unfreed_bytes: Arc<AtomicU64>,
+}
+
+impl Drop for Removed {
+    fn drop(&mut self) {
+        self.unfreed_bytes.fetch_sub(self.bytes, Relaxed);
+    }
+}
 
 impl Remover {
     pub(super) fn start() -> io::Result<Self> {
         let (files, waiting) = sync_channel(WAITING_MAX);
         spawn("kvorum-remove", move || run(&waiting, ROOM_BYTES_MIN))?;
-        Ok(Self(files))
+        Ok(Self {
+            files,
+            unfreed_bytes: Arc::default(),
+        })
+    }
+
+    /// The room that removed files have yet to give back.
+    pub(super) fn unfreed_bytes(&self) -> u64 {
+        self.unfreed_bytes.load(Relaxed)
     }
 
     /// As [`std::fs::remove_file`], but the room comes back a little later.
@@ -42,34 +68,45 @@ impl Remover {
         let file = OpenOptions::new().write(true).open(path);
         std::fs::remove_file(path)?;
         // A shortened segment that came back under its name would be damage.
-        if let Ok(file) = file
+        if let Some(file) = file.ok().and_then(|file| self.count(file))
             && sync_dir(above(path)).is_ok()
         {
-            let _ = self.0.try_send(file);
+            let _ = self.files.try_send(file);
         }
         Ok(())
     }
+
+    fn count(&self, file: File) -> Option<Removed> {
+        // An operator's hard link must keep its bytes.
+        let bytes = file
+            .metadata()
+            .ok()
+            .filter(|metadata| metadata.nlink() == 0)?
+            .len();
+        self.unfreed_bytes.fetch_add(bytes, Relaxed);
+        Some(Removed {
+            file,
+            bytes,
+            unfreed_bytes: self.unfreed_bytes.clone(),
+        })
+    }
 }
 
-fn run(files: &Receiver<File>, room_bytes_min: u64) {
+fn run(files: &Receiver<Removed>, room_bytes_min: u64) {
     for file in files {
         // Closing the file frees the rest, also after a failure.
-        let _ = shrink(&file, room_bytes_min);
+        let _ = shrink(file, room_bytes_min);
     }
 }
 
-fn shrink(file: &File, room_bytes_min: u64) -> io::Result<()> {
-    let metadata = file.metadata()?;
-    // An operator's hard link must keep its bytes.
-    if metadata.nlink() > 0 {
-        return Ok(());
-    }
+fn shrink(mut removed: Removed, room_bytes_min: u64) -> io::Result<()> {
+    let file = &removed.file;
     let room = || fstatvfs(file).map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize));
-    let mut left = metadata.len();
-    while left > STEP_BYTES && room()? >= room_bytes_min {
-        left -= STEP_BYTES;
+    while removed.bytes > STEP_BYTES && room()? >= room_bytes_min {
         let begin = Instant::now();
-        file.set_len(left)?;
+        file.set_len(removed.bytes - STEP_BYTES)?;
+        removed.bytes -= STEP_BYTES;
+        removed.unfreed_bytes.fetch_sub(STEP_BYTES, Relaxed);
         std::thread::sleep((begin.elapsed() * PAUSE_FACTOR).max(PAUSE_MIN));
     }
     Ok(())
@@ -94,10 +131,18 @@ mod tests {
                 std::fs::hard_link(&path, &link).expect("linked");
             }
             let (files, waiting) = sync_channel(1);
-            Remover(files).remove(&path).expect("removed");
+            let unfreed_bytes = Arc::<AtomicU64>::default();
+            let remover = Remover {
+                files,
+                unfreed_bytes: unfreed_bytes.clone(),
+            };
+            remover.remove(&path).expect("removed");
+            assert_eq!(remover.unfreed_bytes(), if is_linked { 0 } else { whole });
+            drop(remover);
             assert!(!path.exists());
             run(&waiting, room_bytes_min);
             assert_eq!(file.metadata().expect("its length").len(), left);
+            assert_eq!(unfreed_bytes.load(Relaxed), 0);
         }
     }
 }

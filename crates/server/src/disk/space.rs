@@ -26,6 +26,19 @@ const SPARE_SEGMENTS: u64 = 16;
 const LOOK: Duration = Duration::from_millis(500);
 const QUICK_LOOK: Duration = Duration::from_millis(25);
 
+/// A finished snapshot gets so long to replace the older one, which takes a sync of the log.
+const REPLACEMENT: Duration = Duration::from_millis(200);
+
+/// What one look at the disk finds.
+#[derive(Clone, Copy)]
+struct Space {
+    /// With removed files that are still being freed.
+    free_bytes: u64,
+    /// Of snapshots that are being written.
+    unfinished_bytes: u64,
+    has_plenty: bool,
+}
+
 pub(super) struct Watch {
     files: Arc<SegmentFiles>,
     snapshots: PathBuf,
@@ -50,26 +63,33 @@ impl Watch {
 
     /// Runs as long as the process. A disk that does not tell its size is taken to have room.
     pub(super) fn run(self, mailbox: &Mailbox) {
-        let mut told = None;
+        let (mut told, mut unfinished_bytes) = (None, 0);
         loop {
-            let looked = self.look().ok();
-            if let Some((free, _)) = looked
-                && told.replace(free) != Some(free)
-            {
-                mailbox.send(Mail::Disk(DiskReport::Space(free)));
+            let mut looked = self.look().ok();
+            if looked.is_some_and(|space| space.unfinished_bytes < unfinished_bytes) {
+                std::thread::sleep(REPLACEMENT);
+                looked = self.look().ok();
             }
-            std::thread::sleep(looked.map_or(LOOK, |(_, pause)| pause));
+            if let Some(space) = looked {
+                // A snapshot that is being written is what the reserve is for, so its bytes count as free.
+                unfinished_bytes = space.unfinished_bytes;
+                let free = space.free_bytes + unfinished_bytes;
+                if told.replace(free) != Some(free) {
+                    mailbox.send(Mail::Disk(DiskReport::Space(free)));
+                }
+            }
+            let has_plenty = looked.is_none_or(|space| space.has_plenty);
+            std::thread::sleep(if has_plenty { LOOK } else { QUICK_LOOK });
         }
     }
 
-    /// The free bytes, and when to look again. A snapshot that is being written is what the reserve is for,
-    /// so its bytes count as free.
-    fn look(&self) -> io::Result<(u64, Duration)> {
+    fn look(&self) -> io::Result<Space> {
+        let unfreed = self.files.remover().unfreed_bytes();
         let free = free_bytes(&self.snapshots)?;
         let free = self
             .faults
             .room()
-            .unwrap_or(free / u64::from(self.nodes_here));
+            .unwrap_or(free / u64::from(self.nodes_here) + unfreed);
         let (mut stored, mut unfinished) = (0, 0);
         for entry in std::fs::read_dir(&self.snapshots)?.flatten() {
             let is_unfinished = entry
@@ -86,10 +106,11 @@ impl Watch {
         if !has_plenty {
             self.files.remove_a_free_file();
         }
-        Ok((
-            free + unfinished,
-            if has_plenty { LOOK } else { QUICK_LOOK },
-        ))
+        Ok(Space {
+            free_bytes: free,
+            unfinished_bytes: unfinished,
+            has_plenty,
+        })
     }
 }
 

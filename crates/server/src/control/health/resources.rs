@@ -186,7 +186,7 @@ fn disk_fault(node: &NodeStatus) -> Option<Kind> {
         return Some(Kind::DiskFull);
     }
     // The log and the next snapshots each grow to about the size of the data. A small disk gets a smaller
-    // margin, but always one that covers the snapshots: they are written too fast for a warning to help.
+    // margin, but always one that covers the snapshots: each takes its room at once when it is finished.
     let data = node.data_bytes();
     let margin = DISK_MARGIN_BYTES
         .max(data.saturating_mul(2))
