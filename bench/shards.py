@@ -2,7 +2,7 @@
 
   router    the router beside the nodes themselves, alternated
   shards    three shards beside one, for clients that know clusters
-  move      a gigabyte moved from one shard to another: alone, and under half load in open loop
+  move      a gigabyte moved from one shard to another: alone, and under half load in open loop (up to 20 minutes)
   saturate  a thousand slots moved while 50 clients write to nothing but these
   calm      7.5 million keys: a scan for few, a restart, and a new shard beside 8,000 requests a second
   floor     the same rate on one redis-server that syncs each write: how calm the machine itself is
