@@ -7,7 +7,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 
@@ -29,14 +29,28 @@ const QUICK_LOOK: Duration = Duration::from_millis(25);
 /// A finished snapshot gets so long to replace the older one, which takes a sync of the log.
 const REPLACEMENT: Duration = Duration::from_millis(200);
 
-/// What one look at the disk finds.
-#[derive(Clone, Copy)]
-struct Space {
-    /// With removed files that are still being freed.
-    free_bytes: u64,
-    /// Of snapshots that are being written.
-    unfinished_bytes: u64,
-    has_plenty: bool,
+/// The bytes of a finished snapshot that stands beside the file that it is to replace.
+#[derive(Default)]
+struct Overlap {
+    /// Of all finished snapshots, at the last look.
+    stored: Option<u64>,
+    /// By how much that last grew, and when.
+    growth: Option<(u64, Instant)>,
+}
+
+impl Overlap {
+    fn bytes(&mut self, stored: u64, now: Instant) -> u64 {
+        if let Some(before) = self
+            .stored
+            .replace(stored)
+            .filter(|before| *before != stored)
+        {
+            self.growth = stored.checked_sub(before).map(|bytes| (bytes, now));
+        }
+        self.growth
+            .filter(|(_, since)| now < *since + REPLACEMENT)
+            .map_or(0, |(bytes, _)| bytes)
+    }
 }
 
 pub(super) struct Watch {
@@ -44,6 +58,7 @@ pub(super) struct Watch {
     snapshots: PathBuf,
     faults: Faults,
     nodes_here: u32,
+    overlap: Overlap,
 }
 
 impl Watch {
@@ -58,38 +73,27 @@ impl Watch {
             snapshots: snapshots.to_owned(),
             faults,
             nodes_here,
+            overlap: Overlap::default(),
         }
     }
 
     /// Runs as long as the process. A disk that does not tell its size is taken to have room.
-    pub(super) fn run(self, mailbox: &Mailbox) {
-        let (mut told, mut unfinished_bytes) = (None, 0);
+    pub(super) fn run(mut self, mailbox: &Mailbox) {
+        let mut told = None;
         loop {
-            let mut looked = self.look().ok();
-            if looked.is_some_and(|space| space.unfinished_bytes < unfinished_bytes) {
-                std::thread::sleep(REPLACEMENT);
-                looked = self.look().ok();
+            let looked = self.look().ok();
+            if let Some((free, _)) = looked
+                && told.replace(free) != Some(free)
+            {
+                mailbox.send(Mail::Disk(DiskReport::Space(free)));
             }
-            if let Some(space) = looked {
-                // A snapshot that is being written is what the reserve is for, so its bytes count as free.
-                unfinished_bytes = space.unfinished_bytes;
-                let free = space.free_bytes + unfinished_bytes;
-                if told.replace(free) != Some(free) {
-                    mailbox.send(Mail::Disk(DiskReport::Space(free)));
-                }
-            }
-            let has_plenty = looked.is_none_or(|space| space.has_plenty);
-            std::thread::sleep(if has_plenty { LOOK } else { QUICK_LOOK });
+            std::thread::sleep(looked.map_or(LOOK, |(_, pause)| pause));
         }
     }
 
-    fn look(&self) -> io::Result<Space> {
-        let unfreed = self.files.remover().unfreed_bytes();
-        let free = free_bytes(&self.snapshots)?;
-        let free = self
-            .faults
-            .room()
-            .unwrap_or(free / u64::from(self.nodes_here) + unfreed);
+    /// The free bytes, and when to look again. Replacing a snapshot is what the reserve is for. So the new
+    /// file counts as free until the old one is removed, and then the old one until its blocks are freed.
+    fn look(&mut self) -> io::Result<(u64, Duration)> {
         let (mut stored, mut unfinished) = (0, 0);
         for entry in std::fs::read_dir(&self.snapshots)?.flatten() {
             let is_unfinished = entry
@@ -102,15 +106,20 @@ impl Watch {
                 &mut stored
             } += entry.metadata().map_or(0, |file| file.len());
         }
+        // Read after the files, so that one which is removed meanwhile is not missed.
+        let free = self.files.remover().unfreed_bytes() + free_bytes(&self.snapshots)?;
+        let free = self
+            .faults
+            .room()
+            .unwrap_or(free / u64::from(self.nodes_here));
         let has_plenty = free >= SPARE_SEGMENTS * self.files.segment_bytes() + 2 * stored;
         if !has_plenty {
             self.files.remove_a_free_file();
         }
-        Ok(Space {
-            free_bytes: free,
-            unfinished_bytes: unfinished,
-            has_plenty,
-        })
+        Ok((
+            free + unfinished + self.overlap.bytes(stored, Instant::now()),
+            if has_plenty { LOOK } else { QUICK_LOOK },
+        ))
     }
 }
 
@@ -141,5 +150,29 @@ pub(super) fn keep_ballast(snapshots: &Path) {
 pub(super) fn maybe_drop_ballast(snapshots: &Path) {
     if free_bytes(snapshots).is_ok_and(|free| free < BALLAST_BYTES) {
         let _ = std::fs::remove_file(snapshots.with_file_name(BALLAST_FILE));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_finished_snapshot_counts_as_free_until_the_old_one_goes_or_stays_for_good() {
+        let (mut overlap, start) = (Overlap::default(), Instant::now());
+        for (ms, stored, expected) in [
+            (0, 100, 0),
+            (25, 210, 110),
+            (50, 210, 110),
+            (75, 110, 0),
+            (100, 140, 30),
+            (300, 140, 0),
+        ] {
+            assert_eq!(
+                overlap.bytes(stored, start + Duration::from_millis(ms)),
+                expected,
+                "at {ms} ms"
+            );
+        }
     }
 }
