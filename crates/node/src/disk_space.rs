@@ -26,10 +26,16 @@ pub(crate) struct DiskSpace {
     pub(crate) is_tight: bool,
     /// For how many ticks this node has been short.
     short_ticks: u64,
-    /// The other nodes that are short, and for how many ticks more that is believed.
-    others: BTreeMap<NodeId, u64>,
-    /// Ticks since any node became short.
-    settled_ticks: u64,
+    /// The other nodes that are short.
+    others: BTreeMap<NodeId, Shortage>,
+}
+
+#[derive(Default, Debug)]
+struct Shortage {
+    /// For how many ticks it has been known, from 1.
+    ticks: u64,
+    /// For how many ticks more it is believed.
+    believed_ticks: u64,
 }
 
 impl DiskSpace {
@@ -44,20 +50,28 @@ impl DiskSpace {
     }
 
     pub(crate) fn hear(&mut self, node: NodeId) {
-        if self.others.insert(node, 5 * SHORT_OF_DISK_TICKS).is_none() {
-            self.settled_ticks = 0;
-        }
+        let shortage = self.others.entry(node).or_default();
+        shortage.ticks = shortage.ticks.max(1);
+        shortage.believed_ticks = 5 * SHORT_OF_DISK_TICKS;
     }
 }
 
 impl Group {
     /// Whether a majority of its voters is heard, and has more than the reserve.
     pub(crate) fn has_majority_with_space(&self, shared: &Shared) -> bool {
+        self.had_majority_with_space(shared, 0)
+    }
+
+    /// The same without the shortages of the last so many ticks.
+    fn had_majority_with_space(&self, shared: &Shared, ticks: u64) -> bool {
         let (space, members) = (&shared.disk_space, self.raft.membership());
         let has_space = |node: &&NodeId| match **node == shared.config.node {
-            true => !space.is_short(),
+            true => space.short_ticks <= ticks,
             false => {
-                !space.others.contains_key(node)
+                space
+                    .others
+                    .get(node)
+                    .is_none_or(|shortage| shortage.ticks <= ticks)
                     && shared.peers.silent_ticks(**node, shared.now_tick)
                         <= shared.silent_ticks_max()
             }
@@ -80,7 +94,8 @@ impl Group {
     pub(crate) fn must_not_grow(&self, shared: &Shared) -> bool {
         let space = &shared.disk_space;
         space.is_long_short()
-            || space.settled_ticks > SHORT_OF_DISK_TICKS && self.lacks_space_elsewhere(shared)
+            || !space.others.is_empty()
+                && !self.had_majority_with_space(shared, SHORT_OF_DISK_TICKS)
     }
 }
 
@@ -131,14 +146,10 @@ impl Store {
             peers.tell_short_of_disk();
         }
         space.short_ticks = if is_short { space.short_ticks + 1 } else { 0 };
-        space.settled_ticks = if space.short_ticks == 1 {
-            0
-        } else {
-            space.settled_ticks + 1
-        };
-        space.others.retain(|_, ticks| {
-            *ticks -= 1;
-            *ticks > 0
+        space.others.retain(|_, shortage| {
+            shortage.ticks += 1;
+            shortage.believed_ticks -= 1;
+            shortage.believed_ticks > 0
         });
     }
 }
