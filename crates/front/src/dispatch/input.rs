@@ -303,7 +303,10 @@ impl Front {
     /// Runs a held request, or refuses it at its deadline; gives it back if it waits on.
     fn try_held(&mut self, mut held: Held, groups: &mut dyn Groups) -> Option<Held> {
         let deadline_ticks = self.cx.env.config.deadline_ticks;
-        if matches!(held.cause, Cause::Pause | Cause::Earlier | Cause::Survey) {
+        if matches!(
+            held.cause,
+            Cause::Pause | Cause::Earlier | Cause::Survey | Cause::Keys
+        ) {
             // What it has waited for so far was not its own time.
             held.deadline_tick = self.cx.env.now_tick + deadline_ticks;
         }
