@@ -159,7 +159,13 @@ impl Store {
         result: Result<u64, String>,
         effects: &mut Vec<Effect>,
     ) {
-        self.last_snapshot.has_failed = result.is_err();
+        // A patch that is no longer wanted may have lost its base.
+        if self
+            .group(id)
+            .is_some_and(|group| group.awaits_snapshot_file(number))
+        {
+            self.last_snapshot.has_failed = result.is_err();
+        }
         if result.is_ok() {
             self.last_snapshot.commands = self.shared.counters.commands_applied;
             let now = self.shared.now_tick;

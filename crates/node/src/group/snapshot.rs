@@ -162,6 +162,13 @@ impl Group {
         self.claim_turn(shared);
     }
 
+    pub(crate) fn awaits_snapshot_file(&self, number: u64) -> bool {
+        self.snapshots
+            .storing
+            .as_ref()
+            .is_some_and(|storing| storing.number == number)
+    }
+
     /// A snapshot file is durable, or could not be made.
     pub(crate) fn snapshot_stored(
         &mut self,

@@ -164,6 +164,8 @@ fn start_removals(
             // A file that cannot be removed takes room and does no harm.
             match remover.remove(&path) {
                 Ok(()) => faults.give_room(bytes),
+                // An unwanted snapshot is dropped whether or not it could be written.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => tracing::warn!("cannot remove {}: {error}", path.display()),
             }
         }
