@@ -83,8 +83,9 @@ impl Feeds {
             .writers
             .retain(|_, (_, until_tick)| now_tick < *until_tick);
         let before = self.followed.len();
+        // Long steps do not pause this deadline: a follower or another shard may serve changed keys.
         self.followed
-            .retain(|_, feed| !cx.env.has_passed(feed.renewed_tick + FEED_SILENCE_TICKS));
+            .retain(|_, feed| now_tick < feed.renewed_tick + FEED_SILENCE_TICKS);
         if self.followed.len() < before
             || now_tick.is_multiple_of(FEED_SILENCE_TICKS) && self.uncovered().is_some()
         {

@@ -95,3 +95,25 @@ fn a_follower_that_lags_or_is_not_heard_gives_its_reads_to_the_primary() {
         );
     }
 }
+
+/// A follower may end the step first, and serve what the primary has not reported.
+#[test]
+fn cached_copies_are_dropped_during_a_long_step_of_the_primary() {
+    let (mut bench, primary, _) = cluster();
+    bench.exchange("redis-c", primary, "HELLO 3; CLIENT TRACKING ON");
+    bench.tick(30);
+    assert_eq!(
+        bench.exchange("redis-c", primary, "GET k"),
+        "redis-c: $1 1\n"
+    );
+    bench.held_steps = Some(Vec::new());
+    bench.exchange(
+        "d",
+        primary,
+        r#"EVAL "for i = 1, 1e7 do end redis.call('INCR', KEYS[1])" 1 k"#,
+    );
+    assert_eq!(bench.end_steps(), "");
+    assert_eq!(bench.node(primary).counters().long_steps, 1);
+    bench.tick(130);
+    assert_eq!(bench.trace, "redis-c: >2 $10 invalidate _\n");
+}
