@@ -62,7 +62,7 @@ impl Group {
         self.had_majority_with_space(shared, 0)
     }
 
-    /// The same without the shortages of the last so many ticks.
+    /// Whether a majority of its voters is heard, and has been short of space for at most so many ticks.
     fn had_majority_with_space(&self, shared: &Shared, ticks: u64) -> bool {
         let (space, members) = (&shared.disk_space, self.raft.membership());
         let has_space = |node: &&NodeId| match **node == shared.config.node {

@@ -173,7 +173,7 @@ impl Group {
                 primary.drive();
             }
         }
-        // News waits for the state's return.
+        // While another thread has the state, the queue has not been served.
         self.transactions.is_stirred &= self.is_away();
     }
 

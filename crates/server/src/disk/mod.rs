@@ -5,6 +5,7 @@
 //! - The **segments thread** makes the files of segments ahead of need, and takes them back
 //!   ([`segments`]).
 //! - The **bulk thread** writes snapshot files, slowly ([`bulk`]).
+//! - The **unlink thread** removes the names of old snapshot files.
 //! - The **removal thread** frees the blocks of removed files, slowly too (`removal`).
 //!
 //! A write that finds no room is repeated until there is some (`writer`). Any other failed write of the log,

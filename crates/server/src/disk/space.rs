@@ -32,9 +32,9 @@ const REPLACEMENT: Duration = Duration::from_millis(200);
 /// The bytes of a finished snapshot that stands beside the file that it is to replace.
 #[derive(Default)]
 struct Overlap {
-    /// Of all finished snapshots, at the last look.
+    /// The bytes of all finished snapshots, at the last look.
     stored: Option<u64>,
-    /// By how much that last grew, and when.
+    /// By how much `stored` last grew, and when.
     growth: Option<(u64, Instant)>,
 }
 
