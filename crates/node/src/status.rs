@@ -303,4 +303,25 @@ pub struct FollowerStatus {
     pub matched: u64,
     /// Ticks since it was last heard.
     pub silent_ticks: u64,
+    /// Set while the follower lacks its state, or entries that were committed over a second ago.
+    pub catch_up: Option<CatchUpStatus>,
+}
+
+/// The progress of a follower that is behind, as its leader sees it.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct CatchUpStatus {
+    /// Whether the follower needs a copy of the whole shard, and not only entries.
+    pub needs_snapshot: bool,
+    /// For how long the follower has been behind, in milliseconds.
+    pub behind_ms: u64,
+    /// Bytes of snapshot and log that the follower has received in that time.
+    pub done_bytes: u64,
+    /// An estimate of the bytes that the follower still lacks.
+    pub left_bytes: u64,
+    /// The rate at which the follower has received bytes in the last seconds.
+    pub bytes_per_second: u64,
+    /// An estimate of the time until it has caught up; `None` while it does not gain on the writers.
+    pub left_ms: Option<u64>,
+    /// Whether the shard's writers are slowed so that this follower gains on them.
+    pub slows_writers: bool,
 }

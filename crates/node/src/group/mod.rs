@@ -484,6 +484,7 @@ impl Group {
             node: nodes.get(&peer.id).copied().unwrap_or_default(),
             matched: peer.matched.get(),
             silent_ticks: peer.silent_ticks,
+            catch_up: None,
         });
         GroupStatus {
             group: self.id,
