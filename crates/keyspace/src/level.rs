@@ -17,7 +17,7 @@ use crate::keyspace::Keyspace;
 pub const LEVEL_FIRST: u32 = 1;
 
 /// The highest level that this program applies.
-pub const LEVEL_MAX: u32 = 3;
+pub const LEVEL_MAX: u32 = 4;
 
 /// A behaviour that the first level does not have.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

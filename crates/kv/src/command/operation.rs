@@ -113,7 +113,12 @@ impl<'a> Operation<'a> {
     pub fn is_known_at(&self, level: u32) -> bool {
         level == LEVEL_MAX
             || match &self.transaction {
-                Some(transaction) if transaction.parts.len() > CUT_COMMANDS_MAX => false,
+                Some(transaction)
+                    if transaction.parts.len() > CUT_COMMANDS_MAX
+                        && !Rule::WholeSteps.holds_at(level) =>
+                {
+                    false
+                }
                 Some(transaction) => transaction.commands().all(|words| {
                     let spec = Transaction::spec_of(words).ok();
                     spec.is_none_or(|spec| is_known_at(level, spec, words))
