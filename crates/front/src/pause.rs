@@ -13,6 +13,8 @@ pub(crate) struct Pause {
     is_busy: bool,
     own_ticks: u64,
     heard_ticks: u64,
+    /// Up to which reading of the monotonic clock, in ticks, the busy time is counted.
+    counted_until: u64,
 }
 
 impl Pause {
@@ -27,12 +29,24 @@ impl Pause {
         is_news
     }
 
-    pub(crate) fn tick(&mut self, ticks_max: u64) {
-        self.own_ticks = match std::mem::take(&mut self.is_busy) {
-            true => ticks_max.min(self.own_ticks + 1),
+    /// Counts a tick; `clock` is the monotonic clock in ticks. Says whether the others should hear at once.
+    ///
+    /// A node that is short of processor time misses ticks, while the deadlines of its routers run on. So the
+    /// missed ticks count too, up to a bound: the process may have been frozen.
+    pub(crate) fn tick(&mut self, clock: u64, ticks_max: u64) -> bool {
+        let (is_busy, before) = (std::mem::take(&mut self.is_busy), self.own_ticks);
+        let passed = clock.saturating_sub(self.counted_until).max(1);
+        self.counted_until = if is_busy {
+            self.counted_until + passed
+        } else {
+            clock
+        };
+        self.own_ticks = match is_busy {
+            true => ticks_max.min(self.own_ticks + passed.min(LARGE_REQUEST_TICKS)),
             false => self.own_ticks.saturating_sub(1),
         };
         self.heard_ticks = ticks_max.min(self.heard_ticks.saturating_sub(1));
+        passed > 1 && self.own_ticks / PAUSE_TELL_TICKS > before / PAUSE_TELL_TICKS
     }
 
     /// The count of another process, which may grow until it is told again.
@@ -48,5 +62,30 @@ impl Pause {
 
     pub(crate) fn ticks(&self) -> u64 {
         self.own_ticks.max(self.heard_ticks)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_busy_node_counts_the_ticks_that_it_misses() {
+        let mut pause = Pause::default();
+        assert!(!pause.tick(1000, u64::MAX));
+        let counts = [1000, 1002, 1010, 1100, 90_000].map(|clock| {
+            pause.note_busy();
+            (pause.tick(clock, u64::MAX), pause.ticks())
+        });
+        assert_eq!(
+            counts,
+            [
+                (false, 1),
+                (false, 2),
+                (false, 10),
+                (true, 100),
+                (true, 500)
+            ]
+        );
     }
 }

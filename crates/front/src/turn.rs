@@ -202,10 +202,12 @@ impl Front {
             .limits()
             .work_ms
             .max(RequestLimits::default().work_ms);
-        env.pause
-            .tick(work_ms.saturating_mul(PAUSE_WORK_LIMITS_MAX) / env.config.tick_ms);
+        let is_news = env.pause.tick(
+            env.now_us / 1000 / env.config.tick_ms,
+            work_ms.saturating_mul(PAUSE_WORK_LIMITS_MAX) / env.config.tick_ms,
+        );
         if env.pause.ticks() < PAUSE_TELL_TICKS
-            || !env.now_tick.is_multiple_of(PAUSE_TELL_TICKS)
+            || !(is_news || env.now_tick.is_multiple_of(PAUSE_TELL_TICKS))
             || env.is_upgrading
         {
             return;
