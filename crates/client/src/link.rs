@@ -16,6 +16,8 @@ use crate::{Error, Result, credentials, error_text};
 /// How long a connection may take, and by default a reply.
 const CONNECT_PATIENCE: Duration = Duration::from_secs(3);
 pub(crate) const REPLY_PATIENCE: Duration = Duration::from_secs(30);
+/// How long a reply is still awaited after its timeout.
+const LAST_LOOK: Duration = Duration::from_millis(20);
 /// Room for replies that arrive together.
 const READ_BYTES: usize = 16 << 10;
 /// Twice the longest string of Redis. A longer reply is taken for another protocol.
@@ -78,7 +80,12 @@ impl Input {
         self.held.drain(..self.taken);
         self.taken = 0;
         self.held.reserve(READ_BYTES);
-        let error = match timeout(self.patience, self.reader.read_buf(&mut self.held)).await {
+        let mut read = timeout(self.patience, self.reader.read_buf(&mut self.held)).await;
+        if read.is_err() {
+            // A process that was suspended sees its timers before its sockets, where the reply may wait.
+            read = timeout(LAST_LOOK, self.reader.read_buf(&mut self.held)).await;
+        }
+        let error = match read {
             Ok(Ok(1..)) => return Ok(()),
             Ok(Ok(0)) => io::Error::new(io::ErrorKind::UnexpectedEof, "the connection was closed"),
             Ok(Err(error)) => error,
