@@ -209,9 +209,8 @@ fn sector_at(bytes: &[u8], at: usize, sector: usize, segment: SegmentId) -> Sect
             _ => Sector::Wrong,
         };
     }
-    // A segment that is mostly empty is read at each start: whole chunks at a time take a tenth of the time.
-    let is_zero = |chunk: &[u8]| chunk.iter().fold(0, |all, byte| all | byte) == 0;
-    if bytes.chunks(64).all(is_zero) {
+    // Each start reads segments that are mostly empty. This is one `memcmp`, also in an unoptimised build.
+    if bytes[0] == 0 && bytes[1..] == bytes[..bytes.len() - 1] {
         return Sector::Lacking;
     }
     Sector::Wrong
