@@ -13,7 +13,7 @@
 //! { "state": "started", ... }    JSON: Manifest
 //! ```
 //!
-//! Formats 3, 4 and 5 differ only in the level of the directory's data: 1, 2 or 3 (see `kvorum_kv::level`).
+//! Formats from 3 on differ only in the level of the directory's data, from 1 on (see `kvorum_kv::level`).
 //! An older program would take the log of a higher level for damaged, so it must not start on it. Until the
 //! level is raised the file stays as that program knows it, and an upgrade can be undone.
 //!
@@ -632,8 +632,8 @@ mod tests {
     #[test]
     fn another_format_is_refused_by_name() {
         let text = String::from_utf8(manifest().encode()).expect("text");
-        for (other, word) in [("manifest 6", "newer"), ("manifest 2", "before")] {
-            let other = text.replacen("manifest 3", other, 1);
+        for (other, word) in [(FORMAT + 1, "newer"), (FORMAT_FIRST - 1, "before")] {
+            let other = text.replacen("manifest 3", &format!("manifest {other}"), 1);
             let refused = Manifest::parse(other.as_bytes()).expect_err("refused");
             assert!(refused.contains(word), "{refused}");
         }

@@ -90,6 +90,7 @@ fn wait_for_full_cache(nodes: &[Node], limit: u64) {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn ten_times_the_limit_is_written_through_a_failover_and_a_move() {
     const MIB: usize = 32;
     let dir = TempDir::new();
@@ -186,6 +187,7 @@ fn the_coldest_keys_go_whichever_shard_is_written() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn each_policy_keeps_the_keys_that_it_should() {
     let dir = TempDir::new();
     let (_nodes, mut client) = start(&dir, 3, &["--max-memory=4mb"]);

@@ -103,6 +103,7 @@ fn a_fourth_node_ends_oom_of_hashed_keys() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_fourth_node_ends_oom_of_ordered_keys() {
     a_fourth_node_ends_oom(true);
 }

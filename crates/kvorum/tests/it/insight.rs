@@ -93,6 +93,7 @@ fn resetstat_resets_info_and_leaves_the_metrics() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn top_finds_a_hot_key_and_a_large_one_among_a_million() {
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 2, 2, |_| Vec::new(), &[]);

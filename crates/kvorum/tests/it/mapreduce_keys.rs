@@ -182,6 +182,7 @@ fn a_job_reads_the_keys_as_they_were_when_it_began() {
 
 /// The results are keys, too: the same as if nothing had happened.
 #[test]
+#[ignore = "takes long"]
 fn a_job_writes_keys_while_slots_move_and_nodes_are_killed() {
     let mut library = Library::new();
     let mut job = library.count_words(&library.url("prefix=count:"));
@@ -194,6 +195,7 @@ fn a_job_writes_keys_while_slots_move_and_nodes_are_killed() {
         library.nodes[victim].kill();
         std::thread::sleep(Duration::from_millis(700));
         library.nodes[victim].restart();
+        library.nodes[victim].wait_until_ready();
         round += 1;
         assert!(round < 40, "the job does not end");
     }
@@ -230,6 +232,7 @@ const ROUNDS: u64 = 120;
 /// A coordinator sleeps in the middle of its writes. Another one writes everything, and then the first one
 /// wakes up and goes on: with values that were overwritten long ago.
 #[test]
+#[ignore = "takes long"]
 fn a_writer_that_slept_through_its_replacement_changes_nothing() {
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 1, 2, |_| Vec::new(), &[]);

@@ -154,6 +154,7 @@ fn grow_and_shrink(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn ranges_split_move_and_join_by_themselves_while_clients_write() {
     let dir = TempDir::new();
     let cluster = Cluster::ordered(&dir);

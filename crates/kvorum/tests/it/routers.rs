@@ -13,7 +13,9 @@ use crate::crowd::everything_is_answered_after_the_end;
 use crate::load::{Load, Manner};
 use crate::nodes::{Node, cluster, cluster_with, primary, signal, wait_for_one_state};
 use crate::one_redis::spare;
-use crate::process::{BUILT, Running, TempDir, free_port, kvorum, program, refused, wait_for};
+use crate::process::{
+    BUILT, PATIENCE, Running, TempDir, free_port, kvorum, program, refused, wait_for,
+};
 use crate::resp::{Client, Reply, bulk, ok};
 
 /// A router, and what it logged.
@@ -119,6 +121,8 @@ fn nothing_acknowledged_is_lost_behind_routers_when_primaries_are_killed() {
         nodes[old].kill();
         load.wait_for_more(50);
         nodes[old].restart();
+        // Otherwise the next kill leaves no majority until this node has loaded its data.
+        nodes[old].wait_until_ready();
     }
     load.wait_for_more(200);
     let told = load.finish();
@@ -190,8 +194,9 @@ fn behind_a_router_a_primary_that_stops_in_good_order_is_not_noticed() {
 fn a_router_that_is_asked_to_stop_waits_for_what_it_took() {
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 3);
-    let mut router = Router::start(&dir, &nodes, &[]);
-    let mut client = Client::connect(router.port).expect("connected");
+    // The requests must outlast the restart of a node, however long that takes.
+    let mut router = Router::start(&dir, &nodes, &["--deadline-ms=180000"]);
+    let mut client = Client::connect_patient(router.port, PATIENCE).expect("connected");
     let mut idle = Client::connect(router.port).expect("connected");
     assert_eq!(client.ask(&["SET", "a", "1"]).expect("a reply"), ok());
     assert_eq!(idle.ask(&["GET", "a"]).expect("a reply"), bulk("1"));

@@ -160,6 +160,15 @@ impl Drop for TestDirectory {
 pub(crate) struct Process(pub(crate) Child);
 
 impl Process {
+    /// Waits until this coordinator has recorded its job and started a worker, or has ended.
+    pub(crate) fn wait_for_workers(&mut self) {
+        let began = Instant::now();
+        while children_of(self.id()).is_empty() && !self.is_over() {
+            assert!(began.elapsed() < PATIENCE, "no worker starts");
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    }
+
     pub(crate) fn id(&self) -> u32 {
         self.0.id()
     }

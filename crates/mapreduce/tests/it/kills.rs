@@ -34,6 +34,11 @@ fn signal(pid: u32, signal: Signal) -> bool {
     Pid::from_raw(pid as i32).is_some_and(|pid| kill_process(pid, signal).is_ok())
 }
 
+/// A worker starts its other threads after its hello.
+fn has_joined(pid: u32) -> bool {
+    std::fs::read_dir(format!("/proc/{pid}/task")).is_ok_and(|threads| threads.count() > 1)
+}
+
 fn inputs(place: &TestDirectory) {
     for number in 0..4 {
         place.file(&format!("in/{number}"), &zipf_text(number, 700_000));
@@ -51,7 +56,7 @@ fn workers_killed_and_stopped_at_any_moment() {
         while kills < KILLS {
             let mut job = start(&place, app, &["--lease", "0.5"]);
             let mut stopped: Vec<(u32, Instant)> = Vec::new();
-            let began = Instant::now();
+            let (began, mut hit_at_start) = (Instant::now(), 0);
             while !job.is_over() {
                 assert!(began.elapsed() < PATIENCE, "{app} does not end");
                 std::thread::sleep(Duration::from_millis(prng.range(3, 25)));
@@ -59,6 +64,13 @@ fn workers_killed_and_stopped_at_any_moment() {
                 let Some(victim) = prng.pick(&workers).copied() else {
                     continue;
                 };
+                // A job gives up if five workers in a row die before they join.
+                if !has_joined(victim) {
+                    hit_at_start += 1;
+                    if hit_at_start > 3 {
+                        continue;
+                    }
+                }
                 if kills < KILLS && prng.chance(4, 5) {
                     kills += u32::from(signal(victim, Signal::KILL));
                 } else if stopped.len() < 2 && signal(victim, Signal::STOP) {
@@ -99,6 +111,10 @@ fn coordinators_killed_at_any_moment() {
     let (mut kills, mut resumed) = (0, 0);
     while kills < KILLS {
         let mut job = start(&place, "wc", &["--resume"]);
+        // Otherwise every kill would hit the start of the program on a slow machine.
+        if kills % 2 == 1 {
+            job.wait_for_workers();
+        }
         let deadline = Instant::now() + Duration::from_millis(prng.range(5, 150));
         while kills < KILLS && Instant::now() < deadline && !job.is_over() {
             std::thread::sleep(Duration::from_millis(1));

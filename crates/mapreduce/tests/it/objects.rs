@@ -114,6 +114,10 @@ fn coordinators_killed_while_results_become_objects() {
     let (mut kills, mut resumed, mut jobs) = (0, 0, 0);
     while kills < KILLS {
         let mut job = start(jobs);
+        // Otherwise every kill would hit the start of the program on a slow machine.
+        if kills % 2 == 1 {
+            job.wait_for_workers();
+        }
         let deadline = Instant::now() + Duration::from_millis(prng.range(5, 250));
         while Instant::now() < deadline && !job.is_over() {
             std::thread::sleep(Duration::from_millis(1));

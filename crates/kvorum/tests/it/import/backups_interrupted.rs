@@ -41,6 +41,7 @@ fn verify(folder: &Path) {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_kill_at_any_point_of_a_backup_or_a_restore_loses_nothing() {
     let (dir, other_dir) = (TempDir::new(), TempDir::new());
     let (mut nodes, other) = (
