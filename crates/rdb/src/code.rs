@@ -55,6 +55,8 @@ pub(crate) const LAST: u8 = 255;
 // The first byte of a number that follows in four or eight.
 pub(crate) const NUMBER_32: u8 = 0x80;
 pub(crate) const NUMBER_64: u8 = 0x81;
+/// The first byte of a string in LZF.
+pub(crate) const COMPRESSED: u8 = 0xc3;
 
 // Flags of an entry of a stream.
 pub(crate) const DELETED: i64 = 1;

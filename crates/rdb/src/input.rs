@@ -11,8 +11,9 @@ use std::io::BufRead;
 use crc::{Digest, Table};
 
 use crate::Error;
-use crate::code::{CHECKSUM, NUMBER_32, NUMBER_64};
+use crate::code::{CHECKSUM, COMPRESSED, NUMBER_32, NUMBER_64};
 use crate::limits::{PIECE_BYTES_MAX, STRING_BYTES_MAX};
+use crate::lzf::expand;
 
 pub(crate) struct Input<R> {
     from: R,
@@ -123,7 +124,7 @@ impl<R: BufRead> Input<R> {
             0xc0 => i8::from_le_bytes(self.array()?).into(),
             0xc1 => i16::from_le_bytes(self.array()?).into(),
             0xc2 => i32::from_le_bytes(self.array()?),
-            0xc3 => return self.compressed(),
+            COMPRESSED => return self.compressed(),
             first => return self.number_from(first).and_then(|len| self.bytes(len)),
         };
         Ok(Some(integer.to_string().into_bytes()))
@@ -150,28 +151,4 @@ impl<R: BufRead> Input<R> {
             .map(|bytes| expand(&bytes, len as usize).ok_or(wrong))
             .transpose()
     }
-}
-
-/// Undoes LZF: runs of literal bytes, and copies of what came before.
-fn expand(mut rest: &[u8], len: usize) -> Option<Vec<u8>> {
-    let mut out = Vec::with_capacity(len.min(PIECE_BYTES_MAX as usize));
-    while let Some(&control) = rest.split_off_first() {
-        let (mut count, low) = (usize::from(control >> 5), usize::from(control & 0x1f));
-        let room = len - out.len();
-        if count == 0 {
-            out.extend_from_slice(rest.split_off(..=low).filter(|run| run.len() <= room)?);
-            continue;
-        }
-        if count == 7 {
-            count += usize::from(*rest.split_off_first()?);
-        }
-        let distance = (low << 8) + usize::from(*rest.split_off_first()?) + 1;
-        let from = out.len().checked_sub(distance)?;
-        let end = len - room.checked_sub(count + 2)?;
-        // A copy may overlap its own result.
-        while out.len() < end {
-            out.extend_from_within(from..out.len().min(from + end - out.len()));
-        }
-    }
-    (out.len() == len).then_some(out)
 }

@@ -18,6 +18,7 @@ mod code;
 mod error;
 mod input;
 pub mod limits;
+mod lzf;
 mod output;
 mod packed;
 mod part;

@@ -6,7 +6,8 @@
 use std::io::{self, Seek, SeekFrom, Write};
 
 use crate::Dialect;
-use crate::code::{FUNCTIONS, NUMBER_32, NUMBER_64};
+use crate::code::{COMPRESSED, FUNCTIONS, NUMBER_32, NUMBER_64};
+use crate::lzf::Compressor;
 
 /// So much is gathered before it is written.
 const HELD_BYTES: usize = 256 << 10;
@@ -18,6 +19,8 @@ pub(crate) struct Output<W> {
     /// The place of `held`.
     written: u64,
     held: Vec<u8>,
+    /// Only a file has one. Scripts see the bytes of a payload, so those must not change.
+    compressor: Option<Compressor>,
 }
 
 impl<W: Write + Seek> Output<W> {
@@ -28,6 +31,15 @@ impl<W: Write + Seek> Output<W> {
             dialect,
             written: 0,
             held: Vec::new(),
+            compressor: None,
+        }
+    }
+
+    /// An output that compresses its strings.
+    pub(crate) fn compressing(to: W, dialect: Dialect) -> Self {
+        Self {
+            compressor: Some(Compressor::new()),
+            ..Self::new(to, dialect)
         }
     }
 
@@ -52,8 +64,13 @@ impl<W: Write + Seek> Output<W> {
     }
 
     pub(crate) fn string(&mut self, text: &[u8]) {
+        let compressed = self.compressor.as_mut().and_then(|lzf| lzf.compress(text));
+        if let Some(compressed) = &compressed {
+            self.bytes(&[COMPRESSED]);
+            self.number(compressed.len() as u64);
+        }
         self.number(text.len() as u64);
-        self.bytes(text);
+        self.bytes(compressed.as_deref().unwrap_or(text));
     }
 
     pub(crate) fn library(&mut self, source: &[u8]) {

@@ -31,7 +31,7 @@ pub struct Writer<W> {
 impl<W: Read + Write + Seek> Writer<W> {
     /// Begins a file.
     pub fn new(to: W, version: Version, dialect: Dialect) -> Self {
-        let mut out = Output::new(to, dialect);
+        let mut out = Output::compressing(to, dialect);
         out.bytes(match version {
             Version::Common => b"REDIS0010",
             Version::Redis74 => b"REDIS0012",

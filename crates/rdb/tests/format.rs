@@ -192,6 +192,9 @@ fn what_is_written_is_read_again() {
 
 #[test]
 fn each_dialect_has_its_own_length_behind_a_text() {
+    // Noise, so that the file has it uncompressed.
+    let mut prng = Prng::new(1);
+    let text = Vec::from_iter((0..16_376).map(|_| prng.next_u64() as u8).chain(*b"xx"));
     for (dialect, wanted) in [
         (Dialect::Padded, b"x\0\xff\xff"),
         (Dialect::Tight, b"xx\x7f\xff"),
@@ -200,7 +203,7 @@ fn each_dialect_has_its_own_length_behind_a_text() {
         let mut writer = Writer::new(&mut file, kvorum_rdb::Version::Common, dialect);
         let mut value = writer.key(0, b"k", None, Kind::Stream);
         value
-            .put(Part::Entry(Id(1, 0), &[b"f", &[b'x'; 16_378]]))
+            .put(Part::Entry(Id(1, 0), &[b"f", &text]))
             .expect("written");
         assert!(value.needs_dialect());
         writer.finish().expect("written");

@@ -11,9 +11,10 @@ use serde_json::Value;
 
 use super::files::{ask, everything, load_library, text};
 use super::{assert_same, connect, fill};
+use crate::differential::{REDIS_8, start_server};
 use crate::moves::{ctl, orders, wait_until_settled};
 use crate::nodes::{Node, cluster_of};
-use crate::process::{TempDir, refused, succeeds, wait_for};
+use crate::process::{TempDir, free_port, refused, succeeds, wait_for};
 use crate::resp::Client;
 use crate::transactions::{connect as plain, say};
 
@@ -334,4 +335,21 @@ fn backups_and_exports_are_of_one_moment_while_money_and_slots_move() {
     orders(&other, &["import", "--from", text(&file)]);
     let accounts = numbers(other_port, "account", ACCOUNTS);
     assert!(accounts.iter().sum::<i64>() == 0 && accounts.iter().any(|held| *held != 0));
+}
+
+#[test]
+#[ignore = "needs Redis 8"]
+fn a_backup_is_compressed_and_redis_loads_it() {
+    let (dir, redis_port) = (TempDir::new(), free_port(1));
+    let (nodes, folder) = (one_node(&dir, 1), dir.path().join("backups"));
+    let port = nodes[0].redis_port();
+    fill(&mut connect(port));
+    fill_pages(&mut connect(port));
+    let backup = back_up(&nodes, &folder, &[]);
+    let file = folder.join(name(&backup)).join("1.rdb");
+    let bytes = fs::copy(file, dir.path().join("dump.rdb")).expect("copied");
+    let memory_bytes = nodes[0].group().expect("a shard").logical_bytes;
+    assert!(bytes < memory_bytes / 3, "{bytes} of {memory_bytes}");
+    let _redis = start_server(&dir, REDIS_8, redis_port, &["--dir", text(dir.path())]);
+    assert_same(&everything(port), &everything(redis_port));
 }

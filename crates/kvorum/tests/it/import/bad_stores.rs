@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use kvorum_base::Prng;
 use kvorum_tls::authority::Authority;
 use kvorum_tls::{Arrival, Tls};
 use serde_json::Value;
@@ -96,13 +97,19 @@ impl Stage {
             .count()
     }
 
+    /// Adds values that do not compress.
     fn add_megabytes(&self, count: usize) {
-        let client = &mut connect(self.nodes[0].redis_port());
-        for number in 0..count {
-            assert_eq!(
-                say(client, &format!("SETRANGE {{a}}{number} 999999 x")),
-                "1000000"
-            );
+        let (client, mut prng) = (
+            &mut super::connect(self.nodes[0].redis_port()),
+            Prng::new(1),
+        );
+        let noise = Vec::from_iter((0..125_000).flat_map(|_| prng.next_u64().to_le_bytes()));
+        for key in 0..count {
+            redis::cmd("SET")
+                .arg(format!("{{a}}{key}"))
+                .arg(&noise)
+                .exec(client)
+                .expect("stored");
         }
     }
 
