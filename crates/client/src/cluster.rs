@@ -15,6 +15,8 @@ use crate::{Error, Link, Login, Places, Result, Retry, error_text, ports};
 
 /// Between two tries.
 const PAUSE: Duration = Duration::from_millis(30);
+/// After so many redirects in one pipeline the client asks for the owners of all slots.
+const REDIRECTS_FOR_MAP: usize = 16;
 
 /// An encoded request, and the slot that says where it goes.
 #[derive(Clone)]
@@ -113,6 +115,19 @@ impl Cluster {
             name: None,
             database: 0,
             reply_patience: REPLY_PATIENCE,
+        }
+    }
+
+    /// Another client with the same settings and its own connections. Clients with different numbers begin
+    /// at different servers.
+    #[must_use]
+    pub fn sibling(&self, number: usize) -> Self {
+        Self {
+            login: self.login.clone(),
+            places: self.places.clone(),
+            links: BTreeMap::new(),
+            turn: self.turn + number,
+            ..*self
         }
     }
 
@@ -245,6 +260,12 @@ impl Cluster {
             .pipeline(&address, &bytes.concat(), indexes.len())
             .await;
         let mut has_failed = error.is_some();
+        let redirects = replies.iter().filter(|reply| reply.starts_with(b"-MOVED "));
+        if !has_failed && redirects.count() >= REDIRECTS_FOR_MAP {
+            // Otherwise keys in the order of their slots would all be sent twice. Redirects work without it.
+            let map = self.ask_at(&address, &[b"CLUSTER", b"SLOTS"]).await;
+            drop(map.and_then(|map| self.places.learn(&map)));
+        }
         for (&at, reply) in indexes.iter().zip(replies) {
             let text = error_text(&reply).unwrap_or_default();
             match (Retry::of(&text), self.purpose) {

@@ -9,6 +9,7 @@ use kvorum_resp::answer::Elements;
 use crate::{Error, Result};
 
 /// The map of a cluster. Servers are numbered.
+#[derive(Clone)]
 pub struct Places {
     addresses: Vec<String>,
     owners: Vec<Option<u16>>,

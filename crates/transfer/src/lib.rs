@@ -26,6 +26,7 @@ pub mod live;
 mod logged;
 mod moment;
 mod parts;
+mod pool;
 pub mod progress;
 mod report;
 mod source;

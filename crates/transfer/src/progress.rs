@@ -1,6 +1,6 @@
 //! How far long work is. Like a logger, the observer belongs to the process; a node sets none.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use crate::units::amount;
@@ -45,6 +45,8 @@ pub(crate) struct Progress {
     pub(crate) bytes: u64,
     began: Instant,
     shown: Instant,
+    /// The pass that counts instead, if this is one thread's part of it.
+    whole: Option<Arc<Mutex<Self>>>,
 }
 
 impl Progress {
@@ -56,11 +58,24 @@ impl Progress {
             bytes: 0,
             began: Instant::now(),
             shown: Instant::now(),
+            whole: None,
         }
+    }
+
+    /// Parts for any number of threads, which all count towards this pass.
+    pub(crate) fn into_parts(self) -> impl Iterator<Item = Self> {
+        let (done, whole) = (self.done, Arc::new(Mutex::new(self)));
+        std::iter::repeat_with(move || Self {
+            whole: Some(whole.clone()),
+            ..Self::new(done, None)
+        })
     }
 
     /// So much more is done.
     pub(crate) fn add(&mut self, keys: u64, bytes: u64) {
+        if let Some(Ok(mut whole)) = self.whole.as_deref().map(Mutex::lock) {
+            return whole.add(keys, bytes);
+        }
         self.keys += keys;
         self.bytes += bytes;
         if OBSERVER
@@ -76,6 +91,9 @@ impl Progress {
 
     /// One key of the total needs nothing done.
     pub(crate) fn pass_over(&mut self) {
+        if let Some(Ok(mut whole)) = self.whole.as_deref().map(Mutex::lock) {
+            return whole.pass_over();
+        }
         self.total = self.total.map(|total| total.saturating_sub(1));
         self.add(0, 0);
     }

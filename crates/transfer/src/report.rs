@@ -105,6 +105,31 @@ impl Report {
         }
     }
 
+    /// Adds what another thread has reported about the keys that it loaded.
+    pub(crate) fn add_loaded(&mut self, other: Self) {
+        self.copied += other.copied;
+        self.bytes += other.bytes;
+        self.same += other.same;
+        self.ended += other.ended;
+        self.hashes_with_ends += other.hashes_with_ends;
+        self.kept.extend(other.kept);
+        self.unnamed.kept += other.unnamed.kept;
+        self.refused.extend(other.refused);
+        self.unnamed.refused += other.unnamed.refused;
+        for (kind, names) in other.unsupported {
+            self.unsupported.entry(kind).or_default().extend(names);
+        }
+        for (kind, count) in other.unnamed.unsupported {
+            *self.unnamed.unsupported.entry(kind).or_default() += count;
+        }
+        for (what, named) in other.left_out {
+            let own = self.left_out.entry(what).or_default();
+            own.count += named.count - named.names.len();
+            named.names.into_iter().for_each(|name| own.add(name));
+        }
+        self.trim();
+    }
+
     /// Counts and drops the names beyond [`KEPT_NAMES_MAX`].
     pub(crate) fn trim(&mut self) {
         let trim = |names: &mut BTreeSet<String>| {

@@ -7,6 +7,8 @@
 //! when it is complete. So who reads the key sees all of it or nothing, also after an interruption; what is
 //! left under the other name ends by itself.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use kvorum_base::slot::{SLOT_COUNT, slot_of_key};
@@ -79,7 +81,9 @@ pub(crate) struct Target {
     /// The ordered databases, as bits.
     pub(crate) ordered: u16,
     /// For each slot a text that lies in it.
-    tags: Vec<String>,
+    tags: Arc<[String]>,
+    /// The number of requests of this client and its siblings that got another reply than OOM.
+    accepted: Arc<AtomicUsize>,
     session: Option<Session>,
 }
 
@@ -119,9 +123,21 @@ impl Target {
             cluster,
             is_node: info.contains("cluster_enabled:1") && ordered == 0,
             ordered,
-            tags: tags(),
+            tags: tags().into(),
+            accepted: Arc::default(),
             session: None,
         })
+    }
+
+    /// Another client of the same cluster: see [`Cluster::sibling`].
+    pub(crate) fn sibling(&self, number: usize) -> Self {
+        Self {
+            cluster: self.cluster.sibling(number),
+            tags: self.tags.clone(),
+            accepted: self.accepted.clone(),
+            session: None,
+            ..*self
+        }
     }
 
     pub(crate) fn database(&self) -> u8 {
@@ -358,13 +374,16 @@ impl Target {
     /// Sends requests until each has an answer; gives the answers in their order.
     pub(crate) async fn ask(&mut self, requests: &[Request]) -> Result<Vec<Vec<u8>>> {
         let mut replies = self.cluster.ask(requests, PATIENCE).await?;
-        // A pipeline gets only a share of the free memory at a time, so OOM is final only if it lasts.
-        let (mut refused_before, mut progressed) = (usize::MAX, Instant::now());
+        // A pipeline gets only a share of the free memory at a time, so OOM is final only if it lasts. A
+        // sibling may take that share again and again.
+        let (mut sent, mut accepted_before, mut progressed) = (requests.len(), 0, Instant::now());
         loop {
             let refused =
                 Vec::from_iter((0..replies.len()).filter(|at| replies[*at].starts_with(b"-OOM")));
-            if refused.len() < refused_before {
-                (refused_before, progressed) = (refused.len(), Instant::now());
+            let more = std::mem::replace(&mut sent, refused.len()) - refused.len();
+            let accepted = self.accepted.fetch_add(more, Ordering::Relaxed) + more;
+            if accepted > accepted_before {
+                (accepted_before, progressed) = (accepted, Instant::now());
             }
             if refused.is_empty() || progressed.elapsed() > MEMORY_PATIENCE {
                 return Ok(replies);

@@ -8,6 +8,7 @@
 //! and refuse lower ones.
 
 mod folder;
+mod load;
 mod place;
 pub mod record;
 pub mod restore;
@@ -24,6 +25,9 @@ pub use self::times::until_of;
 pub use self::write::{Made, Order, make};
 use crate::error::{Result, failed};
 use crate::progress::Progress;
+
+/// The check of a file reports its progress after so many bytes.
+const PROGRESS_BYTES: u64 = 64 << 10;
 
 /// Reads all backups, or the chain of the last one up to a moment. `tell` gets each name with its result.
 pub fn verify(
@@ -60,14 +64,15 @@ pub fn verify(
 fn check(folder: &Folder, backup: &Backup, piece: &Piece, progress: &mut Progress) -> Result<()> {
     let file = folder.open(backup, piece)?;
     let mut read = || {
-        let (mut reader, mut offset) = (file.reader()?, 0);
+        let (mut reader, mut keys, mut offset) = (file.reader()?, 0, 0);
         while let Some(item) = reader.item()? {
-            progress.add(
-                matches!(item, Item::Key(_)).into(),
-                reader.offset() - offset,
-            );
-            offset = reader.offset();
+            keys += u64::from(matches!(item, Item::Key(_)));
+            if reader.offset() - offset >= PROGRESS_BYTES {
+                progress.add(keys, reader.offset() - offset);
+                (keys, offset) = (0, reader.offset());
+            }
         }
+        progress.add(keys, reader.offset() - offset);
         Ok(())
     };
     read().map_err(|error| file.wrong(&error))

@@ -3,35 +3,30 @@
 //! 1. All files are read to their checksums, so a damaged backup changes nothing.
 //! 2. A row of the catalog closes the cluster to its clients, and names the backup. Another one ends all
 //!    sessions: their replies are in no backup.
-//! 3. The files are loaded from the newest backup back to the full one. A key counts where it is met first.
+//! 3. The files are [loaded](super::load).
 //! 4. One change of the catalog brings the users and the settings, and removes that row.
 //!
 //! So a restore that was interrupted has left the row. The next one finds it, and writes what is not there
 //! yet. With `--match` steps 2 and 4 are left out.
 
-use std::collections::HashSet;
 use std::path::PathBuf;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use kvorum_base::SlotSet;
 use kvorum_base::name::DATABASES;
-use kvorum_base::slot::{SLOT_COUNT, slot_of_key};
+use kvorum_base::slot::SLOT_COUNT;
 use kvorum_client::Runtime;
 use kvorum_front::{RESTORER, RESTORING_ROW};
 use kvorum_kv::catalog::{Catalog, FIRST_SESSION_ROW};
 use kvorum_rdb::Item;
 
-use super::check;
 use super::folder::{Backup, Folder};
-use crate::dump::GONE;
+use super::load::{check_all, load, readers_for};
 use crate::error::{Error, Result, failed};
-use crate::file::load::Loader;
-use crate::file::{each_key, matches};
 use crate::import::Import;
 use crate::libraries::Libraries;
 use crate::moment::nodes::Nodes;
-use crate::progress::{Progress, notice};
+use crate::progress::notice;
 use crate::report::Report;
 use crate::store::{Cluster, each_page, number};
 use crate::target::{PATIENCE, Target, unfinished_patterns};
@@ -80,8 +75,9 @@ pub fn run(connector: &Connector, options: &Options) -> Result<(Backup, Report)>
     let (backup, is_whole) = (chain[0], options.pattern.is_none());
     check_drop(&folder, backup, options)?;
     let goes_on = may_begin(&mut nodes, &topology, backup, is_whole)?;
+    let readers = readers_for(topology.nodes.len());
     let libraries =
-        read_all(&folder, &chain).map_err(|why| format!("{why}. Nothing is restored"))?;
+        read_all(&folder, &chain, readers).map_err(|why| format!("{why}. Nothing is restored"))?;
     if is_whole && !goes_on {
         close(&mut nodes, backup)?;
     }
@@ -102,15 +98,7 @@ pub fn run(connector: &Connector, options: &Options) -> Result<(Backup, Report)>
             end_sessions(&mut nodes, backup)?;
             runtime.block_on(import.copy_libraries(&libraries, false))?;
         }
-        import.progress = Progress::new("restored", is_whole.then_some(backup.keys));
-        let loaded = load(
-            &mut Loader::new(runtime, &mut import),
-            &folder,
-            &chain,
-            options,
-        );
-        import.progress.end();
-        loaded?;
+        load(&mut import, (&folder, &chain), options, readers)?;
         if let Some(complaint) = import.report.complaint(true, false) {
             return Err(failed!("{}{complaint}", import.report));
         }
@@ -204,15 +192,8 @@ fn may_begin(
 }
 
 /// Checks all files, and gives the libraries of the newest backup.
-fn read_all(folder: &Folder, chain: &[&Backup]) -> Result<Libraries> {
-    let mut progress = Progress::new("checked", None);
-    let checked = chain.iter().try_for_each(|backup| {
-        backup
-            .pieces()
-            .try_for_each(|piece| check(folder, backup, piece, &mut progress))
-    });
-    progress.end();
-    checked?;
+fn read_all(folder: &Folder, chain: &[&Backup], readers: usize) -> Result<Libraries> {
+    check_all(folder, chain, readers)?;
     let (file, mut libraries) = (
         folder.open(chain[0], &chain[0].functions)?,
         Libraries::default(),
@@ -315,48 +296,4 @@ fn roll_back(nodes: &mut Nodes<'_>) -> Result<()> {
     let catalog = nodes.put_rows(&[])?;
     install(nodes, &catalog)?;
     open(nodes, &[])
-}
-
-fn load(
-    loader: &mut Loader<'_>,
-    folder: &Folder,
-    chain: &[&Backup],
-    options: &Options,
-) -> Result<()> {
-    if options.shifts_deadlines {
-        loader.later_ms = (now_ms() - chain[0].moment_ms as i64).max(0);
-    }
-    let pattern = options.pattern.as_deref().unwrap_or("*").as_bytes();
-    // The slots of which no whole file was met yet, and their keys that newer differences have.
-    let (mut open, mut met) = (SlotSet::all(), HashSet::new());
-    open.remove_all(&SlotSet::of_runs(chain[0].missing.iter().copied()));
-    for backup in chain {
-        for piece in backup
-            .files
-            .iter()
-            .filter(|piece| piece.slots().meets(&open))
-        {
-            let file = &folder.open(backup, piece)?;
-            each_key(file, |key, reader| {
-                let name = key.name.clone().unwrap_or_default();
-                let is_wanted = options
-                    .database
-                    .is_none_or(|database| key.database == u64::from(database))
-                    && matches(pattern, &name)
-                    && (!backup.ordered.is_empty() || open.contains(slot_of_key(&name)));
-                let is_first = || match piece.is_difference {
-                    true => met.insert((key.database, name)),
-                    false => !met.contains(&(key.database, name)),
-                };
-                match is_wanted && is_first() && key.end != Some(GONE) {
-                    true => loader.take(key, file, reader),
-                    false => Ok(()),
-                }
-            })?;
-        }
-        for piece in backup.files.iter().filter(|piece| !piece.is_difference) {
-            open.remove_all(&piece.slots());
-        }
-    }
-    loader.flush()
 }

@@ -2,6 +2,8 @@
 //!
 //! Small values go many at a time. A large value or a stream is read twice: for its outline, and to send it.
 
+use std::sync::mpsc::SyncSender;
+
 use kvorum_base::name::DATABASES;
 use kvorum_client::Runtime;
 use kvorum_kv::limits::KEY_BYTES_MAX;
@@ -33,6 +35,15 @@ pub(crate) struct Loader<'a> {
     now_ms: i64,
     /// All deadlines are so much later than the file says.
     pub(crate) later_ms: i64,
+    /// Leads to other threads that write the batches, so that several are in flight.
+    pub(crate) writers: Option<SyncSender<Batch>>,
+}
+
+/// Small values of one database, which are sent as one pipeline.
+pub(crate) struct Batch {
+    database: u8,
+    records: Vec<Record>,
+    bytes: u64,
 }
 
 /// A value that is sent in parts.
@@ -54,6 +65,7 @@ impl<'a> Loader<'a> {
             held: Default::default(),
             now_ms: now_ms(),
             later_ms: 0,
+            writers: None,
         }
     }
 
@@ -191,12 +203,32 @@ impl<'a> Loader<'a> {
     }
 
     fn flush_selected(&mut self) -> Result<()> {
-        let database = usize::from(self.import.target.database());
-        let (mut records, bytes) = std::mem::take(&mut self.held[database]);
+        let database = self.import.target.database();
+        let (records, bytes) = std::mem::take(&mut self.held[usize::from(database)]);
+        let batch = Batch {
+            database,
+            records,
+            bytes,
+        };
+        match &self.writers {
+            _ if batch.records.is_empty() => Ok(()),
+            // Strings of many megabytes would fill the memory if every writer held some.
+            Some(writers) if bytes <= 2 * GROUP_BYTES => writers
+                .send(batch)
+                .map_err(|_| "the writers have stopped".into()),
+            _ => self.write(batch),
+        }
+    }
+
+    /// Writes a batch, and compares it if the import does that.
+    pub(crate) fn write(&mut self, batch: Batch) -> Result<()> {
+        self.import.target.select(batch.database);
+        let keys = batch.records.len() as u64;
+        let to_compare = self.import.report.compared.map(|_| batch.records.clone());
         self.runtime
-            .block_on(self.import.copy_small(records.clone()))?;
-        self.import.progress.add(records.len() as u64, bytes);
-        if self.import.report.compared.is_some() {
+            .block_on(self.import.copy_small(batch.records))?;
+        self.import.progress.add(keys, batch.bytes);
+        if let Some(mut records) = to_compare {
             records.retain(|record| !self.import.excused.contains(&record.key));
             let same = self.runtime.block_on(self.import.target.same(&records))?;
             for (record, is_same) in records.iter().zip(same) {

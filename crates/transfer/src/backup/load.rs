@@ -1,0 +1,199 @@
+//! Loads the files of a chain of backups, several at a time.
+//!
+//! The backups go from the newest to the full one, and a key counts where it is met first. The files of one
+//! backup share no key. So each key is written once, and the order of the writes does not matter.
+//!
+//! Each *reader* thread decodes a file, and hands batches of small values to the *writer* threads. Each
+//! writer has one batch in flight. A reader sends a large value itself, since it reads that value twice.
+
+use std::collections::HashSet;
+use std::sync::mpsc::sync_channel;
+use std::thread::scope;
+
+use kvorum_base::SlotSet;
+use kvorum_base::slot::slot_of_key;
+use kvorum_client::Runtime;
+use kvorum_rdb::Key;
+
+use super::check;
+use super::folder::{Backup, Folder, Piece};
+use super::restore::Options;
+use crate::dump::GONE;
+use crate::error::Result;
+use crate::file::load::Loader;
+use crate::file::{each_key, matches};
+use crate::import::Import;
+use crate::pool::Pool;
+use crate::progress::Progress;
+use crate::report::Report;
+use crate::units::now_ms;
+
+const WRITERS_PER_READER: usize = 3;
+
+/// A key's database and name.
+type KeyName = (u64, Vec<u8>);
+
+/// The state of a reader or a writer: its connections and its report.
+struct Worker {
+    runtime: Runtime,
+    import: Import,
+    /// The keys that a reader has met in the differences of the current backup.
+    met: Vec<KeyName>,
+}
+
+/// Decides which keys of the current backup are written.
+struct Selection<'a> {
+    options: &'a Options,
+    /// The slots of which no newer backup has a whole file.
+    open: SlotSet,
+    /// The keys in the differences of newer backups.
+    met: HashSet<KeyName>,
+}
+
+/// How many files are read at a time for a cluster of so many nodes.
+pub(super) fn readers_for(nodes: usize) -> usize {
+    // Each thread may connect to every node, and 1,024 descriptors are a usual limit.
+    nodes.clamp(4, 12).min(160 / nodes.max(1)).max(1)
+}
+
+/// Reads all files to their checksums.
+pub(super) fn check_all(folder: &Folder, chain: &[&Backup], readers: usize) -> Result<()> {
+    let pool = Pool::default();
+    let mut parts = Vec::from_iter(Progress::new("checked", None).into_parts().take(readers));
+    let files = chain
+        .iter()
+        .flat_map(|backup| backup.pieces().map(move |piece| (backup, piece)));
+    pool.run(&mut parts, files, |progress, (backup, piece)| {
+        check(folder, backup, piece, progress)
+    });
+    parts[0].end();
+    pool.finish()
+}
+
+/// Writes the keys with the settings of `import`, and adds to its report.
+pub(super) fn load(
+    import: &mut Import,
+    (folder, chain): (&Folder, &[&Backup]),
+    options: &Options,
+    readers: usize,
+) -> Result<()> {
+    let progress = Progress::new(
+        "restored",
+        options.pattern.is_none().then_some(chain[0].keys),
+    );
+    let parts = progress
+        .into_parts()
+        .take(readers * (1 + WRITERS_PER_READER));
+    let workers = parts
+        .enumerate()
+        .map(|(number, part)| Worker::new(import, number, part));
+    let mut workers = workers.collect::<Result<Vec<_>>>()?;
+    let (readers, writers) = workers.split_at_mut(readers);
+    let later_ms = match options.shifts_deadlines {
+        true => (now_ms() - chain[0].moment_ms as i64).max(0),
+        false => 0,
+    };
+    let (pool, mut selection) = (Pool::default(), Selection::new(chain[0], options));
+    scope(|scope| {
+        let (sender, batches) = sync_channel(readers.len());
+        scope.spawn(|| {
+            pool.run(writers, batches.into_iter(), |writer, batch| {
+                Loader::new(&writer.runtime, &mut writer.import).write(batch)
+            });
+        });
+        for backup in chain {
+            let files = selection.files(backup, readers.len());
+            pool.run(readers, files, |worker, piece| {
+                let file = &folder.open(backup, piece)?;
+                let mut loader = Loader::new(&worker.runtime, &mut worker.import);
+                (loader.later_ms, loader.writers) = (later_ms, Some(sender.clone()));
+                each_key(file, |key, reader| {
+                    pool.check()?;
+                    if !selection.has(backup, &key) {
+                        return Ok(());
+                    }
+                    worker
+                        .met
+                        .extend(piece.is_difference.then(|| name_of(&key)));
+                    match key.end {
+                        Some(GONE) => Ok(()),
+                        _ => loader.take(key, file, reader),
+                    }
+                })?;
+                loader.flush()
+            });
+            selection.pass(backup, readers);
+        }
+    });
+    import.progress.end();
+    for worker in workers {
+        import.report.add_loaded(worker.import.report);
+    }
+    pool.finish()
+}
+
+impl Worker {
+    fn new(like: &Import, number: usize, progress: Progress) -> Result<Self> {
+        let mut import = Import::new(
+            like.target.sibling(number),
+            like.replaces,
+            Report::default(),
+            None,
+        );
+        (import.compares_first, import.progress) = (like.compares_first, progress);
+        Ok(Self {
+            runtime: Runtime::new()?,
+            import,
+            met: Vec::new(),
+        })
+    }
+}
+
+impl<'a> Selection<'a> {
+    fn new(newest: &Backup, options: &'a Options) -> Self {
+        let mut open = SlotSet::all();
+        open.remove_all(&SlotSet::of_runs(newest.missing.iter().copied()));
+        Self {
+            options,
+            open,
+            met: HashSet::new(),
+        }
+    }
+
+    /// The files to read. Neighbours in the backup mostly go to one shard, so they are not read together.
+    fn files<'b>(&self, backup: &'b Backup, readers: usize) -> impl Iterator<Item = &'b Piece> {
+        let needed = backup
+            .files
+            .iter()
+            .filter(|piece| piece.slots().meets(&self.open));
+        let mut files = Vec::from_iter(needed.enumerate());
+        let stride = files.len().div_ceil(readers);
+        files.sort_by_key(|(at, _)| at % stride);
+        files.into_iter().map(|(_, piece)| piece)
+    }
+
+    fn has(&self, backup: &Backup, key: &Key) -> bool {
+        let Options {
+            database, pattern, ..
+        } = self.options;
+        let name = key.name.as_deref().unwrap_or_default();
+        database.is_none_or(|database| key.database == u64::from(database))
+            && matches(pattern.as_deref().unwrap_or("*").as_bytes(), name)
+            && (!backup.ordered.is_empty() || self.open.contains(slot_of_key(name)))
+            && (self.met.is_empty() || !self.met.contains(&name_of(key)))
+    }
+
+    /// Goes on from a backup that these readers have read to the next older one.
+    fn pass(&mut self, backup: &Backup, readers: &mut [Worker]) {
+        for reader in readers {
+            self.met.extend(std::mem::take(&mut reader.met));
+        }
+        for piece in backup.files.iter().filter(|piece| !piece.is_difference) {
+            self.open.remove_all(&piece.slots());
+        }
+    }
+}
+
+fn name_of(key: &Key) -> KeyName {
+    (key.database, key.name.clone().unwrap_or_default())
+}
