@@ -88,6 +88,13 @@ groups:
         annotations:
           summary: A replica has missed heartbeats for a second.
           description: Check the network between the nodes.
+      - alert: KvorumReplicaBehind
+        expr: max by (job) (kvorum_fault{fault="replica_behind"}) == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: A replica stays behind its primary.
+          description: Stop no other node. If the replica does not gain, check its disk and network.
       - alert: KvorumRouterNotReady
         expr: max by (job) (kvorum_fault{fault="router_not_ready"}) == 1
         for: 30s
@@ -138,12 +145,25 @@ groups:
           summary: The certificate of a node or router expires within 14 days.
           description: Replace the certificate's files. No restart is needed.
       - alert: KvorumUnreachable
-        expr: max by (job) (up{job=~"kvorum.*"}) == 0
+        # Only nodes have kvorum_ready. A job should have it if a target is down and no router reaches a node, or
+        # if it had nodes lately: service discovery may drop dead targets.
+        expr: >-
+          (
+            (min by (job) (up{job=~"kvorum.*"}) == 0 unless max by (job) (kvorum_router_ready) == 1)
+            or max by (job) (max_over_time(kvorum_ready[1h]))
+          ) unless max by (job) (kvorum_ready)
         for: 30s
         labels: {severity: critical}
         annotations:
           summary: No node answers Prometheus.
           description: Start the cluster, or check the network and the certificates.
+      - alert: KvorumRouterCutOff
+        expr: kvorum_router_ready == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: A router gets no requests to the nodes.
+          description: Read the reason at the router's /readyz.
       - alert: KvorumDivergence
         expr: increase(kvorum_divergences_total[1h]) > 0
         for: 0s
@@ -152,7 +172,11 @@ groups:
           summary: A replica differed from the majority.
           description: Check that node's memory and disk.
       - alert: KvorumUnknownOutcomes
-        expr: sum by (job) (rate(kvorum_commands_total{outcome="unknown"}[5m])) > 0
+        expr: >-
+          sum by (job) (
+            rate(kvorum_commands_total{outcome="unknown"}[5m])
+            or rate(kvorum_router_commands_total{outcome="unknown"}[5m])
+          ) > 0
         for: 0s
         labels: {severity: warning}
         annotations:

@@ -83,6 +83,18 @@ export interface Replica {
   answers: boolean;
   behind: number | null;
   silent_ms: number | null;
+  /** Only while the replica is behind. */
+  catch_up?: CatchUp;
+}
+
+export interface CatchUp {
+  needs_snapshot: boolean;
+  behind_ms: number;
+  done_bytes: number;
+  left_bytes: number;
+  bytes_per_second: number;
+  left_ms: number | null;
+  slows_writers: boolean;
 }
 
 export interface Shard extends Group {
@@ -127,6 +139,7 @@ export interface Move {
   cancelled: boolean;
   sent_bytes: number;
   bytes: number;
+  bytes_per_second: number;
   left_s: number | null;
 }
 

@@ -1,6 +1,7 @@
 // The cluster as a picture: clients, router, hash function and shard manager, and each shard with its
 // primary and replicas; below it the nodes.
 import type { Group, Node, Overview, Replica, Router, Shard } from "./api";
+import { CatchUps } from "./catchups";
 import { Edges, type Edge } from "./edges";
 import { bytes, compact, count, duration, list, some } from "./format";
 import { Faults } from "./health";
@@ -22,6 +23,7 @@ export function ClusterPage({ overview }: { overview: Overview }) {
         <Faults faults={overview.faults} />
       </section>
       <Picture overview={overview} />
+      <CatchUps overview={overview} />
       <Nodes overview={overview} />
     </>
   );

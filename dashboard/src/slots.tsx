@@ -233,7 +233,7 @@ function progressOf(move: Move): string {
   switch (move.phase) {
     case "sending": {
       const left = move.left_s === null || move.left_s === 0 ? "" : `, ${duration(move.left_s * 1000)} left`;
-      return `${bytes(move.sent_bytes)} of ${bytes(move.bytes)}${left}`;
+      return `${bytes(move.sent_bytes)} of ${bytes(move.bytes)}, ${bytes(move.bytes_per_second)}/s${left}`;
     }
     case "sealed":
       return "changing hands";

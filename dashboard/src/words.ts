@@ -53,6 +53,9 @@ export function standing(replica: Replica, { primary }: Pick<Group, "primary">):
   if (replica.silent_ms >= SILENT_MS) {
     return "silent";
   }
+  if (replica.catch_up) {
+    return replica.catch_up.needs_snapshot ? "rebuilding" : "catching up";
+  }
   // What was sent a moment ago is always on its way.
   return replica.behind < 100 ? "in step" : `${some(replica.behind, "entry", "entries")} behind`;
 }

@@ -21,6 +21,12 @@ test("the cluster's page names everything that the node has said", () => {
   expect(page).toContain("Node 3 is down: the process is not running.");
 });
 
+test("catch-ups and moves show bytes, rate and time left", () => {
+  const page = renderToStaticMarkup(<ClusterPage overview={sampleOverview} />);
+  expect(page).toMatch(/catching up.*shard-3 on node 2.*20 MB of 60 MB, 16 MB.s, 4 s left; writers are slowed/);
+  expect(renderToStaticMarkup(<SlotsPage overview={sampleOverview} />)).toContain("15 kB of 39 kB, 1.3 MB/s");
+});
+
 test("the slots' page covers all slots, and shows what moves", () => {
   const shown = pieces(sampleOverview.slots).reduce((sum, piece) => sum + piece.width, 0);
   expect(shown).toBe(16384);

@@ -35,8 +35,9 @@ spec:
   replicas: 3
   # One node alone has no majority and is never ready, so the second must not wait for the first.
   podManagementPolicy: Parallel
-  # In a rolling update a node gets this time to catch up before the next one stops.
-  minReadySeconds: 30
+  # A rolling update of a Parallel set may delete a pod while another is down, and asks no disruption budget. So a
+  # changed template restarts nothing: the script `rollout` does that. The null clears the default of an existing set.
+  updateStrategy: { type: OnDelete, rollingUpdate: null }
   selector:
     matchLabels: { app: kvorum-node }
   template:
@@ -46,8 +47,8 @@ spec:
       enableServiceLinks: false
       automountServiceAccountToken: false
       securityContext: { runAsNonRoot: true, runAsUser: 1000, fsGroup: 1000, seccompProfile: { type: RuntimeDefault } }
-      # Handing over and flushing take up to 20 seconds.
-      terminationGracePeriodSeconds: 30
+      # The preStop hook waits for up to five minutes. Handing over and flushing take up to 20 seconds.
+      terminationGracePeriodSeconds: 360
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
@@ -80,12 +81,17 @@ spec:
           resources:
             requests: { cpu: 500m, memory: 2Gi }
             limits: { memory: 2Gi }
+          # A node that is behind is ready, so the disruption budget allows the eviction of the next one.
+          lifecycle:
+            preStop:
+              exec: { command: [kvorum, ctl, nodes, can-stop, "127.0.0.1:7201", --wait=5m] }
           # It passes while the node waits for a cluster, loads its data or lacks a majority: a restart helps with none.
           livenessProbe:
             httpGet: { path: /healthz, port: 7201 }
             timeoutSeconds: 5
             failureThreshold: 6
-          # A node without data, such as a drained one, must not hold up a rolling update.
+            terminationGracePeriodSeconds: 30
+          # A node without data, such as a drained one, must not hold up a rollout or an eviction.
           readinessProbe:
             httpGet: { path: "/readyz?allow=spare", port: 7201 }
             periodSeconds: 2

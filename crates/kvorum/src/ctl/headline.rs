@@ -31,6 +31,7 @@ pub(super) fn facts<'a>(survey: &'a Survey, routers: &'a [RouterView]) -> Facts<
         members: members.collect(),
         running_twice: copies.filter_map(|other| other.node).collect(),
         routers,
+        ..Facts::default()
     }
 }
 

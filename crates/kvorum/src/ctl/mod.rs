@@ -1,6 +1,7 @@
 //! `kvorum ctl`: the operator's side.
 
 mod backup;
+mod can_stop;
 mod cluster;
 mod export;
 mod headline;

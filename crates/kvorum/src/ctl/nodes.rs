@@ -1,8 +1,9 @@
-//! `kvorum ctl nodes`: list, drain and remove nodes.
+//! `kvorum ctl nodes`: list, drain and remove nodes, and ask whether one can stop.
 
 use clap::Subcommand;
 use kvorum_server::control::cluster::Order;
 
+use super::can_stop;
 use super::cluster::{Access, give, print_json};
 use super::survey::Survey;
 
@@ -10,6 +11,8 @@ use super::survey::Survey;
 pub(super) enum Nodes {
     /// List the nodes
     List,
+    /// Exit with 0 only if every shard and the shard manager keep an up-to-date majority without a node
+    CanStop(can_stop::Options),
     /// Move a node's replicas to other nodes, and place no new replicas on the node
     Drain {
         /// Number of the node
@@ -28,16 +31,23 @@ pub(super) enum Nodes {
 }
 
 pub(super) fn run(named: &[String], command: &Nodes, access: &Access) -> Result<(), String> {
-    let survey = Survey::take(named);
-    let entrances = survey.entrances()?;
+    let look = || {
+        let survey = Survey::take(named);
+        survey.entrances().map(|entrances| (survey, entrances))
+    };
     match *command {
-        Nodes::List => list(&survey, access),
+        Nodes::List => list(&look()?.0, access),
+        Nodes::CanStop(ref options) => can_stop::run(named, options, access.json),
         Nodes::Drain { node } | Nodes::Undrain { node } => {
+            let (survey, entrances) = look()?;
             let draining = matches!(command, Nodes::Drain { .. });
             note_shared_address(&survey, node);
             give(&entrances, &Order::DrainNode { node, draining }, access)
         }
-        Nodes::Remove { node } => remove(&survey, entrances, node, access),
+        Nodes::Remove { node } => {
+            let (survey, entrances) = look()?;
+            remove(&survey, entrances, node, access)
+        }
     }
 }
 

@@ -1,5 +1,6 @@
 //! The cluster on one screen: the shard manager, the shards, the nodes.
 
+use kvorum_server::control::catch_up::progress;
 use kvorum_server::control::cluster::{NodePicture, Picture};
 use kvorum_server::control::health::SILENT_MS;
 use kvorum_server::control::status::{FollowerStatus, GroupStatus, ProcessStatus};
@@ -13,7 +14,11 @@ use super::{ranges, together};
 pub(super) fn print(survey: &Survey) {
     for (id, group) in &survey.groups() {
         println!("  {}", line_of(*id, group, survey.picture.as_ref()));
-        for line in ranges::summary(survey, *id) {
+        let transfers = group
+            .primary()
+            .into_iter()
+            .flat_map(|primary| transfers(survey, primary));
+        for line in transfers.chain(ranges::summary(survey, *id)) {
             println!("    {line}");
         }
     }
@@ -30,6 +35,37 @@ pub(super) fn print(survey: &Survey) {
     if let Some(line) = survey.picture.as_ref().and_then(survival_note) {
         println!("  {line}");
     }
+}
+
+/// A line for each replica that a primary brings up to date, and for each move that it sends.
+fn transfers(survey: &Survey, primary: &GroupStatus) -> impl Iterator<Item = String> {
+    let running = primary
+        .followers
+        .iter()
+        .filter(|follower| survey.answers(follower.node));
+    let catch_ups = running.filter_map(|follower| {
+        Some(format!(
+            "the replica on node {} {}",
+            follower.node, follower.catch_up?
+        ))
+    });
+    let statuses = survey.running().flat_map(|process| &process.status);
+    let moves = statuses
+        .filter(|status| Some(status.node) == primary.primary)
+        .flat_map(|status| &status.moves)
+        .filter(|moving| moving.from == primary.group);
+    catch_ups.chain(moves.map(|moving| {
+        let sent = progress(moving.sent_bytes, moving.bytes, moving.rate());
+        let left = moving
+            .left_s()
+            .map(|left| format!(", {} left", time(left * 1000)));
+        format!(
+            "{} slots move to shard {}: {sent}{}",
+            moving.slots,
+            moving.to,
+            left.unwrap_or_default()
+        )
+    }))
 }
 
 /// The single zones and hosts that the cluster cannot do without. That may be as the operator wants it.

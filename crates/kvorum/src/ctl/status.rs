@@ -1,14 +1,20 @@
 //! `kvorum ctl status`: what all nodes say, as one picture, or side by side.
 
+use std::time::{Duration, Instant};
+
 use kvorum_server::control::backups::is_late;
 use kvorum_server::control::client::get_soon;
-use kvorum_server::control::health::{Facts, Fault, Kind, Severity};
+use kvorum_server::control::health::{Facts, Fault, Kind, LAG_MAX, Severity};
 use kvorum_server::control::overview::{Overview, RouterView};
-use kvorum_server::control::status::GroupStatus;
+use kvorum_server::control::ports::STATUS_PATH;
+use kvorum_server::control::status::{GroupStatus, ProcessStatus};
 
 use super::cluster::print_json;
-use super::survey::Survey;
+use super::survey::{Survey, at_once};
 use super::{headline, picture};
+
+/// The pause between two questions to a node that has not reached its milestones.
+const PAUSE: Duration = Duration::from_millis(100);
 
 /// Asks the named nodes, and all that they know of, and prints what they say.
 pub(crate) fn run(named: &[String], replicas: bool, json: bool) -> Result<(), String> {
@@ -20,7 +26,7 @@ pub(crate) fn run(named: &[String], replicas: bool, json: bool) -> Result<(), St
         print_json(&answers)?;
     } else {
         let routers = routers(&survey);
-        let facts = headline::facts(&survey, &routers);
+        let facts = facts_with_lag(&survey, &routers);
         println!("{}", headline::lines(&survey, &facts).join("\n"));
         facts
             .faults()
@@ -52,7 +58,7 @@ pub(super) fn check(named: &[String], prepared: Result<(), String>) -> i32 {
     }
     let survey = Survey::take(named);
     let routers = routers(&survey);
-    let facts = headline::facts(&survey, &routers);
+    let facts = facts_with_lag(&survey, &routers);
     let faults = facts.faults();
     let (code, word) = match faults.iter().map(|fault| fault.severity).max() {
         _ if survey.all().all(|answer| answer.status.is_none()) => (2, "CRITICAL"),
@@ -67,6 +73,25 @@ pub(super) fn check(named: &[String], prepared: Result<(), String>) -> i32 {
         println!("  {}", picture::outsider_line(&survey, outsider));
     }
     code
+}
+
+/// The facts, once all replicas have reached their milestones or have had their time for it.
+fn facts_with_lag<'a>(survey: &'a Survey, routers: &'a [RouterView]) -> Facts<'a> {
+    let facts = headline::facts(survey, routers);
+    let (began, mut due) = (Instant::now(), facts.milestones());
+    while !due.nodes().is_empty() && began.elapsed() < LAG_MAX {
+        std::thread::sleep(PAUSE);
+        let statuses = at_once(&Vec::from_iter(due.nodes()), |node| {
+            get_soon::<ProcessStatus>(&survey.member(*node)?.http, STATUS_PATH)
+                .ok()?
+                .status
+        });
+        statuses
+            .iter()
+            .flatten()
+            .for_each(|status| due.remove_reached(status));
+    }
+    Facts { due, ..facts }
 }
 
 /// The routers as a node sees them, if any has a link. This machine may not reach them.

@@ -22,7 +22,7 @@ pub(crate) fn fill(client: &mut Client) {
     );
 }
 
-fn wait_for_check(http: &str, code: i32, text: &str) {
+pub(crate) fn wait_for_check(http: &str, code: i32, text: &str) {
     wait_for(text, || {
         let output = kvorum(&["ctl", "--cluster", http, "status", "--check"])
             .output()
@@ -33,7 +33,7 @@ fn wait_for_check(http: &str, code: i32, text: &str) {
     });
 }
 
-fn wait_for_fault(http: &str, kind: &str, severity: &str, text: &str) {
+pub(crate) fn wait_for_fault(http: &str, kind: &str, severity: &str, text: &str) {
     wait_for_check(http, if severity == "critical" { 2 } else { 1 }, text);
     wait_for(kind, || {
         let metric = format!("kvorum_fault{{fault=\"{kind}\",severity=\"{severity}\"}}");

@@ -2,7 +2,8 @@
 //! order pods start and wherever they come back.
 
 pub(crate) mod network;
-mod pods;
+pub(crate) mod pods;
+mod rollout;
 
 use std::process::Command;
 use std::time::Duration;

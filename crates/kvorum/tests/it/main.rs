@@ -6,6 +6,7 @@
 
 mod addresses;
 mod bandwidth;
+mod behind;
 mod bench;
 mod browser;
 mod churn;

@@ -16,6 +16,7 @@ use tokio::sync::Mutex;
 
 use super::admin::unix_ms;
 use super::ask::{Answer, Question, ask_all};
+use super::health::MilestoneHistory;
 use super::overview::{Heard, Overview, Sources};
 use super::ports::STATUS_PATH;
 use super::ranges::RangePicture;
@@ -85,6 +86,7 @@ struct Seen {
     last: Option<(Instant, Arc<Look>)>,
     silent: Silent,
     routers: Routers,
+    milestones: MilestoneHistory,
 }
 
 /// Who does not answer, and since when.
@@ -98,6 +100,7 @@ impl Shared {
         if let Some(look) = seen.begin(Instant::now()) {
             return look;
         }
+        let due = seen.milestones.due(Instant::now());
         let own = http::process_status(self).await;
         let manager = self.cluster();
         let (nodes, routers) = seen.ask(self.http_of_others(&own), &own).await;
@@ -108,7 +111,9 @@ impl Shared {
             nodes: &nodes,
             routers: &routers,
         };
-        let look = Arc::new(Look::new(sources.overview()));
+        let (overview, milestones) = sources.overview(due);
+        seen.milestones.push(Instant::now(), milestones);
+        let look = Arc::new(Look::new(overview));
         // As of the end: while somebody does not answer a look takes longer than it is good for, and all who
         // wait would look again, one after the other.
         seen.last = Some((Instant::now(), look.clone()));

@@ -11,6 +11,7 @@ mod ask;
 pub mod backups;
 pub mod benchmarks;
 mod blocking;
+pub mod catch_up;
 pub mod cluster;
 pub(crate) mod copies;
 pub mod dashboard;

@@ -13,8 +13,9 @@ use kvorum_cluster::{MANAGER, MoveId, State};
 use kvorum_resp::Reason;
 use serde::{Deserialize, Serialize};
 
+use super::catch_up::CatchUp;
 use super::cluster::{Picture, ShardPicture};
-use super::health::{Facts, Fault};
+use super::health::{Facts, Fault, Milestones};
 use super::ranges::RangePicture;
 use super::status::{GroupStatus, MoveStatus, NodeStatus, ProcessStatus, last_heard};
 use super::together::TogetherPicture;
@@ -182,6 +183,9 @@ pub struct ReplicaView {
     pub behind: Option<u64>,
     /// How long ago the primary last heard of it, in milliseconds, if that is known.
     pub silent_ms: Option<u64>,
+    /// Its progress, while it is behind and its node answers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub catch_up: Option<CatchUp>,
 }
 
 /// A shard.
@@ -241,6 +245,8 @@ pub struct MoveView {
     pub sent_bytes: u64,
     /// Bytes of the slots.
     pub bytes: u64,
+    /// Bytes sent in a second, as a mean since the stream began.
+    pub bytes_per_second: u64,
     /// Seconds until all is sent once, if that can be told.
     pub left_s: Option<u64>,
 }
@@ -272,9 +278,9 @@ pub struct Sources<'a> {
 }
 
 impl Sources<'_> {
-    /// Puts it together.
+    /// Puts it together, and gives the milestones for a later overview. `due` are those of an earlier one.
     #[must_use]
-    pub fn overview(&self) -> Overview {
+    pub fn overview(&self, due: Milestones) -> (Overview, Milestones) {
         let own = self.own;
         let blank = Overview {
             at_ms: self.at_ms,
@@ -286,7 +292,7 @@ impl Sources<'_> {
             ..Overview::default()
         };
         let Some(state) = self.manager else {
-            return blank;
+            return (blank, Milestones::default());
         };
         let (picture, said) = (Picture::from(state), Said::by(self.nodes, own));
         let shards = picture.shards.iter().map(|shard| said.shard(state, shard));
@@ -302,8 +308,10 @@ impl Sources<'_> {
             members: members.collect(),
             running_twice: said.twice.clone(),
             routers: &blank.routers,
+            due,
         };
-        Overview {
+        let milestones = facts.milestones();
+        let overview = Overview {
             faults: facts.faults(),
             config: picture.config,
             settled: picture.settled,
@@ -320,7 +328,8 @@ impl Sources<'_> {
             together: picture.together,
             orders: picture.orders,
             ..blank
-        }
+        };
+        (overview, milestones)
     }
 
     /// The routers, each once. One beside a node that goes by a name is met twice: under that name by who
@@ -500,20 +509,19 @@ impl<'a> Said<'a> {
             cluster::Role::Voter => "replica",
             cluster::Role::Joining => "joining",
         };
-        let known = leader.and_then(|group| {
-            let mut followers = group.followers.iter();
-            let follower = followers.find(|follower| follower.node == node)?;
-            Some((
-                group.last.saturating_sub(follower.matched),
-                follower.silent_ms,
-            ))
-        });
+        let follower = leader.and_then(|group| group.follower(node));
+        let answers = self.nodes.contains_key(&node);
         ReplicaView {
             node,
             role: role.to_owned(),
-            answers: self.nodes.contains_key(&node),
-            behind: known.map(|(behind, _)| behind),
-            silent_ms: known.map(|(_, silent_ms)| silent_ms),
+            answers,
+            behind: leader
+                .zip(follower)
+                .map(|(group, follower)| group.last.saturating_sub(follower.matched)),
+            silent_ms: follower.map(|follower| follower.silent_ms),
+            catch_up: follower
+                .and_then(|follower| follower.catch_up)
+                .filter(|_| answers),
         }
     }
 
@@ -528,6 +536,7 @@ impl<'a> Said<'a> {
             cancelled: open.cancel_requested,
             sent_bytes: stream.map_or(0, |stream| stream.sent_bytes),
             bytes: stream.map_or(0, |stream| stream.bytes),
+            bytes_per_second: stream.map_or(0, MoveStatus::rate),
             left_s: stream.and_then(MoveStatus::left_s),
         }
     }

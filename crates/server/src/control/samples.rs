@@ -8,6 +8,7 @@ use std::path::Path;
 use kvorum_cluster::{Command, Hearsay, Reason, ShardRef, SlotRuns, State, next_commands};
 use serde::Serialize;
 
+use super::catch_up::CatchUp;
 use super::overview::{Heard, Sources};
 use super::routing::Routing;
 use super::statistics::Statistics;
@@ -88,6 +89,15 @@ fn replica(group: u64, node: u64) -> GroupStatus {
         node,
         matched: if node == 3 { 4100 } else { 5230 },
         silent_ms: if node == 3 { 2300 } else { 40 },
+        catch_up: (group == 3 && node == 2).then_some(CatchUp {
+            needs_snapshot: false,
+            behind_ms: 1500,
+            done_bytes: 20_000_000,
+            left_bytes: 40_000_000,
+            bytes_per_second: 16_000_000,
+            left_ms: Some(4000),
+            slows_writers: true,
+        }),
     };
     let others = (1..=3).filter(|other| *other != node);
     GroupStatus {
@@ -201,7 +211,7 @@ fn an_overview() {
             silent_ms: 0,
         }],
     };
-    compare("overview.json", &sources.overview());
+    compare("overview.json", &sources.overview(Default::default()).0);
 }
 
 /// It is cut off from the node that is asked, or busy, and serves clients all the same.
@@ -219,7 +229,7 @@ fn a_primary_that_does_not_answer_here_is_known_by_its_followers() {
         ],
         routers: &[],
     };
-    let overview = sources.overview();
+    let overview = sources.overview(Default::default()).0;
     let shard = &overview.shards[1].group;
     assert_eq!(shard.primary, Some(2));
     let roles = shard
@@ -260,7 +270,7 @@ fn a_router_that_is_met_under_two_addresses_is_one() {
             heard("node-2:7380", Ok(router())),
         ],
     };
-    let routers = sources.overview().routers;
+    let routers = sources.overview(Default::default()).0.routers;
     let addresses: Vec<&str> = routers.iter().map(|router| &*router.http).collect();
     assert_eq!(
         addresses,
@@ -285,7 +295,7 @@ fn a_node_without_a_cluster_has_an_overview_too() {
         nodes: &[],
         routers: &[],
     };
-    let overview = sources.overview();
+    let overview = sources.overview(Default::default()).0;
     assert_eq!(overview.state, "uninitialised");
     assert!(overview.nodes.is_empty() && overview.cluster.is_none());
 }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::Advertised;
 use crate::control::backups::Backups;
+use crate::control::catch_up::CatchUp;
 use crate::control::ranges::RangePicture;
 use crate::control::routing::Routing;
 use crate::control::statistics::{Spread, Statistics};
@@ -312,6 +313,9 @@ pub struct FollowerStatus {
     pub matched: u64,
     /// Milliseconds since it was last heard from.
     pub silent_ms: u64,
+    /// Its progress, while it is behind.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub catch_up: Option<CatchUp>,
 }
 
 impl From<&Status> for NodeStatus {
@@ -430,6 +434,7 @@ impl From<&kvorum_node::status::GroupStatus> for GroupStatus {
             node: follower.node.get(),
             matched: follower.matched,
             silent_ms: follower.silent_ticks * TICK.as_millis() as u64,
+            catch_up: follower.catch_up.map(CatchUp::from),
         };
         Self {
             group: group.group.get(),
@@ -466,18 +471,27 @@ impl From<&kvorum_node::status::GroupStatus> for GroupStatus {
     }
 }
 
+impl GroupStatus {
+    /// What this primary knows of the replica on a node.
+    #[must_use]
+    pub fn follower(&self, node: u64) -> Option<&FollowerStatus> {
+        self.followers.iter().find(|follower| follower.node == node)
+    }
+}
+
 impl NodeStatus {
+    /// The replicas here: of the shard manager, and of shards.
+    pub fn replicas(&self) -> impl Iterator<Item = &GroupStatus> {
+        self.manager.iter().chain(&self.groups)
+    }
+
     /// The bytes that count against `memory_max_bytes`.
     #[must_use]
     pub fn data_bytes(&self) -> u64 {
-        self.manager
-            .iter()
-            .chain(&self.groups)
-            .map(|group| group.logical_bytes)
-            .sum()
+        self.replicas().map(|group| group.logical_bytes).sum()
     }
 
-    /// Whether it serves, and has loaded all its replicas. Only then may the next node stop.
+    /// Whether it serves, and has loaded all its replicas.
     ///
     /// # Errors
     /// With the reason why not.

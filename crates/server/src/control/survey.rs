@@ -438,7 +438,7 @@ fn ask_until_found(addresses: &[&str]) -> Vec<Answer> {
 }
 
 /// Asks many at a time, so that nodes that hang cost their timeout once.
-fn at_once<T: Sync, A: Send>(all: &[T], ask: impl Fn(&T) -> A + Sync) -> Vec<A> {
+pub fn at_once<T: Sync, A: Send>(all: &[T], ask: impl Fn(&T) -> A + Sync) -> Vec<A> {
     let mut answers = Vec::new();
     for some in all.chunks(ASKED_MAX) {
         std::thread::scope(|scope| {

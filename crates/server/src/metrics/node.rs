@@ -1,6 +1,7 @@
 //! What a node says of itself, for Prometheus: the same facts as `/api/v1/status`, with units and names by
 //! its conventions.
 
+use crate::control::catch_up::CatchUp;
 use crate::control::status::{FollowerStatus, GroupStatus, MoveStatus, NodeStatus};
 use crate::metrics::{Figure, Kind, Page};
 
@@ -274,6 +275,11 @@ const OF_MOVES: &[Figure<MoveStatus>] = &[
         |moving| moving.sent_bytes as f64,
     ),
     (
+        "kvorum_move_bytes_per_second",
+        "The rate of an open move so far.",
+        |moving| moving.rate() as f64,
+    ),
+    (
         "kvorum_move_left_seconds",
         "Time until all is sent, at the rate so far.",
         |moving| moving.left_s().map_or(f64::NAN, |left| left as f64),
@@ -284,6 +290,7 @@ const OF_MOVES: &[Figure<MoveStatus>] = &[
 struct Replica {
     lag_entries: u64,
     silent_ms: u64,
+    catch_up: Option<CatchUp>,
 }
 
 const OF_REPLICAS: &[Figure<Replica>] = &[
@@ -296,6 +303,44 @@ const OF_REPLICAS: &[Figure<Replica>] = &[
         "kvorum_replica_silent_seconds",
         "Time since the primary last heard a replica.",
         |replica| seconds(replica.silent_ms),
+    ),
+];
+
+const OF_CATCH_UPS: &[Figure<CatchUp>] = &[
+    (
+        "kvorum_catch_up_seconds",
+        "For how long a replica has been behind.",
+        |catch_up| seconds(catch_up.behind_ms),
+    ),
+    (
+        "kvorum_catch_up_needs_snapshot",
+        "1 if the replica needs a copy of the whole shard.",
+        |catch_up| flag(catch_up.needs_snapshot),
+    ),
+    (
+        "kvorum_catch_up_done_bytes",
+        "Bytes that the replica has received since it fell behind.",
+        |catch_up| catch_up.done_bytes as f64,
+    ),
+    (
+        "kvorum_catch_up_left_bytes",
+        "An estimate of the bytes that the replica lacks.",
+        |catch_up| catch_up.left_bytes as f64,
+    ),
+    (
+        "kvorum_catch_up_bytes_per_second",
+        "The rate at which the replica receives bytes.",
+        |catch_up| catch_up.bytes_per_second as f64,
+    ),
+    (
+        "kvorum_catch_up_left_seconds",
+        "Time until the replica has caught up; NaN while it does not gain.",
+        |catch_up| catch_up.left_ms.map_or(f64::NAN, seconds),
+    ),
+    (
+        "kvorum_catch_up_slows_writers",
+        "1 while the shard's writers are slowed for the replica.",
+        |catch_up| flag(catch_up.slows_writers),
     ),
 ];
 
@@ -391,6 +436,7 @@ impl NodeStatus {
             let replica = Replica {
                 lag_entries: shard.last.saturating_sub(follower.matched),
                 silent_ms: follower.silent_ms,
+                catch_up: follower.catch_up,
             };
             (vec![("shard", name), ("node", node)], replica)
         };
@@ -398,6 +444,11 @@ impl NodeStatus {
             let followers = shard.followers.iter();
             followers.map(move |follower| of(shard, follower))
         });
-        page.figures_of(Kind::Gauge, OF_REPLICAS, &replicas.collect::<Vec<_>>());
+        let replicas = Vec::from_iter(replicas);
+        page.figures_of(Kind::Gauge, OF_REPLICAS, &replicas);
+        let behind = replicas
+            .into_iter()
+            .filter_map(|(labels, replica)| Some((labels, replica.catch_up?)));
+        page.figures_of(Kind::Gauge, OF_CATCH_UPS, &Vec::from_iter(behind));
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
+use crate::control::catch_up::CatchUp;
 use crate::control::status::{FollowerStatus, GroupStatus, MoveStatus, NodeStatus};
 use crate::router::http::Shared;
 
@@ -72,6 +73,11 @@ fn node() -> NodeStatus {
                 node: 2,
                 matched: 7,
                 silent_ms: 30,
+                catch_up: Some(CatchUp {
+                    done_bytes: 800,
+                    left_ms: Some(1500),
+                    ..CatchUp::default()
+                }),
                 ..FollowerStatus::default()
             }],
             ..GroupStatus::default()
@@ -106,6 +112,9 @@ fn a_node_tells_its_shards_moves_and_commands() {
             "kvorum_shard_primary{shard=\"3\"} 1",
             "kvorum_replica_lag_entries{shard=\"3\",node=\"2\"} 2",
             "kvorum_replica_silent_seconds{shard=\"3\",node=\"2\"} 0.03",
+            "kvorum_catch_up_done_bytes{shard=\"3\",node=\"2\"} 800",
+            "kvorum_catch_up_left_seconds{shard=\"3\",node=\"2\"} 1.5",
+            "kvorum_move_bytes_per_second{move=\"7\",from=\"3\",to=\"4\"} 500",
             "kvorum_move_left_seconds{move=\"7\",from=\"3\",to=\"4\"} 1",
             "kvorum_batch_bytes_bucket{le=\"8388608\"} 0",
             "kvorum_batch_bytes_bucket{le=\"+Inf\"} 1",

@@ -35,10 +35,25 @@ impl Pod {
             text(&get["path"]),
         )
     }
+
+    /// Its `preStop` hook.
+    pub(super) fn hook(&self) -> Command {
+        let words = self.container["lifecycle"]["preStop"]["exec"]["command"]
+            .as_vec()
+            .expect("a hook");
+        assert_eq!(text(&words[0]), "kvorum");
+        let mut command = self.sandbox.command(env!("CARGO_BIN_EXE_kvorum"));
+        command.args(words[1..].iter().map(text));
+        command
+    }
+
+    pub(super) fn pid(&self) -> u32 {
+        self.running.child.id()
+    }
 }
 
 /// Whether a page answers with success.
-pub(super) fn probe(http: &str, path: &str) -> bool {
+pub(crate) fn probe(http: &str, path: &str) -> bool {
     let mut answer = String::new();
     let asked = TcpStream::connect(http).and_then(|mut stream| {
         stream.set_read_timeout(Some(PATIENCE))?;
@@ -71,6 +86,7 @@ impl Pods {
             set["spec"]["template"]["metadata"]["labels"],
             service["spec"]["selector"]
         );
+        assert_eq!(text(&set["spec"]["updateStrategy"]["type"]), "OnDelete");
         let replicas = set["spec"]["replicas"].as_i64().expect("a number");
         Self {
             dir: dir.to_owned(),

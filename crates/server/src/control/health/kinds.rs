@@ -43,6 +43,8 @@ macro_rules! kinds {
 const START_NODES: &str = "Start the nodes that are down.";
 const MAKE_ROOM: &str = "Add nodes, delete keys, or raise the limit with CONFIG SET maxmemory.";
 const FREE_SPACE: &str = "Delete keys, or free space on the disk.";
+const AWAIT_REPLICA: &str =
+    "Stop no other node. If the replica does not gain, check its disk and network.";
 const RENEW: &str = "Replace the certificate's files. No restart is needed.";
 
 kinds! {
@@ -57,6 +59,7 @@ kinds! {
     DiskLow, "disk_low", Warning, FREE_SPACE;
     MemoryLow, "memory_low", Warning, MAKE_ROOM;
     NodeNotReady, "node_not_ready", Warning, "If this lasts, read the node's log.";
+    ReplicaBehind, "replica_behind", Warning, AWAIT_REPLICA;
     NodeUnheard, "node_unheard", Warning, "Check the network between the nodes.";
     RouterNotReady, "router_not_ready", Warning, "Start the router, or read its log.";
     MovesLackRoom, "moves_lack_room", Warning, MAKE_ROOM;

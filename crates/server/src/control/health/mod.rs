@@ -3,11 +3,17 @@
 //!
 //! - `kinds`: the table of faults;
 //! - `service`: groups and processes that do not serve;
+//! - `lag`: replicas that stay behind;
+//! - `stopping`: whether a node can stop;
 //! - `resources`: memory, disks, moves, backups and certificates.
 
 mod kinds;
+mod lag;
+#[cfg(test)]
+mod replica_tests;
 mod resources;
 mod service;
+mod stopping;
 #[cfg(test)]
 mod tests;
 
@@ -16,6 +22,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub use self::kinds::{Kind, Severity};
+pub(crate) use self::lag::MilestoneHistory;
+pub use self::lag::{LAG_MAX, Milestones};
 pub use self::service::SILENT_MS;
 use super::cluster::Picture;
 use super::overview::RouterView;
@@ -38,6 +46,8 @@ pub struct Facts<'a> {
     pub running_twice: Vec<u64>,
     /// The routers that have or lately had links to nodes.
     pub routers: &'a [RouterView],
+    /// Milestones that the replicas have had [`LAG_MAX`] to reach.
+    pub due: Milestones,
 }
 
 /// All cases of one kind of fault.
@@ -87,6 +97,7 @@ impl Facts<'_> {
             .into_iter()
             .flatten()
             .chain(self.service())
+            .chain([self.behind()])
             .flatten()
             .collect();
         faults.sort_by_key(|fault| fault.kind);
@@ -153,6 +164,14 @@ pub(crate) fn write_metrics(faults: &[Fault], page: &mut Page) {
             &labels,
             u8::from(faults.iter().any(|fault| fault.kind == *kind)),
         );
+    }
+}
+
+/// "shard 1", or "the shard manager".
+fn group_name(id: u64) -> String {
+    match id {
+        super::survey::MANAGER => "the shard manager".to_owned(),
+        shard => named("shard", &[shard]),
     }
 }
 

@@ -173,7 +173,7 @@ impl Facts<'_> {
     }
 
     /// The replicas of each group that has to work: a shard without slots is being founded or deleted.
-    fn needed_groups(&self) -> BTreeMap<u64, Vec<&GroupStatus>> {
+    pub(super) fn needed_groups(&self) -> BTreeMap<u64, Vec<&GroupStatus>> {
         let mut groups = BTreeMap::<u64, Vec<_>>::new();
         for replica in self
             .statuses()
@@ -197,7 +197,7 @@ impl Facts<'_> {
 }
 
 /// A deposed leader may not know it yet: the highest term counts.
-fn leader<'a>(replicas: &[&'a GroupStatus]) -> Option<&'a GroupStatus> {
+pub(super) fn leader<'a>(replicas: &[&'a GroupStatus]) -> Option<&'a GroupStatus> {
     replicas
         .iter()
         .copied()

@@ -6,15 +6,19 @@ use super::*;
 
 const GB: u64 = 1_000_000_000;
 
+/// A ready process with this status.
+pub(super) fn process(status: Value) -> ProcessStatus {
+    let mut process = json!({
+        "state": "started", "version": "", "pid": 1, "members": [], "ready": true,
+        "addresses": {"client": "", "replica": "", "peer": "", "http": ""},
+    });
+    process["status"] = status;
+    from_value(process).expect("a status")
+}
+
 /// The summaries for two nodes with these statuses, a million seconds after 1970.
 fn said(statuses: [Value; 2]) -> String {
-    let processes: [ProcessStatus; 2] = statuses.map(|status| {
-        let process = json!({
-            "state": "started", "version": "", "pid": 1, "members": [], "ready": true, "status": status,
-            "addresses": {"client": "", "replica": "", "peer": "", "http": ""},
-        });
-        from_value(process).expect("a status")
-    });
+    let processes = statuses.map(process);
     let facts = Facts {
         now_ms: 1_000_000_000,
         members: (1..).zip(processes.iter().map(Ok)).collect(),

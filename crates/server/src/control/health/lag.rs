@@ -1,0 +1,142 @@
+//! Replicas that stay behind their primaries.
+//!
+//! A primary reports the followers that lack entries on their disks. It does not know what they have applied,
+//! and before 0.4.0 it reports nothing. A number of entries says little, since under load some are always on
+//! their way. So an observer notes what each primary has applied as a *milestone*, and later looks whether
+//! the followers have reached it. A long script delays the primary too, and so raises no alarm.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::{Duration, Instant};
+
+use super::service::leader;
+use super::{Facts, Fault, Kind, group_name};
+use crate::control::catch_up::CatchUp;
+use crate::control::status::{GroupStatus, NodeStatus};
+
+/// A voter is behind if it needs longer than this to reach a milestone.
+pub const LAG_MAX: Duration = Duration::from_secs(5);
+/// A voter is also behind if its primary has reported a catch-up for so long.
+const CATCH_UP_MS_MAX: u64 = 10_000;
+/// A new replica begins behind. That is a fault only if it does not gain after so long.
+const JOINING_MS_MAX: u64 = 120_000;
+
+/// By node and group, the index that a voter has yet to apply.
+#[derive(Clone, Default, Debug)]
+pub struct Milestones(BTreeMap<(u64, u64), u64>);
+
+/// The milestones of an observer that looks again and again, the oldest first.
+#[derive(Default, Debug)]
+pub(crate) struct MilestoneHistory(VecDeque<(Instant, Milestones)>);
+
+impl Milestones {
+    /// Forgets the milestones that a node has reached.
+    pub fn remove_reached(&mut self, status: &NodeStatus) {
+        for replica in status.replicas() {
+            let key = (status.node, replica.group);
+            if self
+                .0
+                .get(&key)
+                .is_some_and(|index| replica.applied >= *index)
+            {
+                self.0.remove(&key);
+            }
+        }
+    }
+
+    /// The nodes that have a milestone left.
+    #[must_use]
+    pub fn nodes(&self) -> BTreeSet<u64> {
+        self.0.keys().map(|(node, _)| *node).collect()
+    }
+}
+
+impl MilestoneHistory {
+    /// Notes the milestones of a look that ended at `now`.
+    pub(crate) fn push(&mut self, now: Instant, milestones: Milestones) {
+        self.0.push_back((now, milestones));
+    }
+
+    /// The newest milestones that a look from `now` on must find reached.
+    pub(crate) fn due(&mut self, now: Instant) -> Milestones {
+        let count = self.0.partition_point(|(noted, _)| *noted + LAG_MAX <= now);
+        let Some(newest) = count.checked_sub(1) else {
+            return Milestones::default();
+        };
+        self.0.drain(..newest);
+        self.0[0].1.clone()
+    }
+}
+
+impl Facts<'_> {
+    /// The milestones of the voters of which only a later look can tell whether they keep up.
+    #[must_use]
+    pub fn milestones(&self) -> Milestones {
+        let open = self.followers().filter(|(node, replica, primary)| {
+            primary.voters.contains(node)
+                && replica.applied < primary.applied
+                && overdue_catch_up(primary, *node).is_none()
+        });
+        Milestones(
+            open.map(|(node, _, primary)| ((node, primary.group), primary.applied))
+                .collect(),
+        )
+    }
+
+    pub(super) fn behind(&self) -> Option<Fault> {
+        let cases = self.followers().filter_map(|(node, replica, primary)| {
+            let sync = Duration::from_millis(self.status(node)?.sync_outstanding_ms);
+            let how = match overdue_catch_up(primary, node) {
+                Some(catch_up) => catch_up.to_string(),
+                // A follower may apply entries before its own disk has them.
+                None if sync >= LAG_MAX && primary.follower(node)?.matched < primary.commit => {
+                    format!("has waited {} s for its disk", sync.as_secs())
+                }
+                None => {
+                    // A recovery can take the primary back before the milestone.
+                    let due = primary
+                        .applied
+                        .min(*self.due.0.get(&(node, primary.group))?);
+                    let entries =
+                        (replica.applied < due).then(|| primary.applied - replica.applied)?;
+                    format!(
+                        "is {entries} entries and over {} s behind",
+                        LAG_MAX.as_secs()
+                    )
+                }
+            };
+            let group = group_name(primary.group);
+            Some((
+                node,
+                format!("The replica of {group} on node {node} {how}."),
+            ))
+        });
+        let (nodes, details): (BTreeSet<u64>, Vec<String>) = cases.unzip();
+        let summary = self.nodes_are("BEHIND", |node| nodes.contains(&node))?;
+        let nodes = Vec::from_iter(nodes);
+        Fault::of(Kind::ReplicaBehind, &summary, details).map(|fault| Fault { nodes, ..fault })
+    }
+
+    /// Each replica with its node and its primary. One that loads or is damaged has another fault.
+    fn followers(&self) -> impl Iterator<Item = (u64, &GroupStatus, &GroupStatus)> {
+        let groups = self.needed_groups();
+        let working = self.statuses().filter(|status| status.lost.is_none());
+        working
+            .flat_map(|status| status.replicas().map(|replica| (status.node, replica)))
+            .filter(|(_, replica)| !replica.loading)
+            .filter_map(move |(node, replica)| {
+                let primary = leader(groups.get(&replica.group)?)?;
+                primary.follower(node).map(|_| (node, replica, primary))
+            })
+    }
+}
+
+/// The catch-up of the replica on a node, if it amounts to a fault.
+fn overdue_catch_up(primary: &GroupStatus, node: u64) -> Option<CatchUp> {
+    primary
+        .follower(node)?
+        .catch_up
+        .filter(|catch_up| match primary.voters.contains(&node) {
+            true => catch_up.needs_snapshot || catch_up.behind_ms >= CATCH_UP_MS_MAX,
+            false => catch_up.left_ms.is_none() && catch_up.behind_ms >= JOINING_MS_MAX,
+        })
+}

@@ -1,0 +1,82 @@
+//! Whether a node can stop: every group must keep a majority of voters that are up to date.
+//!
+//! Under steady writes no replica ever has the newest entry. So a replica is up to date if it has stored and
+//! applied all that was committed at an earlier look. A replica of which that is not known does not count.
+
+use super::service::leader;
+use super::{Facts, SILENT_MS, group_name};
+use crate::control::status::GroupStatus;
+
+impl Facts<'_> {
+    /// Why a node must not stop, a sentence for each group; none if it can. `earlier` is a moment ago.
+    #[must_use]
+    pub fn obstacles_to_stopping(&self, node: u64, earlier: &Facts<'_>) -> Vec<String> {
+        if self.picture.is_none() {
+            return vec!["No node knows the shard manager's state.".to_owned()];
+        }
+        let before = earlier.needed_groups();
+        let obstacles = self
+            .needed_groups()
+            .into_iter()
+            .filter_map(|(id, replicas)| {
+                let name = group_name(id);
+                let Some(primary) = leader(&replicas) else {
+                    return Some(format!("No primary of {name} answers."));
+                };
+                let then = before.get(&id).and_then(|replicas| leader(replicas));
+                let Some(then) = then.filter(|then| then.term == primary.term) else {
+                    return Some(format!("The primary of {name} has just changed."));
+                };
+                let others = || primary.voters.iter().filter(|voter| **voter != node);
+                let unfit = Vec::from_iter(others().filter_map(|voter| {
+                    let why = self.check_voter(*voter, primary, then.commit).err()?;
+                    Some(format!(" Node {voter} {why}."))
+                }));
+                let (left, all) = (others().count() - unfit.len(), primary.voters.len());
+                (2 * left <= all).then(|| {
+                    format!(
+                        "Only {left} of {all} replicas of {name} would be up to date.{}",
+                        unfit.concat()
+                    )
+                })
+            });
+        obstacles.collect()
+    }
+
+    /// Fails with the end of a sentence about the node, unless its replica works and has reached `commit`.
+    fn check_voter(&self, node: u64, primary: &GroupStatus, commit: u64) -> Result<(), String> {
+        let process = self.process(node).ok_or("does not answer")?;
+        let status = process.status.as_ref().ok_or("is still loading")?;
+        let replica = status
+            .replicas()
+            .find(|replica| replica.group == primary.group);
+        let (replica, follower) = (replica.ok_or("lacks its replica")?, primary.follower(node));
+        let is_unheard = follower.is_some_and(|follower| follower.silent_ms >= SILENT_MS);
+        let flaws = [
+            (status.lost.is_some(), "is damaged"),
+            (status.stopping, "is stopping"),
+            (status.disk_full, "is out of disk space"),
+            (self.running_twice.contains(&node), "runs twice"),
+            (replica.loading, "is still loading"),
+            (
+                is_unheard || replica.term != primary.term,
+                "is not heard by the primary",
+            ),
+        ];
+        if let Some((_, flaw)) = flaws.into_iter().find(|(is_so, _)| *is_so) {
+            return Err(flaw.to_owned());
+        }
+        if let Some(catch_up) = follower.and_then(|follower| follower.catch_up) {
+            return Err(catch_up.to_string());
+        }
+        // A primary commits without its own disk, so no index shows that this disk hangs.
+        if status.sync_outstanding_ms >= SILENT_MS {
+            return Err("waits for its disk".to_owned());
+        }
+        let stored = follower.map_or(replica.last, |follower| follower.matched);
+        match commit.saturating_sub(stored.min(replica.applied)) {
+            0 => Ok(()),
+            entries => Err(format!("is {entries} entries behind")),
+        }
+    }
+}
