@@ -53,6 +53,19 @@ const NEW_IN_0_2_0: &[Case] = &[
         "slowlog-max-len 77",
     ],
 ];
+const NEW_IN_0_3_0: &[Case] = &[
+    ["SETBIT @ 270000000 1", "BITPOS @ 1", "270000000"],
+    [
+        "CONFIG SET request-work-limit 7777",
+        "CONFIG GET request-work-limit",
+        "request-work-limit 7777",
+    ],
+    [
+        "CONFIG SET maxmemory-policy allkeys-lru",
+        "CONFIG GET maxmemory-policy",
+        "maxmemory-policy allkeys-lru",
+    ],
+];
 
 /// The program of a release, in the directory that `.ci/tools` fills.
 pub(crate) fn released(version: &str) -> PathBuf {
@@ -136,11 +149,21 @@ fn a_directory_of_0_1_0_opens() {
 #[test]
 #[ignore = "needs the released programs"]
 fn a_directory_of_0_2_0_opens_and_its_backup_restores() {
-    let (dir, cases) = (TempDir::new(), [OF_0_1_0, NEW_IN_0_2_0].concat());
+    assert_opens_and_restores("0.2.0", &[OF_0_1_0, NEW_IN_0_2_0].concat());
+}
+
+#[test]
+#[ignore = "needs the released programs"]
+fn a_directory_of_0_3_0_opens_and_its_backup_restores() {
+    assert_opens_and_restores("0.3.0", &[OF_0_1_0, NEW_IN_0_2_0, NEW_IN_0_3_0].concat());
+}
+
+fn assert_opens_and_restores(version: &str, cases: &[Case]) {
+    let dir = TempDir::new();
     let backups = dir.path().join("backups").display().to_string();
-    assert_opens("0.2.0", &cases, |http| {
+    assert_opens(version, cases, |http| {
         let backup = ["ctl", "--cluster", http, "backup", "--to", &backups];
-        run(&mut program(&released("0.2.0"), &backup)).expect("a backup");
+        run(&mut program(&released(version), &backup)).expect("a backup");
     });
     let port = free_port(3);
     let _up = Up::launch(&dir, port, 3, &["--router-port=0"]);
@@ -152,6 +175,6 @@ fn a_directory_of_0_2_0_opens_and_its_backup_restores() {
         "--from",
         &backups,
     ]);
-    check(port + 151, 0, &cases);
-    check(port + 151, 3, &cases);
+    check(port + 151, 0, cases);
+    check(port + 151, 3, cases);
 }

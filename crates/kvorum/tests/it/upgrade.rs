@@ -8,7 +8,7 @@ use crate::cluster::eventually;
 use crate::load::{Load, Manner};
 use crate::moves::{ctl, orders, picture, wait_until_settled};
 use crate::nodes::{Node, wait_for_newest_level};
-use crate::process::{BUILT, PATIENCE, TempDir, free_port, program, refused, wait_for};
+use crate::process::{BUILT, PATIENCE, TempDir, free_port, program, refused, succeeds, wait_for};
 use crate::releases::released;
 use crate::resp::{Client, Reply, ask, bulk, ok};
 use crate::routers::Router;
@@ -67,6 +67,16 @@ impl Prober {
 }
 
 fn replace(node: &mut Node, program: &Path, load: &Load) {
+    let http = node.http();
+    succeeds(&[
+        "ctl",
+        "--cluster",
+        &http,
+        "nodes",
+        "can-stop",
+        &http,
+        "--wait=2m",
+    ]);
     node.signal("-TERM");
     assert!(node.end().success(), "{}", node.said());
     load.wait_for_more(100);
@@ -195,8 +205,19 @@ fn assert_last_node_runs(nodes: &[Node], release: &str) {
 
 #[test]
 #[ignore = "needs the released programs"]
+fn nodes_of_0_3_0_are_upgraded_one_by_one_under_load() {
+    upgrade_under_load("0.3.0", "connection");
+}
+
+#[test]
+#[ignore = "needs the released programs"]
 fn nodes_of_0_2_0_are_upgraded_one_by_one_under_load() {
-    let (dir, released, built) = (TempDir::new(), released("0.2.0"), Path::new(BUILT));
+    upgrade_under_load("0.2.0", "key");
+}
+
+/// Upgrades from 0.2.0 or a later release. `order` is the order that its pipelines keep.
+fn upgrade_under_load(release: &str, order: &str) {
+    let (dir, released, built) = (TempDir::new(), released(release), Path::new(BUILT));
     let (mut nodes, routers, mut prober) = start(&dir, &released);
     let secret = ["--secret-file", &nodes[0].secret_file()];
     let trusted = Router::start_program(&released, &dir, &nodes, &secret);
@@ -220,10 +241,10 @@ fn nodes_of_0_2_0_are_upgraded_one_by_one_under_load() {
             assert!(prober.all_say(NEW));
         }
     });
-    assert_last_node_runs(&nodes, "0.2.0");
+    assert_last_node_runs(&nodes, release);
     assert_eq!(
         eventually(nodes[0].redis_port(), &["KVORUM.ORDER"]),
-        bulk("key")
+        bulk(order)
     );
     under_load(&mut nodes, &all_ports, &mut prober, |nodes, _, _| {
         wait_until_settled(nodes);
