@@ -64,6 +64,19 @@ def thread_seconds(pid: int) -> defaultdict[str, float]:
     return seconds
 
 
+def peak_memory_bytes(pid: int) -> int:
+    """The most resident memory of a process since its start or `reset_peak_memory`; 0 if the process has ended."""
+    with suppress(FileNotFoundError, ProcessLookupError):
+        if peak := re.search(r"VmHWM:\s*(\d+) kB", Path(f"/proc/{pid}/status").read_text()):
+            return int(peak[1]) * 1024
+    return 0
+
+
+def reset_peak_memory(pid: int) -> None:
+    # See proc_pid_clear_refs(5).
+    Path(f"/proc/{pid}/clear_refs").write_text("5")
+
+
 def own_processor_seconds() -> float:
     """User and system time of this process and of its children that have ended."""
     children = resource.getrusage(resource.RUSAGE_CHILDREN)

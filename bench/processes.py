@@ -106,6 +106,21 @@ class Daemon:
 
         wait_until(has_logged, f"{self._command[0]} did not get ready", seconds=300)
 
+    @property
+    def pid(self) -> int:
+        return self._process.pid
+
+    def has_ended(self) -> bool:
+        return self._process.poll() is not None
+
+    def require_running(self) -> None:
+        if self.has_ended():
+            status, log = self._process.returncode, self._log.read_text()[-2000:]
+            raise BenchError(f"{' '.join(self._command)} ended with status {status}:\n{log}")
+
+    def send_signal(self, number: signal.Signals) -> None:
+        self._process.send_signal(number)
+
     def pids(self) -> list[int]:
         return group_members(self._process.pid)
 

@@ -9,7 +9,7 @@ from statistics import median
 
 from background import in_background, p99_by_second
 from generators import kvorum_bench
-from host import Watch
+from host import Watch, peak_memory_bytes
 from processes import require, run
 from resp import call
 from servers import Cluster, address, kvorum_up, redis_server
@@ -58,8 +58,7 @@ def restart(cluster: Cluster) -> dict[str, object]:
     seconds = time.monotonic() - begin
     cluster.wait_for_all_nodes()
     loaded = time.monotonic() - begin
-    with open(f"/proc/{cluster.status(1)['pid']}/status", encoding="ascii") as file:
-        peak = next(int(line.split()[1]) * 1024 for line in file if line.startswith("VmHWM"))
+    peak = peak_memory_bytes(cluster.status(1)["pid"])
     state = sum(group["logical_bytes"] for group in cluster.groups(1))
     return {
         "keys": keys,
