@@ -3,6 +3,7 @@
   router    the router beside the nodes themselves, alternated
   shards    three shards beside one, for clients that know clusters
   move      a gigabyte moved from one shard to another: alone, and under half load in open loop (up to 20 minutes)
+  grow      a fourth shard gets 250 MB: alone, and under half load, with the p99 before and meanwhile
   saturate  a thousand slots moved while 50 clients write to nothing but these
   calm      7.5 million keys: a scan for few, a restart, and a new shard beside 8,000 requests a second
   floor     the same rate on one redis-server that syncs each write: how calm the machine itself is
@@ -20,11 +21,11 @@ from launcher import add_seconds, count, new_parser, progress, release_build, sa
 from shards_backup import backup
 from shards_calm import calm, floor
 from shards_failover import failover
-from shards_moves import move, saturate
+from shards_moves import grow, move, saturate
 from shards_rates import router, shards
 
 PARTS: dict[str, Callable[[argparse.Namespace], object]] = {
-    part.__name__: part for part in (router, shards, move, saturate, calm, floor, backup, failover)
+    part.__name__: part for part in (router, shards, move, grow, saturate, calm, floor, backup, failover)
 }
 
 
@@ -43,7 +44,7 @@ def parse() -> argparse.Namespace:
     add_seconds(parser, 4, count)
     parser.add_argument("parts", nargs="*", metavar="PART", help="parts to measure (default: all)")
     parser.add_argument("--kills", type=int, default=50, help="kills of the part failover (default 50)")
-    parser.add_argument("--megabytes", type=int, default=1000, help="what a move moves (default 1000)")
+    parser.add_argument("--megabytes", type=count, help="what the parts move (default 1000) and grow (250) move")
     parser.add_argument("--keys", type=int, help="keys of the parts calm (default 7,500,000) and backup (10,000,000)")
     parser.add_argument("--scans", type=int, default=3, help="scans of the part calm (default 3); 0.1.0 needs minutes")
     parser.add_argument("--kvorum", help="the kvorum binary (default: builds target/release)")
