@@ -106,6 +106,9 @@ struct Run {
     len: usize,
 }
 
+/// Below this level a table that is too large takes the whole request back.
+const LEVEL_LCS_ERROR: u32 = 4;
+
 /// What a pair of bytes takes, and a step on the way back.
 const UNITS_PER_PAIR: u64 = 2;
 
@@ -121,10 +124,14 @@ impl Table {
         let options = Options::parse(args)?;
         let cells = (texts[0].len() as u64 + 1) * (texts[1].len() as u64 + 1);
         if cells * 4 > LCS_TABLE_BYTES_MAX {
-            return Err(Refusal::new(
+            let refusal = Refusal::new(
                 "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len",
-            )
-            .stopping(keyspace));
+            );
+            // Redis refuses it too, and goes on with the script or transaction.
+            return Err(match keyspace.level() >= LEVEL_LCS_ERROR {
+                true => refusal,
+                false => refusal.stopping(keyspace),
+            });
         }
         let texts = texts.map(|text| Bytes::copy_from_slice(&text.whole()));
         Ok(Self {

@@ -135,6 +135,7 @@ fn compare(sides: (&str, Entrance), seeds: &[u64], send: fn(&mut Run<'_>, u64)) 
     let servers = Servers::start(&dir, sides);
     let seeds = match number_of("KVORUM_SEED") {
         Some(seed) => vec![seed],
+        None if std::env::var_os("KVORUM_TEST_LONG").is_none() => seeds.to_vec(),
         None => {
             let fresh = u64::from(std::process::id()) << 32 | u64::from(servers.ports[0]);
             [seeds, &[fresh]].concat()
