@@ -55,6 +55,15 @@ pub struct Settings {
     pub changes_open_max: u32,
 }
 
+impl Settings {
+    /// The highest limits for the cluster. With either of them the plan limits that work for each node
+    /// instead, so a larger cluster does more at once.
+    pub const PER_NODE: Self = Self {
+        moves_open_max: crate::limits::MOVES_OPEN_MAX,
+        changes_open_max: crate::limits::SHARDS_MAX as u32,
+    };
+}
+
 /// A change of the state.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Command {

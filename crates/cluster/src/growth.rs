@@ -6,10 +6,11 @@
 //! does not have.
 //!
 //! A cluster that [grows](Hearsay::grows) gets a shard for each node, once it has more nodes than replicas.
+//! It also gets as many as keep their mean size within [`SHARD_BYTES_TARGET`].
 
 use crate::command::{Command, NewShard, ShardRef};
 use crate::hearsay::Hearsay;
-use crate::limits::RELIEF_PERCENT_MIN;
+use crate::limits::{RELIEF_PERCENT_MIN, SHARD_BYTES_TARGET};
 use crate::placement::place;
 use crate::room::Room;
 use crate::runs::SlotRuns;
@@ -24,7 +25,7 @@ pub(crate) fn next_step(state: &State, hearsay: &Hearsay) -> Option<Command> {
     let owners = state.slots().cells().iter().map(|owned| &owned.owner);
     let is_in_place = owners.eq(state.newest().slots.cells());
     is_in_place
-        .then(|| more_shards(state, hearsay.grows))
+        .then(|| more_shards(state, hearsay))
         .flatten()
         .or_else(|| heavy_slot_move(state, hearsay, &room))
 }
@@ -44,19 +45,28 @@ fn is_at_rest(state: &State, hearsay: &Hearsay) -> bool {
             .any(|node| state.nodes().get(node).is_some_and(|node| node.is_in()))
 }
 
-fn more_shards(state: &State, grows: bool) -> Option<Command> {
+fn more_shards(state: &State, hearsay: &Hearsay) -> Option<Command> {
     let members = &state.newest().shards;
     let wanted = members
         .keys()
         .map(|group| state.shards()[group].wanted)
         .max()?;
     let nodes = state.nodes().values().filter(|node| node.is_in()).count();
-    let least = members.len().max(if grows { nodes } else { 0 });
+    let bytes: u64 = members
+        .keys()
+        .filter_map(|group| hearsay.group_bytes.get(group))
+        .sum();
+    let by_size = usize::try_from(bytes.div_ceil(SHARD_BYTES_TARGET)).ok()?;
+    let least = match hearsay.grows {
+        true if nodes > wanted.into() => members.len().max(by_size).max(nodes),
+        true => members.len().max(by_size),
+        false => members.len(),
+    };
     let is_even = |shards: &usize| {
         let replicas = shards * usize::from(wanted);
         100 * replicas.div_ceil(nodes) * nodes <= (100 + RELIEF_PERCENT_MIN as usize) * replicas
     };
-    (nodes > wanted.into()).then_some(())?;
+    (nodes >= wanted.into()).then_some(())?;
     let count = (least..least + nodes).find(is_even)? - members.len();
     let places = place(state, count, wanted.into()).into_iter();
     let shards = places

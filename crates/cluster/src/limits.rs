@@ -14,11 +14,20 @@ pub const MOVE_BYTES_MAX: u64 = 32 * 1024 * 1024;
 /// How many moves may be open at once, whatever the settings say. Each holds memory at its target.
 pub const MOVES_OPEN_MAX: u32 = 1024;
 
-/// How many moves are open at once if nobody says otherwise.
+/// While the cluster as a whole has no lower limit: how many open moves have a replica on one node.
+pub const MOVES_PER_NODE: u32 = 4;
+
+/// The same for the replicas that one node receives at once.
+pub const NEW_REPLICAS_PER_NODE: usize = 4;
+
+/// A cluster that grows gets further shards when its shards have more bytes on average. A shard is copied and
+/// loaded as a whole, and this much takes under a minute.
+pub const SHARD_BYTES_TARGET: u64 = 4 << 30;
+
+/// How many moves are open at once in a cluster that was made before limits for each node.
 pub const MOVES_OPEN_DEFAULT: u32 = 4;
 
-/// How many groups change their replicas at once if nobody says otherwise. Each change copies a
-/// whole shard.
+/// How many groups change their replicas at once in such a cluster. Each change copies a whole shard.
 pub const CHANGES_OPEN_DEFAULT: u32 = 4;
 
 /// How many configs are kept for questions about the past. Each costs what it changed.

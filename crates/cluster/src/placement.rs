@@ -17,9 +17,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_base::{GroupId, NodeId, ReplicaId};
 
-use crate::command::Command;
+use crate::command::{Command, Settings};
 use crate::hearsay::Hearsay;
-use crate::limits::{NEARLY_FULL_PERCENT, RELIEF_PERCENT_MIN};
+use crate::limits::{NEARLY_FULL_PERCENT, NEW_REPLICAS_PER_NODE, RELIEF_PERCENT_MIN};
 use crate::nodes::{Node, NodeState};
 use crate::orders::{Addressee, Task};
 use crate::room::Room;
@@ -74,7 +74,7 @@ pub(crate) fn replica_changes(state: &State, hearsay: &Hearsay) -> Vec<Command> 
     board.empty_a_node();
     board.fill_up();
     board.take_away();
-    if board.commands.is_empty() && state.node_being_replaced().is_none() {
+    if board.commands.is_empty() && !board.has_deferred && state.node_being_replaced().is_none() {
         board.spread();
         board.even_out();
         board.relieve();
@@ -95,6 +95,10 @@ struct Board<'a> {
     changing: BTreeSet<GroupId>,
     /// How many more may.
     room: usize,
+    /// The node of each replica that is being filled, or will be.
+    receiving: Vec<NodeId>,
+    /// A change waits for a busy node. Less urgent ones must not overtake it.
+    has_deferred: bool,
     commands: Vec<Command>,
 }
 
@@ -109,12 +113,22 @@ impl<'a> Board<'a> {
             taken: BTreeSet::new(),
             changing: BTreeSet::new(),
             room: (state.settings().changes_open_max as usize).saturating_sub(state.changes_open()),
+            receiving: Vec::new(),
+            has_deferred: false,
             commands: Vec::new(),
         };
         for (group, shard) in state.shards() {
             if shard.change.is_some() {
                 board.changing.insert(*group);
             }
+            let added = shard
+                .change
+                .and_then(|change| shard.replicas.get(&change.add?));
+            board.receiving.extend(
+                added
+                    .filter(|_| state.can_decide(shard))
+                    .map(|replica| replica.node),
+            );
             let leaving = shard.change.and_then(|change| change.remove);
             for (id, replica) in &shard.replicas {
                 board.taken.insert((replica.node, *group));
@@ -194,6 +208,15 @@ impl<'a> Board<'a> {
             .map(|(node, _)| *node)
     }
 
+    /// Whether a node receives as many replicas as it may. Further ones wait for it, since another node would
+    /// be a worse place for good.
+    fn is_busy(&self, node: NodeId) -> bool {
+        let receiving = self.receiving.iter().filter(|other| **other == node);
+        self.state.settings().changes_open_max == Settings::PER_NODE.changes_open_max
+            && receiving.count() >= NEW_REPLICAS_PER_NODE
+    }
+
+    /// Plans a change, unless the node of the new replica is busy.
     fn change(
         &mut self,
         group: GroupId,
@@ -201,6 +224,11 @@ impl<'a> Board<'a> {
         add: Option<NodeId>,
         remove: Option<ReplicaId>,
     ) {
+        if add.is_some_and(|node| self.is_busy(node)) {
+            self.has_deferred = true;
+            return;
+        }
+        self.receiving.extend(add);
         self.changing.insert(group);
         self.room -= 1;
 
@@ -263,7 +291,7 @@ impl<'a> Board<'a> {
                     self.replace(group, shard, replica);
                 }
             }
-            if self.commands.len() > before {
+            if self.commands.len() > before || self.has_deferred {
                 return;
             }
         }
@@ -385,7 +413,9 @@ impl<'a> Board<'a> {
     /// Moves replicas from nodes with many to nodes with few, unless that nearly fills their memory.
     fn even_out(&mut self) {
         while self.has_room() {
-            let Some((group, shard, replica, to)) = self.step_to_evenness() else {
+            let step = self.step_to_evenness();
+            let Some((group, shard, replica, to)) = step.filter(|(.., to)| !self.is_busy(*to))
+            else {
                 return;
             };
             self.change(group, shard, Some(to), Some(replica));

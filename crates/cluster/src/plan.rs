@@ -12,12 +12,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kvorum_base::{GroupId, Slot};
+use kvorum_base::{GroupId, NodeId, Slot};
 
-use crate::command::Command;
+use crate::command::{Command, Settings};
 use crate::growth;
 use crate::hearsay::Hearsay;
-use crate::limits::{MOVE_BYTES_MAX, MOVE_SLOTS_MAX};
+use crate::limits::{MOVE_BYTES_MAX, MOVE_SLOTS_MAX, MOVES_PER_NODE};
 use crate::meetings::bringing_together;
 use crate::numbers::MoveId;
 use crate::placement::replica_changes;
@@ -87,6 +87,48 @@ fn retirements(state: &State) -> Vec<Command> {
         .collect()
 }
 
+/// The open moves of each shard, and of each node with a replica of their source or target.
+#[derive(Default)]
+struct OpenMoves {
+    of_shard: BTreeMap<GroupId, u32>,
+    of_node: BTreeMap<NodeId, u32>,
+}
+
+impl OpenMoves {
+    fn nodes(state: &State, from: Option<GroupId>, to: GroupId) -> BTreeSet<NodeId> {
+        let shards = from
+            .into_iter()
+            .chain([to])
+            .map(|group| &state.shards()[&group]);
+        shards
+            .flat_map(|shard| shard.replicas.values())
+            .map(|replica| replica.node)
+            .collect()
+    }
+
+    /// A move of a group without a majority keeps no node busy.
+    fn add(&mut self, state: &State, from: Option<GroupId>, to: GroupId) {
+        let mut is_at_work = true;
+        for group in from.into_iter().chain([to]) {
+            *self.of_shard.entry(group).or_default() += 1;
+            is_at_work &= state.can_decide(&state.shards()[&group]);
+        }
+        for node in Self::nodes(state, from, to) {
+            *self.of_node.entry(node).or_default() += u32::from(is_at_work);
+        }
+    }
+
+    fn has_room(&self, state: &State, from: Option<GroupId>, to: GroupId) -> bool {
+        let is_free = |node| {
+            self.of_node
+                .get(node)
+                .is_none_or(|open| *open < MOVES_PER_NODE)
+        };
+        state.settings().moves_open_max != Settings::PER_NODE.moves_open_max
+            || Self::nodes(state, from, to).iter().all(is_free)
+    }
+}
+
 /// Moves to be opened: of those shards first that have the fewest open, so that many work at once; each
 /// in the order of the slots, so that runs stay long.
 fn moves(state: &State, hearsay: &Hearsay) -> Vec<Command> {
@@ -95,7 +137,7 @@ fn moves(state: &State, hearsay: &Hearsay) -> Vec<Command> {
     if count == 0 {
         return Vec::new();
     }
-    let mut busy: BTreeMap<GroupId, u32> = BTreeMap::new();
+    let mut busy = OpenMoves::default();
     let mut room = Room::new(state, hearsay);
     for open in state.moves().values() {
         if let Some(from) = open.from {
@@ -104,14 +146,13 @@ fn moves(state: &State, hearsay: &Hearsay) -> Vec<Command> {
                 open.slots.slots().map(room.bytes_max_in(from)).sum(),
             );
         }
-        for group in open.from.iter().chain([&open.to]) {
-            *busy.entry(*group).or_default() += 1;
-        }
+        busy.add(state, open.from, open.to);
     }
     let mut waiting = misplaced(state);
     let mut commands = Vec::new();
     while commands.len() < count {
-        let load = |group: &GroupId| busy.get(group).copied().unwrap_or(0);
+        waiting.retain(|(from, to), _| busy.has_room(state, *from, *to));
+        let load = |group: &GroupId| busy.of_shard.get(group).copied().unwrap_or(0);
         let calmest = waiting
             .iter()
             .min_by_key(|((from, to), slots)| {
@@ -133,9 +174,7 @@ fn moves(state: &State, hearsay: &Hearsay) -> Vec<Command> {
         if taken.is_empty() {
             continue;
         }
-        for group in from.iter().chain([&to]) {
-            *busy.entry(*group).or_default() += 1;
-        }
+        busy.add(state, from, to);
         commands.push(Command::OpenMove {
             from,
             to,

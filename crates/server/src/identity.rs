@@ -67,9 +67,13 @@ pub struct Plan {
     pub manager: Vec<PlannedReplica>,
     /// Its shards; each is one group.
     pub shards: Vec<PlannedShard>,
-    /// Whether it gets more shards as nodes join.
+    /// Whether it gets more shards as nodes join and as its data grows.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub grows: bool,
+    /// Whether it begins with limits on moves and new replicas for each node, as from 0.4.0 on. A replica of
+    /// the shard manager may apply its log from the start, so the first settings must never change.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub limits_per_node: bool,
 }
 
 /// One node of a plan.
@@ -208,6 +212,7 @@ impl Plan {
             cluster: random_id(),
             copy: None,
             grows: shape.grows,
+            limits_per_node: true,
             hash_key: to_hex(&random::<16>()),
             manager: shape.manager(&ring),
             shards: shape.shards(&ring),
@@ -294,7 +299,10 @@ impl Plan {
             cluster: ClusterId(self.cluster),
             slot_count: SLOT_COUNT,
             last_shard_may_leave: false,
-            settings: founding::Settings::default(),
+            settings: match self.limits_per_node {
+                true => founding::Settings::PER_NODE,
+                false => founding::Settings::default(),
+            },
             nodes: nodes?,
             manager: founding::PlannedGroup {
                 name: String::new(),

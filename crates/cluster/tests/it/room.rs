@@ -1,7 +1,8 @@
 //! Full nodes: one more node brings room to all, and what does not fit waits with a reason.
 
+use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{GroupId, NodeId, Slot};
-use kvorum_cluster::{Command, ShardRef, SlotRuns, next_commands, wait_for_room};
+use kvorum_cluster::{Command, Settings, ShardRef, SlotRuns, next_commands, wait_for_room};
 
 use crate::support::{World, plan, register};
 
@@ -128,5 +129,62 @@ fn only_a_cluster_that_is_to_grow_gets_shards_while_it_has_room() {
             assert_eq!(world.state.newest().shards.len(), count);
             world.apply(register(directory, &format!("host-{directory}")));
         }
+    }
+}
+
+#[test]
+fn a_cluster_that_is_to_grow_gets_shards_for_its_size() {
+    for (grows, gibibytes, count) in [(true, 4, 1), (true, 10, 3), (false, 10, 1)] {
+        let mut world = World::new(&plan(SLOTS, 3, 1, 3));
+        world.hearsay.grows = grows;
+        world.hearsay.slot_bytes = (0..SLOTS)
+            .map(|slot| (Slot(slot), gibibytes << 20))
+            .collect();
+        settle(&mut world);
+        assert_eq!(world.state.newest().shards.len(), count);
+    }
+}
+
+#[test]
+fn a_larger_cluster_moves_more_at_once() {
+    for (nodes, expected) in [(3, 4), (30, 20)] {
+        let mut world = World::new(&plan(SLOT_COUNT, nodes, nodes, 3));
+        let settings = Settings::PER_NODE;
+        world.apply(Command::Configure { settings });
+        // The shards 1, 7, 13 and so on give their slots to a shard that shares no node with the other pairs.
+        for from in (1..=nodes).step_by(6) {
+            let slots = SlotRuns::of_slots(world.state.slots_of(GroupId(from)).slots());
+            let shard = ShardRef::Group(GroupId(from + 2));
+            world.apply(Command::Assign { slots, shard });
+        }
+        for _ in 0..2 {
+            for command in next_commands(&world.state, &world.hearsay) {
+                world.apply(command);
+            }
+        }
+        assert_eq!(world.state.moves().len(), expected);
+    }
+}
+
+#[test]
+fn each_new_node_receives_a_few_replicas_at_once() {
+    for joining in [1, 3] {
+        let mut world = World::new(&plan(SLOTS, 4, 40, 3));
+        let settings = Settings::PER_NODE;
+        world.apply(Command::Configure { settings });
+        for directory in 0..joining {
+            world.apply(register(directory + 777, &format!("host-{directory}")));
+        }
+        for _ in 0..2 {
+            for command in next_commands(&world.state, &world.hearsay) {
+                world.apply(command);
+            }
+        }
+        let changing = world
+            .state
+            .shards()
+            .values()
+            .filter(|shard| shard.change.is_some());
+        assert_eq!(changing.count() as u64, 4 * joining);
     }
 }

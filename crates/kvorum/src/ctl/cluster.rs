@@ -58,6 +58,9 @@ pub(super) enum Moves {
     },
     /// Limit the number of concurrent moves and replica changes
     Limit {
+        /// Allow four of each for every node, as in a new cluster. All nodes must run 0.4.0 or later
+        #[arg(long, conflicts_with_all = ["moves", "changes"])]
+        per_node: bool,
         /// Maximum number of open moves
         #[arg(long, value_name = "N")]
         moves: Option<u32>,
@@ -132,7 +135,8 @@ pub(super) fn moves(nodes: &[String], command: &Moves, access: &Access) -> Resul
     let order = match *command {
         Moves::List => return list_moves(nodes, access),
         Moves::Cancel { id } => Order::CancelMove { id },
-        Moves::Limit { moves, changes } => Order::Configure { moves, changes },
+        Moves::Limit { per_node: true, .. } => Order::LIMITS_PER_NODE,
+        Moves::Limit { moves, changes, .. } => Order::Configure { moves, changes },
     };
     give(nodes, &order, access)
 }

@@ -176,7 +176,8 @@ struct InitOptions {
     /// Client or HTTP addresses of all nodes of the new cluster
     #[arg(long, value_name = "ADDR,...", value_delimiter = ',', required = true)]
     nodes: Vec<String>,
-    /// Number of shards of the new cluster; with auto, one at first and more as nodes join [default: 3]
+    /// Number of shards of the new cluster; with auto, one at first and more as nodes join or data grows
+    /// [default: 3]
     #[arg(long, value_name = "N")]
     shards: Option<Shards>,
     /// Number of replicas of each shard, each on a different node [default: 3, or the number of

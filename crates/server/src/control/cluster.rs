@@ -150,6 +150,12 @@ impl From<String> for Failure {
 }
 
 impl Order {
+    /// Replaces the limits on moves and replica changes for the whole cluster by those for each node.
+    pub const LIMITS_PER_NODE: Self = Self::Configure {
+        moves: Some(cluster::Settings::PER_NODE.moves_open_max),
+        changes: Some(cluster::Settings::PER_NODE.changes_open_max),
+    };
+
     /// The command that it is, decided on what this node knows.
     fn command(&self, state: &State) -> Result<Command, String> {
         Ok(match self {
