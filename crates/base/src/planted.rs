@@ -33,6 +33,10 @@ macro_rules! bugs {
 bugs! {
     /// A reply leaves before the entry is on a majority's disks.
     ReplyBeforeSync = "reply-before-sync",
+    /// A leader reads no entries from its disk, so a follower needs snapshot after snapshot.
+    OldEntriesNotRead = "old-entries-not-read",
+    /// A follower gets another snapshot whenever that looks cheaper than the entries after the last one.
+    ReceiverOutrun = "receiver-outrun",
     /// A vote leaves without having been written.
     VoteNotSaved = "vote-not-saved",
     /// An entry of an older term is counted as committed (Raft paper, figure 8).

@@ -36,6 +36,8 @@ pub(crate) const UNSET: &str = "default";
 pub enum Setting {
     /// Entries of ACL LOG.
     AclLogMaxLen,
+    /// Bytes a second that a node's background work gets however long clients wait.
+    BackgroundBandwidthMin,
     /// Taken for programs that set it. No client is ever told BUSY.
     BusyReplyThreshold,
     /// The same.
@@ -86,7 +88,13 @@ impl Setting {
 }
 
 /// Each setting with its name, whether it is a size, and its values.
-pub(crate) const SETTINGS: [(Setting, &str, bool, RangeInclusive<i64>); 17] = [
+pub(crate) const SETTINGS: [(Setting, &str, bool, RangeInclusive<i64>); 18] = [
+    (
+        Setting::BackgroundBandwidthMin,
+        "background-bandwidth-min",
+        true,
+        1 << 20..=i64::MAX,
+    ),
     (
         Setting::BusyReplyThreshold,
         "busy-reply-threshold",

@@ -1,31 +1,34 @@
 //! One budget for the work of a node that no client waits for.
 //!
-//! The budget follows how long requests take. While they take about as long as in the best second of the
-//! last minute, it grows a little ten times a second; when they take longer it is halved. That sees a busy
-//! processor, disk or network alike, also those of other nodes, since every request waits for a majority.
-//! The kinds of work that are going on get equal parts, and each at least [`BACKGROUND_BYTES_MIN`].
+//! The budget follows how long requests take. Each second's mean is compared with the median of the recent
+//! *calm* seconds: those in which the work had no more than its floor. The budget grows while requests are
+//! about that quick, and is halved when they are slower. That sees a busy processor, disk or network alike,
+//! also those of other nodes, since every request waits for a majority. Shorter spans, or the best second
+//! instead of the median, would take noise for load, and a cluster is grown exactly when it is busy.
 //!
-//! Its unit is a byte of a move, which the source encodes and every replica of the target logs and applies.
+//! The kinds of work that are going on get equal parts, and each at least the floor. A replica that catches
+//! up comes first, since a second failure would meet one copy: it gets the whole budget, and moves and upkeep
+//! only a part of the floor.
+//!
+//! The unit is a byte of a move, which the source encodes and every replica of the target logs and applies.
 
 use std::collections::VecDeque;
 
-use crate::limits::{BACKGROUND_BYTES_MAX, BACKGROUND_BYTES_MIN, BACKGROUND_BYTES_UNMEASURED};
-
-/// The budget changes once in so many ticks.
+/// Requests are counted once in so many ticks.
 pub(crate) const WINDOW_TICKS: u64 = 10;
-/// So many windows make one measure of the usual latency, and so many measures are remembered.
+/// So many windows make one measure of the latency, and so many calm measures are remembered.
 const MEASURE_WINDOWS: u64 = 10;
 const MEASURES: usize = 60;
-/// Requests wait if they take a quarter longer than usual, and this much more, in microseconds.
+/// Requests wait if they take half as long again as usual, and this much more, in microseconds.
 const TOLERATED_US: u64 = 250;
-/// What a window without waiting adds, in bytes a second.
-const GROWTH_BYTES: u64 = BACKGROUND_BYTES_MIN / 4;
+/// While a replica catches up, moves and upkeep get the floor divided by this.
+const YIELDING_DIVISOR: u64 = 4;
 
 /// The kinds of work.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Chore {
     Move,
-    /// Snapshots for replicas that are behind.
+    /// Snapshots and old entries for replicas that are behind.
     CatchUp,
     /// Snapshot files.
     Snapshot,
@@ -34,12 +37,14 @@ pub(crate) enum Chore {
 }
 
 impl Chore {
-    /// How many of its bytes or units cost about as much as one byte of a move.
+    const ALL: [Self; 4] = [Self::Move, Self::CatchUp, Self::Snapshot, Self::Upkeep];
+
+    /// How many of its bytes or units it gets for one byte of a move.
     fn per_byte(self) -> u64 {
         match self {
-            Self::Move => 1,
-            Self::CatchUp | Self::Snapshot => 4,
-            Self::Upkeep => 16,
+            // A snapshot file also keeps pace with the log, outside the budget.
+            Self::Move | Self::Snapshot => 1,
+            Self::CatchUp | Self::Upkeep => 8,
         }
     }
 }
@@ -62,16 +67,27 @@ struct Account {
     active_ticks: u64,
 }
 
+/// The second that is being measured.
+#[derive(Clone, Copy, Default, Debug)]
+struct Measure {
+    windows: u64,
+    requests: u64,
+    took_us: u64,
+    /// Some work has used up its part of a tick. Otherwise a larger budget would prove nothing.
+    is_used_up: bool,
+}
+
 /// The budget.
-#[derive(Default, Debug)]
+#[derive(Debug)]
 pub(crate) struct Background {
+    /// The least bytes a second, as the operator has set it.
+    floor: u64,
     /// Bytes a second; `None` for any number.
     rate: Option<u64>,
     accounts: [Account; 4],
-    /// Mean latencies in microseconds, and the one that is being measured.
-    measures: VecDeque<u64>,
-    measuring: Foreground,
-    windows: u64,
+    /// The mean latencies of calm seconds in microseconds, the newest first.
+    calm_us: VecDeque<u64>,
+    measure: Measure,
     /// Windows in a row with hardly a client.
     idle_windows: u64,
     /// The same for writes.
@@ -80,6 +96,25 @@ pub(crate) struct Background {
 }
 
 impl Background {
+    pub(crate) fn new(floor: u64) -> Self {
+        Self {
+            floor,
+            rate: None,
+            accounts: Default::default(),
+            calm_us: VecDeque::new(),
+            measure: Measure::default(),
+            idle_windows: 0,
+            unwritten_windows: 0,
+            applied_before: 0,
+        }
+    }
+
+    pub(crate) fn set_floor(&mut self, floor: u64) {
+        if std::mem::replace(&mut self.floor, floor) != floor {
+            self.rate = self.rate.map(|_| floor);
+        }
+    }
+
     /// A window is over. `applied` counts from the start of the node.
     pub(crate) fn follow(&mut self, window: Foreground) {
         let applied = window.applied - std::mem::replace(&mut self.applied_before, window.applied);
@@ -90,57 +125,73 @@ impl Background {
         } else {
             0
         };
-        self.measure(window);
-        let rate = self.rate.unwrap_or(0);
-        let usual_us = self
-            .measures
-            .iter()
-            .min()
-            .map(|least| least + least / 4 + TOLERATED_US);
-        let rate = match window.took_us.checked_div(window.requests).zip(usual_us) {
-            // Clients that all wait for one stall look idle, too.
-            _ if is_idle && (self.rate.is_none() || self.idle_windows >= MEASURE_WINDOWS) => None,
-            _ if is_idle || self.active() == 0 => Some(rate / 2),
-            None => Some((rate + GROWTH_BYTES).min(BACKGROUND_BYTES_UNMEASURED)),
-            Some((mean_us, usual_us)) if mean_us > usual_us => Some(rate / 2),
-            Some(_) => Some(rate + GROWTH_BYTES),
-        };
-        self.rate = rate.map(|rate| rate.clamp(BACKGROUND_BYTES_MIN, BACKGROUND_BYTES_MAX));
+        // Clients that all wait for one stall look idle, too.
+        if is_idle && (self.rate.is_none() || self.idle_windows >= MEASURE_WINDOWS) {
+            (self.rate, self.measure) = (None, Measure::default());
+            return;
+        }
+        self.measure.windows += 1;
+        self.measure.requests += window.requests;
+        self.measure.took_us += window.took_us;
+        let rate = self.rate.unwrap_or(self.floor);
+        self.rate = Some(match self.measure.windows {
+            MEASURE_WINDOWS => self.end_measure(rate).max(self.floor),
+            _ => rate,
+        });
     }
 
-    fn measure(&mut self, window: Foreground) {
-        self.measuring.requests += window.requests;
-        self.measuring.took_us += window.took_us;
-        self.windows += 1;
-        if self.windows.is_multiple_of(MEASURE_WINDOWS) {
-            let Foreground {
-                requests, took_us, ..
-            } = std::mem::take(&mut self.measuring);
-            if requests >= MEASURE_WINDOWS * WINDOW_TICKS {
-                self.measures.truncate(MEASURES - 1);
-                self.measures.push_front(took_us / requests);
-            }
+    /// Returns the rate for the next second.
+    fn end_measure(&mut self, rate: u64) -> u64 {
+        let measure = std::mem::take(&mut self.measure);
+        if measure.requests < MEASURE_WINDOWS * WINDOW_TICKS
+            || self.active() == 0 && rate > self.floor
+        {
+            return rate / 2;
+        }
+        let mean_us = measure.took_us / measure.requests;
+        if rate <= self.floor {
+            self.calm_us.truncate(MEASURES - 1);
+            self.calm_us.push_front(mean_us);
+        }
+        let mut sorted = Vec::from(self.calm_us.clone());
+        sorted.sort_unstable();
+        match sorted.get(sorted.len() / 2) {
+            Some(usual_us) if mean_us > usual_us + usual_us / 2 + TOLERATED_US => rate / 2,
+            _ if measure.is_used_up => rate.saturating_add(rate / 4),
+            _ => rate - rate / 8,
         }
     }
 
     /// Gives each kind of work its part of a tick. Nothing is saved up: that would make bursts.
     pub(crate) fn tick(&mut self, tick_ms: u64) {
-        let added = self
-            .rate_of(Chore::Move)
-            .map(|rate| (rate * tick_ms / 1000) as i64);
-        for account in &mut self.accounts {
-            account.balance = added.map_or(0, |added| (account.balance + added).min(added));
+        for chore in Chore::ALL {
+            let added = self
+                .share_of(chore)
+                .map(|rate| (rate / 1000).saturating_mul(tick_ms) as i64);
+            let account = &mut self.accounts[chore as usize];
+            self.measure.is_used_up |= account.balance < 0;
+            account.balance =
+                added.map_or(0, |added| account.balance.saturating_add(added).min(added));
             account.active_ticks = account.active_ticks.saturating_sub(1);
         }
     }
 
+    fn share_of(&self, chore: Chore) -> Option<u64> {
+        let is_catching_up = self.accounts[Chore::CatchUp as usize].active_ticks > 0;
+        Some(match chore {
+            Chore::CatchUp => self.rate?,
+            Chore::Move | Chore::Upkeep if is_catching_up => self.floor / YIELDING_DIVISOR,
+            _ => (self.rate? / self.active().max(1)).max(self.floor),
+        })
+    }
+
     /// Bytes or units a second for a kind of work; `None` for any number.
     pub(crate) fn rate_of(&self, chore: Chore) -> Option<u64> {
-        Some((self.rate? / self.active().max(1)).max(BACKGROUND_BYTES_MIN) * chore.per_byte())
+        Some(self.share_of(chore)?.saturating_mul(chore.per_byte()))
     }
 
     pub(crate) fn has_room(&self, chore: Chore) -> bool {
-        self.rate.is_none() || self.accounts[chore as usize].balance >= 0
+        self.accounts[chore as usize].balance >= 0 || self.share_of(chore).is_none()
     }
 
     /// A kind of work is going on, and has done so many bytes or units.
@@ -167,10 +218,13 @@ impl Background {
 mod tests {
     use super::*;
 
-    /// How many bytes the first of these chores gets in some windows, if each takes all that it may.
-    fn run(budget: &mut Background, windows: u64, latency_us: u64, chores: &[Chore]) -> u64 {
+    const FLOOR: u64 = 16_000_000;
+
+    /// How many bytes the first of these chores gets in a second with these latencies in its windows, if each
+    /// takes all that it may.
+    fn second(budget: &mut Background, latencies_us: &[u64], chores: &[Chore]) -> u64 {
         let mut done = 0;
-        for _ in 0..windows {
+        for latency_us in latencies_us.iter().cycle().take(MEASURE_WINDOWS as usize) {
             budget.follow(Foreground {
                 requests: 100,
                 took_us: 100 * latency_us,
@@ -180,8 +234,8 @@ mod tests {
                 budget.tick(10);
                 for (at, chore) in chores.iter().enumerate() {
                     while budget.has_room(*chore) {
-                        budget.spend(*chore, 16_000);
-                        done += if at == 0 { 16_000 } else { 0 };
+                        budget.spend(*chore, 64_000);
+                        done += if at == 0 { 64_000 } else { 0 };
                     }
                 }
             }
@@ -189,35 +243,63 @@ mod tests {
         done
     }
 
+    fn calm_budget() -> Background {
+        let mut budget = Background::new(FLOOR);
+        for latency_us in [1000, 300, 1000, 1100, 900] {
+            second(&mut budget, &[latency_us], &[]);
+        }
+        assert_eq!(budget.rate, Some(FLOOR));
+        budget
+    }
+
     #[test]
-    fn work_grows_beside_quick_requests_and_yields_to_slow_ones() {
-        let budget = &mut Background::default();
-        run(budget, 20, 1000, &[]);
-        assert_eq!(budget.rate, Some(BACKGROUND_BYTES_MIN));
-        run(budget, 300, 1100, &[Chore::Move]);
-        assert_eq!(budget.rate, Some(BACKGROUND_BYTES_MAX));
-        let shared = run(budget, 10, 1100, &[Chore::Move, Chore::CatchUp]);
+    fn work_grows_beside_noisy_requests_and_yields_to_slow_ones() {
+        let budget = &mut calm_budget();
+        for _ in 0..15 {
+            second(budget, &[700, 700, 3000, 700, 700], &[Chore::Move]);
+        }
+        assert!(budget.rate > Some(20 * FLOOR), "{budget:?}");
+        for _ in 0..5 {
+            second(budget, &[3000], &[Chore::Move]);
+        }
+        let least = second(budget, &[3000], &[Chore::Move, Chore::Upkeep]);
+        assert!(least.abs_diff(FLOOR) <= 64_000, "{least}");
+        budget.set_floor(FLOOR / 8);
+        let least = second(budget, &[3000], &[Chore::Move]);
+        assert!(least.abs_diff(FLOOR / 8) <= 64_000, "{least}");
+    }
+
+    #[test]
+    fn the_usual_latency_does_not_creep_up_with_the_work() {
+        let budget = &mut calm_budget();
+        let mut rates = Vec::new();
+        for _ in 0..300 {
+            let rate = budget.rate.expect("clients are there");
+            second(
+                budget,
+                &[1000 + 100 * (rate - FLOOR) / FLOOR],
+                &[Chore::Move],
+            );
+            rates.push(rate / FLOOR);
+        }
         assert!(
-            shared.abs_diff(BACKGROUND_BYTES_MAX / 2) < BACKGROUND_BYTES_MAX / 50,
-            "{shared}"
-        );
-        run(budget, 7, 3000, &[Chore::Move]);
-        assert_eq!(budget.rate, Some(BACKGROUND_BYTES_MIN));
-        let least = run(
-            budget,
-            100,
-            3000,
-            &[Chore::Move, Chore::CatchUp, Chore::Upkeep],
-        );
-        assert!(
-            least.abs_diff(10 * BACKGROUND_BYTES_MIN) < 32_000,
-            "{least}"
+            rates[250..].iter().all(|rate| (4..=11).contains(rate)),
+            "{rates:?}"
         );
     }
 
     #[test]
-    fn too_few_requests_to_measure_do_not_slow_the_work() {
-        let budget = &mut Background::default();
+    fn catching_up_comes_before_moves() {
+        let budget = &mut calm_budget();
+        second(budget, &[3000], &[Chore::CatchUp]);
+        let moved = second(budget, &[3000], &[Chore::Move, Chore::CatchUp]);
+        assert!(moved.abs_diff(FLOOR / 4) <= 64_000, "{moved}");
+        assert_eq!(budget.rate_of(Chore::CatchUp), Some(8 * FLOOR));
+    }
+
+    #[test]
+    fn too_few_requests_to_measure_leave_the_floor() {
+        let budget = &mut Background::new(FLOOR);
         for window in 1..100 {
             budget.spend(Chore::Move, 0);
             budget.follow(Foreground {
@@ -226,13 +308,12 @@ mod tests {
                 applied: 15 * window,
             });
         }
-        assert_eq!(budget.rate, Some(BACKGROUND_BYTES_UNMEASURED));
+        assert_eq!(budget.rate, Some(FLOOR));
     }
 
     #[test]
     fn the_limit_ends_when_clients_have_gone_and_not_when_they_stall() {
-        let budget = &mut Background::default();
-        run(budget, 20, 1000, &[Chore::Move]);
+        let budget = &mut calm_budget();
         for _ in 0..MEASURE_WINDOWS {
             assert!(budget.rate.is_some());
             budget.follow(Foreground::default());

@@ -91,6 +91,8 @@ pub struct Config {
     pub policies: kvorum_front::policy::Policies,
     /// How many bytes of moves are sent in a tick by all groups here; `None` for as many as clients leave.
     pub move_bytes_per_tick: Option<u64>,
+    /// Replaces [`crate::limits::BACKGROUND_BYTES_MIN`], unless CONFIG SET says otherwise.
+    pub background_bytes_min: u64,
     /// Replaces [`crate::limits::MEETING_TICKS`].
     pub meeting_ticks: u64,
     /// Replaces [`crate::limits::MEETINGS_MIN`].

@@ -15,6 +15,7 @@ use kvorum_base::NodeId;
 use crate::effect::Level;
 use crate::group::Group;
 use crate::limits::SHORT_OF_DISK_TICKS;
+use crate::replica::consensus::retention::DiskRoom;
 use crate::shared::Shared;
 use crate::store::Store;
 
@@ -23,7 +24,7 @@ pub(crate) struct DiskSpace {
     /// As the shell has told last.
     pub(crate) free_bytes: Option<u64>,
     pub(crate) reserve_bytes: u64,
-    pub(crate) is_tight: bool,
+    pub(crate) room: DiskRoom,
     /// For how many ticks this node has been short.
     short_ticks: u64,
     /// The other nodes that are short.
@@ -42,6 +43,10 @@ impl DiskSpace {
     #[inline]
     pub(crate) fn is_short(&self) -> bool {
         self.short_ticks > 0
+    }
+
+    pub(crate) fn is_tight(&self) -> bool {
+        self.room != DiskRoom::Plenty
     }
 
     /// Whether the writes that were admitted before that have been proposed.
@@ -129,8 +134,17 @@ impl Store {
             0
         };
         space.reserve_bytes = data_bytes + saved.max(segment / 8);
-        space.is_tight = log.lacks_room() || free < data_bytes + data_bytes / 4 + 3 * segment;
-        log.set_tight(space.is_tight);
+        space.room = if log.lacks_room() || free < data_bytes + 3 * segment {
+            DiskRoom::NearReserve
+        } else if free < data_bytes + data_bytes / 4 + 3 * segment {
+            DiskRoom::Tight
+        } else {
+            DiskRoom::Plenty
+        };
+        log.set_tight(space.is_tight());
+        if space.room == DiskRoom::NearReserve {
+            log.retain_nothing();
+        }
         let is_short = log.lacks_room() || free < space.reserve_bytes;
         if is_short != space.is_short() {
             let (level, text) = match is_short {

@@ -11,7 +11,8 @@ use kvorum_base::{GroupId, NodeId};
 
 use crate::format::manager::Answer;
 use crate::group::snapshot::SnapshotWriter;
-use crate::log::{BatchSeq, SegmentId};
+use crate::log::{BatchSeq, LogRead, SegmentId};
+use crate::replay::Reload;
 
 use crate::group::long_step::LongStep;
 
@@ -71,9 +72,33 @@ pub enum Effect {
         number: u64,
         /// Makes the file's bytes, piece by piece.
         writer: Box<SnapshotWriter>,
-        /// A replica waits for it, and its primary keeps entries for it meanwhile: there is no time to lose.
-        is_awaited: bool,
     },
+    /// Add a piece to a snapshot file that arrives from the primary, and answer with `Event::PieceStored`.
+    /// The first piece begins the file. After the last one, or at any failure, end as for
+    /// `Effect::StoreSnapshot`.
+    StorePiece {
+        /// The group.
+        group: GroupId,
+        /// Names the file; never reused by this node.
+        number: u64,
+        /// The next bytes of the file.
+        piece: Bytes,
+        /// Whether the file ends with them.
+        is_last: bool,
+    },
+    /// An unfinished snapshot file is not wanted any more: stop writing it, and remove it. A report may
+    /// follow.
+    AbandonSnapshot {
+        /// The group.
+        group: GroupId,
+        /// Names the file.
+        number: u64,
+    },
+    /// Load a state from the disk on another thread, and answer with `Event::StateLoaded`.
+    LoadState(Box<Reload>),
+    /// Read a part of a segment on another thread, call [`LogRead::decode`], and answer with
+    /// `Event::LogRead`.
+    ReadLog(Box<LogRead>),
     /// Call [`LongStep::run`] on another thread, and answer with `Event::LongStepEnded`.
     RunLongStep(Box<LongStep>),
     /// Drop this, on another thread: it is large, and to free all of it takes longer than a turn may.

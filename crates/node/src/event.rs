@@ -9,7 +9,7 @@ use kvorum_base::{GroupId, NodeId, Term, UnixMillis};
 use kvorum_cluster::Request;
 
 use crate::format::chunk::Loaded;
-use crate::log::{BatchSeq, SegmentId};
+use crate::log::{BatchSeq, LogRead, SegmentId};
 
 /// One event. Borrowed bytes are read during the call and not kept.
 #[derive(Debug)]
@@ -59,12 +59,22 @@ pub enum Event<'a> {
     SnapshotStored {
         /// The group.
         group: GroupId,
-        /// The number from `Effect::StoreSnapshot`.
+        /// The number from `Effect::StoreSnapshot` or `Effect::StorePiece`.
         number: u64,
         /// Its size in bytes, or why it failed (full disk: the node goes on without).
         result: Result<u64, String>,
     },
-    /// A state that was left for later at the start ([`crate::replay`]) is loaded, or cannot be.
+    /// A piece of `Effect::StorePiece` has left the memory.
+    PieceStored {
+        /// The group.
+        group: GroupId,
+        /// Names the file.
+        number: u64,
+    },
+    /// The work of `Effect::ReadLog` is done.
+    LogRead(Box<LogRead>),
+    /// A state is loaded, or cannot be: one that was left for later at the start ([`crate::replay`]), or
+    /// that of `Effect::LoadState`.
     StateLoaded {
         /// The group.
         group: GroupId,

@@ -15,7 +15,8 @@
 //!
 //! `store` has all groups, and `shared` the components that they share. `manager` is the shard manager's
 //! group as every node sees it. `moves` has slots on their way to another group, and `transactions` the keys
-//! that shards lend to each other. `eviction` makes room in a cache.
+//! that shards lend to each other. `eviction` makes room in a cache. `replica` has the parts of a replica
+//! that let it catch up.
 
 mod backend;
 mod background;
@@ -38,6 +39,7 @@ mod pace;
 mod peers;
 mod ranges;
 pub mod replay;
+mod replica;
 pub mod replicas;
 mod shared;
 mod slot_table;

@@ -35,7 +35,8 @@ pub const EXPIRY_LATE_MS_MAX: u64 = 20;
 /// reads go on where no entry can be committed.
 pub const EXPIRY_WAIT_MS_MAX: u64 = 1000;
 
-/// Entries kept in memory for followers, in bytes. A follower further behind gets a snapshot.
+/// Entries kept in memory for followers, in bytes. A follower further behind gets them from the disk. A
+/// follower with as many bytes to apply lets its leader wait.
 pub const LOG_CACHE_BYTES: u64 = 64 << 20;
 
 /// Long reads of a node that are on their way: all share the time that a turn has for them. Beyond it others
@@ -89,15 +90,9 @@ pub const MOVE_PIECE_BYTES: usize = 64 << 10;
 /// Pieces of a move that are sent and not confirmed.
 pub const MOVE_WINDOW: usize = 8;
 
-/// Bytes a second of moves from a node however long its clients wait, or a move would never end under full
-/// load. Each other kind of background work gets what costs as much.
-pub const BACKGROUND_BYTES_MIN: u64 = 1 << 20;
-
-/// The most for all background work beside clients. From here it falls to the least in half a second.
-pub const BACKGROUND_BYTES_MAX: u64 = 32 << 20;
-
-/// The same at a node that answers too few requests to see how long clients wait.
-pub const BACKGROUND_BYTES_UNMEASURED: u64 = 8 << 20;
+/// Bytes a second of moves from a node however long its clients wait, unless the operator says otherwise: a
+/// gigabyte a minute. Each other kind of background work has a floor in proportion.
+pub const BACKGROUND_BYTES_MIN: u64 = 16 << 20;
 
 /// From this size of a state on its replicas take turns with snapshots, and write patches. A smaller one is
 /// written in a moment.
@@ -240,9 +235,32 @@ pub const PLAN_PAUSE_TICKS_MAX: u64 = 1000;
 /// is on its way.
 pub const FRAME_BYTES_TARGET: usize = 4 << 20;
 
-/// A snapshot in transfer keeps entries in memory that its receiver will need. Above so many times
-/// [`LOG_CACHE_BYTES`] the transfer is given up; it begins anew with a newer view.
-pub const SNAPSHOT_CACHE_FACTOR: u64 = 4;
+/// A follower that waits for its state takes entries up to so many times [`LOG_CACHE_BYTES`]. Then it lets
+/// its leader wait, and catches up later, unless the majority needs it.
+pub(crate) const LOADING_CACHE_FACTOR: u64 = 4;
+
+/// Messages of one kind that wait at a follower: more than a leader has in flight. Further ones are
+/// repetitions, and are dropped.
+pub(crate) const INTAKE_MESSAGES_MAX: usize = 80;
+
+/// Ticks for which an append waits there that the other replicas do not commit.
+pub(crate) const INTAKE_UNCOMMITTED_TICKS: u64 = 5;
+
+/// Received pieces of a snapshot that wait for the disk. Beyond it the sender waits.
+pub(crate) const UNWRITTEN_PIECES_MAX: u64 = 16;
+
+/// A follower gives an arriving snapshot up after so many of the longest election timeouts without a piece.
+pub(crate) const RECEIVER_IDLE_ELECTIONS: u64 = 5;
+
+/// A follower that catches up counts as absent after so many seconds without progress. Otherwise one hanging
+/// disk would keep the log of all groups at its leader.
+pub const CATCH_UP_PATIENCE_SECONDS: u64 = 60;
+
+/// Writers are slowed after so many seconds in a row in which a follower has not gained on them.
+pub(crate) const THROTTLE_AFTER_SECONDS: u64 = 3;
+
+/// For so many seconds they stay slowed. Then their own pace is measured again.
+pub(crate) const THROTTLE_SECONDS: u64 = 15;
 
 /// A primary keeps in memory what its own disk has not got, also when the others have committed it. Above
 /// so many times [`LOG_CACHE_BYTES`] writes are held, and a router's are refused with TRYAGAIN. Without it a

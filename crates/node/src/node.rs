@@ -80,6 +80,8 @@ impl Node {
                 number,
                 result,
             } => store.snapshot_stored(group, number, result, effects),
+            Event::PieceStored { group, number } => store.piece_stored(group, number),
+            Event::LogRead(read) => store.log_read(*read),
             Event::StateLoaded { group, result } => store.state_loaded(group, *result, effects),
             Event::LongStepEnded(step) => {
                 effects.extend(store.end_long_step(step).map(Effect::Discard));

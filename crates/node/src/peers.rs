@@ -158,6 +158,13 @@ impl Peers {
         }
     }
 
+    /// Tells another node of a group up to which index no entries are kept for any member.
+    pub(crate) fn tell_log_floor(&mut self, node: NodeId, group: GroupId, floor: Index) {
+        if self.can_apply(node, LEVEL_LOG_FLOOR) {
+            self.push(node, Link::Bulk, PeerMessage::LogFloor(group, floor));
+        }
+    }
+
     /// Tells all nodes that this one's disk is short of space.
     pub(crate) fn tell_short_of_disk(&mut self) {
         let least = level_of(&PeerMessage::ShortOfDisk);
@@ -447,6 +454,9 @@ fn frame_count(messages: &[PeerMessage]) -> usize {
     fits.count()
 }
 
+/// From this level on nodes understand [`PeerMessage::LogFloor`].
+pub(crate) const LEVEL_LOG_FLOOR: u32 = LEVEL_FIRST + 3;
+
 /// The lowest level that a program has to know to read a message.
 fn level_of(message: &PeerMessage) -> u32 {
     let level = match message {
@@ -465,6 +475,7 @@ fn level_of(message: &PeerMessage) -> u32 {
         PeerMessage::ShortOfDisk | PeerMessage::Hint(_) | PeerMessage::RangeRead(..) => {
             Some(LEVEL_FIRST + 2)
         }
+        PeerMessage::LogFloor(..) => Some(LEVEL_LOG_FLOOR),
         PeerMessage::Asked(ask, _) | PeerMessage::ReadIndex(ask, _) => {
             ask.term.map(|_| LEVEL_FIRST + 2)
         }
@@ -602,6 +613,7 @@ impl Store {
             PeerMessage::Hint(hint) => self.hear_hint(from, hint),
             PeerMessage::RangeRead(group, name) => self.range_read_elsewhere(group, &name),
             PeerMessage::Storing(group) => self.stored_elsewhere(group),
+            PeerMessage::LogFloor(group, floor) => self.hear_log_floor(group, floor),
             // A leader goes on: the members are what its log says, and replicas come and go by order.
             PeerMessage::Gone { .. } => {}
             PeerMessage::Hash {
@@ -694,15 +706,7 @@ impl Store {
             self.shared.counters.frames_malformed += 1;
             return;
         }
-        let bytes: usize = message_entries(&message)
-            .map(|entry| entry.data.len())
-            .sum();
-        if bytes > 0 && !self.shared.log.takes(bytes) {
-            // No room for entries: as if the message had been lost. What is left of the log is for
-            // elections.
-            return;
-        }
-        group.raft.step(replica, message);
+        group.receive(replica, message, &self.shared);
     }
 
     fn stored_elsewhere(&mut self, id: GroupId) {

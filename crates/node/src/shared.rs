@@ -43,6 +43,8 @@ pub(crate) struct Shared {
     pub(crate) eviction: Eviction,
     /// The process nearly has all the memory that the system gives it.
     pub(crate) is_memory_exhausted: bool,
+    /// The node's states and those that it receives do not fit its memory together.
+    pub(crate) lacks_room_for_received: bool,
     /// A replica's share of [`Config::buffer_bytes`].
     pub(crate) buffer_bytes: u64,
     pub(crate) peers: Peers,
@@ -81,6 +83,7 @@ impl Shared {
             disk_space: DiskSpace::default(),
             eviction: Eviction::default(),
             is_memory_exhausted: false,
+            lacks_room_for_received: false,
             buffer_bytes: config.buffer_bytes,
             hauling_tick: None,
             shows_keys_until_tick: 0,
@@ -91,7 +94,7 @@ impl Shared {
             manager: Manager::default(),
             moving: Moving::default(),
             budget: Budget::default(),
-            background: Background::default(),
+            background: Background::new(config.background_bytes_min),
             storing_until_tick: 0,
             outbox: Outbox::default(),
             notices: Notices::default(),

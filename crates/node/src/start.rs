@@ -123,6 +123,7 @@ impl Node {
         store.hosting.over = over;
         store.seed = seed;
         store.slot_table.update(&store.groups);
+        store.retain_logs();
         store.shared.outbox.take_notes(effects);
         Self::new(store)
     }
@@ -209,7 +210,7 @@ pub(crate) fn start_group(
     if let Some(read) = read.filter(|_| late_bytes.is_none()) {
         group.adopt(file, read, shared);
     }
-    group.loading = late_bytes.map(|bytes| Loading { file, bytes });
+    group.loading = late_bytes.map(|bytes| Loading::at_start(file, bytes));
     group.started(shared);
     // After a restart of all nodes it may be the only one with a state. If there is a primary, the pre-vote
     // fails and disturbs nobody.
@@ -238,6 +239,7 @@ fn raft_of(
         // Batches wait at the limit, so consensus refuses none.
         uncommitted_bytes_max: limits::UNCOMMITTED_BYTES_MAX as usize
             + config.log.entry_bytes_max as usize,
+        has_stored_entries: true,
         planted: config.planted,
         ..kvorum_raft::Config::new(replica, encode_raft)
     };

@@ -151,6 +151,10 @@ pub struct Counters {
     pub snapshot_pieces: u64,
     /// Snapshots that a leader sent and that could not be read.
     pub snapshots_unreadable: u64,
+    /// Entries read from the disk for followers.
+    pub entries_read: u64,
+    /// States dropped from memory to make room for a snapshot from the primary.
+    pub states_unloaded: u64,
     /// Uncommitted entries dropped because a newer leader had others.
     pub truncations: u64,
     /// Checkpoints at which a replica disagreed.

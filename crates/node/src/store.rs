@@ -190,7 +190,7 @@ impl Store {
         effects: &mut Vec<Effect>,
     ) {
         match self.groups.iter_mut().find(|group| group.id == id) {
-            Some(group) => group.state_loaded(result, &mut self.shared, effects),
+            Some(group) => group.state_loaded(result, &mut self.shared),
             None => effects.push(Effect::Discard(Discarded::new(result))),
         }
         self.slot_table.update(&self.groups);
@@ -233,9 +233,10 @@ impl Store {
         let share = self.shared.config.buffer_bytes / self.shards().count().max(1) as u64;
         self.shared.buffer_bytes = share.max(2 * ENTRY_BYTES_TARGET as u64);
         self.watch_disk_space(self.logical_bytes());
+        self.watch_received_bytes();
         let ticks_per_second = (1000 / self.shared.config.tick_ms).max(1);
         if self.shared.now_tick.is_multiple_of(ticks_per_second) {
-            self.every_second();
+            self.every_second(effects);
         }
         self.watch_disk();
         if self.serving() {
@@ -250,7 +251,9 @@ impl Store {
     }
 
     /// What is looked after once a second.
-    fn every_second(&mut self) {
+    fn every_second(&mut self, effects: &mut Vec<Effect>) {
+        self.retain_logs();
+        self.shared.log.free(effects);
         let snapshots_bytes = self.groups.iter().map(Group::snapshot_bytes).sum();
         // Before a segment is asked for again: a full disk is what makes groups block.
         for blocker in self.shared.log.blockers() {

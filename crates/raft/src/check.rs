@@ -140,10 +140,6 @@ impl Raft {
     pub fn check(&self) {
         self.out.check();
         self.log.check();
-        assert_eq!(
-            self.log.uncommitted_bytes(),
-            self.log.uncommitted_bytes_counted()
-        );
         assert!(
             self.log.last_term() <= self.hard_state.term,
             "an entry of term {} in term {}",

@@ -34,6 +34,9 @@ pub struct Config {
     /// Bytes of entries that a leader holds uncommitted before it refuses proposals. One proposal is
     /// always taken when there are none.
     pub uncommitted_bytes_max: usize,
+    /// Whether the caller answers [`crate::Effect::EntriesWanted`]. Otherwise a follower that needs
+    /// compacted entries gets a snapshot.
+    pub has_stored_entries: bool,
     /// Encodes the entries that consensus makes itself: empty ones and memberships.
     pub encode: fn(Term, Index, &Payload) -> Bytes,
     /// A bug on purpose; none outside of the simulator.
@@ -55,6 +58,7 @@ impl Config {
             bytes_in_flight_max: 4 << 20,
             chunks_in_flight_max: 4,
             uncommitted_bytes_max: 64 << 20,
+            has_stored_entries: false,
             encode,
             planted: Planted::default(),
         }

@@ -54,6 +54,16 @@ pub enum Effect {
         /// Who did not take over.
         to: ReplicaId,
     },
+    /// A follower needs compacted entries: read some and call `Raft::entries_ready`, or else
+    /// `Raft::entries_refused`. One question is open for each follower.
+    EntriesWanted {
+        /// The follower.
+        to: ReplicaId,
+        /// The entries follow this index, or the last one before it whose term is at most `term_max`.
+        after: Index,
+        /// The follower's own term at `after`, if it has told that.
+        term_max: Option<Term>,
+    },
     /// A follower needs entries that are gone: make a view of the state and call
     /// `Raft::snapshot_ready`.
     SnapshotWanted {

@@ -45,9 +45,9 @@
 //!
 //! Members change while the group works: learners receive the log and count for nothing; voters
 //! change through a joint phase in which every decision needs both majorities, and which the leader
-//! ends by itself (`membership.rs`). A follower whose next entry is gone gets a snapshot, in pieces
-//! that the caller cuts (`snapshot.rs`). Where a majority is lost for good, one replica goes on alone at an
-//! operator's word (`recovery.rs`).
+//! ends by itself (`membership.rs`). A follower whose next entry has left the memory gets it from
+//! the caller's disk (`backlog.rs`), or else a snapshot, in pieces that the caller cuts (`snapshot.rs`).
+//! Where a majority is lost for good, one replica goes on alone at an operator's word (`recovery.rs`).
 //!
 //! # A write, step by step
 //!
@@ -83,6 +83,7 @@
 //! scenarios to be read; `tests/it/paper.rs` walks the Raft paper; `tests/it/walk.rs` does anything in
 //! any order and compares all replicas; with the feature `planted` it must find each planted bug.
 
+mod backlog;
 mod check;
 mod config;
 mod effect;

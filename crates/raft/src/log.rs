@@ -29,7 +29,7 @@ struct Pending {
 ///
 /// Invariants: entries are consecutive from `base + 1`, their terms never fall; `base <= applied <=
 /// commit <= last`; `persisted <= last`; `pending` is ordered by number; `uncommitted_bytes` is the
-/// sum over the entries after `commit`.
+/// sum over the entries after `commit`, and `unapplied_bytes` over those between `applied` and `commit`.
 #[derive(Debug)]
 pub(crate) struct Log {
     base_index: Index,
@@ -40,6 +40,7 @@ pub(crate) struct Log {
     persisted: Index,
     pending: VecDeque<Pending>,
     uncommitted_bytes: usize,
+    unapplied_bytes: usize,
 }
 
 impl Log {
@@ -55,6 +56,7 @@ impl Log {
             base_index,
             base_term,
             uncommitted_bytes: entries.iter().map(|entry| entry.data.len()).sum(),
+            unapplied_bytes: 0,
             entries: entries.into(),
             commit: base_index,
             applied: base_index,
@@ -94,6 +96,16 @@ impl Log {
 
     pub(crate) fn uncommitted_bytes(&self) -> usize {
         self.uncommitted_bytes
+    }
+
+    pub(crate) fn unapplied_bytes(&self) -> usize {
+        self.unapplied_bytes
+    }
+
+    /// The bytes of the entries after one index up to another.
+    fn bytes_between(&self, after: Index, upto: Index) -> usize {
+        let entries = self.entries(after.next()..=upto);
+        entries.map(|entry| entry.data.len()).sum()
     }
 
     pub(crate) fn entry(&self, index: Index) -> Option<&Entry> {
@@ -194,8 +206,10 @@ impl Log {
             pending.last = pending.last.min(keep);
         }
         // Only a planted bug comes here with less than what is committed.
-        self.commit = self.commit.min(keep);
-        self.applied = self.applied.min(keep);
+        if keep < self.commit {
+            (self.commit, self.applied) = (keep, self.applied.min(keep));
+            self.unapplied_bytes = self.bytes_between(self.applied, self.commit);
+        }
     }
 
     /// Replaces everything by a snapshot's end. `seq` is the write that makes it so on the disk.
@@ -209,7 +223,7 @@ impl Log {
         self.base_term = term;
         self.entries.clear();
         self.pending.clear();
-        self.uncommitted_bytes = 0;
+        (self.uncommitted_bytes, self.unapplied_bytes) = (0, 0);
         self.commit = index;
         self.applied = index;
         match seq {
@@ -251,10 +265,8 @@ impl Log {
         if index <= self.commit {
             return;
         }
-        let newly: usize = self
-            .entries(self.commit.next()..=index)
-            .map(|entry| entry.data.len())
-            .sum();
+        let newly = self.bytes_between(self.commit, index);
+        self.unapplied_bytes += newly;
         self.uncommitted_bytes = self.uncommitted_bytes.saturating_sub(newly);
         self.commit = index;
     }
@@ -266,6 +278,7 @@ impl Log {
             self.applied,
             self.commit
         );
+        self.unapplied_bytes -= self.bytes_between(self.applied, index);
         self.applied = index;
     }
 
@@ -274,6 +287,7 @@ impl Log {
         assert!(self.base_index <= index && index <= self.last_index());
         self.commit_to(index);
         self.applied = index;
+        self.unapplied_bytes = self.bytes_between(index, self.commit);
     }
 
     /// Lets go of the entries up to `upto`.
@@ -310,6 +324,14 @@ impl Log {
             "persisted {} last {last}",
             self.persisted
         );
+        assert_eq!(
+            self.uncommitted_bytes,
+            self.bytes_between(self.commit, last)
+        );
+        assert_eq!(
+            self.unapplied_bytes,
+            self.bytes_between(self.applied, self.commit)
+        );
         let mut before = (self.base_index, self.base_term);
         for entry in &self.entries {
             assert!(
@@ -331,13 +353,6 @@ impl Log {
             last,
             "entries that nobody writes"
         );
-    }
-
-    /// The sum that `uncommitted_bytes` keeps; for checks.
-    pub(crate) fn uncommitted_bytes_counted(&self) -> usize {
-        self.entries(self.commit.next()..=self.last_index())
-            .map(|entry| entry.data.len())
-            .sum()
     }
 }
 

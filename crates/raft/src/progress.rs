@@ -6,7 +6,7 @@
 //!      ^   ^                            |     |
 //!      |   +----------------------------+     |
 //!      |     a refusal, or a reset link       |
-//!      |                                      | entries are gone
+//!      |                                      | entries are gone from the disk too
 //!      +-------------- Snapshot <-------------+   (from Probe too)
 //!         installed, caught up
 //! ```
@@ -21,9 +21,11 @@
 
 use std::collections::VecDeque;
 
-use kvorum_base::Index;
+use kvorum_base::{Index, ReplicaId};
 
+use crate::backlog::Backlog;
 use crate::config::Config;
+use crate::effect::Effect;
 use crate::message::SnapshotId;
 use crate::snapshot::Sending;
 
@@ -138,8 +140,9 @@ pub(crate) struct Progress {
     pub(crate) matched: Index,
     /// The next entry to send.
     pub(crate) next: Index,
-    /// How.
+    /// Whether the leader probes, streams entries, or sends a snapshot.
     pub(crate) flow: Flow,
+    pub(crate) backlog: Backlog,
     /// The tick of the last message from it.
     pub(crate) heard_at: u64,
     /// The newest read round that it answered.
@@ -163,6 +166,7 @@ impl Progress {
             matched: Index::ZERO,
             next,
             flow: Flow::Probe { sent_at: None },
+            backlog: Backlog::default(),
             heard_at: now,
             read: 0,
             commit_sent: Index::ZERO,
@@ -173,10 +177,27 @@ impl Progress {
         }
     }
 
-    /// Starts to look for agreement again, after what is certain.
+    /// Starts to look for agreement again. A stream goes back to what is certain, and a guess stays:
+    ///
+    /// 1. A leader is elected while follower B is down, so nothing of B's log is certain.
+    /// 2. B returns, and its link is reset.
+    /// 3. A probe for the first entry of all would cost a snapshot, however little B has missed.
     pub(crate) fn probe(&mut self) {
-        self.next = self.matched.next();
+        if matches!(self.flow, Flow::Replicate(_)) {
+            self.next = self.matched.next();
+        }
         self.flow = Flow::Probe { sent_at: None };
+    }
+
+    /// Holds entries back until a snapshot has come over. Returns the request for one, unless one is on its
+    /// way.
+    pub(crate) fn wait_for_snapshot(&mut self, id: ReplicaId) -> Option<Effect> {
+        self.flow = Flow::Snapshot;
+        self.backlog.clear();
+        self.sending.is_none().then(|| {
+            self.sending = Some(Sending::Wanted);
+            Effect::SnapshotWanted { to: id }
+        })
     }
 
     /// The snapshot whose pieces are moving: the caller keeps a view for it.
@@ -194,6 +215,8 @@ impl Progress {
         self.sending = None;
         self.state_lost = false;
         if matches!(self.flow, Flow::Snapshot) {
+            // The follower may have installed it, although no answer says so.
+            self.next = running.map_or(self.next, |snapshot| self.next.max(snapshot.index.next()));
             self.probe();
         }
         running
@@ -207,6 +230,7 @@ impl Progress {
         if let Flow::Replicate(window) = &mut self.flow {
             window.arrived(self.matched);
         }
+        self.backlog.acknowledged(self.matched);
         news
     }
 }

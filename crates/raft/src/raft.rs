@@ -281,8 +281,8 @@ impl Raft {
     }
 
     /// Lets go of the entries up to `upto`, of which the caller has a durable snapshot (see
-    /// [`Raft::may_count_snapshot`]). Followers that need them get a snapshot. See
-    /// [`Raft::snapshot_floor`].
+    /// [`Raft::may_count_snapshot`]). Followers that need them get them by
+    /// [`Effect::EntriesWanted`], or get a snapshot. See [`Raft::snapshot_floor`].
     ///
     /// # Panics
     /// If they are not applied, or not durable.
@@ -464,6 +464,12 @@ impl Raft {
     #[must_use]
     pub fn uncommitted_bytes(&self) -> usize {
         self.log.uncommitted_bytes()
+    }
+
+    /// The bytes of the entries that are committed and not applied.
+    #[must_use]
+    pub fn unapplied_bytes(&self) -> usize {
+        self.log.unapplied_bytes()
     }
 
     /// Ticks since the start.

@@ -9,7 +9,7 @@ use crate::message::{AppendOutcome, Body};
 use crate::progress::{Flow, Window};
 use crate::quorum;
 use crate::raft::{Raft, Role};
-use crate::snapshot::Sending;
+use crate::types::Entry;
 
 impl Raft {
     pub(crate) fn tick_leader(&mut self) {
@@ -100,7 +100,8 @@ impl Raft {
         while self.send_one_append(to) {}
     }
 
-    /// Sends the next append, or asks for a snapshot. Returns whether there may be more to send.
+    /// Sends the next append, or asks the caller for what it lacks. Returns whether there may be more to
+    /// send.
     fn send_one_append(&mut self, to: ReplicaId) -> bool {
         let (now, last) = (self.now, self.log.last_index());
         let Role::Leader(leader) = &mut self.role else {
@@ -112,33 +113,34 @@ impl Raft {
         if peer.next > last {
             return false;
         }
+        let first = self.log.entry(peer.next);
+        let first = first.or_else(|| peer.backlog.starting_at(peer.next).next());
+        let first_bytes = first.map(|entry| entry.data.len());
         let room = match &peer.flow {
             Flow::Probe { sent_at } => sent_at.is_none().then_some(self.config.append_bytes()),
-            Flow::Replicate(window) => {
-                let first = self
-                    .log
-                    .entry(peer.next)
-                    .map_or(0, |entry| entry.data.len());
-                window.room(first, &self.config)
-            }
+            Flow::Replicate(window) => window.room(first_bytes.unwrap_or(0), &self.config),
             Flow::Snapshot => None,
         };
         let Some(bytes_max) = room else {
             return false;
         };
-        if self.log.term_at(peer.next.prev()).is_none() {
-            // A view pins memory: none for a follower that may be dead.
-            if now - peer.heard_at < u64::from(self.config.election_ticks_max) {
-                peer.flow = Flow::Snapshot;
-                if peer.sending.is_none() {
-                    peer.sending = Some(Sending::Wanted);
-                    self.out.emit(Effect::SnapshotWanted { to });
-                }
-            }
+        let prev_index = peer.next.prev();
+        if first_bytes.is_none() {
+            // Old entries and views take memory: none for a follower that may be dead.
+            let is_heard = now - peer.heard_at < u64::from(self.config.election_ticks_max);
+            let request = match self.config.has_stored_entries && !peer.state_lost {
+                _ if !is_heard => None,
+                true => peer.backlog.maybe_ask(to, prev_index),
+                false => peer.wait_for_snapshot(to),
+            };
+            request.into_iter().for_each(|effect| self.out.emit(effect));
             return false;
         }
-        let (upto, bytes) = last_within(&self.log, peer.next, bytes_max);
-        let prev_index = peer.next.prev();
+        let (entries, bytes) = match peer.next > self.log.base_index() {
+            true => take_within(self.log.entries(peer.next..=last), bytes_max),
+            false => take_within(peer.backlog.starting_at(peer.next), bytes_max),
+        };
+        let upto = prev_index + entries.len() as u64;
         match &mut peer.flow {
             Flow::Probe { sent_at } => *sent_at = Some(now),
             Flow::Replicate(window) => {
@@ -147,26 +149,25 @@ impl Raft {
             }
             Flow::Snapshot => {}
         }
-        self.send_append(to, prev_index, upto);
+        self.send_append(to, prev_index, entries);
         true
     }
 
-    /// Sends the entries after `prev_index` up to `upto`.
-    fn send_append(&mut self, to: ReplicaId, prev_index: Index, upto: Index) {
+    /// Sends entries that follow `prev_index`.
+    fn send_append(&mut self, to: ReplicaId, prev_index: Index, entries: Vec<Entry>) {
         let commit = self.log.commit();
-        if let Role::Leader(leader) = &mut self.role
-            && let Some(peer) = leader.peers.get_mut(&to)
-        {
-            peer.commit_sent = peer.commit_sent.max(commit.min(upto));
-        }
-        let Some(prev_term) = self.log.term_at(prev_index) else {
+        let Role::Leader(leader) = &mut self.role else {
             return;
         };
-        let entries = self
-            .log
-            .entries(prev_index.next()..=upto)
-            .cloned()
-            .collect();
+        let Some(peer) = leader.peers.get_mut(&to) else {
+            return;
+        };
+        let upto = prev_index + entries.len() as u64;
+        peer.commit_sent = peer.commit_sent.max(commit.min(upto));
+        let prev_term = self.log.term_at(prev_index);
+        let Some(prev_term) = prev_term.or_else(|| peer.backlog.term_at(prev_index)) else {
+            return;
+        };
         let body = Body::Append {
             prev_index,
             prev_term,
@@ -249,10 +250,15 @@ impl Raft {
         if !fresh || prev_index <= peer.matched {
             return;
         }
-        let agreed = self.log.last_not_newer(index.min(prev_index.prev()), term);
-        // Nothing in memory can agree: the entry before the base is asked for, which leads to a
-        // snapshot.
-        let next = agreed.map_or(self.log.base_index(), Index::next);
+        let place = index.min(prev_index.prev());
+        let next = match self.log.last_not_newer(place, term) {
+            Some(agreed) => agreed.next(),
+            // Nothing in memory can agree, so the caller is asked for older entries or for a snapshot.
+            None => {
+                peer.backlog.refused_with(term);
+                place.next().min(self.log.base_index())
+            }
+        };
         peer.next = next.max(peer.matched.next());
         peer.flow = Flow::Probe { sent_at: None };
         self.send_appends(from);
@@ -288,18 +294,19 @@ impl Raft {
             return;
         };
         let place = peer.next.prev();
-        if !matches!(peer.flow, Flow::Snapshot) && self.log.term_at(place).is_none() {
+        let term = self.log.term_at(place).or(peer.backlog.term_at(place));
+        if !matches!(peer.flow, Flow::Snapshot) && term.is_none() {
             // The entry that could be asked about is gone.
             peer.probe();
         }
         match &mut peer.flow {
             Flow::Probe { sent_at: Some(at) } if now - *at >= probe_patience => {
                 *at = now;
-                self.send_append(to, place, place);
+                self.send_append(to, place, Vec::new());
             }
             Flow::Replicate(window) => {
                 if window.asks(now, 2 * probe_patience) {
-                    self.send_append(to, place, place);
+                    self.send_append(to, place, Vec::new());
                 } else {
                     self.send_appends(to);
                 }
@@ -378,15 +385,18 @@ impl Raft {
     }
 }
 
-/// The last entry from `first` on that still fits, and what these weigh; `first` itself in any case.
-fn last_within(log: &crate::log::Log, first: Index, bytes_max: usize) -> (Index, usize) {
-    let (mut upto, mut bytes) = (first, 0);
-    for entry in log.entries(first..=log.last_index()) {
-        if bytes + entry.data.len() > bytes_max && entry.index > first {
+/// The first entries that fit, and their bytes; the very first in any case.
+fn take_within<'a>(
+    entries: impl Iterator<Item = &'a Entry>,
+    bytes_max: usize,
+) -> (Vec<Entry>, usize) {
+    let (mut taken, mut bytes) = (Vec::new(), 0);
+    for entry in entries {
+        if bytes + entry.data.len() > bytes_max && !taken.is_empty() {
             break;
         }
         bytes += entry.data.len();
-        upto = entry.index;
+        taken.push(entry.clone());
     }
-    (upto, bytes)
+    (taken, bytes)
 }

@@ -217,8 +217,8 @@ impl Raft {
         }
     }
 
-    /// The last entry that no receiver of a snapshot in transfer will need: those after it should not
-    /// be compacted away meanwhile, or the transfer ends before the first entry that is left, for ever.
+    /// The last entry that no receiver of a snapshot in transfer will need. A caller without stored entries
+    /// should not compact those after it, or the transfer ends before the first entry that is left, for ever.
     #[must_use]
     pub fn snapshot_floor(&self) -> Option<Index> {
         let Role::Leader(leader) = &self.role else {
@@ -311,7 +311,7 @@ impl Raft {
         }
     }
 
-    /// Gives up transfers to followers that have been silent for very long.
+    /// Gives up transfers and backlogs of followers that have been silent for very long.
     pub(crate) fn give_up_snapshots(&mut self) {
         let patience = PATIENCE_ELECTIONS * u64::from(self.config.election_ticks_max);
         let now = self.now;
@@ -319,9 +319,11 @@ impl Raft {
             return;
         };
         for (to, peer) in &mut leader.peers {
-            if now - peer.heard_at >= patience
-                && let Some(snapshot) = peer.end_sending()
-            {
+            if now - peer.heard_at < patience {
+                continue;
+            }
+            peer.backlog.clear();
+            if let Some(snapshot) = peer.end_sending() {
                 self.out.emit(Effect::SnapshotDone { to: *to, snapshot });
             }
         }

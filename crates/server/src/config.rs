@@ -93,6 +93,8 @@ pub struct Settings {
     pub snapshot_bandwidth: u64,
     /// Bytes a second for slots that move away.
     pub move_bandwidth: Option<u64>,
+    /// Bytes a second that background work gets however long clients wait.
+    pub background_bandwidth_min: u64,
     /// Where and how often backups are made, if they are.
     pub backups: Option<Schedule>,
     /// Least important log lines to write.
@@ -151,6 +153,9 @@ impl Settings {
         }
         if self.snapshot_bandwidth < 1 << 20 {
             return Err("--snapshot-bandwidth must be at least 1mb".to_owned());
+        }
+        if self.background_bandwidth_min < 1 << 20 {
+            return Err("--background-bandwidth-min must be at least 1mb".to_owned());
         }
         if self.move_bandwidth.is_some_and(|bytes| bytes < 64 << 10) {
             return Err("--move-bandwidth must be at least 64kb".to_owned());

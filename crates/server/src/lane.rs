@@ -357,6 +357,10 @@ impl Core {
                 number,
                 result,
             },
+            Mail::Disk(DiskReport::PieceStored { group, number }) => {
+                Event::PieceStored { group, number }
+            }
+            Mail::Disk(DiskReport::LogRead(read)) => Event::LogRead(read),
             Mail::Disk(DiskReport::StateLoaded {
                 group,
                 result,
@@ -478,16 +482,22 @@ impl Core {
                 group,
                 number,
                 writer,
-                is_awaited,
+            } => self.disk.store_snapshot(group, number, writer),
+            Effect::StorePiece {
+                group,
+                number,
+                piece,
+                is_last,
             } => {
-                self.disk.store_snapshot(group, number, writer, is_awaited);
+                let started = self.disk.store_piece((group, number), piece, is_last);
+                self.need_thread("a snapshot", started);
             }
+            Effect::AbandonSnapshot { group, number } => self.disk.abandon_snapshot(group, number),
+            Effect::LoadState(reload) => self.need_thread("a state", self.disk.load_state(*reload)),
+            Effect::ReadLog(read) => self.disk.read_log(read),
             Effect::RunLongStep(step) => {
-                if let Err(error) = self.steps.run(step) {
-                    self.end = Some(End::Broken(format!(
-                        "no thread can be started for a request: {error}"
-                    )));
-                }
+                let started = self.steps.run(step);
+                self.need_thread("a request", started);
             }
             Effect::Discard(discarded) => self.disk.discard(discarded),
             Effect::DropSnapshot { group, number } => self.disk.drop_snapshot(group, number),
@@ -502,6 +512,15 @@ impl Core {
                     StopReason::Broken(text) => End::Broken(text),
                 });
             }
+        }
+    }
+
+    /// Ends the lane if a thread could not be started: the node would wait for its answer for ever.
+    fn need_thread(&mut self, purpose: &str, started: io::Result<()>) {
+        if let Err(error) = started {
+            self.end = Some(End::Broken(format!(
+                "no thread can be started for {purpose}: {error}"
+            )));
         }
     }
 

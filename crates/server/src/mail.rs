@@ -64,7 +64,16 @@ pub enum DiskReport {
         /// The file's size in bytes.
         result: Result<u64, String>,
     },
-    /// A state that the start has left for later is loaded, or cannot be.
+    /// A piece of a snapshot file that arrives has left the memory.
+    PieceStored {
+        /// The group.
+        group: GroupId,
+        /// Which of its snapshots.
+        number: u64,
+    },
+    /// Old entries were read, or cannot be.
+    LogRead(Box<kvorum_node::log::LogRead>),
+    /// A state is loaded, or cannot be.
     StateLoaded {
         /// The group.
         group: GroupId,

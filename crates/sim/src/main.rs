@@ -35,6 +35,7 @@ kvorum-sim --marks ...                                      either, with marks f
 kvorum-sim --ranges ...                                     either, with ordered databases
 kvorum-sim --failovers ...                                  either, with single faults and no error allowed
 kvorum-sim --caches ...                                     either, with client tracking and eviction
+kvorum-sim --healing ...                                    either, with writers that never stop
 kvorum-sim --seed S --dangers-of NAME [--trace]             one seed as that bug is hunted, without the bug
 kvorum-sim --planted NAME|all [--first-seed S] [--jobs J]   is the judge any good? (feature `planted`)
 
@@ -60,6 +61,7 @@ impl Args {
             (_, " --ranges") => Options::draw(seed).about_ranges(),
             (_, " --failovers") => Options::draw(seed).about_drills(Drill::FAILOVERS),
             (_, " --caches") => Options::draw(seed).about_caches(),
+            (_, " --healing") => Options::draw(seed).about_healing(),
             _ => Options::draw(seed),
         }
     }
@@ -74,6 +76,7 @@ impl Args {
         let about = match mark {
             Mark::MarksCounted | Mark::MarksSpoiled => " --marks",
             _ if Mark::OF_CACHES.contains(&mark) => " --caches",
+            _ if Mark::OF_HEALING.contains(&mark) => " --healing",
             _ => "",
         };
         self.seeds >= from && self.about == about
@@ -102,6 +105,7 @@ fn parse() -> Result<Args, String> {
             " --ranges",
             " --failovers",
             " --caches",
+            " --healing",
         ]
         .into_iter()
         .find(|flag| flag[1..] == arg)

@@ -25,6 +25,7 @@ pub fn meant_for(bug: Bug) -> &'static [&'static str] {
             "promises",
         ],
         Bug::VoteNotSaved | Bug::VoteFreedWithSegment => &["promises", "election-safety"],
+        Bug::OldEntriesNotRead | Bug::ReceiverOutrun => &["catch-up"],
         Bug::OldTermCommit => &[
             "state-machine-safety",
             "leader-completeness",
@@ -249,6 +250,9 @@ pub fn options(seed: u64, bug: Bug) -> Options {
     let mut options = Options::draw(seed);
     if let Some(drills) = drills(bug) {
         return options.about_drills(drills);
+    }
+    if meant_for(bug) == ["catch-up"] {
+        return options.about_healing();
     }
     if meant_for(bug) == ["tracking"] {
         return options_for_tracking(options, bug);

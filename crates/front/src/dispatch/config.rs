@@ -76,6 +76,7 @@ impl Front {
                 limits.script_bytes.to_string(),
             ),
             ("acllog-max-len", DENIALS_MAX.to_string()),
+            ("background-bandwidth-min", UNSET.to_owned()),
             ("cluster-enabled", "no".to_owned()),
             ("databases", DATABASES.to_string()),
             (

@@ -152,6 +152,7 @@ fn every_listen_flag_takes_a_host_name() {
 #[test]
 fn every_size_flag_takes_the_same_spellings() {
     for flag in [
+        "node --background-bandwidth-min",
         "node --max-memory",
         "node --move-bandwidth",
         "node --snapshot-bandwidth",

@@ -88,13 +88,20 @@ struct Changeable {
     meaning: &'static str,
 }
 
-const CHANGEABLE: [Changeable; 14] = [
+const CHANGEABLE: [Changeable; 15] = [
     Changeable {
         name: "acllog-max-len",
         least: 0,
         most: Some(100_000),
         otherwise: "128",
         meaning: "Entries of `ACL LOG`",
+    },
+    Changeable {
+        name: "background-bandwidth-min",
+        least: 1 << 20,
+        most: None,
+        otherwise: "`--background-bandwidth-min`",
+        meaning: "Bytes a second that moves get even while clients wait",
     },
     Changeable {
         name: "busy-reply-threshold",

@@ -129,8 +129,9 @@ impl Store {
         } else if self.shared.log.pending_bytes() as u64 >= unsynced_bytes_max {
             Some(DISK_BEHIND)
         } else {
-            (group.progress.unapplied_bytes() >= UNAPPLIED_BYTES_MAX.min(self.shared.buffer_bytes))
-                .then_some(APPLY_BEHIND)
+            (group.raft.unapplied_bytes() as u64
+                >= UNAPPLIED_BYTES_MAX.min(self.shared.buffer_bytes))
+            .then_some(APPLY_BEHIND)
         }
     }
 

@@ -79,7 +79,7 @@ impl Group {
     #[inline]
     fn coming_bytes(&self) -> u64 {
         let unapplied = self.batches.unproposed_bytes() + self.raft.uncommitted_bytes();
-        (unapplied + self.transactions.requests.bytes()) as u64 + self.progress.unapplied_bytes()
+        (unapplied + self.transactions.requests.bytes() + self.raft.unapplied_bytes()) as u64
     }
 
     pub(super) fn has_replica_on(&self, node: NodeId) -> bool {

@@ -34,6 +34,7 @@
 //! | 17 | hint | as in `eviction` |
 //! | 18, 19 | asked, read index, in a term | as 9 and 10, with the term behind the number |
 //! | 20 | read in a range | group, the name of the key as length and bytes |
+//! | 21 | log floor | group, index |
 //!
 //! | body kind | | |
 //! |---|---|---|
@@ -175,6 +176,8 @@ pub enum PeerMessage {
     Hint(Hint),
     /// A sample of the keys of ordered databases that a follower has read. From level 3 on.
     RangeRead(GroupId, Bytes),
+    /// The sender leads this group, and keeps no entries up to this index for any member. From level 4 on.
+    LogFloor(GroupId, Index),
 }
 
 /// Names what a replica asked, in the question and in the answer.
@@ -277,8 +280,7 @@ fn put_message(head: &mut Vec<u8>, body: &mut Vec<Bytes>, message: &PeerMessage)
             to,
             message,
         } => {
-            head.push(1);
-            put_numbers(head, &[group.0, from.0, to.0, message.term.0]);
+            put_kind(head, 1, &[group.0, from.0, to.0, message.term.0]);
             put_body(head, body, &message.body);
         }
         PeerMessage::Lost => head.push(2),
@@ -311,6 +313,7 @@ fn put_message(head: &mut Vec<u8>, body: &mut Vec<Bytes>, message: &PeerMessage)
             put_block(head, name);
         }
         PeerMessage::Storing(group) => put_kind(head, 15, &[group.0]),
+        PeerMessage::LogFloor(group, index) => put_kind(head, 21, &[group.0, index.0]),
         PeerMessage::Leads { group, term } => put_kind(head, 7, &[group.0, term.0]),
         PeerMessage::Move(message) => {
             head.push(8);
@@ -555,6 +558,7 @@ fn read_message(head: &mut Reader<'_>, body: &mut FrameBody<'_>) -> Result<PeerM
         }),
         14 => PeerMessage::Loan(loans::read_message(head)?),
         15 => PeerMessage::Storing(GroupId(head.varint("group")?)),
+        21 => PeerMessage::LogFloor(GroupId(head.varint("group")?), Index(head.varint("index")?)),
         16 => PeerMessage::ShortOfDisk,
         17 => PeerMessage::Hint(Hint::read(head)?),
         20 => PeerMessage::RangeRead(

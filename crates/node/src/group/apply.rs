@@ -110,10 +110,6 @@ impl Whole<'_> {
 pub(crate) struct Progress {
     /// When it last applied an entry, or a part of one.
     applied_tick: u64,
-    /// Bytes of entries that are committed and not applied, as of the last look.
-    unapplied_bytes: u64,
-    /// Up to where `unapplied_bytes` has the entries.
-    counted_commit: Index,
     /// The last entry that came from this node's own disk at the start: applying those is no replication.
     last_recovered: Index,
     /// Somebody needs the state as of an index, and it was between two: until the next tick no entry is
@@ -131,10 +127,6 @@ impl Progress {
 
     pub(crate) fn applied_tick(&self) -> u64 {
         self.applied_tick
-    }
-
-    pub(crate) fn unapplied_bytes(&self) -> u64 {
-        self.unapplied_bytes
     }
 
     pub(super) fn await_whole(&mut self, awaits: bool) {
@@ -172,7 +164,6 @@ impl Group {
         };
         let before = state.applied;
         let (mut applied, units) = (before, shared.budget.apply_units);
-        self.count_unapplied(before, commit);
         while applied < commit && shared.budget.apply_units > 0 && self.may_apply() {
             let next = applied.next();
             let entry = self
@@ -185,7 +176,6 @@ impl Group {
                 break;
             }
             applied = next;
-            self.progress.unapplied_bytes -= entry.data.len() as u64;
             self.cache.applied(entry.data.len() as u64);
         }
         shared.budget.more_to_do |= applied < commit && self.may_apply();
@@ -196,21 +186,8 @@ impl Group {
         self.raft.applied_to(applied);
         self.maybe_judge_checkpoint(shared);
         shared.log.hint_commit(self.id, applied);
-        self.trim_log(shared.log_cache_bytes(), &mut shared.outbox);
+        self.trim_log(shared.log_cache_bytes());
         true
-    }
-
-    /// Counts the entries that were committed since it was last asked.
-    fn count_unapplied(&mut self, applied: Index, commit: Index) {
-        let from = self.progress.counted_commit.max(applied);
-        let fresh = self.raft.entries(from.next()..=commit);
-        self.progress.unapplied_bytes += fresh.map(|entry| entry.data.len() as u64).sum::<u64>();
-        self.progress.counted_commit = commit;
-    }
-
-    /// The state is another one, or none: what is to be applied is counted anew.
-    pub(super) fn forget_unapplied(&mut self) {
-        (self.progress.unapplied_bytes, self.progress.counted_commit) = (0, Index::ZERO);
     }
 
     /// Applies an entry, or as many of its commands as there is time for; says whether all of it is applied.

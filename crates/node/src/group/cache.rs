@@ -5,9 +5,7 @@ use kvorum_raft::Entry;
 
 use super::Group;
 
-use crate::effect::{Discarded, Effect};
-use crate::limits::{CARRY_BYTES_MAX, SNAPSHOT_CACHE_FACTOR};
-use crate::turn::Outbox;
+use crate::limits::CARRY_BYTES_MAX;
 
 #[derive(Debug)]
 pub(super) struct Cache {
@@ -38,14 +36,22 @@ impl Cache {
 }
 
 impl Group {
-    /// The entries of a range, if all are in memory and small enough to be carried.
+    /// The entries of a range, if all are in memory and small enough to be carried. They stay in place
+    /// while a thread may be loading them again.
     pub(crate) fn live_entries(&self, first: Index, last: Index) -> Option<Vec<Entry>> {
+        if self
+            .loading
+            .as_ref()
+            .is_some_and(|loading| loading.is_reloading())
+        {
+            return None;
+        }
         let entries = || self.raft.entries(first..=last);
         (count_to_carry(entries())? == last - first + 1).then(|| entries().cloned().collect())
     }
 
     /// Lets old entries go from memory once there are more than so many bytes.
-    pub(super) fn trim_log(&mut self, limit: u64, outbox: &mut Outbox) {
+    pub(super) fn trim_log(&mut self, limit: u64) {
         let may_trim =
             self.cache.cached_bytes > self.cache.trim_above || self.cache.applied_bytes > limit / 8;
         if self.cache.cached_bytes <= limit || !may_trim {
@@ -59,8 +65,7 @@ impl Group {
         // A quarter less than allowed, so that this is not done for every entry.
         let wanted = limit / 4 * 3;
         let mut upto = base;
-        let floor = self.raft.snapshot_floor().unwrap_or(applied);
-        for entry in self.raft.entries(base.next()..=durable.min(floor)) {
+        for entry in self.raft.entries(base.next()..=durable) {
             if bytes <= wanted {
                 break;
             }
@@ -68,14 +73,6 @@ impl Group {
             upto = entry.index;
         }
         self.cache.cached_bytes = bytes;
-        if bytes > limit * SNAPSHOT_CACHE_FACTOR {
-            // What is kept for the receivers of snapshots is too much by now.
-            let sending = std::mem::take(&mut self.snapshots.sending);
-            for to in sending.keys() {
-                self.raft.snapshot_refused(*to);
-            }
-            outbox.later(Effect::Discard(Discarded::new(sending)));
-        }
         // Where little could go there is no use in counting all over at each entry.
         self.cache.trim_above = bytes + limit / 8;
         if upto > base {

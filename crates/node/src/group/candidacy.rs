@@ -157,8 +157,9 @@ impl Group {
 
     /// The replica where the primary should be asks to lead.
     pub(crate) fn asked_home(&mut self, replica: ReplicaId, config: &Config) {
-        // A stream would begin anew.
-        let is_free = self.driver.is_idle() && !self.raft.transferring();
+        // A stream or a snapshot would begin anew.
+        let is_free =
+            self.driver.is_idle() && self.snapshots.sending.is_empty() && !self.raft.transferring();
         if is_free && self.can_take_over(replica, config) {
             // A refusal changes nothing; it asks again.
             let _ = self.raft.transfer(Some(replica));

@@ -13,7 +13,7 @@
 //! - [`checkpoint`]: whether the replicas agree;
 //! - [`snapshot`]: storing whole states; [`snapshot_timing`]: when; [`snapshot_files`]: in what form;
 //! - [`snapshot_sending`], [`snapshot_receiving`]: whole states from a primary to a follower;
-//! - [`cache`]: which entries stay in memory;
+//! - [`cache`]: which entries stay in memory; [`catch_up`]: followers that need older ones;
 //! - [`loading`]: a state that comes from the own disk after the start;
 //! - [`answering`]: how requests end other than at apply.
 //!
@@ -26,6 +26,7 @@ mod asking;
 pub(crate) mod batch;
 mod cache;
 mod candidacy;
+mod catch_up;
 pub(crate) mod checkpoint;
 pub(crate) mod commands;
 mod execution;
@@ -60,6 +61,10 @@ use crate::log::Log;
 use crate::moves::driver::Driver;
 use crate::peers::Peers;
 use crate::ranges::tending::Tending;
+use crate::replica::consensus::intake::Intake;
+use crate::replica::consensus::retention::Retention;
+use crate::replica::leader::catch_up::CatchUps;
+use crate::replica::leader::throttle::Throttle;
 use crate::replicas::members::Changing;
 use crate::shared::Shared;
 use crate::status::Counters;
@@ -86,6 +91,10 @@ pub(crate) struct Group {
     pub(crate) raft: Raft,
     pub(crate) candidacy: candidacy::Candidacy,
     cache: cache::Cache,
+    intake: Intake,
+    retention: Retention,
+    catch_ups: CatchUps,
+    throttle: Throttle,
     pub(crate) state: Option<State>,
     pub(crate) progress: apply::Progress,
     pub(crate) loading: Option<loading::Loading>,
@@ -152,6 +161,10 @@ impl Group {
             state,
             candidacy: candidacy::Candidacy::new(preferred),
             cache: cache::Cache::new(cached_bytes),
+            intake: Intake::default(),
+            retention: Retention::default(),
+            catch_ups: CatchUps::default(),
+            throttle: Throttle::default(),
             progress: apply::Progress::new(last_recorded),
             loading: None,
             batches: Batches::new(batch_bytes),
@@ -233,6 +246,8 @@ impl Group {
         self.propose_checkpoint(shared);
         self.drive_orders(shared);
         self.maybe_ask_for_state(shared.now_tick, &shared.config, &mut shared.peers);
+        self.throttle.tick(shared.config.tick_ms);
+        self.tend_receiving(shared);
         self.tend_state(shared);
         self.send_chunks(shared);
         self.progress.await_whole(false);
@@ -278,7 +293,7 @@ impl Group {
             self.drive_transactions(shared);
             self.propose_due(shared);
             self.ask_for_reads(shared);
-            if !self.drain_raft(shared, effects) {
+            if !self.drain_raft(shared, effects) && !self.release_message(shared) {
                 break;
             }
         }
@@ -363,6 +378,13 @@ impl Group {
             }
             // Requests that waited for the new primary can go on here.
             raft::Effect::TransferFailed { .. } => shared.notices.groups_changed = true,
+            raft::Effect::EntriesWanted {
+                to,
+                after,
+                term_max,
+            } => {
+                self.read_entries(to, (after, term_max), shared, effects);
+            }
             raft::Effect::SnapshotWanted { to } => self.begin_sending(to, shared),
             raft::Effect::ChunkWanted { to, snapshot, seq } => {
                 self.chunk_wanted(to, snapshot, seq, shared);
@@ -378,7 +400,7 @@ impl Group {
                 data,
                 ..
             } => {
-                self.stage(snapshot, seq, last, &data, shared, effects);
+                self.stage((snapshot, seq), last, data, shared, effects);
             }
         }
     }
@@ -400,6 +422,7 @@ impl Group {
                     .sum::<u64>();
                 self.cache.appended(bytes);
                 self.snapshots.pile_up(bytes);
+                self.throttle.spend(bytes);
                 self.count_truncation(entries, counters);
                 0
             }
@@ -457,6 +480,8 @@ impl Group {
         // Whoever was asked about them leads no more, or is no more asked by this replica.
         self.void_reads(&mut shared.notices);
         self.changing = Changing::default();
+        self.intake = Intake::default();
+        (self.catch_ups, self.throttle) = Default::default();
         if !leading && shared.config.planted.has(Bug::DeposedRedirects) {
             let pending = self.batches.take_all_pending();
             self.refuse(
@@ -484,7 +509,9 @@ impl Group {
             node: nodes.get(&peer.id).copied().unwrap_or_default(),
             matched: peer.matched.get(),
             silent_ticks: peer.silent_ticks,
-            catch_up: None,
+            catch_up: self
+                .catch_ups
+                .status(peer.id, peer.snapshot, self.throttle.is_on()),
         });
         GroupStatus {
             group: self.id,

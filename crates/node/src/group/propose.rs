@@ -36,6 +36,7 @@ impl Group {
         while !self.raft.transferring()
             && self.raft.membership().is_voter(self.replica)
             && (self.raft.uncommitted_bytes() as u64) < UNCOMMITTED_BYTES_MAX
+            && !self.is_throttled(shared)
             && let Some(batch) =
                 self.batches
                     .take_due(self.raft.commit(), (turn, shared.now()), is_applying)

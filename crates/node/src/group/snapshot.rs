@@ -21,16 +21,18 @@ use super::Group;
 use super::apply::{State, Whole};
 pub use super::snapshot_files::SnapshotWriter;
 use super::snapshot_files::{Files, Form};
-use super::snapshot_receiving::{Install, Staging};
+use super::snapshot_receiving::Install;
 use super::snapshot_sending::Sending;
 
 use crate::config::Config;
-use crate::effect::{Effect, Level};
+use crate::effect::{Discarded, Effect, Level};
 use crate::format::chunk::{Loaded, SnapshotHeader};
 use crate::format::wal::SnapshotRef;
 use crate::limits::SNAPSHOT_RETRY_TICKS;
 use crate::log::Log;
+use crate::replica::snapshots::receiver::Receiver;
 use crate::shared::Shared;
+use crate::turn::Outbox;
 
 /// A file being written.
 #[derive(Debug)]
@@ -56,7 +58,7 @@ pub(crate) struct Snapshots {
     pub(super) sending: BTreeMap<ReplicaId, Sending>,
     /// Who is to be sent one as soon as the state is that of an index.
     pub(super) asked: BTreeSet<ReplicaId>,
-    pub(super) staging: Option<Staging>,
+    pub(super) receiver: Option<Receiver>,
     /// The file of the state that consensus is installing in this very call.
     pub(super) installing: Option<u64>,
     /// The last one failed; not before this tick is another begun.
@@ -113,6 +115,10 @@ impl Group {
         if self.snapshots.is_storing() {
             return self.claim_turn(shared);
         }
+        // The old state is about to be replaced. Only a lack of disk space makes its snapshot worthwhile.
+        if self.snapshots.is_receiving() && !shared.disk_space.is_tight() {
+            return;
+        }
         self.maybe_free_deleted(shared);
         let has_news = self
             .state
@@ -157,16 +163,20 @@ impl Group {
             group: self.id,
             number,
             writer: Box::new(writer),
-            is_awaited: false,
         });
         self.claim_turn(shared);
     }
 
     pub(crate) fn awaits_snapshot_file(&self, number: u64) -> bool {
-        self.snapshots
-            .storing
+        let Snapshots {
+            storing, receiver, ..
+        } = &self.snapshots;
+        storing
             .as_ref()
             .is_some_and(|storing| storing.number == number)
+            || receiver
+                .as_ref()
+                .is_some_and(|receiver| receiver.file_number() == number)
     }
 
     /// A snapshot file is durable, or could not be made.
@@ -177,6 +187,9 @@ impl Group {
         shared: &mut Shared,
         effects: &mut Vec<Effect>,
     ) {
+        if let Err(reason) = &result {
+            self.received_file_failed(number, reason, &mut shared.outbox);
+        }
         let Some(mut storing) = self
             .snapshots
             .storing
@@ -199,6 +212,7 @@ impl Group {
                 self.timing.failed();
                 if let Some(install) = storing.install {
                     self.raft.install_failed(install.id);
+                    effects.push(Effect::Discard(Discarded::new(install)));
                 }
                 return;
             }
@@ -247,7 +261,8 @@ impl Group {
 
     /// The numbers of all files that it leaves behind, once it is deleted. One that is being written is
     /// dropped when it is reported.
-    pub(crate) fn take_files(&mut self) -> Vec<u64> {
+    pub(crate) fn take_files(&mut self, outbox: &mut Outbox) -> Vec<u64> {
+        self.abandon_received(outbox);
         let waiting = self.snapshots.take_waiting();
         let mut files = self.snapshots.files.take_all();
         files.extend(waiting);

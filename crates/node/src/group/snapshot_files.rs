@@ -44,7 +44,7 @@ impl SnapshotWriter {
         }
     }
 
-    pub(super) fn whole(header: SnapshotHeader, keyspace: &Keyspace) -> Self {
+    fn whole(header: SnapshotHeader, keyspace: &Keyspace) -> Self {
         Self::Whole(ChunkWriter::new(
             header,
             keyspace.view(),

@@ -1,35 +1,31 @@
 //! A replica that takes its primary's state: it is far behind, or its own state is lost or wrong.
 //!
-//! The pieces build a new state beside the old one. When it is whole it is written to a file of its own; when
-//! that is durable, consensus replaces the log by it in one log record. Until then the old log is what this
-//! replica votes and acknowledges by.
+//! The pieces build a new state beside the old one, and a file. When that is durable, consensus replaces the
+//! log by it in one log record. Until then the old log is what this replica votes and acknowledges by.
+//!
+//! If two states do not fit the node's memory, the old one leaves it (`loading.rs`). Its files stay, since
+//! this replica may have the longest log when the primary fails, and must then be able to lead.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kvorum_base::Index;
+use kvorum_base::{GroupId, Index};
 use kvorum_raft::SnapshotId;
 
 use super::Group;
 use super::apply::State;
-use super::snapshot::{Snapshots, Storing, header_of};
-use super::snapshot_files::{Form, SnapshotWriter};
+use super::snapshot::{Snapshots, Storing};
+use super::snapshot_files::Form;
+use crate::background::Chore;
 use crate::config::Config;
 use crate::effect::{Discarded, Effect, Level};
-use crate::format::chunk::ChunkReader;
 use crate::format::wal::SnapshotRef;
+use crate::limits::RECEIVER_IDLE_ELECTIONS;
 use crate::peers::Peers;
+use crate::replica::snapshots::receiver::{Receiver, Unreadable};
 use crate::shared::Shared;
-use crate::status::Counters;
+use crate::store::Store;
 use crate::turn::Outbox;
-
-/// A state coming from the leader.
-#[derive(Debug)]
-pub(super) struct Staging {
-    id: SnapshotId,
-    next: u64,
-    reader: ChunkReader,
-}
 
 /// A whole received state, waiting for its file.
 #[derive(Debug)]
@@ -44,6 +40,38 @@ impl Snapshots {
         self.installing
             .take()
             .expect("a log is replaced only by a stored snapshot")
+    }
+
+    /// Whether a state from the primary is arriving, or waits for its file.
+    pub(super) fn is_receiving(&self) -> bool {
+        self.receiver.is_some()
+            || self
+                .storing
+                .as_ref()
+                .is_some_and(|storing| storing.install.is_some())
+    }
+
+    /// About the bytes that such a state takes in memory.
+    fn received_bytes(&self) -> u64 {
+        let install = self
+            .storing
+            .as_ref()
+            .and_then(|storing| storing.install.as_ref());
+        self.receiver.as_ref().map_or(0, Receiver::bytes)
+            + install.map_or(0, |install| install.state.keyspace.logical_bytes())
+    }
+
+    /// Gives up the snapshot of the own state. A file that is still being written is dropped when it is
+    /// reported.
+    pub(super) fn abandon_own(&mut self, group: GroupId, outbox: &mut Outbox) {
+        if let Some(number) = self.take_waiting() {
+            outbox.later(Effect::DropSnapshot { group, number });
+        }
+        if let Some(Storing { number, .. }) =
+            self.storing.take_if(|storing| storing.install.is_none())
+        {
+            outbox.later(Effect::AbandonSnapshot { group, number });
+        }
     }
 }
 
@@ -69,14 +97,15 @@ impl Group {
     /// looks like after a restart. One that is being written is dropped when it is reported.
     pub(super) fn drop_state(&mut self, outbox: &mut Outbox) {
         outbox.later(Effect::Discard(Discarded::new(self.state.take())));
-        self.forget_unapplied();
         self.state_wanted_tick = None;
         self.raft.state_lost();
         self.update_can_campaign();
         self.checkpoints.clear();
         self.snapshots.sending.clear();
-        let files = self.take_files();
-        self.snapshots.storing = None;
+        let files = self.take_files(outbox);
+        outbox.later(Effect::Discard(Discarded::new(
+            self.snapshots.storing.take(),
+        )));
         for number in files {
             outbox.later(Effect::DropSnapshot {
                 group: self.id,
@@ -107,117 +136,123 @@ impl Group {
         }
     }
 
-    /// Keeps a received piece; after the last one the new state goes to a file.
+    /// Loads and stores a piece of a snapshot.
     pub(super) fn stage(
         &mut self,
-        id: SnapshotId,
-        seq: u64,
-        last: bool,
-        data: &Bytes,
+        (id, seq): (SnapshotId, u64),
+        is_last: bool,
+        piece: Bytes,
         shared: &mut Shared,
         effects: &mut Vec<Effect>,
     ) {
-        let (outbox, counters) = (&mut shared.outbox, &mut shared.counters);
         if seq == 0 {
-            let reader = ChunkReader::new(self.id, shared.config.hash_key);
-            self.snapshots.staging = Some(Staging {
-                id,
-                next: 0,
-                reader,
-            });
+            self.discard_receiver(&mut shared.outbox);
+            let file = (self.id, shared.new_snapshot_number());
+            self.snapshots.receiver = Some(Receiver::new(id, file, shared.config.hash_key));
         }
-        let Some(mut staging) = self
-            .snapshots
-            .staging
-            .take_if(|staging| staging.id == id && staging.next == seq)
-        else {
-            return self.staging_failed(
-                id,
-                "its pieces belong to different snapshots",
-                outbox,
-                counters,
-            );
+        let Some(receiver) = &mut self.snapshots.receiver else {
+            // The snapshot was given up in this turn, after consensus had taken the piece.
+            return self.raft.install_failed(id);
         };
-        if let Err(error) = staging.reader.feed(data) {
-            return self.staging_failed(id, &error.to_string(), outbox, counters);
+        if let Err(reason) = receiver.load((id, seq), &piece, shared.now_tick) {
+            return self.refuse_received(id, &reason, shared);
         }
-        counters.snapshot_pieces += u64::from(seq > 0);
-        if !last {
-            staging.next += 1;
-            self.snapshots.staging = Some(staging);
-            return;
+        shared.counters.snapshot_pieces += u64::from(seq > 0);
+        shared.background.spend(Chore::CatchUp, 0);
+        let (store, number) = (receiver.store(piece, is_last), receiver.file_number());
+        if let Some(receiver) = self.snapshots.receiver.take_if(|_| is_last) {
+            let abandon = receiver.abandon();
+            match receiver.finish(shared.config.level_max) {
+                Ok(loaded) => {
+                    let state = State::of(loaded, &shared.config);
+                    self.raise_level(state.keyspace.level(), effects);
+                    self.await_file(number, Install { id, state }, &mut shared.outbox);
+                }
+                Err(reason) => {
+                    shared.outbox.later(abandon);
+                    return self.refuse_received(id, &reason, shared);
+                }
+            }
         }
-        match staging.reader.finish() {
-            Ok(loaded) if (loaded.header.index, loaded.header.term) != (id.index, id.term) => {
-                self.staging_failed(
-                    id,
-                    "its index differs from the index that the primary announced",
-                    outbox,
-                    counters,
-                );
-            }
-            Ok(loaded) if loaded.keyspace.level() > u32::from(shared.config.level_max) => {
-                self.staging_failed(id, "a newer kvorum wrote the snapshot", outbox, counters);
-            }
-            Ok(loaded) => {
-                let state = State::of(loaded, &shared.config);
-                self.store_received(id, state, shared, effects);
-            }
-            Err(error) => self.staging_failed(id, &error.to_string(), outbox, counters),
-        }
+        effects.push(store);
     }
 
-    fn staging_failed(
-        &mut self,
-        id: SnapshotId,
-        reason: &str,
-        outbox: &mut Outbox,
-        counters: &mut Counters,
-    ) {
+    fn await_file(&mut self, number: u64, install: Install, outbox: &mut Outbox) {
+        self.snapshots.abandon_own(self.id, outbox);
+        self.snapshots.storing = Some(Storing {
+            number,
+            index: install.state.applied,
+            term: install.state.applied_term,
+            membership: Arc::clone(&install.state.membership),
+            form: Form::Whole(None),
+            install: Some(install),
+            bytes: None,
+        });
+    }
+
+    fn refuse_received(&mut self, id: SnapshotId, reason: &Unreadable, shared: &mut Shared) {
         let text = format!(
             "a received snapshot at {} cannot be read: {reason}",
             id.index
         );
-        outbox.note(Level::Error, Some(self.id), text);
-        counters.snapshots_unreadable += 1;
+        shared.outbox.note(Level::Error, Some(self.id), text);
+        shared.counters.snapshots_unreadable += 1;
+        self.discard_receiver(&mut shared.outbox);
         self.raft.install_failed(id);
     }
 
-    fn store_received(
-        &mut self,
-        id: SnapshotId,
-        state: State,
-        shared: &mut Shared,
-        effects: &mut Vec<Effect>,
-    ) {
-        let number = shared.new_snapshot_number();
-        let whole = state.whole().expect("a state that was received is whole");
-        let header = header_of(self.id, whole);
-        self.raise_level(state.keyspace.level(), effects);
-        let writer = Box::new(SnapshotWriter::whole(header, &state.keyspace));
-        effects.push(Effect::StoreSnapshot {
-            group: self.id,
-            number,
-            writer,
-            is_awaited: true,
-        });
-        // A snapshot of the old state is of no use any more. One that is still being written is dropped
-        // when it is reported.
-        if let Some(old) = self.snapshots.take_waiting() {
-            effects.push(Effect::DropSnapshot {
-                group: self.id,
-                number: old,
-            });
+    /// The shell cannot write a file, which may be that of the arriving snapshot.
+    pub(super) fn received_file_failed(&mut self, number: u64, reason: &str, outbox: &mut Outbox) {
+        let receiver = self.snapshots.receiver.as_ref();
+        if let Some(receiver) = receiver.filter(|receiver| receiver.file_number() == number) {
+            let text = format!(
+                "cannot write the snapshot at {}: {reason}",
+                receiver.id().index
+            );
+            outbox.note(Level::Warn, Some(self.id), text);
+            self.abandon_received(outbox);
         }
-        self.snapshots.storing = Some(Storing {
-            number,
-            index: state.applied,
-            term: state.applied_term,
-            membership: Arc::clone(&state.membership),
-            form: Form::Whole(None),
-            install: Some(Install { id, state }),
-            bytes: None,
-        });
+    }
+
+    /// Gives up the arriving snapshot, if there is one. The primary has to begin anew.
+    pub(super) fn abandon_received(&mut self, outbox: &mut Outbox) {
+        if let Some(receiver) = &self.snapshots.receiver {
+            self.raft.install_failed(receiver.id());
+        }
+        self.discard_receiver(outbox);
+    }
+
+    fn discard_receiver(&mut self, outbox: &mut Outbox) {
+        if let Some(receiver) = self.snapshots.receiver.take() {
+            outbox.later(receiver.abandon());
+            outbox.later(Effect::Discard(Discarded::new(receiver)));
+        }
+    }
+
+    /// Whether further pieces wait: for the disk, or until the old state has left the memory.
+    pub(super) fn pieces_must_wait(&self, shared: &Shared) -> bool {
+        self.snapshots.receiver.as_ref().is_some_and(|receiver| {
+            receiver.is_disk_behind()
+                || shared.lacks_room_for_received && self.has_state_to_unload()
+        })
+    }
+
+    /// In each tick: makes room for the arriving snapshot, and notices that it has broken off.
+    pub(super) fn tend_receiving(&mut self, shared: &mut Shared) {
+        if let Some(receiver) = &self.snapshots.receiver {
+            let idle_ticks_max =
+                RECEIVER_IDLE_ELECTIONS * u64::from(shared.config.election_ticks_max);
+            let is_idle =
+                receiver.idle_ticks(shared.now_tick) > idle_ticks_max && !self.intake.has_pieces();
+            if is_idle || self.raft.is_leader() {
+                self.abandon_received(&mut shared.outbox);
+            } else if shared.lacks_room_for_received {
+                self.maybe_unload(shared);
+            }
+        }
+        if !self.snapshots.is_receiving() {
+            self.maybe_reload(shared);
+        }
     }
 
     /// Replaces log and state by a received snapshot whose file is durable.
@@ -237,15 +272,15 @@ impl Group {
                 group: self.id,
                 number,
             });
-            return;
+            return effects.push(Effect::Discard(Discarded::new(state)));
         }
         while let Some(jumped) = self.batches.take_jumped(id.index) {
             self.answer_unknown(&jumped.replies, &mut shared.notices, &mut shared.counters);
         }
         let old = self.state.replace(state);
         self.loading = None;
+        shared.notices.groups_changed = true;
         shared.outbox.later(Effect::Discard(Discarded::new(old)));
-        self.forget_unapplied();
         self.state_wanted_tick = None;
         self.update_can_campaign();
         self.checkpoints.clear();
@@ -266,5 +301,29 @@ impl Group {
             .add(number, Form::Whole(None), id.index, bytes);
         let text = format!("installed a snapshot of {bytes} bytes at {}", id.index);
         shared.outbox.note(Level::Info, Some(self.id), text);
+    }
+}
+
+impl Store {
+    /// Looks whether the states that arrive fit the memory beside those that are here.
+    pub(crate) fn watch_received_bytes(&mut self) {
+        let received: u64 = self
+            .groups
+            .iter()
+            .map(|group| group.snapshots.received_bytes())
+            .sum();
+        let limit = self.shared.config.memory_bytes_max.unwrap_or(u64::MAX);
+        self.shared.lacks_room_for_received = received > 0
+            && (self.shared.is_memory_exhausted || self.logical_bytes() + received > limit);
+    }
+
+    pub(crate) fn piece_stored(&mut self, id: GroupId, number: u64) {
+        let now_tick = self.shared.now_tick;
+        let receiver = self
+            .group_mut(id)
+            .and_then(|group| group.snapshots.receiver.as_mut());
+        if let Some(receiver) = receiver.filter(|receiver| receiver.file_number() == number) {
+            receiver.piece_stored(now_tick);
+        }
     }
 }

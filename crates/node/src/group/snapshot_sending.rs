@@ -1,7 +1,10 @@
 //! A primary's state on its way to a follower.
 //!
-//! A follower that needs entries which are not in memory any more gets a view, piece by piece. Pieces are
+//! A follower gets a view, piece by piece, if the entries that it needs are gone or cost more. Pieces are
 //! named by snapshot, and pieces of different snapshots never mix.
+//!
+//! The view keeps the values that clients overwrite. So the pieces leave at least twice as fast as the log
+//! grows, whatever the budget for background work allows.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,8 +16,11 @@ use kvorum_raft::SnapshotId;
 use super::Group;
 use super::snapshot::{Snapshots, header_of};
 use crate::background::Chore;
+use crate::effect::{Discarded, Effect};
 use crate::format::chunk::ChunkWriter;
+use crate::replica::leader::catch_up::Transfer;
 use crate::shared::Shared;
+use crate::turn::Outbox;
 
 /// A view on its way to a follower.
 #[derive(Debug)]
@@ -26,8 +32,9 @@ pub(super) struct Sending {
     first: u64,
     /// The piece that consensus waits for.
     wanted: Option<u64>,
-    /// The bytes of the entries that came since the view was taken.
-    piled_bytes: u64,
+    /// Bytes that may leave outside the budget, since entries have come meanwhile.
+    credit_bytes: u64,
+    made_bytes: u64,
 }
 
 impl Sending {
@@ -37,6 +44,7 @@ impl Sending {
         const KEPT: usize = 16;
         while seq >= self.first + self.made.len() as u64 {
             let bytes = Bytes::from(self.chunks.next_piece()?);
+            self.made_bytes += bytes.len() as u64;
             self.made.push_back((bytes, self.chunks.is_done()));
             if self.made.len() > KEPT {
                 self.made.pop_front();
@@ -53,8 +61,16 @@ impl Snapshots {
     /// Entries of so many bytes were appended.
     pub(super) fn pile_up(&mut self, bytes: u64) {
         for sending in self.sending.values_mut() {
-            sending.piled_bytes += bytes;
+            sending.credit_bytes += 2 * bytes;
         }
+    }
+
+    pub(super) fn transfer_to(&self, to: ReplicaId) -> Option<Transfer> {
+        self.sending.get(&to).map(|sending| Transfer {
+            index: sending.id.index,
+            sent_bytes: sending.made_bytes,
+            is_sent: sending.chunks.is_done(),
+        })
     }
 
     /// A snapshot has arrived: gives what was kept of it.
@@ -104,8 +120,10 @@ impl Group {
             made: VecDeque::new(),
             first: 0,
             wanted: None,
-            piled_bytes: 0,
+            credit_bytes: 0,
+            made_bytes: 0,
         };
+        self.catch_ups.begin_snapshot(to);
         self.snapshots.sending.insert(to, sending);
         self.raft.snapshot_ready(to, id, membership);
     }
@@ -136,6 +154,14 @@ impl Group {
         }
     }
 
+    /// Drops the view for a follower that takes no pieces. It would keep all values that clients overwrite.
+    pub(super) fn give_up_sending(&mut self, to: ReplicaId, outbox: &mut Outbox) {
+        outbox.later(Effect::Discard(Discarded::new(
+            self.snapshots.sending.remove(&to),
+        )));
+        self.raft.snapshot_refused(to);
+    }
+
     /// Goes on with the pieces that waited for the budget.
     pub(super) fn send_chunks(&mut self, shared: &mut Shared) {
         for to in self.snapshots.sending.keys().copied().collect::<Vec<_>>() {
@@ -147,25 +173,21 @@ impl Group {
         let Some(sending) = self.snapshots.sending.get_mut(&to) else {
             return;
         };
-        // Once the entries for the receiver pile up, a slow transfer would be given up again and again.
-        let is_urgent = sending.piled_bytes > shared.log_cache_bytes() / 4;
-        let may_send = is_urgent || shared.background.has_room(Chore::CatchUp);
+        let may_send = sending.credit_bytes > 0 || shared.background.has_room(Chore::CatchUp);
         let Some(seq) = sending.wanted.take_if(|_| may_send) else {
             return;
         };
         match sending.piece(seq) {
             Some((piece, last)) => {
-                shared.background.spend(
-                    Chore::CatchUp,
-                    if is_urgent { 0 } else { piece.len() as u64 },
-                );
+                let credited = sending.credit_bytes.min(piece.len() as u64);
+                sending.credit_bytes -= credited;
+                shared
+                    .background
+                    .spend(Chore::CatchUp, piece.len() as u64 - credited);
                 self.raft.chunk_ready(to, sending.id, seq, last, piece);
             }
             // The follower starts anew and the first pieces are gone: so must the view.
-            None => {
-                self.snapshots.sending.remove(&to);
-                self.raft.snapshot_refused(to);
-            }
+            None => self.give_up_sending(to, &mut shared.outbox),
         }
     }
 }

@@ -88,7 +88,7 @@ impl Group {
     /// It keeps the oldest segment of a log that is above its target. The log may grow to the size of all
     /// snapshots of the node: with a fixed size a large node would write them back to back.
     pub(crate) fn keeps_oldest_segment(&mut self, shared: &Shared, all_snapshots_bytes: u64) {
-        if shared.disk_space.is_tight || self.is_small(shared) {
+        if shared.disk_space.is_tight() || self.is_small(shared) {
             self.want_snapshot();
         } else if !self.snapshots.is_storing() {
             self.timing.crowding =
@@ -101,7 +101,7 @@ impl Group {
     pub(super) fn maybe_free_deleted(&mut self, shared: &Shared) {
         let bytes = self.logical_bytes();
         self.timing.peak_bytes = self.timing.peak_bytes.max(bytes);
-        if shared.disk_space.is_tight && bytes < self.timing.peak_bytes / 8 * 7 {
+        if shared.disk_space.is_tight() && bytes < self.timing.peak_bytes / 8 * 7 {
             self.snapshots.files.forget_base();
             (self.timing.is_wanted, self.timing.peak_bytes) = (true, bytes);
         }

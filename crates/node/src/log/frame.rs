@@ -133,6 +133,10 @@ impl FrameWriter {
         writer
     }
 
+    pub(crate) fn spot(&self) -> Spot {
+        (self.place.segment, self.place.offset)
+    }
+
     /// Appends a record.
     pub(crate) fn push(
         &mut self,
@@ -233,10 +237,10 @@ pub(crate) struct BatchHeader {
     pub(crate) sector: usize,
 }
 
-fn read_header(bytes: &[u8], place: &BatchAddress) -> Result<BatchHeader, Malformed> {
-    let at = place.offset as usize + STAMP_BYTES;
+/// Reads the header of the batch that begins at `at` in these bytes, and at `place` in the log.
+fn read_header(bytes: &[u8], at: usize, place: &BatchAddress) -> Result<BatchHeader, Malformed> {
     let mut reader = Reader::new(bytes);
-    reader.take(at, "batch")?;
+    reader.take(at + STAMP_BYTES, "batch")?;
     let header = reader.take(BATCH_HEADER_BYTES, "batch header")?;
     let mut reader = Reader::new(header);
     if reader.u32("batch checksum")? != crc32c_from(place.seed(), &header[4..]) {
@@ -277,6 +281,13 @@ pub(crate) struct Batch {
     /// Where it stands in its segment, in bytes.
     pub(crate) offset: u32,
     pub(crate) records: Vec<Placed>,
+}
+
+impl Batch {
+    /// Where the next batch would stand, in bytes.
+    pub(crate) fn end(&self) -> u32 {
+        self.offset + frame_len(self.header.length, self.header.sector) as u32
+    }
 }
 
 /// Where the batches of a segment end, and why.
@@ -329,6 +340,8 @@ impl Proofs {
 #[derive(Debug)]
 pub(crate) struct SegmentReader<'a> {
     bytes: &'a [u8],
+    /// Where in the segment the bytes begin.
+    origin: u32,
     place: BatchAddress,
     pub(crate) proofs: Proofs,
     /// For a second reading: only the records of these groups are read, and only their checksums count.
@@ -338,12 +351,18 @@ pub(crate) struct SegmentReader<'a> {
 
 impl<'a> SegmentReader<'a> {
     pub(crate) fn new(salt: u64, segment: SegmentId, bytes: &'a [u8]) -> Self {
+        Self::at(salt, (segment, 0), bytes)
+    }
+
+    /// For the bytes of a segment from the beginning of a batch on.
+    pub(crate) fn at(salt: u64, (segment, offset): Spot, bytes: &'a [u8]) -> Self {
         Self {
             bytes,
+            origin: offset,
             place: BatchAddress {
                 salt,
                 segment,
-                offset: 0,
+                offset,
                 sector: SECTOR_BYTES_MIN,
             },
             proofs: Proofs::default(),
@@ -359,8 +378,7 @@ impl<'a> SegmentReader<'a> {
         }
         match self.read() {
             Ok(batch) => {
-                let len = frame_len(batch.header.length, batch.header.sector);
-                self.place.offset += len as u32;
+                self.place.offset = batch.end();
                 Some(batch)
             }
             Err((begun, damage)) => {
@@ -384,13 +402,13 @@ impl<'a> SegmentReader<'a> {
 
     /// The batch at the current place; else whether something of one is there, and the damage.
     fn read(&mut self) -> Result<Batch, (bool, Option<String>)> {
-        let (bytes, at) = (self.bytes, self.place.offset as usize);
+        let (bytes, at) = (self.bytes, (self.place.offset - self.origin) as usize);
         match sector_at(bytes, at, SECTOR_BYTES_MIN, self.place.segment) {
             Sector::Written => {}
             Sector::Lacking => return Err((self.anything_after(at), None)),
             Sector::Wrong => return Err((true, Some("a sector's stamp is wrong".to_owned()))),
         }
-        let header = read_header(bytes, &self.place)
+        let header = read_header(bytes, at, &self.place)
             .map_err(|malformed| (true, Some(malformed.to_string())))?;
         self.proofs.note(&header);
         let end = at + frame_len(header.length, header.sector);
@@ -445,16 +463,16 @@ impl<'a> SegmentReader<'a> {
     /// Looks behind the stop for headers of later batches, which may prove that what stands at the
     /// stop had been synced.
     pub(crate) fn search_claims(&mut self) {
-        let from = self.stop().offset as usize;
+        let from = (self.stop().offset - self.origin) as usize;
         for at in (from..self.bytes.len()).step_by(SECTOR_BYTES_MIN) {
             if self.sector(at) != Sector::Written {
                 continue;
             }
             let place = BatchAddress {
-                offset: at as u32,
+                offset: self.origin + at as u32,
                 ..self.place
             };
-            if let Ok(header) = read_header(self.bytes, &place) {
+            if let Ok(header) = read_header(self.bytes, at, &place) {
                 self.proofs.note(&header);
             }
         }

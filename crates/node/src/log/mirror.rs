@@ -12,11 +12,16 @@ use kvorum_base::{GroupId, Index, ReplicaId};
 use kvorum_cluster::OrderNumber;
 use kvorum_raft::{Entry, HardState, Membership};
 
-use super::SegmentId;
+use super::frame::Spot;
+use super::index::EntryIndex;
+use super::{LogOptions, SegmentId};
 use crate::format::wal::{Checkpoint, Placed, Record, SnapshotRef};
 
 /// How exactly the bytes since a snapshot are known.
 const MARK_BYTES: u64 = 64 << 10;
+
+/// A read of old entries takes about one of so many parts of a segment.
+const RUNS_PER_SEGMENT: u32 = 16;
 
 /// Consecutive entries of a group in one segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -44,6 +49,9 @@ pub(crate) struct GroupMirror {
     bytes: u64,
     bytes_at_snapshot: u64,
     marks: VecDeque<(Index, u64)>,
+    pub(super) index: EntryIndex,
+    /// Other members may need the entries after this index. No record says so.
+    pub(super) retained_after: Option<Index>,
 }
 
 impl GroupMirror {
@@ -60,6 +68,8 @@ impl GroupMirror {
             bytes: 0,
             bytes_at_snapshot: 0,
             marks: VecDeque::new(),
+            index: EntryIndex::after(SnapshotRef::default()),
+            retained_after: None,
         }
     }
 
@@ -69,6 +79,7 @@ impl GroupMirror {
         mirror.snapshot = checkpoint.snapshot;
         mirror.last = checkpoint.last;
         mirror.commit = checkpoint.commit;
+        mirror.index = EntryIndex::after(checkpoint.snapshot);
         mirror
     }
 
@@ -121,6 +132,39 @@ impl GroupMirror {
     /// About how many record bytes were written for entries above the newest snapshot.
     pub(crate) fn bytes_since_snapshot(&self) -> u64 {
         self.bytes - self.bytes_at_snapshot
+    }
+
+    /// Takes note of a record that changes the group.
+    fn apply(&mut self, spot: Spot, record: &Record, run_bytes: u32) -> Result<(), &'static str> {
+        let (segment, _) = spot;
+        match record {
+            Record::Head { .. } | Record::Orders(_) | Record::Created { .. } => {}
+            Record::Checkpoint(_) | Record::Removed => {}
+            Record::HardState(hard_state) => self.set_hard_state(*hard_state)?,
+            Record::Append(entries) => self.append(segment, entries)?,
+            Record::Reset {
+                snapshot,
+                membership,
+            } => self.reset(*snapshot, membership),
+            Record::Snapshot {
+                snapshot,
+                membership,
+            } => {
+                if !snapshot.replaces(&self.snapshot) {
+                    return Err("a snapshot older than the last");
+                }
+                self.set_snapshot(*snapshot, membership);
+            }
+            Record::Carry {
+                checkpoint,
+                entries,
+            } => self.carry(segment, checkpoint, entries)?,
+            Record::Commit(index) => self.commit = self.commit.max(*index),
+        }
+        if let Record::Append(entries) | Record::Carry { entries, .. } = record {
+            self.index.append(spot, entries, self.snapshot, run_bytes);
+        }
+        Ok(())
     }
 
     fn set_hard_state(&mut self, new: HardState) -> Result<(), &'static str> {
@@ -211,6 +255,13 @@ impl GroupMirror {
             self.bytes_at_snapshot = bytes;
             self.marks.pop_front();
         }
+        let is_other_history = self
+            .index
+            .term_at(snapshot.index)
+            .is_some_and(|term| term != snapshot.term);
+        if self.last < snapshot.index || is_other_history {
+            self.index.restart(snapshot.index, snapshot.term);
+        }
         if self.last <= snapshot.index {
             self.last = snapshot.index;
             self.bytes_at_snapshot = self.bytes;
@@ -221,6 +272,7 @@ impl GroupMirror {
     fn reset(&mut self, snapshot: SnapshotRef, membership: &Arc<Membership>) {
         self.truncate(Index::ZERO);
         self.set_snapshot(snapshot, membership);
+        self.index.restart(snapshot.index, snapshot.term);
     }
 
     fn carry(
@@ -248,20 +300,23 @@ pub(crate) struct Mirror {
     /// The highest order to this node that is over.
     pub(crate) orders: OrderNumber,
     /// Checkpoints are not compared: two planted bugs write wrong ones, which must do their harm.
-    pub(crate) lenient: bool,
+    lenient: bool,
+    /// See [`EntryIndex::append`].
+    run_bytes: u32,
 }
 
 impl Mirror {
-    /// Takes note of a record that stands in this segment. Heads are no group's and do nothing.
+    pub(crate) fn configure(&mut self, options: &LogOptions) {
+        self.lenient = options.checkpoints_lie();
+        self.run_bytes = options.segment_bytes / RUNS_PER_SEGMENT;
+    }
+
+    /// Takes note of a record in the batch at this place. Heads are no group's and do nothing.
     ///
     /// # Errors
     /// If the record cannot follow the ones before. Of the writer's own records that is a bug; of
     /// records read it is damage.
-    pub(crate) fn apply(
-        &mut self,
-        segment: SegmentId,
-        placed: &Placed,
-    ) -> Result<(), &'static str> {
+    pub(crate) fn apply(&mut self, spot: Spot, placed: &Placed) -> Result<(), &'static str> {
         let Placed {
             group,
             sequence,
@@ -294,37 +349,22 @@ impl Mirror {
         }
         mirror.sequence = *sequence;
         match record {
-            Record::Head { .. } | Record::Orders(_) | Record::Created { .. } => {}
-            Record::Checkpoint(checkpoint) => {
-                if !self.lenient && *checkpoint != mirror.checkpoint() {
-                    return Err("a checkpoint that is not the group's state");
-                }
+            Record::Removed => drop(self.groups.remove(group)),
+            Record::Checkpoint(checkpoint)
+                if !self.lenient && *checkpoint != mirror.checkpoint() =>
+            {
+                return Err("a checkpoint that is not the group's state");
             }
-            Record::HardState(hard_state) => mirror.set_hard_state(*hard_state)?,
-            Record::Append(entries) => mirror.append(segment, entries)?,
-            Record::Reset {
-                snapshot,
-                membership,
-            } => mirror.reset(*snapshot, membership),
-            Record::Snapshot {
-                snapshot,
-                membership,
-            } => {
-                if !snapshot.replaces(&mirror.snapshot) {
-                    return Err("a snapshot older than the last");
-                }
-                mirror.set_snapshot(*snapshot, membership);
-            }
-            Record::Carry {
-                checkpoint,
-                entries,
-            } => mirror.carry(segment, checkpoint, entries)?,
-            Record::Commit(index) => mirror.commit = mirror.commit.max(*index),
-            Record::Removed => {
-                self.groups.remove(group);
-            }
+            _ => mirror.apply(spot, record, self.run_bytes)?,
         }
         Ok(())
+    }
+
+    /// All records of a batch have been noted, and it ends at this offset.
+    pub(crate) fn end_batch(&mut self, end: u32) {
+        for mirror in self.groups.values_mut() {
+            mirror.index.end_batch(end);
+        }
     }
 
     /// Begins with a group as the head of the oldest segment describes it; its live entries, if any,
@@ -358,6 +398,7 @@ impl Mirror {
                 segment = span.segment;
             }
             assert_eq!(mirror.last.next(), next, "group {group}: last entry");
+            mirror.index.check();
         }
     }
 }

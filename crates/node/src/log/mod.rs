@@ -8,11 +8,12 @@
 //! - [`segments`]: the writer as a whole; it opens new segments and gives old ones back. [`record`] is
 //!   where it collects what it is asked to keep, [`seal`] where that becomes a batch;
 //! - [`mirror`]: what the records amount to, group by group;
+//! - [`index`], [`read`]: where old entries lie, and reading them for followers;
 //! - [`recover`]: the reader at a start: bytes of all segments in, groups out, or damage;
 //! - [`dump`]: the reader for people.
 //!
-//! Nothing here touches a file. The shell carries out `Effect::Append`, `Effect::PrepareSegment` and
-//! `Effect::FreeSegment`, and hands in what it reads.
+//! Nothing here touches a file. The shell carries out `Effect::Append`, `Effect::PrepareSegment`,
+//! `Effect::FreeSegment` and `Effect::ReadLog`, and hands in what it reads.
 //!
 //! # What is promised
 //!
@@ -41,13 +42,17 @@ use kvorum_base::{Bug, Planted};
 
 mod dump;
 mod frame;
+mod index;
 mod mirror;
+mod read;
 mod record;
 mod recover;
 mod seal;
 mod segments;
 
 pub use dump::{Dump, DumpLine, dump};
+pub(crate) use index::EntryIndex;
+pub use read::LogRead;
 pub(crate) use recover::entries_in;
 pub use recover::{Cut, Damage, Recovered, RecoveredGroup, Recovery, fuzz};
 pub use segments::{Blocker, Durable, Log, Room};

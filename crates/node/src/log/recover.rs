@@ -112,8 +112,15 @@ pub(crate) fn entries_in(
     bytes: &[u8],
     groups: Vec<GroupId>,
 ) -> impl Iterator<Item = (GroupId, Vec<Entry>)> {
-    let mut reader =
-        SegmentReader::new(salt, segment, &bytes[..bytes.len().min(u32::MAX as usize)]);
+    let bytes = &bytes[..bytes.len().min(u32::MAX as usize)];
+    entries_of(SegmentReader::new(salt, segment, bytes), groups)
+}
+
+/// The same for the batches that a reader finds.
+pub(super) fn entries_of(
+    mut reader: SegmentReader<'_>,
+    groups: Vec<GroupId>,
+) -> impl Iterator<Item = (GroupId, Vec<Entry>)> {
     reader.only = Some(groups);
     let records = std::iter::from_fn(move || reader.next_batch()).flat_map(|batch| batch.records);
     records.filter_map(|placed| match placed.record {
@@ -142,7 +149,7 @@ pub(super) struct Resume {
     /// The state up to the last proven batch.
     pub(super) mirror: Mirror,
     /// The records after it, without heads and checkpoints, and where they stand.
-    pub(super) tail: Vec<(SegmentId, Placed)>,
+    pub(super) tail: Vec<(Spot, Placed)>,
     /// The number of the next batch: the tail's first, if there is a tail.
     pub(super) next: BatchSeq,
     /// The number after the last batch found.
@@ -192,9 +199,9 @@ struct Image {
 }
 
 impl Image {
-    fn apply(&mut self, segment: SegmentId, placed: Placed) -> Result<(), String> {
+    fn apply(&mut self, spot: Spot, placed: Placed) -> Result<(), String> {
         self.mirror
-            .apply(segment, &placed)
+            .apply(spot, &placed)
             .map_err(|broken| format!("{broken}: {placed}"))?;
         let group = placed.group;
         match placed.record {
@@ -302,7 +309,7 @@ impl Recovery {
     #[must_use]
     pub fn new(options: &LogOptions, started: bool) -> Self {
         let mut image = Image::default();
-        image.mirror.lenient = options.checkpoints_lie();
+        image.mirror.configure(options);
         Self {
             options: options.clone(),
             started,
@@ -381,7 +388,7 @@ impl Recovery {
     /// Begins anew above a gap in the numbers.
     fn forget_below(&mut self, gap: SegmentId) {
         self.image = Image::default();
-        self.image.mirror.lenient = self.options.checkpoints_lie();
+        self.image.mirror.configure(&self.options);
         self.held.clear();
         self.next = None;
         self.proofs = Proofs::default();
@@ -481,6 +488,7 @@ impl Recovery {
     }
 
     fn apply(&mut self, segment: SegmentId, batch: Batch) -> Result<(), String> {
+        let end = batch.end();
         for placed in batch.records {
             if let Record::Head {
                 incarnation,
@@ -493,8 +501,9 @@ impl Recovery {
                 }
                 self.incarnation = incarnation;
             }
-            self.image.apply(segment, placed)?;
+            self.image.apply((segment, batch.offset), placed)?;
         }
+        self.image.mirror.end_batch(end);
         Ok(())
     }
 
@@ -529,7 +538,7 @@ impl Recovery {
             let kept = records.filter(|placed| {
                 !matches!(placed.record, Record::Head { .. } | Record::Checkpoint(_))
             });
-            tail.extend(kept.map(|placed| (segment, placed.clone())));
+            tail.extend(kept.map(|placed| ((segment, batch.offset), placed.clone())));
             self.apply(segment, batch).map_err(anywhere)?;
         }
         let cut = self.stops.iter().find(|(_, _, stop)| stop.begun);

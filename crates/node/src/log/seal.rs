@@ -77,10 +77,10 @@ impl Log {
         while let Some(pending) = self.pending.pop_front_if(|pending| pending.len <= left) {
             left -= pending.len;
             self.pending_bytes -= pending.len;
-            self.write_pending(&mut writer, current.segment, pending);
+            self.write_pending(&mut writer, pending);
         }
         if self.pending.is_empty() {
-            self.write_commits(&mut writer, current.segment, left);
+            self.write_commits(&mut writer, left);
         }
         let (seq, synced) = (self.next, BatchSeq(self.next.0 - 1));
         let frame = writer.finish(seq, synced, self.previous);
@@ -90,6 +90,7 @@ impl Log {
             "batch {seq} ends at byte {end} of a segment of {}",
             self.options.segment_bytes
         );
+        self.mirror.end_batch(end as u32);
         self.current = Some(Current {
             at: end as u32,
             ..current
@@ -124,12 +125,12 @@ impl Log {
             }
             let record = Record::Checkpoint(checkpoint);
             bytes += record.encoded_len();
-            self.write_record(writer, segment, group, record);
+            self.write_record(writer, group, record);
         }
         if self.mirror.orders > OrderNumber::default() {
             let record = Record::Orders(self.mirror.orders);
             bytes += record.encoded_len();
-            self.write_record(writer, segment, GroupId(0), record);
+            self.write_record(writer, GroupId(0), record);
         }
         assert!(
             bytes <= self.options.checkpoint_bytes_max as usize,
@@ -137,7 +138,7 @@ impl Log {
         );
     }
 
-    fn write_pending(&mut self, writer: &mut FrameWriter, segment: SegmentId, pending: Pending) {
+    fn write_pending(&mut self, writer: &mut FrameWriter, pending: Pending) {
         let Pending {
             group,
             mut record,
@@ -164,7 +165,7 @@ impl Log {
         } else {
             self.note_outcome(group, &record, seq);
         }
-        self.write_record(writer, segment, group, record);
+        self.write_record(writer, group, record);
     }
 
     fn note_outcome(&mut self, group: GroupId, record: &Record, seq: Option<PersistSeq>) {
@@ -184,13 +185,7 @@ impl Log {
     }
 
     /// The one place where a record gets its number, its bytes and its effect on the mirror.
-    fn write_record(
-        &mut self,
-        writer: &mut FrameWriter,
-        segment: SegmentId,
-        group: GroupId,
-        record: Record,
-    ) {
+    fn write_record(&mut self, writer: &mut FrameWriter, group: GroupId, record: Record) {
         let known = self.mirror.groups.get(&group);
         let sequence = match record.is_of_node() {
             true => 0,
@@ -206,7 +201,7 @@ impl Log {
             sequence,
             record,
         };
-        if let Err(broken) = self.mirror.apply(segment, &placed) {
+        if let Err(broken) = self.mirror.apply(writer.spot(), &placed) {
             panic!("{broken}: {placed}");
         }
     }
@@ -228,7 +223,7 @@ impl Log {
     /// Writes the commit indexes noted. Only with nothing pending: a commit index speaks of the log as
     /// the group has it now, and where a pending append replaces entries 17 and 18, "committed up to 18"
     /// in front of it would make the old ones applied after a crash between the two.
-    fn write_commits(&mut self, writer: &mut FrameWriter, segment: SegmentId, mut left: usize) {
+    fn write_commits(&mut self, writer: &mut FrameWriter, mut left: usize) {
         while let Some((group, index)) = self.commits.pop_first() {
             let Some(mirror) = self.mirror.groups.get(&group) else {
                 continue;
@@ -242,7 +237,7 @@ impl Log {
                 return;
             }
             left -= record.encoded_len();
-            self.write_record(writer, segment, group, record);
+            self.write_record(writer, group, record);
         }
     }
 
@@ -270,8 +265,6 @@ impl Log {
             done.push(Durable::Started);
         }
         done.append(&mut self.outcome);
-        if self.started {
-            self.free(effects);
-        }
+        self.free(effects);
     }
 }

@@ -13,7 +13,8 @@
 //! memberships and references in older segments superfluous; what remains needed there are live
 //! entries: those above a group's newest *durable* snapshot of which a durable record says so. The
 //! oldest segment is freed when no group has live entries in it, and never a younger one before it:
-//! an older append would come back to life behind the truncation that a younger one was.
+//! an older append would come back to life behind the truncation that a younger one was. The node may
+//! retain older entries for other replicas ([`super::read`]).
 //!
 //! A group that rests keeps its few entries in an old segment and all younger ones with it. When the
 //! log grows above its target, [`Log::blockers`] names such groups; the node takes a snapshot of them,
@@ -31,13 +32,13 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use kvorum_base::{Bug, GroupId, Index};
+use kvorum_base::{Bug, GroupId, Index, Term};
 use kvorum_cluster::OrderNumber;
 use kvorum_raft::{Membership, PersistSeq};
 
 use super::frame::{self, Spot};
 use super::mirror::Mirror;
-use super::recover::Recovered;
+use super::recover::{Recovered, RecoveredGroup};
 use super::{BatchSeq, LogOptions, SegmentId};
 use crate::effect::Effect;
 use crate::format::wal::{Checkpoint, Record, SnapshotRef};
@@ -177,6 +178,8 @@ pub struct Log {
     pub(super) refused: bool,
     /// See [`Self::set_tight`].
     is_tight: bool,
+    /// The segment of each read that is under way.
+    pub(super) being_read: Vec<SegmentId>,
     pub(super) scratch: Vec<u8>,
 }
 
@@ -226,10 +229,11 @@ impl Log {
             ahead: Ahead::Wanted,
             refused: false,
             is_tight: false,
+            being_read: Vec::new(),
             scratch: Vec::new(),
             options,
         };
-        log.mirror.lenient = log.options.checkpoints_lie();
+        log.mirror.configure(&log.options);
         for (group, mirror) in &log.mirror.groups {
             let Checkpoint {
                 snapshot,
@@ -244,11 +248,11 @@ impl Log {
             };
             log.recorded.insert(*group, recorded);
         }
-        for (segment, placed) in resume.tail {
+        for (spot, placed) in resume.tail {
             if log.options.planted.has(Bug::RecoveredTailNotSynced) {
                 log.note_recorded(placed.group, &placed.record);
                 log.mirror
-                    .apply(segment, &placed)
+                    .apply(spot, &placed)
                     .expect("recovery has applied it");
                 (log.next, log.previous) = (resume.end, resume.last);
             } else {
@@ -271,16 +275,23 @@ impl Log {
         self.started
     }
 
-    /// Frees what is not needed. The mirror tells, since nothing is outstanding, what is durable; and
-    /// the head of the present segment is.
-    pub(super) fn free(&mut self, effects: &mut Vec<Effect>) {
+    /// Frees what is neither needed nor retained. While no batch is outstanding the mirror tells what is
+    /// durable, and the head of the present segment is.
+    pub(crate) fn free(&mut self, effects: &mut Vec<Effect>) {
+        if !self.started || self.outstanding.is_some() {
+            return;
+        }
         let needed = self.mirror.oldest_needed();
         while self.segments.len() > 1 {
             let oldest = self.segments[0];
-            if needed.is_some_and(|needed| needed <= oldest) {
+            let is_kept = |kept: Option<SegmentId>| kept.is_some_and(|kept| kept <= oldest);
+            if is_kept(needed) || is_kept(self.oldest_retained()) {
                 return;
             }
             self.segments.pop_front();
+            for mirror in self.mirror.groups.values_mut() {
+                mirror.index.free(oldest);
+            }
             effects.push(Effect::FreeSegment { segment: oldest });
             if self.ahead == Ahead::Refused {
                 self.ahead = Ahead::Wanted;
@@ -475,6 +486,38 @@ impl Log {
             .groups
             .get(&group)
             .map(|mirror| mirror.snapshot())
+    }
+
+    /// What a start would find of a group up to `applied`, without its entries, and the terms of those
+    /// entries. `None` if the log lacks some of them.
+    pub(crate) fn recovered_upto(
+        &self,
+        group: GroupId,
+        applied: Index,
+    ) -> Option<(RecoveredGroup, Vec<(Index, Term)>)> {
+        let (mirror, recorded) = (self.mirror.groups.get(&group)?, self.recorded.get(&group)?);
+        let first = recorded.snapshot.index.next();
+        if first <= applied {
+            mirror
+                .index
+                .term_at(first)
+                .and(mirror.index.term_at(applied))?;
+        }
+        let Checkpoint {
+            replica,
+            hard_state,
+            ..
+        } = mirror.checkpoint();
+        let found = RecoveredGroup {
+            replica,
+            hard_state,
+            snapshot: recorded.snapshot,
+            membership: Arc::clone(&recorded.membership),
+            entries: Vec::new(),
+            commit: applied,
+            late_bytes: None,
+        };
+        Some((found, mirror.index.terms_from(first)))
     }
 
     /// What must hold at any time; for tests and the simulator.

@@ -97,6 +97,10 @@ impl Store {
         config.memory_bytes_max = tuning.get(Setting::MaxMemory).map_or(memory, limit);
         let per_tick = |bytes: u64| (bytes / 1000).saturating_mul(config.tick_ms).max(1);
         config.move_bytes_per_tick = tuning.get(Setting::MoveBandwidth).map(per_tick).or(moves);
+        let floor = tuning.get(Setting::BackgroundBandwidthMin);
+        shared
+            .background
+            .set_floor(floor.unwrap_or(config.background_bytes_min));
         shared.peers.set_memory_limit(config.memory_bytes_max);
     }
 

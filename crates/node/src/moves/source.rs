@@ -506,7 +506,7 @@ mod tests {
 
     #[test]
     fn a_later_round_yields_only_while_rounds_shrink() {
-        let mut spent = Background::default();
+        let mut spent = Background::new(1 << 20);
         spent.follow(Foreground {
             requests: 100,
             took_us: 100_000,

@@ -153,7 +153,8 @@ impl Store {
             .outbox
             .later(Effect::Discard(Discarded::new(state)));
         self.shared.log.remove_group(id);
-        self.hosting.leaving.insert(id, group.take_files());
+        let files = group.take_files(&mut self.shared.outbox);
+        self.hosting.leaving.insert(id, files);
         self.slot_table.update(&self.groups);
         self.shared.counters.replicas_deleted += 1;
         let text = format!("deleted replica {replica}, as the shard manager ordered");

@@ -477,6 +477,10 @@ fn messages() -> Vec<(PeerMessage, String)> {
             PeerMessage::RangeRead(GroupId(8), "k".into()),
             "14 08 01 6b".to_owned(),
         ),
+        (
+            PeerMessage::LogFloor(GroupId(8), Index(300)),
+            "15 08 ac02".to_owned(),
+        ),
     ]);
     for (wish, byte) in [
         (Wish::ReadIndex, "00"),

@@ -1,6 +1,7 @@
 //! A few nodes on a bench: every message, sync and tick by hand, for scenario scripts.
 
 mod batches;
+mod catch_up;
 mod disk_space;
 mod followers;
 mod loading;
@@ -22,7 +23,7 @@ use kvorum_node::format::entry::{self, EntryBuilder};
 use kvorum_node::format::patch::Progress;
 use kvorum_node::format::peer::{self, Ask, PeerHeader, PeerMessage};
 use kvorum_node::log::{LogOptions, Recovery};
-use kvorum_node::replay::leave_for_later;
+use kvorum_node::replay::{Replay, leave_for_later};
 use kvorum_node::start::Snapshots;
 use kvorum_node::{
     BatchSeq, Config, Control, Effect, Event, GroupSpec, Link, Member, Node, SegmentId,
@@ -41,6 +42,10 @@ struct Disk {
     /// Appends that are not synced.
     unsynced: VecDeque<(SegmentId, u32, BatchSeq, Bytes)>,
     snapshots: BTreeMap<(GroupId, u64), Vec<u8>>,
+    /// Snapshot files that lack their last pieces.
+    arriving: BTreeMap<(GroupId, u64), Vec<u8>>,
+    /// Pieces of those files are never reported as stored.
+    withholds_pieces: bool,
 }
 
 struct Host {
@@ -71,6 +76,7 @@ pub(crate) struct Bench {
     /// The highest level that nodes know which start from now on.
     pub(crate) program: u16,
     cache: u64,
+    chunk_bytes: usize,
     /// Where the primary should be.
     preferred: Option<NodeId>,
     /// The most logical bytes of each node.
@@ -127,6 +133,7 @@ pub(crate) fn config(node: NodeId, nodes: u64, snapshot_after: u64, cache: u64) 
         meetings_min: kvorum_node::limits::MEETINGS_MIN,
         ranges: kvorum_node::RangeLimits::default(),
         move_bytes_per_tick: None,
+        background_bytes_min: kvorum_node::limits::BACKGROUND_BYTES_MIN,
         // So the log has what a script puts there, and nothing else.
         level_max: 1,
         password: None,
@@ -175,6 +182,83 @@ impl Disk {
         file[offset as usize..offset as usize + frame.len()].copy_from_slice(&frame);
         Some(upto)
     }
+
+    /// Carries out an effect on snapshots or old entries at once, and gives the answer.
+    fn carry_out(&mut self, effect: Effect) -> Option<Event<'static>> {
+        match effect {
+            Effect::StoreSnapshot {
+                group,
+                number,
+                mut writer,
+            } => {
+                let mut bytes = Vec::new();
+                loop {
+                    match writer.progress().expect("an intact base") {
+                        Progress::Piece(piece) => bytes.extend(piece),
+                        Progress::WantsBase(base) => {
+                            writer
+                                .feed_base(&self.snapshots[&(group, base)])
+                                .expect("an intact base");
+                        }
+                        Progress::Done => return Some(self.keep(group, number, bytes)),
+                    }
+                }
+            }
+            Effect::StorePiece { .. } if self.withholds_pieces => {}
+            Effect::StorePiece {
+                group,
+                number,
+                piece,
+                is_last,
+            } => {
+                self.arriving
+                    .entry((group, number))
+                    .or_default()
+                    .extend(piece);
+                if !is_last {
+                    return Some(Event::PieceStored { group, number });
+                }
+                let bytes = self.arriving.remove(&(group, number))?;
+                return Some(self.keep(group, number, bytes));
+            }
+            Effect::AbandonSnapshot { group, number } => {
+                drop(self.arriving.remove(&(group, number)))
+            }
+            Effect::DropSnapshot { group, number } => drop(self.snapshots.remove(&(group, number))),
+            Effect::ReadLog(mut read) => {
+                let (segment, offsets) = read.place();
+                read.decode(Ok(
+                    &self.segments[&segment][offsets.start as usize..offsets.end as usize]
+                ));
+                return Some(Event::LogRead(read));
+            }
+            Effect::LoadState(reload) => {
+                let (config, recovered) = reload.unpack();
+                let snapshots = read_snapshots(self, &config);
+                let mut replay = Replay::new(&config, recovered, snapshots);
+                self.segments
+                    .iter()
+                    .for_each(|(segment, bytes)| replay.feed(*segment, bytes));
+                let (group, result) = replay.finish_late().pop_first()?;
+                return Some(Event::StateLoaded {
+                    group,
+                    result: Box::new(result),
+                });
+            }
+            other => unreachable!("{other:?}"),
+        }
+        None
+    }
+
+    fn keep(&mut self, group: GroupId, number: u64, bytes: Vec<u8>) -> Event<'static> {
+        let result = Ok(bytes.len() as u64);
+        self.snapshots.insert((group, number), bytes);
+        Event::SnapshotStored {
+            group,
+            number,
+            result,
+        }
+    }
 }
 
 impl Bench {
@@ -190,6 +274,7 @@ impl Bench {
             program: 1,
             snapshot_after: 1 << 20,
             cache: 1 << 20,
+            chunk_bytes: kvorum_node::limits::CHUNK_BYTES,
             preferred: None,
             memory: None,
             parallel_units_min: None,
@@ -237,6 +322,7 @@ impl Bench {
             turn_units: self.turn_units,
             parallel_units_min: self.parallel_units_min,
             level_max: self.program,
+            chunk_bytes: self.chunk_bytes,
             ..config(id, nodes, self.snapshot_after, self.cache)
         };
         config.groups[0].preferred = self.preferred;
@@ -291,6 +377,8 @@ impl Bench {
     }
 
     fn carry_out(&mut self, id: NodeId, effects: Vec<Effect>) {
+        // The disk answers after the other effects, or later frames would overtake those among them.
+        let mut answers = Vec::new();
         for effect in effects {
             let host = self.hosts.get_mut(&id).expect("a host");
             match effect {
@@ -328,37 +416,12 @@ impl Bench {
                     self.turn(id);
                 }
                 Effect::Discard(discarded) => drop(discarded),
-                Effect::StoreSnapshot {
-                    group,
-                    number,
-                    mut writer,
-                    is_awaited: _,
-                } => {
-                    let mut bytes = Vec::new();
-                    loop {
-                        match writer.progress().expect("an intact base") {
-                            Progress::Piece(piece) => bytes.extend(piece),
-                            Progress::WantsBase(base) => writer
-                                .feed_base(&host.disk.snapshots[&(group, base)])
-                                .expect("an intact base"),
-                            Progress::Done => break,
-                        }
-                    }
-                    let result = Ok(bytes.len() as u64);
-                    host.disk.snapshots.insert((group, number), bytes);
-                    self.event(
-                        id,
-                        Event::SnapshotStored {
-                            group,
-                            number,
-                            result,
-                        },
-                    );
-                    self.turn(id);
-                }
-                Effect::DropSnapshot { group, number } => {
-                    host.disk.snapshots.remove(&(group, number));
-                }
+                Effect::StoreSnapshot { .. }
+                | Effect::StorePiece { .. }
+                | Effect::AbandonSnapshot { .. }
+                | Effect::DropSnapshot { .. }
+                | Effect::ReadLog(_)
+                | Effect::LoadState(_) => answers.extend(host.disk.carry_out(effect)),
                 Effect::Managed { token, answer } => {
                     let _ = writeln!(self.trace, "node {id}: request {token}: {answer:?}");
                 }
@@ -373,6 +436,10 @@ impl Bench {
                 Effect::Again | Effect::Continue => self.turn(id),
                 Effect::Front(_) | Effect::Peers(_) | Effect::RaiseLevel(_) => {}
             }
+        }
+        for answer in answers {
+            self.event(id, answer);
+            self.turn(id);
         }
     }
 

@@ -37,6 +37,8 @@ pub(crate) struct Cluster {
     pub(crate) sync_by_hand: Vec<ReplicaId>,
     /// Whether committed entries are applied at once.
     pub(crate) apply_at_once: bool,
+    /// Whether questions for compacted entries are answered at once.
+    pub(crate) reads_at_once: bool,
     /// What happened, if somebody wants to know.
     pub(crate) happened: Option<Vec<Happened>>,
 }
@@ -66,6 +68,7 @@ impl Cluster {
             sync_at_once: true,
             sync_by_hand: Vec::new(),
             apply_at_once: true,
+            reads_at_once: false,
             happened: None,
         };
         let first = Arc::new(members(1..=voters));
@@ -154,6 +157,7 @@ impl Cluster {
         let host = self.hosts.get_mut(&id).expect("a replica");
         let mut effects = Vec::new();
         loop {
+            while self.reads_at_once && host.read_stored(3) {}
             host.raft.effects(&mut effects);
             if effects.is_empty() {
                 break;

@@ -21,6 +21,8 @@ pub(crate) struct Disk {
     pub(crate) base_term: Term,
     pub(crate) base_membership: Arc<Membership>,
     pub(crate) base_state: State,
+    /// Compacted entries that can still be read; the last one is the base.
+    stored: Vec<Entry>,
     pub(crate) entries: Vec<Entry>,
     pub(crate) commit: Index,
     /// A received snapshot that is durable beside the present state; a reset record takes it.
@@ -60,6 +62,7 @@ impl Disk {
                 self.base_term = term;
                 self.base_membership = membership;
                 self.base_state = state;
+                self.stored.clear();
                 self.entries.clear();
             }
         }
@@ -69,7 +72,7 @@ impl Disk {
     /// Takes a snapshot of the state into the base.
     fn compact(&mut self, index: Index, term: Term, membership: Arc<Membership>, state: State) {
         let gone = ((index - self.base_index) as usize).min(self.entries.len());
-        self.entries.drain(..gone);
+        self.stored.extend(self.entries.drain(..gone));
         self.base_index = index;
         self.base_term = term;
         self.base_membership = membership;
@@ -106,6 +109,8 @@ pub(crate) struct Host {
     /// A snapshot was installed and not judged yet.
     pub(crate) installed: bool,
     views: BTreeMap<ReplicaId, View>,
+    /// Open questions for compacted entries.
+    reads: VecDeque<(ReplicaId, Index, Option<Term>)>,
     staged: Option<Staged>,
     /// The next received piece cannot be kept.
     pub(crate) staging_fails: bool,
@@ -131,6 +136,7 @@ impl Host {
             base_term: restored.base_term,
             base_membership: Arc::clone(&restored.base_membership),
             base_state: State::new(),
+            stored: Vec::new(),
             entries: Vec::new(),
             commit: Index::ZERO,
             received: None,
@@ -147,6 +153,7 @@ impl Host {
             state_lost: false,
             installed: false,
             views: BTreeMap::new(),
+            reads: VecDeque::new(),
             staged: None,
             staging_fails: false,
             snapshots: 0,
@@ -162,6 +169,7 @@ impl Host {
         }
         self.disk.received = None;
         self.views.clear();
+        self.reads.clear();
         self.staged = None;
     }
 
@@ -244,6 +252,11 @@ impl Host {
                 let commit = self.raft.commit();
                 self.unsynced.push_back((seq, what, commit));
             }
+            Effect::EntriesWanted {
+                to,
+                after,
+                term_max,
+            } => self.reads.push_back((to, after, term_max)),
             Effect::SnapshotWanted { to } => self.make_view(to),
             Effect::ChunkWanted { to, snapshot, seq } => self.give_chunk(to, snapshot, seq),
             Effect::SnapshotDone { to, snapshot } => {
@@ -261,6 +274,26 @@ impl Host {
             other => return Some(other),
         }
         None
+    }
+
+    /// Answers the oldest question for compacted entries with at most `count` of them; with 0 it refuses.
+    /// Says whether there was a question.
+    pub(crate) fn read_stored(&mut self, count: usize) -> bool {
+        let Some((to, after, term_max)) = self.reads.pop_front() else {
+            return false;
+        };
+        let stored = &self.disk.stored;
+        let may_agree =
+            |entry: &Entry| entry.index <= after && term_max.is_none_or(|term| entry.term <= term);
+        match stored.iter().rposition(may_agree).map(|at| &stored[at..]) {
+            Some([base, entries @ ..]) if count > 0 && !entries.is_empty() => {
+                let entries = entries.iter().take(count).cloned().collect();
+                self.raft
+                    .entries_ready(to, (base.index, base.term), entries);
+            }
+            _ => self.raft.entries_refused(to),
+        }
+        true
     }
 
     fn make_view(&mut self, to: ReplicaId) {

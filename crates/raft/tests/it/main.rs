@@ -1,6 +1,7 @@
 //! Consensus judged: scenario scripts, the paper walked section by section, random walks, and
 //! nonsense.
 
+mod backlog;
 mod cluster;
 mod garbage;
 mod host;

@@ -35,7 +35,7 @@ struct Walk {
     weights: Vec<Weighted>,
 }
 
-const ACTIONS: [Weighted; 19] = [
+const ACTIONS: [Weighted; 20] = [
     (460, Walk::deliver_one),
     (280, Walk::tick),
     (90, Walk::sync),
@@ -46,6 +46,7 @@ const ACTIONS: [Weighted; 19] = [
     (16, Walk::restart_in_election),
     (8, Walk::cut_or_heal),
     (12, Walk::compact),
+    (25, Walk::read_stored),
     (12, Walk::change_members),
     (4, Walk::reset_link),
     (4, Walk::transfer),
@@ -65,6 +66,7 @@ fn draw_config(prng: &mut Prng, planted: Planted) -> Config {
         chunks_in_flight_max: prng.range(1, 3),
         uncommitted_bytes_max: prng.range(50, 400) as usize,
         heartbeat_ticks: prng.range(1, 3) as u32,
+        has_stored_entries: prng.chance(1, 2),
         ..small_config(planted)
     }
 }
@@ -177,6 +179,11 @@ impl Walk {
             let upto = host.raft.applied().get().saturating_sub(keep);
             host.compact(Index(upto));
         });
+    }
+
+    fn read_stored(&mut self) {
+        let (id, count) = (self.any(), self.prng.below(6) as usize);
+        self.cluster.with(id, |host| host.read_stored(count));
     }
 
     fn reset_link(&mut self) {
@@ -347,6 +354,7 @@ impl Walk {
         self.cut.clear();
         self.cluster.sync_at_once = true;
         self.cluster.apply_at_once = true;
+        self.cluster.reads_at_once = true;
         let ids: Vec<ReplicaId> = self.cluster.hosts.keys().copied().collect();
         for id in ids {
             self.cluster.restart(id);

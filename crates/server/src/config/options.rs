@@ -209,9 +209,14 @@ pub struct NodeOptions {
     pub snapshot_bandwidth: Option<Size>,
 
     /// Maximum bandwidth for moving slots away from this node, in bytes per second, averaged over
-    /// ten seconds [default: the bandwidth that clients leave unused, at least 1mb]
+    /// ten seconds [default: the bandwidth that clients leave unused]
     #[arg(long, env = "KVORUM_MOVE_BANDWIDTH", value_name = "SIZE")]
     pub move_bandwidth: Option<Size>,
+
+    /// Bandwidth that moves get even while clients wait, in bytes per second; a quarter of it while
+    /// a replica catches up. Other background work gets a floor in proportion [default: 16mb]
+    #[arg(long, env = "KVORUM_BACKGROUND_BANDWIDTH_MIN", value_name = "SIZE")]
+    pub background_bandwidth_min: Option<Size>,
 
     /// Write scheduled backups to this folder, which all nodes must share, or to
     /// s3://BUCKET/FOLDER. Give all nodes the same value
@@ -339,6 +344,8 @@ impl NodeOptions {
             node_dead_ms: options.node_dead_ms.unwrap_or(300_000),
             sync: options.sync.unwrap_or(SyncMode::Auto),
             snapshot_bandwidth: options.snapshot_bandwidth.map_or(200 << 20, |size| size.0),
+            background_bandwidth_min: (options.background_bandwidth_min)
+                .map_or(kvorum_node::limits::BACKGROUND_BYTES_MIN, |size| size.0),
             move_bandwidth: options.move_bandwidth.map(|size| size.0),
             backups,
             log_level: options.log_level.unwrap_or(LogLevel::Info),
@@ -437,6 +444,9 @@ impl NodeOptions {
             node_dead_ms: self.node_dead_ms.or(file.node_dead_ms),
             sync: self.sync.or(file.sync),
             snapshot_bandwidth: self.snapshot_bandwidth.or(file.snapshot_bandwidth),
+            background_bandwidth_min: self
+                .background_bandwidth_min
+                .or(file.background_bandwidth_min),
             move_bandwidth: self.move_bandwidth.or(file.move_bandwidth),
             backup_to: self.backup_to.or(file.backup_to),
             backup_every: self.backup_every.or(file.backup_every),

@@ -1,4 +1,5 @@
-//! Snapshot files, written slowly by one thread.
+//! Snapshot files, written slowly: those of the own states by one thread, and each that arrives from a
+//! primary by a thread of its own.
 //!
 //! ```text
 //! DIR/snapshots/group-1-snapshot-7       durable and read back
@@ -13,13 +14,15 @@
 //!
 //! No piece stays in the system's cache (`direct.rs`).
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use kvorum_base::GroupId;
 use kvorum_base::crc::{crc32c, crc32c_from};
 use kvorum_node::format::patch::Progress;
@@ -28,13 +31,13 @@ use kvorum_node::group::snapshot::SnapshotWriter;
 
 use super::direct::{Aligned, PAGE_BYTES, READ_BYTES, Reading, uncache};
 use super::faults::Faults;
+use super::pace::{Limits, Pace};
 use super::pages::Pages;
 use super::removal::Remover;
 use super::space::{keep_ballast, maybe_drop_ballast};
 use super::{make_dir, spawn, sync_dir};
 use crate::mail::{DiskReport, Mail, Mailbox};
-use crate::metrics::{Counter, Metrics};
-use crate::sockets::TICK;
+use crate::metrics::Metrics;
 
 /// Name of the directory of snapshot files.
 pub const SNAPSHOT_DIR: &str = "snapshots";
@@ -42,29 +45,30 @@ pub const SNAPSHOT_DIR: &str = "snapshots";
 /// Reading so many bytes back counts as writing one.
 const READ_PER_WRITTEN: u64 = 4;
 
-/// A step takes no further piece beyond this.
-const STEP_BYTES_MAX: u64 = 1 << 20;
-
 /// A snapshot to store.
 #[derive(Debug)]
 struct Job {
     group: GroupId,
     number: u64,
     writer: Box<SnapshotWriter>,
-    is_awaited: bool,
+    /// Gone once the file is abandoned. The writer's view must then not keep a state in memory for minutes.
+    wanted: Weak<()>,
 }
 
-/// The handle on the bulk thread.
+/// A piece of a file that arrives, and whether it is the last.
+type Piece = (Bytes, bool);
+
+/// The handle on the threads.
 #[derive(Debug)]
 pub struct Bulk {
     jobs: Sender<Job>,
     removals: Sender<(GroupId, u64)>,
-    writing: Arc<AtomicBool>,
-    granted: Arc<AtomicU64>,
-    awaited: Arc<AtomicUsize>,
-    /// The limit in force, and that of the settings.
-    bandwidth: Arc<AtomicU64>,
-    bandwidth_given: u64,
+    /// The files that arrive, until their last pieces. A thread whose channel closes earlier removes its
+    /// file.
+    arriving: BTreeMap<(GroupId, u64), Sender<Piece>>,
+    /// The number of each group's newest own file, and what keeps its job going.
+    wanted: BTreeMap<GroupId, (u64, Arc<()>)>,
+    worker: Worker,
 }
 
 impl Bulk {
@@ -90,60 +94,75 @@ impl Bulk {
         }
         let removals = start_removals(dir.to_owned(), remover, faults.clone())?;
         let (jobs, queue) = channel();
-        let writing = Arc::new(AtomicBool::new(false));
-        let awaited = Arc::new(AtomicUsize::new(0));
-        let granted = Arc::new(AtomicU64::new(u64::MAX));
-        let (bandwidth_given, bandwidth) = (bandwidth, Arc::new(AtomicU64::new(bandwidth)));
         let worker = Worker {
-            granted: granted.clone(),
             dir: dir.to_owned(),
-            bandwidth: bandwidth.clone(),
+            limits: Arc::new(Limits::new(bandwidth)),
             faults,
             metrics,
             mailbox,
-            writing: writing.clone(),
-            awaited: awaited.clone(),
+            writing: Arc::default(),
+            yields: true,
         };
-        spawn("kvorum-bulk", move || worker.run(&queue))?;
+        let own = worker.clone();
+        spawn("kvorum-bulk", move || own.run(&queue))?;
         Ok(Self {
             jobs,
             removals,
-            writing,
-            granted,
-            awaited,
-            bandwidth,
-            bandwidth_given,
+            arriving: BTreeMap::new(),
+            wanted: BTreeMap::new(),
+            worker,
         })
     }
 
     /// Whether a snapshot is being written now.
     #[must_use]
     pub fn is_writing(&self) -> bool {
-        self.writing.load(Ordering::Relaxed)
+        self.worker.writing.load(Ordering::Relaxed) > 0
     }
 
     pub(super) fn grant(&self, rate: Option<u64>, bandwidth: Option<u64>) {
-        self.bandwidth
-            .store(bandwidth.unwrap_or(self.bandwidth_given), Ordering::Relaxed);
-        self.granted
-            .store(rate.unwrap_or(u64::MAX), Ordering::Relaxed);
+        self.worker.limits.grant(rate, bandwidth);
     }
 
-    pub(super) fn store(
-        &self,
-        group: GroupId,
-        number: u64,
-        writer: Box<SnapshotWriter>,
-        is_awaited: bool,
-    ) {
-        self.awaited
-            .fetch_add(usize::from(is_awaited), Ordering::Relaxed);
+    pub(super) fn store(&mut self, group: GroupId, number: u64, writer: Box<SnapshotWriter>) {
+        let token = Arc::new(());
+        let wanted = Arc::downgrade(&token);
+        self.wanted.insert(group, (number, token));
         let _ = self.jobs.send(Job {
             group,
             number,
             writer,
-            is_awaited,
+            wanted,
         });
+    }
+
+    pub(super) fn store_piece(
+        &mut self,
+        file: (GroupId, u64),
+        piece: Bytes,
+        is_last: bool,
+    ) -> io::Result<()> {
+        if !self.arriving.contains_key(&file) {
+            let (sender, pieces) = channel();
+            let worker = Worker {
+                yields: false,
+                ..self.worker.clone()
+            };
+            spawn("kvorum-receive", move || worker.receive(file, &pieces))?;
+            self.arriving.insert(file, sender);
+        }
+        // A thread that has ended has reported why.
+        let _ = self.arriving[&file].send((piece, is_last));
+        if is_last {
+            self.arriving.remove(&file);
+        }
+        Ok(())
+    }
+
+    pub(super) fn abandon(&mut self, group: GroupId, number: u64) {
+        self.arriving.remove(&(group, number));
+        self.wanted
+            .retain(|of, (own, _)| (*of, *own) != (group, number));
     }
 
     pub(super) fn remove(&self, group: GroupId, number: u64) {
@@ -249,44 +268,66 @@ impl SnapshotFile {
     }
 }
 
+#[derive(Clone, Debug)]
 struct Worker {
     dir: PathBuf,
-    bandwidth: Arc<AtomicU64>,
+    limits: Arc<Limits>,
     faults: Faults,
     metrics: Arc<Metrics>,
     mailbox: Mailbox,
-    writing: Arc<AtomicBool>,
-    granted: Arc<AtomicU64>,
-    /// How many files are still to be written for which a replica waits.
-    awaited: Arc<AtomicUsize>,
+    /// How many files are being written.
+    writing: Arc<AtomicUsize>,
+    /// Whether its files take only the bandwidth that clients leave.
+    yields: bool,
 }
 
 impl Worker {
     fn run(&self, jobs: &Receiver<Job>) {
         keep_ballast(&self.dir);
-        for Job {
+        for mut job in jobs {
+            let mut pieces = self.pieces_of(job.group, &mut job.writer);
+            self.store_and_report(job.group, job.number, || match job.wanted.upgrade() {
+                Some(_) => pieces(),
+                None => Err(io::Error::other("the node has abandoned it")),
+            });
+        }
+    }
+
+    fn receive(&self, (group, number): (GroupId, u64), pieces: &Receiver<Piece>) {
+        let mut is_complete = false;
+        self.store_and_report(group, number, || {
+            if is_complete {
+                return Ok(None);
+            }
+            let (piece, is_last) = pieces
+                .recv()
+                .map_err(|_| io::Error::other("its transfer broke off"))?;
+            is_complete = is_last;
+            self.mailbox
+                .send(Mail::Disk(DiskReport::PieceStored { group, number }));
+            Ok(Some(piece))
+        });
+    }
+
+    fn store_and_report(
+        &self,
+        group: GroupId,
+        number: u64,
+        pieces: impl FnMut() -> io::Result<Option<Bytes>>,
+    ) {
+        self.writing.fetch_add(1, Ordering::Relaxed);
+        maybe_drop_ballast(&self.dir);
+        let result = self.store(group, number, pieces);
+        keep_ballast(&self.dir);
+        self.writing.fetch_sub(1, Ordering::Relaxed);
+        if let Ok(bytes) = result {
+            self.metrics.snapshot_stored(bytes);
+        }
+        self.mailbox.send(Mail::Disk(DiskReport::SnapshotStored {
             group,
             number,
-            mut writer,
-            is_awaited,
-        } in jobs
-        {
-            self.writing.store(true, Ordering::Relaxed);
-            maybe_drop_ballast(&self.dir);
-            let result = self.store(group, number, self.pieces_of(group, &mut writer));
-            keep_ballast(&self.dir);
-            self.writing.store(false, Ordering::Relaxed);
-            self.awaited
-                .fetch_sub(usize::from(is_awaited), Ordering::Relaxed);
-            if let Ok(bytes) = result {
-                self.metrics.snapshot_stored(bytes);
-            }
-            self.mailbox.send(Mail::Disk(DiskReport::SnapshotStored {
-                group,
-                number,
-                result: result.map_err(|error| error.to_string()),
-            }));
-        }
+            result: result.map_err(|error| error.to_string()),
+        }));
     }
 
     /// The pieces of a file. A part of a patch's base counts as an empty one.
@@ -294,15 +335,15 @@ impl Worker {
         &'a self,
         group: GroupId,
         writer: &'a mut SnapshotWriter,
-    ) -> impl FnMut() -> io::Result<Option<Vec<u8>>> + 'a {
+    ) -> impl FnMut() -> io::Result<Option<Bytes>> + 'a {
         let mut base = None;
         move || match writer.progress().map_err(io::Error::other)? {
-            Progress::Piece(piece) => Ok(Some(piece)),
+            Progress::Piece(piece) => Ok(Some(piece.into())),
             Progress::WantsBase(number) => {
                 let base = base.get_or_insert_with(|| SnapshotFile::new(&self.dir, group, number));
                 base.feed(|bytes| writer.feed_base(bytes))
                     .map_err(io::Error::other)?;
-                Ok(Some(Vec::new()))
+                Ok(Some(Bytes::new()))
             }
             Progress::Done => Ok(None),
         }
@@ -312,7 +353,7 @@ impl Worker {
         &self,
         group: GroupId,
         number: u64,
-        pieces: impl FnMut() -> io::Result<Option<Vec<u8>>>,
+        pieces: impl FnMut() -> io::Result<Option<Bytes>>,
     ) -> io::Result<u64> {
         let path = path_of(&self.dir, group, number);
         let temporary = path.with_extension("tmp");
@@ -338,17 +379,20 @@ impl Worker {
         &self,
         path: &Path,
         room: &mut u64,
-        mut pieces: impl FnMut() -> io::Result<Option<Vec<u8>>>,
+        mut pieces: impl FnMut() -> io::Result<Option<Bytes>>,
     ) -> io::Result<(u64, u32)> {
         let file = Arc::new(super::private_file().truncate(true).open(path)?);
         let mut pages = Pages::of(file.clone(), path, u64::MAX);
         let mut pace = self.pace();
         let (mut bytes, mut crc) = (0, crc32c(b""));
-        let (mut unsynced, mut begin) = (0, Instant::now());
-        while let Some(piece) = pieces()? {
+        let (mut unsynced, mut took) = (0, Duration::ZERO);
+        loop {
+            let asked = Instant::now();
+            let Some(piece) = pieces()? else { break };
+            // Making a piece is work, and waiting for one from the primary is none.
+            let begin = if self.yields { asked } else { Instant::now() };
             if piece.is_empty() {
                 pace.give_way(READ_BYTES as u64 / READ_PER_WRITTEN, begin.elapsed());
-                begin = Instant::now();
                 continue;
             }
             self.faults.take_room(piece.len() as u64)?;
@@ -357,14 +401,18 @@ impl Worker {
             bytes += piece.len() as u64;
             unsynced += piece.len() as u64;
             crc = crc32c_from(crc, &piece);
-            if unsynced >= pace.step_bytes() {
-                pages.sync()?;
-                uncache(&file, bytes);
-                pace.give_way(std::mem::take(&mut unsynced), begin.elapsed());
-                begin = Instant::now();
+            if unsynced < pace.step_bytes() {
+                took += begin.elapsed();
+                continue;
             }
+            pages.sync()?;
+            uncache(&file, bytes);
+            pace.give_way(
+                std::mem::take(&mut unsynced),
+                std::mem::take(&mut took) + begin.elapsed(),
+            );
         }
-        pace.give_way(unsynced, begin.elapsed());
+        pace.give_way(unsynced, took);
         file.set_len(bytes)?;
         file.sync_all()?;
         // Or the read-back could find the last page in the cache, and not check it on the disk.
@@ -373,68 +421,8 @@ impl Worker {
     }
 
     fn pace(&self) -> Pace<'_> {
-        Pace {
-            bandwidth: self.bandwidth.load(Ordering::Relaxed).max(1),
-            log_bytes: &self.metrics.log_bytes,
-            log_bytes_before: self.metrics.log_bytes.get(),
-            logged_in_step: 0,
-            granted: &self.granted,
-            awaited: &self.awaited,
-        }
+        Pace::new(&self.limits, self.yields.then_some(&self.metrics.log_bytes))
     }
-}
-
-/// How fast a file is written or read. Three limits, and the slowest one holds:
-///
-/// - A bandwidth.
-/// - Pauses are never shorter than the step before took. On a busy machine steps take longer, and so others
-///   get their turn.
-/// - Twice as fast as the log grows, and what clients leave besides. A snapshot begins when the log has as
-///   many bytes as the last one, and must be done before as many have come again. This
-///   one does not hold while a replica waits for a file, its own or one behind it: the log grows meanwhile by
-///   what the replica will have to be sent, and beyond some of that the primary would give it up.
-struct Pace<'a> {
-    bandwidth: u64,
-    log_bytes: &'a Counter,
-    log_bytes_before: u64,
-    logged_in_step: u64,
-    granted: &'a AtomicU64,
-    awaited: &'a AtomicUsize,
-}
-
-impl Pace<'_> {
-    /// After how many bytes to sync and pause. Clients wait less behind a short step, but on a slow disk only
-    /// long ones keep up with a fast log.
-    fn step_bytes(&self) -> u64 {
-        let is_free = self.granted.load(Ordering::Relaxed) == u64::MAX;
-        match is_free || self.awaited.load(Ordering::Relaxed) > 0 {
-            true => STEP_BYTES_MAX,
-            false => STEP_BYTES_MAX.min(2 * self.logged_in_step),
-        }
-    }
-
-    /// Pauses after a step that took this long.
-    fn give_way(&mut self, len: u64, took: Duration) {
-        let mut pause = time_for(len, self.bandwidth).saturating_sub(took).max(took);
-        let (mut owed, mut passed) = (len, took);
-        self.logged_in_step = 0;
-        while owed > 0 {
-            std::thread::sleep(pause);
-            if self.awaited.load(Ordering::Relaxed) > 0 {
-                return;
-            }
-            let (log_bytes, granted) = (self.log_bytes.get(), self.granted.load(Ordering::Relaxed));
-            let grown = log_bytes - std::mem::replace(&mut self.log_bytes_before, log_bytes);
-            self.logged_in_step += grown;
-            let earned = (std::mem::take(&mut passed) + pause).as_secs_f64() * granted as f64;
-            owed = owed.saturating_sub(2 * grown).saturating_sub(earned as u64);
-            pause = TICK;
-        }
-    }
-}
-
-fn time_for(bytes: u64, bandwidth: u64) -> Duration {
-    Duration::from_secs_f64(bytes as f64 / bandwidth as f64)
 }
 
 /// Reads the file from the disk, not from memory, and compares.
@@ -471,21 +459,20 @@ mod tests {
     fn worker(dir: &TempDir, faults: Faults) -> (Worker, mpsc::Receiver<Mail>) {
         let (mailbox, mail) = Mailbox::new(Arc::new(Notify::new()));
         let worker = Worker {
-            granted: Arc::new(u64::MAX.into()),
             dir: dir.path().to_owned(),
-            bandwidth: Arc::new(u64::MAX.into()),
+            limits: Arc::new(Limits::new(u64::MAX)),
             faults,
             metrics: Arc::new(Metrics::default()),
             mailbox,
             writing: Arc::default(),
-            awaited: Arc::default(),
+            yields: true,
         };
         (worker, mail)
     }
 
-    fn three_pieces() -> impl FnMut() -> io::Result<Option<Vec<u8>>> {
+    fn three_pieces() -> impl FnMut() -> io::Result<Option<Bytes>> {
         let mut left = (0..3u8).rev();
-        move || Ok(left.next().map(|byte| vec![byte; 1000]))
+        move || Ok(left.next().map(|byte| vec![byte; 1000].into()))
     }
 
     #[test]
@@ -529,24 +516,30 @@ mod tests {
     }
 
     #[test]
-    fn steps_are_short_only_beside_clients_that_write_little() {
-        let step_after = |logged, granted, awaited| {
-            let log_bytes = Counter::default();
-            let mut pace = Pace {
-                bandwidth: u64::MAX,
-                log_bytes: &log_bytes,
-                log_bytes_before: 0,
-                logged_in_step: STEP_BYTES_MAX,
-                granted: &AtomicU64::new(granted),
-                awaited: &AtomicUsize::new(awaited),
+    fn a_file_that_arrives_is_kept_only_with_its_last_piece() {
+        for (is_last, files) in [(true, 1), (false, 0)] {
+            let dir = TempDir::new("bulk");
+            let (worker, mail) = worker(&dir, Faults::default());
+            let worker = Worker {
+                dir: dir.path().join(SNAPSHOT_DIR),
+                ..worker
             };
-            log_bytes.add(logged);
-            pace.give_way(1, Duration::ZERO);
-            pace.step_bytes()
-        };
-        assert_eq!(step_after(1000, 1 << 20, 0), 2000);
-        assert_eq!(step_after(1 << 30, 1 << 20, 0), STEP_BYTES_MAX);
-        assert_eq!(step_after(1000, u64::MAX, 0), STEP_BYTES_MAX);
-        assert_eq!(step_after(1000, 1 << 20, 1), STEP_BYTES_MAX);
+            make_dir(&worker.dir).expect("made");
+            let (sender, pieces) = channel();
+            for is_last in [false, is_last] {
+                sender.send((vec![7; 1000].into(), is_last)).expect("sent");
+            }
+            drop(sender);
+            worker.receive((GroupId(1), 7), &pieces);
+            let reports: Vec<Mail> = mail.try_iter().collect();
+            let [_, _, Mail::Disk(DiskReport::SnapshotStored { result, .. })] = &reports[..] else {
+                panic!("{reports:?}");
+            };
+            assert_eq!(result.clone().ok(), is_last.then_some(2000));
+            assert_eq!(
+                std::fs::read_dir(&worker.dir).expect("listed").count(),
+                files
+            );
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! Reading and writing files past the system's cache.
 //!
-//! Only a restart reads the log and the snapshots, so in the cache they would only take memory: as much as
+//! The log and the snapshots are seldom read, so in the cache they would only take memory: as much as
 //! the state itself. The cache's work on a page takes more processor time than the disk's. And a virtual
 //! machine that returns unused cache to its host may stall its disk meanwhile, for a tenth of a second with
 //! each 150 MB.
@@ -10,6 +10,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
@@ -94,13 +95,25 @@ impl Reading {
 
 /// All bytes of a file. Reading many into one buffer is twice as fast as into new ones.
 pub(super) fn read_whole<'a>(path: &Path, buffer: &'a mut Aligned) -> io::Result<&'a [u8]> {
+    read_range(path, 0..path.metadata()?.len(), buffer)
+}
+
+/// Some bytes of a file, as far as it has them.
+pub(super) fn read_range<'a>(
+    path: &Path,
+    range: Range<u64>,
+    buffer: &'a mut Aligned,
+) -> io::Result<&'a [u8]> {
     let mut reading = Reading::open(path)?;
-    let room = (reading.file.metadata()?.len() as usize).next_multiple_of(PAGE_BYTES);
+    reading.offset = range.start - range.start % PAGE_BYTES as u64;
+    let [start, end] =
+        [range.start, range.end].map(|at| at.saturating_sub(reading.offset) as usize);
+    let room = end.next_multiple_of(PAGE_BYTES);
     let (pages, mut len) = (buffer.bytes(room), 0);
     while let read @ 1.. = reading.read(&mut pages[len..room.min(len + READ_BYTES)])? {
         len += read;
     }
-    Ok(&pages[..len])
+    Ok(pages.get(start..end.min(len)).unwrap_or_default())
 }
 
 /// Advises the system to drop the first bytes of a file from its cache.
@@ -141,6 +154,9 @@ mod tests {
             let bytes: Vec<u8> = (0..len).map(|_| prng.next_u64() as u8).collect();
             std::fs::write(&path, &bytes).expect("written");
             assert!(read_whole(&path, buffer).expect("read") == bytes, "{len}");
+            let part = len / 3..len / 2;
+            let read = read_range(&path, part.start as u64..part.end as u64, buffer);
+            assert!(read.expect("read") == &bytes[part], "{len}");
             for is_direct in [true, false] {
                 let (mut reading, mut read) = (Reading::open(&path).expect("open"), Vec::new());
                 reading.direct.take_if(|_| !is_direct);

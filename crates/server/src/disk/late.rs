@@ -1,4 +1,5 @@
-//! Loading states while the node runs: those that no client waits for ([`kvorum_node::replay`]).
+//! Loading states while the node runs: those that no client waits for at a start, and those that have left
+//! the memory for a snapshot that then broke off ([`kvorum_node::replay`]).
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -19,12 +20,12 @@ use crate::mail::{DiskReport, Mail, Mailbox};
 /// that arrive meanwhile would fill the memory.
 const NICENESS: i32 = 5;
 
-/// What a start has left for later.
+/// States that are to be loaded.
 #[derive(Debug)]
 pub struct LateLoad {
     config: Config,
     recovered: Recovered,
-    /// The log as it was at the start.
+    /// The log as it was when the states were asked for.
     segments: Vec<(SegmentId, PathBuf)>,
     snapshot_dir: PathBuf,
     /// Older files of these groups. Only loading shows which of them a patch rests on.
@@ -32,6 +33,22 @@ pub struct LateLoad {
 }
 
 impl LateLoad {
+    pub(super) fn new(
+        config: Config,
+        recovered: Recovered,
+        files: &SegmentFiles,
+        snapshot_dir: &Path,
+    ) -> Self {
+        let segments = files.in_use().into_iter();
+        Self {
+            config,
+            recovered,
+            segments: segments.map(|id| (id, files.path_in_use(id))).collect(),
+            snapshot_dir: snapshot_dir.to_owned(),
+            stale_snapshots: Vec::new(),
+        }
+    }
+
     /// Takes the groups that the node can start without, if there are any, with their stale snapshots.
     pub(super) fn take(
         config: &Config,
@@ -41,14 +58,10 @@ impl LateLoad {
         stale_snapshots: &mut Vec<(GroupId, u64)>,
     ) -> Option<Self> {
         let later = leave_for_later(config, recovered, |group| bytes_of(snapshot_dir, group));
-        let segments = files.in_use().into_iter();
         let stale = stale_snapshots.extract_if(.., |(group, _)| later.groups.contains_key(group));
         let late = Self {
-            config: config.clone(),
-            segments: segments.map(|id| (id, files.path_in_use(id))).collect(),
-            snapshot_dir: snapshot_dir.to_owned(),
             stale_snapshots: stale.collect(),
-            recovered: later,
+            ..Self::new(config.clone(), later, files, snapshot_dir)
         };
         (!late.recovered.groups.is_empty()).then_some(late)
     }
@@ -67,7 +80,7 @@ impl LateLoad {
         })
     }
 
-    fn run(self, mailbox: &Mailbox) {
+    pub(super) fn run(self, mailbox: &Mailbox) {
         let wanted = needed_snapshots(&self.recovered);
         let snapshots = load_snapshots(self.config.hash_key, &wanted, &self.snapshot_dir);
         let mut replay = Replay::new(&self.config, self.recovered, snapshots);

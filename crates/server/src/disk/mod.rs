@@ -5,6 +5,8 @@
 //! - The **segments thread** makes the files of segments ahead of need, and takes them back
 //!   ([`segments`]).
 //! - The **bulk thread** writes snapshot files, slowly ([`bulk`]).
+//! - A **receive thread** writes each snapshot file that arrives from a primary.
+//! - The **read thread** reads old entries for followers (`log_reader`).
 //! - The **unlink thread** removes the names of old snapshot files.
 //! - The **removal thread** frees the blocks of removed files, slowly too (`removal`).
 //!
@@ -16,6 +18,8 @@ pub mod bulk;
 mod direct;
 pub mod faults;
 pub mod late;
+mod log_reader;
+mod pace;
 mod pages;
 mod removal;
 pub mod segments;
@@ -27,7 +31,7 @@ mod writer;
 use std::fs::{DirBuilder, OpenOptions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
@@ -36,6 +40,8 @@ use bytes::Bytes;
 use kvorum_base::GroupId;
 use kvorum_node::Discarded;
 use kvorum_node::group::snapshot::SnapshotWriter;
+use kvorum_node::log::LogRead;
+use kvorum_node::replay::Reload;
 use kvorum_node::{BatchSeq, SegmentId};
 
 use crate::config::SyncMode;
@@ -78,7 +84,11 @@ pub struct Disk {
     appends: Sender<Append>,
     segments: Sender<SegmentJob>,
     bulk: bulk::Bulk,
+    reads: Sender<Box<LogRead>>,
     discards: Sender<Discarded>,
+    files: Arc<SegmentFiles>,
+    snapshot_dir: PathBuf,
+    mailbox: Mailbox,
     /// Appends given to the log thread and not yet reported.
     outstanding: u64,
 }
@@ -115,9 +125,13 @@ impl Disk {
             spawn("kvorum-space", move || watch.run(&mailbox))?;
         }
         let remover = files.remover().clone();
-        let segment_mailbox = mailbox.clone();
+        let (made, reports) = (files.clone(), mailbox.clone());
         spawn("kvorum-segments", move || {
-            run_segments(&files, &segment_jobs, &segment_mailbox);
+            run_segments(&made, &segment_jobs, &reports)
+        })?;
+        let ((reads, read_jobs), read, reports) = (channel(), files.clone(), mailbox.clone());
+        spawn("kvorum-read", move || {
+            log_reader::run(&read, &read_jobs, &reports)
         })?;
         let bulk = bulk::Bulk::start(
             snapshots,
@@ -135,7 +149,11 @@ impl Disk {
             appends,
             segments,
             bulk,
+            reads,
             discards,
+            files,
+            snapshot_dir: snapshots.to_owned(),
+            mailbox: mailbox.clone(),
             outstanding: 0,
         })
     }
@@ -216,14 +234,44 @@ impl Disk {
     }
 
     /// Writes a snapshot file; a report follows.
-    pub fn store_snapshot(
-        &self,
-        group: GroupId,
-        number: u64,
-        writer: Box<SnapshotWriter>,
-        is_awaited: bool,
-    ) {
-        self.bulk.store(group, number, writer, is_awaited);
+    pub fn store_snapshot(&mut self, group: GroupId, number: u64, writer: Box<SnapshotWriter>) {
+        self.bulk.store(group, number, writer);
+    }
+
+    /// Adds a piece to a snapshot file that arrives; a report follows.
+    ///
+    /// # Errors
+    /// If a thread cannot be started.
+    pub fn store_piece(
+        &mut self,
+        file: (GroupId, u64),
+        piece: Bytes,
+        is_last: bool,
+    ) -> io::Result<()> {
+        self.bulk.store_piece(file, piece, is_last)
+    }
+
+    /// Stops writing a snapshot file, and removes it.
+    pub fn abandon_snapshot(&mut self, group: GroupId, number: u64) {
+        self.bulk.abandon(group, number);
+    }
+
+    /// Reads old entries; a report follows.
+    pub fn read_log(&self, read: Box<LogRead>) {
+        let _ = self.reads.send(read);
+    }
+
+    /// Loads a state again; a report follows.
+    ///
+    /// # Errors
+    /// If a thread cannot be started.
+    pub fn load_state(&self, reload: Reload) -> io::Result<()> {
+        let (files, dir) = (self.files.clone(), self.snapshot_dir.clone());
+        let mailbox = self.mailbox.clone();
+        spawn("kvorum-load", move || {
+            let (config, recovered) = reload.unpack();
+            late::LateLoad::new(config, recovered, &files, &dir).run(&mailbox);
+        })
     }
 
     /// So many bytes a second are left for snapshot files; `None` for any number. `bandwidth` replaces

@@ -309,6 +309,7 @@ fn node_config(
         move_bytes_per_tick: settings
             .move_bandwidth
             .map(|bytes| (bytes * tick_ms / 1000).max(1)),
+        background_bytes_min: settings.background_bandwidth_min,
         node_dead_ticks: u64::from(ticks(settings.node_dead_ms)),
         password: settings.password.clone(),
         links: link_keys(Some(secrets), settings.links_need_secret),

@@ -38,6 +38,16 @@ marks! {
     SnapshotInstalls = "snapshot installs",
     /// A piece of a leader's snapshot came that was not the first.
     SnapshotPieces = "further pieces of snapshots",
+    /// A leader read an entry from its disk for a follower.
+    EntriesRead = "entries read for followers",
+    /// Such a read met a bad sector.
+    BadReads = "damaged reads of old entries",
+    /// A replica dropped its state from memory to make room for a snapshot.
+    Unloads = "states unloaded for a snapshot",
+    /// It loaded that state again, since the snapshot broke off.
+    Reloads = "states loaded again",
+    /// A leader slowed its writers for a follower.
+    Throttled = "writers slowed for a follower",
     /// A start read a snapshot that was a patch.
     PatchesRead = "patches read",
     /// A start applied entries while it read them.
@@ -256,6 +266,9 @@ impl Mark {
         Self::CopiesLasting,
         Self::Evicted,
     ];
+
+    /// The marks that only seeds about healing meet.
+    pub const OF_HEALING: [Self; 3] = [Self::Unloads, Self::Reloads, Self::Throttled];
 }
 
 /// Counts by mark, and what the run as a whole amounts to.

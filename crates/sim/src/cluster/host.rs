@@ -14,7 +14,7 @@ mod storage;
 mod turn;
 
 use std::cell::RefCell;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,6 +60,8 @@ pub(super) enum Incoming {
     SegmentReady(SegmentId),
     SegmentRefused(SegmentId),
     SnapshotStored(GroupId, u64, Result<u64, String>),
+    PieceStored(GroupId, u64),
+    LogRead(Box<kvorum_node::log::LogRead>),
     StateLoaded(GroupId, Box<Result<Loaded, String>>),
     LongStepEnded(Box<kvorum_node::LongStep>),
     Tick,
@@ -87,6 +89,8 @@ struct Process {
     counted: Counters,
     /// The newest state of the shard manager that is to be remembered.
     written: Epoch,
+    /// Snapshot files that lack their last pieces.
+    arriving: BTreeMap<(GroupId, u64), storage::Arriving>,
 }
 
 struct State {
@@ -279,6 +283,7 @@ impl Host {
             sockets: Sockets::new(Rc::<Self>::downgrade(self), life),
             counted: Counters::default(),
             written: Epoch::ZERO,
+            arriving: BTreeMap::new(),
         });
         cluster.judge.borrow_mut().restarted(self.index);
         self.carry_out(&mut state, effects, &cluster);

@@ -12,6 +12,7 @@
 //! - `caches`: clients that track keys, and eviction;
 //! - [`schedule`]: what goes wrong, and when;
 //! - [`drills`]: one fault at a time, which no client may notice;
+//! - `healing`: replicas catch up and moves end while the writers never stop;
 //! - [`distance`]: how many round trips requests take;
 //! - `upgrades`: two programs in one cluster;
 //! - [`judge`]: what is checked meanwhile;
@@ -56,6 +57,7 @@ pub mod coverage;
 pub mod distance;
 pub mod drills;
 pub mod founding;
+mod healing;
 pub mod host;
 mod jobs;
 pub mod judge;
@@ -344,6 +346,8 @@ impl Cluster {
             (Mark::SnapshotsStored, |of| of.snapshots_stored),
             (Mark::SnapshotInstalls, |of| of.snapshots_installed),
             (Mark::SnapshotPieces, |of| of.snapshot_pieces),
+            (Mark::EntriesRead, |of| of.entries_read),
+            (Mark::Unloads, |of| of.states_unloaded),
             (Mark::Expired, |of| of.expired_keys),
             (Mark::Evicted, |of| of.evicted_as_primary),
             (Mark::LongSteps, |of| of.long_steps),

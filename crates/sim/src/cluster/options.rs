@@ -198,6 +198,12 @@ pub struct Options {
     pub append_bytes: usize,
     /// Bytes of a snapshot in one message.
     pub chunk_bytes: usize,
+    /// The longest time that a disk takes for a piece of a snapshot from a primary.
+    pub piece_write_max: Duration,
+    /// The longest time that a disk takes to read old entries.
+    pub log_read_max: Duration,
+    /// Whether the seed is about replicas that catch up beside writers that never stop.
+    pub is_healing: bool,
     /// Bytes of entries kept in memory.
     pub log_cache_bytes: u64,
     /// How long a request waits before it is refused or unknown.
@@ -265,6 +271,9 @@ impl Options {
             append_bytes: *prng.pick(&[1, 2 << 10, 64 << 10]).expect("one"),
             chunk_bytes: *prng.pick(&[600, 4 << 10, 256 << 10]).expect("one"),
             log_cache_bytes: *prng.pick(&[512, 8 << 10, 64 << 10, 1 << 20]).expect("one"),
+            piece_write_max: ms(3),
+            log_read_max: ms(10),
+            is_healing: false,
             deadline_ms: prng.range(1_000, 5_000),
             big_value_max: u64::from(segment_bytes) / 24,
             planted: Planted::default(),
@@ -386,6 +395,45 @@ impl Options {
         }
     }
 
+    /// The same seed with small limits, slow snapshots, and writers that never stop.
+    #[must_use]
+    pub fn about_healing(self) -> Self {
+        let changes = self.seed % 4 == 3;
+        // Each replica is to come back with its own data.
+        let is_harmless = |danger: &Danger| !matches!(danger, Danger::FlipLog | Danger::Wipe);
+        Self {
+            is_healing: true,
+            nodes: 3,
+            spares: if changes { 3 } else { 0 },
+            changes,
+            shards: 1 + self.seed % 4 / 2,
+            upgrades: false,
+            is_ordered: false,
+            dangers: self.dangers.iter().copied().filter(is_harmless).collect(),
+            storm: ms(8_000),
+            themes: &[],
+            chunk_bytes: 600,
+            piece_write_max: ms(40),
+            // A read takes a part of a segment. In some seeds the reads are only about as fast as the
+            // writers.
+            log_read_max: ms(
+                u64::from(self.segment_bytes >> 15) * if self.seed % 4 == 1 { 20 } else { 4 }
+            ),
+            log_cache_bytes: 4 << 10,
+            snapshot_after: 128 << 10,
+            ..self
+        }
+    }
+
+    /// The limit on the data of each node.
+    fn memory_bytes_max(&self) -> Option<u64> {
+        let is_tight = self.is_healing && self.seed.is_multiple_of(4);
+        let for_healing = is_tight.then_some(super::healing::MEMORY_BYTES_MAX);
+        self.evicts
+            .then_some(eviction::MEMORY_BYTES_MAX)
+            .or(for_healing)
+    }
+
     /// The zone of a machine.
     pub(super) fn zone_of(&self, machine: usize) -> Option<&'static str> {
         self.drills
@@ -443,6 +491,7 @@ impl Options {
             moved: Default::default(),
             node_dead_ticks: NODE_DEAD_MS / self.tick_ms,
             move_bytes_per_tick: None,
+            background_bytes_min: kvorum_node::limits::BACKGROUND_BYTES_MIN,
             meeting_ticks,
             meetings_min,
             ranges: RANGE_LIMITS,
@@ -462,7 +511,7 @@ impl Options {
                 1 => 2_000,
                 _ => kvorum_node::limits::TURN_UNITS,
             },
-            memory_bytes_max: self.evicts.then_some(eviction::MEMORY_BYTES_MAX),
+            memory_bytes_max: self.memory_bytes_max(),
             clock_skew_ms_max: 1_000,
             log: LogOptions {
                 salt: node as u64,

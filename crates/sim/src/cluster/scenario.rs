@@ -81,6 +81,9 @@ async fn play(cluster: Rc<Cluster>) {
     if !cluster.options.drills.is_empty() {
         return super::drills::play(&cluster).await;
     }
+    if cluster.options.is_healing {
+        return super::healing::play(&cluster).await;
+    }
     let mut clients = workload::start(&cluster);
     clients.extend(spans::start(&cluster));
     let caches = Caches::start(&cluster);
@@ -140,7 +143,7 @@ async fn clients_end(cluster: &Rc<Cluster>, clients: Vec<Joining<()>>) -> bool {
 
 /// How many slots are still to be moved is chance, so what has a bound is the time to the next change of
 /// the map, and their number.
-async fn moves_end(cluster: &Rc<Cluster>, manager: &Manager) -> bool {
+pub(super) async fn moves_end(cluster: &Rc<Cluster>, manager: &Manager) -> bool {
     for _ in 0..CHANGES_MAX {
         let epoch = manager.epoch();
         let is_next = || manager.is_idle() || manager.epoch() != epoch;
@@ -168,7 +171,7 @@ fn level_due(cluster: &Cluster, manager: &Manager) -> u32 {
     }
 }
 
-async fn nodes_agree(cluster: &Rc<Cluster>, manager: &Manager) -> bool {
+pub(super) async fn nodes_agree(cluster: &Rc<Cluster>, manager: &Manager) -> bool {
     let agree = |(group, voters): (GroupId, Vec<usize>)| {
         let hosts = voters
             .into_iter()

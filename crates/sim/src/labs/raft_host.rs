@@ -363,6 +363,7 @@ impl Host {
             | Effect::ReadsVoid
             | Effect::RoleChanged { .. }
             | Effect::TransferFailed { .. } => {}
+            Effect::EntriesWanted { to, .. } => self.raft.entries_refused(to),
             Effect::SnapshotWanted { to } => self.make_view(to),
             Effect::ChunkWanted { to, snapshot, seq } => self.give_chunk(to, snapshot, seq),
             Effect::SnapshotDone { to, snapshot } => {

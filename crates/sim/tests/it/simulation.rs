@@ -229,3 +229,23 @@ fn each_rule_of_tracking_is_needed() {
 fn primaries_that_disagree_on_the_coldest_keys_still_evict() {
     passes(Options::draw(64).about_caches());
 }
+
+#[test]
+fn replicas_catch_up_and_moves_end_while_the_writers_never_stop() {
+    on_seeds(4, |seed| {
+        let report = run(Options::draw(seed).about_healing(), false);
+        assert_eq!(report.failure, None, "seed {seed}");
+        assert!(report.coverage.count(Mark::EntriesRead) > 100);
+        assert!(report.coverage.count(Mark::SnapshotInstalls) > 0);
+    });
+}
+
+#[test]
+fn endless_snapshots_are_noticed() {
+    for bug in [Bug::OldEntriesNotRead, Bug::ReceiverOutrun] {
+        assert_eq!(
+            planted::hunt(bug.name(), 1, 1, |line| println!("{line}")),
+            Ok(())
+        );
+    }
+}

@@ -143,9 +143,10 @@ fn a_state_from_the_primary_is_not_replaced_by_the_older_loaded_one() {
     bench.cache = 512;
     restart(bench, &NODES[..2]);
     bench.tick(20);
+    // The missed entries must cost more than a snapshot.
     for _ in 0..5 {
-        let line = format!("APPEND large {}", "w".repeat(500));
-        assert!(ask(bench, PREFERRED, &line).starts_with(':'));
+        let line = format!("SET large {}", "w".repeat(2000));
+        assert_eq!(ask(bench, PREFERRED, &line), "+OK");
     }
     finish_loading(bench, NODES[1]);
     bench.start(NODES[2]);

@@ -4,22 +4,32 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use kvorum_base::{Bug, GroupId};
+use kvorum_base::{Bug, GroupId, Prng};
 use kvorum_node::format::chunk::{ChunkReader, Loaded};
 use kvorum_node::format::patch::Progress;
 use kvorum_node::group::snapshot::SnapshotWriter;
-use kvorum_node::log::Recovered;
+use kvorum_node::log::{LogRead, Recovered};
 use kvorum_node::replay::{Replay, leave_for_later, needed_snapshots};
 use kvorum_node::{BatchSeq, Config, SegmentId};
 
 use super::{End, Host, Incoming, State, SyncedFrame};
 use crate::cluster::coverage::Mark;
-use crate::cluster::options::node_id;
+use crate::cluster::options::{Danger, node_id};
 use crate::disk::{Disk, FileName};
 use crate::world::{Time, ms};
 
 /// The longest time that a state takes to load after the start.
 const LATE_LOAD_MS_MAX: u64 = 1_500;
+
+/// One read of old entries in so many meets a bad sector, in seeds whose bits flip.
+const BAD_READ_ODDS: u64 = 50;
+
+/// A snapshot file that arrives from a primary.
+pub(super) struct Arriving {
+    bytes: Vec<u8>,
+    /// When the disk has written the pieces so far.
+    written_at: Time,
+}
 
 impl Host {
     /// Writes a frame of the log, as far as the page cache; its sync comes back later.
@@ -166,33 +176,118 @@ impl Host {
                     return;
                 }
             }
-            let names = (
-                FileName::Unfinished {
-                    group: group.get(),
-                    number,
-                },
-                FileName::Snapshot {
-                    group: group.get(),
-                    number,
-                },
-            );
-            for step in 0..4 {
-                if host.snapshot_step(step, &names, &bytes).is_err() {
-                    host.cluster().hit(Mark::FullDisks);
-                    let full = Err("no room".to_owned());
-                    host.deliver(life, Incoming::SnapshotStored(group, number, full));
-                    return;
-                }
-                world
-                    .sleep(Duration::from_micros(prng.range(50, 5_000)))
-                    .await;
-                if !host.is_in_life(life) {
-                    return;
-                }
-            }
-            let stored = Ok(bytes.len() as u64);
-            host.deliver(life, Incoming::SnapshotStored(group, number, stored));
+            host.finish_file(life, (group, number), bytes, prng).await;
         }));
+    }
+
+    /// Writes a piece behind the earlier ones of its file.
+    pub(super) fn store_piece(
+        self: &Rc<Self>,
+        state: &mut State,
+        file: (GroupId, u64),
+        piece: &[u8],
+        is_last: bool,
+    ) {
+        let cluster = self.cluster();
+        let (world, now) = (cluster.world.clone(), cluster.world.now());
+        let Some(process) = &mut state.process else {
+            return;
+        };
+        let mut arriving = process.arriving.remove(&file).unwrap_or(Arriving {
+            bytes: Vec::new(),
+            written_at: now,
+        });
+        let took = Duration::from_micros(
+            state
+                .prng
+                .range(100, cluster.options.piece_write_max.as_micros() as u64),
+        );
+        arriving.bytes.extend_from_slice(piece);
+        arriving.written_at = arriving.written_at.max(now) + took;
+        let (host, life, delay) = (Rc::clone(self), state.lives, arriving.written_at - now);
+        if !is_last {
+            process.arriving.insert(file, arriving);
+            return world.after(delay, move || {
+                host.deliver(life, Incoming::PieceStored(file.0, file.1))
+            });
+        }
+        let prng = state.prng.fork();
+        drop(cluster.world.spawn(async move {
+            world.sleep(delay).await;
+            host.finish_file(life, file, arriving.bytes, prng).await;
+        }));
+    }
+
+    async fn finish_file(
+        self: Rc<Self>,
+        life: u64,
+        (group, number): (GroupId, u64),
+        bytes: Vec<u8>,
+        mut prng: Prng,
+    ) {
+        let names = (
+            FileName::Unfinished {
+                group: group.get(),
+                number,
+            },
+            FileName::Snapshot {
+                group: group.get(),
+                number,
+            },
+        );
+        let world = self.cluster().world.clone();
+        for step in 0..4 {
+            if !self.is_in_life(life) {
+                return;
+            }
+            if self.snapshot_step(step, &names, &bytes).is_err() {
+                self.cluster().hit(Mark::FullDisks);
+                let full = Err("no room".to_owned());
+                return self.deliver(life, Incoming::SnapshotStored(group, number, full));
+            }
+            world
+                .sleep(Duration::from_micros(prng.range(50, 5_000)))
+                .await;
+        }
+        let stored = Ok(bytes.len() as u64);
+        self.deliver(life, Incoming::SnapshotStored(group, number, stored));
+    }
+
+    /// Reads old entries from the disk as it is a moment later. An intact log must have them.
+    pub(super) fn read_log(self: &Rc<Self>, state: &mut State, mut read: Box<LogRead>) {
+        let cluster = self.cluster();
+        let delay = Duration::from_micros(
+            state
+                .prng
+                .range(50, cluster.options.log_read_max.as_micros() as u64),
+        );
+        let is_bad = cluster.options.has(Danger::FlipLog) && state.prng.chance(1, BAD_READ_ODDS);
+        let (host, life) = (Rc::clone(self), state.lives);
+        cluster.world.after(delay, move || {
+            if !host.is_in_life(life) {
+                return;
+            }
+            let (segment, offsets) = read.place();
+            let offsets = offsets.start as usize..offsets.end as usize;
+            let bytes = host.with_disk(|disk| {
+                Some(
+                    disk.read(&FileName::Segment(segment.0))?
+                        .get(offsets)?
+                        .to_vec(),
+                )
+            });
+            let mut bytes = bytes.unwrap_or_default();
+            if is_bad {
+                host.cluster().hit(Mark::BadReads);
+                bytes.iter_mut().step_by(97).for_each(|byte| *byte ^= 1);
+            }
+            read.decode(Ok(&bytes));
+            if let Some(reason) = read.failure().filter(|_| !is_bad) {
+                let text = format!("node {} cannot read {reason}", node_id(host.index));
+                host.cluster().fail("intact-log", text);
+            }
+            host.deliver(life, Incoming::LogRead(read));
+        });
     }
 
     fn next_piece(
@@ -251,12 +346,20 @@ impl Host {
             file.map_or(0, |bytes| bytes.len() as u64)
         };
         let later = leave_for_later(config, recovered, file_bytes);
-        if later.groups.is_empty() {
-            return;
+        if !later.groups.is_empty() {
+            self.load_after_a_while(state, config.clone(), later);
         }
+    }
+
+    pub(super) fn load_after_a_while(
+        self: &Rc<Self>,
+        state: &mut State,
+        config: Config,
+        later: Recovered,
+    ) {
         let most_ms = *state.prng.pick(&[5, 100, LATE_LOAD_MS_MAX]).expect("one");
         let delay = ms(state.prng.below(most_ms));
-        let (host, life, config) = (Rc::clone(self), state.lives, config.clone());
+        let (host, life) = (Rc::clone(self), state.lives);
         self.cluster().world.after(delay, move || {
             if !host.is_in_life(life) {
                 return;

@@ -182,8 +182,22 @@ impl Host {
                     group,
                     number,
                     writer,
-                    is_awaited: _,
                 } => self.store_snapshot(state, group, number, writer),
+                Effect::StorePiece {
+                    group,
+                    number,
+                    piece,
+                    is_last,
+                } => {
+                    self.store_piece(state, (group, number), &piece, is_last);
+                }
+                Effect::AbandonSnapshot { group, number } => state.abandon(group, number),
+                Effect::ReadLog(read) => self.read_log(state, read),
+                Effect::LoadState(reload) => {
+                    cluster.hit(Mark::Reloads);
+                    let (config, recovered) = reload.unpack();
+                    self.load_after_a_while(state, config, recovered);
+                }
                 Effect::RunLongStep(step) => self.run_later(state, step),
                 Effect::Discard(discarded) => drop(discarded),
                 Effect::DropSnapshot { group, number } => {
@@ -192,18 +206,7 @@ impl Host {
                 }
                 // Every machine can be reached by its number.
                 Effect::Peers(_) => {}
-                Effect::RaiseLevel(level) => {
-                    cluster.hit(Mark::LevelsRaised);
-                    let node = node_id(self.index);
-                    let program = state.process.as_ref().map(|process| process.program);
-                    if program.is_some_and(|program| level > program.into()) {
-                        let text = format!(
-                            "node {node} keeps data of level {level}, {program:?} is known"
-                        );
-                        cluster.fail("levels", text);
-                    }
-                    state.level = state.level.max(level);
-                }
+                Effect::RaiseLevel(level) => self.raise_level(state, level, cluster),
                 Effect::Again | Effect::Continue => self.schedule_turn(state),
                 Effect::Managed { token, answer } => cluster.managed(token, *answer),
                 Effect::Note(note) => {
@@ -216,6 +219,17 @@ impl Host {
             }
         }
         false
+    }
+
+    fn raise_level(&self, state: &mut State, level: u32, cluster: &Cluster) {
+        cluster.hit(Mark::LevelsRaised);
+        let node = node_id(self.index);
+        let program = state.process.as_ref().map(|process| process.program);
+        if program.is_some_and(|program| level > program.into()) {
+            let text = format!("node {node} keeps data of level {level}, {program:?} is known");
+            cluster.fail("levels", text);
+        }
+        state.level = state.level.max(level);
     }
 
     /// Most long steps take a moment, and some longer than an election.
@@ -304,6 +318,12 @@ impl Host {
 }
 
 impl State {
+    fn abandon(&mut self, group: GroupId, number: u64) {
+        if let Some(process) = &mut self.process {
+            process.arriving.remove(&(group, number));
+        }
+    }
+
     fn free_segment(&mut self, segment: SegmentId) {
         self.disk.free_segment(segment.0);
         self.synced.retain(|frame| frame.segment != segment);
@@ -328,6 +348,8 @@ impl Process {
                 number,
                 result,
             },
+            Incoming::PieceStored(group, number) => Event::PieceStored { group, number },
+            Incoming::LogRead(read) => Event::LogRead(read),
             Incoming::StateLoaded(group, result) => Event::StateLoaded { group, result },
             Incoming::LongStepEnded(step) => Event::LongStepEnded(step),
             Incoming::Tick => Event::Tick,

@@ -1,0 +1,157 @@
+//! Reading old entries while the node runs, for followers that lack them, and keeping their segments.
+//!
+//! The log plans a read by its [index](super::index). The shell reads the bytes and has them decoded on its
+//! own thread. The segment is not freed meanwhile. If the bytes are unreadable, the follower gets a snapshot.
+//! The group then keeps that segment for nobody, since the next start would take it for damage.
+
+use std::ops::Range;
+
+use kvorum_base::{GroupId, Index, ReplicaId, Term};
+use kvorum_raft::Entry;
+
+use super::frame::SegmentReader;
+use super::index::EntryIndex;
+use super::recover::entries_of;
+use super::{Log, SegmentId};
+
+/// One read of a part of a segment, first as a request and then with its result.
+#[derive(Debug)]
+pub struct LogRead {
+    pub(crate) group: GroupId,
+    /// The follower that needs the entries.
+    pub(crate) to: ReplicaId,
+    /// The entry before the wanted ones.
+    pub(crate) base: (Index, Term),
+    pub(crate) result: Result<Vec<Entry>, String>,
+    last: Index,
+    /// The terms of the wanted entries, each with its first index.
+    terms: Vec<(Index, Term)>,
+    salt: u64,
+    segment: SegmentId,
+    offsets: Range<u32>,
+}
+
+impl LogRead {
+    /// The segment, and the bytes of it that are to be read.
+    #[must_use]
+    pub fn place(&self) -> (SegmentId, Range<u32>) {
+        (self.segment, self.offsets.clone())
+    }
+
+    /// Takes these bytes, or the reason why they cannot be read.
+    pub fn decode(&mut self, bytes: Result<&[u8], String>) {
+        let entries = bytes.and_then(|bytes| {
+            let entries = self.wanted_entries(bytes);
+            match entries.is_empty() {
+                true => Err(format!(
+                    "entry {} is damaged or missing",
+                    self.base.0.next()
+                )),
+                false => Ok(entries),
+            }
+        });
+        self.result = entries.map_err(|reason| format!("log segment {}: {reason}", self.segment));
+    }
+
+    /// Why there are no entries.
+    #[must_use]
+    pub fn failure(&self) -> Option<&str> {
+        self.result.as_ref().err().map(String::as_str)
+    }
+
+    /// The wanted entries up to the first batch that cannot be read. The last batch may not be written yet.
+    fn wanted_entries(&self, bytes: &[u8]) -> Vec<Entry> {
+        let reader = SegmentReader::at(self.salt, (self.segment, self.offsets.start), bytes);
+        let mut wanted = Vec::new();
+        for entry in entries_of(reader, vec![self.group]).flat_map(|(_, entries)| entries) {
+            let next = self.base.0.next() + wanted.len() as u64;
+            let (_, term) = self.terms[self.terms.partition_point(|(first, _)| *first <= next) - 1];
+            if next <= self.last && (entry.index, entry.term) == (next, term) {
+                wanted.push(entry);
+            }
+        }
+        wanted
+    }
+}
+
+impl Log {
+    /// The index of a group's entries, as of the last batch written.
+    pub(crate) fn entry_index(&self, group: GroupId) -> Option<&EntryIndex> {
+        self.mirror.groups.get(&group).map(|mirror| &mirror.index)
+    }
+
+    /// Plans a read of some entries after `after`, of which all up to `committed` are committed and durable.
+    /// [`Self::end_read`] must follow.
+    pub(crate) fn begin_read(
+        &mut self,
+        (group, to): (GroupId, ReplicaId),
+        after: Index,
+        committed: Index,
+    ) -> Option<LogRead> {
+        let index = self.entry_index(group)?;
+        let (term, run) = (index.term_at(after)?, index.run_after(after)?);
+        let read = LogRead {
+            group,
+            to,
+            base: (after, term),
+            result: Err("the shell has not read the log".to_owned()),
+            last: run.last.min(committed),
+            terms: index.terms_from(after),
+            salt: self.options.salt,
+            segment: run.segment,
+            offsets: run.offsets.clone(),
+        };
+        self.being_read.push(read.segment);
+        Some(read)
+    }
+
+    pub(crate) fn end_read(&mut self, read: &LogRead) {
+        if let Some(at) = self
+            .being_read
+            .iter()
+            .position(|segment| *segment == read.segment)
+        {
+            self.being_read.swap_remove(at);
+        }
+        if let Some(mirror) = self
+            .mirror
+            .groups
+            .get_mut(&read.group)
+            .filter(|_| read.result.is_err())
+        {
+            mirror.index.free(read.segment);
+        }
+    }
+
+    /// Keeps a group's entries after an index although a snapshot covers them; with `None` no longer.
+    pub(crate) fn retain(&mut self, group: GroupId, after: Option<Index>) {
+        if let Some(mirror) = self.mirror.groups.get_mut(&group) {
+            mirror.retained_after = after;
+        }
+    }
+
+    pub(crate) fn retain_nothing(&mut self) {
+        for mirror in self.mirror.groups.values_mut() {
+            mirror.retained_after = None;
+        }
+    }
+
+    /// The oldest segment from which on the log has at most so many bytes.
+    pub(crate) fn oldest_segment_within(&self, bytes_max: u64) -> SegmentId {
+        let count = (bytes_max / u64::from(self.options.segment_bytes)).max(1);
+        let first = (self.segments.len() as u64).saturating_sub(count);
+        self.segments
+            .get(first as usize)
+            .copied()
+            .unwrap_or_default()
+    }
+
+    /// The oldest segment that is retained or being read.
+    pub(super) fn oldest_retained(&self) -> Option<SegmentId> {
+        let retained = self.mirror.groups.values().filter_map(|mirror| {
+            let run = mirror.index.run_after(mirror.retained_after?)?;
+            Some(run.segment)
+        });
+        retained.chain(self.being_read.iter().copied()).min()
+    }
+}

@@ -1,0 +1,84 @@
+//! How much log a replica keeps for other members, beyond what its own restart needs.
+//!
+//! The leader knows what the members lack, and tells the followers every second. They keep the same entries,
+//! since an election may come before the absent member returns.
+//!
+//! | the log is kept for | until |
+//! |---|---|
+//! | an absent member | a snapshot is cheaper, its node counts as dead, or the disk is tight |
+//! | a member that is catching up | it has caught up or makes no progress, or the disk's reserve is near |
+//!
+//! Segments are shared by all groups, and only the oldest can be freed. So a few entries of a quiet group may
+//! keep gigabytes of the others, and the limit for absent members counts whole segments too.
+
+use kvorum_base::Index;
+
+use crate::log::{EntryIndex, SegmentId};
+
+/// How much free space a node's disk has.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) enum DiskRoom {
+    #[default]
+    Plenty,
+    /// The node compacts its log whenever it can.
+    Tight,
+    /// The next segments would take the reserve.
+    NearReserve,
+}
+
+/// What a node can afford to keep of all its groups.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Allowance {
+    pub(crate) room: DiskRoom,
+    /// Older segments are not kept for absent members.
+    pub(crate) oldest_segment: SegmentId,
+}
+
+/// The oldest entries that the members of a group lack, each as the index before them.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub(crate) struct Needs {
+    /// Of the members that get entries only if those are cheaper than a snapshot.
+    pub(crate) absent: Option<Index>,
+    /// Of the members that are catching up.
+    pub(crate) receiving: Option<Index>,
+}
+
+impl Needs {
+    pub(crate) fn oldest(self) -> Option<Index> {
+        self.absent.into_iter().chain(self.receiving).min()
+    }
+
+    /// The index after which the log is kept on a disk with so much room.
+    pub(crate) fn retained_after(self, room: DiskRoom) -> Option<Index> {
+        match room {
+            DiskRoom::Plenty => self.oldest(),
+            DiskRoom::Tight => self.receiving,
+            DiskRoom::NearReserve => None,
+        }
+    }
+}
+
+/// What a replica knows of the needs of members that it does not lead, or has not heard as their leader.
+#[derive(Default, Debug)]
+pub(crate) struct Retention {
+    /// The last leader kept no entries up to this index for any member. Zero after a start.
+    floor: Index,
+}
+
+impl Retention {
+    pub(crate) fn set_floor(&mut self, floor: Index) {
+        self.floor = floor;
+    }
+
+    /// The index after which entries are kept for a member whose log is unknown: as many as it may lack, and
+    /// as are cheaper than a snapshot of `state_bytes`.
+    pub(crate) fn for_unknown(
+        &self,
+        index: &EntryIndex,
+        state_bytes: u64,
+        allowance: Allowance,
+    ) -> Index {
+        self.floor
+            .max(index.oldest_within(state_bytes, allowance.oldest_segment))
+    }
+}

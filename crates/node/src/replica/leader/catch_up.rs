@@ -1,0 +1,273 @@
+//! What a leader knows of its followers that are behind: how they progress, and which entries they need.
+//!
+//! A follower *receives* from the moment that it gets a snapshot or entries from the disk, until the entries
+//! in memory are enough for it. While it makes progress it gets entries, even if another snapshot looks
+//! cheaper:
+//!
+//! 1. A snapshot of a small, busy shard takes ten seconds to reach a slow disk.
+//! 2. The log has grown by more than the shard meanwhile.
+//! 3. A second snapshot would end in the same way, and so would every later one.
+
+use std::collections::BTreeMap;
+
+use kvorum_base::{Index, ReplicaId};
+
+use crate::limits::CATCH_UP_PATIENCE_SECONDS;
+use crate::log::EntryIndex;
+use crate::replica::consensus::retention::Needs;
+use crate::status::CatchUpStatus;
+
+/// A follower at one moment.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Follower {
+    pub(crate) id: ReplicaId,
+    /// Zero until it has answered this leader.
+    pub(crate) matched: Index,
+    /// Its node has been silent for so long that its replicas are put elsewhere.
+    pub(crate) is_dead: bool,
+    pub(crate) transfer: Option<Transfer>,
+}
+
+/// A snapshot on its way to a follower.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Transfer {
+    pub(crate) index: Index,
+    pub(crate) sent_bytes: u64,
+    /// The last piece has left. The follower then reads its file back, which shows no progress here.
+    pub(crate) is_sent: bool,
+}
+
+/// The leader's own replica at the same moment.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Source<'a> {
+    pub(crate) index: &'a EntryIndex,
+    /// The last entry that is committed, applied and durable here.
+    pub(crate) commit: Index,
+    /// The entries after this index are in memory.
+    pub(crate) cached_after: Index,
+    /// About the bytes of a snapshot.
+    pub(crate) state_bytes: u64,
+    /// A follower whose log is unknown may lack the entries after this index.
+    pub(crate) unknown_after: Index,
+}
+
+/// A mean over the last seconds, which halves the weight of the past in each.
+#[derive(Clone, Copy, Default, Debug)]
+struct Rate(Option<u64>);
+
+impl Rate {
+    fn add_second(&mut self, bytes: u64) {
+        self.0 = Some(self.0.map_or(bytes, |mean| mean.midpoint(bytes)));
+    }
+
+    fn get(self) -> u64 {
+        self.0.unwrap_or(0)
+    }
+}
+
+/// One follower that is behind, or receives.
+#[derive(Default, Debug)]
+struct Lag {
+    seconds: u64,
+    is_behind: bool,
+    /// While it receives: for how many more seconds it may show no progress.
+    patience_seconds: u64,
+    /// The first entries from the disk followed this index.
+    fed_after: Option<Index>,
+    /// The log's position after its last entry and the bytes of its snapshot, at the last look.
+    position: Option<u64>,
+    snapshot_bytes: u64,
+    is_in_transfer: bool,
+    /// For how long its last snapshot was on its way. Reading the file back may take as long again.
+    transfer_seconds: u64,
+    done_bytes: u64,
+    left_bytes: u64,
+    rate: Rate,
+}
+
+/// The followers that are behind.
+#[derive(Default, Debug)]
+pub(crate) struct CatchUps {
+    lags: BTreeMap<ReplicaId, Lag>,
+    /// The commit index and the end of the log at the last look.
+    before: Option<(Index, u64)>,
+    write_rate: Rate,
+}
+
+/// What one second has shown.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Second {
+    pub(crate) written_bytes: u64,
+    /// The fewest bytes that any follower has received which makes progress with entries from the disk.
+    pub(crate) slowest_bytes: Option<u64>,
+}
+
+impl Follower {
+    /// The last entry that it has or will get by a snapshot, if that is known.
+    fn last(&self) -> Option<Index> {
+        let covered = self.transfer.map_or(Index::ZERO, |transfer| transfer.index);
+        Some(self.matched.max(covered)).filter(|last| *last > Index::ZERO)
+    }
+}
+
+impl Lag {
+    /// Takes the follower's progress in a second, and returns the bytes that it has received.
+    fn advance(&mut self, follower: &Follower, source: &Source<'_>) -> u64 {
+        let last = follower.last().or(self.fed_after);
+        let position = source
+            .index
+            .position_after(last.unwrap_or(source.unknown_after));
+        let before = std::mem::replace(&mut self.position, position.filter(|_| last.is_some()));
+        let sent_bytes = follower.transfer.map_or(0, |transfer| transfer.sent_bytes);
+        let sent_before = std::mem::replace(&mut self.snapshot_bytes, sent_bytes);
+        let received = match (follower.transfer, self.position.zip(before)) {
+            (Some(_), _) => sent_bytes.checked_sub(sent_before).unwrap_or(sent_bytes),
+            (None, Some((now, before))) => now.saturating_sub(before),
+            (None, None) => 0,
+        };
+        let snapshot_left = match follower.transfer {
+            Some(transfer) if !transfer.is_sent => source.state_bytes.saturating_sub(sent_bytes),
+            None if position.is_none() => source.state_bytes,
+            _ => 0,
+        };
+        self.left_bytes = snapshot_left + position.map_or(0, |at| source.index.end_position() - at);
+        self.is_in_transfer = follower.transfer.is_some();
+        self.seconds += 1;
+        self.transfer_seconds += u64::from(self.is_in_transfer);
+        self.done_bytes += received;
+        self.rate.add_second(received);
+        self.patience_seconds = match self.patience_seconds {
+            _ if received > 0 && follower.transfer.is_some_and(|transfer| transfer.is_sent) => {
+                CATCH_UP_PATIENCE_SECONDS + self.transfer_seconds
+            }
+            1.. if received > 0 => CATCH_UP_PATIENCE_SECONDS,
+            seconds => seconds.saturating_sub(1),
+        };
+        received
+    }
+
+    fn is_receiving(&self) -> bool {
+        self.patience_seconds > 0
+    }
+}
+
+impl CatchUps {
+    /// A follower begins to get a snapshot.
+    pub(crate) fn begin_snapshot(&mut self, to: ReplicaId) {
+        let lag = self.lags.entry(to).or_default();
+        (lag.patience_seconds, lag.snapshot_bytes) = (CATCH_UP_PATIENCE_SECONDS, 0);
+        (lag.fed_after, lag.transfer_seconds) = (None, 0);
+    }
+
+    /// Decides whether a follower gets the entries after an index from the disk, and not a snapshot.
+    pub(crate) fn feeds(
+        &mut self,
+        to: ReplicaId,
+        after: Index,
+        index: &EntryIndex,
+        state_bytes: u64,
+    ) -> bool {
+        let lag = self.lags.entry(to).or_default();
+        let position = index.position_after(after);
+        let is_cheaper = position.is_some_and(|at| index.end_position() - at <= state_bytes);
+        // A new leader's first read is a guess, and the follower may turn out to lack far more.
+        let was_guessed = lag.fed_after.is_some_and(|first| after < first);
+        if was_guessed || !lag.is_receiving() {
+            lag.patience_seconds = if is_cheaper {
+                CATCH_UP_PATIENCE_SECONDS
+            } else {
+                0
+            };
+        }
+        lag.fed_after = Some(lag.fed_after.map_or(after, |first| first.min(after)));
+        lag.is_receiving()
+    }
+
+    /// Whether a follower gets a snapshot or old entries, and has made progress lately.
+    pub(crate) fn is_receiving(&self, id: ReplicaId) -> bool {
+        self.lags.get(&id).is_some_and(Lag::is_receiving)
+    }
+
+    /// To be called once a second, with all followers.
+    pub(crate) fn look(&mut self, followers: &[Follower], source: &Source<'_>) -> Second {
+        let now = (source.commit, source.index.end_position());
+        let (commit_before, end_before) = self.before.replace(now).unwrap_or((Index::ZERO, now.1));
+        let mut second = Second {
+            written_bytes: now.1 - end_before,
+            slowest_bytes: None,
+        };
+        self.write_rate.add_second(second.written_bytes);
+        let mut lags = std::mem::take(&mut self.lags);
+        for follower in followers {
+            let mut lag = lags.remove(&follower.id).unwrap_or_default();
+            let received = lag.advance(follower, source);
+            let needs_disk = follower.matched < source.cached_after;
+            lag.is_behind = lag.is_in_transfer || follower.matched < commit_before;
+            if lag.is_behind && needs_disk && !lag.is_in_transfer && received > 0 {
+                second.slowest_bytes = Some(
+                    second
+                        .slowest_bytes
+                        .map_or(received, |least| least.min(received)),
+                );
+            }
+            if lag.is_behind || needs_disk && lag.is_receiving() {
+                self.lags.insert(follower.id, lag);
+            }
+        }
+        second
+    }
+
+    /// The entries that the followers need. An absent follower needs none if it lacks any up to
+    /// `affordable_after`.
+    pub(crate) fn needs(
+        &self,
+        followers: &[Follower],
+        source: &Source<'_>,
+        affordable_after: Index,
+    ) -> Needs {
+        // The leader itself may be the next absent member.
+        let mut needs = Needs {
+            absent: Some(source.commit),
+            receiving: None,
+        };
+        for follower in followers.iter().filter(|follower| !follower.is_dead) {
+            let lag = self.lags.get(&follower.id).filter(|lag| lag.is_receiving());
+            let (need, after) = match (lag, follower.last()) {
+                (Some(_), Some(last)) => (&mut needs.receiving, last),
+                (Some(lag), None) => {
+                    let fed_after = lag.fed_after.unwrap_or(source.unknown_after);
+                    (&mut needs.receiving, fed_after.min(source.unknown_after))
+                }
+                (None, Some(last)) if last < affordable_after => continue,
+                (None, last) => (&mut needs.absent, last.unwrap_or(source.unknown_after)),
+            };
+            *need = Some(need.map_or(after, |oldest| oldest.min(after)));
+        }
+        needs
+    }
+
+    /// The progress of a follower, if it was behind at the last look.
+    pub(crate) fn status(
+        &self,
+        id: ReplicaId,
+        needs_snapshot: bool,
+        is_throttled: bool,
+    ) -> Option<CatchUpStatus> {
+        let lag = self.lags.get(&id).filter(|lag| lag.is_behind)?;
+        // The entries after a snapshot usually travel faster than the snapshot, at a rate that is not known
+        // yet.
+        let gain = match lag.is_in_transfer {
+            true => lag.rate.get(),
+            false => lag.rate.get().saturating_sub(self.write_rate.get()),
+        };
+        Some(CatchUpStatus {
+            needs_snapshot,
+            behind_ms: lag.seconds * 1000,
+            done_bytes: lag.done_bytes,
+            left_bytes: lag.left_bytes,
+            bytes_per_second: lag.rate.get(),
+            left_ms: lag.left_bytes.saturating_mul(1000).checked_div(gain),
+            slows_writers: is_throttled && lag.is_receiving() && !lag.is_in_transfer,
+        })
+    }
+}

@@ -1,0 +1,133 @@
+//! Slows the writers of a shard while a follower makes progress and does not gain on them.
+//!
+//! Batches wait before they are proposed, so all clients are slowed alike and none is refused. The limit is
+//! at least half of what the writers did before, or one sick disk could stop a shard. It ends after some
+//! seconds, and the writers are measured anew.
+
+use crate::limits::{THROTTLE_AFTER_SECONDS, THROTTLE_SECONDS};
+
+/// For how many ticks unused bytes are saved up.
+const SAVED_TICKS: u64 = 10;
+
+#[derive(Debug)]
+pub(crate) enum Throttle {
+    /// For so many seconds in a row a follower has not gained, while so many bytes were written.
+    Off { seconds: u64, written_bytes: u64 },
+    /// Entries are proposed while the balance is not below zero.
+    On {
+        bytes_per_second: u64,
+        balance: i64,
+        seconds_left: u64,
+    },
+}
+
+impl Default for Throttle {
+    fn default() -> Self {
+        Self::Off {
+            seconds: 0,
+            written_bytes: 0,
+        }
+    }
+}
+
+impl Throttle {
+    /// A second has passed in which the log grew by `written` bytes. `slowest` is the least that a follower
+    /// got which is far behind and makes progress.
+    pub(crate) fn follow(&mut self, written: u64, slowest: Option<u64>) {
+        match (&mut *self, slowest) {
+            (Self::On { seconds_left, .. }, Some(_)) if *seconds_left > 1 => *seconds_left -= 1,
+            (
+                Self::Off {
+                    seconds,
+                    written_bytes,
+                },
+                Some(received),
+            ) if received < written + written / 8 => {
+                (*seconds, *written_bytes) = (*seconds + 1, *written_bytes + written);
+                if *seconds >= THROTTLE_AFTER_SECONDS {
+                    *self = Self::On {
+                        bytes_per_second: (*written_bytes / *seconds / 2).max(received / 3 * 2),
+                        balance: 0,
+                        seconds_left: THROTTLE_SECONDS,
+                    };
+                }
+            }
+            _ => *self = Self::default(),
+        }
+    }
+
+    pub(crate) fn tick(&mut self, tick_ms: u64) {
+        if let Self::On {
+            bytes_per_second,
+            balance,
+            ..
+        } = self
+        {
+            let added = (*bytes_per_second * tick_ms).div_ceil(1000);
+            *balance = (*balance + added as i64).min((added * SAVED_TICKS) as i64);
+        }
+    }
+
+    /// Entries of so many bytes were appended. The debt is at most a second's worth.
+    pub(crate) fn spend(&mut self, bytes: u64) {
+        if let Self::On {
+            bytes_per_second,
+            balance,
+            ..
+        } = self
+        {
+            *balance = (*balance - bytes as i64).max(-(*bytes_per_second as i64));
+        }
+    }
+
+    pub(crate) fn is_on(&self) -> bool {
+        matches!(self, Self::On { .. })
+    }
+
+    /// Whether the next batch should wait.
+    pub(crate) fn holds(&self) -> bool {
+        matches!(self, Self::On { balance, .. } if *balance < 0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// What writers of 100,000 bytes a second get done in each second, beside such a follower.
+    fn written_beside(received: Option<u64>, seconds: u64) -> Vec<u64> {
+        let mut throttle = Throttle::default();
+        let second = |_| {
+            let mut written = 0;
+            for _ in 0..100 {
+                throttle.tick(10);
+                if !throttle.holds() {
+                    throttle.spend(1000);
+                    written += 1000;
+                }
+            }
+            throttle.follow(written, received);
+            written
+        };
+        (0..seconds).map(second).collect()
+    }
+
+    #[test]
+    fn an_equally_fast_follower_gains() {
+        let written: u64 = written_beside(Some(100_000), 60).iter().sum();
+        assert!((4_000_000..5_000_000).contains(&written), "{written}");
+    }
+
+    #[test]
+    fn a_sick_follower_costs_at_most_half() {
+        let written = written_beside(Some(100), 60);
+        assert_eq!(written.iter().min(), Some(&50_000));
+    }
+
+    #[test]
+    fn a_follower_that_gains_or_stands_still_costs_nothing() {
+        for received in [Some(120_000), None] {
+            assert_eq!(written_beside(received, 30), [100_000; 30]);
+        }
+    }
+}

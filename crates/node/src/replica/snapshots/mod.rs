@@ -1,0 +1,3 @@
+//! Whole states on their way between replicas.
+
+pub(crate) mod receiver;

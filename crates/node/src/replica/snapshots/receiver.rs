@@ -1,0 +1,144 @@
+//! A snapshot that arrives from the leader.
+//!
+//! Each piece goes two ways at once: into a new state, and into a file. The pieces are the bytes of a
+//! snapshot file, so the file is complete as soon as the state is.
+
+use std::fmt;
+
+use bytes::Bytes;
+use kvorum_base::GroupId;
+use kvorum_raft::SnapshotId;
+
+use crate::effect::Effect;
+use crate::format::chunk::{ChunkReader, Loaded};
+use crate::format::pieces::ChunkError;
+use crate::limits::UNWRITTEN_PIECES_MAX;
+
+/// Why received pieces are no state for this replica.
+#[derive(Debug)]
+pub(crate) enum Unreadable {
+    Mixed,
+    Damaged(ChunkError),
+    WrongIndex,
+    TooNew,
+}
+
+impl fmt::Display for Unreadable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Mixed => f.write_str("its pieces belong to different snapshots"),
+            Self::Damaged(error) => error.fmt(f),
+            Self::WrongIndex => {
+                f.write_str("its index differs from the index that the primary announced")
+            }
+            Self::TooNew => f.write_str("a newer kvorum wrote the snapshot"),
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Receiver {
+    id: SnapshotId,
+    group: GroupId,
+    file_number: u64,
+    reader: ChunkReader,
+    pieces: u64,
+    stored_pieces: u64,
+    bytes: u64,
+    /// When a piece last arrived, or went to the disk.
+    progress_tick: u64,
+}
+
+impl Receiver {
+    pub(crate) fn new(
+        id: SnapshotId,
+        (group, file_number): (GroupId, u64),
+        hash_key: [u8; 16],
+    ) -> Self {
+        Self {
+            id,
+            group,
+            file_number,
+            reader: ChunkReader::new(group, hash_key),
+            pieces: 0,
+            stored_pieces: 0,
+            bytes: 0,
+            progress_tick: 0,
+        }
+    }
+
+    /// Loads piece number `seq` of a snapshot.
+    pub(crate) fn load(
+        &mut self,
+        (id, seq): (SnapshotId, u64),
+        piece: &[u8],
+        now_tick: u64,
+    ) -> Result<(), Unreadable> {
+        if (id, seq) != (self.id, self.pieces) {
+            return Err(Unreadable::Mixed);
+        }
+        self.reader.feed(piece).map_err(Unreadable::Damaged)?;
+        self.pieces += 1;
+        self.bytes += piece.len() as u64;
+        self.progress_tick = now_tick;
+        Ok(())
+    }
+
+    /// The effect that adds a loaded piece to the file.
+    pub(crate) fn store(&self, piece: Bytes, is_last: bool) -> Effect {
+        Effect::StorePiece {
+            group: self.group,
+            number: self.file_number,
+            piece,
+            is_last,
+        }
+    }
+
+    /// The effect that gives the file up.
+    pub(crate) fn abandon(&self) -> Effect {
+        Effect::AbandonSnapshot {
+            group: self.group,
+            number: self.file_number,
+        }
+    }
+
+    pub(crate) fn piece_stored(&mut self, now_tick: u64) {
+        self.stored_pieces += 1;
+        self.progress_tick = now_tick;
+    }
+
+    /// The state after the last piece, if a program of this level can hold it.
+    pub(crate) fn finish(self, level_max: u16) -> Result<Loaded, Unreadable> {
+        let loaded = self.reader.finish().map_err(Unreadable::Damaged)?;
+        if (loaded.header.index, loaded.header.term) != (self.id.index, self.id.term) {
+            return Err(Unreadable::WrongIndex);
+        }
+        match loaded.keyspace.level() > u32::from(level_max) {
+            true => Err(Unreadable::TooNew),
+            false => Ok(loaded),
+        }
+    }
+
+    pub(crate) fn id(&self) -> SnapshotId {
+        self.id
+    }
+
+    pub(crate) fn file_number(&self) -> u64 {
+        self.file_number
+    }
+
+    /// The bytes that have arrived: about those of the new state.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Whether further pieces should wait for the disk.
+    pub(crate) fn is_disk_behind(&self) -> bool {
+        self.pieces - self.stored_pieces >= UNWRITTEN_PIECES_MAX
+    }
+
+    /// For how many ticks nothing has moved.
+    pub(crate) fn idle_ticks(&self, now_tick: u64) -> u64 {
+        now_tick - self.progress_tick
+    }
+}
