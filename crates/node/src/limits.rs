@@ -430,8 +430,10 @@ pub const VICTIMS_BYTES_MAX: usize = 64 << 10;
 /// The reads of which a replica tells the others in one tick. Further ones count only at its own node.
 pub const TOLD_READS_PER_TICK: usize = 16_384;
 
-/// Ticks between two reports of a node's groups to the nodes that do not have them.
+/// The least ticks between two reports of a node's groups to a node that shares only some of them.
 pub const HOLDINGS_TICKS: u64 = 3;
+/// How often an unchanged report is sent in the time for which its receiver keeps it. Two may be lost.
+pub const HOLDINGS_REPEATS: u64 = 4;
 
 /// Ticks between two samples of the sizes of a replica's evictable keys.
 pub const WEIGHING_TICKS: u64 = 100;

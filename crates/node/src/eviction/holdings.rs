@@ -1,13 +1,16 @@
 //! How many of a node's bytes are evictable, and what it tells the other nodes of its memory.
 
-use kvorum_base::Prng;
+use std::collections::BTreeSet;
+
+use kvorum_base::{NodeId, Prng};
 use kvorum_kv::{Keyspace, Rule};
 
 use super::Eviction;
-use crate::format::eviction::Hint;
+use crate::format::eviction::{Hint, Holding};
 use crate::group::Group;
 use crate::limits::{
-    EVICTION_SAMPLES, HOLDINGS_TICKS, LOWERED_LIMIT_TICKS, LOWERING_TICKS, WEIGHING_TICKS,
+    EVICTION_SAMPLES, HOLDINGS_REPEATS, HOLDINGS_TICKS, LOWERED_LIMIT_TICKS, LOWERING_TICKS,
+    WEIGHING_TICKS,
 };
 use crate::shared::Shared;
 use crate::store::Store;
@@ -101,46 +104,73 @@ impl Store {
         }
     }
 
-    /// Tells each node of the groups here that it does not have.
+    /// Estimates the sizes of evictable keys anew, one group at a time.
+    pub(super) fn weigh_groups(&mut self) {
+        let (eviction, now_tick) = (&self.shared.eviction, self.shared.now_tick);
+        for group in &mut self.groups {
+            if (now_tick + group.id.0).is_multiple_of(WEIGHING_TICKS) {
+                group.evicting.mean_bytes =
+                    eviction.weigh(group, &mut Prng::new(self.seed ^ now_tick));
+            }
+        }
+    }
+
+    /// Tells each node that shares a group with this one of the groups here that it does not have. No other
+    /// node evicts for this one.
+    ///
+    /// Hints may be lost, and a receiver forgets them after an election timeout. So unchanged holdings are
+    /// repeated [`HOLDINGS_REPEATS`] times in that time.
     pub(super) fn tell_holdings(&mut self) {
+        let now_tick = self.shared.now_tick;
+        if !now_tick.is_multiple_of(HOLDINGS_TICKS) {
+            return;
+        }
+        let neighbours = self.neighbours();
         let Shared {
             eviction,
             peers,
             config,
-            now_tick,
             ..
         } = &mut self.shared;
-        for group in self
-            .groups
-            .iter_mut()
-            .filter(|group| (*now_tick + group.id.0).is_multiple_of(WEIGHING_TICKS))
-        {
-            group.evicting.mean_bytes =
-                eviction.weigh(group, &mut Prng::new(self.seed ^ *now_tick));
-        }
-        if !now_tick.is_multiple_of(HOLDINGS_TICKS) {
-            return;
-        }
+        let kept_ticks = u64::from(config.election_ticks_max);
         eviction
             .holdings
-            .retain(|_, (tick, _)| *tick + u64::from(config.election_ticks_max) >= *now_tick);
-        for &node in config.members.keys() {
-            let unshared = self
-                .groups
-                .iter()
-                .filter(|group| !group.has_replica_on(node) && group.logical_bytes() > 0);
-            let holdings: Vec<_> = unshared
-                .map(|group| {
-                    (
-                        group.id,
-                        group.logical_bytes(),
-                        eviction.evictable_bytes(group),
-                    )
-                })
-                .collect();
-            if !holdings.is_empty() {
-                peers.send_hint(node, Hint::Holdings(holdings));
+            .retain(|_, (tick, _)| *tick + kept_ticks >= now_tick);
+        eviction
+            .told_holdings
+            .retain(|node, _| neighbours.contains(node));
+        let sizes = |group: &Group| {
+            (
+                group.id,
+                group.logical_bytes(),
+                eviction.evictable_bytes(group),
+            )
+        };
+        let own: Vec<Holding> = self.groups.iter().map(sizes).collect();
+        for node in neighbours {
+            let unshared = (self.groups.iter().zip(&own))
+                .filter(|(group, (_, bytes, _))| *bytes > 0 && !group.has_replica_on(node));
+            let holdings: Vec<Holding> = unshared.map(|(_, holding)| *holding).collect();
+            let (told_tick, told) = eviction.told_holdings.entry(node).or_default();
+            let is_due =
+                !holdings.is_empty() && now_tick >= *told_tick + kept_ticks / HOLDINGS_REPEATS;
+            if is_due || holdings != *told {
+                peers.send_hint(node, Hint::Holdings(holdings.clone()));
+                (*told_tick, *told) = (now_tick, holdings);
             }
         }
+    }
+
+    /// The other nodes with a replica of a group here. A new replica knows its group's members only from the
+    /// shard manager until it has a snapshot, while its primary already evicts for it.
+    fn neighbours(&self) -> BTreeSet<NodeId> {
+        let mut nodes = BTreeSet::new();
+        for group in &self.groups {
+            nodes.extend(group.raft.membership().nodes.values());
+            let known = self.shared.topology.shards.get(&group.id);
+            nodes.extend(known.iter().flat_map(|shard| shard.replicas.values()));
+        }
+        nodes.remove(&self.shared.config.node);
+        nodes
     }
 }

@@ -51,6 +51,8 @@ pub(crate) struct Eviction {
     usage: Option<Usage>,
     /// What other nodes hold of groups without a replica here, and when each said so.
     holdings: BTreeMap<NodeId, (u64, Vec<Holding>)>,
+    /// The holdings that each node with a shared group was last sent, and when.
+    told_holdings: BTreeMap<NodeId, (u64, Vec<Holding>)>,
     /// A lower limit, and when the process was so nearly out of memory that it was set.
     lowered_limit: Option<(u64, u64)>,
 }
@@ -229,6 +231,7 @@ impl Store {
                 peers.send_hint(*node, Hint::KeysRead(reads.clone()));
             }
         }
+        self.weigh_groups();
         self.tell_holdings();
         self.groups
             .iter_mut()
