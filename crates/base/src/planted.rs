@@ -181,6 +181,12 @@ AskerIsMajority = "asker-is-majority",
     UnknownBurstRepeated = "unknown-burst-repeated",
     /// A message leaves before the earlier commands of its pipeline are done.
     MessageOvertakes = "message-overtakes",
+    /// SUBSCRIBE is confirmed before the other nodes know of it.
+    SubscribeConfirmedEarly = "subscribe-confirmed-early",
+    /// A node filters messages by subscriber counts although it has missed a report.
+    CensusGapIgnored = "census-gap-ignored",
+    /// A node filters messages by subscriber counts whose lease has run out.
+    StaleCensusTrusted = "stale-census-trusted",
     /// A step that is taken back keeps what it has drawn of chance.
     HandOverLeavesTrace = "hand-over-leaves-trace",
     /// A lender runs its trial for good although the home has not run the burst.

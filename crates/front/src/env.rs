@@ -40,6 +40,11 @@ impl Env {
         deadline_tick <= self.now_tick.saturating_sub(self.pause.ticks())
     }
 
+    /// The milliseconds of the ticks that have passed since this one.
+    pub(crate) fn ms_since(&self, tick: u64) -> u64 {
+        (self.now_tick - tick) * self.config.tick_ms
+    }
+
     /// That of a request that begins now.
     pub(crate) fn deadline_tick(&self) -> u64 {
         self.now_tick + self.config.deadline_ticks

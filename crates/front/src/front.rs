@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kvorum_base::ConnId;
+use kvorum_base::{ConnId, NodeId};
 use kvorum_kv::{Aftermath, Catalog, KeyEvent, ScriptCall};
 use kvorum_resp::{OutBuf, Scratch};
 
@@ -21,6 +21,7 @@ use crate::feeds::source::Sources;
 use crate::monitor::Monitors;
 use crate::pipeline::Pipelines;
 use crate::pubsub::PubSub;
+use crate::pubsub::delivery::{Delivery, Peer};
 use crate::pubsub::listeners::Message;
 use crate::request::ReplyTo;
 use crate::router::Router;
@@ -210,15 +211,27 @@ impl Front {
         }
     }
 
-    /// The messages that the other nodes are to tell.
-    pub fn take_published(&mut self) -> Vec<Message> {
-        self.pubsub.take_published(&self.cx.env)
+    /// Ends a turn of pub/sub: returns the messages for the other nodes, and confirms the subscriptions that
+    /// these know of. `peers` are all other nodes, in the order of their ids.
+    pub fn take_deliveries(&mut self, peers: impl Iterator<Item = Peer>) -> Vec<Delivery> {
+        self.pubsub.take_deliveries(&mut self.cx, peers)
+    }
+
+    /// How many messages were published here since the last call.
+    pub fn take_published_count(&mut self) -> u64 {
+        self.pubsub.take_published_count()
+    }
+
+    /// A link to another node has broken.
+    pub fn peer_reset(&mut self, node: NodeId) {
+        self.pubsub.peer_reset(node);
     }
 
     /// Another node has sent this message.
-    pub fn told_by_peer(&mut self, message: &Message) {
+    pub fn told_by_peer(&mut self, from: Peer, message: &Message) {
         self.pubsub.told_by_peer(
             &mut self.cx,
+            from,
             message,
             &mut self.scripts,
             self.sentinel.as_mut(),

@@ -250,8 +250,23 @@ pub(crate) const LED_INDEX_TICKS: u64 = 10;
 /// Ticks that a node waits for its routers' rows about their clients. A silent router is left out.
 pub(crate) const RELAY_TICKS_MAX: u64 = SURVEY_TICKS_MAX / 2;
 
-/// Seconds without a word from a node after which PUBLISH no longer counts its listeners.
-pub(crate) const CENSUS_SECONDS_MAX: u32 = 2;
+/// Milliseconds between two reports of subscriber counts to a node, if nothing changes.
+pub(crate) const CENSUS_HEARTBEAT_MS: u64 = 500;
+
+/// For how many milliseconds a report allows its receiver to filter messages. One heartbeat may be late.
+pub(crate) const CENSUS_LEASE_MS: u64 = 1_200;
+
+/// The most milliseconds that SUBSCRIBE waits for the other nodes: a lease, and the time that the last report
+/// may have travelled. A node that has been silent for so long is not waited for.
+pub const CONFIRMATION_MS_MAX: u64 = CENSUS_LEASE_MS + 300;
+
+/// Milliseconds without a report after which PUBLISH no longer counts a node's subscribers. Programs before
+/// level 4 report once a second.
+pub(crate) const CENSUS_FORGET_MS: u64 = 2_500;
+
+/// A message of so many bytes gets a frame of its own, which all its receivers share. Among other messages it
+/// might be copied for each of them.
+pub(crate) const SHARED_MESSAGE_BYTES_MIN: usize = 64 << 10;
 
 /// Bytes of names in one message about listeners. More go in further messages.
 pub(crate) const CENSUS_MESSAGE_BYTES: usize = 256 << 10;

@@ -5,14 +5,30 @@
 //! request may wait for any shard, through loans, so there is one count for all.
 //!
 //! A request of many megabytes stalls the event loops that it passes, so it is announced while it comes in.
+//! Elections wait only for the nodes that are stalled, so each node's count is kept too.
+
+use std::collections::BTreeMap;
+
+use kvorum_base::NodeId;
 
 use crate::limits::{LARGE_REQUEST_TICKS, PAUSE_TELL_TICKS};
+
+/// The pause that one node causes.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Stall {
+    /// Its count of busy ticks.
+    pub ticks: u64,
+    /// The part of the count that is for an incoming large request, whose entry will stall followers too.
+    pub large_request_ticks: u64,
+}
 
 #[derive(Default, Debug)]
 pub(crate) struct Pause {
     is_busy: bool,
     own_ticks: u64,
+    own_large_request_ticks: u64,
     heard_ticks: u64,
+    of_nodes: BTreeMap<NodeId, Stall>,
     /// Up to which reading of the monotonic clock, in ticks, the busy time is counted.
     counted_until: u64,
 }
@@ -24,7 +40,8 @@ impl Pause {
 
     /// A large request is coming in. Says whether the other nodes should hear that at once.
     pub(crate) fn expect_large(&mut self) -> bool {
-        let is_news = self.own_ticks < LARGE_REQUEST_TICKS / 2;
+        let is_news = self.own_large_request_ticks < LARGE_REQUEST_TICKS / 2;
+        self.own_large_request_ticks = LARGE_REQUEST_TICKS;
         self.own_ticks = self.own_ticks.max(LARGE_REQUEST_TICKS);
         is_news
     }
@@ -46,23 +63,49 @@ impl Pause {
             false => self.own_ticks.saturating_sub(1),
         };
         self.heard_ticks = ticks_max.min(self.heard_ticks.saturating_sub(1));
+        self.own_large_request_ticks = self.own_large_request_ticks.saturating_sub(1);
+        self.of_nodes.retain(|_, stall| {
+            stall.ticks = ticks_max.min(stall.ticks.saturating_sub(1));
+            stall.large_request_ticks =
+                stall.ticks.min(stall.large_request_ticks.saturating_sub(1));
+            stall.ticks > 0
+        });
         passed > 1 && self.own_ticks / PAUSE_TELL_TICKS > before / PAUSE_TELL_TICKS
     }
 
     /// The count of another process, which may grow until it is told again.
     pub(crate) fn hear(&mut self, ticks: u32) {
-        self.heard_ticks = self
-            .heard_ticks
-            .max(u64::from(ticks) + 2 * PAUSE_TELL_TICKS);
+        self.heard_ticks = self.heard_ticks.max(with_margin(ticks));
     }
 
-    pub(crate) fn own_ticks(&self) -> u64 {
-        self.own_ticks
+    /// The count of another node, which may be for an incoming large request.
+    pub(crate) fn hear_node(&mut self, node: NodeId, ticks: u32, is_large_request: bool) {
+        self.hear(ticks);
+        let stall = self.of_nodes.entry(node).or_default();
+        stall.ticks = stall.ticks.max(with_margin(ticks));
+        if is_large_request {
+            stall.large_request_ticks = stall.large_request_ticks.max(with_margin(ticks));
+        }
+    }
+
+    pub(crate) fn own(&self) -> Stall {
+        Stall {
+            ticks: self.own_ticks,
+            large_request_ticks: self.own_large_request_ticks,
+        }
+    }
+
+    pub(crate) fn of_nodes(&self) -> &BTreeMap<NodeId, Stall> {
+        &self.of_nodes
     }
 
     pub(crate) fn ticks(&self) -> u64 {
         self.own_ticks.max(self.heard_ticks)
     }
+}
+
+fn with_margin(ticks: u32) -> u64 {
+    u64::from(ticks) + 2 * PAUSE_TELL_TICKS
 }
 
 #[cfg(test)]

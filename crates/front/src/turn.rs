@@ -1,6 +1,8 @@
 //! The events of a turn: which part gets each, and how the parts go on at its end.
 
-use kvorum_base::ConnId;
+use std::collections::BTreeMap;
+
+use kvorum_base::{ConnId, NodeId};
 use kvorum_kv::catalog::RequestLimits;
 
 use crate::backend::Via;
@@ -14,6 +16,7 @@ use crate::event::{Effect, Event, LinkId, PortMode};
 use crate::front::Front;
 use crate::limits::{PAUSE_TELL_TICKS, PAUSE_WORK_LIMITS_MAX, STOP_GRACE_TICKS};
 use crate::outcome::Rejection;
+use crate::pause::Stall;
 use crate::settings::Setting;
 
 impl Front {
@@ -195,6 +198,18 @@ impl Front {
         self.cx.env.pause.ticks()
     }
 
+    /// The part of that pause for which this node itself is the cause.
+    #[must_use]
+    pub fn own_pause_ticks(&self) -> u64 {
+        self.cx.env.pause.own().ticks
+    }
+
+    /// The other nodes that have announced a pause which is not over.
+    #[must_use]
+    pub fn stalls(&self) -> &BTreeMap<NodeId, Stall> {
+        self.cx.env.pause.of_nodes()
+    }
+
     fn tick_pause(&mut self) {
         let Context { env, clients, .. } = &mut self.cx;
         let work_ms = env
@@ -212,8 +227,8 @@ impl Front {
         {
             return;
         }
-        if env.pause.own_ticks() >= PAUSE_TELL_TICKS {
-            self.pubsub.tell_of_pause(env.pause.own_ticks());
+        if env.pause.own().ticks >= PAUSE_TELL_TICKS {
+            self.pubsub.tell_of_pause(env.pause.own());
         }
         for conn in clients.routers() {
             clients.push_on_link(conn, wire::BUSY, |replies| {
@@ -233,7 +248,6 @@ impl Front {
             self.rates
                 .second(&self.cx.env.counters, &self.cx.env.process);
             self.pubsub.ask_for_key_events(&self.cx);
-            self.pubsub.keep_census(&self.cx.env);
             self.close_idle();
             self.cx.router.remote.renew_links(&self.cx.env);
             self.tell_routers_of_ranges();
@@ -242,6 +256,7 @@ impl Front {
         self.answer_spread(self.cx.env.now_tick);
         self.acl.tick_first_users(&mut self.cx);
         self.blocking.tick_waits(&mut self.cx);
+        self.pubsub.tick_census(&self.cx.env);
         self.pubsub.tick_ear(&mut self.cx);
         self.sources.tick(&self.cx.env);
         self.feeds.tick(&mut self.cx, self.stopping.is_some());
@@ -329,6 +344,7 @@ impl Front {
     /// Answers everything that is held or on its way: the node ends.
     pub fn give_up_all(&mut self) {
         self.answer_spread(u64::MAX);
+        self.pubsub.confirm_all(&mut self.cx);
         for conn in std::mem::take(&mut self.cx.clients.holding) {
             while let Some(client) = self.cx.clients.get_mut(conn)
                 && let Some(held) = client.held.pop_front()

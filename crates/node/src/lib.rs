@@ -16,7 +16,7 @@
 //! `store` has all groups, and `shared` the components that they share. `manager` is the shard manager's
 //! group as every node sees it. `moves` has slots on their way to another group, and `transactions` the keys
 //! that shards lend to each other. `eviction` makes room in a cache. `replica` has the parts of a replica
-//! that let it catch up.
+//! that let it catch up, and `stalls` knows which nodes a large request holds up.
 
 mod backend;
 mod background;
@@ -43,6 +43,7 @@ mod replica;
 pub mod replicas;
 mod shared;
 mod slot_table;
+mod stalls;
 pub mod start;
 pub mod status;
 mod store;

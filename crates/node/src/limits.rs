@@ -377,7 +377,7 @@ pub(crate) const SKEWED_SECONDS_MIN: u64 = 3;
 /// would look at every one.
 pub(crate) const MANY_KEYS: usize = 20_000;
 
-/// While deadlines pause, a node may be silent for so many more election timeouts. To read, plan or answer
+/// A stalled node may be silent for so many more election timeouts. To read, plan or answer
 /// a request of a million commands takes the event loop a second or two.
 pub(crate) const GRACE_ELECTIONS: u64 = 4;
 

@@ -68,7 +68,10 @@ impl Node {
                 store.shared.now_us = front.now_us();
             }
             Event::Peer { from, frame } => store.peer_frame(from, &frame, front),
-            Event::PeerReset { node } => store.peer_reset(node),
+            Event::PeerReset { node } => {
+                store.peer_reset(node);
+                front.peer_reset(node);
+            }
             Event::Synced { upto } => store.synced(upto, effects),
             Event::NoRoom { batch } => store.shared.log.no_room_for(batch),
             Event::DiskSpace(bytes) => store.shared.disk_space.free_bytes = Some(bytes),
@@ -92,7 +95,7 @@ impl Node {
                     front.note_busy();
                 }
                 front.step(front::Event::Tick, store);
-                store.shared.paused_ticks = front.paused_ticks();
+                store.shared.follow_pauses(front);
                 if store.shared.now_tick.is_multiple_of(WINDOW_TICKS) {
                     let ((requests, took_us), applied) =
                         (front.take_latency(), store.shared.counters.commands_applied);
@@ -169,8 +172,8 @@ impl Node {
             return false;
         }
         let before = effects.len();
-        self.store
-            .seal(self.clients.front.take_published(), effects);
+        self.store.forward_published(&mut self.clients.front);
+        self.store.seal(effects);
         self.owes_apply = effects.len() > before;
         self.owes_apply
     }
@@ -208,7 +211,8 @@ impl Node {
         store.measure_room();
         store.answer_waits(front);
         long_reads.go_on(front);
-        store.seal(front.take_published(), effects);
+        store.forward_published(front);
+        store.seal(effects);
         let more_to_do = std::mem::take(&mut store.shared.budget.more_to_do);
         if more_to_do || front.has_work() || front.retries_held() || !long_reads.is_empty() {
             effects.push(Effect::Continue);

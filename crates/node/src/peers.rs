@@ -4,12 +4,13 @@
 //! Votes and heartbeats have a link of their own: behind a large entry on a slow network they would
 //! come too late, and a healthy primary would be voted out.
 
+mod published;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use kvorum_base::{GroupId, Index, NodeId, ReplicaId, Term, UnixMillis};
 use kvorum_front::Front;
-use kvorum_front::listeners::Message as Published;
 use kvorum_raft::{Body, Entry, Message};
 
 use crate::config::{Config, LEVEL_FIRST, LEVEL_MAX};
@@ -24,6 +25,9 @@ use crate::limits::FRAME_BYTES_TARGET;
 use crate::shared::Shared;
 use crate::status::PeerStatus;
 use crate::store::Store;
+
+/// The level from which nodes filter messages, and take the changes of the shard manager's state.
+const LEVEL_SCALED: u32 = LEVEL_FIRST + 3;
 
 /// One peer.
 #[derive(Debug, Default)]
@@ -42,6 +46,8 @@ struct Peer {
     /// The highest count of its starts that was heard.
     incarnation: u64,
     lost: bool,
+    /// Whether a link to it has broken since it was last heard.
+    is_reset: bool,
     /// Whether a frame was sent to it since the last round of greetings.
     is_spoken_to: bool,
     /// Whether it gets a frame in this turn even if there is no message.
@@ -56,8 +62,8 @@ pub(crate) struct Peers {
     header: PeerHeader,
     /// Whether another node has ever said that its memory is full. Until then no write needs to look.
     was_any_full: bool,
-    /// Messages to whoever listens, for all of them.
-    published: Vec<PeerMessage>,
+    /// Messages of pub/sub that may be dropped, with their receivers.
+    published: Vec<(Vec<NodeId>, Vec<PeerMessage>)>,
     /// What one group here says to another one here about loans.
     pub(crate) loopback: Vec<LoanMessage>,
     /// Who leads a group, by the highest term heard of. Never used for a decision.
@@ -238,6 +244,7 @@ impl Peers {
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.urgent.clear();
             peer.bulk.clear();
+            peer.is_reset = true;
         }
     }
 
@@ -245,30 +252,6 @@ impl Peers {
     pub(crate) fn heard_of_primary(&mut self, group: GroupId, said: (Term, NodeId)) {
         let known = self.primaries.entry(group).or_insert(said);
         *known = (*known).max(said);
-    }
-
-    /// Has all other nodes tell these messages to those who listen there.
-    pub(crate) fn publish(&mut self, messages: Vec<Published>) {
-        if !self.peers.is_empty() {
-            self.published
-                .extend(messages.into_iter().map(PeerMessage::Published));
-        }
-    }
-
-    /// What all others are to be told is made into frames once.
-    fn flush_published(&mut self, effects: &mut Vec<Effect>) {
-        let published = std::mem::take(&mut self.published);
-        let mut rest = published.as_slice();
-        while !rest.is_empty() {
-            let (frame, behind) = rest.split_at(frame_count(rest));
-            let frame = peer::encode(&self.header, frame);
-            for to in self.peers.keys().copied() {
-                self.frames_sent += 1;
-                let frame = frame.clone();
-                effects.push(Effect::Tell { to, frame });
-            }
-            rest = behind;
-        }
     }
 
     /// One frame for each peer and link that has messages.
@@ -302,7 +285,7 @@ impl Peers {
     /// What a frame says about its sender.
     fn heard(&mut self, node: NodeId, header: &PeerHeader, now_tick: u64) {
         if let Some(peer) = self.peers.get_mut(&node) {
-            peer.heard_tick = Some(now_tick);
+            (peer.heard_tick, peer.is_reset) = (Some(now_tick), false);
             peer.memory_limit = header.memory_limit;
             peer.memory_used = header.memory_used;
             peer.level = Some(header.level);
@@ -432,6 +415,14 @@ impl Peers {
         })
     }
 
+    /// Whether this node and another both know level 4. After a broken link the other node may be an older
+    /// program, so its level counts only once it is heard again.
+    pub(crate) fn shares_level_4(&self, node: NodeId) -> bool {
+        let peer = self.peers.get(&node).filter(|peer| !peer.is_reset);
+        let level = peer.and_then(|peer| peer.level);
+        level.is_some_and(|level| u32::from(level.min(self.header.level)) >= LEVEL_SCALED)
+    }
+
     /// Whether a node can apply entries of this level, as far as was heard.
     pub(crate) fn can_apply(&self, node: NodeId, level: u32) -> bool {
         let heard = self.peers.get(&node).and_then(|peer| peer.level);
@@ -553,7 +544,8 @@ impl Store {
             peer.lost
                 || greets
                     && silent_ticks
-                        > 2 * u64::from(config.election_ticks_max) + self.shared.grace_ticks()
+                        > 2 * u64::from(config.election_ticks_max)
+                            + self.shared.grace_ticks_of(**node)
         };
         let failed = peers.peers.iter().filter(has_failed);
         failed.map(|(node, _)| *node).collect()
@@ -649,7 +641,7 @@ impl Store {
                 }
             }
             PeerMessage::Manager(message) => self.manager_message(from, message),
-            PeerMessage::Published(message) => front.told_by_peer(&message),
+            PeerMessage::Published(message) => self.hear_published(from, &message, front),
             PeerMessage::Leads { group, term } => {
                 self.shared.peers.heard_of_primary(group, (term, from));
             }

@@ -20,6 +20,7 @@ use crate::manager::Manager;
 use crate::moves::Moving;
 use crate::moves::order::MoveOrders;
 use crate::peers::Peers;
+use crate::stalls::Stalls;
 use crate::status::{self, Counters};
 use crate::topology::Topology;
 use crate::turn::{Budget, Now, Outbox};
@@ -34,6 +35,7 @@ pub(crate) struct Shared {
     pub(crate) now_us: u64,
     /// By how much deadlines are later, since shards were busy.
     pub(crate) paused_ticks: u64,
+    pub(crate) stalls: Stalls,
     /// When a parcel of several pieces last made progress.
     pub(crate) hauling_tick: Option<u64>,
     /// Until when the stand-ins of parallel steps show the keys, since somebody wants to list them.
@@ -80,6 +82,7 @@ impl Shared {
             now_tick: 0,
             now_us: 0,
             paused_ticks: 0,
+            stalls: Stalls::default(),
             disk_space: DiskSpace::default(),
             eviction: Eviction::default(),
             is_memory_exhausted: false,
@@ -123,10 +126,9 @@ impl Shared {
         self.config.deadline_ticks + self.paused_ticks
     }
 
-    /// For how much longer than usual nodes and disks may be silent.
+    /// The longest extra silence that is allowed to any node of the cluster.
     pub(crate) fn grace_ticks(&self) -> u64 {
-        (crate::limits::GRACE_ELECTIONS * u64::from(self.config.election_ticks_max))
-            .min(10 * self.paused_ticks)
+        self.grace_for(self.paused_ticks)
     }
 
     /// For how long a node may be silent before it counts as down.

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use kvorum_base::{GroupId, NodeId, Prng, Slot, Term, UnixMillis};
 use kvorum_cluster::{Reply, Request};
-use kvorum_front::listeners::Message;
 use kvorum_kv::Keyspace;
 
 use crate::backend::cluster_commands::{EncodedMaps, ShardFacts};
@@ -289,7 +288,8 @@ impl Store {
         let waited = self.append_since_tick.map_or(0, |since| now - since);
         if !self.stalled
             && waited
-                >= u64::from(self.shared.config.election_ticks_min) + self.shared.grace_ticks()
+                >= u64::from(self.shared.config.election_ticks_min)
+                    + self.shared.grace_ticks_of(self.shared.config.node)
         {
             self.stalled = true;
             let text = format!(
@@ -400,11 +400,9 @@ impl Store {
     }
 
     /// What was gathered for peers and for the log is handed out.
-    pub(crate) fn seal(&mut self, published: Vec<Message>, effects: &mut Vec<Effect>) {
+    pub(crate) fn seal(&mut self, effects: &mut Vec<Effect>) {
         let (node, now_tick) = (self.shared.config.node, self.shared.now_tick);
         let wall = self.shared.clocks.of(node, now_tick);
-        self.shared.counters.published += published.len() as u64;
-        self.shared.peers.publish(published);
         self.shared.peers.flush(wall, effects);
         let before = effects.len();
         self.shared.log.seal(effects);

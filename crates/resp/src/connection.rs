@@ -8,7 +8,8 @@
 //!
 //! - *Modes* (version, CLIENT REPLY) hold from a request's number on, see [`crate::ReplyMode`].
 //! - *Pushes* may come between any two replies, but not overtake one that is parked: a message must
-//!   not arrive before the reply to the SUBSCRIBE that asked for it.
+//!   not arrive before the reply to the SUBSCRIBE that asked for it. That reply may also be *withheld*:
+//!   written, but parked until its owner releases it.
 //! - *The end*: after QUIT or a protocol error no more requests are read, all replies up to its own
 //!   are sent, and then the connection is closed.
 //!
@@ -43,6 +44,8 @@ enum Slot {
     Awaited,
     /// The reply, and the pushes that came behind it.
     Parked(OutBuf),
+    /// The same, but it stays until [`Connection::release`].
+    Withheld(OutBuf),
 }
 
 /// One client's connection.
@@ -58,8 +61,8 @@ pub struct Connection {
     next_reply: u32,
     modes: Modes,
     out: OutBuf,
-    /// The place of `next_reply` and of those after it, as far as one is parked. Either empty or
-    /// `Awaited` at the front and `Parked` at the back.
+    /// The place of `next_reply` and of those after it, as far as one is parked. The front is never
+    /// `Parked`, and the back never `Awaited`.
     parked: VecDeque<Slot>,
     /// The bytes in `parked`.
     parked_bytes: usize,
@@ -204,6 +207,44 @@ impl Connection {
         self.reply_in(Mode { version, replies }, seq, write);
     }
 
+    /// Writes a confirmation, which leaves only after [`Connection::release`]. Later replies and pushes wait
+    /// behind it.
+    ///
+    /// # Panics
+    /// As [`Connection::reply`], or if replies are numbered.
+    pub fn withhold(&mut self, seq: u32, write: impl FnOnce(&mut Replies<'_>)) {
+        assert!(
+            !self.is_numbered,
+            "a numbered reply to request {seq} cannot wait"
+        );
+        let (version, replies) = (self.version(seq), ReplyMode::On);
+        self.park(seq, Mode { version, replies }, write);
+        if let Some(slot) = self.slot(seq)
+            && let Slot::Parked(out) = slot
+        {
+            *slot = Slot::Withheld(std::mem::take(out));
+        }
+    }
+
+    /// Lets a withheld confirmation leave in its turn, unless the connection ends before it.
+    pub fn release(&mut self, seq: u32) {
+        if let Some(slot) = self.slot(seq)
+            && let Slot::Withheld(out) = slot
+        {
+            *slot = Slot::Parked(std::mem::take(out));
+            while self.release_next() {}
+        }
+    }
+
+    /// Ends a request without a reply; a push will answer it.
+    ///
+    /// # Panics
+    /// As [`Connection::reply`].
+    pub fn skip_reply(&mut self, seq: u32) {
+        let (version, replies) = (self.version(seq), ReplyMode::Off);
+        self.reply_in(Mode { version, replies }, seq, |replies| replies.ok());
+    }
+
     #[inline]
     fn reply_in(
         &mut self,
@@ -258,7 +299,7 @@ impl Connection {
         let last = self.next_reply.wrapping_add(self.parked.len() as u32);
         let last = last.wrapping_sub(1);
         let (out, mode) = match self.parked.back_mut() {
-            Some(Slot::Parked(out)) => (out, self.modes.of(last)),
+            Some(Slot::Parked(out) | Slot::Withheld(out)) => (out, self.modes.of(last)),
             Some(Slot::Awaited) => unreachable!("the last slot of {last} is parked"),
             None => (&mut self.out, self.modes.last()),
         };
@@ -322,7 +363,7 @@ impl Connection {
         while self.parked.len() > replies as usize
             || matches!(self.parked.back(), Some(Slot::Awaited))
         {
-            if let Some(Slot::Parked(out)) = self.parked.pop_back() {
+            if let Some(Slot::Parked(out) | Slot::Withheld(out)) = self.parked.pop_back() {
                 self.parked_bytes -= out.len();
             }
         }
@@ -401,12 +442,12 @@ impl Connection {
             "the next reply is parked"
         );
         assert!(
-            self.parked.back().is_none_or(ready),
+            !matches!(self.parked.back(), Some(Slot::Awaited)),
             "the last slot is awaited"
         );
         let bytes = self.parked.iter().map(|slot| match slot {
             Slot::Awaited => 0,
-            Slot::Parked(out) => out.len(),
+            Slot::Parked(out) | Slot::Withheld(out) => out.len(),
         });
         assert_eq!(bytes.sum::<usize>(), self.parked_bytes);
         if self.parked.is_empty() {
@@ -418,6 +459,11 @@ impl Connection {
         let seq = self.next_request;
         self.next_request = seq.wrapping_add(1);
         seq
+    }
+
+    fn slot(&mut self, seq: u32) -> Option<&mut Slot> {
+        self.parked
+            .get_mut(seq.wrapping_sub(self.next_reply) as usize)
     }
 
     /// Whether the connection ends before the reply to this outstanding request.
@@ -467,7 +513,7 @@ impl Connection {
 
     fn parked_back_len(&self) -> usize {
         match self.parked.back() {
-            Some(Slot::Parked(out)) => out.len(),
+            Some(Slot::Parked(out) | Slot::Withheld(out)) => out.len(),
             _ => 0,
         }
     }

@@ -8,6 +8,7 @@ use kvorum_base::Bug;
 use crate::cluster::drills::Drill;
 use crate::cluster::options::{Danger, Options};
 use crate::cluster::spans::Theme;
+use crate::cluster::subscriptions;
 use crate::world::ms;
 
 /// Within this many seeds a bug must be caught.
@@ -114,6 +115,9 @@ fn meant_for_loans(bug: Bug) -> &'static [&'static str] {
         | Bug::UnknownBurstRepeated => &["exactly-once"],
         Bug::InvalidationOvertakes | Bug::FeedGapIgnored | Bug::BorrowedChangeUntold => {
             &["tracking"]
+        }
+        Bug::SubscribeConfirmedEarly | Bug::CensusGapIgnored | Bug::StaleCensusTrusted => {
+            &[subscriptions::CHECKER]
         }
         Bug::HigherTermIgnored => &["failover"],
         Bug::HandOverLeavesTrace => &["replica-equality"],
@@ -310,6 +314,10 @@ fn favouring(bug: Bug, mut options: Options) -> Options {
         Bug::AskerIsMajority => {
             (options.nodes, options.routers, options.think_max) = (5, 1, ms(10));
             (options.upgrades, options.dangers) = (false, vec![Danger::Partition]);
+        }
+        // Subscriptions are judged after the storm.
+        Bug::SubscribeConfirmedEarly | Bug::CensusGapIgnored | Bug::StaleCensusTrusted => {
+            (options.nodes, options.storm, options.operations_min) = (3, ms(1_000), 0);
         }
         Bug::ReturnShownEarly => options.segment_bytes = 32 << 10,
         // A late lock stands for one way to its home and back, and the copy of the return must come then.

@@ -80,6 +80,9 @@ pub(crate) struct Client {
     /// Messages that are to come behind that answer.
     pub(crate) late: Option<Box<OutBuf>>,
 
+    /// The number of its subscriptions whose confirmations wait for the other nodes.
+    pub(crate) withheld_count: u32,
+
     /// The bytes of its pipeline and its sub-requests.
     pub(crate) request_bytes: usize,
     /// The front end was over its [`crate::Config::buffer_bytes`] when it last read this client.

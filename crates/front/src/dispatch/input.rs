@@ -119,7 +119,7 @@ impl Front {
             && !env.is_upgrading
             && env.pause.expect_large()
         {
-            self.pubsub.tell_of_pause(env.pause.own_ticks());
+            self.pubsub.tell_of_pause(env.pause.own());
         }
         data
     }

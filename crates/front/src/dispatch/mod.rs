@@ -29,6 +29,7 @@ use kvorum_kv::{NodeCommand, Run, Spec};
 use crate::backend::local::Groups;
 use crate::event::PortMode;
 use crate::front::Front;
+use crate::pubsub::listeners::Kind;
 use crate::request::{Call, Cause, Ran};
 
 impl Front {
@@ -47,7 +48,10 @@ impl Front {
         {
             return Err(Cause::Pause);
         }
-        if !(spec.is_of_shards() || spec.is_message() || may_overtake(spec))
+        if self.pubsub.withholds_for(&self.cx, asked.conn) {
+            // Whoever sees the effect of a later command may publish, and count on the subscription.
+            Kind::of(spec.name.as_bytes()).ok_or(Cause::Earlier)?;
+        } else if !(spec.is_of_shards() || spec.is_message() || may_overtake(spec))
             && (call.mode == PortMode::Redis || self.cx.clients[asked.conn].is_routed)
         {
             self.cx.clients.after_earlier(asked)?;

@@ -1,188 +1,156 @@
-//! How many clients listen at the other nodes, so that PUBLISH can count them without asking.
+//! The subscribers of the other nodes, from their reports. PUBLISH counts them without asking, and a message
+//! goes only where it has one.
 //!
-//! A node sends a *report* with the counts that have changed, in the turn in which it confirms the
-//! subscription, and an empty one every second while it has listeners. Reports are numbered and may be lost.
-//! A node that finds a gap asks for all counts, and one that hears no more forgets them.
+//! Silence never means "no subscribers". A node gets every message, unless all of these hold:
 //!
-//! A report is the sender's incarnation and its number (8 bytes each), 1 if it replaces all earlier ones or
-//! else 0, and for each name its kind (1 byte), the name as a block, and the count as a varint.
+//! - Its last report had a lease, by which it promises to confirm no SUBSCRIBE that this node has not
+//!   acknowledged, until the lease has run out ([`super::reporter`]).
+//! - That report is younger than [`CENSUS_LEASE_MS`], and no link to the node has broken since.
+//! - No report is missing since the last full list. After a gap this node asks for a new list.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use kvorum_base::cursor::{put_block, put_varint};
-use kvorum_base::{Malformed, Reader};
+use kvorum_base::{Bug, Malformed, NodeId};
 use kvorum_resp::Args;
 
-use super::listeners::{Kind, Listeners, reached_in};
-use crate::limits::{CENSUS_MESSAGE_BYTES, CENSUS_SECONDS_MAX};
+use super::listeners::{Message, Names, has_key_events, matching, reached_in};
+use super::report;
+use crate::env::Env;
+use crate::limits::{CENSUS_FORGET_MS, CENSUS_LEASE_MS};
 
-/// What another node has reported.
+/// The state of the reports from one node.
 #[derive(Default, Debug)]
-struct Counts {
-    names: [BTreeMap<Vec<u8>, u64>; 3],
+struct Source {
+    incarnation: u64,
+    /// The number of its last report.
     number: u64,
-    is_complete: bool,
-    silent_seconds: u32,
+    /// The number of its entries in [`Census::names`].
+    name_count: usize,
+    /// Whether every report has arrived since one that replaced all earlier ones.
+    is_gapless: bool,
+    /// Whether its last report had a lease, and left no counts to later reports.
+    has_lease: bool,
+    heard_tick: u64,
+    heard_us: u64,
+}
+
+impl Source {
+    /// The ticks that a stalled process misses count as one, so the clock is consulted too.
+    fn silent_ms(&self, env: &Env) -> u64 {
+        env.ms_since(self.heard_tick)
+            .max((env.now_us - self.heard_us) / 1000)
+    }
 }
 
 #[derive(Default, Debug)]
 pub(super) struct Census {
-    /// By the incarnation of their node.
-    others: BTreeMap<u64, Counts>,
-    /// The names for the next report; `None` if none is due.
-    due: Option<BTreeSet<(Kind, Vec<u8>)>>,
-    /// Whether that report builds on earlier ones.
-    continues: bool,
-    number: u64,
-    /// All counts were sent in this second, and are not sent again in it.
-    has_repeated: bool,
+    /// For each name, the number of subscribers at each node that has any.
+    names: Names<BTreeMap<NodeId, u64>>,
+    sources: BTreeMap<NodeId, Source>,
 }
 
 impl Census {
-    /// The counts of these names have changed here.
-    pub(super) fn note(&mut self, names: Vec<(Kind, Vec<u8>)>) {
-        if !names.is_empty() {
-            self.due.get_or_insert_default().extend(names);
+    /// Takes a report in. Returns the sender's incarnation and a round, if it wants that acknowledged.
+    ///
+    /// A round is acknowledged after a gap too: the sender then gets all messages.
+    pub(super) fn hear(
+        &mut self,
+        env: &Env,
+        from: NodeId,
+        report: &[u8],
+        has_lease: bool,
+    ) -> Result<Option<(u64, u64)>, Malformed> {
+        let (header, counts) = report::decode(report, has_lease)?;
+        let mut source = self.sources.remove(&from).unwrap_or_default();
+        let has_restarted = source.incarnation != header.incarnation;
+        if !has_restarted && header.number <= source.number {
+            self.sources.insert(from, source);
+            return Ok(None);
         }
-    }
-
-    /// Another node asks for all counts.
-    pub(super) fn repeat_all(&mut self, listeners: &Listeners) {
-        if !std::mem::replace(&mut self.has_repeated, true) {
-            (self.due, self.continues) = (Some(listeners.all().into_iter().collect()), false);
+        if has_restarted || header.is_first {
+            remove_counts(&mut self.names, from, &mut source);
         }
-    }
-
-    /// A second has passed. Gives the nodes that are to be asked for all counts.
-    pub(super) fn second(&mut self, listeners: &Listeners) -> Vec<u64> {
-        self.has_repeated = false;
-        if !listeners.is_empty() {
-            self.due.get_or_insert_default();
-        }
-        self.others.retain(|_, counts| {
-            counts.silent_seconds += 1;
-            counts.silent_seconds <= CENSUS_SECONDS_MAX
-        });
-        self.others
-            .iter()
-            .filter(|(_, counts)| !counts.is_complete)
-            .map(|(node, _)| *node)
-            .collect()
-    }
-
-    /// The reports that are due.
-    pub(super) fn take_reports(&mut self, own: u64, listeners: &Listeners) -> Vec<Vec<u8>> {
-        let Some(due) = self.due.take() else {
-            return Vec::new();
-        };
-        let (mut reports, mut report) = (Vec::new(), self.begin_report(own));
-        for (kind, name) in due {
-            if report.len() > CENSUS_MESSAGE_BYTES {
-                reports.push(std::mem::replace(&mut report, self.begin_report(own)));
+        let follows = header.number.wrapping_sub(1) == source.number
+            || env.config.planted_in_nodes.has(Bug::CensusGapIgnored);
+        source.is_gapless = header.is_first || source.is_gapless && follows && !has_restarted;
+        source.has_lease = header.lease.is_some_and(|lease| !lease.is_unfinished);
+        (source.incarnation, source.number) = (header.incarnation, header.number);
+        (source.heard_tick, source.heard_us) = (env.now_tick, env.now_us);
+        for (kind, name, count) in counts {
+            let names = &mut self.names[kind as usize];
+            let nodes = names.entry(name.to_vec()).or_default();
+            source.name_count -= usize::from(nodes.remove(&from).is_some());
+            if count > 0 {
+                nodes.insert(from, count);
+                source.name_count += 1;
+            } else if nodes.is_empty() {
+                names.remove(name);
             }
-            report.push(kind as u8);
-            put_block(&mut report, &name);
-            put_varint(&mut report, listeners.count(kind, &name));
         }
-        self.continues = !listeners.is_empty();
-        reports.push(report);
-        reports
+        self.sources.insert(from, source);
+        let round = header.lease.map_or(0, |lease| lease.round);
+        Ok((round > 0).then_some((header.incarnation, round)))
     }
 
-    fn begin_report(&mut self, own: u64) -> Vec<u8> {
-        self.number += 1;
-        let is_first = !std::mem::replace(&mut self.continues, true);
-        [
-            &own.to_le_bytes()[..],
-            &self.number.to_le_bytes(),
-            &[is_first.into()],
-        ]
-        .concat()
+    /// A link to the node has broken, so it no longer waits for acknowledgements from here.
+    pub(super) fn end_lease(&mut self, node: NodeId) {
+        if let Some(source) = self.sources.get_mut(&node) {
+            source.has_lease = false;
+        }
     }
 
-    pub(super) fn hear(&mut self, report: &[u8]) -> Result<(), Malformed> {
-        let mut reader = Reader::new(report);
-        let counts = self.others.entry(reader.u64("sender")?).or_default();
-        let number = reader.u64("number")?;
-        if number <= counts.number {
-            return Ok(());
-        }
-        counts.is_complete &= number - 1 == counts.number;
-        if reader.u8("first")? == 1 {
-            (counts.names, counts.is_complete) = (Default::default(), true);
-        }
-        (counts.number, counts.silent_seconds) = (number, 0);
-        while !reader.is_empty() {
-            let names = counts
-                .names
-                .get_mut(usize::from(reader.u8("kind")?))
-                .ok_or(reader.malformed("kind"))?;
-            match (reader.block("name")?, reader.varint("count")?) {
-                (name, 0) => names.remove(name),
-                (name, count) => names.insert(name.to_vec(), count.min(u32::MAX.into())),
-            };
-        }
-        Ok(())
+    /// Drops the counts of the nodes that no longer report.
+    pub(super) fn forget_silent(&mut self, env: &Env) {
+        self.sources.retain(|node, source| {
+            let is_heard = env.ms_since(source.heard_tick) <= CENSUS_FORGET_MS;
+            if !is_heard {
+                remove_counts(&mut self.names, *node, source);
+            }
+            is_heard
+        });
+    }
+
+    /// The nodes of which a report is missing, each with its incarnation.
+    pub(super) fn gaps(&self) -> impl Iterator<Item = (NodeId, u64)> {
+        let broken = self.sources.iter().filter(|(_, source)| !source.is_gapless);
+        broken.map(|(node, source)| (*node, source.incarnation))
+    }
+
+    /// Whether the node may be spared the messages for which it has reported no subscriber.
+    pub(super) fn may_filter(&self, env: &Env, node: NodeId) -> bool {
+        self.sources.get(&node).is_some_and(|source| {
+            let is_fresh = source.silent_ms(env) < CENSUS_LEASE_MS
+                || env.config.planted_in_nodes.has(Bug::StaleCensusTrusted);
+            source.has_lease && source.is_gapless && is_fresh
+        })
+    }
+
+    /// The nodes with a subscriber for a message, each once for every name that matches.
+    pub(super) fn nodes_for(&self, message: &Message) -> impl Iterator<Item = NodeId> {
+        matching(&self.names, message.is_of_shard, &message.channel)
+            .flat_map(|nodes| nodes.keys().copied())
     }
 
     /// How many clients of other nodes a PUBLISH or SPUBLISH with these words would reach.
     pub(super) fn reached(&self, args: Args<'_>) -> u64 {
-        self.others
-            .values()
-            .map(|counts| reached_in(&counts.names, args, |count| *count))
-            .sum()
+        reached_in(&self.names, args)
+    }
+
+    /// Whether another node has a subscriber for keyspace events.
+    pub(super) fn wants_key_events(&self) -> bool {
+        has_key_events(&self.names)
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use kvorum_base::ConnId;
-    use kvorum_resp::{ArgsBuf, Replies};
-
-    use super::super::listeners::Weight;
-    use super::*;
-
-    #[test]
-    fn a_lost_report_is_made_up_for_and_a_silent_node_is_forgotten() {
-        let (mut listeners, mut sender, mut receiver) =
-            (Listeners::default(), Census::default(), Census::default());
-        let reached = |census: &Census| {
-            census.reached(ArgsBuf::from_iter(["PUBLISH", "news", "x"]).as_args())
-        };
-        for (kind, name, is_lost) in [
-            (Kind::Channel, "news", false),
-            (Kind::Pattern, "n*", true),
-            (Kind::Channel, "news", false),
-        ] {
-            let words = ArgsBuf::from_iter(["", name]);
-            listeners.change(
-                (ConnId::default(), Weight::Counted),
-                (kind, true),
-                words.as_args(),
-                &mut Replies::nobody(),
-            );
-            sender.note(vec![(kind, name.into())]);
-            for report in sender
-                .take_reports(7, &listeners)
-                .iter()
-                .filter(|_| !is_lost)
-            {
-                receiver.hear(report).expect("a report");
-            }
-        }
-        assert_eq!(
-            (reached(&receiver), receiver.second(&listeners)),
-            (2, vec![7])
-        );
-        sender.repeat_all(&listeners);
-        receiver
-            .hear(&sender.take_reports(7, &listeners)[0])
-            .expect("a report");
-        assert_eq!(
-            (reached(&receiver), receiver.second(&listeners)),
-            (3, vec![])
-        );
-        (0..CENSUS_SECONDS_MAX).for_each(|_| drop(receiver.second(&listeners)));
-        assert_eq!(reached(&receiver), 0);
+fn remove_counts(names: &mut Names<BTreeMap<NodeId, u64>>, node: NodeId, source: &mut Source) {
+    // Every report of a node without subscribers replaces the earlier ones, and must cost no search.
+    if std::mem::take(&mut source.name_count) == 0 {
+        return;
+    }
+    for names in names {
+        names.retain(|_, nodes| {
+            nodes.remove(&node);
+            !nodes.is_empty()
+        });
     }
 }

@@ -11,13 +11,12 @@ use kvorum_resp::Args;
 use kvorum_resp::answer::Elements;
 
 use super::PubSub;
-use super::listeners::{Kind, Message};
+use super::early::EarlyMessages;
+use super::listeners::{Kind, Message, Name};
 use crate::backend::remote::EAR;
 use crate::backend::remote::link::Awaited;
 use crate::context::Context;
 use crate::limits::{EAR_PING_TICKS, EAR_SILENCE_TICKS};
-
-type Name = (Kind, Vec<u8>);
 
 #[derive(Default, Debug)]
 pub(crate) struct Ear {
@@ -30,6 +29,7 @@ pub(crate) struct Ear {
     confirmed: u64,
     /// Whose turn it is to be listened to.
     turn: usize,
+    early: EarlyMessages,
 }
 
 impl Ear {
@@ -67,7 +67,8 @@ impl PubSub {
     pub(crate) fn hears_all(
         &mut self,
         cx: &mut Context,
-        (conn, kind): (ConnId, Kind),
+        (conn, seq): (ConnId, u32),
+        kind: Kind,
         names: Args<'_>,
     ) -> bool {
         if !cx.router.remote[EAR].is_up() {
@@ -77,7 +78,27 @@ impl PubSub {
         let places = names
             .iter()
             .map(|name| self.ear.subscribe(cx, conn, (kind, name.to_vec())));
-        places.max() <= Some(self.ear.confirmed)
+        let is_confirmed = places.max() <= Some(self.ear.confirmed);
+        if !is_confirmed {
+            let new = names
+                .iter()
+                .filter(|name| !self.listeners.has(conn, kind, name));
+            self.ear.early.begin((conn, seq), kind, new);
+        }
+        is_confirmed
+    }
+
+    /// A client's request is confirmed: it gets the messages that have come for it meanwhile.
+    pub(super) fn tell_early_messages(&mut self, cx: &mut Context, (conn, seq): (ConnId, u32)) {
+        let pending = self
+            .ear
+            .early
+            .end(conn)
+            .filter(|pending| pending.seq == seq);
+        for (message, pattern) in pending.iter().flat_map(|pending| &pending.messages) {
+            cx.clients
+                .notice(conn, |replies| message.tell(pattern.as_deref(), replies));
+        }
     }
 
     /// The link is up: the node is asked for everything.
@@ -138,6 +159,7 @@ impl PubSub {
         };
         let mut message = Message::new(channel, rest.text()?);
         message.is_of_shard = kind == Kind::Shard;
+        self.ear.early.keep(kind, name, &message);
         let pattern = (kind == Kind::Pattern).then_some(name);
         for conn in self.listeners.of(kind, name) {
             cx.clients
@@ -159,6 +181,12 @@ impl PubSub {
     /// Nothing is outstanding on the link, so the node is asked whether it is there.
     pub(crate) fn tick_ear(&mut self, cx: &mut Context) {
         let now_tick = cx.env.now_tick;
+        let waits = |conn| {
+            cx.clients
+                .get(conn)
+                .is_some_and(|client| !client.held.is_empty())
+        };
+        self.ear.early.retain(waits);
         if cx.router.remote[EAR].is_silent(now_tick, EAR_SILENCE_TICKS) {
             cx.router.hang_up(
                 &mut cx.env,

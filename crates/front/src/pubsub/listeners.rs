@@ -34,7 +34,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    const ALL: [Self; 3] = [Self::Channel, Self::Pattern, Self::Shard];
+    pub(super) const ALL: [Self; 3] = [Self::Channel, Self::Pattern, Self::Shard];
 
     /// The command by which a client begins or ends to listen, and the first word of its reply.
     pub(crate) fn word(self, begins: bool) -> &'static str {
@@ -52,6 +52,12 @@ impl Kind {
         all.find(|(kind, begins)| word.eq_ignore_ascii_case(kind.word(*begins).as_bytes()))
     }
 }
+
+/// A channel or a pattern.
+pub(super) type Name = (Kind, Vec<u8>);
+
+/// A value for each name, by its kind.
+pub(super) type Names<T> = [BTreeMap<Vec<u8>, T>; 3];
 
 /// One message.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -126,7 +132,7 @@ pub enum Weight {
 #[derive(Default, Debug)]
 pub struct Listeners {
     /// By kind and name: the connections, and for how many clients each stands.
-    names: [BTreeMap<Vec<u8>, BTreeMap<ConnId, u64>>; 3],
+    names: Names<BTreeMap<ConnId, u64>>,
     clients: BTreeMap<ConnId, Listener>,
 }
 
@@ -147,12 +153,7 @@ impl Listeners {
 
     /// Whether somebody listens to what becomes of keys.
     pub(crate) fn hears_of_keys(&self) -> bool {
-        [Kind::Channel, Kind::Pattern].into_iter().any(|kind| {
-            let names = &self.names[kind as usize];
-            let from = (Bound::Included(OF_KEYS), Bound::Unbounded);
-            let first = names.range::<[u8], _>(from).next();
-            first.is_some_and(|(name, _)| name.starts_with(OF_KEYS))
-        })
+        has_key_events(&self.names)
     }
 
     /// How many names of each kind a client listens to.
@@ -174,11 +175,35 @@ impl Listeners {
         listeners.into_iter().flatten().map(|(conn, _)| *conn)
     }
 
+    /// Whether a client listens to this very name.
+    pub(super) fn has(&self, conn: ConnId, kind: Kind, name: &[u8]) -> bool {
+        let listeners = self.names[kind as usize].get(name);
+        listeners.is_some_and(|listeners| listeners.contains_key(&conn))
+    }
+
     /// How many clients listen to this very name.
     pub(super) fn count(&self, kind: Kind, name: &[u8]) -> u64 {
         self.names[kind as usize]
             .get(name)
             .map_or(0, |listeners| listeners.values().sum())
+    }
+
+    /// The names in their order, each with its number of clients: all, or those after one.
+    pub(super) fn counts_after(
+        &self,
+        after: Option<&Name>,
+    ) -> impl Iterator<Item = (Kind, &[u8], u64)> {
+        let kinds = Kind::ALL
+            .into_iter()
+            .filter(move |kind| after.is_none_or(|(first, _)| kind >= first));
+        kinds.flat_map(move |kind| {
+            let start = match after {
+                Some((first, name)) if *first == kind => Bound::Excluded(&name[..]),
+                _ => Bound::Unbounded,
+            };
+            let names = self.names[kind as usize].range::<[u8], _>((start, Bound::Unbounded));
+            names.map(move |(name, listeners)| (kind, &name[..], listeners.values().sum()))
+        })
     }
 
     /// Whether a client may listen to what this request names as well.
@@ -278,7 +303,7 @@ impl Listeners {
 
     /// How many clients a PUBLISH or SPUBLISH with these words would reach from here.
     pub(crate) fn reached(&self, args: Args<'_>) -> u64 {
-        reached_in(&self.names, args, |listeners| listeners.values().sum())
+        reached_in(&self.names, args)
     }
 
     /// How many names of each kind are listened to.
@@ -312,23 +337,32 @@ impl Listeners {
     }
 }
 
-/// Adds up the counts of all names, by kind, that a PUBLISH or SPUBLISH with these words would reach.
-pub(super) fn reached_in<T>(
-    names: &[BTreeMap<Vec<u8>, T>; 3],
-    args: Args<'_>,
-    count: impl Fn(&T) -> u64,
-) -> u64 {
-    let ([channels, patterns, of_shards], channel) = (names, args.get(1));
-    if args.get(0).eq_ignore_ascii_case(b"spublish") {
-        return of_shards.get(channel).map_or(0, count);
-    }
-    let patterns = patterns
-        .iter()
-        .filter(|(pattern, _)| covers(pattern, channel));
-    patterns
-        .map(|(_, listeners)| listeners)
-        .chain(channels.get(channel))
-        .map(count)
+/// Whether one of the names is for keyspace events.
+pub(super) fn has_key_events<T>(names: &Names<T>) -> bool {
+    [Kind::Channel, Kind::Pattern].into_iter().any(|kind| {
+        let from = (Bound::Included(OF_KEYS), Bound::Unbounded);
+        let first = names[kind as usize].range::<[u8], _>(from).next();
+        first.is_some_and(|(name, _)| name.starts_with(OF_KEYS))
+    })
+}
+
+/// The values of all names that a message on this channel reaches.
+pub(super) fn matching<'a, T>(
+    [channels, patterns, of_shards]: &'a Names<T>,
+    is_of_shard: bool,
+    channel: &[u8],
+) -> impl Iterator<Item = &'a T> {
+    let exact = if is_of_shard { of_shards } else { channels };
+    let patterns = patterns.iter().take_while(move |_| !is_of_shard);
+    let covering = patterns.filter(|(pattern, _)| covers(pattern, channel));
+    covering.map(|(_, value)| value).chain(exact.get(channel))
+}
+
+/// Adds up the counts of all names that a PUBLISH or SPUBLISH with these words would reach.
+pub(super) fn reached_in<K>(names: &Names<BTreeMap<K, u64>>, args: Args<'_>) -> u64 {
+    let is_of_shard = args.get(0).eq_ignore_ascii_case(b"spublish");
+    matching(names, is_of_shard, args.get(1))
+        .flat_map(BTreeMap::values)
         .sum()
 }
 

@@ -1,44 +1,58 @@
 //! PUBLISH, SUBSCRIBE and their relatives, and keyspace notifications.
 //!
-//! A node tells a message to its own listeners and sends it once to every other node. A router sends it to a
-//! node, and hears it back ([`ear`]). No process keeps or repeats a message. Channels of shards
-//! go to all nodes as well, so a listener need not follow a slot that moves. Each node also knows how many
-//! clients listen elsewhere ([`census`]).
+//! A node tells a message to its own listeners, and sends it once to each node that may have one
+//! ([`delivery`]). A router sends it to a node, and hears it back ([`ear`]). No process keeps or repeats a
+//! message. Channels of shards are treated alike, so a listener need not follow a slot that moves.
+//!
+//! Each node reports its subscribers to all others ([`reporter`], [`report`]), which keep a [`census`] of
+//! them. SUBSCRIBE is confirmed once the live nodes know of it ([`confirmations`]), so no later message
+//! misses it.
 //!
 //! A message waits until the earlier requests of its connection are answered, and one in a transaction until
 //! that is applied. Otherwise a listener that is told of a write could read the old value.
 //!
 //! Noting what becomes of keys costs every write. So a node with a listener for that says so to all others,
-//! at once and then every second, and they note it for a while after that. In the first milliseconds an event
-//! may be missed, and around a failover one may be told twice.
+//! at once and then every second, and they note it for a while after that. Before level 4 an event
+//! may be missed in the first milliseconds. Around a failover one may be told twice.
 //!
 //! A node drops a message for another node if much waits on that link already: entries must not wait behind
 //! messages.
 
 mod census;
+mod confirmations;
+pub(crate) mod delivery;
 mod ear;
+mod early;
 pub mod listeners;
+mod report;
+mod reporter;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 
-use kvorum_base::ConnId;
 use kvorum_base::name::parts_of;
 use kvorum_base::slot::slot_of_key;
+use kvorum_base::{Bug, ConnId, NodeId, Reader};
 use kvorum_kv::{KeyEvent, NodeCommand, Run, ScriptCommand};
-use kvorum_resp::{Args, Outcome as ReplyKind};
+use kvorum_resp::{Args, Outcome as ReplyKind, Replies};
 
 use crate::connection::client::Client;
 use crate::context::Context;
 use crate::env::Env;
 use crate::event::PortMode;
-use crate::limits::KEY_EVENTS_TICKS;
+use crate::limits::{CENSUS_HEARTBEAT_MS, KEY_EVENTS_TICKS};
+use crate::pause::Stall;
 use crate::request::{Asked, Call, Cause, Ran};
 use crate::router::table::Owner;
 use crate::scripts::Scripts;
 use crate::sentinel::Sentinel;
 use census::Census;
+use confirmations::Confirmations;
+use delivery::{Delivery, Peer};
 use ear::Ear;
 use listeners::{Kind, Listeners, Message, TOO_MUCH, Weight};
+use reporter::Reporter;
 
 /// The channels on which nodes tell each other. No client hears that, or can send it.
 const WANTS_KEY_EVENTS: &[u8] = b"__kvorum__:wants-key-events";
@@ -48,7 +62,14 @@ const SCRIPTS_FLUSHED: &[u8] = b"__kvorum__:scripts-flushed";
 const SENTINEL_HELLO: &[u8] = b"__kvorum__:sentinel";
 const CENSUS: &[u8] = b"__kvorum__:listeners";
 const WANTS_CENSUS: &[u8] = b"__kvorum__:wants-listeners";
-const INTERNAL: [&[u8]; 7] = [
+/// From level 4 on. An older program would pass these on to its clients, and lets them publish there.
+const LEASED_CENSUS: &[u8] = b"__kvorum__:leased-listeners";
+const CENSUS_ACKNOWLEDGED: &[u8] = b"__kvorum__:knows-listeners";
+const LARGE_REQUEST: &[u8] = b"__kvorum__:large-request";
+const INTERNAL: [&[u8]; 10] = [
+    LEASED_CENSUS,
+    CENSUS_ACKNOWLEDGED,
+    LARGE_REQUEST,
     CENSUS,
     WANTS_CENSUS,
     WANTS_KEY_EVENTS,
@@ -63,9 +84,14 @@ pub(crate) struct PubSub {
     listeners: Listeners,
     ear: Ear,
     census: Census,
+    reporter: Reporter,
+    confirmations: Confirmations,
     /// The messages of transactions that are on their way.
     unsent: BTreeMap<(ConnId, u32), Vec<Message>>,
     for_peers: Vec<Message>,
+    /// Acknowledgements, and requests for full lists, that leave at the end of the turn.
+    answers: Vec<Delivery>,
+    published_count: u64,
     /// Until when another node wants to hear what becomes of keys.
     wanted_until_tick: u64,
 }
@@ -120,25 +146,43 @@ impl PubSub {
             cx.clients.reply_error(call.asked, TOO_MUCH);
             return Ok(());
         }
-        if begins && cx.env.is_router() && !self.hears_all(cx, (conn, kind), args.skip(1)) {
+        if begins && cx.env.is_router() && !self.hears_all(cx, (conn, seq), kind, args.skip(1)) {
             return Err(Cause::Ear);
         }
-        let (client, listeners) = (&mut cx.clients[conn], &mut self.listeners);
+        let client = &cx.clients[conn];
         let weight = match client.profile.mode {
             PortMode::Sentinel => Weight::Nobody,
             _ if client.is_current_link() => Weight::Counted,
             _ => Weight::One,
         };
+        let must_wait = begins
+            && weight != Weight::Nobody
+            && (!self.confirmations.is_empty() || self.reporter.acknowledged_round().is_some())
+            && !cx
+                .env
+                .config
+                .planted_in_nodes
+                .has(Bug::SubscribeConfirmedEarly);
         let mut names = Vec::new();
-        client.connection.confirm(seq, |replies| {
-            names = listeners.change((conn, weight), (kind, begins), args, replies);
-        });
-        client.profile.listens = listeners.counts(conn);
+        let change = |replies: &mut Replies<'_>| {
+            names = self
+                .listeners
+                .change((conn, weight), (kind, begins), args, replies);
+        };
+        if must_wait {
+            let round = self.reporter.open_round();
+            self.confirmations.withhold(cx, (conn, seq), round, change);
+        } else {
+            cx.clients[conn].connection.confirm(seq, change);
+        }
+        cx.clients[conn].profile.listens = self.listeners.counts(conn);
         cx.clients.statistics.answered(stamp, ReplyKind::Value);
         let names = names.into_iter().map(|name| (kind, name)).collect();
         if !cx.env.is_router() {
-            self.census.note(names);
-        } else if !begins {
+            self.reporter.note(names);
+        } else if begins {
+            self.tell_early_messages(cx, (conn, seq));
+        } else {
             self.stop_hearing(cx, conn, names);
         }
         if begins {
@@ -147,12 +191,23 @@ impl PubSub {
         Ok(())
     }
 
+    /// Whether a client waits for the confirmation of a subscription.
+    #[inline]
+    pub(crate) fn withholds_for(&self, cx: &Context, conn: ConnId) -> bool {
+        !self.confirmations.is_empty() && cx.clients[conn].withheld_count > 0
+    }
+
+    /// Sends all confirmations that wait: the node ends.
+    pub(crate) fn confirm_all(&mut self, cx: &mut Context) {
+        self.confirmations.release(cx, u64::MAX);
+    }
+
     /// A client is gone, or listens to nothing any more.
     pub(crate) fn stop_listening(&mut self, cx: &mut Context, conn: ConnId) {
         let left = self.listeners.leave(conn);
         match cx.env.is_router() {
             true => self.stop_hearing(cx, conn, self.ear.names_of(conn)),
-            false => self.census.note(left),
+            false => self.reporter.note(left),
         }
     }
 
@@ -169,6 +224,7 @@ impl PubSub {
     pub(crate) fn publish(&mut self, cx: &mut Context, message: Message) {
         self.deliver(cx, &message);
         if !INTERNAL.contains(&&message.channel[..]) {
+            self.published_count += 1;
             self.for_peers.push(message);
         }
     }
@@ -182,56 +238,96 @@ impl PubSub {
         });
     }
 
-    /// The messages that the other nodes are to tell.
-    pub(crate) fn take_published(&mut self, env: &Env) -> Vec<Message> {
-        let reports = self
-            .census
-            .take_reports(env.config.incarnation, &self.listeners);
-        // An older node would pass them on to its clients.
-        let reports = reports.iter().filter(|_| !env.is_upgrading);
-        self.for_peers
-            .extend(reports.map(|report| Message::new(CENSUS, report)));
-        std::mem::take(&mut self.for_peers)
+    /// See [`crate::Front::take_deliveries`].
+    pub(crate) fn take_deliveries(
+        &mut self,
+        cx: &mut Context,
+        peers: impl Iterator<Item = Peer>,
+    ) -> Vec<Delivery> {
+        let mut deliveries = Vec::new();
+        if self.reporter.is_due() || !self.for_peers.is_empty() {
+            let (peers, messages) = (Vec::from_iter(peers), std::mem::take(&mut self.for_peers));
+            delivery::route(&cx.env, &self.census, &peers, &messages, &mut deliveries);
+            if self.reporter.is_due() {
+                self.reporter
+                    .report(&cx.env, &self.listeners, &peers, &mut deliveries);
+            }
+        }
+        deliveries.append(&mut self.answers);
+        if !self.confirmations.is_empty() {
+            let round = self.reporter.acknowledged_round().unwrap_or(u64::MAX);
+            self.confirmations.release(cx, round);
+        }
+        deliveries
     }
 
-    /// Once a second: asks for the counts of listeners that were missed.
-    pub(crate) fn keep_census(&mut self, env: &Env) {
-        let missed = self
-            .census
-            .second(&self.listeners)
-            .into_iter()
-            .filter(|_| !env.is_upgrading);
-        self.for_peers
-            .extend(missed.map(|node| Message::new(WANTS_CENSUS, &node.to_le_bytes())));
+    pub(crate) fn take_published_count(&mut self) -> u64 {
+        std::mem::take(&mut self.published_count)
+    }
+
+    /// With each heartbeat a node also asks for the full lists of which it has missed a report.
+    pub(crate) fn tick_census(&mut self, env: &Env) {
+        let is_heartbeat_due = env.ms_since(0) % CENSUS_HEARTBEAT_MS < env.config.tick_ms;
+        self.reporter.tick(is_heartbeat_due);
+        if is_heartbeat_due {
+            self.census.forget_silent(env);
+            let ask = |(node, incarnation): (NodeId, u64)| {
+                Delivery::brief(node, WANTS_CENSUS, &incarnation.to_le_bytes())
+            };
+            self.answers.extend(self.census.gaps().map(ask));
+        }
+    }
+
+    pub(crate) fn peer_reset(&mut self, node: NodeId) {
+        self.census.end_lease(node);
     }
 
     /// Another node has sent this message.
     pub(crate) fn told_by_peer(
         &mut self,
         cx: &mut Context,
+        from: Peer,
         message: &Message,
         scripts: &mut Scripts,
         sentinel: Option<&mut Sentinel>,
     ) {
+        let text = &message.text[..];
+        let own = || cx.env.config.incarnation.to_le_bytes();
+        let ticks = || text.try_into().map_or(0, u32::from_le_bytes);
         match &message.channel[..] {
             WANTS_KEY_EVENTS => self.wanted_until_tick = cx.env.now_tick + KEY_EVENTS_TICKS,
-            SCRIPT_LOADED => drop(scripts.learn(&message.text)),
+            SCRIPT_LOADED => drop(scripts.learn(text)),
             SCRIPTS_FLUSHED => scripts.forget(),
-            CENSUS => drop(self.census.hear(&message.text)),
-            WANTS_CENSUS if message.text[..] == cx.env.config.incarnation.to_le_bytes() => {
-                self.census.repeat_all(&self.listeners);
+            CENSUS => self.hear_report(&cx.env, from.node, text, false),
+            LEASED_CENSUS if from.is_current => self.hear_report(&cx.env, from.node, text, true),
+            CENSUS_ACKNOWLEDGED if from.is_current && text.starts_with(&own()) => {
+                let round = Reader::new(&text[own().len()..]).u64("round");
+                self.reporter.acknowledge(from.node, round.unwrap_or(0));
             }
-            WANTS_CENSUS => {}
+            WANTS_CENSUS if text == own() => self.reporter.list_for(from.node),
             SENTINEL_HELLO => {
                 if let Some(sentinel) = sentinel {
-                    sentinel.hear(&message.text, cx.env.wall.get());
+                    sentinel.hear(text, cx.env.wall.get());
                 }
             }
-            BUSY => cx
-                .env
-                .pause
-                .hear(message.text[..].try_into().map_or(0, u32::from_le_bytes)),
+            // An older node does not say why it is busy.
+            BUSY => cx.env.pause.hear_node(from.node, ticks(), !from.is_current),
+            LARGE_REQUEST if from.is_current => cx.env.pause.hear_node(from.node, ticks(), true),
+            LEASED_CENSUS | CENSUS_ACKNOWLEDGED | WANTS_CENSUS | LARGE_REQUEST => {}
             _ => self.deliver(cx, message),
+        }
+    }
+
+    /// An unreadable report counts as lost. An acknowledgement is the incarnation and the round, 8 bytes
+    /// each.
+    fn hear_report(&mut self, env: &Env, from: NodeId, report: &[u8], has_lease: bool) {
+        if let Ok(Some((incarnation, round))) = self.census.hear(env, from, report, has_lease) {
+            let text = [incarnation, round].map(u64::to_le_bytes);
+            self.answers.push(Delivery::brief(
+                from,
+                CENSUS_ACKNOWLEDGED,
+                text.as_flattened(),
+            ));
         }
     }
 
@@ -267,7 +363,9 @@ impl PubSub {
 
     /// Whether a client of any node wants to know what becomes of keys.
     pub(crate) fn wants_key_events(&self, cx: &Context) -> bool {
-        cx.env.now_tick < self.wanted_until_tick || self.listeners.hears_of_keys()
+        cx.env.now_tick < self.wanted_until_tick
+            || self.listeners.hears_of_keys()
+            || self.census.wants_key_events()
     }
 
     pub(crate) fn ask_for_key_events(&mut self, cx: &Context) {
@@ -278,9 +376,15 @@ impl PubSub {
     }
 
     /// See [`crate::pause`].
-    pub(crate) fn tell_of_pause(&mut self, ticks: u64) {
-        self.for_peers
-            .push(Message::new(BUSY, &(ticks as u32).to_le_bytes()));
+    pub(crate) fn tell_of_pause(&mut self, stall: Stall) {
+        let counts = [
+            (BUSY, stall.ticks),
+            (LARGE_REQUEST, stall.large_request_ticks),
+        ];
+        for (channel, ticks) in counts.into_iter().filter(|(_, ticks)| *ticks > 0) {
+            self.for_peers
+                .push(Message::new(channel, &(ticks as u32).to_le_bytes()));
+        }
     }
 
     pub(crate) fn send_sentinel_hello(&mut self, text: &str) {

@@ -449,12 +449,13 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["spublish", "ssubscribe"],
-        "Messages go to all nodes, not only to those of the shard, so a subscriber need not follow a slot \
-         that moves.",
+        "Messages reach subscribers at all nodes, not only at those of the shard, so a subscriber need not \
+         follow a slot that moves.",
     ),
     (
         &["subscribe", "psubscribe"],
-        "Not in a transaction. A router's subscribers miss messages while the router switches to another \
+        "Not in a transaction. The reply comes once the other nodes know of the subscription: see \
+         [Messages](messages.md). A router's subscribers miss messages while the router switches to another \
          node. Keyspace events (`__keyspace@0__:k`, `__keyevent@0__:expired`) need no setting: every node \
          sends them to the subscribers of names that begin with `__key`. Around a failover an event may \
          come twice or not at all.",

@@ -136,6 +136,22 @@ fn wait_and_listen(ports: &[u16]) {
     }
 }
 
+/// PUBLISH at each port comes to count one subscriber at every port.
+fn count_subscribers(ports: &[u16]) {
+    let subscribe = |port: &u16| {
+        let mut client = Client::connect_patient(*port, PATIENCE).expect("connected");
+        client.ask(&["SUBSCRIBE", "counted"]).expect("a reply");
+        client
+    };
+    let subscribers = Vec::from_iter(ports.iter().map(subscribe));
+    let all = Reply::Integer(subscribers.len() as i64);
+    for port in ports {
+        wait_for("the count of all subscribers", || {
+            (eventually(*port, &["PUBLISH", "counted", "x"]) == all).then_some(())
+        });
+    }
+}
+
 /// Does something under load. No request may fail, and no replica diverge.
 fn under_load(
     nodes: &mut [Node],
@@ -233,6 +249,12 @@ fn upgrade_under_load(release: &str, order: &str) {
             );
         }
     };
+    // Nodes and routers of 0.2.0 count only the subscribers of one node.
+    let count_where_promised = || {
+        if release != "0.2.0" {
+            count_subscribers(&all_ports);
+        }
+    };
     wait_for("level 2", || prober.all_say(NEW).then_some(()));
 
     under_load(&mut nodes, &ports, &mut prober, |nodes, load, prober| {
@@ -249,6 +271,7 @@ fn upgrade_under_load(release: &str, order: &str) {
     under_load(&mut nodes, &all_ports, &mut prober, |nodes, _, _| {
         wait_until_settled(nodes);
         wait_and_listen(&all_ports);
+        count_where_promised();
         assert_keys_span_shards();
         orders(nodes, &["shards", "move", "3290-3310", "shard-3"]);
         orders(nodes, &["shards", "move", "15490-15510", "shard-1"]);
@@ -260,6 +283,9 @@ fn upgrade_under_load(release: &str, order: &str) {
         assert!(prober.all_say(NEW));
     });
     assert_keys_span_shards();
+    // The released routers now listen at nodes that filter messages.
+    wait_and_listen(&all_ports);
+    count_where_promised();
     wait_for("the order of connections", || {
         (eventually(nodes[0].redis_port(), &["KVORUM.ORDER"]) == bulk("connection")).then_some(())
     });

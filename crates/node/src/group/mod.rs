@@ -235,7 +235,7 @@ impl Group {
     }
 
     pub(crate) fn tick(&mut self, shared: &mut Shared, effects: &mut Vec<Effect>) {
-        self.raft.set_grace(shared.grace_ticks());
+        self.raft.set_grace(shared.election_grace_ticks(&self.raft));
         self.raft.tick();
         self.watch_fitness(shared.now_tick, &shared.config);
         self.watch_majority(shared);

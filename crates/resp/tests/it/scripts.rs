@@ -3,6 +3,7 @@
 //! - `recv "<bytes>"`: what one read delivers; shows the requests that are whole.
 //! - `reply <seq> ok | bulk <text> | error <text> | integer <n> | null | boolean | map <k> <v>`
 //! - `push <text>`, `hello <seq> <version>`, `replies <seq> on|off|skip`, `close <seq>`, `quit`
+//! - `withhold <seq> <text>`, `release <seq>`, `skip <seq>`
 //! - `auth`, and `limits args=<n> bulk=<n> request=<n>`
 //!
 //! Whatever a command puts into the output is shown and taken as written.
@@ -82,6 +83,12 @@ impl Runner for Client {
                 replies.push(1);
                 replies.bulk(command.args[0].as_bytes());
             }),
+            "withhold" => {
+                let text = command.arg(1)?.as_bytes();
+                connection.withhold(command.number(0)? as u32, |replies| replies.bulk(text));
+            }
+            "release" => connection.release(command.number(0)? as u32),
+            "skip" => connection.skip_reply(command.number(0)? as u32),
             "hello" => {
                 let version = match command.number(1)? {
                     3 => Version::Resp3,

@@ -124,6 +124,8 @@ marks! {
     ReadsOverShards = "MGETs over shards",
     /// A listener has read what was written before a message.
     WritesHeardOf = "writes read after their message",
+    /// A message came that was published at another node right after its subscription.
+    MessagesBehindSubscriptions = "messages right behind their subscription",
     /// Accounts in several shards were added up.
     SumsOverShards = "sums over shards",
     /// A transaction ran that watched a key of another shard.

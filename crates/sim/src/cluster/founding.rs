@@ -56,6 +56,11 @@ impl Options {
     fn replicas_at(&self, place: u64) -> BTreeMap<ReplicaId, NodeId> {
         let nodes = self.nodes as u64;
         let replica = |node: u64| (ReplicaId(place * nodes + node), NodeId(node));
+        if self.is_ring {
+            return (place..place + 3)
+                .map(|at| replica(at % nodes + 1))
+                .collect();
+        }
         // With zones, all groups begin with their majority in the first.
         let most = self.zone_of(0).map_or(REPLICAS_MAX as u64, |_| 3);
         (1..=nodes.min(most)).map(replica).collect()
@@ -74,7 +79,11 @@ impl Options {
         let shard = |group: GroupId| {
             let place = group.get() - 1;
             let replicas = self.replicas_at(place);
-            let preferred = replicas.keys().nth(place as usize % self.nodes).copied();
+            let home = node_id(place as usize % self.nodes);
+            let preferred = replicas
+                .keys()
+                .copied()
+                .find(|replica| replicas[replica] == home);
             PlannedGroup {
                 name: format!("shard {group}"),
                 wanted: replicas.len() as u8,

@@ -14,6 +14,7 @@
 //! - [`drills`]: one fault at a time, which no client may notice;
 //! - `healing`: replicas catch up and moves end while the writers never stop;
 //! - [`distance`]: how many round trips requests take;
+//! - `subscriptions`: a confirmed subscriber misses no message;
 //! - `upgrades`: two programs in one cluster;
 //! - [`judge`]: what is checked meanwhile;
 //! - [`manager`]: slots move, replicas, shards and nodes come and go;
@@ -48,7 +49,7 @@
 //!   safety, equal states, and promises kept over restarts.
 //! - In the clients' histories: linearizability by key with unknown outcomes left open, exactly once through
 //!   sessions, no acknowledged write lost, the order of a pipeline, expiry, and versions.
-//! - At the end: everything works again once the faults stop.
+//! - At the end: everything works again once the faults stop, and no message misses a confirmed subscriber.
 
 mod caches;
 pub mod client;
@@ -71,6 +72,7 @@ pub mod scenario;
 pub mod schedule;
 mod sockets;
 pub mod spans;
+pub(crate) mod subscriptions;
 mod transactions;
 mod upgrades;
 pub mod workload;
@@ -163,7 +165,11 @@ pub struct Cluster {
     asked: Asked,
     /// Changes what the options tell a machine at its start.
     configure: RefCell<Option<Configure>>,
+    frame_observer: RefCell<Option<FrameObserver>>,
 }
+
+/// Is shown each frame that a machine sends to a node, with its length prefix.
+type FrameObserver = Box<dyn Fn(usize, NodeId, &Bytes)>;
 
 /// A change of what a machine is told at its start.
 pub(crate) type Configure = Rc<dyn Fn(Config) -> Config>;
@@ -199,6 +205,7 @@ impl Cluster {
             lonely: Cell::new(None),
             asked: Asked::default(),
             configure: RefCell::default(),
+            frame_observer: RefCell::default(),
             is_traced,
             options,
             world,
@@ -410,6 +417,9 @@ impl Cluster {
 
     /// Sends a frame, length prefix included, to a peer.
     fn send(self: &Rc<Self>, from: usize, to: NodeId, frame: &Bytes) {
+        if let Some(observe) = &*self.frame_observer.borrow() {
+            observe(from, to, frame);
+        }
         let end = self.ends[from][to.get() as usize - 1];
         // In the worst weather the network repeats whole conversations, such as all steps of a loan.
         let is_echo = self.duplicates.get() >= ECHO_FROM && self.options.spanners() > 0;

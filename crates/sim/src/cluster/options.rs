@@ -144,6 +144,8 @@ pub struct Options {
     /// Whether a shard manager, if there is anything for it to do, is a group of the nodes. See
     /// [`Options::seats`].
     pub is_seated: bool,
+    /// Whether groups begin with only three replicas, each group one node further than the last.
+    pub is_ring: bool,
     /// Whether the cluster is made by an older program and upgraded meanwhile.
     pub upgrades: bool,
     /// Whether a few requests are enough for slots to be brought together.
@@ -237,6 +239,7 @@ impl Options {
             changes,
             shards: draw_shards(seed),
             is_seated: draw_seated(seed),
+            is_ring: false,
             upgrades: draw_upgrades(seed),
             is_eager: draw_eager(seed),
             is_ordered,

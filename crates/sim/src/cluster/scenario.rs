@@ -18,7 +18,7 @@ use super::coverage::Coverage;
 use super::judge::Failure;
 use super::manager::Manager;
 use super::options::Options;
-use super::{Cluster, schedule, spans, workload};
+use super::{Cluster, schedule, spans, subscriptions, workload};
 use crate::checkers::expiry::LoggedStrings;
 use crate::checkers::liveness::{has_converged, position};
 use crate::checkers::strings::check_keys;
@@ -109,6 +109,7 @@ async fn play(cluster: Rc<Cluster>) {
     }
     workload::read_everything(&cluster).await;
     spans::judge(&cluster).await;
+    subscriptions::judge(&cluster).await;
     if cluster.failure().is_some() {
         return;
     }

@@ -1,0 +1,99 @@
+//! Replies to SUBSCRIBE that wait until the other nodes know of the subscription ([`super::reporter`]).
+//!
+//! The subscription itself holds at once, so a client that PUBLISH has counted gets the message. Only its
+//! confirmation waits, for at most [`CONFIRMATION_MS_MAX`]. Further subscriptions of the connection go on
+//! meanwhile and share rounds: a router that subscribes anew sends thousands.
+//!
+//! - A client's confirmation keeps its place in the connection, and later replies and messages queue behind
+//!   it.
+//! - A router's link is sent its confirmation later, as a push. Messages for the router's other clients must
+//!   not wait, and the router would take a PING without an answer for a dead node.
+
+use std::collections::VecDeque;
+
+use kvorum_base::ConnId;
+use kvorum_resp::{OutBuf, Replies};
+
+use crate::context::Context;
+use crate::limits::CONFIRMATION_MS_MAX;
+
+#[derive(Debug)]
+enum Reply {
+    /// The connection withholds the reply to the request of this number.
+    Withheld(u32),
+    /// The encoded pushes for a link.
+    Pushes(OutBuf),
+}
+
+#[derive(Debug)]
+struct Waiting {
+    conn: ConnId,
+    reply: Reply,
+    round: u64,
+    since_tick: u64,
+}
+
+/// The waiting confirmations. They leave in their order, since a router only counts them.
+#[derive(Default, Debug)]
+pub(super) struct Confirmations {
+    waiting: VecDeque<Waiting>,
+}
+
+impl Confirmations {
+    pub(super) fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
+    /// Writes the confirmation of a request, and keeps it until a round is acknowledged.
+    pub(super) fn withhold(
+        &mut self,
+        cx: &mut Context,
+        (conn, seq): (ConnId, u32),
+        round: u64,
+        write: impl FnOnce(&mut Replies<'_>),
+    ) {
+        let client = &mut cx.clients[conn];
+        let reply = if client.is_link() {
+            let mut pushes = OutBuf::new();
+            write(&mut Replies::client(
+                &mut pushes,
+                client.connection.version(seq),
+            ));
+            client.connection.skip_reply(seq);
+            Reply::Pushes(pushes)
+        } else {
+            client.connection.withhold(seq, write);
+            client.withheld_count += 1;
+            Reply::Withheld(seq)
+        };
+        self.waiting.push_back(Waiting {
+            conn,
+            reply,
+            round,
+            since_tick: cx.env.now_tick,
+        });
+    }
+
+    /// Sends the confirmations up to a round, and those that have waited for longer than any lease lasts.
+    pub(super) fn release(&mut self, cx: &mut Context, round: u64) {
+        while let Some(first) = self.waiting.front()
+            && (first.round <= round || cx.env.ms_since(first.since_tick) >= CONFIRMATION_MS_MAX)
+        {
+            let Waiting { conn, reply, .. } = self.waiting.pop_front().expect("the first");
+            match reply {
+                Reply::Pushes(pushes) => cx
+                    .clients
+                    .notice(conn, |replies| replies.encoded(&pushes.to_vec())),
+                Reply::Withheld(seq) => {
+                    if let Some(client) = cx.clients.touch(conn) {
+                        client.connection.release(seq);
+                        client.withheld_count -= 1;
+                        if !client.held.is_empty() || !client.backlog.is_empty() {
+                            cx.clients.resumed.insert(conn);
+                        }
+                    }
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! Which of a turn's messages go to which nodes.
+//!
+//! Nodes that get the same messages share one [`Delivery`], so its frames are encoded once.
+
+use std::collections::BTreeMap;
+
+use kvorum_base::NodeId;
+
+use super::census::Census;
+use super::listeners::Message;
+use super::{INTERNAL, LARGE_REQUEST};
+use crate::env::Env;
+use crate::limits::SHARED_MESSAGE_BYTES_MIN;
+
+/// Another node of the cluster.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Peer {
+    /// Its id.
+    pub node: NodeId,
+    /// Whether it is alive and in service, and both nodes know level 4.
+    pub is_current: bool,
+}
+
+/// Messages for some nodes. A node must be sent its deliveries in their order.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Delivery {
+    /// The receivers.
+    pub to: Vec<NodeId>,
+    /// The messages, in order.
+    pub messages: Vec<Message>,
+    /// Whether the messages are dropped on a congested link. The others are a few bytes, and may join the
+    /// turn's frame for the node, behind the droppable ones.
+    pub may_be_dropped: bool,
+}
+
+impl Delivery {
+    /// A few bytes for one node.
+    pub(super) fn brief(to: NodeId, channel: &[u8], text: &[u8]) -> Self {
+        Self {
+            to: vec![to],
+            messages: vec![Message::new(channel, text)],
+            may_be_dropped: false,
+        }
+    }
+}
+
+/// Appends the deliveries of these messages.
+pub(super) fn route(
+    env: &Env,
+    census: &Census,
+    peers: &[Peer],
+    messages: &[Message],
+    out: &mut Vec<Delivery>,
+) {
+    if messages.is_empty() {
+        return;
+    }
+    let (filtered, unfiltered): (Vec<&Peer>, Vec<&Peer>) = peers
+        .iter()
+        .partition(|peer| peer.is_current && census.may_filter(env, peer.node));
+    let is_small =
+        |message: &Message| message.channel.len() + message.text.len() < SHARED_MESSAGE_BYTES_MIN;
+    for run in messages.chunk_by(|one, next| is_small(one) && is_small(next)) {
+        // For each node, the positions of its messages in the run.
+        let mut wanted: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
+        for (at, message) in run.iter().enumerate() {
+            let mut add = |node: NodeId| {
+                let positions = wanted.entry(node).or_default();
+                positions.extend((positions.last() != Some(&at)).then_some(at));
+            };
+            if INTERNAL.contains(&&message.channel[..]) {
+                let can_read = |peer: &&Peer| peer.is_current || message.channel != LARGE_REQUEST;
+                peers
+                    .iter()
+                    .filter(can_read)
+                    .for_each(|peer| add(peer.node));
+                continue;
+            }
+            unfiltered.iter().for_each(|peer| add(peer.node));
+            census
+                .nodes_for(message)
+                .filter(|node| {
+                    filtered
+                        .binary_search_by_key(node, |peer| peer.node)
+                        .is_ok()
+                })
+                .for_each(add);
+        }
+        let mut receivers: BTreeMap<Vec<usize>, Vec<NodeId>> = BTreeMap::new();
+        for (node, positions) in wanted {
+            receivers.entry(positions).or_default().push(node);
+        }
+        out.extend(receivers.into_iter().map(|(positions, to)| Delivery {
+            to,
+            messages: positions.into_iter().map(|at| run[at].clone()).collect(),
+            may_be_dropped: true,
+        }));
+    }
+}

@@ -1,0 +1,106 @@
+//! Messages that reach a router before the node has confirmed a client's subscription.
+//!
+//! PUBLISH counts a subscriber as soon as the node has its SUBSCRIBE, but the node confirms that only once
+//! the other nodes know. A publisher that was told of a receiver relies on the delivery. So the router keeps
+//! such messages, and sends them behind the client's confirmation.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kvorum_base::ConnId;
+
+use super::listeners::{Kind, Message, Names};
+use crate::limits::LISTENER_BYTES_MAX;
+
+/// A client's SUBSCRIBE that waits for the node.
+#[derive(Debug)]
+pub(super) struct Pending {
+    pub(super) seq: u32,
+    kind: Kind,
+    names: Vec<Vec<u8>>,
+    /// Each with the pattern that it matches, if the client subscribes to patterns.
+    pub(super) messages: Vec<(Message, Option<Vec<u8>>)>,
+    bytes: usize,
+}
+
+#[derive(Default, Debug)]
+pub(super) struct EarlyMessages {
+    /// A client has one at most, since its later requests are not read meanwhile.
+    pending: BTreeMap<ConnId, Pending>,
+    /// The clients in `pending`, by their names.
+    clients: Names<BTreeSet<ConnId>>,
+}
+
+impl EarlyMessages {
+    /// Begins to keep the messages for a request's new names, unless that has begun.
+    pub(super) fn begin<'a>(
+        &mut self,
+        (conn, seq): (ConnId, u32),
+        kind: Kind,
+        names: impl Iterator<Item = &'a [u8]>,
+    ) {
+        if self
+            .pending
+            .get(&conn)
+            .is_some_and(|pending| pending.seq == seq)
+        {
+            return;
+        }
+        self.end(conn);
+        let names: Vec<_> = names.map(<[u8]>::to_vec).collect();
+        for name in &names {
+            self.clients[kind as usize]
+                .entry(name.clone())
+                .or_default()
+                .insert(conn);
+        }
+        let pending = Pending {
+            seq,
+            kind,
+            names,
+            messages: Vec::new(),
+            bytes: 0,
+        };
+        self.pending.insert(conn, pending);
+    }
+
+    /// Keeps a message for the clients that wait for this name, up to what a subscriber may leave unread.
+    pub(super) fn keep(&mut self, kind: Kind, name: &[u8], message: &Message) {
+        for conn in self.clients[kind as usize].get(name).into_iter().flatten() {
+            let pending = self.pending.get_mut(conn).expect("an indexed client");
+            if pending.bytes <= LISTENER_BYTES_MAX {
+                pending.bytes +=
+                    size_of::<Message>() + name.len() + message.channel.len() + message.text.len();
+                let pattern = (kind == Kind::Pattern).then(|| name.to_vec());
+                pending.messages.push((message.clone(), pattern));
+            }
+        }
+    }
+
+    /// Stops keeping messages for a client, and returns those that were kept.
+    pub(super) fn end(&mut self, conn: ConnId) -> Option<Pending> {
+        let pending = self.pending.remove(&conn)?;
+        let index = &mut self.clients[pending.kind as usize];
+        for name in &pending.names {
+            if let Some(clients) = index.get_mut(name)
+                && clients.remove(&conn)
+                && clients.is_empty()
+            {
+                index.remove(name);
+            }
+        }
+        Some(pending)
+    }
+
+    /// Forgets the clients whose requests no longer wait: they were refused, or are gone.
+    pub(super) fn retain(&mut self, waits: impl Fn(ConnId) -> bool) {
+        let ended: Vec<_> = self
+            .pending
+            .keys()
+            .copied()
+            .filter(|conn| !waits(*conn))
+            .collect();
+        for conn in ended {
+            self.end(conn);
+        }
+    }
+}

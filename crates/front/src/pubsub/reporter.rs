@@ -1,0 +1,227 @@
+//! Tells the other nodes how many subscribers this one has, and learns when all of them know.
+//!
+//! Each node gets its own numbered stream of reports: the changed counts at the end of a turn, and an empty
+//! report every [`crate::limits::CENSUS_HEARTBEAT_MS`]. Reports may be lost. A node that finds a gap asks for
+//! the full list, and gets one piece of it in each tick.
+//!
+//! Reports to a live node of level 4 carry a *lease*, under which that node sends only the messages that have
+//! a subscriber here ([`super::census`]). So a subscription must be known there before it is confirmed:
+//!
+//! 1. A client subscribes here, and is told so at once. The report is still on its way.
+//! 2. The client tells another client, which publishes at another node.
+//! 3. That node knows no subscriber here, and does not send the message.
+//!
+//! Therefore the subscriptions of a turn form a *round*, which every holder of a lease acknowledges. If one
+//! does not, the confirmation waits until its lease has run out ([`super::confirmations`]).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kvorum_base::NodeId;
+
+use super::delivery::{Delivery, Peer};
+use super::listeners::{Listeners, Message, Name};
+use super::report::{self, Header, Lease};
+use super::{CENSUS, LEASED_CENSUS};
+use crate::env::Env;
+use crate::limits::CENSUS_MESSAGE_BYTES;
+
+/// The state of the reports to one node.
+#[derive(Default, Debug)]
+struct Stream {
+    /// The number of the last report.
+    number: u64,
+    listing: Listing,
+    /// The last round that the node has acknowledged; `None` while it gets no lease.
+    acknowledged: Option<u64>,
+}
+
+/// The progress of a full list.
+#[derive(Default, PartialEq, Eq, Debug)]
+enum Listing {
+    #[default]
+    Done,
+    Wanted,
+    /// The names up to this one are sent. Later changes of their counts go as any others.
+    After(Name),
+}
+
+#[derive(Default, Debug)]
+pub(super) struct Reporter {
+    streams: BTreeMap<NodeId, Stream>,
+    /// The names whose counts have changed since the last reports.
+    changed: BTreeSet<Name>,
+    /// Whether anybody listened at the last reports. If not, the changes are the full list.
+    had_listeners: bool,
+    /// The last round that was reported.
+    round: u64,
+    /// Whether a subscription waits for the next round.
+    is_round_open: bool,
+    has_ticked: bool,
+    is_heartbeat_due: bool,
+}
+
+impl Reporter {
+    /// The counts of these names have changed here.
+    pub(super) fn note(&mut self, names: Vec<Name>) {
+        self.changed.extend(names);
+    }
+
+    /// The round that will report the changes so far.
+    pub(super) fn open_round(&mut self) -> u64 {
+        self.is_round_open = true;
+        self.round + 1
+    }
+
+    /// A node asks for the full list.
+    pub(super) fn list_for(&mut self, node: NodeId) {
+        if let Some(stream) = self.streams.get_mut(&node) {
+            stream.listing = Listing::Wanted;
+        }
+    }
+
+    pub(super) fn acknowledge(&mut self, node: NodeId, round: u64) {
+        let stream = self.streams.get_mut(&node);
+        if let Some(known) = stream.and_then(|stream| stream.acknowledged.as_mut()) {
+            *known = round.min(self.round).max(*known);
+        }
+    }
+
+    /// The last round that all holders of a lease have acknowledged; `None` if no node holds one.
+    pub(super) fn acknowledged_round(&self) -> Option<u64> {
+        let streams = self.streams.values();
+        streams.filter_map(|stream| stream.acknowledged).min()
+    }
+
+    pub(super) fn tick(&mut self, is_heartbeat_due: bool) {
+        self.has_ticked = true;
+        self.is_heartbeat_due |= is_heartbeat_due;
+    }
+
+    /// Whether [`Self::report`] may have work.
+    pub(super) fn is_due(&self) -> bool {
+        self.has_ticked || !self.changed.is_empty()
+    }
+
+    /// Appends the reports that are due. `peers` are all other nodes, in the order of their ids.
+    pub(super) fn report(
+        &mut self,
+        env: &Env,
+        listeners: &Listeners,
+        peers: &[Peer],
+        out: &mut Vec<Delivery>,
+    ) {
+        self.follow_peers(peers);
+        self.round += u64::from(std::mem::take(&mut self.is_round_open));
+        let changes = encode_changes(std::mem::take(&mut self.changed), listeners);
+        let had_listeners = std::mem::replace(&mut self.had_listeners, !listeners.is_empty());
+        let has_ticked = std::mem::take(&mut self.has_ticked);
+        let is_heartbeat_due = std::mem::take(&mut self.is_heartbeat_due);
+        for (peer, stream) in peers.iter().zip(self.streams.values_mut()) {
+            let is_first = !had_listeners || has_ticked && stream.listing == Listing::Wanted;
+            let listed = has_ticked
+                .then(|| stream.continue_list(listeners))
+                .flatten();
+            let mut bodies: Vec<&[u8]> = listed.iter().chain(&changes).map(Vec::as_slice).collect();
+            // Without a lease, silence means that nobody listens.
+            if bodies.is_empty() && is_heartbeat_due && (peer.is_current || had_listeners) {
+                bodies.push(&[]);
+            }
+            let messages = stream.number_reports(env, &bodies, is_first, self.round);
+            // A node before level 3 would pass reports on to its clients.
+            if !messages.is_empty() && (peer.is_current || !env.is_upgrading) {
+                out.push(Delivery {
+                    to: vec![peer.node],
+                    messages,
+                    may_be_dropped: bodies.iter().any(|counts| !counts.is_empty()),
+                });
+            }
+        }
+    }
+
+    /// Leaves one stream for each peer, with a lease if the peer is current.
+    fn follow_peers(&mut self, peers: &[Peer]) {
+        if !self.streams.keys().eq(peers.iter().map(|peer| &peer.node)) {
+            let stream = |peer: &Peer| {
+                (
+                    peer.node,
+                    self.streams.remove(&peer.node).unwrap_or_default(),
+                )
+            };
+            self.streams = peers.iter().map(stream).collect();
+        }
+        for (peer, stream) in peers.iter().zip(self.streams.values_mut()) {
+            // A new lease arrives behind the earlier rounds, or behind a gap.
+            let acknowledged = stream.acknowledged.unwrap_or(self.round);
+            stream.acknowledged = peer.is_current.then_some(acknowledged);
+        }
+    }
+}
+
+impl Stream {
+    /// The counts of the next piece of the full list, if one is being sent.
+    fn continue_list(&mut self, listeners: &Listeners) -> Option<Vec<u8>> {
+        let after = match std::mem::take(&mut self.listing) {
+            Listing::Done => return None,
+            Listing::Wanted => None,
+            Listing::After(name) => Some(name),
+        };
+        let mut counts = Vec::new();
+        for (kind, name, count) in listeners.counts_after(after.as_ref()) {
+            report::put_count(&mut counts, (kind, name, count));
+            if counts.len() > CENSUS_MESSAGE_BYTES {
+                self.listing = Listing::After((kind, name.to_vec()));
+                break;
+            }
+        }
+        Some(counts)
+    }
+
+    /// Makes one report of each body. The last one asks for the round, unless that is acknowledged.
+    fn number_reports(
+        &mut self,
+        env: &Env,
+        bodies: &[&[u8]],
+        is_first: bool,
+        round: u64,
+    ) -> Vec<Message> {
+        let numbered = bodies.iter().enumerate().map(|(at, counts)| {
+            let is_last = at + 1 == bodies.len();
+            let lease = self.acknowledged.map(|acknowledged| Lease {
+                is_unfinished: !is_last || self.listing != Listing::Done,
+                round: if is_last && acknowledged < round {
+                    round
+                } else {
+                    0
+                },
+            });
+            self.number += 1;
+            let header = Header {
+                incarnation: env.config.incarnation,
+                number: self.number,
+                is_first: is_first && at == 0,
+                lease,
+            };
+            Message::new(
+                lease.map_or(CENSUS, |_| LEASED_CENSUS),
+                &report::encode(header, counts),
+            )
+        });
+        numbered.collect()
+    }
+}
+
+/// The present counts of these names, cut into the bodies of reports.
+fn encode_changes(names: BTreeSet<Name>, listeners: &Listeners) -> Vec<Vec<u8>> {
+    let mut bodies: Vec<Vec<u8>> = Vec::new();
+    for (kind, name) in names {
+        if bodies
+            .last()
+            .is_none_or(|body| body.len() > CENSUS_MESSAGE_BYTES)
+        {
+            bodies.push(Vec::new());
+        }
+        let body = bodies.last_mut().expect("one was just added");
+        report::put_count(body, (kind, &name, listeners.count(kind, &name)));
+    }
+    bodies
+}

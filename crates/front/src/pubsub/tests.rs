@@ -1,0 +1,224 @@
+//! One node's reports and another's census, with each loss by hand.
+
+use kvorum_base::{ConnId, NodeId};
+use kvorum_resp::{ArgsBuf, Replies};
+
+use super::LEASED_CENSUS;
+use super::census::Census;
+use super::delivery::{self, Delivery, Peer};
+use super::listeners::{Kind, Listeners, Message, Weight};
+use super::reporter::Reporter;
+use crate::env::Env;
+use crate::limits::{
+    CENSUS_FORGET_MS, CENSUS_LEASE_MS, CENSUS_MESSAGE_BYTES, SHARED_MESSAGE_BYTES_MIN,
+};
+
+const NODE: NodeId = NodeId(1);
+
+/// Both ends take the other for [`NODE`].
+#[derive(Default)]
+struct Pair {
+    env: Env,
+    listeners: Listeners,
+    reporter: Reporter,
+    census: Census,
+    is_older: bool,
+}
+
+impl Pair {
+    fn new() -> Self {
+        let mut pair = Self::default();
+        (pair.env.config.tick_ms, pair.env.config.incarnation) = (10, 7);
+        pair.heartbeat();
+        pair
+    }
+
+    fn subscribe(&mut self, kind: Kind, name: &str) {
+        let (words, who) = (
+            ArgsBuf::from_iter(["", name]),
+            (ConnId::default(), Weight::Counted),
+        );
+        self.listeners
+            .change(who, (kind, true), words.as_args(), &mut Replies::nobody());
+        self.reporter.note(vec![(kind, name.into())]);
+    }
+
+    fn take_reports(&mut self) -> Vec<Message> {
+        let peer = Peer {
+            node: NODE,
+            is_current: !self.is_older,
+        };
+        let mut deliveries = Vec::new();
+        self.reporter
+            .report(&self.env, &self.listeners, &[peer], &mut deliveries);
+        deliveries
+            .into_iter()
+            .flat_map(|delivery| delivery.messages)
+            .collect()
+    }
+
+    fn hear(&mut self, reports: &[Message]) {
+        for report in reports {
+            let heard = self.census.hear(
+                &self.env,
+                NODE,
+                &report.text,
+                report.channel == LEASED_CENSUS,
+            );
+            if let Some((_, round)) = heard.expect("a report") {
+                self.reporter.acknowledge(NODE, round);
+            }
+        }
+    }
+
+    fn exchange(&mut self) {
+        let reports = self.take_reports();
+        self.hear(&reports);
+    }
+
+    fn heartbeat(&mut self) {
+        self.reporter.tick(true);
+        self.exchange();
+    }
+
+    fn reached(&self, channel: &str) -> u64 {
+        self.census
+            .reached(ArgsBuf::from_iter(["PUBLISH", channel, "x"]).as_args())
+    }
+
+    fn filters(&self) -> bool {
+        self.census.may_filter(&self.env, NODE)
+    }
+}
+
+#[test]
+fn a_lost_report_ends_filtering_until_it_is_made_up_for() {
+    let mut pair = Pair::new();
+    pair.subscribe(Kind::Channel, "news");
+    let early = pair.take_reports();
+    pair.hear(&early);
+    assert!(pair.filters());
+    pair.subscribe(Kind::Pattern, "n*");
+    let round = pair.reporter.open_round();
+    pair.take_reports();
+    assert_eq!(pair.reporter.acknowledged_round(), Some(round - 1));
+
+    pair.subscribe(Kind::Channel, "news");
+    pair.exchange();
+    pair.hear(&early);
+    assert_eq!(pair.reporter.acknowledged_round(), Some(round));
+    assert_eq!((pair.filters(), pair.reached("news")), (false, 2));
+    assert_eq!(Vec::from_iter(pair.census.gaps()), [(NODE, 7)]);
+
+    pair.reporter.list_for(NODE);
+    pair.heartbeat();
+    assert_eq!(
+        (
+            pair.filters(),
+            pair.reached("news"),
+            pair.census.gaps().count()
+        ),
+        (true, 3, 0)
+    );
+}
+
+#[test]
+fn a_list_in_pieces_counts_only_when_it_is_whole() {
+    let mut pair = Pair::new();
+    let names = ["a", "b", "c"].map(|letter| letter.repeat(CENSUS_MESSAGE_BYTES));
+    for (kind, name) in [Kind::Channel, Kind::Channel, Kind::Shard]
+        .into_iter()
+        .zip(&names)
+    {
+        pair.subscribe(kind, name);
+    }
+    let pieces = pair.take_reports();
+    pair.hear(&pieces[..2]);
+    assert_eq!((pieces.len(), pair.filters()), (3, false));
+
+    pair.reporter.list_for(NODE);
+    for piece in 0..3 {
+        // A name before the place that the list has come to.
+        pair.subscribe(Kind::Channel, "0");
+        pair.heartbeat();
+        assert_eq!((pair.filters(), pair.reached("0")), (false, piece + 1));
+    }
+    pair.heartbeat();
+    assert!(pair.filters());
+    for (command, name) in ["PUBLISH", "PUBLISH", "SPUBLISH"].into_iter().zip(&names) {
+        assert_eq!(
+            pair.census
+                .reached(ArgsBuf::from_iter([command, name, "x"]).as_args()),
+            1
+        );
+    }
+}
+
+#[test]
+fn a_lease_ends_with_silence_a_stall_a_broken_link_or_a_report_without_one() {
+    let ends: [fn(&mut Pair); 4] = [
+        |pair| pair.env.now_tick += CENSUS_LEASE_MS / 10,
+        |pair| pair.env.now_us += CENSUS_LEASE_MS * 1000,
+        |pair| pair.census.end_lease(NODE),
+        |pair| {
+            pair.is_older = true;
+            pair.heartbeat();
+            assert_eq!(pair.reporter.acknowledged_round(), None);
+        },
+    ];
+    let mut pair = Pair::new();
+    pair.subscribe(Kind::Channel, "news");
+    for end in ends {
+        pair.heartbeat();
+        assert!(pair.filters());
+        end(&mut pair);
+        assert_eq!((pair.filters(), pair.reached("news")), (false, 1));
+    }
+    pair.env.now_tick += CENSUS_FORGET_MS / 10 + 1;
+    pair.census.forget_silent(&pair.env);
+    assert_eq!(pair.reached("news"), 0);
+}
+
+#[test]
+fn a_restarted_node_begins_without_subscribers() {
+    let mut pair = Pair::new();
+    pair.subscribe(Kind::Channel, "news");
+    pair.exchange();
+    (pair.reporter, pair.listeners, pair.env.config.incarnation) =
+        (Reporter::default(), Listeners::default(), 8);
+    pair.subscribe(Kind::Channel, "other");
+    pair.take_reports();
+    pair.heartbeat();
+    assert_eq!((pair.filters(), pair.reached("news")), (false, 0));
+}
+
+#[test]
+fn nodes_with_the_same_messages_share_a_delivery_and_a_large_message_has_its_own() {
+    let mut pair = Pair::new();
+    pair.subscribe(Kind::Channel, "news");
+    pair.exchange();
+    let peers = [1, 2, 3].map(|node| Peer {
+        node: NodeId(node),
+        is_current: node < 3,
+    });
+    let large = vec![0; SHARED_MESSAGE_BYTES_MIN];
+    let messages = [
+        (&b"news"[..], &b"a"[..]),
+        (b"other", b"b"),
+        (b"news", &large),
+    ];
+    let messages = messages.map(|(channel, text)| Message::new(channel, text));
+    let mut deliveries = Vec::new();
+    delivery::route(&pair.env, &pair.census, &peers, &messages, &mut deliveries);
+    let expected = [
+        (&[1][..], &messages[..1]),
+        (&[2, 3], &messages[..2]),
+        (&[1, 2, 3], &messages[2..]),
+    ];
+    let expected = expected.map(|(to, messages)| Delivery {
+        to: to.iter().copied().map(NodeId).collect(),
+        messages: messages.to_vec(),
+        may_be_dropped: true,
+    });
+    assert_eq!(deliveries, expected);
+}

@@ -1,0 +1,131 @@
+//! A message that is published after a confirmed SUBSCRIBE reaches the subscriber, at whichever node.
+//!
+//! A storm loses messages, so this is judged when it is over. A client publishes at the very moment at which
+//! another has its confirmation, which is sooner than a frame travels. Sometimes the subscriber's node cannot
+//! reach the publisher's for a while. That loses reports of subscribers and no message, so the promise holds.
+
+use std::rc::Rc;
+
+use kvorum_front::PortMode;
+use kvorum_front::limits::CONFIRMATION_MS_MAX;
+use kvorum_node::Node;
+
+use super::Cluster;
+use super::coverage::Mark;
+use super::host::Host;
+use super::options::node_id;
+use super::reply::Reply;
+use super::workload::request;
+use crate::world::ms;
+
+/// The name of this checker.
+pub(crate) const CHECKER: &str = "subscriptions";
+
+/// For the way of a request and its reply, and for a tick that has just begun.
+const TRAVEL_MS_MAX: u64 = 100;
+
+/// After a fault, the nodes have heard each other's reports in this time.
+const RECOVERY_MS: u64 = CONFIRMATION_MS_MAX;
+
+/// Commands that subscribe, with the end of the name, and those that publish to them.
+const KINDS: [(&str, &str, &str); 3] = [
+    ("SUBSCRIBE", "", "PUBLISH"),
+    ("PSUBSCRIBE", "*", "PUBLISH"),
+    ("SSUBSCRIBE", "", "SPUBLISH"),
+];
+
+pub(super) async fn judge(cluster: &Rc<Cluster>) {
+    let (mut hosts, mut prng) = (cluster.hosts(), cluster.world.fork_prng());
+    if hosts.len() < 2 {
+        return;
+    }
+    cluster.world.sleep(ms(RECOVERY_MS)).await;
+    // Only the last race meets a fault, so no other has to wait for its end.
+    let cut_ms = prng.range(1, CONFIRMATION_MS_MAX * 3 / 2);
+    for (number, cut_ms) in [0, 0, 0, cut_ms].into_iter().enumerate() {
+        prng.shuffle(&mut hosts);
+        let mut pairs = hosts
+            .iter()
+            .flat_map(|one| hosts.iter().map(move |other| (one, other)));
+        let Some(pair) = pairs.find(|(one, other)| are_connected(cluster, one, other)) else {
+            return;
+        };
+        let kind = KINDS[prng.index(KINDS.len())];
+        match race(cluster, pair, kind, &format!("race.{number}"), cut_ms).await {
+            Ok(()) => cluster.hit(Mark::MessagesBehindSubscriptions),
+            // A node may still be ending, or be removed meanwhile.
+            Err(_) if cut_ms == 0 && !are_connected(cluster, pair.0, pair.1) => return,
+            Err(text) => {
+                let (subscriber, publisher) = (node_id(pair.0.index()), node_id(pair.1.index()));
+                let text = format!(
+                    "{} at node {subscriber}, {} at node {publisher}: {text}",
+                    kind.0, kind.2
+                );
+                return cluster.fail(CHECKER, text);
+            }
+        }
+    }
+}
+
+/// Whether two nodes are in service, and hear each other.
+fn are_connected(cluster: &Cluster, one: &Host, other: &Host) -> bool {
+    let hears = |host: &Host, peer: &Host| {
+        let is_heard = |node: &Node| {
+            let status = node.status();
+            let known = status
+                .peers
+                .iter()
+                .find(|known| known.node == node_id(peer.index()));
+            let silent_ms = known.map(|known| known.silent_ticks * cluster.options.tick_ms);
+            status.lost.is_none()
+                && !status.stopping
+                && silent_ms.is_some_and(|silent_ms| silent_ms < 600)
+        };
+        host.with_node(is_heard) == Some(true)
+    };
+    hears(one, other) && hears(other, one)
+}
+
+/// Subscribes at the first node and publishes at the second, which does not hear the first for `cut_ms`.
+async fn race(
+    cluster: &Rc<Cluster>,
+    (first, second): (&Rc<Host>, &Rc<Host>),
+    (subscribe, suffix, publish): (&str, &str, &str),
+    channel: &str,
+    cut_ms: u64,
+) -> Result<(), String> {
+    let [Some(subscriber), Some(publisher)] =
+        [first, second].map(|host| host.connect(PortMode::Redis, None))
+    else {
+        return Err("no connection".to_owned());
+    };
+    if cut_ms > 0 {
+        let (healer, from, to) = (Rc::clone(cluster), first.index(), second.index());
+        cluster.enable(from, to, false);
+        cluster
+            .world
+            .after(ms(cut_ms), move || healer.enable(from, to, true));
+    }
+    let subscription = [request(&[subscribe, &format!("{channel}{suffix}")])];
+    let confirmed = subscriber
+        .exchange(&subscription, ms(CONFIRMATION_MS_MAX + TRAVEL_MS_MAX))
+        .await;
+    if !matches!(confirmed[..], [Reply::Array(_)]) {
+        return Err(format!("no confirmation in time, but {confirmed:?}"));
+    }
+    let hearing = cluster
+        .world
+        .spawn(async move { subscriber.exchange(&[], ms(TRAVEL_MS_MAX)).await });
+    let counted = publisher
+        .exchange(&[request(&[publish, channel, "text"])], ms(TRAVEL_MS_MAX))
+        .await;
+    if hearing.await.is_none_or(|heard| heard.is_empty()) {
+        return Err(format!(
+            "the message was missed, with reports lost for {cut_ms} ms"
+        ));
+    }
+    match cut_ms > 0 || counted == [Reply::Int(1)] {
+        true => Ok(()),
+        false => Err(format!("one subscriber was counted as {counted:?}")),
+    }
+}
