@@ -467,6 +467,9 @@ fn level_of(message: &PeerMessage) -> u32 {
             Some(LEVEL_FIRST + 2)
         }
         PeerMessage::LogFloor(..) => Some(LEVEL_LOG_FLOOR),
+        PeerMessage::Manager(ManagerMessage::StateChanges { .. } | ManagerMessage::WantsState) => {
+            Some(LEVEL_SCALED)
+        }
         PeerMessage::Asked(ask, _) | PeerMessage::ReadIndex(ask, _) => {
             ask.term.map(|_| LEVEL_FIRST + 2)
         }

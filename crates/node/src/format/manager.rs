@@ -15,6 +15,8 @@
 //! | 7 | wants catalog | the same: nothing |
 //! | 8 | catalog | the same: block, as in the `keyspace` crate |
 //! | 9 | ranges | the same: block, a report as in the `front` crate |
+//! | 10 | state changes | from level 4 on: newness of the old state, of the new; block, as in `changes` |
+//! | 11 | wants state | from level 4 on: nothing |
 
 use bytes::Bytes;
 use kvorum_base::cursor::{put_block, put_varint};
@@ -86,6 +88,17 @@ pub enum ManagerMessage {
     Report(Report),
     /// The shard manager's state, encoded.
     State(Bytes),
+    /// The changes from a state that the receiver was sent to a newer one.
+    StateChanges {
+        /// The newness of the old state.
+        old: Index,
+        /// The newness of the new state.
+        new: Index,
+        /// The changes, as in [`super::changes`].
+        changes: Bytes,
+    },
+    /// The sender could not apply changes, and needs the whole state.
+    WantsState,
     /// Which slots meet at a node, rising.
     Meetings(Vec<Meeting>),
     /// The sender has the catalog of this version.
@@ -104,6 +117,7 @@ pub fn message_bytes(message: &ManagerMessage) -> usize {
     const NUMBERS_BYTES: usize = 32;
     match message {
         ManagerMessage::State(bytes)
+        | ManagerMessage::StateChanges { changes: bytes, .. }
         | ManagerMessage::Catalog(bytes)
         | ManagerMessage::Ranges(bytes) => NUMBERS_BYTES + bytes.len(),
         ManagerMessage::Report(report) => {
@@ -119,6 +133,7 @@ pub fn message_bytes(message: &ManagerMessage) -> usize {
         } => NUMBERS_BYTES + reply.encode().len(),
         ManagerMessage::Answer { .. }
         | ManagerMessage::HasCatalog(_)
+        | ManagerMessage::WantsState
         | ManagerMessage::WantsCatalog => NUMBERS_BYTES,
     }
 }
@@ -162,6 +177,12 @@ pub fn put_message(out: &mut Vec<u8>, message: &ManagerMessage) {
             out.push(9);
             put_block(out, bytes);
         }
+        ManagerMessage::StateChanges { old, new, changes } => {
+            out.push(10);
+            super::put_numbers(out, &[old.get(), new.get()]);
+            put_block(out, changes);
+        }
+        ManagerMessage::WantsState => out.push(11),
     }
 }
 
@@ -239,6 +260,12 @@ pub fn read_message(reader: &mut Reader<'_>) -> Result<ManagerMessage, Malformed
         7 => ManagerMessage::WantsCatalog,
         8 => ManagerMessage::Catalog(Bytes::copy_from_slice(reader.block("catalog")?)),
         9 => ManagerMessage::Ranges(Bytes::copy_from_slice(reader.block("ranges")?)),
+        10 => ManagerMessage::StateChanges {
+            old: super::read_count(reader, "old state").map(Index)?,
+            new: super::read_count(reader, "new state").map(Index)?,
+            changes: Bytes::copy_from_slice(reader.block("changes")?),
+        },
+        11 => ManagerMessage::WantsState,
         _ => return Err(reader.malformed("kind of a manager's message")),
     })
 }

@@ -6,7 +6,8 @@
 //! - [`peer`]: what nodes say to each other;
 //! - [`chunk`]: a group's whole state, in [`pieces`]; `jobs` has its pinned views and fences;
 //! - [`patch`]: the same as what changed since an earlier file;
-//! - [`manager`]: what nodes and the shard manager say to each other;
+//! - [`manager`]: what nodes and the shard manager say to each other; [`changes`]: from one of its states to
+//!   the next;
 //! - [`delta`]: one thing that changed in a slot that moves to another group;
 //! - [`loans`]: keys that one shard lends to another; [`eviction`]: keys that go for lack of memory;
 //! - [`membership`]: who takes part in a group, a part of several of the above.
@@ -21,6 +22,7 @@
 //! readers cannot follow gets a new version, and a new writer goes on writing the old one until
 //! every reader of the group has been replaced.
 
+pub mod changes;
 pub mod chunk;
 pub mod delta;
 pub mod entry;

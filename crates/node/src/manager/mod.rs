@@ -123,6 +123,10 @@ impl Store {
             ManagerMessage::WantsCatalog => self.peer_wants_catalog(from),
             ManagerMessage::Catalog(encoded) => self.peer_sent_catalog(&encoded),
             ManagerMessage::Ranges(report) => self.hear_ranges(&report),
+            ManagerMessage::StateChanges { old, new, changes } => {
+                self.hear_state_changes(from, (old, new), &changes);
+            }
+            ManagerMessage::WantsState => self.shared.manager.watchers.forget(from),
             ManagerMessage::State(bytes) => {
                 // Of a newer version than this program can read: the old state has to do.
                 if let Ok(state) = kvorum_cluster::State::decode(&bytes) {

@@ -1,9 +1,14 @@
 //! Every node holds the newest state of the shard manager that it has heard of.
 //!
 //! Where a replica of the manager's group lives it is what that has applied. To all other nodes the
-//! primary sends it, whole, when it has changed, at most ten times a second, and again until they report that
-//! they hold it. A state is a few kilobytes; of two the one with more entries in it is newer, unless entries
-//! were lost meanwhile ([`kvorum_cluster::State::newness`]).
+//! primary sends it when it has changed, at most ten times a second, and again until they report that they
+//! hold it. Of two states the one with more entries in it is newer, unless entries were lost meanwhile
+//! ([`kvorum_cluster::State::newness`]).
+//!
+//! A state grows with the cluster, up to hundreds of kilobytes. So a node of level 4 that was sent the last
+//! state gets only the changes ([`crate::format::changes`]). In every doubt it gets the whole state: from a
+//! new primary, while its link is broken, when it does not report the state in time, and when it cannot apply
+//! the changes, which it says at once.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -11,9 +16,10 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use kvorum_base::{Index, NodeId, Slot, SlotSet};
 use kvorum_cluster::limits::{MOVE_BYTES_MAX, MOVE_SLOTS_MAX};
-use kvorum_cluster::{Mode, reported_slot_bytes};
+use kvorum_cluster::{Mode, State, reported_slot_bytes};
 
 use super::MANAGER;
+use crate::format::changes;
 use crate::format::manager::{Led, ManagerMessage, Report};
 use crate::limits::{HEAVY_SLOTS_MAX, LARGE_SLOTS_MAX, REPORT_TICKS, STATE_RETRY_TICKS};
 use crate::store::Store;
@@ -25,6 +31,29 @@ const LARGE: u64 = MOVE_BYTES_MAX / MOVE_SLOTS_MAX as u64;
 #[derive(Debug, Default)]
 pub(super) struct Watchers {
     sent: BTreeMap<NodeId, (Index, u64)>,
+    /// The last state that was sent to any node: its newness and its bytes.
+    last: Option<(Index, Bytes)>,
+}
+
+impl Watchers {
+    /// The node will be sent the whole state.
+    pub(super) fn forget(&mut self, node: NodeId) {
+        self.sent.remove(&node);
+    }
+
+    /// Notes a state that is about to be sent. Returns it whole, and its changes since the last one with that
+    /// one's newness, if they are shorter.
+    fn encode(&mut self, state: &State) -> (Bytes, Option<(Index, Bytes)>) {
+        let newness = state.newness();
+        if let Some((_, whole)) = self.last.as_ref().filter(|(last, _)| *last == newness) {
+            return (whole.clone(), None);
+        }
+        let whole = Bytes::from(state.encode());
+        let last = self.last.replace((newness, whole.clone()));
+        let changes =
+            last.and_then(|(old, bytes)| Some((old, changes::encode(&bytes, &whole)?.into())));
+        (whole, changes)
+    }
 }
 
 impl Store {
@@ -42,7 +71,7 @@ impl Store {
     /// As primary: sends the state to those who have none, or an old one.
     pub(super) fn push_state(&mut self) {
         let Some(at) = self.manager_seat() else {
-            self.shared.manager.watchers.sent.clear();
+            self.shared.manager.watchers = Watchers::default();
             return;
         };
         let group = &self.groups[at];
@@ -52,7 +81,7 @@ impl Store {
         };
         let (now, newness) = (self.shared.now_tick, manager.newness());
         let members = &group.raft.membership().nodes;
-        let mut encoded: Option<Bytes> = None;
+        let mut encoded = None;
         for node in manager.nodes().keys() {
             if members.values().any(|member| member == node) {
                 continue;
@@ -60,16 +89,52 @@ impl Store {
             let shared = &mut self.shared;
             let report = shared.manager.reports.get(node);
             let held = report.map_or(Index::ZERO, |(report, _)| report.held);
-            let sent = shared.manager.watchers.sent.get(node);
+            let sent = shared.manager.watchers.sent.get(node).copied();
             let is_sent =
-                sent.is_some_and(|(sent, tick)| *sent == newness && now < tick + STATE_RETRY_TICKS);
+                sent.is_some_and(|(sent, tick)| sent == newness && now < tick + STATE_RETRY_TICKS);
             if is_sent || (held >= newness && report.is_some()) {
                 continue;
             }
-            let bytes = encoded.get_or_insert_with(|| manager.encode().into());
-            let message = ManagerMessage::State(bytes.clone());
+            let (whole, changes) =
+                encoded.get_or_insert_with(|| shared.manager.watchers.encode(manager));
+            let message = match (changes, sent) {
+                (Some((old, changes)), Some((sent, _)))
+                    if *old == sent && shared.peers.shares_level_4(*node) =>
+                {
+                    ManagerMessage::StateChanges {
+                        old: *old,
+                        new: newness,
+                        changes: changes.clone(),
+                    }
+                }
+                _ => ManagerMessage::State(whole.clone()),
+            };
             shared.peers.send_manager(*node, message);
             shared.manager.watchers.sent.insert(*node, (newness, now));
+        }
+    }
+
+    /// Applies changes to the state that is held here, or asks their sender for the whole state.
+    pub(super) fn hear_state_changes(
+        &mut self,
+        from: NodeId,
+        (old, new): (Index, Index),
+        changes: &[u8],
+    ) {
+        let held = self.shared.topology.cluster.as_ref();
+        if held.is_some_and(|held| held.newness() >= new) {
+            return;
+        }
+        let changed = held
+            .filter(|held| held.newness() == old)
+            .and_then(|held| changes::apply(&held.encode(), changes).ok())
+            .and_then(|bytes| State::decode(&bytes).ok());
+        match changed {
+            Some(state) => self.shared.learn(&state.into()),
+            None => self
+                .shared
+                .peers
+                .send_manager(from, ManagerMessage::WantsState),
         }
     }
 

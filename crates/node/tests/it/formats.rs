@@ -567,6 +567,15 @@ fn manager_messages() -> Vec<(ManagerMessage, String)> {
             "0b 04 02 6162".to_owned(),
         ),
         (
+            ManagerMessage::StateChanges {
+                old: Index(7),
+                new: Index(300),
+                changes: Bytes::from_static(b"ab"),
+            },
+            "0b 0a 07 ac02 02 6162".to_owned(),
+        ),
+        (ManagerMessage::WantsState, "0b 0b".to_owned()),
+        (
             ManagerMessage::Meetings(vec![
                 ((Slot(1), Slot(300)), Reason::Often { per_second: 20 }),
                 ((Slot(2), Slot(3)), Reason::Large),
