@@ -14,6 +14,7 @@
 //! - [`drills`]: one fault at a time, which no client may notice;
 //! - `healing`: replicas catch up and moves end while the writers never stop;
 //! - [`distance`]: how many round trips requests take;
+//! - [`scale`]: what 24 nodes send to each other;
 //! - `subscriptions`: a confirmed subscriber misses no message;
 //! - `upgrades`: two programs in one cluster;
 //! - [`judge`]: what is checked meanwhile;
@@ -68,6 +69,7 @@ mod operator;
 pub mod options;
 pub mod reply;
 pub mod router;
+pub mod scale;
 pub mod scenario;
 pub mod schedule;
 mod sockets;

@@ -12,6 +12,7 @@ mod lab_5;
 mod linearizable;
 mod move_crashes;
 mod net;
+mod scale;
 mod simulation;
 
 /// The system's allocator takes an eighth of a scenario's time.

@@ -1,0 +1,184 @@
+//! A cluster of 24 nodes without faults of its own, in which tests count what the nodes send to each other.
+//!
+//! The nodes form a ring. Shard *n* is led by node *n*, and has replicas on the next two. The shard manager
+//! lives on the first three nodes.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use kvorum_base::NodeId;
+use kvorum_cluster::Command;
+use kvorum_front::PortMode;
+use kvorum_node::format::manager::Answer;
+use kvorum_node::format::peer::{self, PeerMessage};
+
+use super::Cluster;
+use super::client::Connection;
+use super::host::Host;
+use super::options::{Options, node_id};
+use super::reply::Reply;
+use super::workload::request;
+use crate::world::{Time, ms};
+
+/// The number of nodes, and of shards.
+pub const NODES: u64 = 24;
+
+/// How long a client waits for replies.
+const PATIENCE_MS: u64 = 3_000;
+
+/// One message from a node to another.
+#[derive(Clone, Debug)]
+pub struct Sent {
+    /// When it left.
+    pub at: Time,
+    /// The sender.
+    pub from: NodeId,
+    /// The receiver.
+    pub to: NodeId,
+    /// The message.
+    pub message: PeerMessage,
+}
+
+/// The running cluster.
+pub struct Ring {
+    /// Its machines, network and clock.
+    pub cluster: Rc<Cluster>,
+    sent: Rc<RefCell<Vec<Sent>>>,
+}
+
+/// A connection of a one-Redis client.
+pub struct Session(Rc<Connection>);
+
+impl Options {
+    /// The same seed as a [`Ring`] with one router. With `upgrades`, its nodes begin with an older program.
+    #[must_use]
+    pub fn about_scale(self) -> Self {
+        Self {
+            nodes: NODES as usize,
+            shards: NODES,
+            is_ring: true,
+            is_seated: true,
+            is_exact: true,
+            has_threads: false,
+            latency: ms(1),
+            tick_ms: 10,
+            storm: ms(3_600_000),
+            ..self.about_drills(&[])
+        }
+    }
+}
+
+impl Ring {
+    /// Starts a cluster, lets it come to rest, and runs a test in it.
+    ///
+    /// # Panics
+    /// If a checker fails.
+    pub fn run(options: Options, test: impl AsyncFnOnce(&Self) + 'static) {
+        let ring = Self {
+            cluster: Cluster::new(options, false),
+            sent: Rc::default(),
+        };
+        let (sent, world) = (Rc::clone(&ring.sent), ring.cluster.world.clone());
+        let record = move |from: usize, to: NodeId, frame: &Bytes| {
+            let (_, messages) = peer::decode(&frame.slice(peer::PREFIX_BYTES..)).expect("a frame");
+            let (at, from) = (world.now(), node_id(from));
+            let all = messages.into_iter().map(|message| Sent {
+                at,
+                from,
+                to,
+                message,
+            });
+            sent.borrow_mut().extend(all);
+        };
+        *ring.cluster.frame_observer.borrow_mut() = Some(Box::new(record));
+        ring.cluster.world.clone().run_to_end(async move {
+            ring.cluster.hosts().iter().for_each(Host::start);
+            ring.cluster
+                .routers()
+                .iter()
+                .for_each(|router| router.start());
+            ring.sent_within(6_000).await;
+            test(&ring).await;
+            assert_eq!(ring.cluster.failure(), None);
+        });
+    }
+
+    /// The machine of a node.
+    #[must_use]
+    pub fn host(&self, node: u64) -> Rc<Host> {
+        Rc::clone(&self.cluster.hosts()[node as usize - 1])
+    }
+
+    /// Restarts a node with the newest program.
+    pub fn upgrade(&self, node: u64) {
+        self.host(node).replace_program();
+    }
+
+    /// Lets time pass. Returns the messages between nodes since the last call.
+    pub async fn sent_within(&self, milliseconds: u64) -> Vec<Sent> {
+        self.cluster.world.sleep(ms(milliseconds)).await;
+        self.sent.take()
+    }
+
+    /// Connects to a node.
+    ///
+    /// # Panics
+    /// If it is down.
+    #[must_use]
+    pub fn connect(&self, node: u64) -> Session {
+        Session(
+            self.host(node)
+                .connect(PortMode::Redis, None)
+                .expect("a node that runs"),
+        )
+    }
+
+    /// Connects to the router.
+    ///
+    /// # Panics
+    /// If it is down.
+    #[must_use]
+    pub fn connect_router(&self) -> Session {
+        Session(
+            self.cluster.routers()[0]
+                .connect(None)
+                .expect("a router that runs"),
+        )
+    }
+
+    /// Gives the shard manager a command. Returns whether it has replied.
+    pub async fn manage(&self, command: Command) -> bool {
+        matches!(
+            self.cluster.manage(0, command.into()).await,
+            Some(Answer::Replied(_))
+        )
+    }
+}
+
+impl Session {
+    /// Sends a pipeline of commands, whose words are separated by spaces, and waits for as many replies.
+    pub async fn ask(&self, lines: &[&str]) -> Vec<Reply> {
+        let requests = lines
+            .iter()
+            .map(|line| request(&Vec::from_iter(line.split(' '))));
+        self.0
+            .exchange(&Vec::from_iter(requests), ms(PATIENCE_MS))
+            .await
+    }
+
+    /// Sends bytes, and waits for nothing.
+    pub fn send(&self, bytes: &[u8]) {
+        self.0.send(bytes);
+    }
+
+    /// The replies and messages that have come since the last request or call.
+    pub async fn received(&self) -> Vec<Reply> {
+        self.0.exchange(&[], ms(0)).await
+    }
+
+    /// Closes the connection.
+    pub fn close(&self) {
+        self.0.close();
+    }
+}
