@@ -63,7 +63,10 @@ impl Pause {
             false => self.own_ticks.saturating_sub(1),
         };
         self.heard_ticks = ticks_max.min(self.heard_ticks.saturating_sub(1));
-        self.own_large_request_ticks = self.own_large_request_ticks.saturating_sub(1);
+        // The entry may still be to come, for example after the loans that it waits for.
+        self.own_large_request_ticks = self
+            .own_large_request_ticks
+            .saturating_sub((!is_busy).into());
         self.of_nodes.retain(|_, stall| {
             stall.ticks = ticks_max.min(stall.ticks.saturating_sub(1));
             stall.large_request_ticks =

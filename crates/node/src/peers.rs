@@ -26,8 +26,9 @@ use crate::shared::Shared;
 use crate::status::PeerStatus;
 use crate::store::Store;
 
-/// The level from which nodes filter messages, and take the changes of the shard manager's state.
-const LEVEL_SCALED: u32 = LEVEL_FIRST + 3;
+/// The level from which nodes filter messages, take the changes of the shard manager's state, and feed
+/// followers from their disks.
+pub(crate) const LEVEL_SCALED: u32 = LEVEL_FIRST + 3;
 
 /// One peer.
 #[derive(Debug, Default)]
@@ -166,7 +167,7 @@ impl Peers {
 
     /// Tells another node of a group up to which index no entries are kept for any member.
     pub(crate) fn tell_log_floor(&mut self, node: NodeId, group: GroupId, floor: Index) {
-        if self.can_apply(node, LEVEL_LOG_FLOOR) {
+        if self.can_apply(node, LEVEL_SCALED) {
             self.push(node, Link::Bulk, PeerMessage::LogFloor(group, floor));
         }
     }
@@ -445,9 +446,6 @@ fn frame_count(messages: &[PeerMessage]) -> usize {
     fits.count()
 }
 
-/// From this level on nodes understand [`PeerMessage::LogFloor`].
-pub(crate) const LEVEL_LOG_FLOOR: u32 = LEVEL_FIRST + 3;
-
 /// The lowest level that a program has to know to read a message.
 fn level_of(message: &PeerMessage) -> u32 {
     let level = match message {
@@ -466,7 +464,7 @@ fn level_of(message: &PeerMessage) -> u32 {
         PeerMessage::ShortOfDisk | PeerMessage::Hint(_) | PeerMessage::RangeRead(..) => {
             Some(LEVEL_FIRST + 2)
         }
-        PeerMessage::LogFloor(..) => Some(LEVEL_LOG_FLOOR),
+        PeerMessage::LogFloor(..) => Some(LEVEL_SCALED),
         PeerMessage::Manager(ManagerMessage::StateChanges { .. } | ManagerMessage::WantsState) => {
             Some(LEVEL_SCALED)
         }

@@ -29,6 +29,8 @@ impl Front {
             self.run_local(call, command, groups);
         } else if args.payload_bytes() > MESSAGE_BYTES_MAX {
             self.cx.clients.reply_error(asked, TOO_LONG);
+        } else if self.pubsub.would_overtake_subscription(args) {
+            return Err(Cause::Ear);
         } else if self
             .cx
             .env

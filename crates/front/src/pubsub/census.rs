@@ -5,7 +5,8 @@
 //!
 //! - Its last report had a lease, by which it promises to confirm no SUBSCRIBE that this node has not
 //!   acknowledged, until the lease has run out ([`super::reporter`]).
-//! - That report is younger than [`CENSUS_LEASE_MS`], and no link to the node has broken since.
+//! - That report is younger than [`CENSUS_LEASE_MS`], and no link to the node has broken since. The time
+//!   counts for which it has waited behind entries, or for this process.
 //! - No report is missing since the last full list. After a gap this node asks for a new list.
 
 use std::collections::BTreeMap;
@@ -32,9 +33,28 @@ struct Source {
     has_lease: bool,
     heard_tick: u64,
     heard_us: u64,
+    /// The least difference between this node's clock at a report's arrival and the sender's clock in it.
+    least_offset_us: Option<i64>,
+    /// For how much longer than the quickest report the last one was on its way.
+    delay_ms: u64,
 }
 
+/// Two monotonic clocks drift apart by less than one part in so many.
+const DRIFT_DIVISOR: u64 = 1000;
+
 impl Source {
+    /// Notes the sender's clock in a report that arrives now.
+    fn measure_delay(&mut self, env: &Env, sent_us: u64) {
+        let offset_us = env.now_us.wrapping_sub(sent_us).cast_signed();
+        let drift_us = (env.now_us - self.heard_us) / DRIFT_DIVISOR;
+        let least_us = self
+            .least_offset_us
+            .map(|least| least.saturating_add_unsigned(drift_us));
+        let least_us = least_us.map_or(offset_us, |least| least.min(offset_us));
+        (self.least_offset_us, self.delay_ms) =
+            (Some(least_us), offset_us.abs_diff(least_us) / 1000);
+    }
+
     /// The ticks that a stalled process misses count as one, so the clock is consulted too.
     fn silent_ms(&self, env: &Env) -> u64 {
         env.ms_since(self.heard_tick)
@@ -73,6 +93,12 @@ impl Census {
         let follows = header.number.wrapping_sub(1) == source.number
             || env.config.planted_in_nodes.has(Bug::CensusGapIgnored);
         source.is_gapless = header.is_first || source.is_gapless && follows && !has_restarted;
+        if has_restarted {
+            source.least_offset_us = None;
+        }
+        if let Some(lease) = header.lease {
+            source.measure_delay(env, lease.sent_us);
+        }
         source.has_lease = header.lease.is_some_and(|lease| !lease.is_unfinished);
         (source.incarnation, source.number) = (header.incarnation, header.number);
         (source.heard_tick, source.heard_us) = (env.now_tick, env.now_us);
@@ -119,7 +145,7 @@ impl Census {
     /// Whether the node may be spared the messages for which it has reported no subscriber.
     pub(super) fn may_filter(&self, env: &Env, node: NodeId) -> bool {
         self.sources.get(&node).is_some_and(|source| {
-            let is_fresh = source.silent_ms(env) < CENSUS_LEASE_MS
+            let is_fresh = source.silent_ms(env) + source.delay_ms < CENSUS_LEASE_MS
                 || env.config.planted_in_nodes.has(Bug::StaleCensusTrusted);
             source.has_lease && source.is_gapless && is_fresh
         })

@@ -88,6 +88,13 @@ impl PubSub {
         is_confirmed
     }
 
+    /// Whether a router holds a message until a subscription is confirmed. Many programs publish without
+    /// reading that confirmation, and the message would reach its node before the report of the first
+    /// subscriber.
+    pub(crate) fn would_overtake_subscription(&self, args: Args<'_>) -> bool {
+        self.ear.early.awaits(args) && self.listeners.reached(args) == 0
+    }
+
     /// A client's request is confirmed: it gets the messages that have come for it meanwhile.
     pub(super) fn tell_early_messages(&mut self, cx: &mut Context, (conn, seq): (ConnId, u32)) {
         let pending = self

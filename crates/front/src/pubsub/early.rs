@@ -7,8 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_base::ConnId;
+use kvorum_resp::Args;
 
-use super::listeners::{Kind, Message, Names};
+use super::listeners::{Kind, Message, Names, matching};
 use crate::limits::LISTENER_BYTES_MAX;
 
 /// A client's SUBSCRIBE that waits for the node.
@@ -74,6 +75,14 @@ impl EarlyMessages {
                 pending.messages.push((message.clone(), pattern));
             }
         }
+    }
+
+    /// Whether a client waits for a name that a PUBLISH or SPUBLISH with these words would reach.
+    pub(super) fn awaits(&self, args: Args<'_>) -> bool {
+        let is_of_shard = args.get(0).eq_ignore_ascii_case(b"spublish");
+        matching(&self.clients, is_of_shard, args.get(1))
+            .next()
+            .is_some()
     }
 
     /// Stops keeping messages for a client, and returns those that were kept.

@@ -7,6 +7,7 @@
 //! | first | 1 | 1 if the report replaces all earlier ones, or 0 |
 //! | unfinished | 1 | only with a lease: 1 if further reports complete this one, or 0 |
 //! | round | 8 | only with a lease: the round to acknowledge, or 0 |
+//! | sent | 8 | only with a lease: the sender's monotonic clock, in microseconds |
 //! | counts | - | for each name: its kind (1 byte), the name as a block, its subscribers as a varint |
 //!
 //! The message's channel says whether the report has a lease. Programs before level 4 know only reports
@@ -33,6 +34,8 @@ pub(super) struct Lease {
     pub(super) is_unfinished: bool,
     /// The round of subscriptions that the receiver should acknowledge, or 0.
     pub(super) round: u64,
+    /// The sender's monotonic clock, by which the receiver notices a report that was held up.
+    pub(super) sent_us: u64,
 }
 
 /// A name with its number of subscribers.
@@ -53,6 +56,7 @@ pub(super) fn encode(header: Header, counts: &[u8]) -> Vec<u8> {
     if let Some(lease) = header.lease {
         out.push(lease.is_unfinished.into());
         out.extend_from_slice(&lease.round.to_le_bytes());
+        out.extend_from_slice(&lease.sent_us.to_le_bytes());
     }
     out.extend_from_slice(counts);
     out
@@ -73,6 +77,7 @@ pub(super) fn decode(
         header.lease = Some(Lease {
             is_unfinished: reader.u8("unfinished")? == 1,
             round: reader.u64("round")?,
+            sent_us: reader.u64("time")?,
         });
     }
     let mut counts = Vec::new();
@@ -96,12 +101,16 @@ mod tests {
         let lease = Lease {
             is_unfinished: true,
             round: 5,
+            sent_us: 9,
         };
         let (count, mut counts) = ((Kind::Pattern, &b"n*"[..], 3), Vec::new());
         put_count(&mut counts, count);
         for (lease, middle) in [
             (None, &[1][..]),
-            (Some(lease), &[1, 1, 5, 0, 0, 0, 0, 0, 0, 0]),
+            (
+                Some(lease),
+                &[1, 1, 5, 0, 0, 0, 0, 0, 0, 0, 9, 0, 0, 0, 0, 0, 0, 0],
+            ),
         ] {
             let header = Header {
                 incarnation: 7,

@@ -193,6 +193,7 @@ impl Stream {
                 } else {
                     0
                 },
+                sent_us: env.now_us,
             });
             self.number += 1;
             let header = Header {

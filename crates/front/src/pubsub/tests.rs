@@ -222,3 +222,15 @@ fn nodes_with_the_same_messages_share_a_delivery_and_a_large_message_has_its_own
     });
     assert_eq!(deliveries, expected);
 }
+
+#[test]
+fn a_report_that_was_held_up_gives_no_lease() {
+    let mut pair = Pair::new();
+    pair.reporter.tick(true);
+    let late = pair.take_reports();
+    pair.env.now_us += 2 * CENSUS_LEASE_MS * 1000;
+    pair.hear(&late);
+    assert!(!pair.filters());
+    pair.heartbeat();
+    assert!(pair.filters());
+}

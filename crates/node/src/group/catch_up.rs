@@ -8,7 +8,7 @@ use crate::background::Chore;
 use crate::effect::{Effect, Level};
 use crate::limits::LOADING_CACHE_FACTOR;
 use crate::log::LogRead;
-use crate::peers::LEVEL_LOG_FLOOR;
+use crate::peers::LEVEL_SCALED;
 use crate::replica::consensus::intake::Pressure;
 use crate::replica::consensus::retention::{Allowance, Needs};
 use crate::replica::leader::catch_up::{CatchUps, Follower, Source};
@@ -108,7 +108,7 @@ impl Group {
         }
         let Some(floor) = needs.oldest() else { return };
         self.retention.set_floor(floor);
-        if self.level >= LEVEL_LOG_FLOOR {
+        if self.level >= LEVEL_SCALED {
             for node in self.raft.membership().nodes.values() {
                 shared.peers.tell_log_floor(*node, self.id, floor);
             }
@@ -194,7 +194,7 @@ impl Group {
         let is_dispensable = self.state.is_some() || 2 * heard.count() > members.voters.len();
         let reads_its_disk = self
             .primary()
-            .is_some_and(|node| shared.peers.can_apply(node, LEVEL_LOG_FLOOR));
+            .is_some_and(|node| shared.peers.can_apply(node, LEVEL_SCALED));
         shared.is_memory_exhausted || is_dispensable && reads_its_disk
     }
 }
