@@ -360,13 +360,21 @@ impl Bench {
         self.event(id, Event::Wall(UnixMillis(self.wall - behind)));
     }
 
+    /// Hands an event in, and ends as many further turns as the node asks for.
     pub(crate) fn event(&mut self, id: NodeId, event: Event<'_>) {
-        let Some(node) = self.hosts.get_mut(&id).and_then(|host| host.node.as_mut()) else {
-            return;
-        };
-        let mut effects = Vec::new();
-        node.step(event, &mut effects);
-        self.carry_out(id, effects);
+        let mut next = Some(event);
+        while let Some(event) = next
+            && let Some(node) = self.hosts.get_mut(&id).and_then(|host| host.node.as_mut())
+        {
+            let mut effects = Vec::new();
+            node.step(event, &mut effects);
+            let goes_on = |effect: &Effect| match effect {
+                Effect::Continue => !self.is_patient,
+                other => matches!(other, Effect::Again),
+            };
+            next = effects.iter().any(goes_on).then_some(Event::EndOfTurn);
+            self.carry_out(id, effects);
+        }
     }
 
     fn turn(&mut self, id: NodeId) {
@@ -432,8 +440,7 @@ impl Bench {
                     let _ = writeln!(self.trace, "node {id} ends: {reason:?}");
                     host.node = None;
                 }
-                Effect::Continue if self.is_patient => {}
-                Effect::Again | Effect::Continue => self.turn(id),
+                Effect::Again | Effect::Continue => {}
                 Effect::Front(_) | Effect::Peers(_) | Effect::RaiseLevel(_) => {}
             }
         }

@@ -34,7 +34,8 @@ fn lab_3b_snapshot_rpc() {
 
             kv.partition(|server| server == 2);
             let clerk = kv.clerk(&[0, 1]);
-            for number in 0..50 {
+            // The lab writes each key once. The entries on the disk may then be cheaper than a snapshot.
+            for number in (0..50).cycle().take(200) {
                 clerk.put(&number.to_string(), &number.to_string()).await;
             }
             kv.sleep(ms(1000)).await;
