@@ -1,7 +1,7 @@
 //! One budget for the work of a node that no client waits for.
 //!
 //! The budget follows how long requests take. Each second's mean is compared with the median of the recent
-//! *calm* seconds: those in which the work had no more than its floor. The budget grows while requests are
+//! *calm* seconds: those in which the work wanted less than its floor. The budget grows while requests are
 //! about that quick, and is halved when they are slower. That sees a busy processor, disk or network alike,
 //! also those of other nodes, since every request waits for a majority. Shorter spans, or the best second
 //! instead of the median, would take noise for load, and a cluster is grown exactly when it is busy.
@@ -16,9 +16,10 @@ use std::collections::VecDeque;
 
 /// Requests are counted once in so many ticks.
 pub(crate) const WINDOW_TICKS: u64 = 10;
-/// So many windows make one measure of the latency, and so many calm measures are remembered.
+/// So many windows make one measure of the latency.
 const MEASURE_WINDOWS: u64 = 10;
-const MEASURES: usize = 60;
+/// So many calm measures are remembered. With more, a past overload would pass for usual, and hide the next.
+const MEASURES: usize = 9;
 /// Requests wait if they take half as long again as usual, and this much more, in microseconds.
 const TOLERATED_US: u64 = 250;
 /// While a replica catches up, moves and upkeep get the floor divided by this.
@@ -149,7 +150,7 @@ impl Background {
             return rate / 2;
         }
         let mean_us = measure.took_us / measure.requests;
-        if rate <= self.floor {
+        if rate <= self.floor && !measure.is_used_up {
             self.calm_us.truncate(MEASURES - 1);
             self.calm_us.push_front(mean_us);
         }
@@ -157,7 +158,7 @@ impl Background {
         sorted.sort_unstable();
         match sorted.get(sorted.len() / 2) {
             Some(usual_us) if mean_us > usual_us + usual_us / 2 + TOLERATED_US => rate / 2,
-            _ if measure.is_used_up => rate.saturating_add(rate / 4),
+            Some(_) if measure.is_used_up => rate.saturating_add(rate / 4),
             _ => rate - rate / 8,
         }
     }
@@ -286,6 +287,18 @@ mod tests {
             rates[250..].iter().all(|rate| (4..=11).contains(rate)),
             "{rates:?}"
         );
+    }
+
+    #[test]
+    fn neither_a_past_overload_nor_the_work_itself_passes_for_usual() {
+        let budget = &mut Background::new(FLOOR);
+        for latency_us in [[5000; 40].as_slice(), &[1000; 6]].concat() {
+            second(budget, &[latency_us], &[]);
+        }
+        for _ in 0..30 {
+            second(budget, &[5000], &[Chore::Move]);
+            assert_eq!(budget.rate, Some(FLOOR));
+        }
     }
 
     #[test]
