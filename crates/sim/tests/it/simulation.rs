@@ -240,6 +240,14 @@ fn replicas_catch_up_and_moves_end_while_the_writers_never_stop() {
     });
 }
 
+/// Writers were slowed only while the follower was over a second behind, so it never left the disk.
+#[test]
+fn writers_stay_slowed_until_the_entries_in_memory_are_enough() {
+    let report = run(Options::draw(109).about_healing(), false);
+    assert_eq!(report.failure, None);
+    assert!(report.coverage.count(Mark::Throttled) > 0);
+}
+
 #[test]
 fn endless_snapshots_are_noticed() {
     for bug in [Bug::OldEntriesNotRead, Bug::ReceiverOutrun] {

@@ -203,7 +203,8 @@ impl CatchUps {
             let received = lag.advance(follower, source);
             let needs_disk = follower.matched < source.cached_after;
             lag.is_behind = lag.is_in_transfer || follower.matched < commit_before;
-            if lag.is_behind && needs_disk && !lag.is_in_transfer && received > 0 {
+            // A follower that is less than a second behind counts too, or it would stay there.
+            if lag.is_receiving() && needs_disk && !lag.is_in_transfer && received > 0 {
                 second.slowest_bytes = Some(
                     second
                         .slowest_bytes
@@ -246,14 +247,17 @@ impl CatchUps {
         needs
     }
 
-    /// The progress of a follower, if it was behind at the last look.
+    /// The progress of a follower, if it was behind at the last look or the writers wait for it.
     pub(crate) fn status(
         &self,
         id: ReplicaId,
         needs_snapshot: bool,
         is_throttled: bool,
     ) -> Option<CatchUpStatus> {
-        let lag = self.lags.get(&id).filter(|lag| lag.is_behind)?;
+        let lag = self
+            .lags
+            .get(&id)
+            .filter(|lag| lag.is_behind || is_throttled)?;
         // The entries after a snapshot usually travel faster than the snapshot, at a rate that is not known
         // yet.
         let gain = match lag.is_in_transfer {
