@@ -9,8 +9,7 @@ Without names all run; the first three share one cluster. Every scenario must he
 client error, and within the memory of docs/operate/sizing.md. The writer must reach half of its rate, since a shard
 may slow it by no more. Prints Markdown, and exits with 1 if a condition is missed.
 
-The default sizes need a release build, about 16 GB of memory and 40 GB of disk. With a few hundred megabytes or less,
-the fixed memory of a process can exceed the documented limit.
+The default sizes need a release build, about 16 GB of memory and 40 GB of disk.
 """
 
 import argparse

@@ -25,7 +25,7 @@ from servers import CLUSTER, HTTP, ONE_REDIS, PEER, REPLICA, address, http
 
 START_SECONDS_MAX = STOP_SECONDS_MAX = CTL_SECONDS_MAX = 60
 # The table at the top of docs/operate/sizing.md.
-MEMORY_PER_DATA_BYTE, MEMORY_PER_REPLICA_BYTES = 1.8, 64 << 20
+MEMORY_PER_DATA_BYTE, MEMORY_PER_REPLICA_BYTES, MEMORY_OF_PROCESS_BYTES = 1.8, 64 << 20, 64 << 20
 
 
 class Usage(NamedTuple):
@@ -89,7 +89,7 @@ class Node:
             groups = process["status"]["groups"]
             data_bytes = sum(group["logical_bytes"] for group in groups)
             documented = int(MEMORY_PER_DATA_BYTE * data_bytes) + MEMORY_PER_REPLICA_BYTES * len(groups)
-            self._documented_bytes = max(self._documented_bytes, documented)
+            self._documented_bytes = max(self._documented_bytes, documented + MEMORY_OF_PROCESS_BYTES)
         return process
 
     def id(self) -> int:
