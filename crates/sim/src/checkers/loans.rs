@@ -27,6 +27,10 @@ struct Lent {
 #[derive(Default, Debug)]
 struct Group {
     applied: Index,
+    /// The newest entry that a replica had applied when it was seen in the middle of a step.
+    passed: Index,
+    /// The loans that were open then.
+    open_then: BTreeSet<LoanId>,
     clock: UnixMillis,
     locks: BTreeMap<(LoanId, LockedAt), Lent>,
 }
@@ -41,6 +45,18 @@ pub struct Loans {
 }
 
 impl Loans {
+    /// A replica of a group has applied this much, and is in the middle of its next step.
+    pub fn passed(&mut self, id: GroupId, applied: Index, keyspace: &Keyspace) {
+        let group = self.groups.entry(id).or_default();
+        if applied > group.passed {
+            group.passed = applied;
+            group.open_then = (keyspace.loans().borrowed().iter())
+                .filter(|(_, loan)| loan.phase == Phase::Open)
+                .map(|(id, _)| *id)
+                .collect();
+        }
+    }
+
     /// A replica of a group is in this term, has applied this much, and then has this keyspace.
     ///
     /// # Errors
@@ -61,7 +77,7 @@ impl Loans {
         let mut group = std::mem::take(group);
         self.look_at_returns(&mut group, keyspace)?;
         look_at_locks(&mut group, term, keyspace)?;
-        self.look_at_borrowed(&group, term, keyspace)?;
+        self.look_at_borrowed(&group, (term, applied), keyspace)?;
         (group.applied, group.clock) = (applied, keyspace.clock());
         self.groups.insert(id, group);
         Ok(())
@@ -91,7 +107,7 @@ impl Loans {
     fn look_at_borrowed(
         &mut self,
         group: &Group,
-        term: Term,
+        (term, applied): (Term, Index),
         keyspace: &Keyspace,
     ) -> Result<(), String> {
         for (id, loan) in keyspace.loans().borrowed() {
@@ -102,7 +118,9 @@ impl Loans {
             }
             let lender = self.groups.entry(loan.lender).or_default();
             let Some(lent) = lender.locks.get_mut(&(*id, loan.since)) else {
-                if loan.phase == Phase::Open && lender.applied >= loan.since.1 {
+                // A replica that catches up shows loans that its group has closed since.
+                let is_past = applied < group.passed && !group.open_then.contains(id);
+                if !is_past && loan.phase == Phase::Open && lender.applied >= loan.since.1 {
                     return Err(format!(
                         "it uses keys that their lender has not locked: {id:?}"
                     ));

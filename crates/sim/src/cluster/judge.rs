@@ -326,6 +326,7 @@ impl Judge {
             // It is like no other replica's, and clients see it all the same.
             if id != MANAGER {
                 self.clock.applied(id, keyspace.clock(), self.now);
+                self.loans.passed(id, applied, keyspace);
                 // No command changes whose a slot is, and a state may be away between whole entries.
                 let moves = replica.moves.expect("a state has its moves");
                 self.owners

@@ -248,6 +248,12 @@ fn writers_stay_slowed_until_the_entries_in_memory_are_enough() {
     assert!(report.coverage.count(Mark::Throttled) > 0);
 }
 
+/// A follower showed a loan as open that the primary had closed, unseen, between two parallel steps.
+#[test]
+fn a_loan_that_only_a_late_replica_shows_is_no_failure() {
+    assert_eq!(run(Options::draw(60), false).failure, None);
+}
+
 #[test]
 fn endless_snapshots_are_noticed() {
     for bug in [Bug::OldEntriesNotRead, Bug::ReceiverOutrun] {
