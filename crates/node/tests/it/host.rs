@@ -222,7 +222,7 @@ impl Disk {
                 return Some(self.keep(group, number, bytes));
             }
             Effect::AbandonSnapshot { group, number } => {
-                drop(self.arriving.remove(&(group, number)))
+                drop(self.arriving.remove(&(group, number)));
             }
             Effect::DropSnapshot { group, number } => drop(self.snapshots.remove(&(group, number))),
             Effect::ReadLog(mut read) => {

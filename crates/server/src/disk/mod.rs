@@ -127,11 +127,11 @@ impl Disk {
         let remover = files.remover().clone();
         let (made, reports) = (files.clone(), mailbox.clone());
         spawn("kvorum-segments", move || {
-            run_segments(&made, &segment_jobs, &reports)
+            run_segments(&made, &segment_jobs, &reports);
         })?;
         let ((reads, read_jobs), read, reports) = (channel(), files.clone(), mailbox.clone());
         spawn("kvorum-read", move || {
-            log_reader::run(&read, &read_jobs, &reports)
+            log_reader::run(&read, &read_jobs, &reports);
         })?;
         let bulk = bulk::Bulk::start(
             snapshots,

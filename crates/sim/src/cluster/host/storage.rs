@@ -208,7 +208,7 @@ impl Host {
         if !is_last {
             process.arriving.insert(file, arriving);
             return world.after(delay, move || {
-                host.deliver(life, Incoming::PieceStored(file.0, file.1))
+                host.deliver(life, Incoming::PieceStored(file.0, file.1));
             });
         }
         let prng = state.prng.fork();
