@@ -75,7 +75,7 @@ fn a_deposed_leader_needs_no_snapshot_and_no_read_for_each_wrong_entry() {
     propose(&mut cluster, first, 60, without(A));
     let second = if first == B { C } else { B };
     cluster.with(first, |host| {
-        host.raft.transfer(Some(second)).expect("it leads")
+        host.raft.transfer(Some(second)).expect("it leads");
     });
     cluster.run_ticks(25, without(A));
     cluster.restart(A);
