@@ -45,8 +45,9 @@ pub struct Node {
 }
 
 impl Node {
-    pub(crate) fn new(store: Store) -> Self {
+    pub(crate) fn new(mut store: Store) -> Self {
         let mut clients = Clients::new(&store.shared.config);
+        store.follow_policies(&clients.front);
         clients.front.set_bursts(store.takes_bursts());
         clients.front.set_led(Vec::new());
         Self {

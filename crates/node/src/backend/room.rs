@@ -29,6 +29,8 @@ const DISK_BEHIND: &str = "TRYAGAIN too many bytes of writes wait for the disk o
 const APPLY_BEHIND: &str = "TRYAGAIN too many bytes of writes wait to be carried out";
 const EVICTION_BEHIND: &str =
     "TRYAGAIN memory is full, and keys are being evicted; nothing was done";
+const ROOM_UNKNOWN: &str =
+    "TRYAGAIN memory is full, and the primary is just taking over; nothing was done";
 const KEYS_AWAITED: &str = "TRYAGAIN too many requests wait here for the keys of other shards";
 const READS_BEHIND: &str = "TRYAGAIN too many bytes of reads wait here; nothing was read";
 
@@ -71,9 +73,9 @@ impl Store {
             ))
         } else if self.memory_is_full(group)
             && group.evicting.room.is_none()
-            && request.operation.needs_memory()
+            && let Some(admission) = self.without_memory(group, request.operation)
         {
-            Some(Admission::error(OUT_OF_MEMORY))
+            Some(admission)
         } else if request.was_held && request.to.origin == Origin::Client && group.admits_held {
             None
         } else {
@@ -82,6 +84,14 @@ impl Store {
                 group.progress.applied_tick(),
             ))
         }
+    }
+
+    /// What becomes of a write while a node is full and nothing is evicted; `None` if it may go on.
+    fn without_memory(&self, group: &Group, operation: &Operation<'_>) -> Option<Admission> {
+        if !self.knows_room(group) && may_add_data(operation) {
+            return Some(Admission::Later(ROOM_UNKNOWN, 0));
+        }
+        (operation.needs_memory()).then(|| Admission::error(OUT_OF_MEMORY))
     }
 
     /// Pinned views keep the values that clients delete, so they go when the process runs out of memory.

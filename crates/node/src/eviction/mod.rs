@@ -18,8 +18,8 @@ mod victims;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use kvorum_base::NodeId;
 use kvorum_base::name::{DATABASES, database_of};
+use kvorum_base::{NodeId, Term};
 use kvorum_front::policy::{Policies, Policy, Ranking};
 use kvorum_front::{Front, ReplyTo};
 use kvorum_kv::{KeyHash, Keyspace, NO_LFU, Position, Resident, Spec, WARM_KEYS_MAX};
@@ -68,6 +68,8 @@ pub(crate) struct Evicting {
     stall: Option<(u64, u64)>,
     /// As primary, while eviction makes room for its writes.
     pub(crate) room: Option<pressure::Room>,
+    /// The term in which it last measured `room` as primary.
+    measured_term: Term,
     plan: victims::Plan,
     /// Where the search for victims goes on.
     hand: Position,

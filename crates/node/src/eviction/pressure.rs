@@ -136,6 +136,14 @@ impl Store {
         loads
     }
 
+    /// Whether a primary knows if eviction makes room for its writes. A new one may have a policy in entries
+    /// that it has yet to apply, and measures its room only at the end of a turn.
+    pub(crate) fn knows_room(&self, group: &Group) -> bool {
+        group.may_drive()
+            && !self.has_newer_policies()
+            && (!self.shared.eviction.is_on() || group.evicting.measured_term == group.raft.term())
+    }
+
     /// Has each primary here evict its share.
     pub(crate) fn make_room(&mut self) {
         for (at, node, load) in self.measure_room() {
@@ -151,6 +159,9 @@ impl Store {
         }
         let loads = self.loads();
         for (at, group) in self.groups.iter_mut().enumerate() {
+            if group.leading() {
+                group.evicting.measured_term = group.raft.term();
+            }
             if !group.leading()
                 || group
                     .keyspace()

@@ -263,3 +263,12 @@ fn endless_snapshots_are_noticed() {
         );
     }
 }
+
+/// A node led a full shard before its first tick, which put the policy in force, and answered `OOM`.
+#[test]
+fn a_full_cache_evicts_right_after_a_restart() {
+    assert_eq!(
+        run(Options::draw(433_444).about_caches(), false).failure,
+        None
+    );
+}
