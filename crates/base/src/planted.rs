@@ -191,6 +191,16 @@ AskerIsMajority = "asker-is-majority",
     HandOverLeavesTrace = "hand-over-leaves-trace",
     /// A lender runs its trial for good although the home has not run the burst.
     UnconfirmedTrialRun = "unconfirmed-trial-run",
+    /// A lender runs all tried commands on remote keys, also those that the last run did not use.
+    UnusedCommandsRun = "unused-commands-run",
+    /// A command on a remote key gets the next tried reply, whichever command that was for.
+    RemoteCommandUnchecked = "remote-command-unchecked",
+    /// A command at the home uses a remote key as it was before a remote write of the same step.
+    RemoteWriteUnseen = "remote-write-unseen",
+    /// A step uses the replies of a remote key that has expired since its trial.
+    TrialOutlivesKey = "trial-outlives-key",
+    /// A request runs at its fixed time although a key has expired since.
+    FixedClockRevives = "fixed-clock-revives",
     /// A write runs in a later term than the one that it was sent to.
     WriteOutlivesTerm = "write-outlives-term",
     /// A primary says that a write did not happen, and runs its late copy.

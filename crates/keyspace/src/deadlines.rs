@@ -1,6 +1,7 @@
 //! Which keys and fields end when: derived from the keys, never part of a snapshot.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use kvorum_base::UnixMillis;
 use kvorum_base::name::{DATABASES, database_of};
@@ -41,6 +42,12 @@ impl Due {
             (key, field) => key.or(field),
         }
     }
+
+    /// Whether the key or any of its fields may have its deadline in this span.
+    pub(crate) fn may_end_in(self, span: Range<UnixMillis>) -> bool {
+        self.key.is_some_and(|key| span.contains(&key))
+            || self.first_field.is_some_and(|first| first < span.end)
+    }
 }
 
 impl Deadlines {
@@ -63,6 +70,16 @@ impl Deadlines {
 
     pub(crate) fn first(&self) -> Option<(UnixMillis, Position)> {
         self.at.first_key_value().map(|(&first, _)| first)
+    }
+
+    /// The first deadline of any key from a moment on, and the first of any field.
+    pub(crate) fn next_from(&self, moment: UnixMillis) -> Due {
+        let next = self.at.range((moment, Position(0))..).next();
+        Due {
+            key: next.map(|((deadline, _), _)| *deadline),
+            first_field: self.first_field().map(|(deadline, _)| deadline),
+            last_field: None,
+        }
     }
 
     /// How many deadlines a clock has passed. O(passed), which bounded removal keeps small but after

@@ -69,15 +69,15 @@ impl Keyspace {
         let key = (end, Bytes::copy_from_slice(name));
         match self.fences.get(&key) {
             Some(_) if self.planted.has(Bug::FenceIgnored) => Ok(()),
-            Some(stands) if end >= self.clock && *stands == number => Ok(()),
-            Some(stands) if end >= self.clock => Err(Fenced::At(*stands)),
+            Some(stands) if end >= self.logged_clock() && *stands == number => Ok(()),
+            Some(stands) if end >= self.logged_clock() => Err(Fenced::At(*stands)),
             _ => Err(Fenced::Absent),
         }
     }
 
     /// Raises a fence, or makes it. One that is as high already stays. Only in apply.
     pub fn raise_fence(&mut self, end: UnixMillis, name: &[u8], number: u64) -> Result<(), Fenced> {
-        if end < self.clock {
+        if end < self.logged_clock() {
             return Err(Fenced::Absent);
         }
         if end > self.clock + FENCE_LIFE_MS_MAX {
@@ -100,7 +100,7 @@ impl Keyspace {
         if !is_name(name) {
             return false;
         }
-        if end < self.clock {
+        if end < self.logged_clock() {
             return true;
         }
         let key = (end, Bytes::copy_from_slice(name));

@@ -389,7 +389,7 @@ impl Keyspace {
 
     pub(crate) fn entry(&self, at: Located<'_>) -> Option<&Entry> {
         if self.is_away(at) {
-            return self.loans.key(at.key)?.entry.as_ref();
+            return self.lent_entry(at.key);
         }
         let guess = self.warmed_place(at.position);
         self.keys

@@ -63,6 +63,8 @@ pub enum Rule {
     Eviction,
     /// A follower names its term when it asks for a read index.
     AsksInTerm,
+    /// The commands of scripts and transactions go to large values in other shards, in rounds.
+    RemoteKeys,
 }
 
 impl Rule {
@@ -90,6 +92,7 @@ impl Rule {
             | Self::Receipts
             | Self::Eviction
             | Self::AsksInTerm => 3,
+            Self::RemoteKeys => 4,
         };
         level >= since
     }

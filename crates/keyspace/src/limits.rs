@@ -177,6 +177,16 @@ pub const UNITS_PER_MS: u64 = 1_000_000;
 /// The work of a transaction's trial. Beyond it the value travels.
 pub(crate) const TRIAL_UNITS_MAX: u64 = 200 * UNITS_PER_MS;
 
+/// For so many milliseconds the commands of a request with remote keys run at its fixed time. After that they
+/// take their shard's clock, or a short time to live would be over when it is set.
+pub(crate) const FIXED_CLOCK_MS_MAX: u64 = 1000;
+
+/// The untried commands on remote keys after which a run is stopped: guessed replies can make a loop endless.
+pub(crate) const MISSES_MIN: u64 = 1024;
+
+/// Each tried command allows so many more, so a long loop needs few rounds.
+pub(crate) const MISSES_PER_MATCH: u64 = 16;
+
 /// The work of a burst. Beyond it the commands run one by one.
 pub(crate) const BRIEF_UNITS_MAX: u64 = 60 * UNITS_PER_MS;
 
@@ -188,6 +198,9 @@ pub(crate) const FINDING_UNITS_MIN: u64 = 1000 * UNITS_PER_MS;
 
 /// What a step of a loan takes for each of its keys, in units.
 pub(crate) const LENT_KEY_UNITS: u64 = 2000;
+
+/// The same for each byte of the commands on remote keys.
+pub(crate) const REMOTE_UNITS_PER_BYTE: u64 = 40;
 
 /// By how many bytes a step that was admitted may pass a bound on memory: the largest request fits. Beyond
 /// that it is taken back.

@@ -18,6 +18,7 @@
 //! 3. A late copy of its return writes the old sum over 50.
 
 mod parcel;
+mod remote;
 mod stored;
 mod trial;
 mod wants;
@@ -35,13 +36,15 @@ use crate::entry::Entry;
 use crate::keyspace::Keyspace;
 use crate::limits::{
     BORROWED_BYTES_MAX, LENT_KEY_UNITS, LENT_UNASKED_BYTES_MAX, LOAN_BYTES_MAX, LOANS_AT_ONCE,
-    PARCEL_UNASKED_BYTES_MAX, PLACE_UNITS, overdraft_of,
+    PARCEL_UNASKED_BYTES_MAX, PLACE_UNITS, REMOTE_UNITS_PER_BYTE, overdraft_of,
 };
 use crate::position::Located;
 use crate::step::TakenBack;
 use crate::warm::WARM_KEYS_MAX;
 pub use parcel::ParcelPiece;
 pub(crate) use parcel::{LentKey, Parcel};
+pub use remote::RemoteTrial;
+pub(crate) use remote::{RESULTS, Results, TriedCommand};
 pub use trial::RunTrial;
 pub use wants::{ByName, Name, Wants, trial_of_burst};
 
@@ -273,6 +276,7 @@ impl Keyspace {
     #[must_use]
     pub fn lending_units(&self, wants: &Wants) -> u64 {
         wants.keys.len() as u64 * LENT_KEY_UNITS
+            + u64::from(wants.has_remote_trial()) * wants.trial.len() as u64 * REMOTE_UNITS_PER_BYTE
             + wants.questions.len() as u64 * self.stored_len() * PLACE_UNITS
     }
 
@@ -306,7 +310,10 @@ impl Keyspace {
         };
         if is_free && !loans.locks.contains_key(&id) && self.can_lend(&wants) {
             let room = self.memory.ceiling().saturating_sub(self.logical_bytes());
-            let tried = (self.clock, self.try_out(id, &wants.trial, run));
+            let tried = match RemoteTrial::of(&wants) {
+                Some(trial) => self.try_remote(&trial, run),
+                None => (self.clock, self.try_out(id, &wants.trial, run)),
+            };
             self.lock(
                 id,
                 Lock {
@@ -359,7 +366,9 @@ impl Keyspace {
         if lock.wants.is_all() {
             parcel::put_slots(&mut out, &self.served);
         }
-        if !lock.tried.1.is_empty() {
+        if lock.wants.has_remote_trial() {
+            parcel::put_answer(&mut out, RESULTS, &lock.tried.1);
+        } else if !lock.tried.1.is_empty() {
             parcel::put_answer(&mut out, trial::REPLIES, &lock.tried.1);
         }
         for question in &lock.wants.questions {
@@ -502,8 +511,12 @@ impl Keyspace {
         });
         shrink(own(&mut self.loans.locked));
         self.follow_clock(returning.clock);
-        if returning.is_confirmed || self.planted.has(Bug::UnconfirmedTrialRun) {
-            self.run_trial((id, tried.0), &wants.trial, run);
+        let planted = self.planted.has(Bug::UnconfirmedTrialRun).then(Vec::new);
+        if let Some(confirmation) = returning.confirmation.or(planted) {
+            match RemoteTrial::of(&wants) {
+                Some(trial) => self.run_confirmed(&trial, (tried.0, &confirmation), run),
+                None => drop(self.run_trial((id, tried.0), &wants.trial, run)),
+            }
             self.aftermath
                 .touched
                 .extend(wants.keys.keys().map(|name| name.to_vec()));

@@ -89,7 +89,7 @@ impl Keyspace {
         if once.token.end > self.clock + (SESSION_LIFE_MS_MAX + END_STEP_MS + CLOCK_LAG_MS_MAX) {
             return Err(NotRun::WrongToken);
         }
-        if once.token.end < self.clock {
+        if once.token.end < self.logged_clock() {
             return Err(NotRun::Ended);
         }
         if self.lead_of_restore(once.token.session) > 0 {

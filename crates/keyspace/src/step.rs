@@ -4,17 +4,18 @@
 //! another shard were absent, so one run finds many. In the end it is taken back ([`undo`]) and says what it
 //! wants.
 //!
-//! A step that may be large has a [`guard`], which stops it at a limit.
+//! A step that may be large has a [`guard`], which stops it at a limit. Its commands on large values of
+//! other shards run there ([`remote`]).
 //!
 //! A step reads a borrowed key in its loan. Before the first write the key *visits* the directory, so that
 //! commands need no second way to write. At the end of the step it goes back into its loan, and its slot is
 //! again what it was: a move may be filling that slot.
 
 mod guard;
+mod remote;
 mod undo;
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 
 use kvorum_base::name::database_of;
 use kvorum_base::slot::SLOT_COUNT;
@@ -23,7 +24,7 @@ use kvorum_base::{Bug, UnixMillis};
 use crate::entry::Entry;
 use crate::keyspace::Keyspace;
 use crate::level::Rule;
-use crate::loans::{ByName, LoanId, Name, Parcel, Phase, Wants};
+use crate::loans::{ByName, Name, Parcel, Phase, Wants};
 use crate::position::Located;
 use undo::Undo;
 
@@ -61,7 +62,7 @@ pub enum Reach {
 
 /// The time that scripts see and the chance that commands draw, for all further runs of one request. A script
 /// that makes names of them would want other keys each time.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Fixed {
     /// The time.
     pub clock: UnixMillis,
@@ -99,6 +100,7 @@ pub(crate) struct Step {
     pub(crate) room_for_trial: u64,
     undo: Undo,
     guard: guard::Guard,
+    remote: Option<Box<remote::Remote>>,
     /// Keys of other shards in the directory, and the version of the slot when each came.
     visitors: ByName<u64>,
     /// The databases that it has emptied in all shards, as bits.
@@ -184,7 +186,8 @@ impl Keyspace {
 
     /// Puts what became of the visitors into their loans, if the lenders have room for it.
     fn keep_changes(&mut self, visitors: ByName<u64>, flushed: u16) -> Result<(), TakenBack> {
-        let (mut changes, mut growths) = (Vec::new(), BTreeMap::<LoanId, i64>::new());
+        let remote = self.step.remote.as_ref().map(|remote| remote.growths());
+        let (mut changes, mut growths) = (Vec::new(), remote.unwrap_or_default());
         for (name, came_at) in visitors {
             let (at, (id, place)) = (self.locate(&name), self.loans.open[&name]);
             let (entry, parcel) = (self.entry(at), &self.loans.borrowed[&id].parcel);
@@ -198,6 +201,11 @@ impl Keyspace {
         }
         self.loans
             .check_growth(&growths, self.follows(Rule::WholeSteps))?;
+        for (id, growth) in growths {
+            self.loans.borrowed.entry(id).and_modify(|loan| {
+                loan.parcel.growth = loan.parcel.growth.saturating_add_signed(growth);
+            });
+        }
         let mut garbage = Vec::new();
         for (id, entry, version, place) in changes {
             let parcel = &mut self
@@ -206,9 +214,6 @@ impl Keyspace {
                 .get_mut(&id)
                 .expect("an open loan")
                 .parcel;
-            parcel.growth = parcel
-                .growth
-                .saturating_add_signed(growths.remove(&id).unwrap_or(0));
             let key = &mut parcel.keys[place];
             match std::mem::replace(&mut key.entry, entry) {
                 // The lender does not have a hollow value, so no difference may rest on one.
@@ -265,13 +270,20 @@ impl Keyspace {
                 .key(name)
                 .is_some_and(|key| !(key.is_hollow && needs_value)),
         };
-        if !is_usable {
-            if self.is_guarded() && self.step.wants.borrow().keys.is_empty() {
-                self.shorten_guard();
-            }
+        let remote = self.step.remote.as_ref();
+        let is_remote = remote.is_some_and(|remote| self.need_remote(remote, name, is_usable));
+        if !is_usable && !is_remote {
             self.step.lacks.set(self.lacks() + 1);
-            self.step.wants.borrow_mut().add(name, needs_value);
+            self.want(name, needs_value);
         }
+    }
+
+    /// Has the running step taken back for a key.
+    fn want(&self, name: &[u8], needs_value: bool) {
+        if self.is_guarded() && self.step.wants.borrow().keys.is_empty() {
+            self.shorten_guard();
+        }
+        self.step.wants.borrow_mut().add(name, needs_value);
     }
 
     /// The running step is about to use all keys of this shard.
@@ -374,7 +386,10 @@ impl Keyspace {
         if lent.is_none() {
             self.need(at.key, false);
         }
-        let (entry, version) = lent.map_or((None, 0), |key| (key.entry.clone(), key.version));
+        let (entry, version) = (
+            self.lent_entry(at.key).cloned(),
+            lent.map_or(0, |key| key.version),
+        );
         let state = self.slots.get_mut(at.slot());
         state.version = state.version.max(version);
         self.step.visitors.insert(name, state.version);

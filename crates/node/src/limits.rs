@@ -139,8 +139,19 @@ pub const BLOCKED_TRY_TICKS: u64 = 40;
 /// A value of so many logical bytes draws a request to its shard: one more hop costs less than its journey.
 pub const HOME_AT_BYTES: u64 = 32 << 10;
 
-/// From here on the commands of a transaction go to a value. Below, the value travels: requests can share a
-/// loan, and no trial.
+/// One round of a request with remote keys takes about as long as the journey of collections of so many
+/// logical bytes.
+pub const ROUND_BYTES: u64 = 8 << 10;
+
+/// A collection may be remote if so many of its size are worth a round. A string may be from so many times
+/// [`ROUND_BYTES`] on.
+pub(crate) const ROUND_VALUES_MAX: u64 = 4;
+
+/// After so many rounds the values travel, if they can: the request's deadline must leave time for that.
+pub(crate) const ROUNDS_MAX: u64 = 64;
+
+/// No burst waits for the journey of so many bytes, and slots are bundled to avoid it. Before level 4, the
+/// commands of a transaction go to a value from this size on.
 pub const TRIAL_BYTES: u64 = 1 << 20;
 
 /// Bytes of a parcel in one step. Larger ones would make the other writers of its entry wait.

@@ -89,7 +89,10 @@ pub fn meant_for(bug: Bug) -> &'static [&'static str] {
 /// The same for the bugs of loans, ranges, receipts and tracking. A bug without a checker is never caught.
 fn meant_for_loans(bug: Bug) -> &'static [&'static str] {
     match bug {
-        Bug::LockIgnored | Bug::ReturnShownEarly => &["conservation"],
+        Bug::LockIgnored
+        | Bug::ReturnShownEarly
+        | Bug::UnusedCommandsRun
+        | Bug::RemoteCommandUnchecked => &["conservation"],
         Bug::LockedKeyRead => &["serializability", "pipeline-order"],
         Bug::FollowerReadsLocked | Bug::WatchedKeyNotLent | Bug::LateReturnApplied => {
             &["serializability"]
@@ -180,6 +183,8 @@ fn themes(bug: Bug) -> &'static [Theme] {
         | Bug::UnconfirmedTrialRun
         | Bug::WatchedKeyNotLent => &[Theme::Appends],
         Bug::LockIgnored
+        | Bug::RemoteCommandUnchecked
+        | Bug::UnusedCommandsRun
         | Bug::HomeLeavesWithLoans
         | Bug::LockedSlotSealed
         | Bug::LockStaysBehind
@@ -202,10 +207,17 @@ fn themes(bug: Bug) -> &'static [Theme] {
 }
 
 /// Whether whole nodes come to do harm by it often enough. One wants a snapshot to be sent in the very moment
-/// of a change of members: it is hunted by the walks over `kvorum-raft`, which have nothing else to do.
+/// of a change of members: it is hunted by the walks over `kvorum-raft`, which have nothing else to do. Three
+/// need rare pairs of commands or deadlines on remote keys, and are hunted by the tests of `kvorum-kv`.
 #[cfg(any(debug_assertions, feature = "planted"))]
 fn can_do_harm(bug: &Bug) -> bool {
-    *bug != Bug::SnapshotNewestMembership
+    !matches!(
+        bug,
+        Bug::SnapshotNewestMembership
+            | Bug::RemoteWriteUnseen
+            | Bug::TrialOutlivesKey
+            | Bug::FixedClockRevives
+    )
 }
 
 /// The bug of this name.
@@ -265,6 +277,7 @@ pub fn options(seed: u64, bug: Bug) -> Options {
     (options.changes, options.spares) = (false, 0);
     (options.is_seated, options.routers) = (false, 0);
     options.themes = themes(bug);
+    options.has_remote_keys = matches!(bug, Bug::UnusedCommandsRun | Bug::RemoteCommandUnchecked);
     options.orders_by_key = bug == Bug::QueuedByRange;
     options.is_ordered = options.themes == [Theme::Ranges] || bug == Bug::LockStaysBehind;
     if !options.themes.is_empty() {

@@ -11,7 +11,7 @@
 //! | 3 | answer | question block, answer to the end |
 //! | 4 | key | name block, flags 1 (hollow 1, changed 2), version, deadline plus 1 or 0, form 1, string |
 //! | 5 | splice of a collection | name block, place, removed, elements to the end |
-//! | 6 | the trial is confirmed | - |
+//! | 6 | the trial is confirmed | for [remote keys](super::remote), the confirmation |
 //! | 7 | a database becomes ordered | the founding, as in [`ranges`](crate::ranges) |
 //!
 //! The form is 0 for a string, a collection's type, 254 for the collection as it was lent, or 255 for no key.
@@ -91,8 +91,8 @@ pub(crate) struct Parcel {
     pub(crate) flushed: u16,
     /// The lender's parts of the databases that a command has ordered.
     pub(crate) foundings: Vec<Founding>,
-    /// The lender is to run its trial for good.
-    pub(super) is_confirmed: bool,
+    /// The lender is to run its trial for good. For remote keys the bytes say how much of it.
+    pub(crate) confirmation: Option<Vec<u8>>,
     /// The lender's slots, if all of their keys are locked.
     pub(crate) slots: Option<Box<SlotSet>>,
     pub(crate) answers: BTreeMap<Vec<u8>, Vec<u8>>,
@@ -304,7 +304,7 @@ impl Parcel {
                 self.growth = reader.varint("growth")?.min(LOAN_BYTES_MAX);
                 self.flushed = reader.varint("flushed databases")? as u16;
             }
-            CONFIRMED => self.is_confirmed = true,
+            CONFIRMED => self.confirmation = Some(reader.rest().to_vec()),
             FOUNDING => self.foundings.push(Founding::read(reader)?),
             SLOTS => {
                 let mut runs = Vec::new();
@@ -371,7 +371,7 @@ impl Parcel {
             growth,
             flushed,
             foundings,
-            is_confirmed,
+            confirmation,
             slots,
             answers,
             keys,
@@ -380,8 +380,8 @@ impl Parcel {
         } = self;
         let mut out = Vec::new();
         put_head(&mut out, clock, (*room, *growth), *flushed);
-        if *is_confirmed {
-            put_record(&mut out, CONFIRMED, |_| {});
+        if let Some(confirmation) = confirmation {
+            put_record(&mut out, CONFIRMED, |out| out.extend(confirmation));
         }
         for founding in foundings {
             put_record(&mut out, FOUNDING, |out| founding.put(out));
@@ -404,7 +404,11 @@ impl Parcel {
             self.room,
             self.growth,
             self.flushed.into(),
-            self.is_confirmed.into(),
+            match self.confirmation.as_deref() {
+                None => 0,
+                Some([]) => 1,
+                Some(counts) => hash::bytes(counts),
+            },
             self.foundings.len() as u64,
             stream.get(),
             bytes,

@@ -22,7 +22,7 @@ pub type RunTrial = fn(&mut Keyspace, &[u8]) -> Vec<u8>;
 pub(super) const REPLIES: &[u8] = b"";
 
 impl Keyspace {
-    /// Runs a trial as of a clock. It must end alike both times, so no limit on memory stops it.
+    /// Runs a trial as of a clock, with the seed of its loan.
     pub(super) fn run_trial(
         &mut self,
         (id, clock): (LoanId, UnixMillis),
@@ -30,9 +30,19 @@ impl Keyspace {
         run: RunTrial,
     ) -> Vec<u8> {
         let seed = hash::numbers([id.home.get(), id.term.get(), id.number]);
+        self.run_as_of((clock, Fixed { clock, seed }), trial, run)
+    }
+
+    /// Runs commands of a trial. They must end alike both times, so no limit on memory stops them.
+    pub(super) fn run_as_of(
+        &mut self,
+        (clock, fixed): (UnixMillis, Fixed),
+        trial: &[u8],
+        run: RunTrial,
+    ) -> Vec<u8> {
         let before = (self.clock, std::mem::take(&mut self.memory));
         self.clock = clock;
-        self.step.fixed.set(Some(Fixed { clock, seed }));
+        self.step.fixed.set(Some(fixed));
         // Its lock has counted one use of each key.
         let uses = self.traces.uses.take();
         let replies = run(self, trial);
@@ -65,13 +75,18 @@ impl Keyspace {
 
     /// At the home: the replies of a loan's trial, as long as they are true.
     pub fn trial_replies(&self, id: LoanId) -> Option<&[u8]> {
+        self.trial_answer(id, REPLIES)
+    }
+
+    /// An answer in an open loan whose keys no step has changed.
+    pub(crate) fn trial_answer(&self, id: LoanId, question: &[u8]) -> Option<&[u8]> {
         let loan = self
             .loans
             .borrowed
             .get(&id)
             .filter(|loan| loan.phase == Phase::Open)?;
         let is_untouched = loan.parcel.keys.values().all(|key| !key.is_changed);
-        Some(loan.parcel.answers.get(REPLIES).filter(|_| is_untouched)?)
+        Some(loan.parcel.answers.get(question).filter(|_| is_untouched)?)
     }
 
     /// The running step carries out a transaction: its watches hold, and no session has run it before.
@@ -82,7 +97,7 @@ impl Keyspace {
     /// Closes a loan whose trial the last step has rested on. Only in apply.
     pub fn end_trial(&mut self, id: LoanId) {
         if let Some(loan) = self.loans.borrowed.get_mut(&id) {
-            loan.parcel.is_confirmed = self.step.is_carried_out;
+            loan.parcel.confirmation = self.step.is_carried_out.then(Vec::new);
         }
         self.close_loan(id);
     }

@@ -142,7 +142,7 @@ impl Keyspace {
         self.step.guard.stop.borrow().is_some()
     }
 
-    fn stop(&self, why: TakenBack) {
+    pub(super) fn stop(&self, why: TakenBack) {
         if self.is_guarded() {
             self.step.guard.stop.borrow_mut().get_or_insert(why);
         }

@@ -36,6 +36,7 @@ use crate::limits::{BURST_REPLY_BYTES, BURST_UNITS, SCRIPT_TEXT_BYTES_MAX};
 use crate::without_rights;
 pub(super) use apply::{each_logged, keys_of_logged, run_trial};
 pub use plan::Plan;
+pub(super) use plan::uses_clock;
 
 const OPERATION: u16 = 164;
 

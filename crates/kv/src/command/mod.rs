@@ -43,6 +43,7 @@ pub mod ranges;
 pub(crate) mod reach;
 pub(crate) mod refusal;
 pub mod refused;
+mod remote;
 pub(crate) mod renaming;
 pub(crate) mod scan;
 pub(crate) mod scripts;
@@ -75,6 +76,7 @@ use crate::command::spec::{Keys, Run, Spec, Spread};
 use crate::command::transaction::takes_memory;
 use crate::events;
 use crate::limits::{BEGIN_UNITS, COMMAND_UNITS, KEY_BYTES_MAX, KEYLESS_UNITS};
+use crate::script::Access;
 use crate::work::{self, Work};
 
 pub use crate::command::dump::fuzz as fuzz_payload;
@@ -246,6 +248,10 @@ pub fn finds_nothing(spec: &Spec, args: Args<'_>, keyspace: &Keyspace) -> bool {
 
 /// Answers a read. Anything else is answered with an error.
 pub fn read(spec: &Spec, args: Args<'_>, keyspace: &Keyspace, replies: &mut Replies<'_>) {
+    if keyspace.has_remote_keys() && remote::maybe_run(Access::Reads(keyspace), spec, args, replies)
+    {
+        return;
+    }
     if !prepare(keyspace, spec, args) {
         return cost::void(replies);
     }
@@ -398,6 +404,11 @@ fn read_logged<'a>(bytes: &'a [u8], decoded: &mut Decoded<'a>) -> &'static Spec 
 }
 
 pub(crate) fn run(spec: &Spec, keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    if keyspace.has_remote_keys()
+        && remote::maybe_run(Access::Everything(keyspace), spec, args, replies)
+    {
+        return;
+    }
     if !prepare(keyspace, spec, args) {
         return cost::void(replies);
     }

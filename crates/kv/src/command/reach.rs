@@ -44,7 +44,7 @@ fn finds_keys_in_transaction(spec: &Spec) -> bool {
 }
 
 /// Whether a logged command looks at the values of its keys.
-fn reads_values(spec: &Spec, args: Args<'_>) -> bool {
+pub(super) fn reads_values(spec: &Spec, args: Args<'_>) -> bool {
     match spec.name {
         "del" | "exists" | "touch" | "mset" | "msetnx" | "msetex" | "kvorum.versions" => false,
         "delex" => args.len() > 1,
@@ -76,7 +76,7 @@ fn announce_in_step(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) {
 }
 
 /// Calls `each` for the plain commands in a logged one, and says whether they are in a transaction.
-fn each_plain(spec: &Spec, args: Args<'_>, each: &mut dyn FnMut(&Spec, Args<'_>, bool)) {
+pub(super) fn each_plain(spec: &Spec, args: Args<'_>, each: &mut dyn FnMut(&Spec, Args<'_>, bool)) {
     match spec.keys {
         Keys::Wrapped { .. } => each_plain(session::wrapped(args).1, args.skip(1), each),
         Keys::Transaction => transaction::each_logged(args, |spec, args| each(spec, args, true)),

@@ -225,7 +225,7 @@ fn apply_once(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
         sequence: head.sequence,
         command_hash: head.command_hash,
     };
-    if inner.is_read() && head.token.end >= keyspace.clock() {
+    if inner.is_read() && head.token.end >= keyspace.logged_clock() {
         return run(inner, keyspace, inner_args, replies);
     }
     match keyspace.judge(once) {
@@ -266,7 +266,7 @@ fn apply_once(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
             keyspace.meter().add(reply.len() as u64);
             replay(&reply, replies);
         }
-        Err(not_run) => refuse(&not_run, once, keyspace.clock(), replies),
+        Err(not_run) => refuse(&not_run, once, keyspace.logged_clock(), replies),
     }
 }
 

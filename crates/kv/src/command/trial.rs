@@ -1,5 +1,7 @@
 //! The commands of a transaction that go to a large value in another shard, as a trial (see the loans of
 //! [`kvorum_keyspace`]). A trial is its logged commands, each as a block; so are its stored replies.
+//!
+//! A primary plans such a trial only during an upgrade. From level 4 on it uses [`super::remote`].
 
 use kvorum_base::Reader;
 use kvorum_base::cursor::put_block;

@@ -110,7 +110,7 @@ pub(super) struct Calls<'a> {
     /// Microseconds within the millisecond of the log's clock. They tell scripts on keys of one slot apart:
     /// programs make names of the time.
     us: u64,
-    /// Only for a request that was taken back several times.
+    /// Only for a request that was taken back several times, or has remote keys.
     guesses: Option<Guesses>,
 }
 
@@ -122,9 +122,13 @@ impl<'a> Calls<'a> {
             access.keyspace().meter().on_bytes(8 * rights.len());
             Rights::decode(rights)
         });
+        let us = access
+            .keyspace()
+            .next_script_us()
+            .or(fixed.map(|fixed| fixed.seed));
         Self {
             rights,
-            us: fixed.map_or(access.keyspace().slot_version(slot), |fixed| fixed.seed) % 1000,
+            us: us.unwrap_or(access.keyspace().slot_version(slot)) % 1000,
             only_reads: only_reads || matches!(access, Access::Reads(_)),
             access,
             database: asked.database,

@@ -4,18 +4,19 @@
 //! up at any moment, as after a recall or in a new term. Each transaction adds 1 to both keys and may run
 //! twice on a kept loan, and a plain write adds 1 to one key. A key that is not locked must show all that was
 //! answered. In a second walk one transaction is a burst of two clients, whose commands go to the lender.
+//! In a third it is one round of a script with a remote key.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use kvorum_base::{GroupId, Index, Term};
+use kvorum_base::{GroupId, Index, Planted, Term};
 use kvorum_kv::burst::Plan;
-use kvorum_kv::loans::{LoanId, LockedAt, ParcelPiece, Phase, Wants};
-use kvorum_kv::{Command, Keyspace, Reach};
+use kvorum_kv::loans::{LoanId, LockedAt, ParcelPiece, Phase, RemoteTrial, Wants};
+use kvorum_kv::{Command, Fixed, Keyspace, Reach};
 use kvorum_resp::Replies;
 
 use crate::bursts::{logged, words};
-use crate::loans::{shard, step, transaction};
+use crate::loans::{encoded, script, shard, step, transaction};
 use crate::support::view_and_load;
 
 const KEYS: [&str; 2] = ["b", "c"];
@@ -59,17 +60,55 @@ struct World {
     writes: [u64; 2],
 }
 
-fn wants(home: usize, burst: Option<&Plan>) -> Wants {
-    let mut wants = Wants::default();
-    wants.add(KEYS[1 - home].as_bytes(), true);
-    burst.map_or(wants, |plan| plan.trials[0].1.clone())
+/// What a home runs.
+enum Request {
+    Transaction,
+    Burst(Plan),
+    /// Its trial holds only while `b` is 1, and ends with a command that the script does not use.
+    Script,
 }
 
-/// Says whether the home could run its transaction or burst.
-fn run(home: &mut Keyspace, id: LoanId, burst: Option<&Plan>) -> bool {
-    let Some(plan) = burst else {
-        return step(home, &transaction("INCR b; INCR c")).is_ok();
-    };
+fn burst() -> Request {
+    let burst = logged(&["INCRBY b 2", "INCR c", "DECR b"].map(words));
+    let plan = Command::decode(&burst).plan(&|name| (name == b"b").then_some(GroupId(0)));
+    Request::Burst(plan.expect("a trial"))
+}
+
+fn wants(home: usize, request: &Request) -> Wants {
+    let (mut wants, name) = (Wants::default(), KEYS[1 - home].as_bytes());
+    wants.add(name, true);
+    match request {
+        Request::Transaction => wants,
+        Request::Burst(plan) => plan.trials[0].1.clone(),
+        Request::Script => {
+            let commands = ["INCRBY b 5", "SET b 2", "INCR b"].map(|line| encoded(&words(line)));
+            let commands = [(name.into(), commands.to_vec())].into();
+            RemoteTrial {
+                commands,
+                ..RemoteTrial::default()
+            }
+            .wants()
+        }
+    }
+}
+
+/// Says whether the home could run its request.
+fn run(home: &mut Keyspace, id: LoanId, request: &Request) -> bool {
+    match request {
+        Request::Transaction => step(home, &transaction("INCR b; INCR c")).is_ok(),
+        Request::Burst(plan) => run_burst(home, id, plan),
+        Request::Script => {
+            let script =
+                script("redis.call('INCR','c') redis.call('SET','b',redis.call('INCRBY','b',5)-4)");
+            let apply =
+                |home: &mut Keyspace| kvorum_kv::apply(home, &script, &mut Replies::nobody());
+            home.has_remote_results(&[id])
+                && (home.step_with_remote(Reach::Cluster, (Fixed::default(), &[id]), apply)).is_ok()
+        }
+    }
+}
+
+fn run_burst(home: &mut Keyspace, id: LoanId, plan: &Plan) -> bool {
     let Some(tried) = home.trial_replies(id).map(<[u8]>::to_vec) else {
         return false;
     };
@@ -101,7 +140,7 @@ impl World {
         actions
     }
 
-    fn act(&mut self, at: usize, action: Action, without: Without, burst: Option<&Plan>) {
+    fn act(&mut self, at: usize, action: Action, without: Without, request: &Request) {
         let id = LoanId {
             home: GroupId(at as u64),
             term: Term(1),
@@ -128,7 +167,7 @@ impl World {
                     }),
                 );
                 loan.locks += u64::from(lender.loans().locks().is_empty());
-                lender.lend(id, since, wants(at, burst), kvorum_kv::run_trial);
+                lender.lend(id, since, wants(at, request), kvorum_kv::run_trial);
                 let lock = &lender.loans().locks()[&id];
                 loan.offers
                     .insert((lock.since, lender.pack_lent(lock, |_| Vec::new())));
@@ -143,11 +182,11 @@ impl World {
                 Some(held) if held.phase != Phase::Closed && without != Without::Closing => {}
                 held => drop(loan.returns.insert((since, home.pack_returned(held)))),
             },
-            Action::Run if run(home, id, burst) => {
-                loan.runs += 1;
-                loan.is_given_up |= burst.is_some();
+            Action::Run => {
+                loan.runs += u64::from(run(home, id, request));
+                let held = home.loans().borrowed().get(&id);
+                loan.is_given_up |= held.is_some_and(|held| held.phase == Phase::Closed);
             }
-            Action::Run => {}
             Action::Close => {
                 loan.is_given_up = true;
                 home.close_loan(id);
@@ -188,9 +227,7 @@ impl World {
 }
 
 /// How many states there are; `None` if one is wrong.
-fn walk(without: Without, has_burst: bool) -> Option<usize> {
-    let burst = logged(&["INCRBY b 2", "INCR c", "DECR b"].map(words));
-    let plan = Command::decode(&burst).plan(&|name| (name == b"b").then_some(GroupId(0)));
+fn walk(without: Without, second: &Request, planted: Planted) -> Option<usize> {
     let mut open = vec![World {
         shards: [0, 1].map(shard),
         loans: Default::default(),
@@ -213,12 +250,10 @@ fn walk(without: Without, has_burst: bool) -> Option<usize> {
                 loans,
                 writes: world.writes,
             };
-            next.act(
-                home,
-                action,
-                without,
-                plan.as_ref().filter(|_| has_burst && home == 1),
-            );
+            next.shards
+                .iter_mut()
+                .for_each(|shard| shard.set_planted(planted));
+            next.act(home, action, without, [&Request::Transaction, second][home]);
             if seen.insert((
                 next.shards.each_ref().map(Keyspace::state_hash),
                 next.loans.clone(),
@@ -234,7 +269,8 @@ fn walk(without: Without, has_burst: bool) -> Option<usize> {
 #[test]
 #[ignore = "a soak: see .ci/long"]
 fn soak_no_interleaving_loses_or_repeats_a_write() {
-    let states = walk(Without::Nothing, false).expect("no wrong state");
+    let states =
+        walk(Without::Nothing, &Request::Transaction, Planted::default()).expect("no wrong state");
     println!("{states} states");
     assert!(states > 10_000, "{states} states");
 }
@@ -242,13 +278,42 @@ fn soak_no_interleaving_loses_or_repeats_a_write() {
 #[test]
 #[ignore = "a soak: see .ci/long"]
 fn soak_no_interleaving_loses_or_repeats_a_shared_trial() {
-    let states = walk(Without::Nothing, true).expect("no wrong state");
+    let states = walk(Without::Nothing, &burst(), Planted::default()).expect("no wrong state");
     assert!(states > 10_000, "{states} states");
 }
 
 #[test]
 fn the_walk_finds_a_wrong_state_without_each_rule() {
     for rule in [Without::LockEntry, Without::Confirmation, Without::Closing] {
-        assert_eq!(walk(rule, false), None, "{rule:?}");
+        assert_eq!(
+            walk(rule, &Request::Transaction, Planted::default()),
+            None,
+            "{rule:?}"
+        );
+    }
+}
+
+#[test]
+#[ignore = "a soak: see .ci/long"]
+fn soak_no_interleaving_loses_or_repeats_a_remote_command() {
+    let states =
+        walk(Without::Nothing, &Request::Script, Planted::default()).expect("no wrong state");
+    assert!(states > 10_000, "{states} states");
+}
+
+#[test]
+#[cfg(any(debug_assertions, feature = "planted"))]
+fn the_walk_finds_the_planted_bugs_of_remote_keys() {
+    use kvorum_base::Bug;
+    for bug in [
+        Bug::UnusedCommandsRun,
+        Bug::RemoteCommandUnchecked,
+        Bug::UnconfirmedTrialRun,
+    ] {
+        assert_eq!(
+            walk(Without::Nothing, &Request::Script, Planted::with(bug)),
+            None,
+            "{bug:?}"
+        );
     }
 }

@@ -23,7 +23,7 @@ pub(crate) fn shard(number: u16) -> Keyspace {
     keyspace
 }
 
-fn encoded(words: &ArgsBuf) -> Vec<u8> {
+pub(crate) fn encoded(words: &ArgsBuf) -> Vec<u8> {
     let mut out = Vec::new();
     resolve(
         find(words.as_args()).expect("a command"),
@@ -53,7 +53,7 @@ pub(crate) fn transaction(text: &str) -> Vec<u8> {
     )
 }
 
-fn script(text: &str) -> Vec<u8> {
+pub(crate) fn script(text: &str) -> Vec<u8> {
     encoded(&["EVAL", text, "0"].iter().collect())
 }
 
@@ -83,8 +83,8 @@ pub(crate) struct Cluster {
     prng: Prng,
     /// Of ten pieces, after so many the receiver begins anew from a snapshot.
     restarts: u64,
-    sent_bytes: usize,
-    runs: u32,
+    pub(crate) sent_bytes: usize,
+    pub(crate) runs: u32,
 }
 
 impl Cluster {
@@ -122,7 +122,7 @@ impl Cluster {
         }
     }
 
-    fn maybe_restart(&mut self, at: usize) {
+    pub(crate) fn maybe_restart(&mut self, at: usize) {
         if self.prng.chance(self.restarts, 10) {
             self.shards[at].check();
             let loaded = view_and_load(&self.shards[at]);

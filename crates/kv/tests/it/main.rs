@@ -24,6 +24,7 @@ mod order;
 #[cfg(any(debug_assertions, feature = "planted"))]
 mod planted;
 mod ranges;
+mod remote;
 mod scan_pages;
 mod scripting;
 mod scripts;

@@ -2,6 +2,7 @@
 //! three shards.
 
 mod appends;
+mod remote;
 mod work;
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};

@@ -104,6 +104,13 @@ pub(crate) fn run_as_step(
         Some(LoanStep::Run(fixed, trials, _)) => (fixed, trials),
         _ => (None, Vec::new()),
     };
+    let mut ran = Ran::Unseen;
+    if let Some(fixed) = fixed.filter(|_| keyspace.has_remote_results(&trials)) {
+        let counts = keyspace.step_with_remote(terms, (fixed, &trials), |keyspace| {
+            ran = run_for_draft(keyspace, (command, &[]), terms.is_awaited, has_id);
+        });
+        return counts.map_or_else(Ran::TakenBack, |()| ran);
+    }
     let tried = trials
         .iter()
         .map(|id| keyspace.trial_replies(*id).map(<[u8]>::to_vec));
@@ -117,7 +124,6 @@ pub(crate) fn run_as_step(
             false => TakenBack::Wants(Wants::default()),
         });
     };
-    let mut ran = Ran::Unseen;
     let counts = keyspace.step(terms, fixed, |keyspace| {
         ran = run_for_draft(keyspace, (command, &tried), terms.is_awaited, has_id);
     });

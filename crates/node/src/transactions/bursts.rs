@@ -56,12 +56,7 @@ impl Primary<'_> {
         }
         let mut trials = Vec::new();
         for (lender, wants) in plan.trials {
-            let is_same = |id: &LoanId| {
-                let loan = self.work.home.loan(*id);
-                loan.is_some_and(|loan| loan.lender == lender && *loan.wants == wants)
-            };
-            let known = request.loans.iter().copied().find(is_same);
-            trials.push(known.unwrap_or_else(|| self.new_loan(lender, wants, (age, true))));
+            trials.push(self.own_loan(request, age, lender, wants));
         }
         Ok(Some(Planned {
             wants: Command::decode(&plan.at_home).wants(),
@@ -73,11 +68,6 @@ impl Primary<'_> {
     /// Whether a burst costs more than its members would alone: they find their keys one after the other, or
     /// could each go to a large value.
     pub(super) fn is_wasteful(&self, burst: &Request) -> bool {
-        let loans = burst.loans.iter().filter_map(|id| self.work.home.loan(*id));
-        let large_bytes: u64 = loans
-            .flat_map(|loan| &loan.large)
-            .map(|(_, bytes)| bytes)
-            .sum();
-        burst.findings > BURST_FINDINGS_MAX || large_bytes >= self.scaled(TRIAL_BYTES)
+        burst.findings > BURST_FINDINGS_MAX || burst.travelling_bytes >= self.scaled(TRIAL_BYTES)
     }
 }

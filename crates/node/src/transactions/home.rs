@@ -15,6 +15,7 @@ use kvorum_front::ReplyTo;
 use kvorum_kv::loans::{ByName, LoanId, LockedAt, Name, ParcelPiece, Phase, Wants, shrink};
 
 use super::primary::{Primary, Proposed};
+use super::requests::Request;
 use crate::format::loans::{Age, LoanNote, LoanStep, put_step};
 use crate::limits::{
     BORROWED_BYTES_MAX, KEPT_LARGE_BYTES, KEPT_LARGE_TICKS, KEPT_SHARED_TICKS, KEPT_TICKS_MAX,
@@ -59,7 +60,8 @@ pub(super) struct Loan {
     /// The request that it was made for, and whether another has used it.
     made_for: Age,
     is_shared: bool,
-    is_large: bool,
+    /// The bytes of its parcel that have arrived.
+    pub(super) parcel_bytes: u64,
     /// The lender was asked more than once.
     is_slow: bool,
     held_tick: u64,
@@ -102,7 +104,7 @@ impl Loan {
             && now_tick < self.held_tick + KEPT_TICKS_MAX
             && can_be_shared(&self.wants)
             && (self.is_shared && idle_ticks < KEPT_SHARED_TICKS
-                || self.is_large && idle_ticks < KEPT_LARGE_TICKS)
+                || self.parcel_bytes >= KEPT_LARGE_BYTES && idle_ticks < KEPT_LARGE_TICKS)
     }
 }
 
@@ -120,6 +122,27 @@ impl Home {
     pub(super) fn loan_with(&self, name: &[u8], needs_value: bool) -> Option<LoanId> {
         let id = *self.by_key.get(name)?;
         (!needs_value || self.loans[&id].wants.keys[name]).then_some(id)
+    }
+
+    /// Whether a loan brings its values even if they are large.
+    pub(super) fn brings_large(&self, id: LoanId) -> bool {
+        self.loan(id)
+            .is_some_and(|loan| loan.knows_sizes || loan.stage == Stage::Held)
+    }
+
+    /// Whether a loan is one round of a request with remote keys.
+    pub(super) fn is_round(&self, id: LoanId) -> bool {
+        self.loan(id)
+            .is_some_and(|loan| loan.wants.has_remote_trial())
+    }
+
+    /// The number of older requests that have asked for a round on a key.
+    pub(super) fn older_trials_on(&self, name: &[u8], age: Age) -> u64 {
+        let older = self.loans.values().filter(|loan| loan.made_for < age);
+        let trials = older.filter(|loan| loan.wants.has_remote_trial());
+        trials
+            .filter(|loan| loan.wants.keys.contains_key(name))
+            .count() as u64
     }
 
     /// Whether a loan was refused as too large, and was made for this request. Others try without its keys.
@@ -212,13 +235,29 @@ impl Primary<'_> {
             needed_by: None,
             made_for: age,
             is_shared: false,
-            is_large: false,
+            parcel_bytes: 0,
             is_slow: false,
             held_tick: 0,
             used_tick: 0,
         };
         home.loans.insert(id, loan);
         id
+    }
+
+    /// A loan with a trial for one request: the one that it has asked for already, or a new one.
+    pub(super) fn own_loan(
+        &mut self,
+        request: &Request,
+        age: Age,
+        lender: GroupId,
+        wants: Wants,
+    ) -> LoanId {
+        let is_same = |id: &LoanId| {
+            let loan = self.work.home.loan(*id);
+            loan.is_some_and(|loan| loan.lender == lender && *loan.wants == wants)
+        };
+        let known = request.loans.iter().copied().find(is_same);
+        known.unwrap_or_else(|| self.new_loan(lender, wants, (age, true)))
     }
 
     /// After a round of the queue: asks for the loans that are needed, and ends the others.
@@ -307,7 +346,7 @@ impl Primary<'_> {
                 } else {
                     Stage::Arriving
                 };
-                loan.is_large = piece.offset + piece.bytes.len() as u64 >= KEPT_LARGE_BYTES;
+                loan.parcel_bytes = piece.offset + piece.bytes.len() as u64;
                 loan.held_tick = self.shared.now_tick;
                 self.propose(
                     Proposed::Borrow,

@@ -15,7 +15,7 @@ use super::primary::{Primary, Proposed};
 use super::queue::Reserved;
 use crate::format::NUMBER_MAX;
 use crate::format::loans::{Age, LoanNote, LoanStep};
-use crate::limits::{HOME_AT_BYTES, LOAN_BYTES_MAX, LOAN_RETRY_TICKS, MANY_KEYS};
+use crate::limits::{LOAN_BYTES_MAX, LOAN_RETRY_TICKS, MANY_KEYS};
 
 /// A home's wish that waits for its turn.
 #[derive(Debug)]
@@ -89,11 +89,7 @@ impl Primary<'_> {
         {
             return self.tell(id.home, id, LoanNote::NotHere);
         }
-        let (mut bytes, mut large) = (0, Vec::new());
-        for (name, size) in self.keyspace.values_wanted(&ask.wants) {
-            bytes += size;
-            large.extend((size >= self.scaled(HOME_AT_BYTES)).then(|| (Arc::clone(name), size)));
-        }
+        let (bytes, large) = self.sizes_of(&ask.wants);
         if !ask.knows_sizes && !large.is_empty() {
             return self.tell(id.home, id, LoanNote::Large(large));
         }
@@ -125,15 +121,19 @@ impl Primary<'_> {
         }
     }
 
-    /// The trial of a burst needs its level. And it writes, so it must not keep a move from catching up.
+    /// A trial needs its level. And it writes, so it must not keep a move from catching up.
     fn may_try(&self, wants: &Wants) -> bool {
         let is_held_back = |name: &Name| {
             self.driver
                 .holds_back(self.keyspace.slot_of(name), self.shared.now_tick)
         };
-        trial_of_burst(&wants.trial).is_none()
-            || self.keyspace.follows(Rule::Bursts)
-                && (self.driver.is_idle() || !wants.keys.keys().any(is_held_back))
+        let rule = match trial_of_burst(&wants.trial) {
+            Some(_) => Rule::Bursts,
+            None if wants.has_remote_trial() => Rule::RemoteKeys,
+            None => return true,
+        };
+        self.keyspace.follows(rule)
+            && (self.driver.is_idle() || !wants.keys.keys().any(is_held_back))
     }
 
     /// The locks that a step would meet if it joined the open batch now.

@@ -7,6 +7,7 @@
 //! - [`queue`]: who gets which keys next;
 //! - [`requests`]: requests that wait at their home; [`reads`]: reads that wait for a lock;
 //! - [`home`] and [`lender`]: the two ends of a loan; [`large`]: values that should not travel;
+//! - [`remote`]: the rounds in which commands go to such values;
 //! - [`bursts`]: the commands of pipelines, which go to their keys;
 //! - [`primary`]: steps into the log and messages to the other end, again until they have arrived.
 //!
@@ -46,6 +47,7 @@ mod lender;
 mod primary;
 mod queue;
 pub(crate) mod reads;
+mod remote;
 pub(crate) mod requests;
 
 use std::collections::{BTreeMap, VecDeque};

@@ -23,6 +23,7 @@ use super::home::Stage;
 use super::large::LargeKeys;
 use super::primary::Primary;
 use super::queue::Reserved;
+use super::remote::Rounds;
 use crate::backend::cluster_commands::redirect;
 use crate::format::loans::{Age, LoanStep, put_step};
 use crate::group::batch::BatchNumber;
@@ -80,12 +81,15 @@ pub(super) struct Request {
     pub(super) deadline_tick: u64,
     pub(super) wants: Wants,
     pub(super) large: LargeKeys,
+    /// The logical bytes of the values in `large`.
+    pub(super) travelling_bytes: u64,
+    pub(super) rounds: Rounds,
     /// The slot of a value that travels although it is large enough for a trial.
     pub(super) hauled: Option<Slot>,
     /// A large value has drawn it here.
     pub(super) has_moved: bool,
     finds_keys: bool,
-    /// How many of its runs have found new keys.
+    /// How many of its runs have found new keys, or new commands for remote keys.
     pub(super) findings: u32,
     is_burst: bool,
     planned: Option<Planned>,
@@ -171,6 +175,8 @@ impl Requests {
             wants,
             finds_keys,
             large: LargeKeys::new(),
+            travelling_bytes: 0,
+            rounds: Rounds::default(),
             hauled: None,
             has_moved,
             findings: 0,
@@ -259,9 +265,11 @@ impl Primary<'_> {
     }
 
     fn wait_again(&mut self) {
-        let (work, now_tick) = (&mut *self.work, self.shared.now_tick);
-        let proposed = work
-            .requests
+        let (mut requests, now_tick) = (
+            std::mem::take(&mut self.work.requests),
+            self.shared.now_tick,
+        );
+        let proposed = requests
             .all
             .iter()
             .filter(|(_, request)| request.batch.is_some());
@@ -274,11 +282,10 @@ impl Primary<'_> {
             command,
             reach,
             wants,
-        } in std::mem::take(&mut work.requests.unfinished)
+        } in std::mem::take(&mut requests.unfinished)
         {
             // A cluster client has one at most. Others wait at their front ends.
-            let has_room =
-                to.origin == Origin::Client || work.requests.len() < WAITING_REQUESTS_MAX / 2;
+            let has_room = to.origin == Origin::Client || requests.len() < WAITING_REQUESTS_MAX / 2;
             let age = match (ages.get(&to.key()), command) {
                 (Some(age), _) => *age,
                 (None, Some(command)) if has_room => {
@@ -286,9 +293,8 @@ impl Primary<'_> {
                         true => patience_ticks(&self.shared.config),
                         false => self.shared.config.deadline_ticks,
                     };
-                    let (age, deadline_tick) = (work.next_age(self.group), now_tick + ticks);
-                    work.requests
-                        .add(age, (to, id), (command, reach), (deadline_tick, false));
+                    let (age, deadline_tick) = (self.work.next_age(self.group), now_tick + ticks);
+                    requests.add(age, (to, id), (command, reach), (deadline_tick, false));
                     age
                 }
                 (None, _) => {
@@ -296,17 +302,18 @@ impl Primary<'_> {
                     continue;
                 }
             };
-            let request = work.requests.all.get_mut(&age).expect("found or added");
+            let request = requests.all.get_mut(&age).expect("found or added");
             let misses_slots = !wants.questions.is_empty();
+            let has_missed = self.end_round(request, &wants);
             let has_found = request.wants.merge(wants);
-            request.findings += u32::from(has_found);
+            request.findings += u32::from(has_found || has_missed);
             if misses_slots && !has_found {
                 request.not_before_tick = now_tick + LOAN_LOOK_TICKS;
             }
             (request.batch, request.loans) = (None, Vec::new());
             self.shared.counters.taken_back += 1;
         }
-        work.is_stirred = true;
+        (self.work.requests, self.work.is_stirred) = (requests, true);
     }
 
     /// It is a request's turn in the queue. Gives what it reserves.
@@ -356,11 +363,10 @@ impl Primary<'_> {
                 None => proposed.extend(self.run(request, age).map(|batch| (batch, age))),
             }
         }
-        if request.batch.is_none() || request.finds_keys {
-            request
-                .loans
-                .iter()
-                .for_each(|id| self.work.home.need(*id, age));
+        for id in &request.loans {
+            if request.batch.is_none() || request.finds_keys && !self.work.home.is_round(*id) {
+                self.work.home.need(*id, age);
+            }
         }
         if request.findings + u32::from(request.is_burst) >= FINDINGS_TO_GUARD {
             guarded
@@ -415,7 +421,9 @@ impl Primary<'_> {
                     .is_some_and(|loan| !loan.holds_up(&request.wants))
             });
         if request.reach == Reach::Cluster && !has_loans {
-            if request.is_burst && !request.finds_keys {
+            self.maybe_end_rounds(request, age);
+            request.planned = None;
+            if request.is_burst && !request.finds_keys && request.rounds.is_empty() {
                 request.planned = self.plan_burst(request, age)?;
             }
             request.loans = self.loans_for(request, age)?;
@@ -445,7 +453,8 @@ impl Primary<'_> {
             None => (&request.wants, Vec::new()),
         };
         let (keys, questions) = (&wanted.keys, &wanted.questions);
-        let mut missing = BTreeMap::<GroupId, Vec<_>>::new();
+        // Values that are known to be large have a loan of their own, so that the lender still names others.
+        let (mut missing, mut remote) = (BTreeMap::<(GroupId, bool), Vec<_>>::new(), Vec::new());
         for (name, needs_value) in keys {
             if self.keyspace.serves(name) {
                 continue;
@@ -458,16 +467,20 @@ impl Primary<'_> {
                         .loan(*id)
                         .is_some_and(|loan| !loan.holds_up(&request.wants))
             }) {
-                Some(id) => loans.push(id),
-                None if let Some(Some(trial)) = request.large.get(name) => {
+                Some(id) if !request.rounds.has(name) || self.work.home.brings_large(id) => {
+                    loans.push(id)
+                }
+                _ if request.rounds.has(name) => remote.push(name),
+                _ if let Some(Some(trial)) = request.large.get(name) => {
                     loans.push(
                         self.loan_for_trial(request, age, name, trial)
                             .ok_or(Obstacle::Move)?,
                     );
                 }
-                None => {
+                _ => {
+                    let is_apart = questions.is_empty() && request.large.contains_key(name);
                     let wants = missing
-                        .entry(self.owner_of(name).ok_or(Obstacle::Move)?)
+                        .entry((self.owner_of(name).ok_or(Obstacle::Move)?, is_apart))
                         .or_default();
                     wants.push((name.clone(), *needs_value));
                 }
@@ -481,13 +494,17 @@ impl Primary<'_> {
             .filter(|_| !questions.is_empty())
         {
             if *group != self.group && !shard.slots.is_empty() {
-                missing.entry(*group).or_default();
+                missing.entry((*group, false)).or_default();
             }
         }
-        if let Some(lender) = missing.keys().find(|lender| !self.is_reachable(**lender)) {
+        if let Some((lender, _)) = missing
+            .keys()
+            .find(|(lender, _)| !self.is_reachable(*lender))
+        {
             return Err(Obstacle::Lender(*lender));
         }
-        for (lender, keys) in missing {
+        loans.extend(self.loans_for_round(request, age, &remote)?);
+        for ((lender, _), keys) in missing {
             let wants = Wants {
                 keys: keys.into_iter().collect(),
                 questions: questions.clone(),
@@ -511,7 +528,7 @@ impl Primary<'_> {
 
     /// Puts a request into the open batch; but if a trial has failed, it asks for the values.
     fn run(&mut self, request: &mut Request, age: Age) -> Option<BatchNumber> {
-        let (trials, tried) = if let Some(planned) = request.planned.take() {
+        let (mut trials, tried) = if let Some(planned) = request.planned.take() {
             (planned.trials, Some(Some(planned.command)))
         } else {
             let trials: Vec<LoanId> = self.trials_of(request).map(|(id, _)| id).collect();
@@ -530,6 +547,16 @@ impl Primary<'_> {
                 seed: age.0 ^ age.1.get() << 48,
             });
         }
+        let (home, mut fixed) = (&self.work.home, request.fixed);
+        if request.loans.iter().any(|id| home.is_round(*id)) {
+            trials.extend(request.loans.iter().filter(|id| home.is_round(**id)));
+            let loans = trials.iter().filter_map(|id| home.loan(*id));
+            fixed = Some(
+                request
+                    .rounds
+                    .begin_run(loans.map(|loan| loan.parcel_bytes).sum()),
+            );
+        }
         request
             .loans
             .iter()
@@ -537,7 +564,7 @@ impl Primary<'_> {
         let batch = self.log(request.to, |out| {
             request.id.iter().for_each(|id| id.put(out));
             match request.reach {
-                Reach::Cluster => put_step(out, &LoanStep::Run(request.fixed, trials, command)),
+                Reach::Cluster => put_step(out, &LoanStep::Run(fixed, trials, command)),
                 Reach::Shard => out.extend_from_slice(command),
             }
         });

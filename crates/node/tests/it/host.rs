@@ -145,6 +145,7 @@ pub(crate) fn config(node: NodeId, nodes: u64, snapshot_after: u64, cache: u64) 
         deadline_ticks: 500,
         checkpoint_ticks: 100,
         patience_units: kvorum_node::limits::PATIENCE_UNITS,
+        round_bytes: kvorum_node::limits::ROUND_BYTES,
         parallel_units_min: None,
         turn_units: kvorum_node::limits::TURN_UNITS,
         memory_bytes_max: None,

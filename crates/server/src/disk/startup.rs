@@ -320,6 +320,7 @@ fn node_config(
         deadline_ticks: u64::from(ticks(DEADLINE_MS)),
         checkpoint_ticks: u64::from(ticks(CHECKPOINT_MS)),
         patience_units: kvorum_node::limits::PATIENCE_UNITS,
+        round_bytes: kvorum_node::limits::ROUND_BYTES,
         parallel_units_min: (settings.threads > 1)
             .then_some(kvorum_node::limits::PARALLEL_UNITS_MIN),
         turn_units: kvorum_node::limits::TURN_UNITS,

@@ -163,6 +163,8 @@ fn look_at_locks(group: &mut Group, term: Term, keyspace: &Keyspace) -> Result<(
             });
         lent.marks
             .extend((!lock.wants.trial.is_empty()).then_some(Mark::Trials));
+        lent.marks
+            .extend(lock.wants.has_remote_trial().then_some(Mark::Rounds));
         if lent.stored != stored {
             return Err(format!(
                 "a locked key has come or gone at its lender: {id:?}"

@@ -158,6 +158,8 @@ marks! {
     LateLocks = "late locks",
     /// A lender tried commands on a large value, which stayed there.
     Trials = "trials at lenders",
+    /// Such a trial was one round of a request with remote keys.
+    Rounds = "rounds on remote keys",
     /// A request waited for a lock or a loan until its deadline.
     WaitedInVain = "deadlines passed waiting for keys",
     /// A step met a lock or lacked a key.

@@ -160,6 +160,8 @@ pub struct Options {
     pub evicts: bool,
     /// Whether even single commands are worth a parallel step, which takes up to two milliseconds.
     pub has_threads: bool,
+    /// Whether even tiny values stay at their lenders, as remote keys.
+    pub has_remote_keys: bool,
     /// How many routers there are.
     pub routers: usize,
     /// The dangers that it meets.
@@ -247,6 +249,7 @@ impl Options {
             has_caches: false,
             is_exact: false,
             has_threads: seed % 5 < 2,
+            has_remote_keys: matches!(seed % 7, 1 | 3 | 5),
             evicts: false,
             routers: draw_routers(seed),
             dangers,
@@ -508,6 +511,11 @@ impl Options {
             deadline_ticks: self.deadline_ms / self.tick_ms,
             checkpoint_ticks: 1000 / self.tick_ms,
             patience_units: self.patience_units(node),
+            round_bytes: if self.has_remote_keys {
+                4
+            } else {
+                kvorum_node::limits::ROUND_BYTES
+            },
             parallel_units_min: self.parallel_units_min(node),
             turn_units: match node {
                 // One is slow: it applies an entry over many turns.

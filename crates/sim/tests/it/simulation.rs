@@ -52,6 +52,17 @@ fn misfortunes_meet_loans() {
 }
 
 #[test]
+fn commands_go_to_remote_keys_while_things_go_wrong() {
+    on_seeds(3, |seed| {
+        let mut options = Options::draw(7_000 + seed).about_loans();
+        (options.has_remote_keys, options.upgrades) = (true, false);
+        let report = run(options, false);
+        assert_eq!(report.failure, None);
+        assert!(report.coverage.count(Mark::Rounds) > 0);
+    });
+}
+
+#[test]
 fn ranges_walk_and_move_while_things_go_wrong() {
     let mut coverage = Coverage::default();
     for seed in 1..=4 {

@@ -109,13 +109,10 @@ fn are_several<'a>(mut keys: impl Iterator<Item = &'a [u8]>) -> bool {
 }
 
 /// Whether a logged command may store or tell a time that it takes from the clock.
-fn uses_clock(command: &Logged<'_>) -> bool {
-    let Logged::Command(spec, decoded) = command else {
-        return false;
-    };
+pub(in crate::command) fn uses_clock(spec: &Spec, args: Args<'_>) -> bool {
     match spec.name {
         // Its flags take one byte, and a deadline follows them.
-        "set" => decoded.args().get(2).len() > 1,
+        "set" => args.get(2).len() > 1,
         "getex" | "hgetex" | "hsetex" | "msetex" | "restore" => true,
         name => spec.group == Group::Stream || name.contains("expire") || name.ends_with("ttl"),
     }
@@ -125,7 +122,7 @@ fn may_split(transaction: Args<'_>) -> bool {
     let timed: Vec<_> = commands_of(transaction)
         .iter()
         .map(Logged::of)
-        .filter(uses_clock)
+        .filter(|part| matches!(part, Logged::Command(spec, decoded) if uses_clock(spec, decoded.args())))
         .collect();
     number(transaction.get(0)) == 0 && !are_several(timed.iter().flat_map(keys_of_member))
 }

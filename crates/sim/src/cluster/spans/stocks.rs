@@ -27,6 +27,14 @@ const FILL: &str = "if redis.call('SETNX',KEYS[1],1)==0 then return 0 end \
                     local t={} for i=1,ARGV[2]+0 do t[i]=i..string.rep('x',ARGV[3]+0) end \
                     redis.call('RPUSH',KEYS[3],unpack(t)) redis.call('SET',KEYS[4],table.concat(t)) return 1";
 
+/// Empties two accounts into a third. Its later commands depend on the replies to its earlier ones.
+const SWEEP: &str = "for i=1,2 do local sum=redis.call('GET',KEYS[i]) or 0 \
+                     redis.call('SET',KEYS[i],0) redis.call('INCRBY',KEYS[3],sum) end";
+
+/// Opens the accounts that do not exist. A run that guesses wants to write them all.
+const OPEN: &str =
+    "for i=3,1,-1 do if not redis.call('GET',KEYS[i]) then redis.call('SET',KEYS[i],0) end end";
+
 fn gets(keys: &[String]) -> Vec<Request> {
     keys.iter().map(|key| request(&["GET", key])).collect()
 }
@@ -51,6 +59,19 @@ impl Spanner {
                 self.hit_over(Mark::SumsOverShards, &accounts);
                 self.check_sum(&balances);
             }
+            return;
+        }
+        if self.cluster.options.has_remote_keys && self.is_promised() && self.below(3) == 0 {
+            let script = [SWEEP, SWEEP, OPEN][self.below(3) as usize];
+            self.reply_to(&[
+                "EVAL",
+                script,
+                "3",
+                &accounts[0],
+                &accounts[1],
+                &accounts[2],
+            ])
+            .await;
             return;
         }
         let (payees, amount) = (1 + self.below(2), 1 + self.below(99));
