@@ -94,9 +94,16 @@ impl Keyspace {
         first.filter(|first| *first >= self.clock)
     }
 
+    /// Whether anything that the clock has passed is still stored.
+    #[must_use]
+    pub fn has_expired(&self) -> bool {
+        self.next_deadline()
+            .is_some_and(|first| first < self.clock.min(self.expiry_clock()))
+    }
+
     /// Removes keys, fields and session rows that the clock has passed, at most `limit` of each, in the order
-    /// of their ends; says how many keys and rows. Views and fences go as well. Every entry's
-    /// apply calls it once with the same fixed limit.
+    /// of their ends; says how many keys and rows. Views and fences go as well. Only in apply, between the
+    /// commands of two entries, and at least once for each entry.
     pub fn remove_expired(&mut self, limit: usize) -> usize {
         let mut removed = 0;
         while removed < limit && self.remove_first_expired() {

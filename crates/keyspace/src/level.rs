@@ -65,6 +65,8 @@ pub enum Rule {
     AsksInTerm,
     /// The commands of scripts and transactions go to large values in other shards, in rounds.
     RemoteKeys,
+    /// An entry removes expired data before its commands, and then as much as they have added.
+    ExpiryKeepsPace,
 }
 
 impl Rule {
@@ -92,7 +94,7 @@ impl Rule {
             | Self::Receipts
             | Self::Eviction
             | Self::AsksInTerm => 3,
-            Self::RemoteKeys => 4,
+            Self::RemoteKeys | Self::ExpiryKeepsPace => 4,
         };
         level >= since
     }

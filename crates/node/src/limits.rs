@@ -54,9 +54,23 @@ pub const READ_UNITS_AT_ONCE: u64 = kvorum_kv::limits::BEGIN_UNITS;
 /// What takes no longer than this, in the same units, is none: it takes as long as any other command.
 pub const SHORT_READ_UNITS: u64 = 2_000;
 
-/// Physically removed expired keys per applied entry. A million keys due at once must not stop the
-/// lane; they are invisible from their deadline on anyway.
+/// The expired keys that every entry removes at its end, and as many fields and session rows. This and the
+/// next two numbers decide the state, so another value needs a level.
 pub const EXPIRED_PER_ENTRY: usize = 64;
+
+/// The expired keys that an entry removes before its commands: about a millisecond. A million keys that are
+/// due at once must not stop the event loop.
+pub const EXPIRED_FIRST: usize = 1024;
+
+/// It removes one more for so many of its bytes.
+pub(crate) const ENTRY_BYTES_PER_EXPIRED: usize = 64;
+
+/// Ticks without an applied entry after which nobody waits for a replica to remove its expired data.
+pub(crate) const EXPIRY_STALL_TICKS: u64 = 100;
+
+/// Ticks for which a report of such a backlog holds. Writes wait as long after its end, until the nodes have
+/// reported their free memory.
+pub(crate) const EXPIRY_REPORT_TICKS: u64 = 15;
 
 /// How much the entries are that one turn applies in all groups together, in units of about a nanosecond: 20
 /// milliseconds; and as much for reads. More is left to the next turn, between two commands: a restart may

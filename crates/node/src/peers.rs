@@ -461,6 +461,7 @@ fn level_of(message: &PeerMessage) -> u32 {
             | ManagerMessage::Catalog(_)
             | ManagerMessage::Ranges(_),
         ) => Some(LEVEL_FIRST + 1),
+        PeerMessage::Hint(Hint::ExpiryBacklog(_)) => Some(LEVEL_SCALED),
         PeerMessage::ShortOfDisk | PeerMessage::Hint(_) | PeerMessage::RangeRead(..) => {
             Some(LEVEL_FIRST + 2)
         }

@@ -285,3 +285,22 @@ fn redis_cli_finds_hot_keys_under_lfu() {
         "{said}"
     );
 }
+
+#[test]
+fn expired_keys_push_out_no_live_key_and_cause_no_oom() {
+    for policy in ["allkeys-lru", "noeviction"] {
+        let (dir, policy) = (TempDir::new(), format!("--maxmemory-policy={policy}"));
+        let (_nodes, mut client) = start(&dir, 1, &["--max-memory=8mb", &policy]);
+        write(&mut client, "SET live:# $", 0..2000);
+        let value = "v".repeat(200);
+        for round in 0..120 {
+            let set = |key| request(&["SET", &format!("brief:{round}:{key}"), &value, "PX", "5"]);
+            client
+                .send_bytes(&Vec::from_iter((0..1000).flat_map(set)))
+                .unwrap();
+            (0..1000).for_each(|_| assert_eq!(client.reply().unwrap(), ok(), "{policy}"));
+        }
+        assert_eq!(present(&mut client, "live:#", 0..2000), 2000, "{policy}");
+        assert_eq!(info(&mut client, "evicted_keys"), 0);
+    }
+}

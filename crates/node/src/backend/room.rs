@@ -29,6 +29,8 @@ const DISK_BEHIND: &str = "TRYAGAIN too many bytes of writes wait for the disk o
 const APPLY_BEHIND: &str = "TRYAGAIN too many bytes of writes wait to be carried out";
 const EVICTION_BEHIND: &str =
     "TRYAGAIN memory is full, and keys are being evicted; nothing was done";
+const EXPIRY_BEHIND: &str =
+    "TRYAGAIN memory is full, and expired keys are being removed; nothing was done";
 const ROOM_UNKNOWN: &str =
     "TRYAGAIN memory is full, and the primary is just taking over; nothing was done";
 const KEYS_AWAITED: &str = "TRYAGAIN too many requests wait here for the keys of other shards";
@@ -90,6 +92,12 @@ impl Store {
     fn without_memory(&self, group: &Group, operation: &Operation<'_>) -> Option<Admission> {
         if !self.knows_room(group) && may_add_data(operation) {
             return Some(Admission::Later(ROOM_UNKNOWN, 0));
+        }
+        if self.shared.eviction.awaits_expiry(group) && may_add_data(operation) {
+            return Some(Admission::Later(
+                EXPIRY_BEHIND,
+                group.progress.applied_tick(),
+            ));
         }
         (operation.needs_memory()).then(|| Admission::error(OUT_OF_MEMORY))
     }

@@ -163,7 +163,7 @@ impl Store {
 
     /// The other nodes with a replica of a group here. A new replica knows its group's members only from the
     /// shard manager until it has a snapshot, while its primary already evicts for it.
-    fn neighbours(&self) -> BTreeSet<NodeId> {
+    pub(super) fn neighbours(&self) -> BTreeSet<NodeId> {
         let mut nodes = BTreeSet::new();
         for group in &self.groups {
             nodes.extend(group.raft.membership().nodes.values());

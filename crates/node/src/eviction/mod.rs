@@ -5,11 +5,12 @@
 //!
 //! - [`usage`]: when and how often keys were used; [`briefing`]: how a node catches up on that;
 //! - [`holdings`], [`pressure`]: how full the nodes are, and when writes wait;
-//! - [`victims`]: which keys go.
+//! - [`victims`]: which keys go; [`backlog`]: expired ones go first.
 //!
 //! Every replica sees the writes. A replica that serves reads tells the others of them once a tick, so keys
 //! that are read at a follower stay, and a new primary does not evict blindly.
 
+mod backlog;
 mod briefing;
 mod holdings;
 mod pressure;
@@ -53,6 +54,7 @@ pub(crate) struct Eviction {
     holdings: BTreeMap<NodeId, (u64, Vec<Holding>)>,
     /// The holdings that each node with a shared group was last sent, and when.
     told_holdings: BTreeMap<NodeId, (u64, Vec<Holding>)>,
+    backlogs: backlog::Backlogs,
     /// A lower limit, and when the process was so nearly out of memory that it was set.
     lowered_limit: Option<(u64, u64)>,
 }
@@ -203,6 +205,7 @@ impl Store {
         match hint {
             Hint::KeysRead(hashes) => eviction.touch(&hashes, 0),
             Hint::Holdings(all) => drop(eviction.holdings.insert(from, (*now_tick, all))),
+            Hint::ExpiryBacklog(group) => eviction.backlogs.note(from, group, *now_tick),
             Hint::UsageWanted(group) => self.usage_wanted(from, group),
             Hint::Usage(group, cells) => self.hear_usage(group, &cells),
         }
@@ -210,6 +213,7 @@ impl Store {
 
     pub(crate) fn tick_eviction(&mut self) {
         self.tell_memory();
+        self.report_backlogs();
         let Shared {
             eviction, peers, ..
         } = &mut self.shared;

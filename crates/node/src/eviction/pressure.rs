@@ -71,11 +71,16 @@ impl Room {
             ..
         } = self.load;
         limit.saturating_sub(used.saturating_sub(evictable / 2)) / replicas
-            + WRITE_GROWTH_MAX * (group.coming_bytes() + entry_bytes)
+            + group.admitted_growth(entry_bytes)
     }
 }
 
 impl Group {
+    /// The most logical bytes that plain writes add, up to and with an entry of so many bytes.
+    pub(crate) fn admitted_growth(&self, entry_bytes: u64) -> u64 {
+        WRITE_GROWTH_MAX * (self.coming_bytes() + entry_bytes)
+    }
+
     #[inline]
     fn coming_bytes(&self) -> u64 {
         let unapplied = self.batches.unproposed_bytes() + self.raft.uncommitted_bytes();
@@ -147,12 +152,15 @@ impl Store {
     /// Has each primary here evict its share.
     pub(crate) fn make_room(&mut self) {
         for (at, node, load) in self.measure_room() {
-            self.evict(at, (node, load), load.excess() as u64 + load.margin() / 4);
+            if !self.counts_expired(node) {
+                self.evict(at, (node, load), load.excess() as u64 + load.margin() / 4);
+            }
         }
     }
 
     /// Notes how much room each primary has. Gives the places of those that should evict, and for which node.
     pub(crate) fn measure_room(&mut self) -> Vec<(usize, NodeId, Load)> {
+        self.note_backlogs();
         let mut full = Vec::new();
         if !self.shared.eviction.is_on() || !self.serving() {
             return full;

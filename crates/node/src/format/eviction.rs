@@ -14,6 +14,7 @@
 //! | 2 | holdings | count; for each: group, bytes, evictable bytes |
 //! | 3 | usage wanted | group |
 //! | 4 | usage | group, count; for each: hash, idle ticks, uses |
+//! | 5 | backlog of expired data, from level 4 on | group |
 
 use kvorum_base::cursor::{put_block, put_varint};
 use kvorum_base::{GroupId, Malformed, Reader};
@@ -87,6 +88,8 @@ pub enum Hint {
     UsageWanted(GroupId),
     /// A part of the answer.
     Usage(GroupId, Vec<UsageCell>),
+    /// The sender's replica of this group has more expired data than its entries have removed.
+    ExpiryBacklog(GroupId),
 }
 
 impl Hint {
@@ -95,7 +98,7 @@ impl Hint {
         match self {
             Self::KeysRead(all) => 10 * all.len(),
             Self::Holdings(all) => 30 * all.len(),
-            Self::UsageWanted(_) => 0,
+            Self::UsageWanted(_) | Self::ExpiryBacklog(_) => 0,
             Self::Usage(_, all) => 17 * all.len(),
         }
     }
@@ -113,6 +116,7 @@ impl Hint {
                 }
             }
             Self::UsageWanted(group) => put_numbers(out, &[3, group.0]),
+            Self::ExpiryBacklog(group) => put_numbers(out, &[5, group.0]),
             Self::Usage(group, all) => {
                 put_numbers(out, &[4, group.0, all.len() as u64]);
                 for &(hash, idle_ticks, count) in all {
@@ -135,6 +139,7 @@ impl Hint {
                     Ok((number(next)?, number(next)?, number(next)?))
                 })?,
             ),
+            5 => Self::ExpiryBacklog(GroupId(number(reader)?)),
             _ => return Err(reader.malformed("kind of hint")),
         })
     }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use kvorum_base::crc::crc32c;
 use kvorum_base::{Bug, Index, Slot, Term};
 use kvorum_cluster::Request;
-use kvorum_front::{ChangedBy, Front};
+use kvorum_front::Front;
 use kvorum_kv::{Keyspace, Spec};
 use kvorum_raft::{Entry, Membership, Payload};
 use kvorum_resp::Args;
@@ -21,7 +21,7 @@ use super::receipts::Receipts;
 use crate::backend::Clients;
 use crate::format::entry::{self, Content, put_taken};
 use crate::format::moves::{MoveEntry, put_moves};
-use crate::limits::{ENTRY_UNITS, ENTRY_UNITS_PER_BYTE, EXPIRED_PER_ENTRY, EXPIRED_UNITS};
+use crate::limits::{ENTRY_UNITS, ENTRY_UNITS_PER_BYTE};
 use crate::manager::MANAGER;
 use crate::moves::state::Moves;
 use crate::replicas::Taken;
@@ -212,8 +212,11 @@ impl Group {
         state.keyspace.list_changes(clients.front.has_feed(self.id));
         state.keyspace.note_calls(clients.front.wants_calls());
         state.keyspace.advance_clock(entry::clock(entry));
-        if entry.term != state.applied_term && state.begun == 0 {
-            state.keyspace.close_loans();
+        if state.begun == 0 {
+            if entry.term != state.applied_term {
+                state.keyspace.close_loans();
+            }
+            self.expire_first(entry.data.len(), shared, &mut clients.front);
         }
         let content = entry::content(entry);
         if let Content::Commands(commands) = &content
@@ -233,7 +236,7 @@ impl Group {
     }
 
     /// Applies the commands of an entry that are not applied yet, up to the end of the turn's time, and
-    /// answers those who wait for them. Says whether none is left.
+    /// answers those who wait for them. Says whether the entry needs no further turn.
     fn apply_commands(
         &mut self,
         entry: &Entry,
@@ -244,7 +247,7 @@ impl Group {
         let Some(state) = &mut self.state else {
             return true;
         };
-        let mut pending = self.batches.applying(entry.index, entry.term);
+        let pending = self.batches.applying(entry.index, entry.term);
         let waiting = pending.as_ref().map_or(&[][..], |batch| &batch.replies);
         state.keyspace.set_ceiling(commands.ceiling());
         let mut left = commands.clone();
@@ -274,12 +277,10 @@ impl Group {
             shared.counters.replicated +=
                 (shared.counters.commands_applied - applied_before).max(count as u64);
         }
-        let is_done = left.rest().is_empty();
-        if !is_done {
-            state.begun = left.place();
-            if let Some(batch) = &mut pending {
-                batch.answered(count);
-            }
+        state.begun = left.place();
+        let is_done = left.rest().is_empty() && self.expire_for_growth(shared, &mut clients.front);
+        if !is_done && let Some(batch) = self.batches.applying(entry.index, entry.term) {
+            batch.answered(count);
         }
         is_done
     }
@@ -318,21 +319,8 @@ impl Group {
 
     /// What comes with each entry, once.
     fn end_entry(&mut self, entry: &Entry, shared: &mut Shared, clients: &mut Clients) {
-        let mut units = ENTRY_UNITS + entry.data.len() as u64 * ENTRY_UNITS_PER_BYTE;
-        if let Some(state) = &mut self.state {
-            let removed = state.keyspace.remove_expired(EXPIRED_PER_ENTRY) as u64;
-            tell_clients(
-                &mut state.keyspace,
-                self.raft.is_leader(),
-                &mut clients.front,
-            );
-            if let Some(changes) = state.keyspace.take_changes() {
-                clients.front.feed(self.id, &changes, ChangedBy::default());
-            }
-            shared.counters.expired_keys += removed;
-            shared.counters.expired_as_primary += removed * u64::from(self.raft.is_leader());
-            units += removed * EXPIRED_UNITS;
-        }
+        self.expire_last(shared, &mut clients.front);
+        let units = ENTRY_UNITS + entry.data.len() as u64 * ENTRY_UNITS_PER_BYTE;
         shared.budget.apply_units = shared.budget.apply_units.saturating_sub(units);
         if let Some(ours) = self.batches.take_applied(entry.index, entry.term) {
             self.batches.recycle(ours.replies);
@@ -390,7 +378,7 @@ impl Group {
 }
 
 /// Passes on what was applied to the clients that listen or wait.
-fn tell_clients(keyspace: &mut Keyspace, is_primary: bool, front: &mut Front) {
+pub(super) fn tell_clients(keyspace: &mut Keyspace, is_primary: bool, front: &mut Front) {
     front.tell_of_keys(keyspace.take_events());
     if let Some(left) = keyspace.take_aftermath() {
         front.see_to(&left, is_primary);

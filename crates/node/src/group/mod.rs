@@ -30,6 +30,7 @@ mod catch_up;
 pub(crate) mod checkpoint;
 pub(crate) mod commands;
 mod execution;
+mod expiry;
 mod gathering;
 mod level;
 pub(crate) mod loading;
@@ -113,6 +114,7 @@ pub(crate) struct Group {
     /// As primary: the loads of its ranges.
     pub(crate) tending: Tending,
     pub(crate) evicting: Evicting,
+    expiry: expiry::Expiry,
     /// What it does for orders to change its members while it leads.
     pub(crate) changing: Changing,
     /// Where replicas live that wrote to this one and are no members as far as its log knows: its log may
@@ -178,6 +180,7 @@ impl Group {
             transactions: Transactions::default(),
             tending: Tending::default(),
             evicting: Evicting::default(),
+            expiry: expiry::Expiry::default(),
             changing: Changing::default(),
             strangers: BTreeMap::new(),
             primary_hint: None,
@@ -292,6 +295,10 @@ impl Group {
             self.propose_level(shared);
             self.drive_transactions(shared);
             self.propose_due(shared);
+            if self.has_expiry_backlog(shared.now_tick) && self.raft.applied() == self.raft.commit()
+            {
+                self.propose_clock(shared);
+            }
             self.ask_for_reads(shared);
             if !self.drain_raft(shared, effects) && !self.release_message(shared) {
                 break;

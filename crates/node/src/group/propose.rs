@@ -74,7 +74,8 @@ impl Group {
     ///
     /// What a node has free is there for all of its replicas, and clients may ask for all of it in each of
     /// them before one has told. So each gets its part, and the next entry gets a part of what is left
-    /// then. Admission refuses what comes when nothing is ([`crate::backend`]).
+    /// then. Admission refuses what comes when nothing is ([`crate::backend`]). While expired data is being
+    /// removed it holds such writes, and those that it has let in get room.
     fn ceiling(&self, shared: &Shared, entry_bytes: u64) -> Option<u64> {
         let Shared {
             peers, topology, ..
@@ -90,7 +91,8 @@ impl Group {
         let nodes = self.raft.membership().nodes.values();
         let parts =
             nodes.filter_map(|node| Some(peers.room_at(*node)? / topology.replicas_on(*node)));
-        Some(held + parts.min()?)
+        let awaits_expiry = shared.eviction.awaits_expiry(self);
+        Some(held + parts.min()? + u64::from(awaits_expiry) * self.admitted_growth(entry_bytes))
     }
 
     /// Appends the entry that is made for the next place in the log, with the time of now.

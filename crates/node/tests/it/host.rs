@@ -3,6 +3,7 @@
 mod batches;
 mod catch_up;
 mod disk_space;
+mod expiry;
 mod followers;
 mod loading;
 mod parallel;
