@@ -430,6 +430,21 @@ impl<T: Clone> Walk<T> {
             }
         }
     }
+
+    /// The next bucket that only this walk holds. It skips shared subtrees, so freeing a view takes time for
+    /// what was written under it, and none for the rest.
+    pub(crate) fn next_unshared(&mut self) -> Option<Arc<Bucket<T>>> {
+        let unshared = |node: Arc<Node<T>>| node.is_unique().then(|| children_of(node));
+        self.stack.extend(self.root.take().and_then(unshared));
+        loop {
+            match self.stack.last_mut()?.next() {
+                None => drop(self.stack.pop()),
+                Some(Child::Node(node)) => self.stack.extend(unshared(node)),
+                Some(Child::Bucket { bucket, .. }) if bucket.is_unique() => return Some(bucket),
+                Some(Child::Bucket { .. }) => {}
+            }
+        }
+    }
 }
 
 fn children_of<T: Clone>(node: Arc<Node<T>>) -> std::vec::IntoIter<Child<T>> {

@@ -1,10 +1,16 @@
 //! What was dropped as a whole is freed in bounded steps: a million keys at once would hold up every client.
+//!
+//! Clients must not make garbage faster than that. So a write frees as much as it may leave behind, and all
+//! work pays for further steps ([`Keyspace::free_for_work`]). Idle time does the rest.
 
 use crate::deadlines::Deadlines;
 use crate::directory::{Bucket, Walk};
 use crate::entry::Entry;
 use crate::keyspace::Keyspace;
-use crate::limits::{BUCKET_ITEMS_MAX, GARBAGE_BUCKETS_AT_ONCE, GARBAGE_NODES_AT_ONCE};
+use crate::limits::{
+    BUCKET_ITEMS_MAX, GARBAGE_BUCKETS_AT_ONCE, GARBAGE_NODES_AT_ONCE, GARBAGE_STEPS_MAX,
+    UNITS_PER_GARBAGE_STEP,
+};
 use crate::tree::{self, Node};
 
 /// What was dropped as a whole and is freed in bounded steps.
@@ -51,6 +57,15 @@ impl Keyspace {
         }
     }
 
+    /// Frees garbage in proportion to the work since the last call.
+    pub fn free_for_work(&mut self) {
+        let paid = self.spent() / UNITS_PER_GARBAGE_STEP;
+        let steps = paid.saturating_sub(std::mem::replace(&mut self.garbage_steps_paid, paid));
+        for _ in 0..steps.min(GARBAGE_STEPS_MAX) * u64::from(self.has_garbage()) {
+            self.free_garbage();
+        }
+    }
+
     /// Frees some of what was dropped as a whole.
     pub fn free_garbage(&mut self) {
         self.free_buckets(GARBAGE_BUCKETS_AT_ONCE);
@@ -89,7 +104,7 @@ impl Garbage {
             && self.nodes.is_empty()
             && let Some(walk) = self.keys.last_mut()
         {
-            match walk.next_bucket() {
+            match walk.next_unshared() {
                 None => drop(self.keys.pop()),
                 Some(bucket) => {
                     for entry in Bucket::into_values(bucket) {

@@ -8,6 +8,7 @@ use crate::directory::Item;
 use crate::entry::Entry;
 use crate::keyspace::Keyspace;
 use crate::level::Rule;
+use crate::limits::{PATH_NODES, SPLICE_UNITS};
 use crate::position::Located;
 use crate::value::ValueRef;
 
@@ -43,7 +44,8 @@ impl Keyspace {
         let mut edit =
             Edit::new(entry.take_collection(), &self.locator).of_command(keeps_order, clock);
         let result = change(&mut edit);
-        self.meter.add(edit.spent());
+        let units = edit.spent();
+        self.meter.add(units);
         let (collection, garbage, is_changed) = edit.finish();
         let is_emptied = collection.view().is_empty();
         if is_changed && !is_emptied {
@@ -55,6 +57,8 @@ impl Keyspace {
         let (after, new) = (entry.weight(), entry.due());
         self.index_deadline(at, old, new);
         self.weigh(at, before, after);
+        // Under an undo log or a view, each change has copied a path of a tree.
+        self.free_nodes((units / SPLICE_UNITS) as usize * PATH_NODES);
         self.discard(garbage);
         if is_emptied {
             self.remove(at);

@@ -96,6 +96,8 @@ pub struct Keyspace {
     pub(crate) key_bytes: u64,
     pub(crate) row_bytes: u64,
     pub(crate) garbage: Vec<Garbage>,
+    /// The steps of freeing garbage that all work so far has paid for: no part of the state.
+    pub(crate) garbage_steps_paid: u64,
     pub(crate) leftovers: Vec<Leftover>,
     /// From where on buckets are to get an index of their keys: no part of the state.
     pub(crate) unindexed: Cell<Option<Position>>,
@@ -181,6 +183,7 @@ impl Keyspace {
             key_bytes: 0,
             row_bytes: 0,
             garbage: Vec::new(),
+            garbage_steps_paid: 0,
             leftovers: Vec::new(),
             unindexed: Cell::default(),
             warmed: RefCell::default(),

@@ -106,6 +106,16 @@ pub(crate) const GARBAGE_BUCKETS_AT_ONCE: usize = 16;
 /// The same in inner nodes of large collections, each with up to 64 leaves.
 pub(crate) const GARBAGE_NODES_AT_ONCE: usize = 32;
 
+/// The work that pays for one step of freeing garbage. In that time writes copy half as many buckets.
+pub(crate) const UNITS_PER_GARBAGE_STEP: u64 =
+    GARBAGE_BUCKETS_AT_ONCE as u64 * BUCKET_COPY_UNITS / 2;
+
+/// The most such steps at a time: more than the work of a whole turn pays for.
+pub(crate) const GARBAGE_STEPS_MAX: u64 = 128;
+
+/// The inner nodes above a leaf in the largest collections.
+pub(crate) const PATH_NODES: usize = 4;
+
 /// How many elements one change of a delta takes out: each may cost a sorted set a step down its other tree.
 pub(crate) const SPLICE_REMOVED_MAX: u64 = 1024;
 

@@ -116,15 +116,18 @@ impl Tree {
     }
 }
 
-/// Frees some of what trees have left, one inner node at a step. What somebody else still holds is his.
-pub(crate) fn free(garbage: &mut Vec<Node>, steps: usize) {
-    for _ in 0..steps {
-        let Some(node) = garbage.pop() else { return };
+/// Frees some of what trees have left, one inner node at a step. A node that another tree shares takes no
+/// step: a copied path has dozens of them for each of its own.
+pub(crate) fn free(garbage: &mut Vec<Node>, mut steps: usize) {
+    while steps > 0
+        && let Some(node) = garbage.pop()
+    {
         if let Node::Inner(children) = node
             && let Ok(children) = Arc::try_unwrap(children)
         {
             let nodes = children.into_iter().map(|child| child.node);
             garbage.extend(nodes.filter(Node::is_inner));
+            steps -= 1;
         }
     }
 }

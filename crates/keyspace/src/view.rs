@@ -245,6 +245,7 @@ impl Keyspace {
             key_bytes: _,
             row_bytes: _,
             garbage: _,
+            garbage_steps_paid: _,
             unindexed: _,
             warmed: _,
             meter: _,

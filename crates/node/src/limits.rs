@@ -371,6 +371,9 @@ pub const RANGE_SAMPLES: usize = 32;
 /// How many keys walk with one entry: a millisecond or two.
 pub const WALK_KEYS: u64 = 2048;
 
+/// Beside fast writers up to so many times as many keys walk: more than a large entry adds.
+pub(crate) const WALK_FACTOR_MAX: u64 = 16;
+
 /// The longest bound that a primary chooses, in bytes: all nodes hear of it every second. A range whose
 /// middle keys share more is not split.
 pub const BOUND_BYTES_MAX: usize = 1024;

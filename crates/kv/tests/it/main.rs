@@ -13,6 +13,7 @@ mod dump;
 mod fields;
 mod first_level;
 mod functions;
+mod garbage;
 mod loading;
 mod loan_walk;
 mod loans;

@@ -178,6 +178,9 @@ impl Group {
             applied = next;
             self.cache.applied(entry.data.len() as u64);
         }
+        if let Some(state) = &mut self.state {
+            state.keyspace.free_for_work();
+        }
         shared.budget.more_to_do |= applied < commit && self.may_apply();
         self.timing.count_work(units - shared.budget.apply_units);
         if applied == before {

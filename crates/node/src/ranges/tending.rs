@@ -1,12 +1,16 @@
 //! What a primary does for its ranges by itself, one step at a time.
 //!
-//! A boundary that has a goal walks on. Otherwise, once a second, the first of these begins:
+//! A boundary that has a goal walks on. Otherwise, once a second and after each change of the bounds, the
+//! first of these begins:
 //!
 //! 1. A range that is too large is split in the middle of its keys.
 //! 2. One that has been busy for some seconds is split in the middle of its requests. That does not help one
 //!    hot key, or keys that only grow, so those ranges stay.
 //! 3. Two neighbours that are small and have been quiet for long are joined, unless an operator has set their
 //!    boundary. Empty ones too: keys that grow and expire would otherwise use up the slots.
+//!
+//! A step of a walk takes twice as many keys as the shard has gained since the last one, or writers could
+//! outrun it.
 //!
 //! All of it is proposed like a client's write, and judged again where it is applied. Loads are this
 //! primary's own counts, with a sample of the reads at its followers, and begin anew with the next.
@@ -25,7 +29,9 @@ use super::RangeLimits;
 use crate::format::peer::PeerMessage;
 use crate::group::Group;
 use crate::group::batch::BatchNumber;
-use crate::limits::{BOUND_BYTES_MAX, RANGE_BUSY_SECONDS, RANGE_SAMPLES, RANGE_SMALL_DIVISOR};
+use crate::limits::{
+    BOUND_BYTES_MAX, RANGE_BUSY_SECONDS, RANGE_SAMPLES, RANGE_SMALL_DIVISOR, WALK_FACTOR_MAX,
+};
 use crate::shared::Shared;
 
 /// What a primary keeps of its ranges.
@@ -36,6 +42,10 @@ pub(crate) struct Tending {
     untold_reads: u64,
     /// The batch with its last step.
     proposed: BatchNumber,
+    /// The number of keys in the shard at its last step, while steps follow each other.
+    keys_at_step: Option<u64>,
+    /// The bounds have changed, so the next split or join need not wait for the next second.
+    is_due: bool,
     /// What the nodes were last told: a sum over the bounds.
     told: Option<u64>,
 }
@@ -124,7 +134,7 @@ impl Tending {
     fn next_step(
         &self,
         keyspace: &Keyspace,
-        (leaving, is_second): (&SlotSet, bool),
+        (leaving, is_due): (&SlotSet, bool),
         limits: &RangeLimits,
     ) -> Option<(Slot, Vec<u8>)> {
         let command = |slot: Slot, step: Step, range: &Range, key: &[u8]| {
@@ -142,14 +152,18 @@ impl Tending {
             range.goal.is_some() && above().is_none_or(|(_, slot)| !leaving.contains(slot))
         };
         if let Some((slot, range)) = staying().find(walks) {
+            let gained =
+                (self.keys_at_step).map_or(0, |keys| keyspace.stored_len().saturating_sub(keys));
             return Some(command(
                 slot,
-                Step::Walk(limits.walk_keys),
+                Step::Walk(
+                    (2 * gained).clamp(limits.walk_keys, WALK_FACTOR_MAX * limits.walk_keys),
+                ),
                 range,
                 &range.bounds.from,
             ));
         }
-        let still = || staying().filter(|(_, range)| is_second && range.goal.is_none());
+        let still = || staying().filter(|(_, range)| is_due && range.goal.is_none());
         let split = still().find_map(|(slot, range)| {
             let key = self.split_of(keyspace, (slot, range), limits)?;
             Some(command(slot, Step::Split, range, key))
@@ -212,12 +226,16 @@ impl Group {
         if is_second {
             tending.end_second(keyspace, limits);
         }
+        let mut step = None;
         if tending.proposed <= self.batches.resolved()
             && shared.log.writable()
             && !self.raft.transferring()
-            && let Some((slot, command)) =
-                tending.next_step(keyspace, (&state.moves.leaving(), is_second), limits)
         {
+            let is_due = std::mem::take(&mut tending.is_due) || is_second;
+            step = tending.next_step(keyspace, (&state.moves.leaving(), is_due), limits);
+            tending.keys_at_step = step.is_some().then(|| keyspace.stored_len());
+        }
+        if let Some((slot, command)) = step {
             let Ok(()) = self.batches.open(shared.now_tick).push_command(|out| {
                 out.extend_from_slice(&command);
                 Ok::<(), Infallible>(())
@@ -234,6 +252,7 @@ impl Group {
             sum.wrapping_mul(65_599)
                 .wrapping_add(u64::from(slot.get()) << 1 | u64::from(range.goal.is_some()))
         });
+        tending.is_due |= tending.told.is_some_and(|told| told != sum);
         if tending.told.replace(sum) == Some(sum) && !is_second {
             return;
         }
