@@ -160,6 +160,12 @@ impl Keyspace {
     /// one of those that hold any.
     #[must_use]
     pub fn removed_at_once(&self, database: Option<u8>, slots: &SlotSet) -> SlotSet {
+        self.removed_within(database, slots, REMOVED_AT_ONCE)
+    }
+
+    /// As [`Keyspace::removed_at_once`], for a step that looks at no more than so many keys.
+    #[must_use]
+    pub fn removed_within(&self, database: Option<u8>, slots: &SlotSet, keys_max: u64) -> SlotSet {
         let is_all = database.is_none_or(|database| self.is_only(database));
         if is_all && self.holds_only(slots) {
             return slots.clone();
@@ -171,7 +177,7 @@ impl Keyspace {
             if slots.contains(slot) && database.map_or(state.keys, of_database) > 0 {
                 // All keys of a slot are looked at.
                 keys += state.keys;
-                if keys > REMOVED_AT_ONCE && begins.is_some() {
+                if keys > keys_max && begins.is_some() {
                     for behind in slots.iter().filter(|other| *other >= slot) {
                         fitting.remove(behind);
                     }

@@ -14,6 +14,10 @@ pub(crate) use kvorum_keyspace::limits::{
     ELEMENT_UNITS, KEYLESS_UNITS, LISTED_MEMBERS_MAX, PASSED_UNITS, PLACE_UNITS, REMOVED_AT_ONCE,
 };
 
+/// The keys that one step of FLUSHDB looks at, beside other databases: about a millisecond, for which the
+/// other writers of each node wait. A slot is never divided.
+pub(crate) const FLUSH_STEP_KEYS: u64 = 2_000;
+
 /// How many commands one transaction has at most. Refused with an error reply before anything is proposed.
 pub const TRANSACTION_COMMANDS_MAX: usize = 1 << 20;
 

@@ -285,7 +285,8 @@ pub fn flushed_at_once(
     slots: &SlotSet,
 ) -> Option<SlotSet> {
     let (database, _) = database_and_runs(args, RUNS_AT);
-    (spec.operation == FLUSH).then(|| keyspace.removed_at_once(database, slots))
+    (spec.operation == FLUSH)
+        .then(|| keyspace.removed_within(database, slots, crate::limits::FLUSH_STEP_KEYS))
 }
 
 fn resolve_flush(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
