@@ -241,7 +241,7 @@ impl Front {
         self.cx.env.now_tick += 1;
         self.tick_pause();
         self.cx.clients.tick();
-        self.pipelines.tick(self.cx.env.now_tick);
+        self.pipelines.tick(&self.cx.env);
         self.cx.router.tick(&mut self.cx.env);
         self.settle();
         if self.cx.env.now_tick * self.cx.env.config.tick_ms % 1000 < self.cx.env.config.tick_ms {

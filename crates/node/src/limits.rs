@@ -401,6 +401,9 @@ pub(crate) const SNAPSHOT_AFTER_UNITS_PER_BYTE: u64 = 100;
 /// same for a moment.
 pub(crate) const SKEWED_SECONDS_MIN: u64 = 3;
 
+/// A request with more keys is not looked at key by key in a round of the queue in which it surely waits.
+pub(crate) const FEW_KEYS: usize = 64;
+
 /// A request with more keys reserves all keys while it waits in the queue of loans. Each round of the queue
 /// would look at every one.
 pub(crate) const MANY_KEYS: usize = 20_000;

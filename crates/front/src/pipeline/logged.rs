@@ -16,8 +16,10 @@ use super::Pipelines;
 use super::plan::ShardBits;
 use super::queue::{Flight, Member};
 use super::queues::QueueId;
+use super::window::Window;
 use crate::backend::local::Groups;
 use crate::context::Context;
+use crate::env::Env;
 use crate::limits::{BURST_COST_MAX, FAR_BURST_US, HOT_SHARE_DIVISOR, SHARED_BURST_TICKS};
 use crate::outcome::{Outcome, Rejection};
 use crate::pacer::Pacer;
@@ -45,19 +47,28 @@ pub(super) struct Bursts {
     /// The number of the burst that they wait for, and the tick at which they stop.
     ahead: BTreeMap<Route, (u64, u64)>,
     pacer: Pacer<FAR_BURST_US>,
+    windows: BTreeMap<Route, Window>,
+    /// The route and the cost of each shared burst that is under way, by its number.
+    shared: BTreeMap<u64, (Route, usize)>,
 }
 
 impl Bursts {
     pub(super) fn due_route(&self, now_us: u64) -> Option<Route> {
         self.waiting
             .keys()
+            .filter(|route| self.has_room(**route))
             .find(|route| !self.ahead.contains_key(route) || self.pacer.may_overlap(now_us))
             .copied()
     }
 
-    pub(super) fn tick(&mut self, now_tick: u64) {
+    fn has_room(&self, route: Route) -> bool {
+        self.windows.get(&route).is_none_or(Window::has_room)
+    }
+
+    pub(super) fn tick(&mut self, env: &Env) {
+        (self.windows).retain(|_, window| window.tick(|tick| env.has_passed(tick)));
         self.ahead
-            .retain(|_, (_, until_tick)| now_tick < *until_tick);
+            .retain(|_, (_, until_tick)| env.now_tick < *until_tick);
     }
 }
 
@@ -86,17 +97,9 @@ impl Pipelines {
 
     pub(super) fn send_shared_bursts(&mut self, cx: &mut Context, groups: &dyn Groups) {
         while let Some(route) = self.bursts.due_route(cx.env.now_us) {
-            let (mut ids, mut cost) = (Vec::new(), 0);
-            for id in self.bursts.waiting.remove(&route).unwrap_or_default() {
-                let own_cost: usize = self.queues[id].burst().map(Member::cost).sum();
-                if cost + own_cost > BURST_COST_MAX {
-                    self.send_burst(cx, std::mem::take(&mut ids), groups);
-                    cost = 0;
-                }
-                cost += own_cost;
-                ids.push(id);
+            while self.bursts.waiting.contains_key(&route) && self.bursts.has_room(route) {
+                self.send_shared_burst(cx, route, groups);
             }
-            self.send_burst(cx, ids, groups);
             let ahead = (
                 self.bursts.last_number,
                 cx.env.now_tick + SHARED_BURST_TICKS,
@@ -106,6 +109,32 @@ impl Pipelines {
                 .pacer
                 .sent(self.bursts.last_number, cx.env.now_us);
         }
+    }
+
+    /// Sends one burst, of the clients that have waited longest.
+    fn send_shared_burst(&mut self, cx: &mut Context, route: Route, groups: &dyn Groups) {
+        let mut waiting = self.bursts.waiting.remove(&route).unwrap_or_default();
+        let window = (self.bursts.windows.entry(route))
+            .or_insert_with(|| Window::new(cx.env.deadline_tick()));
+        let (mut count, mut cost) = (0, 0);
+        for &id in &waiting {
+            let own_cost: usize = self.queues[id].burst().map(Member::cost).sum();
+            if cost + own_cost > BURST_COST_MAX {
+                break;
+            }
+            (count, cost) = (count + 1, cost + own_cost);
+            if let Some(tick) = cx.clients.get(id.0).and(window.renewed_deadline()) {
+                self.queues[id].extend_deadline(tick);
+            }
+        }
+        window.sent(cost);
+        if count < waiting.len() {
+            self.bursts.waiting.insert(route, waiting.split_off(count));
+        }
+        self.send_burst(cx, waiting, groups);
+        self.bursts
+            .shared
+            .insert(self.bursts.last_number, (route, cost));
     }
 
     /// Gives the members that wait for a shared burst back to their queues.
@@ -148,6 +177,14 @@ impl Pipelines {
 
     pub(crate) fn burst_answered(&mut self, cx: &mut Context, number: u64, outcome: &Outcome<'_>) {
         self.bursts.ahead.retain(|_, (ahead, _)| *ahead != number);
+        if let Some((route, cost)) = self.bursts.shared.remove(&number)
+            && let Some(window) = self.bursts.windows.get_mut(&route)
+        {
+            window.ended(
+                cost,
+                matches!(outcome, Outcome::Done(_)).then(|| cx.env.deadline_tick()),
+            );
+        }
         match outcome {
             Outcome::Done(_) => self.bursts.pacer.answered(number..=number, cx.env.now_us),
             _ => self.bursts.pacer.forget(number..=number),

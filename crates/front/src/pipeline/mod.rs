@@ -10,13 +10,14 @@
 //! its error like any request. Then the bursts grow again. So no limit or error of a burst reaches a client.
 //!
 //! - [`queue`], [`queues`]: the state; [`plan`]: what a queue sends next;
-//! - [`logged`]: bursts that go through a log; [`reads`]: bursts of reads.
+//! - [`logged`]: bursts that go through a log; [`window`]: how many at a time; [`reads`]: bursts of reads.
 
 mod logged;
 mod plan;
 pub(crate) mod queue;
 mod queues;
 mod reads;
+mod window;
 
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{Bug, ConnId, Slot};
@@ -270,8 +271,8 @@ impl Pipelines {
         }
     }
 
-    pub(crate) fn tick(&mut self, now_tick: u64) {
-        self.bursts.tick(now_tick);
+    pub(crate) fn tick(&mut self, env: &Env) {
+        self.bursts.tick(env);
     }
 
     pub(crate) fn has_work(&self, now_us: u64) -> bool {

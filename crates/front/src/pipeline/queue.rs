@@ -121,6 +121,11 @@ impl Queue {
         self.members[0].deadline_tick.max(self.until_tick)
     }
 
+    /// Moves the deadline of its members to this tick, unless it is later already.
+    pub(super) fn extend_deadline(&mut self, until_tick: u64) {
+        self.until_tick = self.until_tick.max(until_tick);
+    }
+
     /// How many members at the front are in a burst, or passed by it.
     pub(super) fn in_flight(&self) -> usize {
         match self.flight {

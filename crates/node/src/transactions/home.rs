@@ -90,6 +90,7 @@ impl Loan {
     pub(super) fn holds_up(&self, wants: &Wants) -> bool {
         self.is_slow
             && self.stage == Stage::Asked
+            && self.wants.trial.is_empty()
             && self
                 .wants
                 .keys

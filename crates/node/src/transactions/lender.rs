@@ -15,7 +15,7 @@ use super::primary::{Primary, Proposed};
 use super::queue::Reserved;
 use crate::format::NUMBER_MAX;
 use crate::format::loans::{Age, LoanNote, LoanStep};
-use crate::limits::{LOAN_BYTES_MAX, LOAN_RETRY_TICKS, MANY_KEYS};
+use crate::limits::{FEW_KEYS, LOAN_BYTES_MAX, LOAN_RETRY_TICKS, MANY_KEYS};
 
 /// A home's wish that waits for its turn.
 #[derive(Debug)]
@@ -24,6 +24,8 @@ struct Ask {
     knows_sizes: bool,
     wants: Arc<Wants>,
     heard_tick: u64,
+    /// The locks in its way when its keys were last looked at, if it reserved them then.
+    met: Option<BTreeSet<LoanId>>,
 }
 
 #[derive(Debug, Default)]
@@ -74,6 +76,7 @@ impl Primary<'_> {
                 knows_sizes,
                 wants,
                 heard_tick,
+                met: None,
             });
             (ask.age, ask.heard_tick) = (ask.age.min(age), heard_tick);
         }
@@ -81,9 +84,15 @@ impl Primary<'_> {
 
     /// It is an ask's turn in the queue.
     pub(super) fn serve_ask(&mut self, id: LoanId, reserved: &mut Reserved) {
-        let Some(ask) = self.work.lender.asks.remove(&id) else {
+        let Some(mut ask) = self.work.lender.asks.remove(&id) else {
             return;
         };
+        if let Some(mut met) = ask.met.take().filter(|_| ask.wants.keys.len() > FEW_KEYS) {
+            met.retain(|lock| self.is_standing(*lock));
+            if self.work.sealing.is_empty() && (!met.is_empty() || reserved.meets(&ask.wants)) {
+                return self.keep_waiting((id, ask), met, reserved);
+            }
+        }
         if ask.wants.keys.len() <= MANY_KEYS && !self.keyspace.can_lend(&ask.wants)
             || !self.may_try(&ask.wants)
         {
@@ -99,12 +108,10 @@ impl Primary<'_> {
             .sealing
             .iter()
             .any(|(slots, _)| self.keyspace.wants_any_of(&ask.wants, slots));
-        if is_sealing || reserved.meets(&ask.wants) || !locks.is_empty() {
-            if !is_sealing && locks.iter().all(|lock| self.is_reachable(lock.home)) {
-                self.recall(locks, ask.age);
-                reserved.add(&ask.wants);
-            }
+        if is_sealing {
             self.work.lender.asks.insert(id, ask);
+        } else if !locks.is_empty() || reserved.meets(&ask.wants) {
+            self.keep_waiting((id, ask), locks, reserved);
         } else if bytes > LOAN_BYTES_MAX || ask.wants.bytes() > self.step_bytes_max() {
             self.tell(id.home, id, LoanNote::TooLarge);
         } else {
@@ -119,6 +126,28 @@ impl Primary<'_> {
                 .extend(ask.wants.keys.keys().map(|name| (Arc::clone(name), id)));
             lender.lending.insert(id, ask.wants);
         }
+    }
+
+    /// Puts an ask back into the queue, behind these locks or older requests.
+    fn keep_waiting(
+        &mut self,
+        (id, mut ask): (LoanId, Ask),
+        locks: BTreeSet<LoanId>,
+        reserved: &mut Reserved,
+    ) {
+        if locks.iter().all(|lock| self.is_reachable(lock.home)) {
+            self.recall(locks.iter().copied(), ask.age);
+            reserved.add(&ask.wants);
+            ask.met = Some(locks);
+        }
+        self.work.lender.asks.insert(id, ask);
+    }
+
+    /// Whether a lock is applied or proposed, and its end is not proposed.
+    fn is_standing(&self, id: LoanId) -> bool {
+        let lender = &self.work.lender;
+        (self.keyspace.loans().locks().contains_key(&id) || lender.lending.contains_key(&id))
+            && lender.returning.get(&id) != Some(&true)
     }
 
     /// A trial needs its level. And it writes, so it must not keep a move from catching up.

@@ -10,37 +10,47 @@
 //! of shards, and holds for a script that learns its keys while it runs.
 //!
 //! A request that waits for a shard without a primary reserves and holds nothing meanwhile.
+//!
+//! A round goes over the keys of a large burst only when that may go on. Otherwise a long queue would leave
+//! no time to serve it.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use kvorum_kv::loans::{LoanId, Name, Wants};
 
 use super::primary::Primary;
 use crate::format::loans::Age;
 
-use crate::limits::MANY_KEYS;
+use crate::limits::{FEW_KEYS, MANY_KEYS};
 
 /// Keys that older requests wait for.
 #[derive(Debug, Default)]
 pub(super) struct Reserved {
-    pub(super) keys: BTreeSet<Name>,
-    pub(super) is_all: bool,
+    keys: BTreeSet<Name>,
+    /// The wants of more than [`FEW_KEYS`], which each round would take long to copy.
+    bulk: Vec<Arc<Wants>>,
+    is_all: bool,
 }
 
 impl Reserved {
-    pub(super) fn add(&mut self, wants: &Wants) {
-        match wants.is_all() || wants.keys.len() > MANY_KEYS {
-            true => self.is_all = true,
-            false => self.keys.extend(wants.keys.keys().cloned()),
+    pub(super) fn add(&mut self, wants: &Arc<Wants>) {
+        match wants.keys.len() {
+            count if wants.is_all() || count > MANY_KEYS => self.is_all = true,
+            ..=FEW_KEYS => self.keys.extend(wants.keys.keys().cloned()),
+            _ => self.bulk.push(Arc::clone(wants)),
         }
     }
 
     pub(super) fn meets(&self, wants: &Wants) -> bool {
+        let is_reserved = |name: &Name| {
+            self.keys.contains(name) || self.bulk.iter().any(|bulk| bulk.keys.contains_key(name))
+        };
         self.is_all
-            || !self.keys.is_empty()
+            || !(self.keys.is_empty() && self.bulk.is_empty())
                 && (wants.is_all()
                     || wants.keys.len() > MANY_KEYS
-                    || wants.keys.keys().any(|name| self.keys.contains(name)))
+                    || wants.keys.keys().any(is_reserved))
     }
 }
 

@@ -7,6 +7,7 @@
 //! later ones hide nothing that was answered before.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use kvorum_base::{Bug, GroupId, Index};
 use kvorum_front::{Origin, Rejection, ReplyTo, RequestKey};
@@ -34,7 +35,7 @@ use crate::transactions::apply::{Ran, look};
 #[derive(Debug)]
 pub(crate) struct LockedRead {
     pub(super) age: Age,
-    wants: Wants,
+    wants: Arc<Wants>,
     /// Of a read about all keys: the last entry whose locks it waits for.
     upto: Option<Index>,
 }
@@ -79,7 +80,11 @@ impl LockedRead {
         keys_of(spec, args).for_each(|name| wants.add(name, true));
         // The next entry may be applied in part.
         let upto = wants.all_here.then_some(applied.next());
-        Self { age, wants, upto }
+        Self {
+            age,
+            wants: Arc::new(wants),
+            upto,
+        }
     }
 
     /// The other members of a burst should not wait long for the key of one.
@@ -202,7 +207,7 @@ impl Transactions {
             };
             needs_others =
                 !wants.questions.is_empty() || !wants.keys.keys().all(|name| keyspace.serves(name));
-            is_news |= read.wants.merge(wants);
+            is_news |= Arc::make_mut(&mut read.wants).merge(wants);
         }
         let waited_ticks = shared.now_tick - since_tick;
         let has_waited =
@@ -213,7 +218,9 @@ impl Transactions {
                 .front
                 .refuse(to, redirect(&shared.config, to.slot, primary));
         } else if needs_others {
-            if let Err(rejection) = self.send_through_log(to, (spec, args), read.wants, shared) {
+            if let Err(rejection) =
+                self.send_through_log(to, (spec, args), Arc::unwrap_or_clone(read.wants), shared)
+            {
                 clients.front.refuse(to, rejection);
             }
         } else if waited_ticks + 1 >= read.patience_ticks(spec, keyspace, shared) {
@@ -286,7 +293,7 @@ fn is_step(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> bool {
 
 impl Primary<'_> {
     /// It is a read's turn in the queue. Gives what it reserves.
-    pub(super) fn serve_read<'r>(&mut self, read: &'r LockedRead) -> Option<&'r Wants> {
+    pub(super) fn serve_read<'r>(&mut self, read: &'r LockedRead) -> Option<&'r Arc<Wants>> {
         let locks = match read.upto {
             Some(_) => read.locks(self.keyspace).collect(),
             None => self.locks_in_the_way(&read.wants),

@@ -11,24 +11,24 @@
 //! So a request that has found new keys twice *guards* its keys: younger ones that name any wait behind it.
 //! If that does not help, all younger scripts do. A burst guards at once, since its runs cost more.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
 use kvorum_base::{GroupId, Slot};
 use kvorum_front::{Origin, Reason, ReceiptId, Rejection, ReplyTo};
-use kvorum_kv::loans::{LoanId, Wants};
+use kvorum_kv::loans::{LoanId, Name, Wants};
 use kvorum_kv::{Command, Fixed, Operation, Reach};
 
 use super::bursts::{DISSOLVED, Planned, patience_ticks};
 use super::home::Stage;
 use super::large::LargeKeys;
 use super::primary::Primary;
-use super::queue::Reserved;
 use super::remote::Rounds;
 use crate::backend::cluster_commands::redirect;
 use crate::format::loans::{Age, LoanStep, put_step};
 use crate::group::batch::BatchNumber;
 use crate::group::receipts::TOO_LATE;
-use crate::limits::{LOAN_LOOK_TICKS, MANY_KEYS, WAITING_REQUESTS_MAX};
+use crate::limits::{FEW_KEYS, LOAN_LOOK_TICKS, MANY_KEYS, WAITING_REQUESTS_MAX};
 
 /// After so many runs that found new keys a request guards its keys, gets a fixed time and chance, and keeps
 /// all younger scripts back.
@@ -79,7 +79,7 @@ pub(super) struct Request {
     pub(super) command: Vec<u8>,
     reach: Reach,
     pub(super) deadline_tick: u64,
-    pub(super) wants: Wants,
+    pub(super) wants: Arc<Wants>,
     pub(super) large: LargeKeys,
     /// The logical bytes of the values in `large`.
     pub(super) travelling_bytes: u64,
@@ -108,10 +108,17 @@ pub(crate) struct Requests {
     /// Those in batches, in order.
     proposed: VecDeque<(BatchNumber, Age)>,
     pub(crate) unfinished: Vec<Unfinished>,
-    /// The keys that requests guard; all, if scripts are kept back.
-    guarded: Reserved,
+    guarded: Guarded,
     /// Of their commands.
     bytes: usize,
+}
+
+/// The keys that requests guard.
+#[derive(Debug, Default)]
+struct Guarded {
+    keys: BTreeSet<Name>,
+    /// All younger scripts are kept back.
+    is_all: bool,
 }
 
 impl Request {
@@ -142,7 +149,7 @@ impl Requests {
     /// Whether a new write has to wait behind a request that guards its keys.
     #[inline]
     pub(crate) fn guards(&self, operation: &Operation<'_>) -> bool {
-        let Reserved { keys, is_all } = &self.guarded;
+        let Guarded { keys, is_all } = &self.guarded;
         !keys.is_empty()
             && !self.all.is_empty()
             && (*is_all && operation.finds_keys()
@@ -172,7 +179,7 @@ impl Requests {
             command,
             reach,
             deadline_tick,
-            wants,
+            wants: Arc::new(wants),
             finds_keys,
             large: LargeKeys::new(),
             travelling_bytes: 0,
@@ -226,7 +233,7 @@ impl Requests {
 
     /// The requests that take part in a round of the queue: a script in the log may need its loans again.
     pub(super) fn begin_round(&mut self) -> impl Iterator<Item = Age> {
-        self.guarded = Reserved::default();
+        self.guarded = Guarded::default();
         let open = self
             .all
             .iter()
@@ -305,7 +312,7 @@ impl Primary<'_> {
             let request = requests.all.get_mut(&age).expect("found or added");
             let misses_slots = !wants.questions.is_empty();
             let has_missed = self.end_round(request, &wants);
-            let has_found = request.wants.merge(wants);
+            let has_found = Arc::make_mut(&mut request.wants).merge(wants);
             request.findings += u32::from(has_found || has_missed);
             if misses_slots && !has_found {
                 request.not_before_tick = now_tick + LOAN_LOOK_TICKS;
@@ -321,7 +328,7 @@ impl Primary<'_> {
         &mut self,
         requests: &'r mut Requests,
         age: Age,
-    ) -> Option<&'r Wants> {
+    ) -> Option<&'r Arc<Wants>> {
         let Requests {
             all,
             guarded,
@@ -409,7 +416,18 @@ impl Primary<'_> {
         if is_leaving || self.shared.now_tick < request.not_before_tick {
             return Err(Obstacle::Move);
         }
-        let locks = self.locks_in_the_way(&request.wants);
+        // Its first turn has recalled the locks here, and it has reserved their keys since.
+        let is_asked = |id: &LoanId| {
+            self.work
+                .home
+                .loan(*id)
+                .is_some_and(|loan| loan.stage == Stage::Asked)
+        };
+        let skips_locks = request.wants.keys.len() > FEW_KEYS && request.loans.iter().any(is_asked);
+        let locks = match skips_locks {
+            true => BTreeSet::new(),
+            false => self.locks_in_the_way(&request.wants),
+        };
         if let Some(lock) = locks.iter().find(|lock| !self.is_reachable(lock.home)) {
             return Err(Obstacle::Home(lock.home));
         }
@@ -450,7 +468,7 @@ impl Primary<'_> {
     fn loans_for(&mut self, request: &Request, age: Age) -> Result<Vec<LoanId>, Obstacle> {
         let (wanted, mut loans) = match &request.planned {
             Some(planned) => (&planned.wants, planned.trials.clone()),
-            None => (&request.wants, Vec::new()),
+            None => (&*request.wants, Vec::new()),
         };
         let (keys, questions) = (&wanted.keys, &wanted.questions);
         // Values that are known to be large have a loan of their own, so that the lender still names others.

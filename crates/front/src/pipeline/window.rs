@@ -1,0 +1,105 @@
+//! How much of the shared bursts over the same shards may be in flight.
+//!
+//! Large bursts of random keys nearly always have a key in common, so they run one after the other. Without a
+//! limit, overload ends all progress:
+//!
+//! 1. A hundred bursts wait at their homes, and each asks its lenders again and again.
+//! 2. They run out of patience and are dissolved, and their commands come back in new bursts.
+//!
+//! So a front end has only as much in flight as was answered in the last [`BURST_WINDOW_TICKS`]. By Little's
+//! law a burst then takes about that long at most. Other clients wait here, where waiting costs nothing.
+
+use crate::limits::{BURST_COST_MAX, BURST_WINDOW_TICKS};
+
+#[derive(Debug)]
+pub(super) struct Window {
+    cost_in_flight: usize,
+    /// The cost of the answered bursts, of which each tick forgets a part.
+    cost_answered: usize,
+    /// One deadline after the last answer. Waiting behind bursts that are answered uses up no deadline.
+    deadline_tick: u64,
+    /// That tick has passed: the shards are down rather than busy, and all clients are to get their errors.
+    is_stalled: bool,
+}
+
+impl Window {
+    pub(super) fn new(deadline_tick: u64) -> Self {
+        Self {
+            cost_in_flight: 0,
+            cost_answered: 0,
+            deadline_tick,
+            is_stalled: false,
+        }
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        self.cost_in_flight < self.cost_answered.max(BURST_COST_MAX / 2) || self.is_stalled
+    }
+
+    /// The deadline for clients that have waited, if any burst was answered lately.
+    pub(super) fn renewed_deadline(&self) -> Option<u64> {
+        (self.cost_answered > 0).then_some(self.deadline_tick)
+    }
+
+    pub(super) fn sent(&mut self, cost: usize) {
+        self.cost_in_flight += cost;
+    }
+
+    /// A burst has ended. If it ran, `next_deadline` is that of a request that begins now.
+    pub(super) fn ended(&mut self, cost: usize, next_deadline: Option<u64>) {
+        self.cost_in_flight -= cost;
+        if let Some(tick) = next_deadline {
+            self.cost_answered += cost;
+            (self.deadline_tick, self.is_stalled) = (tick, false);
+        }
+    }
+
+    /// Returns whether the window is still in use.
+    pub(super) fn tick(&mut self, has_passed: impl Fn(u64) -> bool) -> bool {
+        self.cost_answered -= self.cost_answered.div_ceil(BURST_WINDOW_TICKS);
+        self.is_stalled = has_passed(self.deadline_tick);
+        self.cost_in_flight + self.cost_answered > 0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::VecDeque;
+
+    use super::*;
+
+    /// The bursts in flight at the end, and all answered ones, after 1,000 ticks of endless demand. Shards
+    /// serve one burst at a time, and the network adds its ticks.
+    fn run(service_ticks: u64, network_ticks: u64) -> (usize, u64) {
+        let (mut window, mut ends, mut answered) = (Window::new(500), VecDeque::new(), 0);
+        for now in 0..1000 {
+            window.tick(|tick| tick <= now);
+            while ends.pop_front_if(|end| *end <= now).is_some() {
+                window.ended(BURST_COST_MAX, Some(now + 500));
+                answered += 1;
+            }
+            while window.has_room() {
+                window.sent(BURST_COST_MAX);
+                ends.push_back(
+                    ends.back().map_or(0, |end| *end).max(now + network_ticks) + service_ticks,
+                );
+            }
+        }
+        (ends.len(), answered)
+    }
+
+    #[test]
+    fn slow_shards_get_a_short_queue_and_distant_ones_stay_busy() {
+        assert_eq!(run(30, 0), (2, 33));
+        assert!(run(1, 8).1 > 900);
+    }
+
+    #[test]
+    fn nobody_waits_beyond_a_deadline_without_an_answer() {
+        let mut window = Window::new(500);
+        window.sent(BURST_COST_MAX);
+        assert!(window.tick(|tick| tick <= 499) && !window.has_room());
+        assert!(window.tick(|tick| tick <= 500) && window.has_room());
+        assert_eq!(window.renewed_deadline(), None);
+    }
+}
