@@ -187,14 +187,18 @@ pub const UNITS_PER_MS: u64 = 1_000_000;
 /// The work of a transaction's trial. Beyond it the value travels.
 pub(crate) const TRIAL_UNITS_MAX: u64 = 200 * UNITS_PER_MS;
 
-/// For so many milliseconds the commands of a request with remote keys run at its fixed time. After that they
-/// take their shard's clock, or a short time to live would be over when it is set.
+/// For so many milliseconds the commands of a request with remote keys run at its fixed time. Then it
+/// takes a new one, or a short time to live would be over when it is set.
 pub(crate) const FIXED_CLOCK_MS_MAX: u64 = 1000;
 
 /// The untried commands on remote keys after which a run is stopped: guessed replies can make a loop endless.
 pub(crate) const MISSES_MIN: u64 = 1024;
 
-/// Each tried command allows so many more, so a long loop needs few rounds.
+/// So many keys of a trial may each use up [`TRIAL_UNITS_MAX`], and only their own values travel. After that
+/// the other keys are not tried either: the lender's event loop waits for all of it.
+pub(crate) const TRIAL_STOPS_MAX: u32 = 2;
+
+/// Each tried command allows so many misses beyond [`MISSES_MIN`], so a long loop needs few rounds.
 pub(crate) const MISSES_PER_MATCH: u64 = 16;
 
 /// The work of a burst. Beyond it the commands run one by one.

@@ -28,7 +28,7 @@ use super::{Name, RunTrial, Wants};
 use crate::deadlines::Due;
 use crate::hash;
 use crate::keyspace::Keyspace;
-use crate::limits::{FIXED_CLOCK_MS_MAX, VALUE_BYTES_MAX};
+use crate::limits::{FIXED_CLOCK_MS_MAX, LOAN_BYTES_MAX, TRIAL_STOPS_MAX};
 use crate::step::{Fixed, Pace};
 
 /// The first byte of such a trial. Other trials begin with the length of a command, or with zero.
@@ -140,6 +140,11 @@ fn read_by_key<T>(
 }
 
 impl Keyspace {
+    /// Whether a request's time is fixed, and not too long ago.
+    pub(crate) fn is_recent(&self, fixed: UnixMillis) -> bool {
+        fixed != UnixMillis::ZERO && self.clock - fixed <= FIXED_CLOCK_MS_MAX
+    }
+
     /// The clock for commands on keys with these deadlines: the request's fixed time, unless that is long ago
     /// or would bring back a key or field that has expired since.
     pub(crate) fn clock_for(
@@ -149,7 +154,7 @@ impl Keyspace {
     ) -> UnixMillis {
         let revives = deadlines.any(|due| due.may_end_in(fixed..self.clock))
             && !self.planted.has(Bug::FixedClockRevives);
-        match revives || fixed == UnixMillis::ZERO || self.clock - fixed > FIXED_CLOCK_MS_MAX {
+        match revives || !self.is_recent(fixed) {
             true => self.clock,
             false => fixed,
         }
@@ -168,13 +173,19 @@ impl Keyspace {
         put_varint(&mut out, clock.get());
         self.begin_undo();
         self.begin_guard(Some(Pace::Trial));
+        let mut stops = 0;
         for (name, commands) in &trial.commands {
+            if self.is_stopped() && stops < TRIAL_STOPS_MAX {
+                stops += 1;
+                self.end_guard();
+                self.begin_guard(Some(Pace::Trial));
+            }
             put_block(&mut out, name);
             put_varint(&mut out, commands.len() as u64);
             let mut goes_on = true;
             for (number, command) in commands.iter().enumerate() {
                 let (before, mut reply) = (self.logical_bytes(), Vec::new());
-                if goes_on && out.len() < VALUE_BYTES_MAX {
+                if goes_on && (out.len() as u64) < LOAN_BYTES_MAX / 2 {
                     reply = self.run_remote(trial, (name, number), clock, run);
                 }
                 goes_on = !reply.is_empty() && !self.is_stopped();

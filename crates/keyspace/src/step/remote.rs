@@ -96,7 +96,7 @@ impl Keyspace {
         run: impl FnOnce(&mut Self),
     ) -> Result<(), TakenBack> {
         let (logged_clock, (keys, has_expired)) = (self.clock, self.remote_keys(loans));
-        if has_expired || fixed.clock == UnixMillis::ZERO {
+        if has_expired || !self.is_recent(fixed.clock) {
             fixed.clock = logged_clock;
         }
         let borrowed = (self.loans.open.keys()).filter_map(|name| self.lent_entry(name));
@@ -113,13 +113,12 @@ impl Keyspace {
         let mut result = self.step(terms, Some(fixed), run);
         self.clock = logged_clock;
         let remote = self.step.remote.take().expect("set for this step");
-        let keys = (remote.keys.into_iter()).map(|(name, key)| (name, key.into_inner()));
         match &mut result {
-            Ok(()) => keys.for_each(|(_, key)| self.confirm(&key)),
+            Ok(()) => loans.iter().for_each(|id| self.confirm(*id, &remote)),
             Err(TakenBack::Long) => return result,
             Err(TakenBack::Wants(wants)) => {
-                let commands = keys
-                    .map(|(name, key)| (name, key.into_commands()))
+                let commands = (remote.keys.into_iter())
+                    .map(|(name, key)| (name, key.into_inner().into_commands()))
                     .collect();
                 wants.trial = RemoteTrial { fixed, commands }.encode();
             }
@@ -160,11 +159,18 @@ impl Keyspace {
         (keys, has_expired)
     }
 
-    /// Adds the next key of a loan to its confirmation.
-    fn confirm(&mut self, key: &RemoteKey) {
-        if let Some(loan) = self.loans.borrowed.get_mut(&key.loan) {
-            let confirmation = loan.parcel.confirmation.get_or_insert_default();
-            put_varint(confirmation, key.written as u64);
+    /// Confirms the writes among the used commands of a loan. A step without writes confirms nothing, since
+    /// replicas where nobody waits leave a read out.
+    fn confirm(&mut self, id: LoanId, remote: &Remote) {
+        let keys = remote.keys.values().map(RefCell::borrow);
+        let mut counts = Vec::new();
+        for key in keys.filter(|key| key.loan == id) {
+            put_varint(&mut counts, key.written as u64);
+        }
+        if (counts.iter().any(|byte| *byte != 0) || self.planted.has(Bug::UnusedCommandsRun))
+            && let Some(loan) = self.loans.borrowed.get_mut(&id)
+        {
+            loan.parcel.confirmation = Some(counts);
         }
     }
 

@@ -35,7 +35,9 @@ pub(super) use deleting::SPECS as DELETING;
 pub(super) use groups::{SPECS as GROUPS, makes_consumer};
 pub(super) use info::SPECS as INFO;
 pub(super) use ranges::tell_entries;
-pub(super) use reading::{SPECS as READING, is_well_formed, keys_at};
+pub(super) use reading::{
+    SPECS as READING, group_reading_apart, is_well_formed, keys_at, reads_apart,
+};
 pub use waiting::{begin_waiting, go_on_waiting};
 
 use adding::{Options, Wanted};

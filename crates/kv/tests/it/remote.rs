@@ -5,8 +5,8 @@ use kvorum_kv::loans::{LoanId, Name, RemoteTrial, Wants};
 use kvorum_kv::{Command, Keyspace, LEVEL_MAX, Pace, Reach, TakenBack, Terms, run_trial};
 use kvorum_resp::Replies;
 
-use crate::loans::{Cluster, SINCE, draw_command, script, step, transaction};
-use crate::support::{keyspace_of_level, run};
+use crate::loans::{Cluster, SINCE, draw_command, encoded, script, step, transaction};
+use crate::support::{keyspace_of_level, run, view_and_load};
 
 const TERMS: Terms = Terms {
     reach: Some(Reach::Cluster),
@@ -19,6 +19,8 @@ struct Request {
     command: Vec<u8>,
     trial: RemoteTrial,
     travelling: Wants,
+    /// Each run is compared with one at a replica where nobody waits.
+    has_follower: bool,
 }
 
 impl Request {
@@ -27,6 +29,7 @@ impl Request {
             command,
             trial: RemoteTrial::default(),
             travelling: Wants::default(),
+            has_follower: false,
         };
         request.learn(Command::decode(&request.command).wants());
         request
@@ -78,7 +81,10 @@ impl Request {
         }
         pass(cluster, delay_ms);
         cluster.runs += 1;
-        let mut reply = Vec::new();
+        let (mut reply, mut follower) = (
+            Vec::new(),
+            self.has_follower.then(|| view_and_load(&cluster.shards[0])),
+        );
         let result =
             cluster.shards[0].step_with_remote(TERMS, (self.trial.fixed, &ids[..2]), |home| {
                 kvorum_kv::apply(
@@ -87,6 +93,21 @@ impl Request {
                     &mut Replies::draft(&mut reply, usize::MAX),
                 );
             });
+        if let Some(follower) = &mut follower {
+            let (terms, command) = (
+                Terms {
+                    is_awaited: false,
+                    ..TERMS
+                },
+                Command::decode(&self.command),
+            );
+            let _ = follower.step_with_remote(terms, (self.trial.fixed, &ids[..2]), |follower| {
+                if command.spec().is_write() {
+                    command.apply(follower, &mut Replies::nobody());
+                }
+            });
+            assert_eq!(follower.state_hash(), cluster.shards[0].state_hash());
+        }
         cluster.maybe_restart(0);
         cluster.shards[0].close_loans();
         for (id, at) in loans {
@@ -156,15 +177,22 @@ fn draw(prng: &mut Prng) -> String {
         "ZADD K 1 V",
         "HSET K 1 V",
         "SMOVE K K 1",
+        "XADD S * f V",
+        "XGROUP CREATE S g 0 MKSTREAM",
+        "XREAD COUNT 2 STREAMS S K S 0 0 1100",
+        "XREADGROUP GROUP g c COUNT 1 STREAMS S S > >",
+        "XREADGROUP GROUP g c STREAMS S S 0 >",
+        "XREADGROUP GROUP g c STREAMS S K > >",
     ];
     let usual = draw_command(prng);
-    if usual.contains(" k") && !usual.starts_with("KEYS") && prng.chance(2, 3) {
+    if usual.contains(" k") && !usual.starts_with("KEYS") && prng.chance(1, 2) {
         return usual;
     }
     let words = MORE[prng.index(MORE.len())]
         .split(' ')
         .map(|word| match word {
             "K" => format!("k{}", 1 + prng.below(9)),
+            "S" => ["a", "b", "c"][prng.index(3)].to_owned(),
             "V" => "v".repeat(600),
             word => word.to_owned(),
         });
@@ -311,6 +339,31 @@ fn a_write_between_two_rounds_costs_another_round() {
     assert_eq!(
         (cluster.runs, &eval(cluster, "return r('GET','a')+0")[..]),
         (5, ":42\r\n")
+    );
+}
+
+#[test]
+fn a_follower_has_the_same_state_after_each_round_also_of_a_read() {
+    let cluster = &mut Cluster::new(1, 0);
+    for (name, call) in [("EVAL", "INCR"), ("EVAL_RO", "GET")] {
+        let text = format!("return redis.call('{call}','a')+redis.call('{call}','c')");
+        let mut request = Request::new(encoded(&[name, &text, "2", "a", "c"].iter().collect()));
+        request.has_follower = true;
+        assert_eq!(request.finish(cluster, 1), ":2\r\n");
+    }
+}
+
+#[test]
+fn a_request_takes_a_new_time_after_a_long_wait() {
+    let cluster = &mut Cluster::new(1, 0);
+    let mut request = Request::new(script(
+        "return redis.call('SADD','a',redis.call('XADD','b','*',1,1))",
+    ));
+    (0..2).for_each(|_| assert_eq!(request.round(cluster, 1), None));
+    pass(cluster, 2000);
+    assert_eq!(
+        (&request.finish(cluster, 1)[..], cluster.runs),
+        (":1\r\n", 4)
     );
 }
 

@@ -11,7 +11,7 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_base::GroupId;
+use kvorum_base::{GroupId, Prng};
 use kvorum_kv::loans::{LoanId, Name, RemoteTrial, Wants};
 use kvorum_kv::{Command, Fixed};
 
@@ -42,6 +42,10 @@ impl Rounds {
         self.sizes.contains_key(name)
     }
 
+    pub(super) fn runs(&self) -> u64 {
+        self.runs
+    }
+
     /// Counts a run whose trials have parcels of so many bytes. Returns its time and seed.
     pub(super) fn begin_run(&mut self, parcel_bytes: u64) -> Fixed {
         self.runs += 1;
@@ -57,8 +61,15 @@ impl Primary<'_> {
         let (command, rounds) = (Command::decode(&request.command), &mut request.rounds);
         if rounds.is_empty() {
             // The last three digits are the microseconds of TIME, and each script of a burst takes the next.
-            let unique = self.keyspace.clock().get() ^ self.group.get() << 44;
-            rounds.trial.fixed.seed = unique.wrapping_mul(1000).wrapping_add(self.work.stamp);
+            let numbers = [
+                self.keyspace.clock().get(),
+                self.group.get(),
+                self.work.stamp,
+            ];
+            let mixed = numbers
+                .iter()
+                .fold(0, |sum, number| Prng::new(sum ^ number).next_u64());
+            rounds.trial.fixed.seed = (mixed >> 10) * 1000 + self.work.stamp % 1000;
             self.work.stamp += command.count();
         }
         (rounds.trial.commands).append(&mut command.first_trial(large.keys().cloned()));
@@ -67,19 +78,13 @@ impl Primary<'_> {
         self.let_travel(request, |name| large.contains_key(name));
     }
 
-    /// Takes in what a run that was taken back says of its remote keys. Returns whether it has missed.
-    pub(super) fn end_round(&self, request: &mut Request, wants: &Wants) -> bool {
-        let Some(mut next) = RemoteTrial::of(wants) else {
-            return false;
-        };
-        let has_missed = next
-            .commands
-            .keys()
-            .any(|name| wants.keys.contains_key(name));
-        request.rounds.trial.fixed = next.fixed;
-        request.rounds.trial.commands.append(&mut next.commands);
-        self.let_travel(request, |name| wants.keys.get(name) == Some(&true));
-        has_missed
+    /// Takes in what a run that was taken back says of its remote keys.
+    pub(super) fn end_round(&self, request: &mut Request, wants: &Wants) {
+        if let Some(mut next) = RemoteTrial::of(wants) {
+            request.rounds.trial.fixed = next.fixed;
+            request.rounds.trial.commands.append(&mut next.commands);
+            self.let_travel(request, |name| wants.keys.get(name) == Some(&true));
+        }
     }
 
     /// Lets all remote values of a request travel if that is cheaper than another round. A request about all

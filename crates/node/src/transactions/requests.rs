@@ -9,7 +9,8 @@
 //! 2. While that key comes, another script takes the 7.
 //!
 //! So a request that has found new keys twice *guards* its keys: younger ones that name any wait behind it.
-//! If that does not help, all younger scripts do. A burst guards at once, since its runs cost more.
+//! If that does not help, all younger scripts do. A burst guards at once, since its runs cost more. So
+//! does a request with remote keys from its first run on, or it would see writes from after its fixed time.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -35,6 +36,8 @@ use crate::limits::{FEW_KEYS, LOAN_LOOK_TICKS, MANY_KEYS, WAITING_REQUESTS_MAX};
 const FINDINGS_TO_GUARD: u32 = 2;
 const FINDINGS_TO_FIX: u32 = 3;
 const FINDINGS_TO_EXCLUDE: u32 = 4;
+/// After so many rounds on remote keys it keeps them back too: scripts may write keys that they do not name.
+const ROUNDS_TO_EXCLUDE: u64 = 16;
 
 /// What a request waits for.
 #[derive(Clone, Copy, Debug)]
@@ -89,7 +92,7 @@ pub(super) struct Request {
     /// A large value has drawn it here.
     pub(super) has_moved: bool,
     finds_keys: bool,
-    /// How many of its runs have found new keys, or new commands for remote keys.
+    /// How many of its runs have found new keys.
     pub(super) findings: u32,
     is_burst: bool,
     planned: Option<Planned>,
@@ -311,9 +314,9 @@ impl Primary<'_> {
             };
             let request = requests.all.get_mut(&age).expect("found or added");
             let misses_slots = !wants.questions.is_empty();
-            let has_missed = self.end_round(request, &wants);
+            self.end_round(request, &wants);
             let has_found = Arc::make_mut(&mut request.wants).merge(wants);
-            request.findings += u32::from(has_found || has_missed);
+            request.findings += u32::from(has_found);
             if misses_slots && !has_found {
                 request.not_before_tick = now_tick + LOAN_LOOK_TICKS;
             }
@@ -375,14 +378,15 @@ impl Primary<'_> {
                 self.work.home.need(*id, age);
             }
         }
-        if request.findings + u32::from(request.is_burst) >= FINDINGS_TO_GUARD {
+        let runs = request.rounds.runs();
+        if runs > 0 || request.findings + u32::from(request.is_burst) >= FINDINGS_TO_GUARD {
             guarded
                 .keys
                 .extend(request.wants.keys.keys().take(MANY_KEYS).cloned());
-            guarded.is_all |= request.findings >= FINDINGS_TO_EXCLUDE;
+            guarded.is_all |= request.findings >= FINDINGS_TO_EXCLUDE || runs >= ROUNDS_TO_EXCLUDE;
         }
         let request = &requests.all[&age];
-        (request.batch.is_none() || request.findings > 0).then_some(&request.wants)
+        (request.batch.is_none() || request.findings > 0 || runs > 0).then_some(&request.wants)
     }
 
     /// Why a request cannot wait here any longer.

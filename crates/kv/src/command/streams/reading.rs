@@ -308,6 +308,21 @@ impl Wanted {
     }
 }
 
+/// Whether XREAD with these arguments behind its name can run stream by stream.
+pub(in crate::command) fn reads_apart(args: Args<'_>) -> bool {
+    Request::parse(args, false).is_ok_and(|request| !request.is_pinning)
+}
+
+/// The group of a logged XREADGROUP that can run stream by stream: no wrong id fails it halfway.
+pub(in crate::command) fn group_reading_apart(args: Args<'_>) -> Option<&[u8]> {
+    let request = Request::parse(args, true).ok()?;
+    let has_right_ids = request.ids.iter().all(|id| Wanted::parse(id).is_ok());
+    request
+        .reader
+        .filter(|_| has_right_ids)
+        .map(|(group, _)| group)
+}
+
 /// The entries that are told of one stream: each id, and its place if it is still there.
 type Told = Vec<(Id, Option<u64>)>;
 

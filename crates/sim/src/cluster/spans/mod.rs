@@ -163,7 +163,15 @@ impl Step {
             Form::Script => keys,
             Form::Undeclared => vec![[&keys[0][..], b"'"].concat()],
         };
-        let mut words = request(&["EVAL", SCRIPT, &named.len().to_string()]);
+        let only_reads = commands
+            .iter()
+            .all(|words| matches!(&words[0][..], b"GET" | b"LRANGE"));
+        let name = if only_reads && self.form == Form::Script {
+            "EVAL_RO"
+        } else {
+            "EVAL"
+        };
+        let mut words = request(&[name, SCRIPT, &named.len().to_string()]);
         words.extend(named);
         for command in commands {
             words.push(command.len().to_string().into_bytes());
