@@ -161,6 +161,9 @@ pub const ROUND_BYTES: u64 = 8 << 10;
 /// [`ROUND_BYTES`] on.
 pub(crate) const ROUND_VALUES_MAX: u64 = 4;
 
+/// The requests of a home that ask for rounds on one key at a time: one has it, and the next is ready.
+pub(crate) const ASKING_RIVALS_MAX: u64 = 2;
+
 /// After so many rounds the values travel, if they can: the request's deadline must leave time for that.
 pub(crate) const ROUNDS_MAX: u64 = 64;
 

@@ -137,15 +137,6 @@ impl Home {
             .is_some_and(|loan| loan.wants.has_remote_trial())
     }
 
-    /// The number of older requests that have asked for a round on a key.
-    pub(super) fn older_trials_on(&self, name: &[u8], age: Age) -> u64 {
-        let older = self.loans.values().filter(|loan| loan.made_for < age);
-        let trials = older.filter(|loan| loan.wants.has_remote_trial());
-        trials
-            .filter(|loan| loan.wants.keys.contains_key(name))
-            .count() as u64
-    }
-
     /// Whether a loan was refused as too large, and was made for this request. Others try without its keys.
     pub(super) fn is_too_large(&self, id: LoanId, age: Age) -> bool {
         self.loan(id)

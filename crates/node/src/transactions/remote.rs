@@ -4,7 +4,8 @@
 //! once the rounds have cost as much as they would. That costs at most about twice the better choice.
 //!
 //! A trial serves one request, but a value that has travelled serves all requests of its home. So the rounds
-//! of other requests that wait for the same key count too.
+//! of other requests that wait for the same key count too. Only the first of them ask the lender: an ask
+//! cannot be withdrawn, and each would recall a value that has travelled.
 //!
 //! The next round's ask leaves with the last round's return, and has the request's age. So the lender locks
 //! the keys again in the entry that unlocks them, and no younger write changes the replies in between.
@@ -18,7 +19,7 @@ use kvorum_kv::{Command, Fixed};
 use super::primary::Primary;
 use super::requests::{Obstacle, Request};
 use crate::format::loans::Age;
-use crate::limits::{LOAN_BYTES_MAX, ROUNDS_MAX, TRIAL_BYTES};
+use crate::limits::{ASKING_RIVALS_MAX, LOAN_BYTES_MAX, ROUNDS_MAX, TRIAL_BYTES};
 
 /// The remote keys of one request.
 #[derive(Debug, Default)]
@@ -27,6 +28,8 @@ pub(super) struct Rounds {
     trial: RemoteTrial,
     /// The logical bytes of each key of `trial`.
     sizes: BTreeMap<Name, u64>,
+    /// Until its first run: the number of older requests here with the same largest remote key.
+    rivals: u64,
     /// The number of runs so far.
     runs: u64,
     /// The bytes of the parcels that these runs have used.
@@ -44,6 +47,20 @@ impl Rounds {
 
     pub(super) fn runs(&self) -> u64 {
         self.runs
+    }
+
+    fn largest(&self) -> Option<&Name> {
+        Some(self.sizes.iter().max_by_key(|(_, bytes)| **bytes)?.0)
+    }
+
+    /// Adds the request to the counts of a round of the queue, which goes by age.
+    pub(super) fn count_rivals(&mut self, counts: &mut BTreeMap<Name, u64>) {
+        self.rivals = 0;
+        if let Some(largest) = self.largest() {
+            let count = counts.entry(largest.clone()).or_default();
+            self.rivals = if self.runs == 0 { *count } else { 0 };
+            *count += 1;
+        }
     }
 
     /// Counts a run whose trials have parcels of so many bytes. Returns its time and seed.
@@ -89,17 +106,13 @@ impl Primary<'_> {
 
     /// Lets all remote values of a request travel if that is cheaper than another round. A request about all
     /// keys has no rounds, since its loan is each lender's only one.
-    pub(super) fn maybe_end_rounds(&self, request: &mut Request, age: Age) {
+    pub(super) fn maybe_end_rounds(&self, request: &mut Request) {
         let rounds = &request.rounds;
-        let Some((largest, _)) = rounds.sizes.iter().max_by_key(|(_, bytes)| **bytes) else {
+        if rounds.is_empty() {
             return;
-        };
-        let rivals = match rounds.runs {
-            0 => self.work.home.older_trials_on(largest, age),
-            _ => 0,
-        };
-        let cost =
-            (rounds.runs + rivals) * self.shared.config.round_bytes + rounds.parcel_bytes / 4;
+        }
+        let cost = (rounds.runs + rounds.rivals) * self.shared.config.round_bytes
+            + rounds.parcel_bytes / 4;
         let bytes: u64 = rounds.sizes.values().sum();
         let is_cheaper = bytes <= LOAN_BYTES_MAX && (bytes < cost || rounds.runs >= ROUNDS_MAX);
         if is_cheaper
@@ -108,6 +121,16 @@ impl Primary<'_> {
         {
             self.let_travel(request, |_| true);
         }
+    }
+
+    /// Whether a request asks for nothing yet, since older ones have the rounds on its key.
+    pub(super) fn waits_for_rivals(&self, rounds: &Rounds) -> bool {
+        let home = &self.work.home;
+        let comes = |name: &Name| {
+            home.loan_with(name, true)
+                .is_some_and(|id| home.brings_large(id))
+        };
+        rounds.rivals >= ASKING_RIVALS_MAX && rounds.largest().is_some_and(|name| !comes(name))
     }
 
     fn let_travel(&self, request: &mut Request, travels: impl Fn(&Name) -> bool) {

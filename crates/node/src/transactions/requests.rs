@@ -112,6 +112,8 @@ pub(crate) struct Requests {
     proposed: VecDeque<(BatchNumber, Age)>,
     pub(crate) unfinished: Vec<Unfinished>,
     guarded: Guarded,
+    /// The number of requests in this round of the queue, by their largest remote key.
+    rivals: BTreeMap<Name, u64>,
     /// Of their commands.
     bytes: usize,
 }
@@ -237,6 +239,7 @@ impl Requests {
     /// The requests that take part in a round of the queue: a script in the log may need its loans again.
     pub(super) fn begin_round(&mut self) -> impl Iterator<Item = Age> {
         self.guarded = Guarded::default();
+        self.rivals.clear();
         let open = self
             .all
             .iter()
@@ -335,10 +338,12 @@ impl Primary<'_> {
         let Requests {
             all,
             guarded,
+            rivals,
             proposed,
             ..
         } = &mut *requests;
         let request = all.get_mut(&age)?;
+        request.rounds.count_rivals(rivals);
         if request.batch.is_none() {
             let gathered = self.gather(request, age);
             if let Some(rejection) = self
@@ -443,7 +448,11 @@ impl Primary<'_> {
                     .is_some_and(|loan| !loan.holds_up(&request.wants))
             });
         if request.reach == Reach::Cluster && !has_loans {
-            self.maybe_end_rounds(request, age);
+            self.maybe_end_rounds(request);
+            if self.waits_for_rivals(&request.rounds) {
+                request.loans.clear();
+                return Ok(Some(Obstacle::Others));
+            }
             request.planned = None;
             if request.is_burst && !request.finds_keys && request.rounds.is_empty() {
                 request.planned = self.plan_burst(request, age)?;
