@@ -17,7 +17,7 @@ use super::refusal::OUT_OF_MEMORY;
 use super::spec::{Group, Spec};
 use super::transaction::takes_memory;
 use super::{Command, cost, find, finds_keys, keys_of_applied, read, resolve, run, streams};
-use crate::limits::COMMAND_UNITS;
+use crate::limits::{COMMAND_UNITS, VALUE_BYTES_MAX};
 use crate::script::Access;
 
 /// The stored reply of a pop or a read of streams that finds nothing.
@@ -258,26 +258,29 @@ fn read_streams(
     group: Option<&[u8]>,
 ) -> Vec<u8> {
     let mut parts = Vec::from_iter(by_key(spec, args));
-    let replies: Vec<_> = match (access, group) {
-        (Access::Everything(keyspace), Some(group)) => {
-            let checks = Vec::from_iter(
-                parts
-                    .iter()
-                    .map(|(key, _)| run_part(keyspace, &group_check(key, group))),
-            );
-            if let Some(failing) = checks.iter().position(|reply| is_error(reply)) {
-                parts = vec![parts.swap_remove(failing)];
-            }
-            (parts
+    if let (Access::Everything(keyspace), Some(group)) = (&mut *access, group) {
+        let checks = Vec::from_iter(
+            parts
                 .iter()
-                .map(|(_, part)| run_part(keyspace, &encoded(spec, part.as_args()))))
-            .collect()
+                .map(|(key, _)| run_part(keyspace, &group_check(key, group))),
+        );
+        if let Some(failing) = checks.iter().position(|reply| is_error(reply)) {
+            parts = vec![parts.swap_remove(failing)];
         }
-        (access, _) => (parts
-            .iter()
-            .map(|(_, part)| stored_reply(access, spec, part.as_args())))
-        .collect(),
-    };
+    }
+    let (mut replies, mut bytes) = (Vec::new(), 0);
+    for (_, part) in &parts {
+        let reply = match access {
+            Access::Everything(keyspace) => run_part(keyspace, &encoded(spec, part.as_args())),
+            Access::Reads(_) => stored_reply(access, spec, part.as_args()),
+        };
+        bytes += reply.len();
+        replies.push(reply);
+        // As in one shard, the other entries wait for the next request.
+        if bytes >= VALUE_BYTES_MAX {
+            break;
+        }
+    }
     if let Some(error) = replies.iter().find(|reply| is_error(reply)) {
         return error.clone();
     }

@@ -53,13 +53,16 @@ impl Rounds {
         Some(self.sizes.iter().max_by_key(|(_, bytes)| **bytes)?.0)
     }
 
-    /// Adds the request to the counts of a round of the queue, which goes by age.
-    pub(super) fn count_rivals(&mut self, counts: &mut BTreeMap<Name, u64>) {
-        self.rivals = 0;
+    /// Takes its number of rivals from the counts of a round of the queue, which goes by age.
+    pub(super) fn see_rivals(&mut self, counts: &BTreeMap<Name, u64>) {
+        let count = self.largest().and_then(|name| counts.get(name));
+        self.rivals = count.filter(|_| self.runs == 0).map_or(0, |count| *count);
+    }
+
+    /// Adds the request to these counts.
+    pub(super) fn count_as_rival(&self, counts: &mut BTreeMap<Name, u64>) {
         if let Some(largest) = self.largest() {
-            let count = counts.entry(largest.clone()).or_default();
-            self.rivals = if self.runs == 0 { *count } else { 0 };
-            *count += 1;
+            *counts.entry(largest.clone()).or_default() += 1;
         }
     }
 

@@ -236,14 +236,14 @@ impl Requests {
         }
     }
 
-    /// The requests that take part in a round of the queue: a script in the log may need its loans again.
+    /// The requests that take part in a round of the queue: a script in the log may need its loans again,
+    /// and a request with remote keys guards its keys.
     pub(super) fn begin_round(&mut self) -> impl Iterator<Item = Age> {
         self.guarded = Guarded::default();
         self.rivals.clear();
-        let open = self
-            .all
-            .iter()
-            .filter(|(_, request)| request.batch.is_none() || request.finds_keys);
+        let open = self.all.iter().filter(|(_, request)| {
+            request.batch.is_none() || request.finds_keys || request.rounds.runs() > 0
+        });
         open.map(|(age, _)| *age)
     }
 }
@@ -343,7 +343,7 @@ impl Primary<'_> {
             ..
         } = &mut *requests;
         let request = all.get_mut(&age)?;
-        request.rounds.count_rivals(rivals);
+        request.rounds.see_rivals(rivals);
         if request.batch.is_none() {
             let gathered = self.gather(request, age);
             if let Some(rejection) = self
@@ -383,6 +383,7 @@ impl Primary<'_> {
                 self.work.home.need(*id, age);
             }
         }
+        request.rounds.count_as_rival(rivals);
         let runs = request.rounds.runs();
         if runs > 0 || request.findings + u32::from(request.is_burst) >= FINDINGS_TO_GUARD {
             guarded
