@@ -22,7 +22,7 @@ from heal_report import Result, print_results
 from heal_scenarios import SCENARIOS, run_scenario, wait_until_healthy
 from heal_writer import Dataset, fill
 from host import describe_machine
-from launcher import count, duration, new_parser, progress, save_json
+from launcher import count, duration, new_parser, positive, progress, save_json
 
 
 def main() -> None:
@@ -69,7 +69,7 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--shards", default="1", help="a number, or auto (default 1: the largest replicas)")
     parser.add_argument("--add-shards", default="3", help="the same for add (default 3); with auto, slots move too")
     parser.add_argument("--value-bytes", type=count, default=10_000, help="size of a value (default 10000)")
-    parser.add_argument("--rate", type=rate, default=20, help="megabytes of writes a second (default 20)")
+    parser.add_argument("--rate", type=positive, default=20, help="megabytes of writes a second (default 20)")
     parser.add_argument("--clients", type=count, default=100, help="most connections of the writer (default 100)")
     parser.add_argument("--freeze-seconds", type=duration, default=25, help="length of the freeze (default 25)")
     parser.add_argument("--timeout", type=duration, default=300, help="seconds that healing may take (default 300)")
@@ -85,9 +85,3 @@ def parse() -> argparse.Namespace:
     if options.add_shards == "1":
         parser.error("--add-shards 1 leaves nothing for a fourth node: choose more, or auto")
     return options
-
-
-def rate(text: str) -> float:
-    if not 0 < float(text) < float("inf"):
-        raise argparse.ArgumentTypeError("must be a positive number")
-    return float(text)

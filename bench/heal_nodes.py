@@ -21,11 +21,18 @@ from processes import (
     uninterrupted,
     wait_until,
 )
-from servers import CLUSTER, HTTP, ONE_REDIS, PEER, REPLICA, address, http
+from servers import (
+    CLUSTER,
+    HTTP,
+    ONE_REDIS,
+    PEER,
+    REPLICA,
+    address,
+    documented_memory_bytes,
+    http,
+)
 
 START_SECONDS_MAX = STOP_SECONDS_MAX = CTL_SECONDS_MAX = 60
-# The table at the top of docs/operate/sizing.md.
-MEMORY_PER_DATA_BYTE, MEMORY_PER_REPLICA_BYTES, MEMORY_OF_PROCESS_BYTES = 1.8, 64 << 20, 64 << 20
 
 
 class Usage(NamedTuple):
@@ -86,10 +93,7 @@ class Node:
         self._process.require_running()
         process = json.loads(http(self.http_port, "/api/v1/status"))
         if process["status"]:
-            groups = process["status"]["groups"]
-            data_bytes = sum(group["logical_bytes"] for group in groups)
-            documented = int(MEMORY_PER_DATA_BYTE * data_bytes) + MEMORY_PER_REPLICA_BYTES * len(groups)
-            self._documented_bytes = max(self._documented_bytes, documented + MEMORY_OF_PROCESS_BYTES)
+            self._documented_bytes = max(self._documented_bytes, documented_memory_bytes(process["status"]["groups"]))
         return process
 
     def id(self) -> int:

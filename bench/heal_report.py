@@ -3,7 +3,7 @@
 from dataclasses import asdict, dataclass
 
 from heal_nodes import Usage
-from summary import number, print_header, print_row
+from summary import megabytes, number, print_header, print_row
 
 SCENARIOS_WITHOUT_SNAPSHOT = ("freeze", "restart")
 REBUILD_BYTES_PER_DATA_BYTE_MAX = 1.5
@@ -96,7 +96,3 @@ def print_results(results: list[Result]) -> None:
             )
     misses = [f"- MISSED in {result.scenario}: {miss}" for result in results for miss in result.misses]
     print("", *misses or ["The scenarios above met all conditions."], sep="\n", flush=True)
-
-
-def megabytes(count: float) -> str:
-    return number(count / 1e6)

@@ -77,6 +77,16 @@ def reset_peak_memory(pid: int) -> None:
     Path(f"/proc/{pid}/clear_refs").write_text("5")
 
 
+def disk_bytes(folder: Path) -> int:
+    """The space that the files under a folder occupy. Files may vanish meanwhile."""
+    total = 0
+    for parent, _, names in os.walk(folder):
+        for name in names:
+            with suppress(FileNotFoundError):
+                total += Path(parent, name).stat().st_blocks * 512
+    return total
+
+
 def own_processor_seconds() -> float:
     """User and system time of this process and of its children that have ended."""
     children = resource.getrusage(resource.RUSAGE_CHILDREN)

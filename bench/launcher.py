@@ -36,12 +36,13 @@ def launch(main: Callable[[], None]) -> None:
         kill_tools()
 
 
-def new_parser(description: str | None, rounds: int, port: int = 21000) -> argparse.ArgumentParser:
+def new_parser(description: str | None, rounds: int | None, port: int = 21000) -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
-    default = os.environ.get("ROUNDS", rounds)
-    parser.add_argument(
-        "--rounds", type=count, default=default, help=f"alternated rounds (default $ROUNDS or {rounds})"
-    )
+    if rounds is not None:
+        default = os.environ.get("ROUNDS", rounds)
+        parser.add_argument(
+            "--rounds", type=count, default=default, help=f"alternated rounds (default $ROUNDS or {rounds})"
+        )
     parser.add_argument("--port", type=count, default=port, help=f"first port; a cluster takes 500 (default {port})")
     parser.add_argument(
         "--dir", help="where the servers keep their data: a disk, not memory (default: $TMPDIR or /tmp)"
@@ -75,6 +76,12 @@ def counts(text: str) -> list[int]:
 def duration(text: str) -> float:
     if not 0 < float(text) < math.inf:
         raise argparse.ArgumentTypeError("must be a positive number of seconds")
+    return float(text)
+
+
+def positive(text: str) -> float:
+    if not 0 < float(text) < math.inf:
+        raise argparse.ArgumentTypeError("must be a positive number")
     return float(text)
 
 

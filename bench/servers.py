@@ -1,6 +1,7 @@
 """Starts a kvorum cluster or a redis-server on loopback, with empty data, for the length of a `with` block."""
 
 import json
+import shutil
 import urllib.request
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -14,6 +15,8 @@ CLUSTER, REPLICA, PEER, ONE_REDIS, HTTP, ROUTER = 0, 50, 100, 150, 200, 379
 PORTS_PER_CLUSTER = 500
 # An AOF rewrite would slow Redis in some runs, and go on into those of the next server.
 DURABLE = ("--appendonly", "yes", "--appendfsync", "always", "--auto-aof-rewrite-percentage", "0")
+# The table at the top of docs/operate/sizing.md.
+MEMORY_PER_DATA_BYTE, MEMORY_PER_REPLICA_BYTES, MEMORY_OF_PROCESS_BYTES = 1.8, 64 << 20, 64 << 20
 
 _without_proxy = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
@@ -27,6 +30,12 @@ def http(port: int, path: str, body: bytes | None = None) -> str:
         return str(reply.read(), "utf-8")
 
 
+def documented_memory_bytes(groups: Any) -> int:
+    """The most memory that a node with these replicas should need."""
+    data_bytes = sum(group["logical_bytes"] for group in groups)
+    return int(MEMORY_PER_DATA_BYTE * data_bytes) + MEMORY_PER_REPLICA_BYTES * len(groups) + MEMORY_OF_PROCESS_BYTES
+
+
 class Cluster:
     """A running `kvorum up`. Nodes and shards count from 1."""
 
@@ -34,7 +43,8 @@ class Cluster:
         self.binary, self.process, self.directory = binary, process, directory
         self.one_redis_port = base_port + ONE_REDIS + 1
         self.router_port = base_port + ROUTER
-        self._base_port, self._nodes = base_port, range(1, nodes + 1)
+        self._base_port, self.nodes = base_port, range(1, nodes + 1)
+        self.one_redis_ports = [base_port + ONE_REDIS + node for node in self.nodes]
 
     def wait_until_serving(self) -> None:
         self.process.wait_for_log("\nready\n")
@@ -42,7 +52,7 @@ class Cluster:
     def wait_for_all_nodes(self) -> None:
         def are_ready() -> bool:
             with suppress(OSError):
-                return all(self.status(node)["ready"] for node in self._nodes)
+                return all(self.status(node)["ready"] for node in self.nodes)
             return False
 
         wait_until(are_ready, "a node does not get ready", pause=0.1)
@@ -60,7 +70,7 @@ class Cluster:
 
     def cluster_client_flags(self) -> list[object]:
         """The flags with which `kvorum bench run` sends each request to its primary."""
-        return ["--cluster", "--address", ",".join(address(self._base_port + node) for node in self._nodes)]
+        return ["--cluster", "--address", ",".join(address(self._base_port + node) for node in self.nodes)]
 
     def ctl(self, *arguments: object) -> str:
         return run(self.binary, "ctl", "--cluster", address(self._base_port + HTTP + 1), *arguments)
@@ -79,13 +89,30 @@ class Cluster:
 
     def metric(self, name: str) -> float:
         """The sum of a metric over all nodes."""
-        lines = (line for node in self._nodes for line in self._get(node, "/metrics").splitlines())
-        return sum(float(line.split()[1]) for line in lines if line.startswith(f"{name} "))
+        return sum(self.metrics(node).get(name, 0) for node in self.nodes)
+
+    def metrics(self, node: int) -> dict[str, float]:
+        """A node's metrics that have no labels."""
+        lines = (line.split() for line in self._get(node, "/metrics").splitlines() if "{" not in line)
+        return {words[0]: float(words[1]) for words in lines if len(words) == 2}
+
+    def terms(self) -> int:
+        """The sum of the Raft terms of all shards and the shard manager. Each election adds one."""
+        terms: dict[int, int] = {}
+        for status in filter(None, (self.status(node)["status"] for node in self.nodes)):
+            for group in filter(None, [status["manager"], *status["groups"]]):
+                terms[group["group"]] = max(group["term"], terms.get(group["group"], 0))
+        return sum(terms.values())
+
+    def copy_logs(self, target: Path) -> None:
+        target.mkdir(parents=True, exist_ok=True)
+        for log in self.directory.glob("*.log"):
+            shutil.copy(log, target)
 
     def committed_entries(self) -> int:
         """The Raft entries that all shards have committed. An entry counts once, however many replicas have it."""
         commits: dict[int, int] = {}
-        for node in self._nodes:
+        for node in self.nodes:
             for group in self.groups(node):
                 commits[group["group"]] = max(group["commit"], commits.get(group["group"], 0))
         return sum(commits.values())
@@ -94,7 +121,7 @@ class Cluster:
         leaders: list[int] = []
 
         def has_leader() -> bool:
-            for node in self._nodes:
+            for node in self.nodes:
                 with suppress(OSError):
                     if any(group["group"] == shard and group["role"] == "leader" for group in self.groups(node)):
                         leaders.append(node)

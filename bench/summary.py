@@ -29,6 +29,10 @@ def number(value: float) -> str:
     return f"{value:,.{max(2 if value < 1 else 0, digits - 1 - magnitude)}f}"
 
 
+def megabytes(count: float) -> str:
+    return number(count / 1e6)
+
+
 def with_range(values: Sequence[float]) -> str:
     return f"{number(median(values))} ({number(min(values))}-{number(max(values))})"
 
