@@ -120,12 +120,27 @@ impl<'a> Loader<'a> {
 
     /// Writes a key, or holds it until the next [`Self::flush`].
     pub(crate) fn take(&mut self, key: Key, file: &Opened, reader: &mut Reader<'_>) -> Result<()> {
+        self.take_observed(key, file, reader, |_| {})
+    }
+
+    /// Like [`Self::take`], and shows `observe` each part of the value, also a field that has expired.
+    pub(crate) fn take_observed(
+        &mut self,
+        key: Key,
+        file: &Opened,
+        reader: &mut Reader<'_>,
+        mut observe: impl FnMut(Part<'_>),
+    ) -> Result<()> {
         self.now_ms = now_ms();
         let (offset, mut outline) = (
             reader.offset(),
             Outline::new(key.encoding.kind(), self.now_ms),
         );
-        reader.value(delayed(self.later_ms, outline.visitor()))?;
+        let mut visit = outline.visitor();
+        reader.value(delayed(self.later_ms, move |part| {
+            observe(part);
+            visit(part)
+        }))?;
         let key = &Key {
             end: key.end.map(|end| end.saturating_add(self.later_ms)),
             ..key

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use kvorum_base::name::{name_of, parts_of};
 use kvorum_resp::ArgsBuf;
 
+use super::field_deadlines::FieldDeadlines;
 use super::stale::Tracker;
 use super::transaction::{Boundary, Transaction};
 use crate::error::{Error, Result, failed};
@@ -114,6 +115,8 @@ impl Batch {
             None => self.transaction.add(database, &[b"DEL", key]),
         };
         self.tracker.overwrite(&name, deadline);
+        self.tracker
+            .add_field_deadlines(&name, payload.and_then(FieldDeadlines::of_payload));
         self.commands.push((at, vec![name], true));
         self.allow_cut(None);
     }
@@ -176,23 +179,36 @@ impl Batch {
     fn track(&mut self, command: &[&[u8]], names: &[Vec<u8>]) {
         let tracker = &mut self.tracker;
         match *command {
-            [b"DEL" | b"UNLINK", ..] | [b"SET", _, _] | [b"RESTORE", _, b"0", ..] => {
+            [b"DEL" | b"UNLINK", ..] | [b"SET", _, _] => {
                 return names.iter().for_each(|name| tracker.overwrite(name, None));
             }
-            [b"SET", _, _, b"PXAT", end] | [b"RESTORE", _, end, ..] => {
+            [b"SET", _, _, b"PXAT", end] => {
                 return tracker.overwrite(&names[0], parsed(end));
             }
-            _ => tracker.expose(names),
+            [b"RESTORE", _, end, payload, ..] => {
+                tracker.overwrite(&names[0], parsed(end).filter(|end| *end != 0));
+                return tracker.add_field_deadlines(&names[0], FieldDeadlines::of_payload(payload));
+            }
+            [b"HDEL", ..] => tracker.expose(names, false),
+            // These replace their fields, so only the deadline of the hash can be lost.
+            [b"HSET" | b"HMSET", ..] | [b"HSETEX", _, b"PXAT" | b"FIELDS", ..] => {
+                tracker.expose(names, tracker.deadline(&names[0]).is_some());
+            }
+            _ => tracker.expose(names, true),
         }
         match (command, names) {
             ([b"PEXPIREAT", _, end], [name]) => tracker.set_deadline(name, parsed(end)),
             ([b"PERSIST", _], [name]) => tracker.set_deadline(name, None),
             ([b"RENAME" | b"RENAMENX" | b"COPY" | b"MOVE", ..], [from, .., to]) => {
                 tracker.set_deadline(to, tracker.deadline(from));
+                tracker.add_field_deadlines(to, tracker.field_deadlines(from));
             }
-            // The tracker knows neither the deadlines of fields nor the keys that SORT reads. PFCOUNT leaves
-            // a cached count in the source's string, and none in kvorum's.
-            ([b"HPEXPIREAT" | b"HPERSIST" | b"SORT" | b"PFCOUNT", ..], _) => self.distrust(names),
+            ([b"HSETEX", _, b"PXAT", end, ..] | [b"HPEXPIREAT", _, end, ..], [name]) => {
+                tracker.add_field_deadlines(name, parsed(end).map(FieldDeadlines::at));
+            }
+            // The tracker does not know the keys that SORT reads. PFCOUNT leaves a cached count in the
+            // source's string, and none in kvorum's.
+            ([b"SORT" | b"PFCOUNT", ..], _) => self.distrust(names),
             _ => {}
         }
     }
@@ -246,7 +262,13 @@ mod tests {
                 "b, c",
             ),
             ("SET a 1 PXAT 100; MOVE a 2", "a, a (database 2)"),
-            ("JSON.SET a $ 1; HPERSIST h FIELDS 1 f", "a, h"),
+            ("JSON.SET a $ 1", "a"),
+            ("HPEXPIREAT h 100 FIELDS 1 f; HPERSIST h FIELDS 1 f", "h"),
+            ("HPEXPIREAT h 9000 FIELDS 1 f; HPERSIST h FIELDS 1 f", ""),
+            ("HSETEX h PXAT 100 FIELDS 1 f 1; HSET h g 1; HDEL h f", ""),
+            ("HSETEX h PXAT 100 FIELDS 1 f 1; PEXPIREAT h 9000", "h"),
+            ("HSETEX h PXAT 100 FIELDS 1 f 1; HINCRBY h f 1", "h"),
+            ("HSETEX h PXAT 100 FIELDS 1 f 1; DEL h; HINCRBY h f 1", ""),
         ] {
             assert_eq!(stale_after(lines), wanted, "{lines}");
         }

@@ -90,7 +90,11 @@ impl<'a> Committer<'a> {
             let mut part = batch.transaction.part(from, to);
             // The set of stale keys may be too large after a kill, but never too small.
             change_set(&mut part, b"SADD", stale);
-            let mut next = Checkpoint::new(self.source, self.stored());
+            let mut next = Checkpoint::new(
+                self.source,
+                self.stored(),
+                batch.tracker.has_seen_field_deadlines(),
+            );
             for (feed, (offset, database)) in cuts.iter().filter_map(|cut| cut.1) {
                 let position = &mut next.positions[feed];
                 (position.offset, position.database) = (offset, database);

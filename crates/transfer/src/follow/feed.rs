@@ -128,7 +128,6 @@ impl Feed {
 
     /// Asks the server for copies and for its offset. All units that were taken must be committed.
     pub(super) async fn poll(&mut self, batch: &mut Batch) -> Result<()> {
-        self.receiver.shared().applied = self.parser.offset;
         match self.ask_server(batch).await {
             Err(error) if !error.is_transient() => return Err(error),
             _ => {}

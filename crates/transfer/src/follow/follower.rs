@@ -12,6 +12,7 @@ use super::Status;
 use super::batch::Batch;
 use super::commit::Committer;
 use super::feed::Feed;
+use super::field_deadlines::FieldDeadlines;
 use super::position::Ledger;
 use super::stale::Tracker;
 use crate::error::{Error, Result};
@@ -172,6 +173,9 @@ impl<'a, 'c> Follower<'a, 'c> {
                         );
                     }
                 }
+                if tracker.has_seen_field_deadlines() {
+                    distrust_fields(cluster, tracker, database, &keys)?;
+                }
                 progress.add(keys.len() as u64, 0);
                 Ok(())
             })?;
@@ -196,4 +200,25 @@ impl<'a, 'c> Follower<'a, 'c> {
                 .forget_before(now_ms() - applied.elapsed().as_millis() as i64);
         }
     }
+}
+
+/// Notes that any field of the hashes among these keys may have expired while no importer ran.
+fn distrust_fields(
+    cluster: &mut Cluster<'_>,
+    tracker: &mut Tracker,
+    database: u8,
+    keys: &[Vec<u8>],
+) -> Result<()> {
+    let requests = Vec::from_iter(keys.iter().map(|key| Request::new(key, &[b"TYPE", key])));
+    for (key, reply) in keys.iter().zip(cluster.exchange(&requests)?) {
+        match &reply[..] {
+            // A hash may have lost its last field just now.
+            b"+hash\r\n" | b"+none\r\n" => {
+                tracker.add_field_deadlines(&name_of(database, key), Some(FieldDeadlines::UNKNOWN))
+            }
+            [b'+', ..] => {}
+            _ => return Err(Error::of_reply(&reply)),
+        }
+    }
+    Ok(())
 }

@@ -18,6 +18,7 @@
 mod batch;
 mod commit;
 mod feed;
+mod field_deadlines;
 mod follower;
 mod parser;
 mod position;
@@ -128,10 +129,9 @@ fn follow(
     tell: &mut dyn FnMut(Status),
 ) -> Result<Report> {
     let (started, knowledge) = match &ledger.current {
-        Some(stored) if may_resume && !stored.positions.is_empty() => (
-            start::resume(cluster, upstreams, &stored.positions)?,
-            Knowledge::None,
-        ),
+        Some(stored) if may_resume && !stored.positions.is_empty() => {
+            (start::resume(cluster, upstreams, stored)?, Knowledge::None)
+        }
         _ => (
             start::load(cluster, ledger, upstreams, order)?,
             Knowledge::All,

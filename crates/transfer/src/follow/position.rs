@@ -37,6 +37,9 @@ pub(super) struct Checkpoint {
     pub(super) source: String,
     /// Empty while a snapshot is loaded.
     pub(super) positions: Vec<Position>,
+    /// No field of a hash has had a deadline up to these positions. Release 0.3.0 does not record that.
+    #[serde(default)]
+    pub(super) no_field_deadlines: bool,
 }
 
 /// An importer's hold on the checkpoint.
@@ -46,11 +49,12 @@ pub(super) struct Ledger {
 }
 
 impl Checkpoint {
-    pub(super) fn new(source: &str, positions: Vec<Position>) -> Self {
+    pub(super) fn new(source: &str, positions: Vec<Position>, has_field_deadlines: bool) -> Self {
         Self {
             stamp: kvorum_secret::random_id(),
             source: source.to_owned(),
             positions,
+            no_field_deadlines: !has_field_deadlines,
         }
     }
 }
@@ -65,7 +69,7 @@ impl Ledger {
             let Some(found) = ledger.current.clone() else {
                 return Ok(ledger);
             };
-            let next = Checkpoint::new(&found.source, found.positions);
+            let next = Checkpoint::new(&found.source, found.positions, !found.no_field_deadlines);
             match ledger.commit(cluster, &Transaction::default(), Some(&next)) {
                 Err(Error::TakenOver) => {}
                 committed => return committed.map(|_| ledger),

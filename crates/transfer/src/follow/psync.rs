@@ -28,6 +28,10 @@ use crate::progress::{Progress, notice};
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// Between two acknowledgements, and between two tries to connect.
 const PAUSE: Duration = Duration::from_millis(100);
+/// Keeps the connection open without confirming any write. The source counts a replica for WAIT, and makes it
+/// the primary in a FAILOVER, once the replica has acknowledged its offset. A new source has the offset 0, and
+/// every command is longer than one byte, so no source has the offset 1.
+const KEEP_ALIVE: &str = "REPLCONF ACK 1";
 /// After a read of fewer bytes, the thread sleeps briefly instead of waking for every command.
 const SHORT_READ_BYTES: usize = 4096;
 /// Longer lines are not of this protocol.
@@ -42,8 +46,6 @@ pub(super) struct Shared {
     pub(super) spool: Spool,
     /// The replication id. A failover of the source gives the same history a new one.
     pub(super) id: String,
-    /// The offset that the source is told.
-    pub(super) applied: u64,
     /// Why the thread has ended.
     pub(super) failure: Option<Error>,
 }
@@ -151,8 +153,7 @@ impl Thread {
             self.received = self.received.map(|offset| offset + len as u64);
             link.consume(len);
             if acknowledged.elapsed() >= PAUSE {
-                let applied = self.receiver.shared().applied;
-                send(link, &format!("REPLCONF ACK {applied}")).await?;
+                send(link, KEEP_ALIVE).await?;
                 acknowledged = Instant::now();
             }
             if len < SHORT_READ_BYTES {

@@ -10,11 +10,15 @@
 //! They are stale if the deadline had passed when the transaction committed. A key stays stale until a
 //! command overwrites it, and infects the keys that it shares a command with.
 //!
+//! The fields of a hash expire too early in the same way. A hash that loses its last field also loses its own
+//! deadline, so even a write to another field can build on an expired one.
+//!
 //! A set in the cluster lists the stale and the exposed keys, for the importer that comes after a kill. Keys
 //! are known by their [names](kvorum_base::name), which include the database.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
+use super::field_deadlines::FieldDeadlines;
 use crate::file::outline::digest_of;
 
 /// How far the clocks of the shards may be ahead of the node that tells the time.
@@ -28,6 +32,10 @@ const ALWAYS: i64 = i64::MIN;
 pub(super) struct Tracker {
     /// By the digest of a name.
     deadlines: HashMap<u64, i64>,
+    /// By the digest of a hash's name. The bounds only widen until the hash is overwritten.
+    field_deadlines: HashMap<u64, FieldDeadlines>,
+    /// Whether any field has had a deadline since the snapshot, also under an earlier importer.
+    has_seen_field_deadlines: bool,
     /// After a restart: the digests of the keys that are known. Any other key may have expired while no
     /// importer ran.
     pub(super) known: Option<HashSet<u64>>,
@@ -42,8 +50,9 @@ pub(super) struct Tracker {
 
 impl Tracker {
     /// Continues with the set that an earlier importer has left.
-    pub(super) fn resume(stored: Vec<Vec<u8>>) -> Self {
+    pub(super) fn resume(stored: Vec<Vec<u8>>, has_seen_field_deadlines: bool) -> Self {
         Self {
+            has_seen_field_deadlines,
             stale: stored.iter().cloned().collect(),
             stored: stored.into_iter().collect(),
             ..Self::default()
@@ -69,20 +78,42 @@ impl Tracker {
         }
     }
 
+    pub(super) fn has_seen_field_deadlines(&self) -> bool {
+        self.has_seen_field_deadlines
+    }
+
+    pub(super) fn field_deadlines(&self, name: &[u8]) -> Option<FieldDeadlines> {
+        self.field_deadlines.get(&digest_of(name)).copied()
+    }
+
+    pub(super) fn add_field_deadlines(&mut self, name: &[u8], added: Option<FieldDeadlines>) {
+        if let Some(added) = added {
+            let all = self.field_deadlines.entry(digest_of(name)).or_insert(added);
+            *all = all.union(added);
+            self.has_seen_field_deadlines = true;
+        }
+    }
+
     /// A command sets or deletes a key, whatever it was.
     pub(super) fn overwrite(&mut self, name: &[u8], deadline: Option<i64>) {
         self.set_deadline(name, deadline);
+        self.field_deadlines.remove(&digest_of(name));
         self.exposed.remove(name);
         if self.stale.remove(name) {
             self.changed.insert(name.to_vec());
         }
     }
 
-    /// The result of a command depends on the values of these keys.
-    pub(super) fn expose(&mut self, names: &[Vec<u8>]) {
+    /// The result of a command depends on the values of these keys, and perhaps on which fields they have.
+    pub(super) fn expose(&mut self, names: &[Vec<u8>], depends_on_fields: bool) {
+        let fields = names
+            .iter()
+            .filter(|_| depends_on_fields)
+            .filter_map(|name| Some(self.field_deadlines(name)?.earliest));
         if let Some(earliest) = names
             .iter()
             .filter_map(|name| self.in_doubt_from(name))
+            .chain(fields)
             .min()
         {
             self.exposed
@@ -133,6 +164,8 @@ impl Tracker {
     pub(super) fn forget_before(&mut self, stream_ms: i64) {
         self.deadlines
             .retain(|_, deadline| *deadline > stream_ms - HORIZON_MS);
+        self.field_deadlines
+            .retain(|_, fields| fields.latest > stream_ms - HORIZON_MS);
     }
 
     fn in_doubt_from(&self, name: &[u8]) -> Option<i64> {

@@ -7,6 +7,7 @@ use kvorum_client::{Request, Runtime};
 
 use super::Order;
 use super::feed::Feed;
+use super::field_deadlines::FieldDeadlines;
 use super::position::{Checkpoint, Ledger, Position, STALE_KEY};
 use super::psync::Receiver;
 use super::stale::Tracker;
@@ -36,8 +37,9 @@ const OVERWRITE: &str =
 pub(super) fn resume(
     cluster: &mut Cluster<'_>,
     upstreams: &[Upstream],
-    positions: &[Position],
+    stored: &Checkpoint,
 ) -> Result<(Vec<Feed>, Tracker)> {
+    let positions = &stored.positions;
     let slots = upstreams
         .iter()
         .map(|upstream| Vec::from_iter(upstream.slots.runs()));
@@ -57,7 +59,7 @@ pub(super) fn resume(
     notice("resuming at the position that the cluster has stored");
     cluster.target.select(0);
     let stale = texts(&cluster.ask(Request::new(STALE_KEY, &[b"SMEMBERS", STALE_KEY]))?);
-    Ok((feeds, Tracker::resume(stale)))
+    Ok((feeds, Tracker::resume(stale, !stored.no_field_deadlines)))
 }
 
 pub(super) fn load(
@@ -92,7 +94,11 @@ pub(super) fn load(
     check_overwrite(cluster, earlier.as_ref(), order, Some((&positions, keys)))?;
     let mut reset = Transaction::default();
     reset.add(0, &[b"DEL", STALE_KEY]);
-    match ledger.commit(cluster, &reset, Some(&Checkpoint::new(source, Vec::new()))) {
+    match ledger.commit(
+        cluster,
+        &reset,
+        Some(&Checkpoint::new(source, Vec::new(), false)),
+    ) {
         Err(error) if error.is_reply("ERR 'select'") => return Err(OLDER_NODES.into()),
         committed => committed?,
     };
@@ -115,7 +121,11 @@ pub(super) fn load(
     ledger.commit(
         cluster,
         &Transaction::default(),
-        Some(&Checkpoint::new(source, positions)),
+        Some(&Checkpoint::new(
+            source,
+            positions,
+            tracker.has_seen_field_deadlines(),
+        )),
     )?;
     import.report.seconds = began.elapsed().as_secs_f64();
     notice(import.report.to_string().trim_end());
@@ -174,10 +184,14 @@ fn copy(
                 go_on()?;
                 looked = Instant::now();
             }
-            if let Some((database, name)) = known_database(key.database).zip(key.name.as_ref()) {
-                tracker.set_deadline(&name_of(database, name), key.end);
-            }
-            loader.take(key, file, reader)
+            let Some((database, name)) = known_database(key.database).zip(key.name.as_ref()) else {
+                return loader.take(key, file, reader);
+            };
+            let name = name_of(database, name).into_owned();
+            tracker.set_deadline(&name, key.end);
+            loader.take_observed(key, file, reader, |part| {
+                tracker.add_field_deadlines(&name, FieldDeadlines::of_part(part));
+            })
         })?;
     }
     loader.flush()?;

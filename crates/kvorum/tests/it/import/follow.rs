@@ -295,6 +295,101 @@ fn a_key_survives_that_was_prolonged_while_the_importer_was_away() {
     assert_eq!(importer.snapshots(), 1);
 }
 
+/// The fields get their deadlines in the snapshot, in the stream, and while the importer is away.
+fn follows_hashes_whose_fields_expire(program: &str, is_killed: bool) {
+    let (dir, port) = (TempDir::new(), free_port(1));
+    let flags = [&SOURCE_FLAGS[..], &["--repl-diskless-sync", "no"]].concat();
+    let (_source, nodes) = (start_server(&dir, program, port, &flags), one_node(&dir, 3));
+    script(
+        port,
+        "HSETEX loaded EX 10 FIELDS 1 otp 1; EXPIRE loaded 900",
+    );
+    let (mut importer, target) = (Importer::start(&dir, port, &nodes), nodes[0].redis_port());
+    importer.wait_for_lag_0();
+    let source = &mut connect(port);
+    script(
+        port,
+        "HSETEX streamed EX 7 FIELDS 1 otp 1; EXPIRE streamed 900; COPY streamed copied",
+    );
+    let payload: Vec<u8> = ask(source, "DUMP streamed");
+    cmd("RESTORE")
+        .arg(("restored", 900_000, payload))
+        .exec(source)
+        .expect("restored");
+    script(
+        port,
+        "COPY streamed mixed; HSET mixed kept 1; COPY mixed saved",
+    );
+    importer.wait_for_lag_0();
+    let hashes = ["loaded", "streamed", "copied", "restored", "mixed", "late"];
+    let write = || {
+        script(
+            port,
+            "HSETEX late EX 1 FIELDS 1 otp 1; EXPIRE late 900; HDEL mixed kept",
+        );
+        script(port, "HINCRBY saved otp 1; HPERSIST saved FIELDS 1 otp");
+        script(
+            port,
+            &hashes.map(|hash| format!("HSET {hash} user x")).join(";"),
+        );
+        for hash in hashes {
+            wait_for("expiry", || {
+                (ask::<u64>(&mut connect(port), &format!("HLEN {hash}")) == 1).then_some(())
+            });
+        }
+    };
+    if is_killed {
+        importer = importer.restart(write);
+    } else {
+        signal("-STOP", importer.running.child.id());
+        write();
+        signal("-CONT", importer.running.child.id());
+    }
+    importer.wait_for_lag_0();
+    assert_same(&everything(port), &everything(target));
+    assert_eq!(importer.snapshots(), 1);
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn a_hash_keeps_its_deadline_if_its_fields_expire_during_lag() {
+    follows_hashes_whose_fields_expire(REDIS_8, false);
+    follows_hashes_whose_fields_expire(VALKEY_9, false);
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn a_hash_keeps_its_deadline_if_its_fields_expire_between_two_importers() {
+    follows_hashes_whose_fields_expire(REDIS_8, true);
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn the_source_never_counts_the_importer_as_a_copy_nor_fails_over_to_it() {
+    for program in ["redis-server", REDIS_8, VALKEY_9] {
+        let (dirs, port) = ([TempDir::new(), TempDir::new()], free_port(2));
+        let _servers = [0, 1]
+            .map(|at| start_server(&dirs[usize::from(at)], program, port + at, &SOURCE_FLAGS));
+        let (nodes, source) = (one_node(&dirs[0], 1), &mut connect(port));
+        let mut importer = Importer::start(&dirs[0], port, &nodes);
+        // Before the first write too, when the source's offset is 0.
+        for _ in 0..2 {
+            importer.wait_for_lag_0();
+            script(port, "FAILOVER TIMEOUT 300");
+            wait_for_info(port, "INFO replication", "failover_state:no-failover");
+            ask::<()>(source, "INCR n");
+            assert_eq!(ask::<u64>(source, "WAIT 1 500"), 0, "{program}");
+        }
+        script(port + 1, &format!("REPLICAOF 127.0.0.1 {port}"));
+        wait_for_info(port + 1, "INFO replication", "master_link_status:up");
+        script(port, "INCR n; FAILOVER");
+        wait_for_info(port + 1, "INFO replication", "role:master");
+        script(port + 1, "INCR n; WAIT 1 0");
+        importer.wait_for_lag_0();
+        assert_eq!(say(&mut plain(nodes[0].redis_port()), "GET n"), "4");
+    }
+}
+
 #[test]
 #[ignore = "needs Redis"]
 fn the_importer_starts_over_where_the_stream_is_not_enough() {

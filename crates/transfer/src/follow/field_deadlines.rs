@@ -1,0 +1,55 @@
+//! What the importer remembers about the deadlines of a hash's fields.
+
+use kvorum_rdb::{Kind, Part, open_payload, read_value};
+
+/// Bounds for all field deadlines of one hash, in milliseconds since 1970.
+#[derive(Clone, Copy)]
+pub(super) struct FieldDeadlines {
+    pub(super) earliest: i64,
+    pub(super) latest: i64,
+}
+
+impl FieldDeadlines {
+    pub(super) const UNKNOWN: Self = Self {
+        earliest: i64::MIN,
+        latest: i64::MAX,
+    };
+
+    pub(super) fn at(deadline: i64) -> Self {
+        Self {
+            earliest: deadline,
+            latest: deadline,
+        }
+    }
+
+    pub(super) fn of_part(part: Part<'_>) -> Option<Self> {
+        match part {
+            Part::Field(_, _, deadline) => deadline.map(Self::at),
+            _ => None,
+        }
+    }
+
+    /// The deadlines in a payload of DUMP. An unreadable payload has none, since the cluster refuses it.
+    pub(super) fn of_payload(payload: &[u8]) -> Option<Self> {
+        let (encoding, value) = open_payload(payload).ok()?;
+        let mut all = None;
+        if encoding.kind() == Some(Kind::Hash) {
+            read_value::<kvorum_rdb::Error>(value, encoding, |part| {
+                all = all
+                    .into_iter()
+                    .chain(Self::of_part(part))
+                    .reduce(Self::union);
+                Ok(())
+            })
+            .ok()?;
+        }
+        all
+    }
+
+    pub(super) fn union(self, other: Self) -> Self {
+        Self {
+            earliest: self.earliest.min(other.earliest),
+            latest: self.latest.max(other.latest),
+        }
+    }
+}
