@@ -5,6 +5,7 @@
 //!   [`Places`] is its map of slots, and [`Retry`] its reading of error replies.
 //! - [`http`] sends one HTTP request, and [`api`] asks a node's JSON pages with it.
 //! - [`credentials`] has the secret and the login of this process, and [`ports`] finds a client port.
+//! - [`printable`] escapes what a tool has read, before the tool prints it.
 //!
 //! Connections are asynchronous. A caller without an event loop waits for them with a [`Runtime`].
 
@@ -17,9 +18,11 @@ mod link;
 mod places;
 pub mod ports;
 mod runtime;
+mod terminal;
 
 pub use cluster::{Cluster, Purpose, Request};
 pub use error::{Error, Result, Retry, error_text};
 pub use link::{Link, Login};
 pub use places::Places;
 pub use runtime::Runtime;
+pub use terminal::printable;

@@ -11,6 +11,7 @@ mod up;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
+use kvorum_client::printable;
 use kvorum_server::config::NodeOptions;
 use kvorum_server::router::RouterOptions;
 
@@ -67,7 +68,7 @@ fn main() -> ExitCode {
     if !matches!(command, Command::Node(_) | Command::Router(_)) && !environment::is_local_worker()
     {
         for warning in &warnings {
-            eprintln!("kvorum: warning: {warning}");
+            eprintln!("kvorum: warning: {}", printable(warning));
         }
     }
     let result = match command {
@@ -89,7 +90,7 @@ fn main() -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("kvorum: {error}");
+            eprintln!("kvorum: {}", printable(error));
             ExitCode::FAILURE
         }
     }

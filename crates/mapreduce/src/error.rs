@@ -3,6 +3,8 @@
 use std::fmt;
 use std::io::{self, Write};
 
+use kvorum_client::printable;
+
 use crate::coordinator::AttemptId;
 
 /// What a message shows of a record or a key.
@@ -113,7 +115,7 @@ pub(crate) fn excerpt(text: &[u8]) -> String {
 
 /// Tells the user what the job goes on in spite of. A closed standard error is no reason to stop.
 pub(crate) fn warn(text: &str) {
-    let _ = writeln!(io::stderr(), "warning: {text}");
+    let _ = writeln!(io::stderr(), "warning: {}", printable(text));
 }
 
 /// Runs a function of the user. A panic fails its attempt, not its worker.

@@ -1,5 +1,8 @@
 //! `kvorum ctl`: the operator's side.
 
+#[macro_use]
+mod print;
+
 mod backup;
 mod can_stop;
 mod cluster;

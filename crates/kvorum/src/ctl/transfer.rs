@@ -4,6 +4,7 @@ use std::io::{IsTerminal, Write};
 use std::time::Duration;
 
 use kvorum_client::ports::client_address;
+use kvorum_client::printable;
 use kvorum_server::control::survey::{Survey, connector};
 use kvorum_transfer::Connector;
 use kvorum_transfer::progress::{self, Event};
@@ -52,10 +53,10 @@ pub(super) fn show_progress() {
 
 pub(super) fn show(event: Event<'_>) {
     let text = match (event, std::io::stderr().is_terminal()) {
-        (Event::Advanced(line), true) => format!("\r{line}\x1b[K"),
-        (Event::Notice(line), true) => format!("\r{line}\x1b[K\n"),
+        (Event::Advanced(line), true) => format!("\r{}\x1b[K", printable(line)),
+        (Event::Notice(line), true) => format!("\r{}\x1b[K\n", printable(line)),
         (Event::Ended, true) => "\r\x1b[K".to_owned(),
-        (Event::Advanced(line) | Event::Notice(line), false) => format!("{line}\n"),
+        (Event::Advanced(line) | Event::Notice(line), false) => printable(line) + "\n",
         (Event::Ended, false) => return,
     };
     // A closed standard error is no reason to stop.

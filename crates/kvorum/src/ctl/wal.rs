@@ -35,7 +35,7 @@ fn print(
         writeln!(out, "segment {segment}  {}", path.display())?;
         let bytes = std::fs::read(&path)?;
         for line in dump_segment(salt, *segment, &bytes) {
-            writeln!(out, "{line}")?;
+            writeln!(out, "{}", kvorum_client::printable(line))?;
         }
     }
     Ok(())

@@ -33,6 +33,35 @@ fn ask(client: &mut Client, request: &str) -> Reply {
 }
 
 #[test]
+fn control_characters_of_keys_and_paths_do_not_reach_the_terminal() {
+    let dir = TempDir::new();
+    let nodes = cluster_of(&dir, 1, 1, |_| Vec::new(), &[]);
+    let port = nodes[0].redis_port();
+    ask(
+        &mut Client::connect(port).expect("a node"),
+        "SET a\x1b[2J\nb text",
+    );
+    for app in ["group --count", "sum"] {
+        let flags = format!("--app {app} --input kv://127.0.0.1:{port} --output out");
+        let error = run(&dir, &flags).expect_err("no row and no number");
+        assert!(
+            error.contains("[2J\\nb") && !error.contains('\x1b'),
+            "{error:?}"
+        );
+    }
+    let file = format!("{}/a\x1b[2J.rdb", dir.path().display());
+    let said = succeeds(&[
+        "ctl",
+        "--cluster",
+        &nodes[0].http(),
+        "export",
+        "--to",
+        &file,
+    ]);
+    assert!(said.contains("a\\u001b[2J.rdb"), "{said:?}");
+}
+
+#[test]
 fn hashes_and_json_strings_of_any_database_are_rows() {
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);

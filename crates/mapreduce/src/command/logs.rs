@@ -47,7 +47,7 @@ pub(crate) fn show(options: &LogsOptions) -> Result<ExitCode> {
         }
     }
     if logs.is_empty() {
-        eprintln!("no logs in {}", options.job);
+        eprintln!("no logs in {}", kvorum_client::printable(&options.job));
     }
     print(&text)
 }

@@ -128,7 +128,11 @@ struct Program {
 pub fn main(apps: Vec<App>) -> ExitCode {
     let options = Program::parse().options;
     run(options, apps, &[]).unwrap_or_else(|error| {
-        let _ = writeln!(std::io::stderr(), "error: {error}");
+        let _ = writeln!(
+            std::io::stderr(),
+            "error: {}",
+            kvorum_client::printable(error)
+        );
         ExitCode::FAILURE
     })
 }
@@ -212,7 +216,7 @@ fn show_apps(apps: &[App], json: bool) -> Result<ExitCode> {
 
 /// Writes to the standard output; a closed pipe is the reader's business.
 fn print(text: &str) -> Result<ExitCode> {
-    match std::io::stdout().write_all(text.as_bytes()) {
+    match std::io::stdout().write_all(kvorum_client::printable(text).as_bytes()) {
         Ok(()) => Ok(ExitCode::SUCCESS),
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(ExitCode::SUCCESS),
         Err(error) => Err(Error::io("write the report")(error)),

@@ -56,7 +56,7 @@ impl<'a> RecordOrigin<'a> {
 
 impl fmt::Display for RecordOrigin<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (source, text) = (self.source, excerpt(self.text));
+        let (source, text) = (self.source.replace('\n', "\\n"), excerpt(self.text));
         match self.line {
             Some(line) => write!(f, "{source}, line {line}: {text}"),
             None => write!(f, "{source}, byte {}: {text}", self.offset),

@@ -193,7 +193,7 @@ impl Roamer<'_> {
     fn complain(&mut self, error: &Error) {
         let text = error.to_string();
         if text != self.complaint {
-            eprintln!("{text}");
+            eprintln!("{}", kvorum_client::printable(&text));
             self.complaint = text;
         }
     }
