@@ -19,7 +19,7 @@ const END_BYTES: usize = 2 << 10;
 /// Logs that a job's page shows, and that are read from the store at once.
 const PAGE_LOGS: usize = 20;
 /// Warnings that the terminal gets; the logs have all.
-const WARNINGS_MAX: usize = 5;
+pub(crate) const WARNINGS_MAX: usize = 5;
 
 /// The log of one attempt.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize)]
@@ -48,8 +48,12 @@ pub(crate) struct Logs {
 impl Logs {
     /// Shows a warning, unless it was shown before or too many were.
     pub(crate) fn maybe_warn(&mut self, warning: &str) {
-        if self.warnings.len() < WARNINGS_MAX && self.warnings.insert(warning.to_owned()) {
-            warn(warning);
+        if self.warnings.len() <= WARNINGS_MAX && self.warnings.insert(warning.to_owned()) {
+            warn(if self.warnings.len() > WARNINGS_MAX {
+                "there are more warnings: `mr logs` shows them"
+            } else {
+                warning
+            });
         }
     }
 

@@ -22,7 +22,7 @@ use crate::input::split::Split;
 use crate::job::Job;
 
 /// Both sides must speak the same version.
-pub(crate) const VERSION: u32 = 4;
+pub(crate) const VERSION: u32 = 5;
 /// A longer frame is refused: not even a job of a hundred thousand maps has one.
 const FRAME_BYTES_MAX: usize = 64 << 20;
 
@@ -56,7 +56,7 @@ pub(crate) enum ToCoordinator {
     Log {
         attempt: AttemptId,
         text: String,
-        warning: Option<String>,
+        warnings: Vec<String>,
     },
     InputLost {
         attempt: AttemptId,

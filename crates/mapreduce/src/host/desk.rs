@@ -247,10 +247,10 @@ impl Desk {
                     ToCoordinator::Log {
                         attempt,
                         text,
-                        warning,
+                        warnings,
                     },
                 ..
-            } => self.keep_log(attempt, &text, warning),
+            } => self.keep_log(attempt, &text, warnings),
             Heard::Said { worker, message } => {
                 if let Some(event) = self.event_of(worker, message) {
                     self.events.push(event);
@@ -262,7 +262,7 @@ impl Desk {
     }
 
     /// No result rests on a log, so the job goes on without one that cannot be written.
-    fn keep_log(&mut self, attempt: AttemptId, text: &str, warning: Option<String>) {
+    fn keep_log(&mut self, attempt: AttemptId, text: &str, warnings: Vec<String>) {
         let kept = match self.ledger.tenure() {
             Some(tenure) => self.logs.store(tenure.store(), attempt, text),
             None => logs::write_file(self.results.layout(), attempt, text),
@@ -270,7 +270,7 @@ impl Desk {
         let lost = kept
             .err()
             .map(|error| format!("cannot save a task's log: {error}"));
-        for warning in warning.into_iter().chain(lost) {
+        for warning in warnings.into_iter().chain(lost) {
             self.logs.maybe_warn(&warning);
         }
     }

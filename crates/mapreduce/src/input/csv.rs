@@ -5,7 +5,8 @@
 //!
 //! Two rules come on top of that parser. Spaces may stand around the quotes, as people type them. And other
 //! text behind a closing quote is an error, because a stray quote would otherwise swallow the rows up to the
-//! next quote without a word.
+//! next quote without a word. But many programs quote nothing between tabs or bars, so there a cell like
+//! `"Big" Joe` is read as it stands: its quotes close within the cell, and can swallow nothing.
 
 use csv_core::{ReadFieldResult, Reader, ReaderBuilder, Terminator};
 
@@ -118,7 +119,7 @@ impl Parser {
         loop {
             at += bytes[at..].iter().take_while(|byte| **byte == b' ').count();
             let (rest, start) = (&bytes[at..], self.copy.len());
-            let kind = if rest.starts_with(b"\"") {
+            let kind = if rest.starts_with(b"\"") && !self.has_literal_quotes(rest) {
                 at += self.unquote(rest, is_end)?;
                 CellKind::Exact
             } else {
@@ -138,6 +139,23 @@ impl Parser {
                 None if is_end => return Ok(at),
                 None => return Err(NoRow::Incomplete),
             }
+        }
+    }
+
+    /// Whether the quote that begins a cell is a part of its text.
+    fn has_literal_quotes(&self, bytes: &[u8]) -> bool {
+        if !matches!(self.separator, b'\t' | b'|') {
+            return false;
+        }
+        let len = memchr::memchr2(self.separator, b'\n', bytes).unwrap_or(bytes.len());
+        let mut rest = bytes[1..len].trim_ascii_end();
+        loop {
+            rest = match rest {
+                [] | [b'"'] => return false,
+                [b'"', b'"', rest @ ..] => rest,
+                [b'"', ..] => return true,
+                [_, rest @ ..] => rest,
+            };
         }
     }
 

@@ -24,8 +24,8 @@ use crate::input::window::Window;
 
 /// A longer row of several lines counts as a quote that is not closed.
 pub(crate) const MULTILINE_BYTES_MAX: usize = 4 << 20;
-/// Bytes behind a row that are in memory with it, to tell whether it is the last row.
-const LOOKAHEAD_BYTES: usize = 1 << 10;
+/// Bytes behind a row that are in memory with it, to tell whether only footnotes follow.
+const LOOKAHEAD_BYTES: usize = 4 << 10;
 /// Bytes that are read at once: they stay in the processor's cache until they are parsed.
 const READ_BYTES: usize = 128 << 10;
 
@@ -159,14 +159,26 @@ impl Rows {
         self.window.offset() + self.len as u64
     }
 
-    /// Whether no more than a few empty rows follow in the file.
+    /// Whether so little follows the current row that all of it is in memory, however the file is read.
     #[inline]
-    pub(crate) fn is_last(&self) -> bool {
-        let is_filler = |byte: &u8| byte.is_ascii_whitespace() || *byte == self.parser.separator();
-        self.window.is_at_end() && {
-            let rest = &self.window.unread()[self.len..];
-            rest.len() < LOOKAHEAD_BYTES && rest.iter().all(is_filler)
+    pub(crate) fn is_near_end(&self) -> bool {
+        self.window.is_at_end() && self.window.unread().len() - self.len < LOOKAHEAD_BYTES
+    }
+
+    /// Whether the end of the file is near, and all rows up to it pass a test.
+    pub(crate) fn ends_with_only(&self, passes: impl Fn(Cells<'_>) -> bool) -> bool {
+        if !self.is_near_end() {
+            return false;
         }
+        let mut parser = Parser::new(self.parser.separator());
+        let mut rest = &self.window.unread()[self.len..];
+        while !rest.is_empty() {
+            match parser.parse(rest, true) {
+                Ok(len) if passes(parser.cells(rest)) => rest = &rest[len..],
+                _ => return false,
+            }
+        }
+        true
     }
 }
 
@@ -259,7 +271,7 @@ mod tests {
         std::fs::write(&path, text).expect("a file");
         let body = Body {
             dialect: &Dialect::default(),
-            separator: b',',
+            separator: if text.contains('\t') { b'\t' } else { b',' },
             start: 0,
         };
         let (mut found, mut bytes) = (Vec::new(), 0);
@@ -295,11 +307,12 @@ mod tests {
             " ",
             "\r\n",
         ];
-        for round in 0..45 {
+        for round in 0..90 {
             let parts = &parts[..=round % parts.len()];
             let text: String = (0..50)
                 .map(|_| *prng.pick(parts).expect("a part"))
                 .collect();
+            let text = text.replace(',', [",", "\t"][round % 2]);
             let whole = read("cuts", &text, text.len());
             for piece_bytes in [3, 41] {
                 assert_eq!(read("cuts", &text, piece_bytes), whole, "{text:?}");

@@ -189,6 +189,7 @@ fn csv(
         body: 0,
         width,
         header: None,
+        skips_totals: false,
     };
     let mut titles = vec![String::new(); width];
     if dialect.header != Some(0) {

@@ -6,8 +6,10 @@ use unicode_normalization::UnicodeNormalization;
 
 use crate::error::{Error, Result};
 use crate::number::Number;
+use crate::table::dates::Timestamp;
 use crate::table::notation::readings;
-use crate::table::row::{Row, has_leading_zero};
+use crate::table::query::quoted_name;
+use crate::table::row::{Column, Content, Row, has_leading_zero};
 
 /// Each operator with the outcomes that it accepts. A longer one stands before its prefix.
 const OPERATORS: [(&str, &[Ordering]); 8] = [
@@ -31,6 +33,8 @@ pub(super) struct Condition {
     pub(super) column: String,
     accepted: &'static [Ordering],
     operand: Operand,
+    /// The operand as a date or time, for a column that has such cells.
+    timestamp: Option<Timestamp>,
 }
 
 impl Condition {
@@ -38,6 +42,8 @@ impl Condition {
         let wrong = |advice: &str| Error::new(format!("--where {text:?}: {advice}"));
         let usage = "write a column, one of = != < <= > >=, and a value, such as --where 'amount>=100'; \
                      'amount=' finds empty cells, and 'amount!=' the others";
+        let quoted = quoted_name(text).filter(|(_, rest)| rest.starts_with(['<', '>', '=', '!']));
+        let text = quoted.as_ref().map_or(text, |(_, rest)| rest);
         let found = text.char_indices().find_map(|(at, _)| {
             let (sign, accepted) = OPERATORS
                 .iter()
@@ -45,6 +51,10 @@ impl Condition {
             Some((text[..at].trim(), *accepted, text[at + sign.len()..].trim()))
         });
         let (column, accepted, value) = found.ok_or_else(|| wrong(usage))?;
+        let column = quoted.map_or_else(
+            || unquoted(column).unwrap_or(column).to_owned(),
+            |(name, _)| name,
+        );
         let operand = match (unquoted(value), Number::of_input(value.as_bytes())) {
             _ if column.is_empty() || (value.is_empty() && !tests_equality(accepted)) => {
                 return Err(wrong(usage));
@@ -67,7 +77,13 @@ impl Condition {
             _ => Operand::Text(value.nfc().collect()),
         };
         Ok(Self {
-            column: unquoted(column).unwrap_or(column).to_owned(),
+            column,
+            timestamp: match &operand {
+                Operand::Text(text) if unquoted(value).is_none() || !tests_equality(accepted) => {
+                    Timestamp::parse(text.as_bytes())
+                }
+                _ => None,
+            },
             accepted,
             operand,
         })
@@ -77,8 +93,15 @@ impl Condition {
         matches!(self.operand, Operand::Number(_))
     }
 
-    pub(super) fn orders_texts(&self) -> bool {
-        matches!(self.operand, Operand::Text(_)) && !tests_equality(self.accepted)
+    pub(super) fn compares_timestamps(&self, content: Content) -> bool {
+        self.timestamp.is_some()
+            && matches!(content, Content::Dates | Content::Times | Content::Empty)
+    }
+
+    pub(super) fn orders_texts(&self, content: Content) -> bool {
+        matches!(self.operand, Operand::Text(_))
+            && !tests_equality(self.accepted)
+            && !self.compares_timestamps(content)
     }
 
     /// As in SQL, an empty cell passes no comparison with a value.
@@ -86,8 +109,17 @@ impl Condition {
         let cell = row.cell(column).text;
         let outcome = match &self.operand {
             Operand::Null => cell.len().cmp(&0),
+            // `amount=NA` asks for the placeholder itself.
+            Operand::Text(text) if cell.is_empty() && self.accepted == [Equal] => {
+                return Ok(row.written_cell(column).text == text.as_bytes());
+            }
             _ if cell.is_empty() => return Ok(false),
-            Operand::Text(text) => row.text(column)?[..].cmp(text.as_bytes()),
+            Operand::Text(text) => match &self.timestamp {
+                Some(operand) if self.compares_timestamps(row.columns[column].content) => {
+                    self.compare_timestamps(row, column, (text, operand))?
+                }
+                _ => row.text(column)?[..].cmp(text.as_bytes()),
+            },
             Operand::Number(number) => match row.number(column) {
                 Ok(Some(found)) => found.cmp(number),
                 Ok(None) => return Ok(false),
@@ -99,6 +131,47 @@ impl Condition {
             },
         };
         Ok(self.accepted.contains(&outcome))
+    }
+
+    fn compare_timestamps(
+        &self,
+        row: &Row<'_>,
+        column: usize,
+        (text, operand): (&str, &Timestamp),
+    ) -> Result<Ordering> {
+        let Column {
+            name,
+            content,
+            date_order,
+            ..
+        } = &row.columns[column];
+        let wrong = |problem: &str| {
+            Error::Lasting(format!(
+                "--where on the column {name:?}: {text:?} {problem}"
+            ))
+        };
+        match (content, operand.has_date) {
+            (Content::Dates, false) => return Err(wrong("is a time, but the column has dates")),
+            (Content::Times, true) => return Err(wrong("is a date, but the column has times")),
+            _ => {}
+        }
+        let wanted = operand
+            .resolve(*date_order)
+            .or_else(|_| operand.resolve(None));
+        let outcome = wanted
+            .map_err(|problem| wrong(&format!("{problem}; or write it like 2024-01-31")))
+            .and_then(|wanted| Ok(row.timestamp(column, operand.has_date)?.cmp(&wanted)));
+        if outcome.is_ok() || !tests_equality(self.accepted) {
+            return outcome;
+        }
+        // A word differs from every date, and `1/2/2024` is `01/02/2024` in any order.
+        match Timestamp::parse(row.cell(column).text)
+            .map(|found| found.equals_in_any_order(operand))
+        {
+            None | Some(Some(false)) => Ok(Greater),
+            Some(Some(true)) => Ok(Equal),
+            Some(None) => outcome,
+        }
     }
 }
 

@@ -17,7 +17,7 @@ use crate::table::key::key_parts;
 use crate::table::names;
 use crate::table::output::Writer;
 use crate::table::plan::TableJob;
-use crate::table::query::{Query, listed};
+use crate::table::query::{Query, name_pairs};
 use crate::table::row::{Column, Row, RowMap};
 use crate::worker::pulse::Pulse;
 
@@ -31,12 +31,15 @@ pub(super) fn key_columns(query: &Query) -> Result<[Vec<Column>; 2]> {
             "name the columns to join on: --on id, or --on customer=id",
         ));
     }
-    let pair = |name: &String| {
-        let (left, right) = name.split_once('=').unwrap_or((name, name));
-        (Column::new(left.trim()), Column::new(right.trim()))
-    };
-    let (left, right) = listed(&query.on)?.iter().map(pair).unzip();
-    Ok([left, right])
+    let mut pairs = Vec::new();
+    for argument in &query.on {
+        pairs.extend(name_pairs(argument).ok_or_else(|| {
+            Error::new(format!(
+                "{argument:?} is no list of columns: write it like customer=id,year"
+            ))
+        })?);
+    }
+    Ok([0, 1].map(|side| pairs.iter().map(|pair| query.column(&pair[side])).collect()))
 }
 
 /// The part of one table in a join.

@@ -3,9 +3,10 @@
 //! The flags ([`query`], [`filter`]) name columns. Before any task runs, the job finds out how each input is
 //! written ([`detect`]), looks at its first rows ([`sample`]), and records what it found ([`plan`]). So all
 //! tasks read a file in the same way, and a wrong name is refused at once. A map reads rows ([`read`],
-//! [`fields`]), whose cells are texts, keys or numbers ([`row`], [`key`], [`notation`]). A reduce writes them
-//! ([`output`]).
+//! [`fields`], [`totals`]), whose cells are texts, keys, numbers, dates or missing ([`row`], [`key`],
+//! [`notation`], [`dates`], [`nulls`]). A reduce writes them ([`output`]).
 
+mod dates;
 mod detect;
 mod fields;
 mod filter;
@@ -14,9 +15,12 @@ pub(crate) mod join;
 mod key;
 pub(crate) mod names;
 mod notation;
+mod nulls;
 pub(crate) mod output;
 pub(crate) mod plan;
+mod profile;
 pub(crate) mod query;
 pub(crate) mod read;
 pub(crate) mod row;
 mod sample;
+mod totals;

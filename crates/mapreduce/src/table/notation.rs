@@ -57,7 +57,7 @@ impl Notation {
                 "is a number only with --decimal comma, but this input is read with a decimal point"
             }
             (_, [None, None]) => {
-                "is not a number: write it without units, leave the cell empty if it has no value, or \
+                "is not a number: write it without units, name it with --null if it means no value, or \
                  leave out such rows with --where or --skip-bad N"
             }
         };

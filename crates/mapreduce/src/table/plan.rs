@@ -13,13 +13,15 @@ use crate::job::Job;
 use crate::keys::moment::Moments;
 use crate::keys::url::is_url;
 use crate::shuffle::partition::Partitioner;
+use crate::table::dates::settle_order;
 use crate::table::fields::{ID, NAMES_MAX};
 use crate::table::group::Grouping;
 use crate::table::output::OutputFormat;
+use crate::table::profile::Profile;
 use crate::table::query::{Operation, Query};
 use crate::table::read::Syntax;
 use crate::table::row::Column;
-use crate::table::sample::{Extent, Profile, Sample, Sampler};
+use crate::table::sample::{Extent, Sample, Sampler};
 use crate::table::{join, names};
 
 /// Inputs up to this size give one output file by default: a second reducer would save no time to speak of.
@@ -86,7 +88,7 @@ struct Planner<'a> {
     moments: Moments,
 }
 
-impl Planner<'_> {
+impl<'a> Planner<'a> {
     fn plan(&mut self, operation: Operation) -> Result<(TableJob, Vec<Split>)> {
         let (tables, splits) = match operation {
             Operation::Group => self.group()?,
@@ -111,10 +113,16 @@ impl Planner<'_> {
     fn group(&mut self) -> Result<Planned> {
         let grouping = Grouping::new(&self.request.query)?;
         let mut columns = grouping.columns().to_vec();
-        let samples = self.sample(0, &self.request.inputs, &columns, &grouping.numeric())?;
+        let numeric = grouping.numeric();
+        let sampler = self.sampler(0, grouping.columns(), &numeric);
+        let mut samples = self.sample(&sampler, &self.request.inputs)?;
         for (at, column) in columns.iter_mut().enumerate() {
             let profile = profile(&samples, at);
             column.content = profile.content();
+            column.nulls.common = profile.is_mostly_digits() || grouping.parses(at, column.content);
+            if grouping.compares_dates(at, column.content) {
+                column.date_order = settle_order(&sampler, &mut samples, at)?;
+            }
             if grouping.orders_texts(at, column.content) && profile.misleads_as_text() {
                 warn(&format!(
                     "the column {:?} is compared as text, letter by letter: write numbers without units, \
@@ -143,19 +151,14 @@ impl Planner<'_> {
             )));
         }
         let sides = [
-            self.sample(0, &inputs[..1], &keys[0], &[])?,
-            self.sample(1, &inputs[1..], &keys[1], &[])?,
+            self.sample(&self.sampler(0, &keys[0], &[]), &inputs[..1])?,
+            self.sample(&self.sampler(1, &keys[1], &[]), &inputs[1..])?,
         ];
-        let content = |at| {
-            profile(&sides[0], at)
-                .plus(profile(&sides[1], at))
-                .content()
-        };
         let mut tables = Vec::new();
         for (samples, keys) in sides.iter().zip(&keys) {
             let mut columns: Vec<_> = all_names(samples)
                 .iter()
-                .map(|name| Column::new(name))
+                .map(|name| self.request.query.column(name))
                 .collect();
             if columns.len() > NAMES_MAX {
                 return Err(Error::new(format!(
@@ -168,7 +171,9 @@ impl Planner<'_> {
                     columns.push(key.clone());
                     columns.len() - 1
                 });
-                columns[position].content = content(at);
+                let both = profile(&sides[0], at).plus(profile(&sides[1], at));
+                columns[position].content = both.content();
+                columns[position].nulls.common = both.is_mostly_digits();
             }
             tables.push(columns);
         }
@@ -180,32 +185,27 @@ impl Planner<'_> {
         Ok((tables, splits))
     }
 
-    /// Samples each input of a table, and checks that the table has the wanted columns.
-    fn sample(
-        &mut self,
-        table: usize,
-        inputs: &[PathBuf],
-        wanted: &[Column],
-        numeric: &[usize],
-    ) -> Result<Vec<Sample>> {
-        let pieces = self.pieces(inputs)?;
-        let (job, query, progress) = (
-            self.job,
-            &self.request.query,
-            &spinner(self.request.is_silent),
-        );
-        let sampler = Sampler {
-            job,
+    fn sampler<'b>(&self, table: usize, wanted: &'b [Column], numeric: &'b [usize]) -> Sampler<'b>
+    where
+        'a: 'b,
+    {
+        Sampler {
+            job: self.job,
             table,
             wanted,
             numeric,
-            decimal: query.decimal,
-            progress,
-        };
+            query: &self.request.query,
+            progress: spinner(self.request.is_silent),
+        }
+    }
+
+    /// Samples each input of a table, and checks that the table has the wanted columns.
+    fn sample(&mut self, sampler: &Sampler<'_>, inputs: &[PathBuf]) -> Result<Vec<Sample>> {
+        let pieces = self.pieces(inputs)?;
         let take = |piece: &Piece| {
             let mut sample = sampler.take(piece.clone())?;
             // A join copies all fields, and the last document may have a new one.
-            if sample.has_documents() && query.is_join() {
+            if sample.has_documents() && sampler.query.is_join() {
                 sampler.read(&mut sample, Extent::All)?;
             }
             Ok(sample)
@@ -220,7 +220,9 @@ impl Planner<'_> {
             }
             Ok(())
         })?;
-        (0..wanted.len()).try_for_each(|column| find_column(&sampler, &mut samples, column))?;
+        (0..sampler.wanted.len())
+            .try_for_each(|column| find_column(sampler, &mut samples, column))?;
+        sampler.progress.finish_and_clear();
         Ok(samples)
     }
 

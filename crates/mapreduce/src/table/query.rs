@@ -4,8 +4,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
 use crate::input::csv::split_line;
+use crate::table::dates::DateOrder;
 use crate::table::notation::Notation;
+use crate::table::nulls::Nulls;
 use crate::table::output::OutputFormat;
+use crate::table::row::{Column, Content};
 
 /// The argument of `--count` that counts rows.
 pub(super) const ALL_ROWS: &str = "*";
@@ -34,10 +37,10 @@ pub(crate) struct Query {
     /// Average these columns
     #[arg(long, value_name = "COLUMNS", num_args = 1..)]
     pub(super) avg: Vec<String>,
-    /// Find the smallest number or text of these columns
+    /// Find the smallest number, date, time or text of these columns
     #[arg(long, value_name = "COLUMNS", num_args = 1..)]
     pub(super) min: Vec<String>,
-    /// Find the largest number or text of these columns
+    /// Find the largest number, date, time or text of these columns
     #[arg(long, value_name = "COLUMNS", num_args = 1..)]
     pub(super) max: Vec<String>,
     /// Count the different values of these columns
@@ -50,6 +53,18 @@ pub(crate) struct Query {
     /// The decimal mark of the input's numbers [default: found for each file]
     #[arg(long, value_name = "MARK")]
     pub(super) decimal: Option<Notation>,
+    /// The order of day, month and year in dates like 1/2/2024 [default: found for each file]
+    #[arg(long, value_name = "ORDER", ignore_case = true)]
+    pub(super) date_order: Option<DateOrder>,
+    /// Read these texts as empty cells in every column, such as missing,-999. Among numbers, dates and
+    /// times, NA, N/A, NULL, - and the like always are
+    #[arg(long = "null", value_name = "TEXTS", allow_hyphen_values = true)]
+    #[serde(default)]
+    nulls: Vec<String>,
+    /// Leave out the rows of totals and subtotals in CSV files, and the footnotes at their ends
+    #[arg(long)]
+    #[serde(default)]
+    pub(super) skip_totals: bool,
     /// Join the two inputs on these columns. Write LEFT=RIGHT where their names differ
     #[arg(long, value_name = "COLUMNS", num_args = 1..)]
     pub(super) on: Vec<String>,
@@ -66,6 +81,21 @@ impl Query {
         !self.on.is_empty()
     }
 
+    /// A column of an input, in which the texts of `--null` are empty cells.
+    pub(super) fn column(&self, name: &str) -> Column {
+        let texts =
+            |list: &String| split_line(list.as_bytes(), b',').unwrap_or_else(|| vec![list.clone()]);
+        Column {
+            name: name.to_owned(),
+            content: Content::Empty,
+            nulls: Nulls {
+                common: false,
+                named: self.nulls.iter().flat_map(texts).collect(),
+            },
+            date_order: None,
+        }
+    }
+
     /// Refuses the flags that would have no effect. `None` stands for any other app and for commands.
     pub(crate) fn check(&self, operation: Option<Operation>) -> Result<()> {
         let (group, join) = (Operation::Group, Operation::Join);
@@ -79,6 +109,7 @@ impl Query {
             ("--distinct", !self.distinct.is_empty(), group),
             ("--where", !self.conditions.is_empty(), group),
             ("--decimal", self.decimal.is_some(), group),
+            ("--date-order", self.date_order.is_some(), group),
             ("--on", !self.on.is_empty(), join),
             ("--left", self.left, join),
         ];
@@ -88,10 +119,16 @@ impl Query {
                 return Err(Error::new(format!("{flag} goes only with --app {app}")));
             }
         }
-        if self.output_format.is_some() && operation.is_none() {
-            return Err(Error::new(
-                "--output-format goes only with --app group and --app join",
-            ));
+        for (flag, is_given) in [
+            ("--output-format", self.output_format.is_some()),
+            ("--null", !self.nulls.is_empty()),
+            ("--skip-totals", self.skip_totals),
+        ] {
+            if is_given && operation.is_none() {
+                return Err(Error::new(format!(
+                    "{flag} goes only with --app group and --app join"
+                )));
+            }
         }
         Ok(())
     }
@@ -110,4 +147,44 @@ pub(super) fn listed(arguments: &[String]) -> Result<Vec<String>> {
         })?);
     }
     Ok(all)
+}
+
+/// The name in double quotes at the start of a text, and the text behind it. A quote inside is written twice.
+pub(super) fn quoted_name(text: &str) -> Option<(String, &str)> {
+    let (inner, mut end) = (text.trim_start().strip_prefix('"')?, 0);
+    loop {
+        end += inner[end..].find('"')?;
+        if !inner[end + 1..].starts_with('"') {
+            return Some((
+                inner[..end].trim().replace("\"\"", "\""),
+                inner[end + 1..].trim_start(),
+            ));
+        }
+        end += 2;
+    }
+}
+
+/// The left and right names in an argument of `--on`. Quotes may stand around a name, or around a pair.
+pub(super) fn name_pairs(mut text: &str) -> Option<Vec<[String; 2]>> {
+    fn name<'a>(text: &'a str, ends: &[char]) -> (String, &'a str) {
+        quoted_name(text).unwrap_or_else(|| {
+            let (name, rest) = text.split_at(text.find(ends).unwrap_or(text.len()));
+            (name.trim().to_owned(), rest)
+        })
+    }
+    let mut pairs = Vec::new();
+    loop {
+        let (first, mut rest) = name(text, &[',', '=']);
+        if let Some((second, behind)) = rest.strip_prefix('=').map(|right| name(right, &[','])) {
+            pairs.push([first, second]);
+            rest = behind;
+        } else {
+            let (left, right) = first.split_once('=').unwrap_or((&first, &first));
+            pairs.push([left, right].map(|name| name.trim().to_owned()));
+        }
+        if rest.is_empty() {
+            return (!pairs.iter().flatten().any(String::is_empty)).then_some(pairs);
+        }
+        text = rest.strip_prefix(',')?;
+    }
 }

@@ -1,5 +1,7 @@
 //! The rows of a piece of a table, read by the layout that the job has recorded for its input.
 
+use std::cell::OnceCell;
+
 use kvorum_base::crc::crc32c;
 use serde::{Deserialize, Serialize};
 
@@ -10,22 +12,11 @@ use crate::input::read::{RecordOrigin, lines};
 use crate::input::rows::{Body, Rows};
 use crate::input::split::Piece;
 use crate::keys;
+use crate::table::dates::DateOrder;
 use crate::table::fields::Fields;
-use crate::table::names;
-use crate::table::notation::{Notation, readings};
+use crate::table::notation::Notation;
 use crate::table::row::{Column, Row};
-
-/// Words that begin a row of totals.
-const TOTALS: [&str; 8] = [
-    "total",
-    "totals",
-    "grand total",
-    "sum",
-    "summe",
-    "gesamt",
-    "totale",
-    "totaal",
-];
+use crate::table::totals::{self, Extra, may_be_label};
 
 /// How one input is written.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -37,6 +28,9 @@ pub(crate) struct Layout {
     pub(super) notation: Notation,
     /// The cell of each column of that table, if the input has the column.
     pub(super) positions: Vec<Option<usize>>,
+    /// The order of day and month in each column, as far as it is known and needed.
+    #[serde(default)]
+    pub(super) date_orders: Vec<Option<DateOrder>>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -56,6 +50,8 @@ pub(super) struct CsvShape {
     pub(super) width: usize,
     /// The header's first name and the [`checksum`] of all. Files that `cat` has joined repeat the header.
     pub(super) header: Option<(String, u32)>,
+    #[serde(default)]
+    pub(super) skips_totals: bool,
 }
 
 pub(super) fn checksum(names: &[String]) -> u32 {
@@ -70,10 +66,14 @@ impl CsvShape {
         let is_name = |(name, _): &(String, u32)| {
             first.first() == name.as_bytes().first() && first == name.as_bytes()
         };
-        cells.len() == self.width && !first.is_empty() && !self.header.as_ref().is_some_and(is_name)
+        cells.len() == self.width
+            && !first.is_empty()
+            && !self.header.as_ref().is_some_and(is_name)
+            && !may_be_label(first)
+            && !may_be_label(cells.get(1).text)
     }
 
-    /// False for an empty row and for a repeated header.
+    /// False for an empty row, a repeated header, and a row that `--skip-totals` leaves out.
     #[cold]
     fn is_data(&self, rows: &Rows, source: &str, visitor: &mut impl Visitor) -> Result<bool> {
         let cells = rows.cells()?;
@@ -83,11 +83,34 @@ impl CsvShape {
         if cells.is_blank() || self.header.as_ref().is_some_and(is_header) {
             return Ok(false);
         }
-        self.check_width(cells)?;
-        if rows.is_last() {
-            check_totals(cells, self.width, &rows.origin(source), visitor)?;
-        }
-        Ok(true)
+        let Some(extra) = totals::classify(rows, cells, self.width) else {
+            return self.check_width(cells).map(|()| true);
+        };
+        let what = if extra == Extra::Footnote {
+            "a footnote"
+        } else {
+            "a row of totals"
+        };
+        let outcome = if self.skips_totals {
+            "is left out"
+        } else if extra == Extra::ClearTotal {
+            return Err(Error::bad_record(
+                "the last row looks like a row of totals: leave it out with --skip-totals, or move it up if it \
+                 is data",
+            ));
+        } else {
+            self.check_width(cells).map_err(|error| {
+                Error::bad_record(format!(
+                    "{error}; it looks like {what}, which --skip-totals leaves out"
+                ))
+            })?;
+            "counts like any other row: --skip-totals leaves it out"
+        };
+        visitor.warn(format!(
+            "{} looks like {what}, and {outcome}",
+            rows.origin(source)
+        ));
+        Ok(!self.skips_totals)
     }
 
     fn check_width(&self, cells: Cells<'_>) -> Result<()> {
@@ -120,6 +143,8 @@ pub(crate) trait Visitor {
 pub(crate) struct TableReader<'a> {
     columns: &'a [Column],
     pub(super) fields: Fields<'a>,
+    /// For each column, the first common placeholder that was read as an empty cell.
+    placeholders: Vec<OnceCell<String>>,
     memory_bytes: usize,
 }
 
@@ -128,8 +153,22 @@ impl<'a> TableReader<'a> {
         Self {
             columns,
             fields: Fields::new(columns),
+            placeholders: vec![OnceCell::new(); columns.len()],
             memory_bytes,
         }
+    }
+
+    /// A note for the user, if the rows so far had placeholders that `--null` does not name.
+    pub(crate) fn note_on_placeholders(&self) -> Option<String> {
+        let found = self
+            .columns
+            .iter()
+            .zip(&self.placeholders)
+            .filter_map(|(column, first)| {
+                Some(format!("{} in the column {:?}", first.get()?, column.name))
+            });
+        let list = Vec::from_iter(found).join(", ");
+        (!list.is_empty()).then(|| format!("placeholders count as empty cells, such as {list}"))
     }
 
     /// Returns how many bytes were read.
@@ -143,7 +182,7 @@ impl<'a> TableReader<'a> {
             encoding: layout.encoding.clone(),
             ..Dialect::default()
         };
-        let (columns, fields) = (self.columns, &mut self.fields);
+        let (columns, fields, placeholders) = (self.columns, &mut self.fields, &self.placeholders);
         match &layout.syntax {
             Syntax::Csv(shape) => {
                 let source = piece.name();
@@ -154,12 +193,12 @@ impl<'a> TableReader<'a> {
                 };
                 body.read(piece, self.memory_bytes, |rows| {
                     let visited = rows.cells().and_then(|cells| {
-                        if (rows.is_last() || !shape.is_ordinary(cells))
+                        if (rows.is_near_end() || !shape.is_ordinary(cells))
                             && !shape.is_data(rows, &source, visitor)?
                         {
                             return Ok(());
                         }
-                        visitor.row(&layout.row(columns, cells))
+                        visitor.row(&layout.row(columns, placeholders, cells))
                     });
                     visited.or_else(|error| visitor.failed(&rows.origin(&source), error))
                 })
@@ -176,7 +215,9 @@ impl<'a> TableReader<'a> {
                         }
                         record
                             .and_then(|record| fields.read_json(record.value, None))
-                            .and_then(|()| visitor.row(&layout.row(columns, fields.cells())))
+                            .and_then(|()| {
+                                visitor.row(&layout.row(columns, placeholders, fields.cells()))
+                            })
                             .or_else(|error| visitor.failed(place, error))
                     },
                 )
@@ -186,11 +227,13 @@ impl<'a> TableReader<'a> {
                 keys::read::entries(piece, |entry| {
                     bytes += entry.bytes();
                     let read = fields.read_key(entry);
-                    read.and_then(|()| visitor.row(&layout.row(columns, fields.cells())))
-                        .or_else(|error| {
-                            let key = String::from_utf8_lossy(entry.key);
-                            visitor.failed(&RecordOrigin::whole(&key, &entry.text()), error)
-                        })
+                    read.and_then(|()| {
+                        visitor.row(&layout.row(columns, placeholders, fields.cells()))
+                    })
+                    .or_else(|error| {
+                        let key = String::from_utf8_lossy(entry.key);
+                        visitor.failed(&RecordOrigin::whole(&key, &entry.text()), error)
+                    })
                 })?;
                 Ok(bytes)
             }
@@ -199,45 +242,19 @@ impl<'a> TableReader<'a> {
 }
 
 impl Layout {
-    fn row<'a>(&'a self, columns: &'a [Column], cells: Cells<'a>) -> Row<'a> {
+    fn row<'a>(
+        &'a self,
+        columns: &'a [Column],
+        placeholders: &'a [OnceCell<String>],
+        cells: Cells<'a>,
+    ) -> Row<'a> {
         Row {
             cells,
             columns,
             positions: &self.positions,
             notation: self.notation,
+            date_orders: &self.date_orders,
+            placeholders,
         }
     }
-}
-
-/// A last row of totals would count every amount twice. Without an empty cell it may as well be the row of a
-/// company named Total, so it only gets a warning.
-fn check_totals(
-    cells: Cells<'_>,
-    width: usize,
-    place: &RecordOrigin<'_>,
-    visitor: &mut impl Visitor,
-) -> Result<()> {
-    let filled: Vec<&[u8]> = cells.texts().filter(|text| !text.is_empty()).collect();
-    let [label, numbers @ ..] = &filled[..] else {
-        return Ok(());
-    };
-    let label = String::from_utf8_lossy(label);
-    if !TOTALS
-        .iter()
-        .any(|word| names::same(word, label.trim_end_matches(':')))
-        || numbers.is_empty()
-        || numbers.iter().any(|text| readings(text) == [None, None])
-    {
-        return Ok(());
-    }
-    if filled.len() < width {
-        return Err(Error::bad_record(
-            "the last row looks like a row of totals: leave it out with --skip-bad 1, or move it up if it \
-             is data",
-        ));
-    }
-    visitor.warn(format!(
-        "{place} looks like a row of totals, and counts like any other row"
-    ));
-    Ok(())
 }

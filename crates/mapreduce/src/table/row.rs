@@ -1,6 +1,7 @@
-//! A row as an app sees it: the columns that the job needs, each as text, as a key or as a number.
+//! A row as an app sees it: the columns that the job needs, each as text, a key, a number or a date.
 
 use std::borrow::Cow;
+use std::cell::OnceCell;
 
 use serde::{Deserialize, Serialize};
 use unicode_normalization::UnicodeNormalization;
@@ -9,8 +10,10 @@ use crate::error::{Error, Result, excerpt};
 use crate::function::Emit;
 use crate::input::cells::{Cell, CellKind, Cells};
 use crate::number::Number;
+use crate::table::dates::{DateOrder, Timestamp};
 use crate::table::key::{KEY_SEPARATOR, is_ascii};
 use crate::table::notation::Notation;
+use crate::table::nulls::{Nulls, is_common_placeholder};
 
 /// The first byte of U+0300 in UTF-8. Text without a later character is in composed form already.
 const FIRST_ACCENT_BYTE: u8 = 0xcc;
@@ -24,6 +27,10 @@ pub(crate) enum Content {
     Integers,
     /// Mostly numbers, and no codes like `007`.
     Numbers,
+    /// Mostly dates, with or without a time.
+    Dates,
+    /// Mostly times of day or durations.
+    Times,
     Text,
 }
 
@@ -32,15 +39,10 @@ pub(crate) enum Content {
 pub(crate) struct Column {
     pub(crate) name: String,
     pub(crate) content: Content,
-}
-
-impl Column {
-    pub(crate) fn new(name: &str) -> Self {
-        Self {
-            name: name.to_owned(),
-            content: Content::Empty,
-        }
-    }
+    #[serde(default)]
+    pub(super) nulls: Nulls,
+    /// The order that the dates of all inputs share, in which a date of `--where` is read.
+    pub(super) date_order: Option<DateOrder>,
 }
 
 impl AsRef<str> for Column {
@@ -66,11 +68,38 @@ pub(crate) struct Row<'a> {
     /// The cell of each column, if the input has that column.
     pub(super) positions: &'a [Option<usize>],
     pub(super) notation: Notation,
+    pub(super) date_orders: &'a [Option<DateOrder>],
+    /// For each column, the first common placeholder that was read as an empty cell.
+    pub(super) placeholders: &'a [OnceCell<String>],
 }
 
 impl<'a> Row<'a> {
+    /// The cell of a column, which is empty if it holds a placeholder for a missing value.
     #[inline(always)]
     pub(super) fn cell(&self, column: usize) -> Cell<'a> {
+        let cell = self.written_cell(column);
+        if self.columns[column].nulls.may_contain(cell.text) && self.is_null(column, cell.text) {
+            return Cell::exact(&[]);
+        }
+        cell
+    }
+
+    #[cold]
+    fn is_null(&self, column: usize, text: &[u8]) -> bool {
+        let nulls = &self.columns[column].nulls;
+        if nulls.is_named(text) {
+            return true;
+        }
+        let is_placeholder = nulls.common && is_common_placeholder(text);
+        if is_placeholder {
+            self.placeholders[column].get_or_init(|| excerpt(text));
+        }
+        is_placeholder
+    }
+
+    /// The cell of a column as the input has it, also if it is a placeholder.
+    #[inline(always)]
+    pub(super) fn written_cell(&self, column: usize) -> Cell<'a> {
         self.cells.get(self.positions[column].unwrap_or(usize::MAX))
     }
 
@@ -177,6 +206,24 @@ impl<'a> Row<'a> {
                 .map(Some)
                 .map_err(|error| self.bad_cell(column, error)),
         }
+    }
+
+    /// The nanoseconds of a cell that must be a date if `is_date`, and else a time.
+    pub(super) fn timestamp(&self, column: usize, is_date: bool) -> Result<i128> {
+        let text = self.cell(column).text;
+        let read = match Timestamp::parse(text).filter(|found| found.has_date == is_date) {
+            Some(found) => found.resolve(self.date_orders.get(column).copied().flatten()),
+            None => Err(format!(
+                "is not a {}: name it with --null if it means no value, or leave out such rows with --where, \
+                 --skip-totals or --skip-bad N",
+                if is_date {
+                    "date like 2024-01-31"
+                } else {
+                    "time like 9:05"
+                }
+            )),
+        };
+        read.map_err(|problem| self.bad_cell(column, format_args!("{} {problem}", excerpt(text))))
     }
 
     #[cold]

@@ -7,73 +7,19 @@ use crate::input::read::RecordOrigin;
 use crate::input::split::Piece;
 use crate::job::Job;
 use crate::keys::url::is_url;
+use crate::table::dates::Timestamp;
 use crate::table::detect::{Detected, FRONT_BYTES, detect};
 use crate::table::fields::KEY;
 use crate::table::group::Grouping;
 use crate::table::names;
-use crate::table::notation::{Evidence, Notation, readings};
+use crate::table::notation::{Evidence, Notation};
+use crate::table::profile::Profile;
+use crate::table::query::Query;
 use crate::table::read::{Layout, Syntax, TableReader, Visitor};
-use crate::table::row::{Column, Content, Row, has_leading_zero, integer_part};
+use crate::table::row::{Column, Row};
 
 /// Rows of each input whose cells are looked at.
 const ROWS: u64 = 1000;
-
-/// Counts of the cells of a column that are not empty.
-#[derive(Clone, Copy, Default)]
-pub(super) struct Profile {
-    cells: u64,
-    integers: u64,
-    numbers: u64,
-    /// Digits with a leading zero, such as postal codes.
-    codes: u64,
-    /// Amounts with units, and dates that do not begin with the year.
-    misleading: u64,
-}
-
-impl Profile {
-    fn add(&mut self, text: &[u8]) {
-        self.cells += 1;
-        if integer_part(text).is_some() {
-            self.integers += 1;
-            self.numbers += 1;
-        } else if has_leading_zero(text) && text.iter().all(u8::is_ascii_digit) {
-            self.codes += 1;
-        } else if !text.iter().take(4).any(u8::is_ascii_digit) {
-            // A word.
-        } else if readings(text) != [None, None] {
-            self.numbers += 1;
-        } else if !matches!(
-            text,
-            [_, _, b'0'..=b'9', b'0'..=b'9', b'-' | b'/', ..] | [_, _, b':', ..]
-        ) {
-            self.misleading += u64::from(!text[0].is_ascii_alphabetic());
-        }
-    }
-
-    pub(super) fn plus(self, other: Self) -> Self {
-        Self {
-            cells: self.cells + other.cells,
-            integers: self.integers + other.integers,
-            numbers: self.numbers + other.numbers,
-            codes: self.codes + other.codes,
-            misleading: self.misleading + other.misleading,
-        }
-    }
-
-    pub(super) fn content(self) -> Content {
-        match self.cells {
-            0 => Content::Empty,
-            cells if self.integers == cells => Content::Integers,
-            cells if self.numbers * 2 >= cells && self.codes == 0 => Content::Numbers,
-            _ => Content::Text,
-        }
-    }
-
-    /// Whether the order of the texts is probably not the order that the user means.
-    pub(super) fn misleads_as_text(self) -> bool {
-        self.numbers > 0 || self.misleading * 2 > self.cells
-    }
-}
 
 /// A whole file, or a part of a view of the store.
 pub(super) struct Sample {
@@ -129,6 +75,8 @@ pub(super) enum Extent {
     FirstRows,
     /// Up to the first value of this column.
     Column(usize),
+    /// Up to the first date of this column that shows the order of day and month.
+    DateOrder(usize),
     All,
 }
 
@@ -139,14 +87,14 @@ pub(super) struct Sampler<'a> {
     pub(super) wanted: &'a [Column],
     /// The wanted columns that may be read as numbers.
     pub(super) numeric: &'a [usize],
-    pub(super) decimal: Option<Notation>,
-    pub(super) progress: &'a ProgressBar,
+    pub(super) query: &'a Query,
+    pub(super) progress: ProgressBar,
 }
 
 impl Sampler<'_> {
     pub(super) fn take(&self, mut piece: Piece) -> Result<Sample> {
         let Detected {
-            syntax,
+            mut syntax,
             encoding,
             names,
         } = if is_url(&piece.path) {
@@ -158,6 +106,9 @@ impl Sampler<'_> {
         } else {
             detect(&mut piece, &self.job.dialect, self.wanted)?
         };
+        if let Syntax::Csv(shape) = &mut syntax {
+            shape.skips_totals = self.query.skip_totals;
+        }
         let mut sample = Sample {
             piece,
             layout: Layout {
@@ -166,6 +117,7 @@ impl Sampler<'_> {
                 encoding,
                 notation: Notation::Plain,
                 positions: Vec::new(),
+                date_orders: Vec::new(),
             },
             names,
             found: vec![true; self.wanted.len()],
@@ -199,7 +151,7 @@ impl Sampler<'_> {
             Ok(_) | Err(Error::Abandoned) => {}
             Err(error) => return Err(error),
         }
-        sample.layout.notation = self.decimal.unwrap_or(match &sample.layout.syntax {
+        sample.layout.notation = self.query.decimal.unwrap_or(match &sample.layout.syntax {
             Syntax::Csv(shape) => tally.evidence.notation(shape.separator == b';'),
             Syntax::Json => tally.evidence.notation(false),
             // The keys of a part are a random choice, and all parts must agree.
@@ -235,6 +187,10 @@ impl Visitor for Tally<'_> {
                 if self.sampler.numeric.contains(&column) {
                     self.evidence.add(text);
                 }
+            } else if self.extent == Extent::DateOrder(column)
+                && let Some(date) = Timestamp::parse(text)
+            {
+                profile.date_evidence.add(&date);
             }
         }
         if self.rows < ROWS {
@@ -250,7 +206,13 @@ impl Visitor for Tally<'_> {
         match self.extent {
             Extent::FirstRows => Err(Error::Abandoned),
             Extent::Column(column) if self.profiles[column].cells > 0 => Err(Error::Abandoned),
-            Extent::Column(_) | Extent::All => Ok(()),
+            Extent::DateOrder(column)
+                if self.profiles[column].cells > 0
+                    && !self.profiles[column].date_evidence.is_open() =>
+            {
+                Err(Error::Abandoned)
+            }
+            Extent::Column(_) | Extent::DateOrder(_) | Extent::All => Ok(()),
         }
     }
 

@@ -1,8 +1,9 @@
-//! The log of an attempt: the standard error of its commands, its warning, and why it failed.
+//! The log of an attempt: the standard error of its commands, its warnings, and why it failed.
 
 use std::collections::VecDeque;
 
 use crate::coordinator::AttemptId;
+use crate::logs::WARNINGS_MAX;
 use crate::wire::ToCoordinator;
 
 /// So much is kept of the beginning of a log, and as much of its end.
@@ -14,7 +15,7 @@ pub(crate) struct Log {
     tail: VecDeque<u8>,
     left_out: usize,
     /// For the terminal of the user too.
-    warning: Option<String>,
+    warnings: Vec<String>,
     changed: bool,
 }
 
@@ -31,7 +32,10 @@ impl Log {
 
     pub(crate) fn warn(&mut self, warning: String) {
         self.write(format!("warning: {warning}\n").as_bytes());
-        self.warning = Some(warning);
+        // One beyond the limit makes the coordinator say that the logs have more.
+        if self.warnings.len() <= WARNINGS_MAX {
+            self.warnings.push(warning);
+        }
     }
 
     /// All of the log, if it has changed since the last call.
@@ -48,7 +52,7 @@ impl Log {
         Some(ToCoordinator::Log {
             attempt,
             text,
-            warning: self.warning.take(),
+            warnings: std::mem::take(&mut self.warnings),
         })
     }
 }

@@ -59,6 +59,9 @@ impl Task<'_> {
                 bytes += reader.read(piece, layout_of(piece)?, &mut mapper)?;
                 rows += mapper.rows;
             }
+            if let Some(note) = reader.note_on_placeholders() {
+                self.pulse.log().warn(note);
+            }
             map.finish(out)?;
             Ok((rows, bytes))
         })

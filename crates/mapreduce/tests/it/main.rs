@@ -13,5 +13,6 @@ mod packages;
 mod s3;
 mod simulation;
 mod tables;
+mod tables_office;
 mod tables_random;
 mod world;

@@ -133,7 +133,7 @@ fn a_doubt_names_file_line_and_choices() {
     for (mark, sum) in [("point", "a,1234"), ("comma", "a,1.234")] {
         assert_eq!(place.result(SUM, &["--decimal", mark])[0], sum);
     }
-    place.file("in", b"city,day\nOslo,31.01.2024\nOSLO,01.02.2024\n");
+    place.file("in", b"city,day\nOslo,31-Jan\nOSLO,01-Feb\n");
     assert_says(
         &run(&place, "--app group --by city --max day").1,
         &["compared as text", "separate groups"],

@@ -41,7 +41,7 @@ impl Grouping {
     pub(super) fn new(query: &Query) -> Result<Self> {
         let mut this = Self::default();
         for name in listed(&query.by)? {
-            let column = this.column(&name);
+            let column = this.column(query, &name);
             this.by.push(column);
             names::push_unique(&mut this.output, &name);
         }
@@ -57,7 +57,11 @@ impl Grouping {
                 let (function, column, title) = if function == Function::Count && name == ALL_ROWS {
                     (Function::Rows, 0, label.to_owned())
                 } else {
-                    (function, this.column(&name), format!("{label}_{name}"))
+                    (
+                        function,
+                        this.column(query, &name),
+                        format!("{label}_{name}"),
+                    )
                 };
                 this.aggregates.push(Aggregate { function, column });
                 names::push_unique(&mut this.output, &title);
@@ -65,7 +69,7 @@ impl Grouping {
         }
         for text in &query.conditions {
             let condition = Condition::parse(text)?;
-            let column = this.column(&condition.column);
+            let column = this.column(query, &condition.column);
             this.conditions.push((column, condition));
         }
         if this.output.is_empty() {
@@ -76,10 +80,10 @@ impl Grouping {
         Ok(this)
     }
 
-    fn column(&mut self, name: &str) -> usize {
+    fn column(&mut self, query: &Query, name: &str) -> usize {
         let known = self.columns.iter().position(|column| column.name == name);
         known.unwrap_or_else(|| {
-            self.columns.push(Column::new(name));
+            self.columns.push(query.column(name));
             self.columns.len() - 1
         })
     }
@@ -131,13 +135,42 @@ impl Grouping {
 
     /// Whether the result depends on the order of a column's texts.
     pub(super) fn orders_texts(&self, column: usize, content: Content) -> bool {
-        let is_extreme = |one: &Aggregate| matches!(one.function, Function::Min | Function::Max);
+        content == Content::Text && self.has_extreme(column)
+            || self
+                .conditions_on(column)
+                .any(|condition| condition.orders_texts(content))
+    }
+
+    /// Whether the result may depend on how a column's dates are read.
+    pub(super) fn compares_dates(&self, column: usize, content: Content) -> bool {
+        matches!(content, Content::Dates | Content::Empty)
+            && (self.has_extreme(column)
+                || self
+                    .conditions_on(column)
+                    .any(|condition| condition.compares_timestamps(content)))
+    }
+
+    /// Whether a column is read as numbers, dates or times, as far as its content is known.
+    pub(super) fn parses(&self, column: usize, content: Content) -> bool {
+        self.aggregates_by(column, [Function::Sum, Function::Average])
+            || content != Content::Text && self.numeric().contains(&column)
+            || self.compares_dates(column, content)
+    }
+
+    fn has_extreme(&self, column: usize) -> bool {
+        self.aggregates_by(column, [Function::Min, Function::Max])
+    }
+
+    fn aggregates_by(&self, column: usize, functions: [Function; 2]) -> bool {
         self.aggregates
             .iter()
-            .any(|one| one.column == column && is_extreme(one) && content == Content::Text)
-            || self
-                .conditions
-                .iter()
-                .any(|(at, condition)| *at == column && condition.orders_texts())
+            .any(|one| one.column == column && functions.contains(&one.function))
+    }
+
+    fn conditions_on(&self, column: usize) -> impl Iterator<Item = &Condition> {
+        self.conditions
+            .iter()
+            .filter(move |(at, _)| *at == column)
+            .map(|(_, condition)| condition)
     }
 }

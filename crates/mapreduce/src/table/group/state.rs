@@ -10,6 +10,7 @@ use kvorum_base::cursor::{Reader, put_block, put_varint};
 use crate::error::Result;
 use crate::input::cells::CellKind;
 use crate::number::Number;
+use crate::table::dates::Timestamp;
 use crate::table::notation::readings;
 use crate::table::row::{Content, Row};
 
@@ -23,6 +24,9 @@ const NUMBER_64: u8 = 2;
 const NUMBER_TEXT: u8 = 3;
 /// Text with its length.
 const TEXT: u8 = 4;
+/// A date or time with its length: a sort key of [`SORT_KEY_BYTES`], and the text of its cell.
+const TIMESTAMP: u8 = 5;
+const SORT_KEY_BYTES: usize = size_of::<i128>();
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Function {
@@ -62,10 +66,7 @@ impl Aggregate {
             Function::Count => out.push(u8::from(!row.cell(column).text.is_empty())),
             // Only the reduce can tell whether a value is new.
             Function::Distinct => out.push(0),
-            Function::Min | Function::Max if is_text(row, column) => {
-                out.push(TEXT);
-                put_block(out, &row.text(column)?);
-            }
+            Function::Min | Function::Max if is_text(row, column) => put_text(row, column, out)?,
             Function::Sum | Function::Average | Function::Min | Function::Max => {
                 let number = row.number(column)?;
                 if function.has_count() {
@@ -85,10 +86,35 @@ fn is_text(row: &Row<'_>, column: usize) -> bool {
     let text = row.cell(column).text;
     !text.is_empty()
         && match row.columns[column].content {
-            Content::Text => true,
+            Content::Text | Content::Dates | Content::Times => true,
             Content::Empty => readings(text) == [None, None],
             Content::Integers | Content::Numbers => false,
         }
+}
+
+/// Appends a cell that is no number, in a form whose bytes have the order of the values.
+fn put_text(row: &Row<'_>, column: usize, out: &mut Vec<u8>) -> Result<()> {
+    let text = row.text(column)?;
+    let is_date = match row.columns[column].content {
+        Content::Dates => Some(true),
+        Content::Times => Some(false),
+        Content::Empty => Timestamp::parse(&text).map(|found| found.has_date),
+        _ => None,
+    };
+    match is_date {
+        Some(_) if text.trim_ascii().is_empty() => out.push(NULL),
+        Some(is_date) => {
+            out.push(TIMESTAMP);
+            put_varint(out, (SORT_KEY_BYTES + text.len()) as u64);
+            out.extend_from_slice(&(row.timestamp(column, is_date)? ^ i128::MIN).to_be_bytes());
+            out.extend_from_slice(&text);
+        }
+        None => {
+            out.push(TEXT);
+            put_block(out, &text);
+        }
+    }
+    Ok(())
 }
 
 #[inline(always)]
@@ -110,6 +136,8 @@ fn put_number(number: &Number, out: &mut Vec<u8>) {
 #[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Value {
     Number(Number),
+    /// A sort key, and the text of the cell.
+    Timestamp(Vec<u8>),
     Text(Vec<u8>),
     #[default]
     Null,
@@ -168,18 +196,21 @@ impl State {
         text: &[u8],
         heap_bytes: &mut usize,
     ) -> Option<()> {
-        *heap_bytes += match &self.value {
-            Value::Text(best)
-                if tag == TEXT && (text < &best[..]) != (function == Function::Min) =>
+        *heap_bytes += match (&self.value, tag) {
+            (Value::Text(best), TEXT) | (Value::Timestamp(best), TIMESTAMP)
+                if (text < &best[..]) != (function == Function::Min) =>
             {
                 return Some(());
             }
-            Value::Text(best) => text.len().saturating_sub(best.len()),
-            Value::Number(_) => 0,
-            Value::Null => text.len(),
+            (Value::Text(best) | Value::Timestamp(best), _) => {
+                text.len().saturating_sub(best.len())
+            }
+            (Value::Number(_), _) => 0,
+            (Value::Null, _) => text.len(),
         };
         let value = match tag {
             TEXT => Value::Text(text.to_vec()),
+            TIMESTAMP if text.len() >= SORT_KEY_BYTES => Value::Timestamp(text.to_vec()),
             _ => Value::Number(Number::parse(text).ok()?),
         };
         self.merge_value(function, value);
@@ -205,6 +236,10 @@ impl State {
             _ if !function.has_value() => {}
             Value::Null => out.push(NULL),
             Value::Number(number) => put_number(number, out),
+            Value::Timestamp(bytes) => {
+                out.push(TIMESTAMP);
+                put_block(out, bytes);
+            }
             Value::Text(text) => {
                 out.push(TEXT);
                 put_block(out, text);
@@ -222,10 +257,11 @@ impl State {
             }
             Value::Number(number) => write!(out, "{number}"),
             Value::Text(text) => out.write_all(text),
+            Value::Timestamp(bytes) => out.write_all(&bytes[SORT_KEY_BYTES..]),
             Value::Null => Ok(()),
         };
         match self.value {
-            Value::Text(_) => CellKind::Exact,
+            Value::Text(_) | Value::Timestamp(_) => CellKind::Exact,
             _ => CellKind::JsonLiteral,
         }
     }

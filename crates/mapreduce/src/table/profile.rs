@@ -1,0 +1,87 @@
+//! What the first cells of a column hold: numbers, dates, times or other texts.
+
+use crate::table::dates::{OrderEvidence, Timestamp, begins_with_month};
+use crate::table::notation::readings;
+use crate::table::nulls::is_common_placeholder;
+use crate::table::row::{Content, has_leading_zero, integer_part};
+
+/// Counts of the cells of a column that are neither empty nor a placeholder.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Profile {
+    pub(super) cells: u64,
+    integers: u64,
+    numbers: u64,
+    /// Digits with a leading zero, such as postal codes.
+    codes: u64,
+    dates: u64,
+    times: u64,
+    /// Amounts with units, and dates in forms that are not read.
+    misleading: u64,
+    pub(super) date_evidence: OrderEvidence,
+}
+
+impl Profile {
+    pub(super) fn add(&mut self, text: &[u8]) {
+        if is_common_placeholder(text) {
+            return;
+        }
+        self.cells += 1;
+        let has_early_digit = text.iter().take(4).any(u8::is_ascii_digit);
+        if integer_part(text).is_some() {
+            self.integers += 1;
+            self.numbers += 1;
+        } else if has_leading_zero(text) && text.iter().all(u8::is_ascii_digit) {
+            self.codes += 1;
+        } else if has_early_digit && readings(text) != [None, None] {
+            self.numbers += 1;
+        } else if matches!(text, [b'1' | b'2', _, _, _, b'-' | b'/', _, _] if text[..4].iter().all(u8::is_ascii_digit))
+        {
+            // `2011-12` may be a month or a season. Both sort as text.
+        } else if let Some(timestamp) = Timestamp::parse(text) {
+            self.dates += u64::from(timestamp.has_date);
+            self.times += u64::from(!timestamp.has_date);
+            self.date_evidence.add(&timestamp);
+        } else {
+            let is_quarter = matches!(text, [b'Q', b'1'..=b'4', _, ..]);
+            self.misleading += u64::from(
+                has_early_digit && !text[0].is_ascii_alphabetic()
+                    || is_quarter
+                    || begins_with_month(text),
+            );
+        }
+    }
+
+    pub(super) fn plus(self, other: Self) -> Self {
+        Self {
+            cells: self.cells + other.cells,
+            integers: self.integers + other.integers,
+            numbers: self.numbers + other.numbers,
+            codes: self.codes + other.codes,
+            dates: self.dates + other.dates,
+            times: self.times + other.times,
+            misleading: self.misleading + other.misleading,
+            date_evidence: self.date_evidence.plus(other.date_evidence),
+        }
+    }
+
+    pub(super) fn content(self) -> Content {
+        match self.cells {
+            0 => Content::Empty,
+            cells if self.integers == cells => Content::Integers,
+            cells if self.numbers * 2 >= cells && self.codes == 0 => Content::Numbers,
+            cells if self.dates * 2 > cells => Content::Dates,
+            cells if self.times * 2 > cells => Content::Times,
+            _ => Content::Text,
+        }
+    }
+
+    /// Whether a text like `NA` cannot be one of the column's values.
+    pub(super) fn is_mostly_digits(self) -> bool {
+        (self.numbers + self.codes + self.dates + self.times) * 2 > self.cells
+    }
+
+    /// Whether the order of the texts is probably not the order that the user means.
+    pub(super) fn misleads_as_text(self) -> bool {
+        self.numbers + self.dates + self.times > 0 || self.misleading * 2 > self.cells
+    }
+}

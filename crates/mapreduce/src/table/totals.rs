@@ -1,0 +1,220 @@
+//! Rows of a report that are not data: totals, subtotals and footnotes.
+//!
+//! A row is judged by its own cells and by the rows behind it, never by earlier rows. So the result does not
+//! depend on where a file is split.
+
+use crate::input::cells::Cells;
+use crate::input::rows::Rows;
+use crate::table::notation::readings;
+use crate::table::nulls::is_common_placeholder;
+
+/// Labels that nearly always mean a total in a last row with an empty cell.
+const CLEAR_LABELS: [&str; 8] = [
+    "total",
+    "totals",
+    "grand total",
+    "sum",
+    "summe",
+    "gesamt",
+    "totale",
+    "totaal",
+];
+/// The first or last word of a total's label.
+const LABEL_WORDS: [&str; 25] = [
+    "total",
+    "totals",
+    "subtotal",
+    "subtotals",
+    "sum",
+    "summe",
+    "gesamt",
+    "gesamtsumme",
+    "gesamtergebnis",
+    "insgesamt",
+    "zwischensumme",
+    "totale",
+    "totales",
+    "totaux",
+    "totaal",
+    "subtotaal",
+    "eindtotaal",
+    "totalt",
+    "summa",
+    "razem",
+    "итого",
+    "всего",
+    "合計",
+    "合计",
+    "总计",
+];
+/// The first word of a footnote.
+const NOTE_WORDS: [&str; 20] = [
+    "source",
+    "sources",
+    "note",
+    "notes",
+    "footnote",
+    "footnotes",
+    "copyright",
+    "generated",
+    "exported",
+    "printed",
+    "updated",
+    "quelle",
+    "quellen",
+    "hinweis",
+    "anmerkung",
+    "stand",
+    "fuente",
+    "fonte",
+    "nota",
+    "bron",
+];
+/// A text with this many words is a sentence rather than a name.
+const SENTENCE_WORDS: usize = 5;
+
+/// Why a row does not look like data.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Extra {
+    /// The last row before any footnotes, with a clear label, numbers and an empty cell.
+    ClearTotal,
+    /// It may as well be the row of a company named Total.
+    LikelyTotal,
+    Footnote,
+}
+
+/// False for nearly every text that is no label of a total, and cheap enough for every row.
+#[inline(always)]
+pub(super) fn may_be_label(text: &[u8]) -> bool {
+    /// For each hash of three bytes, whether a label word begins with them, and whether one ends with them.
+    static ENDS: [[bool; 2]; 1 << 12] = {
+        let (mut ends, mut at) = ([[false; 2]; 1 << 12], 0);
+        while at < LABEL_WORDS.len() {
+            let word = LABEL_WORDS[at].as_bytes();
+            ends[hash(word.first_chunk().expect("three bytes"))][0] = true;
+            ends[hash(word.last_chunk().expect("three bytes"))][1] = true;
+            at += 1;
+        }
+        ends
+    };
+    /// Ignores the bits in which Latin and Cyrillic letters differ from their capitals.
+    const fn hash([a, b, c]: &[u8; 3]) -> usize {
+        ((u32::from_le_bytes([*a, *b, *c, 0]) | 0x21_2020).wrapping_mul(0x9e37_79b1) >> 20) as usize
+    }
+    let (Some(first), Some(last)) = (text.first_chunk(), text.last_chunk()) else {
+        return false;
+    };
+    ENDS[hash(first)][0] || ENDS[hash(last)][1] || matches!(last[2], b':' | b'*' | b' ')
+}
+
+/// Judges the current row of a table with `width` columns.
+pub(super) fn classify(rows: &Rows, cells: Cells<'_>, width: usize) -> Option<Extra> {
+    if width < 2 {
+        return None;
+    }
+    let only_notes_follow =
+        || rows.ends_with_only(|next| filled(next).count() < 2 || is_note(next, width));
+    if is_total(cells) {
+        let is_clear = has_clear_label(cells)
+            && filled(cells).count() < width
+            && rows.ends_with_only(|next| next.is_blank() || is_note(next, width));
+        return Some(if is_clear {
+            Extra::ClearTotal
+        } else {
+            Extra::LikelyTotal
+        });
+    }
+    (rows.is_near_end() && is_note(cells, width) && only_notes_follow()).then_some(Extra::Footnote)
+}
+
+fn filled(cells: Cells<'_>) -> impl Iterator<Item = &[u8]> {
+    cells.texts().filter(|text| !text.is_empty())
+}
+
+fn lower_case(text: &[u8]) -> String {
+    String::from_utf8_lossy(text).trim().to_lowercase()
+}
+
+/// A label in the first filled cell or in the second column, and only amounts behind it.
+fn is_total(cells: Cells<'_>) -> bool {
+    let first = cells.texts().take_while(|text| text.is_empty()).count();
+    [first, 1].into_iter().any(|at| {
+        let rest = || cells.texts().skip(at + 1);
+        let is_filler = |text: &[u8]| {
+            text.is_empty()
+                || is_common_placeholder(text)
+                || text.eq_ignore_ascii_case(b"all")
+                || is_label(text)
+        };
+        is_label(cells.get(at).text)
+            && rest().any(is_amount)
+            && rest().all(|text| is_amount(text) || is_filler(text))
+    })
+}
+
+fn is_label(text: &[u8]) -> bool {
+    may_be_label(text) && {
+        let text = lower_case(text);
+        let mut words = text
+            .split([' ', '-', ':', '*', '\u{a0}'])
+            .filter(|word| !word.is_empty());
+        [words.next(), words.next_back()]
+            .iter()
+            .flatten()
+            .any(|word| LABEL_WORDS.contains(word))
+    }
+}
+
+/// Digits with at most a short unit, such as `100 %` or `EUR 5`.
+fn is_amount(text: &[u8]) -> bool {
+    text.iter().any(u8::is_ascii_digit)
+        && text
+            .iter()
+            .filter(|byte| byte.is_ascii_alphabetic())
+            .count()
+            <= 3
+}
+
+fn has_clear_label(cells: Cells<'_>) -> bool {
+    let mut texts = filled(cells);
+    let label = lower_case(texts.next().unwrap_or_default());
+    CLEAR_LABELS.contains(&label.trim_end_matches([':', ' ']))
+        && texts.all(|text| readings(text) != [None, None])
+}
+
+/// A lone name with empty cells behind it is data: its values are missing.
+fn is_note(cells: Cells<'_>, width: usize) -> bool {
+    let text = lower_case(cells.get(0).text);
+    let (word, rest) = text.split_at(text.find([':', ' ']).unwrap_or(text.len()));
+    if NOTE_WORDS.contains(&word) && (rest == ":" || rest.trim_start().starts_with(": ")) {
+        return true;
+    }
+    let is_marked = text.starts_with(['*', '(', '[', '©', '†', '¹', '²', '³'])
+        || word == "#"
+        || word.ends_with(')');
+    filled(cells).count() == 1
+        && (cells.len() < width
+            || NOTE_WORDS.contains(&word)
+            || is_marked && !rest.is_empty()
+            || text.starts_with('*')
+            || text.contains(": ")
+            || text.split_whitespace().count() >= SENTENCE_WORDS)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_quick_test_passes_every_label() {
+        for word in LABEL_WORDS {
+            for label in [
+                word.to_uppercase(),
+                format!("Oslo {word}:"),
+                format!("{word} 2024"),
+            ] {
+                assert!(is_label(label.as_bytes()), "{label}");
+            }
+        }
+    }
+}
