@@ -34,7 +34,8 @@ impl Profile {
             self.codes += 1;
         } else if has_early_digit && readings(text) != [None, None] {
             self.numbers += 1;
-        } else if matches!(text, [b'1' | b'2', _, _, _, b'-' | b'/', _, _] if text[..4].iter().all(u8::is_ascii_digit))
+        } else if matches!(text, [b'1' | b'2', _, _, _, b'-' | b'/', _, _])
+            && text[..4].iter().all(u8::is_ascii_digit)
         {
             // `2011-12` may be a month or a season. Both sort as text.
         } else if let Some(timestamp) = Timestamp::parse(text) {

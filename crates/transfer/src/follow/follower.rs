@@ -214,7 +214,7 @@ fn distrust_fields(
         match &reply[..] {
             // A hash may have lost its last field just now.
             b"+hash\r\n" | b"+none\r\n" => {
-                tracker.add_field_deadlines(&name_of(database, key), Some(FieldDeadlines::UNKNOWN))
+                tracker.add_field_deadlines(&name_of(database, key), Some(FieldDeadlines::UNKNOWN));
             }
             [b'+', ..] => {}
             _ => return Err(Error::of_reply(&reply)),

@@ -10,7 +10,7 @@ use super::Timestamp;
 const NANOS_PER_SECOND: i128 = 1_000_000_000;
 /// As in POSIX, the years 69 to 99 are of the twentieth century.
 const FIRST_SHORT_YEAR: u32 = 69;
-/// In English, German, French, Spanish, Italian, Portuguese and Dutch. Three letters or more abbreviate a name.
+/// In English, German, French, Spanish, Italian, Portuguese and Dutch. Any prefix of three letters works.
 const MONTHS: [&[&str]; 12] = [
     &[
         "january", "jänner", "janvier", "enero", "gennaio", "janeiro", "januari",
@@ -359,8 +359,8 @@ mod tests {
 
     #[test]
     fn other_texts_are_no_dates() {
-        let texts = "|-|12|1.5|1.2.10|10.1.1.10|2/30/2024|13/13/2024|22-Aug|Aug 22|May|3:1|9:75|13:00 PM|1 2 2024|\
-                     555-12-1234|9:05 EST|99999999999:00|1:00:00.9999999999|€|9:00-12:00";
+        let texts = "|-|12|1.5|1.2.10|10.1.1.10|2/30/2024|13/13/2024|22-Aug|Aug 22|May|3:1|9:75|13:00 PM|\
+                     1 2 2024|555-12-1234|9:05 EST|99999999999:00|1:00:00.9999999999|€|9:00-12:00";
         for text in texts.split('|') {
             assert!(Timestamp::parse(text.as_bytes()).is_none(), "{text}");
         }
