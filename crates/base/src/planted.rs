@@ -177,6 +177,14 @@ AskerIsMajority = "asker-is-majority",
     PipelineUnordered = "pipeline-unordered",
     /// Reads over shards are answered whatever the versions of their keys say.
     ReadsUnchecked = "reads-unchecked",
+    /// A pop over shards trusts its look, and does not prove the earlier queues empty.
+    PopSkipsQueues = "pop-skips-queues",
+    /// A woken client that leaves its element does not pass the wake on.
+    WakeNotPassedOn = "wake-not-passed-on",
+    /// An element wakes all clients that wait for its key.
+    PushWakesAll = "push-wakes-all",
+    /// A client that has looked at a key stays queued where the key is no longer led.
+    LookOutlivesLead = "look-outlives-lead",
     /// The members of a burst whose outcome is unknown are sent again.
     UnknownBurstRepeated = "unknown-burst-repeated",
     /// A message leaves before the earlier commands of its pipeline are done.

@@ -137,6 +137,20 @@ pub const CONNECTION_REQUESTS_MAX: u32 = 16 << 10;
 /// does not loses its place in the queue: others must not wait behind it.
 pub const COMES_AGAIN_TICKS: u64 = 20;
 
+/// Ticks for which an element stays offered to a client that waits in several shards. They include its whole
+/// try. Then the next client is woken too.
+pub const OFFER_TICKS: u64 = 50;
+
+/// Ticks for which tries over shards wait for a burst with the same slots. Then the next goes beside it.
+pub const SHARED_TRY_TICKS: u64 = 40;
+
+/// Tries over shards in one burst. The others go in the next.
+pub const SHARED_TRIES_MAX: usize = 256;
+
+/// Refused bursts after which a try goes as a plain request, and gets its own error. The bursts have shrunk
+/// to single tries by then.
+pub const SHARED_TRIES_REFUSED_MAX: u32 = 6;
+
 /// Bytes of a message to those who listen, its channel included. A longer one is refused: every other node
 /// gets it as one frame.
 pub const MESSAGE_BYTES_MAX: usize = VALUE_BYTES_MAX;

@@ -91,6 +91,7 @@ impl Front {
     pub fn has_work(&self) -> bool {
         !self.cx.clients.resumed.is_empty()
             || self.pipelines.has_work(self.cx.env.now_us)
+            || self.blocking.has_work()
             || self.cx.router.has_work()
     }
 
@@ -103,13 +104,16 @@ impl Front {
                 }
             }
             self.wake_waiters(groups);
+            self.blocking.send_shared_tries(&mut self.cx);
             let Context {
                 env,
                 clients,
                 router,
             } = &mut self.cx;
             router.remote.wants_calls = self.monitors.has_clients();
-            router.send_due(env, clients, groups, |conn| self.blocking.is_over(conn));
+            router.send_due(env, clients, groups, |conn, owner| {
+                self.blocking.is_needless(conn, owner)
+            });
             self.settle();
             while let Some(conn) = self.cx.clients.resumed.pop_first() {
                 self.resume(conn, false, groups);
@@ -123,13 +127,20 @@ impl Front {
         if std::mem::take(&mut self.cx.router.routes_changed) {
             self.blocking.move_waits(&mut self.cx);
         }
-        for (conn, number) in self.cx.router.wait_queues.take_woken(&self.cx.env, groups) {
-            match self.cx.clients.is_link(conn) {
-                true => self
-                    .cx
-                    .clients
+        for ((conn, number), offer) in self.cx.router.wait_queues.take_woken(&self.cx.env, groups) {
+            let clients = &mut self.cx.clients;
+            match offer {
+                _ if !clients.is_link(conn) => {
+                    self.blocking
+                        .woken(&mut self.cx, Via::Groups, number, offer);
+                }
+                None => clients
                     .push_on_link(conn, wire::READY, |replies| replies.integer(number as i64)),
-                false => self.blocking.woken(&mut self.cx, Via::Groups, number),
+                Some(place) => clients.push_on_link(conn, wire::OFFER, |replies| {
+                    replies.array(2);
+                    replies.integer(number as i64);
+                    replies.integer(place as i64);
+                }),
             }
         }
     }
@@ -164,7 +175,14 @@ impl Front {
             Heard::Opened if link.index == EAR => self.pubsub.hear_anew(&mut self.cx),
             Heard::Opened => self.cx.router.wake_all(),
             Heard::Map { has_changed } => self.cx.router.follow_map(&self.cx.env, has_changed),
-            Heard::Ready(number) => self.blocking.woken(&mut self.cx, Via::Link(link), number),
+            Heard::Ready(number) => {
+                self.blocking
+                    .woken(&mut self.cx, Via::Link(link), number, None);
+            }
+            Heard::Offer(number, place) => {
+                self.blocking
+                    .woken(&mut self.cx, Via::Link(link), number, Some(place));
+            }
             Heard::Catalog(encoded) => self.hear_catalog(encoded),
             Heard::Changed(batch) => self.feeds.hear(&mut self.cx, batch),
             Heard::Ranges(report) => self.hear_ranges(report),

@@ -55,6 +55,7 @@ pub mod limits;
 mod load;
 pub mod loans;
 mod pinned;
+mod polls;
 mod position;
 pub mod ranges;
 mod rows;

@@ -151,6 +151,10 @@ pub const REMOVED_AT_ONCE: u64 = 20_000;
 /// of thousands. A call that does not fit is run and not noted, so MONITOR does not show it.
 pub const NOTED_CALLS_BYTES_MAX: usize = 16 << 20;
 
+/// Pairs of a stream and a consumer whose last empty poll a primary surely remembers. For others XINFO may
+/// tell the last logged poll.
+pub(crate) const POLLS_MAX: usize = 1 << 15;
+
 /// A key of up to so many logical bytes is lent with its value even if the request does not read it: the next
 /// request may.
 pub(crate) const LENT_UNASKED_BYTES_MAX: u64 = 512;

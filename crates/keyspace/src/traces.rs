@@ -11,6 +11,7 @@ use crate::events::Events;
 use crate::keyspace::Keyspace;
 use crate::limits::{CHANGES_BYTES_MAX, KEY_OVERHEAD_BYTES, USES_MAX};
 use crate::loans::Name;
+use crate::polls::Polls;
 use crate::position::{KeyHash, Located};
 
 /// The names of changed keys. A `None` is the last, and stands for all keys.
@@ -21,6 +22,7 @@ pub(crate) struct Traces {
     pub(crate) events: Option<Events>,
     pub(crate) changes: Option<Changes>,
     pub(crate) uses: Option<Uses>,
+    pub(crate) polls: RefCell<Polls>,
 }
 
 #[derive(Default, Debug)]

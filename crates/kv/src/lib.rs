@@ -46,12 +46,13 @@ pub use command::spec::{
     AclCommand, Keys, LatencyCommand, ListenCommand, NodeCommand, Run, ScriptCommand, SlowCommand,
     Spec, Spread, Waits,
 };
+pub use command::{Blocked, Demand, LOOK, Preview};
 pub use command::{
     Command, CrossSlot, Fence, NO_VIEW, NOT_DONE, Operation, Part, Refusal, Session,
-    TOO_MANY_CLIENTS, Transaction, apply, begin, begin_waiting, cursor_of, find, finds_nothing,
-    flushed_at_once, go_on_waiting, keys_of, keys_of_encoded, named, named_view, narrow_sweep,
-    printed, read, read_view, resolve, slot_of_cursor, slot_of_keys, swept_slots,
-    waits_across_slots, waits_ms, wrong_subcommand,
+    TOO_MANY_CLIENTS, Transaction, apply, begin, begin_waiting, cursor_of, find, flushed_at_once,
+    go_on_waiting, keys_of, keys_of_encoded, named, named_view, narrow_sweep, printed, read,
+    read_view, resolve, slot_of_cursor, slot_of_keys, swept_slots, waits_across_slots, waits_ms,
+    wrong_subcommand,
 };
 pub use command::{
     NO_LFU, REFUSAL, answer_question, asks_for_usage, finds_keys, is_about_all, meets_all_locks,

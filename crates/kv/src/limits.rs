@@ -159,6 +159,10 @@ pub(crate) const COMMAND_UNITS: u64 = 300;
 /// once.
 pub const BEGIN_UNITS: u64 = 50_000;
 
+/// A blocking XREADGROUP that finds nothing is logged if its consumer's last logged poll is older than this.
+/// Transactions, scripts and new primaries know only that poll, and must not take the consumer for dead.
+pub(crate) const POLL_UNLOGGED_MS_MAX: u64 = 60_000;
+
 /// How many entries of streams one request is told, or claims: tens of milliseconds of work, and nobody else
 /// is served meanwhile. There is nothing to refuse, since whoever reads on asks again.
 pub(crate) const STREAM_ENTRIES_AT_ONCE: u64 = 10_000;

@@ -35,6 +35,7 @@ kvorum-sim --marks ...                                      either, with marks f
 kvorum-sim --ranges ...                                     either, with ordered databases
 kvorum-sim --failovers ...                                  either, with single faults and no error allowed
 kvorum-sim --caches ...                                     either, with client tracking and eviction
+kvorum-sim --workers ...                                    either, with blocked workers on many queues
 kvorum-sim --healing ...                                    either, with writers that never stop
 kvorum-sim --seed S --dangers-of NAME [--trace]             one seed as that bug is hunted, without the bug
 kvorum-sim --planted NAME|all [--first-seed S] [--jobs J]   is the judge any good? (feature `planted`)
@@ -61,6 +62,7 @@ impl Args {
             (_, " --ranges") => Options::draw(seed).about_ranges(),
             (_, " --failovers") => Options::draw(seed).about_drills(Drill::FAILOVERS),
             (_, " --caches") => Options::draw(seed).about_caches(),
+            (_, " --workers") => Options::draw(seed).about_workers(),
             (_, " --healing") => Options::draw(seed).about_healing(),
             _ => Options::draw(seed),
         }
@@ -105,6 +107,7 @@ fn parse() -> Result<Args, String> {
             " --ranges",
             " --failovers",
             " --caches",
+            " --workers",
             " --healing",
         ]
         .into_iter()

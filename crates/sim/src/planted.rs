@@ -8,7 +8,7 @@ use kvorum_base::Bug;
 use crate::cluster::drills::Drill;
 use crate::cluster::options::{Danger, Options};
 use crate::cluster::spans::Theme;
-use crate::cluster::subscriptions;
+use crate::cluster::{subscriptions, workers};
 use crate::world::ms;
 
 /// Within this many seeds a bug must be caught.
@@ -123,6 +123,9 @@ fn meant_for_loans(bug: Bug) -> &'static [&'static str] {
             &[subscriptions::CHECKER]
         }
         Bug::HigherTermIgnored => &["failover"],
+        Bug::PopSkipsQueues => &[workers::ORDER],
+        Bug::WakeNotPassedOn | Bug::LookOutlivesLead => &[workers::WAKES],
+        Bug::PushWakesAll => &[workers::COST],
         Bug::HandOverLeavesTrace => &["replica-equality"],
         Bug::WalkLeavesRemovals => &["transactions"],
         Bug::RangeInForeignSlot => &["ranges", "liveness"],
@@ -266,6 +269,9 @@ pub fn options(seed: u64, bug: Bug) -> Options {
     let mut options = Options::draw(seed);
     if let Some(drills) = drills(bug) {
         return options.about_drills(drills);
+    }
+    if let [workers::COST | workers::ORDER | workers::WAKES] = meant_for(bug) {
+        return options.about_workers();
     }
     if meant_for(bug) == ["catch-up"] {
         return options.about_healing();

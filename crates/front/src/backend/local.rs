@@ -5,7 +5,7 @@
 //! `give_back` of [`crate::Front`].
 
 use kvorum_base::{GroupId, Slot, SlotSet};
-use kvorum_kv::{NodeCommand, Operation, Spec};
+use kvorum_kv::{Demand, NodeCommand, Operation};
 use kvorum_resp::{Args, Replies};
 
 use crate::event::{PortMode, Process};
@@ -102,9 +102,9 @@ pub trait Groups {
     /// Hands a request over; that of a cluster client with the order of its connection.
     fn submit(&mut self, request: &Request<'_>, order: Option<&mut Order>) -> Admission;
 
-    /// How many waiters the key can serve if all want what this command does; all if it is led elsewhere.
-    fn servable(&self, _key: &[u8], _spec: &Spec, _args: Args<'_>) -> u64 {
-        u64::MAX
+    /// How many elements a key has for a demand; `None` unless the key is led here.
+    fn supply(&self, _key: &[u8], _demand: &Demand) -> Option<u64> {
+        None
     }
 
     /// Whether another thread has this key, so that its waiters need [`crate::Front::keys_are_back`] first.

@@ -1,11 +1,12 @@
 //! The back ends deliver requests to shards, and bring back their outcomes. They know nothing of clients.
 //!
-//! - [`local`]: the groups in this process, with the [`wait_queues`] of their keys;
+//! - [`local`]: the groups in this process, with the [`wait_queues`] of their keys and the [`look`] at them;
 //! - [`remote`]: links to other nodes;
 //! - [`legacy`]: outcomes that come only as the text of an error.
 
 pub(crate) mod legacy;
 pub(crate) mod local;
+pub(crate) mod look;
 pub(crate) mod remote;
 pub(crate) mod wait_queues;
 

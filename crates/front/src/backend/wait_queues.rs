@@ -5,39 +5,44 @@
 //! again when an entry has put something into one of its keys. So a popped element is in the log once, as one
 //! command of one client, and a primary that falls has nothing to hand over.
 //!
-//! A waiter enters the queues before its first try, so it misses nothing, and keeps its place until it is
-//! served. As many are woken as can be served, from the front. A client that comes just then may be faster:
-//! it pops what is there, as if it had come before. A waiter that does not come in time loses its place.
+//! A waiter enters the queues before its first try or look, so it misses nothing, and keeps its place until
+//! it is served. Waiters are woken from the front. Each *claims* the elements of one key that it will take,
+//! so a push wakes one waiter, and two pushes wake two. A claim is no lock: a client that comes just then may
+//! be faster, as if it had come before. A waiter that does not come in time loses its place.
 //!
-//! The end of each try has its keys looked at again (*stirred*). Otherwise an element could stay unclaimed:
+//! The end of a claim has its key looked at again (*stirred*). Otherwise an element could stay for ever:
 //!
 //! 1. Two clients wait for `a`; the first also for `b`. `a` gets an element, and the first is woken.
 //! 2. `b` gets an element before that try is applied, and the first takes that.
-//! 3. No client was woken for what is in `a`: the first was counted to take it.
+//! 3. No client was woken for what is in `a`: the first had claimed it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kvorum_base::ConnId;
-use kvorum_kv::{Spec, keys_of, slot_of_keys};
+use kvorum_base::{Bug, ConnId, Planted};
+use kvorum_kv::{Blocked, Demand, Keyspace, LOOK, Preview, Spec, keys_of, slot_of_keys};
 use kvorum_resp::{Args, ArgsBuf};
 
 use super::local::Groups;
+use super::look::{Finding, Look};
 use crate::env::Env;
 use crate::event::PortMode;
-use crate::limits::COMES_AGAIN_TICKS;
+use crate::limits::{COMES_AGAIN_TICKS, OFFER_TICKS};
 use crate::outcome::{Outcome, Rejection};
 use crate::request::{Call, Origin, ReplyTo};
 
 /// A connection, and the number that the waiting client has at its front end.
 pub(crate) type Waiter = (ConnId, u64);
 
+/// A woken waiter. One that has looked is told the place of the key with its element, if there is one.
+pub(crate) type Wake = (Waiter, Option<usize>);
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum State {
-    /// It is being tried, by the request of this number.
+    /// It is being tried, or it looks, by the request of this number.
     Trying(u32),
     /// It has found nothing.
     Waiting,
-    /// It was told at this tick to try again.
+    /// It was told to come again, and loses its place at this tick.
     Woken(u64),
 }
 
@@ -47,7 +52,39 @@ struct Entry {
     rank: u64,
     spec: &'static Spec,
     args: ArgsBuf,
+    /// The demand on each key, by place.
+    demands: Vec<Demand>,
     state: State,
+    /// Whether it came by a look, and is tried under another number.
+    has_looked: bool,
+    /// The place of the key that it was woken for, and how many elements it claims there.
+    claim: Option<(usize, u64)>,
+}
+
+impl Entry {
+    fn blocked(&self) -> Blocked<'_> {
+        let (spec, args) = (self.spec, self.args.as_args());
+        Blocked { spec, args }
+    }
+
+    /// The key and the demand at each place.
+    fn wants(&self) -> impl Iterator<Item = (&[u8], &Demand)> {
+        self.blocked().keys().zip(&self.demands)
+    }
+
+    /// How many elements it claims when it is woken. The bound keeps sums of claims from overflowing.
+    fn claim_size(&self) -> u64 {
+        self.blocked().count().min(u32::MAX.into())
+    }
+}
+
+/// The waiters with one demand on one key.
+#[derive(Debug, Default)]
+struct Queue {
+    /// By rank, each with the place of the key in its command.
+    waiters: BTreeMap<u64, (Waiter, usize)>,
+    /// The sum of their claims on this key.
+    claimed: u64,
 }
 
 /// Whether a reply says that there was nothing, in any version of the protocol.
@@ -56,29 +93,39 @@ pub fn is_nothing(reply: &[u8]) -> bool {
     matches!(reply, b"_\r\n" | b"*-1\r\n" | b"$-1\r\n")
 }
 
-/// Whether the reply to a try says that there was nothing. If it names the last entries of streams, the
-/// request asks for what is behind those from now on.
-pub(crate) fn waits_on(args: &mut ArgsBuf, reply: &[u8]) -> bool {
-    let pinned = kvorum_kv::go_on_waiting(args.as_args(), reply);
-    pinned.map(|pinned| *args = pinned).is_some() || is_nothing(reply)
+/// The queues of each key, by demand.
+type Queues = BTreeMap<Vec<u8>, BTreeMap<Demand, Queue>>;
+
+fn queue_of<'a>(queues: &'a mut Queues, key: &[u8], demand: &Demand) -> &'a mut Queue {
+    let queue = queues
+        .get_mut(key)
+        .and_then(|queues| queues.get_mut(demand));
+    queue.expect("the queue of a waiter")
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct WaitQueues {
     entries: BTreeMap<Waiter, Entry>,
     last_rank: u64,
-    /// The queue of each key, by rank.
-    queues: BTreeMap<Vec<u8>, BTreeMap<u64, Waiter>>,
+    queues: Queues,
     /// The waiters that are being tried, by request.
     tries: BTreeMap<(ConnId, u32), Waiter>,
-    /// When waiters were woken; they may have come since.
+    /// When woken waiters lose their places; they may have come since.
     woken: BTreeSet<(u64, Waiter)>,
     stirred: BTreeSet<Vec<u8>>,
     /// Stirred keys that another thread has.
     hidden: BTreeSet<Vec<u8>>,
+    planted: Planted,
 }
 
 impl WaitQueues {
+    pub(crate) fn new(planted: Planted) -> Self {
+        Self {
+            planted,
+            ..Self::default()
+        }
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.entries.len()
     }
@@ -89,20 +136,30 @@ impl WaitQueues {
         self.set_state(waiter, State::Trying(seq));
     }
 
+    /// Queues a waiter. One that is queued keeps its rank.
     fn enqueue(&mut self, waiter: Waiter, spec: &'static Spec, args: Args<'_>) {
-        self.entries.entry(waiter).or_insert_with(|| {
-            self.last_rank += 1;
-            for key in keys_of(spec, args) {
-                let queue = self.queues.entry(key.to_vec()).or_default();
-                queue.insert(self.last_rank, waiter);
-            }
-            Entry {
-                rank: self.last_rank,
-                spec,
-                args: args.into(),
-                state: State::Waiting,
-            }
-        });
+        let (rank, has_looked) = match self.entries.get(&waiter) {
+            Some(entry) if entry.args.as_args().iter().eq(args.iter()) => return,
+            Some(entry) => (entry.rank, entry.has_looked),
+            None => (self.last_rank + 1, false),
+        };
+        self.leave(waiter);
+        self.last_rank = self.last_rank.max(rank);
+        let entry = Entry {
+            rank,
+            spec,
+            args: args.into(),
+            demands: Blocked { spec, args }.demands(),
+            state: State::Waiting,
+            has_looked,
+            claim: None,
+        };
+        for (place, (key, demand)) in entry.wants().enumerate() {
+            let queues = self.queues.entry(key.to_vec()).or_default();
+            let queue = queues.entry(demand.clone()).or_default();
+            queue.waiters.entry(rank).or_insert((waiter, place));
+        }
+        self.entries.insert(waiter, entry);
     }
 
     fn set_state(&mut self, waiter: Waiter, state: State) {
@@ -115,9 +172,102 @@ impl WaitQueues {
         match state {
             State::Trying(seq) => drop(self.tries.insert((waiter.0, seq), waiter)),
             State::Woken(tick) => drop(self.woken.insert((tick, waiter))),
-            State::Waiting => self
-                .stirred
-                .extend(keys_of(entry.spec, entry.args.as_args()).map(<[u8]>::to_vec)),
+            State::Waiting => self.release(waiter),
+        }
+    }
+
+    /// Has a waiter wait on, and be woken if its keys have something by now.
+    fn wait_on(&mut self, waiter: Waiter) {
+        self.set_state(waiter, State::Waiting);
+        let keys = self.entries[&waiter].blocked().keys();
+        self.stirred.extend(keys.map(<[u8]>::to_vec));
+    }
+
+    /// Marks a waiter as woken, with a claim on the key at this place.
+    fn mark_woken(&mut self, waiter: Waiter, place: Option<usize>, now_tick: u64) {
+        let entry = self.entries.get_mut(&waiter).expect("a queued waiter");
+        if let Some(place) = place {
+            let (key, demand) = entry.wants().nth(place).expect("a place of its command");
+            let size = entry.claim_size();
+            queue_of(&mut self.queues, key, demand).claimed += size;
+            entry.claim = Some((place, size));
+        }
+        let ticks = if entry.has_looked {
+            OFFER_TICKS
+        } else {
+            COMES_AGAIN_TICKS
+        };
+        self.set_state(waiter, State::Woken(now_tick + ticks));
+    }
+
+    /// Ends a waiter's claim, and passes its wake on.
+    fn release(&mut self, waiter: Waiter) {
+        if let Some(entry) = self.entries.get_mut(&waiter)
+            && let Some((place, size)) = entry.claim.take()
+        {
+            let (key, demand) = entry.wants().nth(place).expect("a place of its command");
+            queue_of(&mut self.queues, key, demand).claimed -= size;
+            if !self.planted.has(Bug::WakeNotPassedOn) {
+                self.stirred.insert(key.to_vec());
+            }
+        }
+    }
+
+    /// A waiter is about to look by the request `seq`. Gives the words of that [`LOOK`].
+    pub(crate) fn begin_look(&mut self, waiter: Waiter, seq: u32, call: &Call<'_>) -> ArgsBuf {
+        self.enter(waiter, seq, call.spec, call.args);
+        let entry = self.entries.get_mut(&waiter).expect("just queued");
+        entry.has_looked = true;
+        std::iter::once(LOOK.name.as_bytes())
+            .chain(entry.blocked().keys())
+            .collect()
+    }
+
+    /// Ends a look. `None` if its waiter has left, or its first key has moved.
+    pub(crate) fn look(&mut self, to: ReplyTo, keyspace: &Keyspace, now_tick: u64) -> Option<Look> {
+        let waiter = self.trying(to)?;
+        self.set_state(waiter, State::Waiting);
+        let entry = &self.entries[&waiter];
+        let blocked = entry.blocked();
+        let foreign = blocked
+            .keys()
+            .enumerate()
+            .filter(|(_, key)| !keyspace.serves(key));
+        let foreign: Vec<usize> = foreign.map(|(place, _)| place).collect();
+        if let Some(first) = foreign.first() {
+            self.leave(waiter);
+            return (*first > 0).then(|| Look::of(Finding::Elsewhere(foreign)));
+        }
+        blocked.note_poll(keyspace);
+        let preview = blocked.preview(keyspace);
+        let (finding, pins) = (self.finding(entry, &preview), preview.pins);
+        if !pins.is_empty() {
+            let (spec, args) = (entry.spec, blocked.pinned(&pins));
+            self.enqueue(waiter, spec, args.as_args());
+        }
+        match finding {
+            Finding::Offer(place) => self.mark_woken(waiter, Some(place), now_tick),
+            Finding::Fails(_) => self.leave(waiter),
+            _ => {}
+        }
+        Some(Look { finding, pins })
+    }
+
+    fn finding(&self, entry: &Entry, preview: &Preview) -> Finding {
+        let supplies = || preview.supplies.iter();
+        let fails = supplies().position(Option::is_none);
+        let offer = (entry.wants().zip(supplies()))
+            .position(|((key, demand), supply)| *supply > Some(self.queues[key][demand].claimed));
+        match (fails, offer) {
+            (Some(fails), Some(offer)) if offer < fails && !entry.blocked().reads_all_keys() => {
+                Finding::Offer(offer)
+            }
+            (Some(place), _) => Finding::Fails(place),
+            (None, Some(place)) => Finding::Offer(place),
+            (None, None) if preview.must_run => Finding::MustRun,
+            (None, None) => supplies()
+                .position(|supply| *supply > Some(0))
+                .map_or(Finding::Nothing, Finding::Taken),
         }
     }
 
@@ -132,11 +282,13 @@ impl WaitQueues {
 
     /// A try has this stored reply.
     pub(crate) fn tried(&mut self, waiter: Waiter, stored: &[u8]) {
-        let entry = self.entries.get_mut(&waiter);
-        match entry.is_some_and(|entry| waits_on(&mut entry.args, stored)) {
-            true => self.set_state(waiter, State::Waiting),
-            false => self.leave(waiter),
+        let entry = &self.entries[&waiter];
+        match kvorum_kv::go_on_waiting(entry.args.as_args(), stored) {
+            Some(pinned) => self.enqueue(waiter, entry.spec, pinned.as_args()),
+            None if is_nothing(stored) => {}
+            None => return self.leave(waiter),
         }
+        self.wait_on(waiter);
     }
 
     /// A request has not run. If it is a try, its waiter leaves.
@@ -152,10 +304,16 @@ impl WaitQueues {
         let Some(entry) = self.entries.remove(&waiter) else {
             return;
         };
-        for key in keys_of(entry.spec, entry.args.as_args()) {
-            if let Some(queue) = self.queues.get_mut(key) {
-                queue.remove(&entry.rank);
-                if queue.is_empty() {
+        for (key, demand) in entry.wants() {
+            // A command may name a key twice.
+            if let Some(queues) = self.queues.get_mut(key)
+                && let Some(queue) = queues.get_mut(demand)
+            {
+                queue.waiters.remove(&entry.rank);
+                if queue.waiters.is_empty() {
+                    queues.remove(demand);
+                }
+                if queues.is_empty() {
                     self.queues.remove(key);
                     self.stirred.remove(key);
                 }
@@ -166,11 +324,12 @@ impl WaitQueues {
     /// Whether a waiter is queued and was not woken. If so its keys are stirred: nothing is missed for long.
     pub(crate) fn still_waits(&mut self, waiter: Waiter) -> bool {
         // A router of the first release sets no posts, so a waiter for several slots is tried again.
-        let has_one_slot =
-            |entry: &Entry| slot_of_keys(keys_of(entry.spec, entry.args.as_args())).is_ok();
-        let waits = self.is(waiter, State::Waiting) && has_one_slot(&self.entries[&waiter]);
+        let has_one_shard = |entry: &Entry| {
+            entry.has_looked || slot_of_keys(keys_of(entry.spec, entry.args.as_args())).is_ok()
+        };
+        let waits = self.is(waiter, State::Waiting) && has_one_shard(&self.entries[&waiter]);
         if waits {
-            self.set_state(waiter, State::Waiting);
+            self.wait_on(waiter);
         }
         waits
     }
@@ -209,7 +368,7 @@ impl WaitQueues {
                 .into();
         }
         self.enqueue(waiter, call.spec, call.args);
-        self.set_state(waiter, State::Waiting);
+        self.wait_on(waiter);
         Outcome::Done(b"*-1\r\n")
     }
 
@@ -231,52 +390,69 @@ impl WaitQueues {
     }
 
     /// The waiters that can be served now, and those whose shard is led elsewhere.
-    pub(crate) fn take_woken(&mut self, env: &Env, groups: &dyn Groups) -> Vec<Waiter> {
-        let servable = |key: &[u8], entry: &Entry| {
-            let args = entry.args.as_args();
-            let first = keys_of(entry.spec, args).next().unwrap_or_default();
-            // A post watches that key.
-            let is_elsewhere =
-                !groups.leads(groups.slot_of(key)) && !env.ranges.stay_together(key, first);
-            if is_elsewhere {
-                0
-            } else {
-                groups.servable(key, entry.spec, args)
-            }
-        };
+    pub(crate) fn take_woken(&mut self, env: &Env, groups: &dyn Groups) -> Vec<Wake> {
         self.hidden
             .extend(self.stirred.extract_if(.., |key| groups.hides(key)));
-        self.wake(env.now_tick, servable)
+        self.wake(env, |key, demand| groups.supply(key, demand))
     }
 
-    /// The waiters that the stirred keys can serve, in the order of their arrival.
-    fn wake(&mut self, now_tick: u64, servable: impl Fn(&[u8], &Entry) -> u64) -> Vec<Waiter> {
+    /// Wakes waiters of the stirred keys. Gives them in the order of their arrival.
+    fn wake(&mut self, env: &Env, supply_of: impl Fn(&[u8], &Demand) -> Option<u64>) -> Vec<Wake> {
         let mut woken = BTreeMap::new();
         for key in std::mem::take(&mut self.stirred) {
-            let mut ahead = 0;
-            for (rank, waiter) in self.queues.get(&key).into_iter().flatten() {
-                let entry = &self.entries[waiter];
-                if entry.state == State::Waiting {
-                    match servable(&key, entry) {
-                        // The next one may want something else.
-                        0 => continue,
-                        count if count <= ahead => break,
-                        _ => drop(woken.insert(*rank, *waiter)),
-                    }
+            let mut chosen = BTreeMap::new();
+            for (demand, queue) in self.queues.get(&key).into_iter().flatten() {
+                match supply_of(&key, demand) {
+                    Some(supply) => chosen.extend(self.to_serve(queue, supply)),
+                    None => chosen.extend(self.to_send_away(queue, &key, env)),
                 }
-                ahead += 1;
+            }
+            for (waiter, place) in chosen {
+                self.mark_woken(waiter, place, env.now_tick);
+                let entry = &self.entries[&waiter];
+                woken.insert(entry.rank, (waiter, place.filter(|_| entry.has_looked)));
             }
         }
-        for waiter in woken.values() {
-            self.set_state(*waiter, State::Woken(now_tick));
-        }
         woken.into_values().collect()
+    }
+
+    /// The first waiters of a queue, as many as the unclaimed elements of its key can serve.
+    fn to_serve(&self, queue: &Queue, supply: u64) -> Vec<Wake> {
+        let (mut left, mut chosen) = (supply.saturating_sub(queue.claimed), Vec::new());
+        let mut waiters = queue.waiters.values();
+        while left > 0
+            && let Some((waiter, place)) =
+                waiters.find(|(waiter, _)| self.is(*waiter, State::Waiting))
+        {
+            chosen.push((*waiter, Some(*place)));
+            if !self.planted.has(Bug::PushWakesAll) {
+                left = left.saturating_sub(self.entries[waiter].claim_size());
+            }
+        }
+        chosen
+    }
+
+    /// The waiters that must ask another primary about a key which is not led here.
+    fn to_send_away(&self, queue: &Queue, key: &[u8], env: &Env) -> Vec<Wake> {
+        let must_go = |entry: &Entry| match entry.has_looked {
+            true => !self.planted.has(Bug::LookOutlivesLead),
+            // A try is queued for the slot of its first key, and posts watch the others.
+            false => env
+                .ranges
+                .stay_together(key, entry.blocked().keys().next().unwrap_or_default()),
+        };
+        let waiters = queue.waiters.values().map(|(waiter, _)| (*waiter, None));
+        waiters
+            .filter(|(waiter, _)| {
+                self.is(*waiter, State::Waiting) && must_go(&self.entries[waiter])
+            })
+            .collect()
     }
 
     /// Takes out the waiters that were woken and did not come.
     pub(crate) fn drop_absent(&mut self, now_tick: u64) {
         while let Some((tick, waiter)) = self.woken.first().copied()
-            && tick + COMES_AGAIN_TICKS <= now_tick
+            && tick <= now_tick
         {
             self.woken.pop_first();
             if self.is(waiter, State::Woken(tick)) {
@@ -290,13 +466,21 @@ impl WaitQueues {
             if let State::Trying(seq) = entry.state {
                 assert_eq!(self.tries.get(&(waiter.0, seq)), Some(waiter));
             }
-            for key in keys_of(entry.spec, entry.args.as_args()) {
-                assert_eq!(self.queues[key].get(&entry.rank), Some(waiter));
+            for (key, demand) in entry.wants() {
+                assert_eq!(self.queues[key][demand].waiters[&entry.rank].0, *waiter);
             }
+            assert!(
+                entry.state != State::Waiting || entry.claim.is_none(),
+                "{waiter:?} waits with a claim"
+            );
         }
-        for waiter in self.queues.values().flat_map(BTreeMap::values) {
+        let queues = || self.queues.values().flat_map(BTreeMap::values);
+        for (waiter, _) in queues().flat_map(|queue| queue.waiters.values()) {
             assert!(self.entries.contains_key(waiter), "{waiter:?} has left");
         }
+        let claims = self.entries.values().filter_map(|entry| entry.claim);
+        let claimed: u64 = queues().map(|queue| queue.claimed).sum();
+        assert_eq!(claimed, claims.map(|(_, size)| size).sum::<u64>());
         for ((_, seq), waiter) in &self.tries {
             assert!(
                 self.is(*waiter, State::Trying(*seq)),
@@ -307,68 +491,4 @@ impl WaitQueues {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// A client comes, is tried and finds nothing.
-    fn waits(queues: &mut WaitQueues, number: u64, request: &str) {
-        let args: ArgsBuf = request.split(' ').collect();
-        let spec = kvorum_kv::find(args.as_args()).expect("a command");
-        let waiter = (ConnId::default(), number);
-        queues.enter(waiter, 7, spec, args.as_args());
-        queues.tried(waiter, b"*-1\r\n");
-        queues.check();
-    }
-
-    fn woken(queues: &mut WaitQueues, servable: impl Fn(&[u8], &Entry) -> u64) -> Vec<u64> {
-        queues
-            .wake(5, servable)
-            .iter()
-            .map(|waiter| waiter.1)
-            .collect()
-    }
-
-    #[test]
-    fn as_many_are_woken_as_can_be_served_from_the_front() {
-        let mut queues = WaitQueues::default();
-        (0..4).for_each(|number| waits(&mut queues, number, "BLPOP a 0"));
-        assert_eq!(woken(&mut queues, |_, _| 2), [0, 1]);
-        queues.stir_all();
-        assert_eq!(woken(&mut queues, |_, _| 2), []);
-        // The first was too late, and stands in front again.
-        waits(&mut queues, 0, "BLPOP a 0");
-        assert_eq!(woken(&mut queues, |_, _| 1), [0]);
-        queues.closed(ConnId::default());
-        assert!(queues.queues.is_empty());
-    }
-
-    #[test]
-    fn a_waiter_that_wants_another_type_is_passed_over() {
-        let mut queues = WaitQueues::default();
-        waits(&mut queues, 0, "BLPOP a 0");
-        waits(&mut queues, 1, "BZPOPMIN a 0");
-        let of_sets = |_: &[u8], entry: &Entry| u64::from(entry.spec.name == "bzpopmin");
-        assert_eq!(woken(&mut queues, of_sets), [1]);
-    }
-
-    #[test]
-    fn the_end_of_a_try_stirs_the_queues_that_it_stood_in() {
-        let mut queues = WaitQueues::default();
-        waits(&mut queues, 0, "BLPOP a b 0");
-        waits(&mut queues, 1, "BLPOP a 0");
-        assert_eq!(woken(&mut queues, |_, _| 1), [0]);
-        queues.tried((ConnId::default(), 0), b"*2\r\n+b\r\n+x\r\n");
-        assert_eq!(woken(&mut queues, |_, _| 1), [1]);
-    }
-
-    #[test]
-    fn a_waiter_that_does_not_come_again_loses_its_place() {
-        let mut queues = WaitQueues::default();
-        (0..2).for_each(|number| waits(&mut queues, number, "BLPOP a 0"));
-        assert_eq!(woken(&mut queues, |_, _| 1), [0]);
-        queues.drop_absent(5 + COMES_AGAIN_TICKS - 1);
-        assert_eq!(woken(&mut queues, |_, _| 1), []);
-        queues.drop_absent(5 + COMES_AGAIN_TICKS);
-        assert_eq!(woken(&mut queues, |_, _| 1), [1]);
-    }
-}
+mod tests;

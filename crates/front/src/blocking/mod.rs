@@ -10,9 +10,8 @@
 //! nor CLIENT UNBLOCK ends a try that may have happened. What was popped for a client just when it went is
 //! lost; BLMOVE keeps it.
 //!
-//! Over several slots even a try that finds nothing is a write, so an idle worker can meet an unknown
-//! outcome. Its connection is closed instead, which says the same: workers connect again, but Celery's ends
-//! at an error.
+//! If a try over several slots has an unknown outcome, the connection is closed instead, which says the same:
+//! workers connect again, but Celery's ends at an error.
 //!
 //! A primary that falls silent never says the number. So the map is asked for more often while a client
 //! waits, and now and then a node is asked whether its waiters are still queued.
@@ -21,27 +20,35 @@
 //! does that. So XREADGROUP with CLAIM is also tried again by the clock.
 //!
 //! If the keys hold nothing, a try in one slot only asks a majority whether that is so, as a read does. So
-//! clients that wait for work that does not come cost no entry.
+//! clients that wait for work that does not come cost no entry. For keys of several slots:
+//!
+//! - [`looks`]: how clients wait without locks; [`shared`]: how their tries share loans;
+//! - [`posts`]: how they wait at nodes of older releases.
 
+mod looks;
 mod posts;
+mod shared;
+mod wait;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kvorum_base::{ConnId, Slot};
-use kvorum_kv::{Spec, keys_of, wrong_subcommand};
+use kvorum_base::ConnId;
+use kvorum_kv::{Spec, wrong_subcommand};
 use kvorum_resp::number::parse_integer;
-use kvorum_resp::{Args, ArgsBuf, Replies};
+use kvorum_resp::{Args, Replies};
 
 use crate::backend::Via;
 use crate::backend::remote::link::Awaited;
-use crate::backend::wait_queues::waits_on;
 use crate::context::Context;
 use crate::event::PortMode;
 use crate::limits::{STILL_TICKS, WAITING_BYTES_MAX, WAITS_MAP_TICKS};
 use crate::outcome::{Outcome, Reason};
 use crate::request::{Asked, Call, Ran};
 use crate::router::table::{Owner, SubRequest};
+use looks::{Part, Parts};
 use posts::Posts;
+use shared::SharedTries;
+use wait::Wait;
 
 const TOO_LONG: &str = "ERR a request that waits for keys has at most 1048576 bytes";
 const _: () = assert!(WAITING_BYTES_MAX == 1_048_576, "the text says so");
@@ -64,58 +71,23 @@ impl End {
     }
 }
 
-#[derive(Debug)]
-struct Wait {
-    /// Names it at the primary.
-    number: u64,
-    asked: Asked,
-    mode: PortMode,
-    spec: &'static Spec,
-    args: ArgsBuf,
-    slot: Slot,
-    posts: Posts,
-    until_tick: u64,
-    /// How long after a try that found nothing it is tried again though nobody has woken it.
-    again_ticks: Option<u64>,
-    is_tried: bool,
-    /// Where it is queued.
-    at: Option<Via>,
-    /// When a primary last said that there was nothing, or was asked. Only after that may it be told so.
-    nothing_tick: Option<u64>,
-    /// Why it waits no more if the present try finds nothing.
-    end: Option<End>,
-}
-
-impl Wait {
-    fn first_key(&self) -> &[u8] {
-        keys_of(self.spec, self.args.as_args())
-            .next()
-            .unwrap_or_default()
-    }
-
-    /// Its place in a wait queue and those of its posts: number, key, and where.
-    fn places(&self) -> impl Iterator<Item = (u64, &[u8], Option<Via>)> {
-        let posts = (self.posts.iter()).map(|(number, post)| (*number, post.key(), post.at));
-        std::iter::once((self.number, self.first_key(), self.at)).chain(posts)
-    }
-}
-
 /// All clients that wait.
 #[derive(Debug, Default)]
 pub(crate) struct Blocking {
     clients: BTreeMap<ConnId, Wait>,
     numbers: BTreeMap<u64, ConnId>,
     due: BTreeSet<(u64, ConnId)>,
-    /// When waiters are tried again by the clock, by number; they may have gone or been tried since.
+    /// When waiters are tried again by the clock, by number; they may have gone since.
     again: BTreeSet<(u64, u64)>,
     last_number: u64,
     /// Clients whose next try waits for the end of a pause.
     paused: BTreeSet<ConnId>,
+    shared: SharedTries,
 }
 
 /// The number behind CLAIM of XREADGROUP. Names that look like the option only cost needless tries.
 ///
-/// Each try is a write, so they come a tenth of that time apart: at most ten in a second, and at least one.
+/// A try may be a write, so they come a tenth of that time apart: at most ten in a second, and at least one.
 fn claimed_idle_ms(spec: &Spec, args: Args<'_>) -> Option<u64> {
     if spec.name != "xreadgroup" {
         return None;
@@ -150,7 +122,7 @@ impl Blocking {
             return Ok(());
         }
         cx.clients.go_alone(call)?;
-        let (slot, conn) = (keys_of(call.spec, call.args).first_slot(), call.asked.conn);
+        let conn = call.asked.conn;
         let client = &mut cx.clients[conn];
         client.profile.is_blocked = true;
         self.last_number += 1;
@@ -160,13 +132,16 @@ impl Blocking {
         } else {
             ms.div_ceil(cx.env.config.tick_ms) + 1
         };
-        let wait = Wait {
+        let mut wait = Wait {
             number: self.last_number,
             asked: call.asked,
             mode: call.mode,
             spec: call.spec,
-            args: kvorum_kv::begin_waiting(call.args).unwrap_or_else(|| call.args.into()),
-            slot,
+            args: call.args.into(),
+            parts: Parts::new(),
+            tried_places: 0..0,
+            has_run: false,
+            refusals: 0,
             until_tick: cx.env.now_tick.saturating_add(ticks),
             again_ticks: claimed_idle_ms(call.spec, call.args).map(|ms| {
                 (ms / cx.env.config.tick_ms / 10).clamp(WAITS_MAP_TICKS / 10, WAITS_MAP_TICKS)
@@ -179,28 +154,35 @@ impl Blocking {
         };
         self.due.insert((wait.until_tick, conn));
         self.numbers.insert(wait.number, conn);
+        self.again.extend(
+            wait.again_ticks
+                .map(|ticks| (cx.env.now_tick + ticks, wait.number)),
+        );
+        let looks =
+            call.mode == PortMode::Redis && !cx.env.is_upgrading && wait.may_span_shards(cx);
+        if !looks {
+            wait.ask_for_pins();
+        }
         self.clients.insert(conn, wait);
-        self.try_wait(cx, conn);
+        if looks {
+            self.divide(cx, conn);
+        }
+        self.go_on(cx, conn);
         Ok(())
     }
 
-    fn try_wait(&mut self, cx: &mut Context, conn: ConnId) {
-        let Some(wait) = self.clients.get_mut(&conn) else {
+    /// Has a client look or be tried, unless it is being tried.
+    fn go_on(&mut self, cx: &mut Context, conn: ConnId) {
+        let Some(wait) = self.clients.get_mut(&conn).filter(|wait| !wait.is_tried) else {
             return;
         };
-        if wait.is_tried || cx.clients.pause.holds(wait.spec, cx.env.now_tick) {
-            return self.paused.extend((!wait.is_tried).then_some(conn));
+        if cx.clients.pause.holds(wait.spec, cx.env.now_tick) {
+            self.paused.insert(conn);
+        } else if wait.looks() {
+            self.look_or_try(cx, conn);
+        } else {
+            wait.send_try(cx);
         }
-        let until_tick = wait.nothing_tick.map_or(u64::MAX, |_| wait.until_tick);
-        wait.is_tried = true;
-        let deadline_tick = until_tick.min(cx.env.deadline_tick());
-        let call = Call::new(
-            wait.asked,
-            wait.mode,
-            (wait.spec, wait.args.as_args()),
-            deadline_tick,
-        );
-        cx.send(&call, wait.slot, Owner::Wait(wait.number));
     }
 
     /// A try has ended.
@@ -219,41 +201,44 @@ impl Blocking {
         let Some(wait) = self.clients.get_mut(&conn) else {
             return cx.router.leave_queue(&cx.env, at, conn, number);
         };
-        let may_span_shards = || {
-            let mut keys = keys_of(wait.spec, wait.args.as_args());
-            let first = keys.next().unwrap_or_default();
-            !keys.all(|key| cx.env.ranges.stay_together(first, key))
-        };
-        if matches!(outcome, Outcome::Unknown(_)) && may_span_shards() {
+        if matches!(outcome, Outcome::Unknown(_)) && wait.may_span_shards(cx) {
             cx.clients[conn].connection.close_before(wait.asked.seq);
         }
-        let is_nothing = matches!(outcome, Outcome::Done(reply) if waits_on(&mut wait.args, reply));
+        let is_nothing = matches!(outcome, Outcome::Done(reply) if wait.waits_on(reply));
         let was_not_tried =
             outcome.reason() == Some(&Reason::Unavailable) && wait.nothing_tick.is_some();
         let before = wait.at.take().filter(|before| Some(*before) != at);
-        let is_late = wait.until_tick <= cx.env.now_tick;
-        let end = wait.end.or(is_late.then_some(End::TimeOver));
+        let (is_over, looks) = (wait.end_at(cx.env.now_tick).is_some(), wait.looks());
         wait.is_tried = false;
         if is_nothing {
-            (wait.at, wait.nothing_tick) = (at, Some(cx.env.now_tick));
-            let again = wait
-                .again_ticks
-                .map(|ticks| (cx.env.now_tick + ticks, number));
-            self.again.extend(again);
+            match looks {
+                true => cx.router.leave_queue(&cx.env, at, conn, number),
+                false => wait.at = at,
+            }
+            wait.found_nothing(cx.env.now_tick);
         }
         cx.router.leave_queue(&cx.env, before, conn, number);
         if !is_nothing || at != Some(Via::Groups) {
             // The groups may have given a try back that then went elsewhere.
             cx.router.wait_queues.leave((conn, number));
         }
-        match end {
-            Some(end) if is_nothing || was_not_tried => {
-                self.wait_ends(cx, conn, |replies| end.reply(replies));
-            }
-            None if is_nothing => self.set_posts(cx, sub_request),
-            // A cluster client is told, so that it asks another node.
-            None if was_not_tried && sub_request.mode == PortMode::Redis => self.try_wait(cx, conn),
-            _ => self.wait_ends(cx, conn, |replies| outcome.tell(replies)),
+        if is_nothing && !is_over && !looks {
+            self.set_posts(cx, sub_request);
+        } else if is_nothing || was_not_tried && (is_over || sub_request.mode == PortMode::Redis) {
+            self.try_failed(cx, conn);
+        } else {
+            // A cluster client is also told that it was not tried, so that it asks another node.
+            self.wait_ends(cx, conn, |replies| outcome.tell(replies));
+        }
+    }
+
+    /// A try has taken nothing. The client is answered if it has waited enough, and goes on otherwise.
+    fn try_failed(&mut self, cx: &mut Context, conn: ConnId) {
+        let wait = self.clients.get_mut(&conn).expect("a client that waits");
+        wait.is_tried = false;
+        match wait.nothing_tick.and(wait.end_at(cx.env.now_tick)) {
+            Some(end) => self.wait_ends(cx, conn, |replies| end.reply(replies)),
+            None => self.go_on(cx, conn),
         }
     }
 
@@ -273,37 +258,43 @@ impl Blocking {
     ) -> Option<(Asked, &'static Spec)> {
         let wait = self.clients.remove(&conn)?;
         self.due.remove(&(wait.until_tick, conn));
-        for (number, _, at) in wait.places() {
+        for (number, at) in wait.registrations() {
             self.numbers.remove(&number);
             cx.router.leave_queue(&cx.env, at, conn, number);
         }
         Some((wait.asked, wait.spec))
     }
 
-    /// A back end wants the waiter of this number tried again.
-    pub(crate) fn woken(&mut self, cx: &mut Context, via: Via, number: u64) {
+    /// A back end wakes the waiter of this number: see [`crate::backend::wait_queues::Wake`].
+    pub(crate) fn woken(&mut self, cx: &mut Context, via: Via, number: u64, offer: Option<usize>) {
         let Some(conn) = self.numbers.get(&number).copied() else {
             return;
         };
-        let wait = &self.clients[&conn];
-        if wait.number != number {
+        let wait = self.clients.get_mut(&conn).expect("a client that waits");
+        if let Some(part) = wait.parts.get_mut(&number) {
+            part.wake(via, offer);
+            self.go_on(cx, conn);
+        } else if wait.number != number {
             self.post_woken(cx, conn, number);
         } else if wait.at == Some(via) {
-            self.try_wait(cx, conn);
+            self.go_on(cx, conn);
         }
     }
 
     /// Tries those again that are queued over a link that is gone, or at a node that has not their slot.
     pub(crate) fn move_waits(&mut self, cx: &mut Context) {
-        let places = self.clients.values().flat_map(Wait::places);
-        let lost = places.filter_map(|(number, key, at)| match at? {
-            via @ Via::Link(link) if !cx.router.remote.serves(link, cx.env.ranges.slot_of(key)) => {
-                Some((via, number))
+        let mut lost = Vec::new();
+        for wait in self.clients.values() {
+            for (number, at) in wait.registrations() {
+                let Some(Via::Link(link)) = at else { continue };
+                let serves = |key| cx.router.remote.serves(link, cx.env.ranges.slot_of(key));
+                if !wait.keys_under(number).into_iter().all(serves) {
+                    lost.push((Via::Link(link), number));
+                }
             }
-            _ => None,
-        });
-        for (via, number) in lost.collect::<Vec<_>>() {
-            self.woken(cx, via, number);
+        }
+        for (via, number) in lost {
+            self.woken(cx, via, number, None);
         }
     }
 
@@ -311,7 +302,7 @@ impl Blocking {
     pub(crate) fn end_wait(&mut self, cx: &mut Context, conn: ConnId, end: End) -> bool {
         match self.clients.get_mut(&conn) {
             None => return false,
-            Some(wait) if wait.is_tried => wait.end = Some(end),
+            Some(wait) if wait.is_undecided() => wait.end = Some(end),
             Some(_) => self.wait_ends(cx, conn, |replies| end.reply(replies)),
         }
         true
@@ -322,7 +313,7 @@ impl Blocking {
         let Some(client) = cx.clients.touch(conn) else {
             return;
         };
-        match self.clients.get(&conn).filter(|wait| !wait.is_tried) {
+        match self.clients.get(&conn).filter(|wait| !wait.is_undecided()) {
             Some(wait) => client.connection.close_before(wait.asked.seq),
             None => client.connection.close_when_answered(),
         }
@@ -336,33 +327,43 @@ impl Blocking {
             && tick <= now_tick
         {
             self.due.pop_first();
-            self.end_wait(cx, conn, End::TimeOver);
+            // A client that got an offer in time is still tried.
+            let wait = &self.clients[&conn];
+            if !(wait.looks() && wait.is_tried) {
+                self.end_wait(cx, conn, End::TimeOver);
+            }
         }
+        self.shared.tick();
         while let Some((tick, number)) = self.again.first().copied()
             && tick <= now_tick
         {
             self.again.pop_first();
-            let is_due = |conn: &ConnId| {
-                let wait = &self.clients[conn];
-                let last = wait.nothing_tick.zip(wait.again_ticks);
-                last.is_some_and(|(tick, ticks)| tick + ticks <= now_tick)
-            };
-            if let Some(conn) = self.numbers.get(&number).copied().filter(is_due) {
-                self.try_wait(cx, conn);
+            if let Some(conn) = self.numbers.get(&number).copied()
+                && let Some(wait) = self.clients.get_mut(&conn)
+            {
+                self.again
+                    .extend(wait.again_ticks.map(|ticks| (now_tick + ticks, number)));
+                wait.has_run = false;
+                wait.parts.values_mut().for_each(Part::look_again);
+                self.go_on(cx, conn);
             }
         }
         for conn in std::mem::take(&mut self.paused) {
-            self.try_wait(cx, conn);
+            self.go_on(cx, conn);
         }
         if !now_tick.is_multiple_of(WAITS_MAP_TICKS) {
             return;
         }
-        for wait in self.clients.values_mut().filter(|wait| !wait.is_tried) {
+        for wait in self
+            .clients
+            .values_mut()
+            .filter(|wait| !wait.is_undecided())
+        {
             let is_due = wait.nothing_tick <= now_tick.checked_sub(STILL_TICKS);
             if is_due {
                 wait.nothing_tick = Some(now_tick);
             }
-            for (number, _, at) in wait.places() {
+            for (number, at) in wait.registrations() {
                 let Some(Via::Link(link)) = at else { continue };
                 cx.router.remote.want_map();
                 if is_due && cx.router.remote.link(link).is_some_and(|link| link.is_up()) {
@@ -377,8 +378,18 @@ impl Blocking {
         }
     }
 
+    /// Whether a sub-request is a try or a look that its client has no use for any more.
+    #[inline]
+    pub(crate) fn is_needless(&self, conn: ConnId, owner: Owner) -> bool {
+        match owner {
+            Owner::Wait(_) => self.is_over(conn),
+            Owner::Look(number) => !self.numbers.contains_key(&number),
+            _ => false,
+        }
+    }
+
     /// Whether a client needs no further try: it may have gone, and what is popped for it would be lost.
-    pub(crate) fn is_over(&self, conn: ConnId) -> bool {
+    fn is_over(&self, conn: ConnId) -> bool {
         let wait = self.clients.get(&conn);
         wait.is_none_or(|wait| wait.end.is_some() && wait.nothing_tick.is_some())
     }

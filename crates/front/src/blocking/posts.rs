@@ -1,5 +1,7 @@
-//! A client that waits for keys of several slots has a *post* at each key outside the slot of the first. In
-//! an ordered database any two keys may come apart, so it has one at each further key.
+//! Waiting in several slots during an upgrade, while a primary knows no [looks](super::looks).
+//!
+//! The client is tried first, and then has a *post* at each key outside the slot of the first. In an ordered
+//! database any two keys may come apart, so it has one at each further key.
 //!
 //! A post is a place in the wait queue of that key, at its primary. It is never tried. The primary says its
 //! number when the key has something, also if that came before the post, and then the whole request is tried
@@ -54,7 +56,7 @@ impl Blocking {
         let has_others = wait.posts.values().any(|post| !post.is_with_first);
         let has_first = wait.at.is_some() || wait.posts.values().any(|post| post.is_with_first);
         if !(has_others && has_first) && keys_of(wait.spec, wait.args.as_args()).nth(1).is_some() {
-            for args in waits_by_key(wait.spec, wait.args.as_args()) {
+            for args in waits_by_key(wait.blocked()) {
                 let spec = table::of_request(args.as_args()).expect("a command of the table");
                 let key = keys_of(spec, args.as_args()).next().unwrap_or_default();
                 let is_with_first = cx.env.ranges.stay_together(key, wait.first_key());
@@ -127,7 +129,7 @@ impl Blocking {
             .and_then(|wait| wait.posts.get_mut(&number));
         if let Some(post) = post.filter(|post| !post.is_on_its_way) {
             post.is_due = true;
-            self.try_wait(cx, conn);
+            self.go_on(cx, conn);
         }
     }
 }

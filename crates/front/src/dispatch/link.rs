@@ -10,7 +10,7 @@
 //!   reads behind the unanswered writes of the link would send nearly all of them through the log.
 
 use kvorum_base::Slot;
-use kvorum_kv::{Keys, Spec, burst};
+use kvorum_kv::{Keys, LOOK, Spec, burst};
 use kvorum_resp::Args;
 use kvorum_resp::number::parse_integer;
 
@@ -190,7 +190,8 @@ impl Front {
                 .reply(asked, |replies| replies.integer(waits.into()));
         }
         let is_post = args.len() > 1 && args.get(0).eq_ignore_ascii_case(b"post");
-        let args = args.skip(is_post.into());
+        let is_look = args.len() > 1 && args.get(0).eq_ignore_ascii_case(b"look");
+        let args = args.skip((is_post || is_look).into());
         match kvorum_kv::find(args).and_then(|spec| Ok((spec, kvorum_kv::waits_ms(spec, args)?))) {
             Ok((spec, Some(_))) if is_post => {
                 let outcome = self.cx.router.wait_queues.post(
@@ -203,6 +204,19 @@ impl Front {
                     groups,
                 );
                 self.cx.clients.conclude(asked, &outcome);
+            }
+            Ok((spec, Some(_))) if is_look => {
+                let call = Call {
+                    spec,
+                    args,
+                    ..*call
+                };
+                let keys = self
+                    .cx
+                    .router
+                    .wait_queues
+                    .begin_look(waiter, asked.seq, &call);
+                self.run_or_hold(&call.with(&LOOK, &keys), groups);
             }
             Ok((spec, Some(_))) => {
                 let mut call = Call {

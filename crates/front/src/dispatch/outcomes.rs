@@ -1,6 +1,6 @@
 //! The way back: from a group or a link to the owner of the request.
 
-use kvorum_kv::{Keys, Spec};
+use kvorum_kv::{Keys, Keyspace, Spec};
 use kvorum_resp::answer::Elements;
 use kvorum_resp::limits::REPLY_TOO_LONG;
 use kvorum_resp::{Args, OutBuf, Outcome as ReplyKind, Replies, replay};
@@ -19,6 +19,9 @@ use crate::router::table::{Owner, SubRequest};
 const SEVERAL_SLOTS: &str = "CROSSSLOT Keys in request don't hash to the same slot: transactions over shards \
     work once all nodes run this version (see 'kvorum ctl status'); nothing was executed";
 
+const UNREAD: Rejection =
+    Rejection::unavailable("TRYAGAIN the primary or the slot has changed; nothing was read");
+
 impl Front {
     /// A group runs a request. `write` is called even if the client is gone: at apply the change counts.
     #[inline]
@@ -30,6 +33,19 @@ impl Front {
         write(&mut Replies::stored(&mut stored));
         self.cx.router.wait_queues.tried(waiter, &stored);
         self.pass_on(to, |replies| replay(&stored, replies));
+    }
+
+    /// A group lets a blocked client see its keys: it runs [`kvorum_kv::LOOK`].
+    pub fn answer_look(&mut self, to: ReplyTo, keyspace: &Keyspace) {
+        match self
+            .cx
+            .router
+            .wait_queues
+            .look(to, keyspace, self.cx.env.now_tick)
+        {
+            Some(look) => self.pass_on(to, |replies| look.tell(replies)),
+            None => self.refuse(to, UNREAD),
+        }
     }
 
     /// A reply that only its client needs goes straight into the connection.
@@ -88,12 +104,7 @@ impl Front {
         }
         if to.origin != Origin::Client && !spec.is_write() {
             // Later reads of its client may have run: its own front end recalls those.
-            return self.refuse(
-                to,
-                Rejection::unavailable(
-                    "TRYAGAIN the primary or the slot has changed; nothing was read",
-                ),
-            );
+            return self.refuse(to, UNREAD);
         }
         self.cx.clients.hold(Held {
             asked: to.asked(),
@@ -185,6 +196,8 @@ impl Front {
             }
             Owner::Wait(number) => self.blocking.wait_answered(cx, request, number, outcome),
             Owner::Post(number) => self.blocking.post_answered(cx, request, number, outcome),
+            Owner::Look(number) => self.blocking.look_answered(cx, request, number, outcome),
+            Owner::Tries(number) => self.blocking.tries_answered(cx, number, outcome),
             Owner::Manager(_) => self.manager_answered(request, outcome),
             Owner::Nobody => _ = cx.clients.resumed.insert(asked.conn),
         }

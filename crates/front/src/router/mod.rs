@@ -51,6 +51,7 @@ impl Router {
     pub(crate) fn new(config: &Config) -> Self {
         Self {
             remote: Remote::new(config),
+            wait_queues: WaitQueues::new(config.planted_in_nodes),
             ..Self::default()
         }
     }

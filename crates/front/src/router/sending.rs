@@ -1,7 +1,7 @@
 //! Which back end a sub-request goes to, and how it gets there.
 
 use kvorum_base::ConnId;
-use kvorum_kv::{Keys, Operation, Spec, burst};
+use kvorum_kv::{Keys, LOOK, Operation, Spec, burst};
 use kvorum_resp::{Args, Version};
 
 use super::Router;
@@ -22,13 +22,13 @@ const WITHDRAWN: Rejection =
     Rejection::unavailable("TRYAGAIN the client waits no more; nothing was done");
 
 impl Router {
-    /// Sends all that are due. `waits_no_more` says whether a blocked client needs no further try.
+    /// Sends all that are due. `is_needless` says whether a blocked client has no use for one any more.
     pub(crate) fn send_due(
         &mut self,
         env: &mut Env,
         clients: &mut Clients,
         groups: &mut dyn Groups,
-        waits_no_more: impl Fn(ConnId) -> bool,
+        is_needless: impl Fn(ConnId, Owner) -> bool,
     ) {
         while let Some(id) = self.table.next_due() {
             let SubRequest {
@@ -38,7 +38,7 @@ impl Router {
                 is_in_doubt,
                 ..
             } = self.table[id];
-            if matches!(owner, Owner::Wait(_)) && !is_in_doubt && waits_no_more(asked.conn)
+            if !is_in_doubt && is_needless(asked.conn, owner)
                 || spec.is_read() && clients.get(asked.conn).is_none()
             {
                 self.end(id, WITHDRAWN);
@@ -134,6 +134,7 @@ impl Router {
                 words,
             );
         }
+        let keys;
         let outcome = if let Owner::Post(number) = request.owner {
             self.wait_queues.post((conn, number), &call, groups)
         } else {
@@ -142,6 +143,10 @@ impl Router {
             if let (Owner::Wait(number), None, None) = (request.owner, request.home, &question) {
                 self.wait_queues
                     .enter((conn, number), seq, call.spec, call.args);
+            }
+            if let Owner::Look(number) = request.owner {
+                keys = self.wait_queues.begin_look((conn, number), seq, &call);
+                call = call.with(&LOOK, &keys);
             }
             let rejection = match self.admit(clients, to, &call, groups) {
                 Admission::Taken => return,
@@ -234,6 +239,9 @@ impl Router {
                 (_, Owner::Wait(number)) => &args.behind(&["KVORUM.AWAIT", &number.to_string()]),
                 (_, Owner::Post(number)) => {
                     &args.behind(&["KVORUM.AWAIT", &number.to_string(), "POST"])
+                }
+                (_, Owner::Look(number)) => {
+                    &args.behind(&["KVORUM.AWAIT", &number.to_string(), "LOOK"])
                 }
                 _ => &request.args,
             };

@@ -67,6 +67,10 @@ pub(crate) enum Owner {
     Wait(u64),
     /// Its post of this number at a key of another slot.
     Post(u64),
+    /// The look of this number, at the keys that a client waits for in one shard.
+    Look(u64),
+    /// The blocked clients whose tries are in the burst of this number.
+    Tries(u64),
     /// A request over several slots that went as a whole, and is split if it cannot be one step.
     Whole,
     /// The pipelines whose members are in the burst of this number.
@@ -133,7 +137,9 @@ impl SubRequest {
     pub(crate) fn new(call: &Call<'_>, args: ArgsBuf, slot: Slot, owner: Owner) -> Self {
         let class = match call.spec.keys {
             Keys::Wrapped { .. } => Class::Once,
-            _ if matches!(owner, Owner::Post(_)) || kvorum_kv::is_repeatable(call.spec) => {
+            _ if matches!(owner, Owner::Post(_) | Owner::Look(_))
+                || kvorum_kv::is_repeatable(call.spec) =>
+            {
                 Class::Read
             }
             _ if call.spec.is_message() => Class::Message,

@@ -10,8 +10,8 @@ use kvorum_front::LinkId;
 use kvorum_front::is_nothing;
 use kvorum_front::listeners::{Kind, Listeners, Message, Weight};
 use kvorum_kv::{
-    CrossSlot, Delta, Keyspace, Part, Run, Transaction, apply, find, go_on_waiting, keys_of,
-    narrow_sweep, read, resolve, slot_of_keys, swept_slots,
+    Blocked, CrossSlot, Delta, Keyspace, Part, Run, Transaction, apply, find, go_on_waiting,
+    keys_of, narrow_sweep, read, resolve, slot_of_keys, swept_slots,
 };
 use kvorum_resp::{Args, ArgsBuf, Connection, Replies, Version};
 
@@ -304,9 +304,10 @@ impl Cluster {
             let spec = find(args).expect("a command");
             let slot = slot_of_keys(keys_of(spec, args)).expect("one slot");
             let shard = self.truth.owner[usize::from(slot.unwrap_or_default().get())];
-            let served = spec.waits.expect("it waits").served;
+            let blocked = Blocked { spec, args };
             self.truth.primary[shard] != Some(line.node)
-                || keys_of(spec, args).any(|key| served(&self.shards[shard], args, key) > Some(0))
+                || (blocked.keys().zip(blocked.demands()))
+                    .any(|(key, demand)| demand.supply(&self.shards[shard], key) > Some(0))
         };
         let at = self.lines.iter().position(is_ready)?;
         Some(self.lines.remove(at))

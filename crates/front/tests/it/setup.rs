@@ -5,8 +5,8 @@ use std::cell::Cell;
 use kvorum_base::Slot;
 use kvorum_base::slot::slot_of;
 use kvorum_front::{Admission, Groups, Order, ReplyTo, Request};
-use kvorum_kv::Spec;
-use kvorum_resp::{Args, ArgsBuf};
+use kvorum_kv::Demand;
+use kvorum_resp::ArgsBuf;
 
 use crate::cluster::Cluster;
 
@@ -75,11 +75,9 @@ impl Groups for OwnGroups<'_> {
         Admission::Taken
     }
 
-    fn servable(&self, key: &[u8], spec: &Spec, args: Args<'_>) -> u64 {
-        if !self.leads(slot_of(key)) {
-            return u64::MAX;
-        }
+    fn supply(&self, key: &[u8], demand: &Demand) -> Option<u64> {
         let shard = self.cluster.truth.owner[usize::from(slot_of(key).get())];
-        (spec.waits.expect("it waits").served)(&self.cluster.shards[shard], args, key).unwrap_or(0)
+        let supply = demand.supply(&self.cluster.shards[shard], key);
+        self.leads(slot_of(key)).then_some(supply.unwrap_or(0))
     }
 }

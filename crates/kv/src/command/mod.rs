@@ -9,6 +9,7 @@
 //! 4. What is about the connection, the node or the cluster is the client layer's:
 //!    [`Run::Node`](spec::Run::Node).
 
+mod awaited;
 mod bitfield;
 mod bits;
 pub mod burst;
@@ -79,6 +80,7 @@ use crate::limits::{BEGIN_UNITS, COMMAND_UNITS, KEY_BYTES_MAX, KEYLESS_UNITS};
 use crate::script::Access;
 use crate::work::{self, Work};
 
+pub use crate::command::awaited::{Blocked, Demand, LOOK, Preview};
 pub use crate::command::dump::fuzz as fuzz_payload;
 pub use crate::command::encode::{Encoder, fuzz};
 pub use crate::command::everywhere::answer_question;
@@ -231,19 +233,6 @@ pub fn waits_ms(spec: &Spec, args: Args<'_>) -> Result<Option<u64>, Refusal> {
 pub fn waits_across_slots(spec: &Spec, args: Args<'_>) -> bool {
     slot_of_keys(keys_of(spec, args)).is_err()
         && (spec.group != spec::Group::Stream || streams::is_well_formed(args))
-}
-
-/// Whether a request that waits would find nothing just now, in any of its keys, be refused by none, and
-/// change nothing.
-#[must_use]
-pub fn finds_nothing(spec: &Spec, args: Args<'_>, keyspace: &Keyspace) -> bool {
-    spec.waits.is_some_and(|waits| {
-        if waits.leaves_trace {
-            return false;
-        }
-        let mut keys = keys_of(spec, args);
-        keys.all(|key| (waits.served)(keyspace, args, key) == Some(0))
-    })
 }
 
 /// Answers a read. Anything else is answered with an error.

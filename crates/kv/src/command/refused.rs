@@ -338,7 +338,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
         "One request returns at most 10000 entries or 32 MiB; the next request returns more. If memory is \
          full, a new consumer is refused. `CLAIM` looks at the 100000 pending entries with the smallest \
          ids, shared among the streams of a request. With `BLOCK` it finds an idle entry up to a second \
-         late.",
+         late. A [blocking read over shards](queues.md) has these limits for each shard.",
     ),
     (
         &["xclaim", "xautoclaim"],

@@ -88,11 +88,6 @@ pub type Pure = fn(Args<'_>, &mut Replies<'_>);
 pub struct Waits {
     /// For how many milliseconds this request wants to wait at most, 0 for ever; `None` if it does not wait.
     pub for_ms: fn(Args<'_>) -> Result<Option<u64>, Refusal>,
-    /// How many of those who wait for one of its keys there is something for just now, if all want what this
-    /// request does. `None` if the key holds what this command refuses: nobody is woken for that.
-    pub served: fn(&Keyspace, Args<'_>, &[u8]) -> Option<u64>,
-    /// Whether it changes something even if there is nothing for it, so that each try goes through the log.
-    pub leaves_trace: bool,
 }
 
 /// How a command runs.

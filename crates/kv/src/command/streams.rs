@@ -28,7 +28,7 @@ mod info;
 mod progress;
 mod ranges;
 mod reading;
-mod waiting;
+pub(super) mod waiting;
 
 pub(super) use claiming::SPECS as CLAIMING;
 pub(super) use deleting::SPECS as DELETING;

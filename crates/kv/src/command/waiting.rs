@@ -1,18 +1,17 @@
-//! What commands that wait have in common: for how long, and whether there is something for them.
+//! For how long a blocking command waits. [`super::awaited`] says for what.
 //!
 //! A command that waits is a write or a read like any other here: run at once, it says that there is
 //! nothing. That is what it does in a transaction and in a session, too. To run it again later is the
 //! client layer's affair, which is told how by [`Waits`].
 
-use kvorum_keyspace::collection::Kind;
-use kvorum_keyspace::{Keyspace, Rule, ValueRef};
+use kvorum_keyspace::Rule;
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, ArgsBuf};
 
+use crate::command::awaited::Blocked;
 use crate::command::encode::{Encoder, RELATIVE_MS_MAX};
 use crate::command::refusal::{Refusal, fixed};
-use crate::command::spec::{Group, Spec, Waits};
-use crate::command::{keys_of, streams};
+use crate::command::spec::{Group, Waits};
 
 const NOT_A_TIMEOUT: Refusal = fixed("ERR timeout is not a float or out of range");
 const NEGATIVE: Refusal = fixed("ERR timeout is negative");
@@ -37,25 +36,13 @@ pub fn wait_numbers(args: Args<'_>) -> Result<(u64, u64), &'static str> {
 
 /// For each key that a request waits for, a short request that waits for the same in that key alone.
 #[must_use]
-pub fn waits_by_key(spec: &Spec, args: Args<'_>) -> Vec<ArgsBuf> {
-    if spec.group == Group::Stream {
-        let keys = streams::keys_at(1, args.len(), &|at| args.get(at));
-        let of_key = |at| {
-            args.iter()
-                .take(keys.start)
-                .chain([args.get(at), args.get(at + keys.len())])
-                .collect()
-        };
-        return keys.clone().map(of_key).collect();
-    }
-    let name: &[u8] = if spec.group == Group::List {
-        b"BLPOP"
-    } else {
-        b"BZPOPMIN"
+pub fn waits_by_key(blocked: Blocked<'_>) -> Vec<ArgsBuf> {
+    let of_key = |(place, key)| match blocked.spec.group {
+        Group::Stream => blocked.narrowed(&[place]),
+        Group::List => [&b"BLPOP"[..], key, b"0"].iter().collect(),
+        _ => [&b"BZPOPMIN"[..], key, b"0"].iter().collect(),
     };
-    let has_target = matches!(spec.name, "blmove" | "brpoplpush");
-    let keys = keys_of(spec, args).take(if has_target { 1 } else { usize::MAX });
-    keys.map(|key| [name, key, b"0"].iter().collect()).collect()
+    blocked.keys().enumerate().map(of_key).collect()
 }
 
 /// Whether the timeout of a write is one.
@@ -109,67 +96,11 @@ fn first(args: Args<'_>) -> Result<Option<u64>, Refusal> {
     milliseconds(args.get(1)).map(Some)
 }
 
-fn elements(keyspace: &Keyspace, key: &[u8], kind: Kind) -> Option<u64> {
-    let Some(found) = keyspace.found(keyspace.locate(key)) else {
-        return Some(0);
-    };
-    match found.value {
-        ValueRef::Collection(collection) if collection.kind() == kind => Some(collection.len()),
-        _ => None,
-    }
-}
+/// The timeout is the last argument: BLPOP, BLMOVE, BZPOPMIN and their like.
+pub(super) const TIMEOUT_LAST: Waits = Waits { for_ms: last };
 
-fn of_list(keyspace: &Keyspace, _: Args<'_>, key: &[u8]) -> Option<u64> {
-    elements(keyspace, key, Kind::List)
-}
-
-fn of_sorted_set(keyspace: &Keyspace, _: Args<'_>, key: &[u8]) -> Option<u64> {
-    elements(keyspace, key, Kind::SortedSet)
-}
-
-/// Only the list that is taken from is waited for.
-fn of_source(keyspace: &Keyspace, args: Args<'_>, key: &[u8]) -> Option<u64> {
-    if key == args.get(1) {
-        elements(keyspace, key, Kind::List)
-    } else {
-        Some(0)
-    }
-}
-
-/// For an element of a list: BLPOP, BRPOP.
-pub(super) const FOR_LISTS: Waits = Waits {
-    for_ms: last,
-    served: of_list,
-    leaves_trace: false,
-};
-
-/// The same, with the time in front: BLMPOP.
-pub(super) const FOR_COUNTED_LISTS: Waits = Waits {
-    for_ms: first,
-    served: of_list,
-    leaves_trace: false,
-};
-
-/// For an element to move: BLMOVE, BRPOPLPUSH.
-pub(super) const FOR_SOURCE: Waits = Waits {
-    for_ms: last,
-    served: of_source,
-    leaves_trace: false,
-};
-
-/// For a member of a sorted set: BZPOPMIN, BZPOPMAX.
-pub(super) const FOR_SORTED_SETS: Waits = Waits {
-    for_ms: last,
-    served: of_sorted_set,
-    leaves_trace: false,
-};
-
-/// The same, with the time in front: BZMPOP.
-pub(super) const FOR_COUNTED_SORTED_SETS: Waits = Waits {
-    for_ms: first,
-    served: of_sorted_set,
-    leaves_trace: false,
-};
+/// The timeout is the first argument: BLMPOP, BZMPOP.
+pub(super) const TIMEOUT_FIRST: Waits = Waits { for_ms: first };
 
 #[cfg(test)]
 mod tests {

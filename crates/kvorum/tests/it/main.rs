@@ -84,4 +84,5 @@ mod transactions;
 mod upgrade;
 mod users;
 mod waiting;
+mod workers;
 mod zones;

@@ -114,8 +114,21 @@ fn wait_and_listen(ports: &[u16]) {
     let connect = |port: &u16| Client::connect_patient(*port, PATIENCE).expect("connected");
     for (here, there) in ports.iter().zip(ports.iter().cycle().skip(1)) {
         let [mut waiter, mut neighbour, mut other] = [here, here, there].map(connect);
-        for key in TAGS {
-            waiter.send(&["BLPOP", key, "0"]).expect("sent");
+        // The first level refuses keys of several shards.
+        let probe = waiter.ask(&[&["BLPOP"], &TAGS[..], &["0.01"]].concat());
+        let spans = !matches!(probe, Ok(Reply::Error(text)) if text.starts_with("CROSSSLOT"));
+        let over_shards = TAGS
+            .map(|key| (key, TAGS.to_vec()))
+            .into_iter()
+            .filter(|_| spans);
+        for (key, keys) in TAGS
+            .map(|key| (key, vec![key]))
+            .into_iter()
+            .chain(over_shards)
+        {
+            waiter
+                .send(&[&["BLPOP"], &keys[..], &["0"]].concat())
+                .expect("sent");
             assert_eq!(
                 neighbour.ask(&["LLEN", key]).expect("a reply"),
                 Reply::Integer(0)

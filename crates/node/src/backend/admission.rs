@@ -7,7 +7,7 @@ use kvorum_base::name::database_of;
 use kvorum_base::{Bug, GroupId, MoveId, NodeId, Slot};
 use kvorum_front::{Admission, Order, Origin, PortMode, Reason, Rejection, ReplyTo, Request};
 use kvorum_kv::ranges::NOT_IN_RANGES;
-use kvorum_kv::{Keys, Operation, asks_for_usage, finds_nothing};
+use kvorum_kv::{Blocked, Keys, Operation, asks_for_usage};
 
 use super::cluster_commands;
 use super::reach::{Way, must_go_alone};
@@ -178,8 +178,8 @@ impl Store {
         let group = &self.groups[at];
         // Many clients wait for work that does not come. A majority is asked whether that is so, as for a
         // read, so they cost the log nothing.
-        let waits_in = group.keys().filter(|_| request.waits);
-        let only_looks = waits_in.is_some_and(|keys| finds_nothing(spec, args, keys));
+        let waits_in = group.keys().filter(|_| request.waits && is_write);
+        let only_looks = waits_in.is_some_and(|keys| Blocked { spec, args }.finds_nothing(keys));
         let may_overtake = self.shared.config.planted.has(Bug::ReadOvertakesWrite);
         let to = ReplyTo { slot, ..request.to };
         if way == Way::Gathering {

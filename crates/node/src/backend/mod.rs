@@ -22,7 +22,7 @@ use kvorum_base::Slot;
 use kvorum_front::{
     Admission, Front, Groups, Order, Outcome, PortMode, Process, Rejection, ReplyTo, Request,
 };
-use kvorum_kv::{Keyspace, NO_VIEW, NodeCommand, Run, Spec};
+use kvorum_kv::{Demand, Keyspace, NO_VIEW, NodeCommand, Run, Spec};
 use kvorum_resp::limits::{REPLY_BYTES_MAX, REPLY_TOO_LONG};
 use kvorum_resp::{Args, ArgsBuf, Replies, replay};
 
@@ -218,15 +218,11 @@ impl Groups for Store {
         }
     }
 
-    fn servable(&self, key: &[u8], spec: &Spec, args: Args<'_>) -> u64 {
-        let served = |keyspace| {
-            spec.waits
-                .and_then(|waits| (waits.served)(keyspace, args, key))
-        };
-        self.led_group(self.slot_of_key(key))
-            .and_then(Group::keyspace)
-            .filter(|keyspace| keyspace.serves(key))
-            .map_or(u64::MAX, |keyspace| served(keyspace).unwrap_or(0))
+    fn supply(&self, key: &[u8], demand: &Demand) -> Option<u64> {
+        let keyspace = self.led_group(self.slot_of_key(key))?.keyspace()?;
+        keyspace
+            .serves(key)
+            .then(|| demand.supply(keyspace, key).unwrap_or(0))
     }
 
     fn hides(&self, key: &[u8]) -> bool {

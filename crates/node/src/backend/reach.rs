@@ -12,7 +12,7 @@ use kvorum_front::{
     Admission, Origin, Reason, Rejection, ReplyTo, Request, not_for_cluster_clients,
 };
 use kvorum_kv::{
-    Keyspace, Operation, REFUSAL, Rule, keys_of_encoded, meets_all_locks, names_all_keys,
+    Keyspace, LOOK, Operation, REFUSAL, Rule, keys_of_encoded, meets_all_locks, names_all_keys,
 };
 use kvorum_resp::ArgsBuf;
 
@@ -48,6 +48,10 @@ impl Store {
         let operation = request.operation;
         if operation.is_burst() {
             return self.way_of_burst(group, operation, request.home.is_some());
+        }
+        if std::ptr::eq(operation.spec, &raw const LOOK) {
+            // Its answer names the keys of other shards.
+            return Ok(Way::Plain);
         }
         let level = group.keyspace().map(Keyspace::level);
         if level.is_some_and(|level| !operation.is_known_at(level)) {

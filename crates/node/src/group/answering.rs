@@ -3,7 +3,7 @@
 use kvorum_base::UnixMillis;
 use kvorum_front::{Outcome, Rejection, ReplyTo};
 use kvorum_kv::command::spec::Flags;
-use kvorum_kv::{Keyspace, REFUSAL, Rule, Run, Spec, asks_for_usage, finds_nothing, keys_of};
+use kvorum_kv::{Blocked, Keyspace, LOOK, REFUSAL, Rule, Run, Spec, asks_for_usage, keys_of};
 use kvorum_resp::Args;
 
 use super::Group;
@@ -110,19 +110,19 @@ impl Group {
                 ),
                 false => Checked::Free,
             };
-            // A write only looks here. If there is something for it, it must go through the log.
-            let has_found = || spec.is_write() && !finds_nothing(spec, args, &state.keyspace);
             let is_refusal = std::ptr::eq(spec, &raw const REFUSAL);
             if checked != Checked::Free {
                 waits_since = (checked == Checked::Waits).then_some(since_tick);
             } else if matches!(spec.run, Run::Node(_)) {
                 answer_link(at, &self.raft, (to, args), &mut clients.front);
+            } else if std::ptr::eq(spec, &raw const LOOK) && !is_early {
+                clients.front.answer_look(to, &state.keyspace);
             } else if is_refusal && !state.keyspace.follows(Rule::Loans) {
                 clients.front.refuse(to, rejection_for_level(args));
-            } else if is_refusal || !is_served || has_found() {
+            } else if is_refusal || !is_served {
                 clients.front.give_back(to, spec, args, since_tick);
             } else if spec.is_write() {
-                clients.front.answer(to, |replies| replies.null_array());
+                answer_try(&state.keyspace, (to, since_tick), (spec, args), clients);
             } else if is_early {
                 waits_since = Some(since_tick);
             } else if asks_for_usage(spec) {
@@ -207,6 +207,22 @@ impl Group {
         }
         shared.topology.primaries.remove(&self.id);
         shared.notices.groups_changed = true;
+    }
+}
+
+/// Ends the try of a blocked client's write. If there is something for it, it must go through the log.
+fn answer_try(
+    keyspace: &Keyspace,
+    (to, since_tick): (ReplyTo, u64),
+    (spec, args): (&'static Spec, Args<'_>),
+    clients: &mut Clients,
+) {
+    let blocked = Blocked { spec, args };
+    if blocked.finds_nothing(keyspace) {
+        blocked.note_poll(keyspace);
+        clients.front.answer(to, |replies| replies.null_array());
+    } else {
+        clients.front.give_back(to, spec, args, since_tick);
     }
 }
 

@@ -98,7 +98,7 @@ pub(super) async fn play(cluster: &Rc<Cluster>) {
     .await;
 }
 
-async fn strike(cluster: &Rc<Cluster>, drill: Drill, host: &Rc<Host>) {
+pub(super) async fn strike(cluster: &Rc<Cluster>, drill: Drill, host: &Rc<Host>) {
     let (sleep, links, own, hosts) = (
         |time| cluster.world.sleep(ms(time)),
         host.connections(),

@@ -77,6 +77,7 @@ pub mod spans;
 pub(crate) mod subscriptions;
 mod transactions;
 mod upgrades;
+pub(crate) mod workers;
 pub mod workload;
 
 use std::cell::{Cell, RefCell};

@@ -208,6 +208,8 @@ pub struct Options {
     pub log_read_max: Duration,
     /// Whether the seed is about replicas that catch up beside writers that never stop.
     pub is_healing: bool,
+    /// Whether the seed is about workers that wait for queues of all shards.
+    pub has_workers: bool,
     /// Bytes of entries kept in memory.
     pub log_cache_bytes: u64,
     /// How long a request waits before it is refused or unknown.
@@ -280,6 +282,7 @@ impl Options {
             piece_write_max: ms(3),
             log_read_max: ms(10),
             is_healing: false,
+            has_workers: false,
             deadline_ms: prng.range(1_000, 5_000),
             big_value_max: u64::from(segment_bytes) / 24,
             planted: Planted::default(),
@@ -398,6 +401,15 @@ impl Options {
             // A follower that takes a snapshot for every few entries has no receipts.
             log_cache_bytes: 1 << 20,
             ..self
+        }
+    }
+
+    /// The same seed with blocked workers, whom moves and drills must not disturb.
+    #[must_use]
+    pub fn about_workers(self) -> Self {
+        Self {
+            has_workers: true,
+            ..self.about_drills(&[])
         }
     }
 

@@ -81,6 +81,9 @@ async fn play(cluster: Rc<Cluster>) {
     if !cluster.options.drills.is_empty() {
         return super::drills::play(&cluster).await;
     }
+    if cluster.options.has_workers {
+        return super::workers::play(&cluster).await;
+    }
     if cluster.options.is_healing {
         return super::healing::play(&cluster).await;
     }

@@ -194,6 +194,31 @@ fn six_nodes_in_three_zones_lose_a_zone_and_no_shard() {
 }
 
 #[test]
+fn workers_get_their_jobs_in_order_through_failovers_and_moves() {
+    on_seeds(3, |seed| {
+        assert_eq!(
+            run(Options::draw(seed).about_workers(), false).failure,
+            None
+        );
+    });
+}
+
+#[test]
+fn each_rule_of_waiting_is_needed() {
+    for bug in [
+        Bug::PopSkipsQueues,
+        Bug::WakeNotPassedOn,
+        Bug::PushWakesAll,
+        Bug::LookOutlivesLead,
+    ] {
+        assert_eq!(
+            planted::hunt(bug.name(), 1, 1, |line| println!("{line}")),
+            Ok(())
+        );
+    }
+}
+
+#[test]
 fn each_rule_of_receipts_is_needed() {
     for bug in [
         Bug::WriteOutlivesTerm,

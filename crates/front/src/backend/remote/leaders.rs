@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_base::{GroupId, Term};
+use kvorum_base::{GroupId, Slot, Term};
 
 use super::Remote;
 use super::map::NodeAt;
@@ -30,6 +30,13 @@ impl Remote {
             *highest = term.max(*highest);
         }
         terms
+    }
+
+    /// A group that is said to serve a slot.
+    pub(crate) fn group_of(&self, slot: Slot) -> Option<GroupId> {
+        let of_links = self.main_links().map(|link| &link.led);
+        let mut all = of_links.chain([&self.own_led]).flatten().flatten();
+        Some(all.find(|led| led.slots.contains(slot))?.leadership.group)
     }
 
     /// The groups that a back end leads; `None` if it does not say.

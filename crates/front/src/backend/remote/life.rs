@@ -24,6 +24,8 @@ pub(crate) enum Heard<'a> {
     },
     /// The waiter of this number is to be tried again.
     Ready(u64),
+    /// See [`wire::OFFER`].
+    Offer(u64, usize),
     Catalog(&'a [u8]),
     Ranges(&'a [u8]),
     /// A batch of a feed.
@@ -226,6 +228,10 @@ impl Remote {
         elements.array()?;
         Some(match elements.text()? {
             wire::READY => Heard::Ready(elements.integer()? as u64),
+            wire::OFFER => {
+                elements.array()?;
+                Heard::Offer(elements.integer()? as u64, elements.integer()? as usize)
+            }
             wire::CATALOG => Heard::Catalog(elements.text()?),
             wire::RANGES => Heard::Ranges(elements.text()?),
             wire::CHANGED => Heard::Changed(elements.text()?),

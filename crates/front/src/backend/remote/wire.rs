@@ -19,6 +19,7 @@
 //! KVORUM.LINK ROWS number rows                 -> OK; a router's answer to a push with such a command
 //! KVORUM.AWAIT number [command ... | STILL]    -> a try of a waiter, a question, or its end
 //! KVORUM.AWAIT number POST command ...         -> a place in the queue of its key, without a try
+//! KVORUM.AWAIT number LOOK command ...         -> places in the queues of a shard: see `backend/look.rs`
 //! ```
 //!
 //! The secret needs no user. The port is that of a router's HTTP interface, and a router is told the catalog.
@@ -42,6 +43,8 @@ use crate::receipt::{Leadership, Led};
 pub(crate) const READY: &[u8] = b"kvorum.ready";
 pub(crate) const CALLED: &[u8] = b"kvorum.called";
 pub(crate) const OUTCOME: &[u8] = b"kvorum.outcome";
+/// The number of a waiter that has looked, and the place of a key with an element for it.
+pub(crate) const OFFER: &[u8] = b"kvorum.offer";
 /// A batch of a feed.
 pub(crate) const CHANGED: &[u8] = b"kvorum.changed";
 /// The groups that the node leads: see [`put_led`].

@@ -14,7 +14,7 @@ use crate::command::collections::{as_it_is, settle};
 use crate::command::encode::Encoder;
 use crate::command::refusal::Refusal;
 use crate::command::spec::{Flags, Group, Keys, Spec, TWO_KEYS};
-use crate::command::waiting::{FOR_COUNTED_LISTS, FOR_LISTS, FOR_SOURCE, check_timeout};
+use crate::command::waiting::{TIMEOUT_FIRST, TIMEOUT_LAST, check_timeout};
 
 const BLPOP: u16 = 240;
 const BRPOP: u16 = 241;
@@ -36,7 +36,7 @@ pub(in crate::command) const TIME_AND_COUNTED_KEYS: Keys = Keys::Counted {
 pub(in crate::command) const SPECS: &[Spec] = &[
     LISTS
         .write(BLPOP, "blpop", -3, resolve_pop::<BLPOP>, apply_pop::<false>)
-        .waits(FOR_LISTS)
+        .waits(TIMEOUT_LAST)
         .keys(KEYS_AND_TIME, TAKES)
         .docs(
             Group::List,
@@ -46,7 +46,7 @@ pub(in crate::command) const SPECS: &[Spec] = &[
         .complexity("O(N) in the number of keys"),
     LISTS
         .write(BRPOP, "brpop", -3, resolve_pop::<BRPOP>, apply_pop::<TAIL>)
-        .waits(FOR_LISTS)
+        .waits(TIMEOUT_LAST)
         .keys(KEYS_AND_TIME, TAKES)
         .docs(
             Group::List,
@@ -56,7 +56,7 @@ pub(in crate::command) const SPECS: &[Spec] = &[
         .complexity("O(N) in the number of keys"),
     LISTS
         .write(0, "blmove", 6, resolve_blmove, moving::apply_lmove)
-        .waits(FOR_SOURCE)
+        .waits(TIMEOUT_LAST)
         .flags(Flags::DENYOOM)
         .keys(TWO_KEYS, &["RW", "insert"])
         .first_key(TAKES)
@@ -67,7 +67,7 @@ pub(in crate::command) const SPECS: &[Spec] = &[
         ),
     LISTS
         .write(0, "brpoplpush", 4, resolve_brpoplpush, moving::apply_lmove)
-        .waits(FOR_SOURCE)
+        .waits(TIMEOUT_LAST)
         .flags(Flags::DENYOOM)
         .keys(TWO_KEYS, &["RW", "insert"])
         .first_key(TAKES)
@@ -79,7 +79,7 @@ pub(in crate::command) const SPECS: &[Spec] = &[
         ),
     LISTS
         .write(0, "blmpop", -5, resolve_blmpop, moving::apply_lmpop)
-        .waits(FOR_COUNTED_LISTS)
+        .waits(TIMEOUT_FIRST)
         .flags(Flags::MOVABLEKEYS)
         .keys(TIME_AND_COUNTED_KEYS, TAKES)
         .docs(

@@ -11,7 +11,7 @@ use crate::command::encode::Encoder;
 use crate::command::lists::{KEYS_AND_TIME, TIME_AND_COUNTED_KEYS};
 use crate::command::refusal::Refusal;
 use crate::command::spec::{Flags, Group, Spec};
-use crate::command::waiting::{FOR_COUNTED_SORTED_SETS, FOR_SORTED_SETS, check_timeout};
+use crate::command::waiting::{TIMEOUT_FIRST, TIMEOUT_LAST, check_timeout};
 
 const BZPOPMIN: u16 = 242;
 const BZPOPMAX: u16 = 243;
@@ -25,7 +25,7 @@ pub(in crate::command) const SPECS: &[Spec] = &[
         resolve_pop::<BZPOPMIN>,
         apply_pop::<false>,
     )
-    .waits(FOR_SORTED_SETS)
+    .waits(TIMEOUT_LAST)
     .flags(Flags::FAST)
     .keys(KEYS_AND_TIME, TAKES)
     .docs(
@@ -41,7 +41,7 @@ pub(in crate::command) const SPECS: &[Spec] = &[
         resolve_pop::<BZPOPMAX>,
         apply_pop::<MAX>,
     )
-    .waits(FOR_SORTED_SETS)
+    .waits(TIMEOUT_LAST)
     .flags(Flags::FAST)
     .keys(KEYS_AND_TIME, TAKES)
     .docs(
@@ -51,7 +51,7 @@ pub(in crate::command) const SPECS: &[Spec] = &[
     )
     .complexity("O(log N) in the number of members"),
     SORTED_SETS.write(0, "bzmpop", -5, resolve_bzmpop, apply_zmpop)
-        .waits(FOR_COUNTED_SORTED_SETS)
+        .waits(TIMEOUT_FIRST)
         .flags(Flags::MOVABLEKEYS)
         .keys(TIME_AND_COUNTED_KEYS, TAKES)
         .docs(

@@ -141,13 +141,19 @@ fn stream(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     replies.bulk(b"groups");
     replies.array(stream.groups_len() as usize);
     for (name, group) in stream.groups() {
-        tell_group(keyspace, stream, (name, group), count, replies);
+        tell_group(
+            keyspace,
+            (args.get(2), stream),
+            (name, group),
+            count,
+            replies,
+        );
     }
 }
 
 fn tell_group(
     keyspace: &Keyspace,
-    stream: StreamRef<'_>,
+    (key, stream): (&[u8], StreamRef<'_>),
     (name, group): (&[u8], Group),
     count: u64,
     replies: &mut Replies<'_>,
@@ -177,7 +183,8 @@ fn tell_group(
     }
     replies.bulk(b"consumers");
     replies.array(stream.consumers_len(group.number) as usize);
-    for (name, consumer) in stream.consumers(group.number) {
+    for (name, mut consumer) in stream.consumers(group.number) {
+        consumer.seen_ms = keyspace.last_poll_ms(key, group.number, &consumer);
         tell_consumer(
             keyspace,
             stream,
@@ -258,7 +265,8 @@ fn consumers(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
         let held = stream.held_len(group.number, consumer.number);
         number("pending", held, replies);
         let since = |ms: u64| now_ms.saturating_sub(ms);
-        number("idle", since(consumer.seen_ms), replies);
+        let seen_ms = keyspace.last_poll_ms(args.get(2), group.number, &consumer);
+        number("idle", since(seen_ms), replies);
         let inactive = consumer.active_ms.map_or(-1, |ms| since(ms) as i64);
         known("inactive", Some(inactive), replies);
     }

@@ -139,11 +139,11 @@ pub(super) struct Request<'a> {
     /// Whether it is to be told behind which entries it stands if there is nothing.
     is_pinning: bool,
     /// How many entries of each stream at most.
-    count: u64,
+    pub(super) count: u64,
     /// Whether what is delivered counts as acknowledged.
     is_forgotten: bool,
     /// With CLAIM: pending entries that have been idle for so long come before the new ones.
-    idle_ms: Option<u64>,
+    pub(super) idle_ms: Option<u64>,
     pub(super) keys: Args<'a>,
     ids: Args<'a>,
 }

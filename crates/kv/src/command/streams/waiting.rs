@@ -7,14 +7,16 @@
 //! is empty.
 
 use kvorum_keyspace::collection::Kind;
-use kvorum_keyspace::collection::stream::StreamRef;
+use kvorum_keyspace::collection::stream::{Consumer, Id, StreamRef};
 use kvorum_keyspace::{Keyspace, ValueRef};
 use kvorum_resp::{Args, ArgsBuf};
 
 use super::ids::parse_id;
 use super::reading::{PINNING, Request, keys_at};
+use crate::command::awaited::{Blocked, Demand, Preview};
 use crate::command::refusal::Refusal;
 use crate::command::spec::Waits;
+use crate::limits::{POLL_UNLOGGED_MS_MAX, STREAM_ENTRIES_AT_ONCE};
 
 const BLOCK: &[u8] = b"BLOCK";
 const NAME: &[u8] = b"xread";
@@ -22,16 +24,11 @@ const NAME: &[u8] = b"xread";
 /// For an entry behind those that the client knows: XREAD.
 pub(super) const FOR_ENTRIES: Waits = Waits {
     for_ms: |args| for_ms(args, false),
-    served: behind_known,
-    leaves_trace: false,
 };
 
-/// For an entry that no consumer of the group had: XREADGROUP. That a consumer asks is noted, with the time,
-/// so that those who do not ask any more can be told from those for whom there is nothing.
+/// For an entry that no consumer of the group had: XREADGROUP.
 pub(super) const FOR_NEW_ENTRIES: Waits = Waits {
     for_ms: |args| for_ms(args, true),
-    served: behind_group,
-    leaves_trace: true,
 };
 
 fn for_ms(args: Args<'_>, is_group: bool) -> Result<Option<u64>, Refusal> {
@@ -51,28 +48,97 @@ fn stream_at<'a>(keyspace: &'a Keyspace, key: &[u8]) -> Option<StreamRef<'a>> {
     }
 }
 
-/// All who wait are told of the same entries.
-fn behind_known(keyspace: &Keyspace, args: Args<'_>, key: &[u8]) -> Option<u64> {
-    let stream = stream_at(keyspace, key)?;
-    let request = Request::parse(args.skip(1), false).ok()?;
-    let mut known = request.streams().filter(|(asked, _)| *asked == key);
-    let is_served = known.any(|(_, id)| {
-        // Behind `$` there is nothing before it is known what that is.
-        parse_id(id).is_ok_and(|id| !stream.places_behind(id).is_empty())
-    });
-    Some(if is_served { u64::MAX } else { 0 })
+fn request_of(blocked: Blocked<'_>) -> Request<'_> {
+    Request::parse(blocked.args.skip(1), blocked.spec.is_write()).expect("checked before it waited")
 }
 
-/// Each entry is for one. Whose group or stream is gone is served, too: with an error.
-fn behind_group(keyspace: &Keyspace, args: Args<'_>, key: &[u8]) -> Option<u64> {
-    let request = Request::parse(args.skip(1), true).ok()?;
-    let (group, _) = request.reader?;
-    let stream = stream_at(keyspace, key);
-    let group = stream.and_then(|stream| Some((stream, stream.group(group)?)));
-    Some(group.map_or(u64::MAX, |(stream, group)| {
-        let places = stream.places_behind(group.last);
-        places.end - places.start
-    }))
+/// See [`Blocked::demands`].
+pub(in crate::command) fn demands(blocked: Blocked<'_>) -> Vec<Demand> {
+    let request = request_of(blocked);
+    let demand = |(_, id)| match request.reader {
+        Some((group, _)) => Demand::UnreadBy(group.to_vec()),
+        None => Demand::After(parse_id(id).ok()),
+    };
+    request.streams().map(demand).collect()
+}
+
+/// See [`Blocked::count`].
+pub(in crate::command) fn count(blocked: Blocked<'_>) -> u64 {
+    request_of(blocked).count.min(STREAM_ENTRIES_AT_ONCE)
+}
+
+/// The supply for [`Demand::After`]. All readers get the same entries.
+pub(in crate::command) fn supply_after(
+    keyspace: &Keyspace,
+    key: &[u8],
+    id: Option<Id>,
+) -> Option<u64> {
+    let stream = stream_at(keyspace, key)?;
+    let has_more = id.is_some_and(|id| !stream.places_behind(id).is_empty());
+    Some(if has_more { u64::MAX } else { 0 })
+}
+
+/// The supply for [`Demand::UnreadBy`]. If the group or its stream is gone, all consumers get an error.
+pub(in crate::command) fn unread(keyspace: &Keyspace, key: &[u8], group: &[u8]) -> u64 {
+    let places = stream_at(keyspace, key)
+        .and_then(|stream| Some(stream.places_behind(stream.group(group)?.last)));
+    places.map_or(u64::MAX, |places| places.end - places.start)
+}
+
+/// The number of a group, and its consumer of this name.
+fn consumer_at(
+    keyspace: &Keyspace,
+    key: &[u8],
+    (group, name): (&[u8], &[u8]),
+) -> Option<(u64, Consumer)> {
+    let stream = stream_at(keyspace, key)?;
+    let group = stream.group(group)?.number;
+    Some((group, stream.consumer(group, name)?))
+}
+
+/// See [`Blocked::preview`].
+pub(in crate::command) fn preview(blocked: Blocked<'_>, keyspace: &Keyspace) -> Preview {
+    let (request, mut preview) = (request_of(blocked), Preview::default());
+    let recent_ms = keyspace
+        .reading_clock()
+        .get()
+        .saturating_sub(POLL_UNLOGGED_MS_MAX);
+    for (place, (key, id)) in request.streams().enumerate() {
+        let supply = stream_at(keyspace, key).and_then(|stream| match (request.reader, id) {
+            (Some((group, name)), b">") => {
+                let group = stream.group(group)?;
+                let consumer = stream.consumer(group.number, name);
+                preview.must_run |= consumer.is_none_or(|consumer| consumer.seen_ms < recent_ms)
+                    || request.idle_ms.is_some() && stream.pending_len(group.number) > 0;
+                let places = stream.places_behind(group.last);
+                Some(places.end - places.start)
+            }
+            // A consumer that asks for its pending entries never waits.
+            (Some((group, _)), _) => stream.group(group).and(parse_id(id).ok()).map(|_| u64::MAX),
+            (None, b"+") if !stream.is_empty() => Some(u64::MAX),
+            (None, b"$" | b"+") => {
+                let Id { ms, sequence } = stream.head().last;
+                preview.pins.push((place, format!("{ms}-{sequence}")));
+                Some(0)
+            }
+            (None, _) => supply_after(keyspace, key, Some(parse_id(id).ok()?)),
+        });
+        preview.supplies.push(supply);
+    }
+    preview
+}
+
+/// See [`Blocked::note_poll`].
+pub(in crate::command) fn note_poll(blocked: Blocked<'_>, keyspace: &Keyspace) {
+    let request = request_of(blocked);
+    for key in request.keys.iter() {
+        if let Some((group, consumer)) = request
+            .reader
+            .and_then(|reader| consumer_at(keyspace, key, reader))
+        {
+            keyspace.note_poll(key, group, &consumer);
+        }
+    }
 }
 
 /// A request as it is first tried for one who waits, if that is not the request itself.

@@ -1,0 +1,116 @@
+//! A primary's answer to a blocked client's look at the keys of one shard.
+//!
+//! ```text
+//! [kind, [place ...], [place id ...]]
+//! ```
+//!
+//! A place is the position of a key among the keys of the look.
+
+use kvorum_resp::Replies;
+use kvorum_resp::answer::Elements;
+
+/// What a look has found.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub(crate) enum Finding {
+    /// All keys are empty, and the client is in their wait queues.
+    #[default]
+    Nothing,
+    /// The same, but the command has to run once: see [`kvorum_kv::Preview::must_run`].
+    MustRun,
+    /// The key at this place has elements, but all are offered to other clients. The client is queued.
+    Taken(usize),
+    /// The key at this place has an element for this client.
+    Offer(usize),
+    /// The command would fail at the key at this place.
+    Fails(usize),
+    /// The keys at these places belong to other shards. The client is not queued.
+    Elsewhere(Vec<usize>),
+}
+
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub(crate) struct Look {
+    pub(crate) finding: Finding,
+    /// See [`kvorum_kv::Preview::pins`].
+    pub(crate) pins: Vec<(usize, String)>,
+}
+
+impl Look {
+    pub(crate) fn of(finding: Finding) -> Self {
+        let pins = Vec::new();
+        Self { finding, pins }
+    }
+
+    pub(crate) fn tell(&self, replies: &mut Replies<'_>) {
+        let (kind, places): (i64, &[usize]) = match &self.finding {
+            Finding::Nothing => (0, &[]),
+            Finding::MustRun => (1, &[]),
+            Finding::Taken(place) => (2, &[*place]),
+            Finding::Offer(place) => (3, &[*place]),
+            Finding::Fails(place) => (4, &[*place]),
+            Finding::Elsewhere(places) => (5, places),
+        };
+        replies.array(3);
+        replies.integer(kind);
+        replies.array(places.len());
+        for place in places {
+            replies.integer(*place as i64);
+        }
+        replies.array(2 * self.pins.len());
+        for (place, id) in &self.pins {
+            replies.integer(*place as i64);
+            replies.bulk(id.as_bytes());
+        }
+    }
+
+    /// Reads the answer to a look at `key_count` keys; `None` if the reply is no such answer.
+    pub(crate) fn parse(reply: &[u8], key_count: usize) -> Option<Self> {
+        let place = |elements: &mut Elements<'_>| {
+            let place = usize::try_from(elements.integer()?).ok()?;
+            (place < key_count).then_some(place)
+        };
+        let mut elements = Elements::new(reply);
+        elements.array()?;
+        let kind = elements.integer()?;
+        let places = (0..elements.array()?).map(|_| place(&mut elements));
+        let places: Vec<usize> = places.collect::<Option<_>>()?;
+        let finding = match (kind, &places[..]) {
+            (0, []) => Finding::Nothing,
+            (1, []) => Finding::MustRun,
+            (2, [place]) => Finding::Taken(*place),
+            (3, [place]) => Finding::Offer(*place),
+            (4, [place]) => Finding::Fails(*place),
+            (5, [first, ..]) if *first > 0 && places.is_sorted() => Finding::Elsewhere(places),
+            _ => return None,
+        };
+        let pins = (0..elements.array()? / 2).map(|_| {
+            let place = place(&mut elements)?;
+            Some((place, str::from_utf8(elements.text()?).ok()?.to_owned()))
+        });
+        let pins = pins.collect::<Option<_>>()?;
+        Some(Self { finding, pins })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_look_is_read_back_unless_it_names_an_unknown_key() {
+        for finding in [
+            Finding::Nothing,
+            Finding::MustRun,
+            Finding::Taken(0),
+            Finding::Offer(1),
+            Finding::Fails(2),
+            Finding::Elsewhere(vec![1, 2]),
+        ] {
+            let pins = vec![(2, "7-1".to_owned())];
+            let (look, mut reply) = (Look { finding, pins }, Vec::new());
+            look.tell(&mut Replies::stored(&mut reply));
+            assert_eq!(Look::parse(&reply, 3), Some(look));
+            assert_eq!(Look::parse(&reply, 2), None);
+        }
+        assert_eq!(Look::parse(b"-ERR unknown command 'LOOK'\r\n", 3), None);
+    }
+}

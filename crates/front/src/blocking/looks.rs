@@ -1,0 +1,259 @@
+//! Clients that wait for keys of several slots. A try over shards locks its keys, so they look first.
+//!
+//! 1. The front end sends each shard one *look* with its keys. The primary queues the client, and then reads
+//!    the keys as any read does. So the client misses nothing, and takes no lock and no entry.
+//! 2. A primary *offers* the client an element of one key, in its answer or later.
+//! 3. The client leaves the queues of the other shards, which passes their offers on. The front end tries the
+//!    command on the keys up to the offered one. Later keys cannot change the reply of a pop.
+//! 4. If that finds nothing, the client looks again.
+//!
+//! An offer is only a hint, so the try must include the earlier keys. Otherwise:
+//!
+//! 1. A client waits for `high` and `low`. A transaction pushes to both.
+//! 2. The offer of `low` arrives first, and the client takes that job while `high` has one.
+//!
+//! A reader of streams gets entries from all of them, so its try always has all keys.
+
+use std::collections::BTreeMap;
+
+use kvorum_base::slot::slot_of;
+use kvorum_base::{Bug, ConnId};
+
+use super::{Blocking, Wait};
+use crate::backend::Via;
+use crate::backend::look::{Finding, Look};
+use crate::context::Context;
+use crate::limits::{OFFER_TICKS, SHARED_TRIES_REFUSED_MAX};
+use crate::outcome::Outcome;
+use crate::router::table::{Owner, SubRequest};
+
+/// How far a client is at one shard. Places are those of the whole command.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Stage {
+    /// A look is to be sent.
+    Due,
+    Looking,
+    /// The primary will say when it has something.
+    Queued,
+    /// The key at this place is worth a try.
+    Ready(usize),
+    /// The command would fail at the key at this place.
+    Fails(usize),
+}
+
+/// The keys that a client waits for in one shard.
+#[derive(Debug)]
+pub(super) struct Part {
+    /// The places of the keys in the command, rising; never empty.
+    pub(super) places: Vec<usize>,
+    /// The back end whose wait queues have it.
+    pub(super) at: Option<Via>,
+    stage: Stage,
+}
+
+/// The parts of one client, by their numbers at the primaries.
+pub(super) type Parts = BTreeMap<u64, Part>;
+
+impl Wait {
+    /// The first place at which a part has found something, and whether the command fails there. `None` also
+    /// while an unanswered look could change that.
+    fn first_finding(&self) -> Option<(usize, bool)> {
+        let reads_all = self.blocked().reads_all_keys();
+        let findings = self.parts.values().filter_map(|part| match part.stage {
+            Stage::Ready(place) => Some((place, false)),
+            Stage::Fails(place) => Some((place, true)),
+            _ => None,
+        });
+        // A reader of streams checks all keys before it reads any.
+        let (first, fails) = findings.min_by_key(|(place, fails)| (reads_all && !fails, *place))?;
+        let mut open = self
+            .parts
+            .values()
+            .filter(|part| part.stage == Stage::Looking);
+        open.all(|part| !reads_all && part.places[0] > first)
+            .then_some((first, fails))
+    }
+
+    fn send_looks(&mut self, cx: &mut Context) {
+        let keys: Vec<&[u8]> = self.blocked().keys().collect();
+        for (number, part) in self
+            .parts
+            .iter()
+            .filter(|(_, part)| part.stage == Stage::Due)
+        {
+            let (words, slot) = (
+                self.blocked().narrowed(&part.places),
+                slot_of(keys[part.places[0]]),
+            );
+            let call = self.call(cx.env.deadline_tick());
+            cx.send_request(SubRequest::new(&call, words, slot, Owner::Look(*number)));
+        }
+        for part in self
+            .parts
+            .values_mut()
+            .filter(|part| part.stage == Stage::Due)
+        {
+            part.stage = Stage::Looking;
+        }
+    }
+
+    /// Leaves the wait queues, except where the coming try uses an offer.
+    fn leave_other_queues(&mut self, cx: &mut Context, offered: usize) {
+        let reads_all = self.blocked().reads_all_keys();
+        for (number, part) in &mut self.parts {
+            match part.stage {
+                Stage::Looking => continue,
+                Stage::Ready(place) if reads_all || place == offered => {}
+                _ => cx
+                    .router
+                    .leave_queue(&cx.env, part.at.take(), self.asked.conn, *number),
+            }
+            part.stage = Stage::Due;
+        }
+    }
+}
+
+impl Blocking {
+    /// Divides a client's keys by their shards, as far as known. The primaries correct a wrong guess.
+    pub(super) fn divide(&mut self, cx: &Context, conn: ConnId) {
+        let mut by_shard = BTreeMap::<_, Vec<usize>>::new();
+        for (place, key) in self.clients[&conn].blocked().keys().enumerate() {
+            let shard = cx.router.remote.group_of(cx.env.ranges.slot_of(key));
+            by_shard.entry(shard).or_default().push(place);
+        }
+        for places in by_shard.into_values() {
+            self.add_part(conn, places);
+        }
+    }
+
+    fn add_part(&mut self, conn: ConnId, places: Vec<usize>) {
+        self.last_number += 1;
+        self.numbers.insert(self.last_number, conn);
+        let (at, stage) = (None, Stage::Due);
+        let wait = self.clients.get_mut(&conn).expect("a client that waits");
+        wait.parts
+            .insert(self.last_number, Part { places, at, stage });
+    }
+
+    /// Takes the next step of a client that is not being tried: a look, a try, or the end of its wait.
+    pub(super) fn look_or_try(&mut self, cx: &mut Context, conn: ConnId) {
+        let wait = self.clients.get_mut(&conn).expect("a client that waits");
+        if wait.parts.values().any(|part| part.stage == Stage::Due) {
+            wait.send_looks(cx);
+        }
+        let end = wait.end_at(cx.env.now_tick);
+        let Some((first, fails)) = wait.first_finding() else {
+            if wait.parts.values().all(|part| part.stage == Stage::Queued) {
+                wait.nothing_tick = Some(cx.env.now_tick);
+                if let Some(end) = end {
+                    self.wait_ends(cx, conn, |replies| end.reply(replies));
+                }
+            }
+            return;
+        };
+        let reads_all = wait.blocked().reads_all_keys();
+        let skips = cx.env.config.planted_in_nodes.has(Bug::PopSkipsQueues);
+        wait.tried_places = if fails && reads_all || skips && !reads_all {
+            first..first + 1
+        } else if reads_all || end.is_some() && wait.has_run {
+            // Other clients may win every race, and only a try of all keys can end the wait then.
+            0..wait.blocked().keys().count()
+        } else {
+            0..first + 1
+        };
+        wait.leave_other_queues(cx, first);
+        wait.is_tried = true;
+        let is_tried = |part: &&Part| wait.tried_places.contains(&part.places[0]);
+        let shards = wait.parts.values().filter(is_tried).count();
+        if shards > 1 && wait.refusals < SHARED_TRIES_REFUSED_MAX {
+            self.shared.join(cx, wait, first);
+        } else {
+            wait.send_try(cx);
+        }
+    }
+
+    pub(crate) fn look_answered(
+        &mut self,
+        cx: &mut Context,
+        sub_request: &SubRequest,
+        number: u64,
+        outcome: &Outcome<'_>,
+    ) {
+        let (conn, at) = (sub_request.asked.conn, sub_request.via());
+        if at != Some(Via::Groups) {
+            // The groups may have given a look back that then went elsewhere.
+            cx.router.wait_queues.leave((conn, number));
+        }
+        let wait = self.clients.get_mut(&conn);
+        let Some(wait) = wait.filter(|wait| wait.parts.contains_key(&number)) else {
+            return cx.router.leave_queue(&cx.env, at, conn, number);
+        };
+        let part = wait.parts.get_mut(&number).expect("just seen");
+        let before = std::mem::replace(&mut part.at, at).filter(|before| Some(*before) != at);
+        cx.router.leave_queue(&cx.env, before, conn, number);
+        part.stage = Stage::Due;
+        match outcome {
+            _ if wait.is_tried => cx.router.leave_queue(&cx.env, part.at.take(), conn, number),
+            Outcome::Done(reply) => match Look::parse(reply, part.places.len()) {
+                Some(look) => self.take_look(cx, conn, number, look),
+                None => self.stop_looking(cx, conn),
+            },
+            _ if !outcome.is_definite() && wait.nothing_tick.is_some() => {}
+            _ => self.wait_ends(cx, conn, |replies| outcome.tell(replies)),
+        }
+        self.go_on(cx, conn);
+    }
+
+    fn take_look(&mut self, cx: &Context, conn: ConnId, number: u64, mut look: Look) {
+        let wait = self.clients.get_mut(&conn).expect("a client that waits");
+        // An offer to another client may lapse. A client that cannot wait for that competes for the element.
+        let is_hurried =
+            wait.nothing_tick.is_none() && wait.end_at(cx.env.now_tick + OFFER_TICKS).is_some();
+        let Part { places, stage, .. } = wait.parts.get_mut(&number).expect("a part that looks");
+        *stage = match look.finding {
+            Finding::Offer(place) => Stage::Ready(places[place]),
+            Finding::Taken(place) if is_hurried => Stage::Ready(places[place]),
+            Finding::MustRun if !wait.has_run => Stage::Ready(places[0]),
+            Finding::Nothing | Finding::Taken(_) | Finding::MustRun => Stage::Queued,
+            Finding::Fails(place) => Stage::Fails(places[place]),
+            Finding::Elsewhere(foreign) => {
+                let foreign: Vec<usize> = foreign.iter().map(|place| places[*place]).collect();
+                places.retain(|place| foreign.binary_search(place).is_err());
+                return self.add_part(conn, foreign);
+            }
+        };
+        if !look.pins.is_empty() {
+            for (place, _) in &mut look.pins {
+                *place = places[*place];
+            }
+            wait.args = wait.blocked().pinned(&look.pins);
+        }
+    }
+
+    /// Has a client wait with [`super::posts`], since a node of an older release knows no looks.
+    fn stop_looking(&mut self, cx: &mut Context, conn: ConnId) {
+        let wait = self.clients.get_mut(&conn).expect("a client that waits");
+        for (number, part) in std::mem::take(&mut wait.parts) {
+            self.numbers.remove(&number);
+            cx.router.leave_queue(&cx.env, part.at, conn, number);
+        }
+        wait.ask_for_pins();
+    }
+}
+
+impl Part {
+    /// A back end offers an element of the key at this place of the part. Without one it wants a new look.
+    pub(super) fn wake(&mut self, via: Via, offer: Option<usize>) {
+        if self.stage == Stage::Queued && self.at == Some(via) {
+            let place = offer.and_then(|place| self.places.get(place));
+            self.stage = place.map_or(Stage::Due, |place| Stage::Ready(*place));
+        }
+    }
+
+    /// Asks for a new look, unless the part has found something or is looking.
+    pub(super) fn look_again(&mut self) {
+        if self.stage == Stage::Queued {
+            self.stage = Stage::Due;
+        }
+    }
+}

@@ -1,0 +1,282 @@
+//! Tries over shards, many in one burst.
+//!
+//! Workers name the same queues, so their tries would take the same locks one after the other. Instead, a try
+//! waits here while a burst with any of its slots is under way. Then it leaves together with the other tries
+//! for the same shard, and all share one loan at each lender.
+//!
+//! No long queue travels. Pops run in the shard of the offered key, and borrow keys that were seen empty.
+//! A reader of streams has one member for each shard, which goes to its keys as a trial.
+
+use std::collections::BTreeMap;
+
+use kvorum_base::name::key_of;
+use kvorum_base::slot::slot_of;
+use kvorum_base::{GroupId, Slot, SlotSet};
+use kvorum_kv::burst::{Answers, Builder, LOGGED};
+use kvorum_resp::answer::Elements;
+use kvorum_resp::{Replies, Version};
+
+use super::{Blocking, End, Wait};
+use crate::backend::wait_queues::is_nothing;
+use crate::context::Context;
+use crate::limits::{BURST_COST_MAX, BURST_GROWTH, SHARED_TRIES_MAX, SHARED_TRY_TICKS};
+use crate::outcome::Outcome;
+use crate::pipeline::queue::cost_of;
+use crate::request::Call;
+use crate::router::table::{Owner, SubRequest};
+
+/// A try that waits for a burst.
+#[derive(Debug)]
+struct Try {
+    /// The number of its client's wait.
+    number: u64,
+    /// What the tries of a burst have in common: the protocol, and for pops the shard of the offered key.
+    route: (Version, Option<GroupId>),
+    /// The place of the offered key.
+    offered: usize,
+    slots: Vec<Slot>,
+    cost: usize,
+}
+
+#[derive(Debug)]
+struct Burst {
+    /// The number of each wait, and how many members it has.
+    waits: Vec<(u64, usize)>,
+    slots: SlotSet,
+    /// Until when other tries wait for it.
+    until_tick: u64,
+}
+
+#[derive(Debug)]
+pub(super) struct SharedTries {
+    /// In the order of their arrival.
+    waiting: Vec<Try>,
+    /// The bursts that are under way, by the number of their first wait.
+    sent: BTreeMap<u64, Burst>,
+    /// How many tries a burst may have. It shrinks after a refusal: the burst may have been too much work.
+    window: usize,
+    /// Whether a waiting try may have become free to leave.
+    is_due: bool,
+}
+
+impl Default for SharedTries {
+    fn default() -> Self {
+        Self {
+            waiting: Vec::new(),
+            sent: BTreeMap::new(),
+            window: SHARED_TRIES_MAX,
+            is_due: false,
+        }
+    }
+}
+
+impl SharedTries {
+    pub(super) fn join(&mut self, cx: &Context, wait: &Wait, offered: usize) {
+        let keys = wait.blocked().keys().take(wait.tried_places.end);
+        let slots: Vec<Slot> = keys.map(|key| cx.env.ranges.slot_of(key)).collect();
+        let home = cx.router.remote.group_of(slots[offered]);
+        let version = cx.clients[wait.asked.conn]
+            .connection
+            .version(wait.asked.seq);
+        self.waiting.push(Try {
+            number: wait.number,
+            route: (version, home.filter(|_| !wait.blocked().reads_all_keys())),
+            offered,
+            slots,
+            cost: cost_of(wait.spec, wait.args.as_args()),
+        });
+        self.is_due = true;
+    }
+
+    pub(super) fn tick(&mut self) {
+        self.is_due = !self.waiting.is_empty();
+    }
+
+    /// Takes out the oldest try that is free to leave, and the later ones of its route.
+    fn next_burst(&mut self, now_tick: u64) -> Option<Vec<Try>> {
+        let ahead = self
+            .sent
+            .values()
+            .filter(|burst| now_tick < burst.until_tick);
+        let is_locked = |slot: Slot| ahead.clone().any(|burst| burst.slots.contains(slot));
+        // Younger tries with few slots must not keep one with many waiting for ever.
+        let mut reserved = SlotSet::none();
+        let first = self.waiting.iter().position(|one| {
+            let is_free = !one
+                .slots
+                .iter()
+                .any(|slot| reserved.contains(*slot) || is_locked(*slot));
+            for slot in &one.slots {
+                reserved.insert(*slot);
+            }
+            is_free
+        })?;
+        let (route, mut cost) = (self.waiting[first].route, 0);
+        let joining = self.waiting.extract_if(first.., |one| {
+            let joins = one.route == route && cost < BURST_COST_MAX;
+            cost += if joins { one.cost } else { 0 };
+            joins
+        });
+        Some(joining.take(self.window).collect())
+    }
+}
+
+impl Blocking {
+    pub(crate) fn has_work(&self) -> bool {
+        self.shared.is_due
+    }
+
+    /// Sends the tries over shards that need not wait for a burst under way.
+    pub(crate) fn send_shared_tries(&mut self, cx: &mut Context) {
+        if !std::mem::take(&mut self.shared.is_due) {
+            return;
+        }
+        while let Some(mut tries) = self.shared.next_burst(cx.env.now_tick) {
+            tries.retain(|one| self.confirm_try(cx, one.number));
+            if !tries.is_empty() {
+                self.send_burst(cx, &tries);
+            }
+        }
+    }
+
+    /// Whether a try is still to be sent. It is withdrawn if its client has gone, or is unblocked or paused.
+    fn confirm_try(&mut self, cx: &mut Context, number: u64) -> bool {
+        let Some(conn) = self.numbers.get(&number).copied() else {
+            return false;
+        };
+        let is_paused = cx
+            .clients
+            .pause
+            .holds(self.clients[&conn].spec, cx.env.now_tick);
+        let is_withdrawn = is_paused || self.is_over(conn);
+        if is_withdrawn {
+            self.try_failed(cx, conn);
+        }
+        !is_withdrawn
+    }
+
+    fn send_burst(&mut self, cx: &mut Context, tries: &[Try]) {
+        let wait_of = |one: &Try| &self.clients[&self.numbers[&one.number]];
+        let first = wait_of(&tries[0]);
+        let home = first
+            .blocked()
+            .keys()
+            .nth(tries[0].offered)
+            .unwrap_or_default();
+        let (mut builder, mut waits, mut slots) =
+            (Builder::new(&LOGGED, home), Vec::new(), SlotSet::none());
+        for one in tries {
+            let wait = wait_of(one);
+            let of_parts = wait
+                .parts
+                .values()
+                .map(|part| wait.blocked().narrowed(&part.places));
+            let members = match wait.blocked().reads_all_keys() {
+                true => of_parts.collect(),
+                false => vec![wait.tried_words()],
+            };
+            for words in &members {
+                builder.push(wait.spec, words.as_args());
+            }
+            waits.push((one.number, members.len()));
+            for slot in &one.slots {
+                slots.insert(*slot);
+            }
+        }
+        let call = Call {
+            spec: &LOGGED,
+            ..first.call(cx.env.deadline_tick())
+        };
+        let until_tick = cx.env.now_tick + SHARED_TRY_TICKS;
+        let owner = Owner::Tries(first.number);
+        cx.send_request(SubRequest::new(
+            &call,
+            builder.into_logged(),
+            slot_of(home),
+            owner,
+        ));
+        self.shared.sent.insert(
+            first.number,
+            Burst {
+                waits,
+                slots,
+                until_tick,
+            },
+        );
+    }
+
+    pub(crate) fn tries_answered(&mut self, cx: &mut Context, number: u64, outcome: &Outcome<'_>) {
+        let shared = &mut self.shared;
+        let burst = shared.sent.remove(&number).expect("a burst that was sent");
+        let is_refused = matches!(outcome, Outcome::Rejected(_));
+        if !is_refused {
+            shared.window = SHARED_TRIES_MAX.min(shared.window + shared.window.div_ceil(2));
+        } else if burst.waits.len() > 1 {
+            shared.window = burst.waits.len().div_ceil(BURST_GROWTH);
+        }
+        shared.is_due = true;
+        let answers = outcome.value().ok().and_then(Answers::parse);
+        let is_unknown = answers.is_none() && !is_refused;
+        let mut answers = answers.unwrap_or_default().replies.into_iter();
+        for (number, members) in burst.waits {
+            let own: Vec<&[u8]> = answers.by_ref().take(members).collect();
+            let Some(conn) = self.numbers.get(&number).copied() else {
+                continue;
+            };
+            let wait = self.clients.get_mut(&conn).expect("a client that waits");
+            let rows = wait.rows_in(&own);
+            if !rows.is_empty() {
+                self.wait_ends(cx, conn, |replies| tell_rows(&rows, replies));
+            } else if let Some(reply) = own.iter().find(|reply| !is_nothing(reply)) {
+                self.wait_ends(cx, conn, |replies| Outcome::Done(reply).tell(replies));
+            } else if is_unknown && wait.spec.is_write() {
+                cx.clients[conn].connection.close_before(wait.asked.seq);
+                self.wait_ends(cx, conn, |replies| End::TimeOver.reply(replies));
+            } else if own.len() == members {
+                wait.found_nothing(cx.env.now_tick);
+                self.try_failed(cx, conn);
+            } else {
+                wait.refusals += u32::from(is_refused || is_unknown);
+                self.try_failed(cx, conn);
+            }
+        }
+    }
+}
+
+/// The encoded name and entries of each stream that has any, by place.
+type Rows<'a> = BTreeMap<usize, [&'a [u8]; 2]>;
+
+impl Wait {
+    /// Joins the replies to the parts of a reader of streams. If a stream has vanished since the look, its
+    /// error is left to the next request: the other parts have delivered their entries.
+    fn rows_in<'a>(&self, replies: &[&'a [u8]]) -> Rows<'a> {
+        let mut rows = Rows::new();
+        if !self.blocked().reads_all_keys() {
+            return rows;
+        }
+        let keys: Vec<&[u8]> = self.blocked().keys().map(key_of).collect();
+        for (part, reply) in self.parts.values().zip(replies) {
+            let (mut elements, mut places) = (Elements::new(reply), part.places.iter());
+            elements.element();
+            rows.extend(std::iter::from_fn(|| {
+                // Version 2 has a list of pairs, and version 3 a map.
+                if reply.starts_with(b"*") {
+                    elements.array()?;
+                }
+                let row = [elements.raw()?, elements.raw()?];
+                let key = Elements::new(row[0]).text()?;
+                Some((*places.find(|place| keys[**place] == key)?, row))
+            }));
+        }
+        rows
+    }
+}
+
+fn tell_rows(rows: &Rows<'_>, replies: &mut Replies<'_>) {
+    replies.table(rows.len());
+    for [name, entries] in rows.values() {
+        replies.row();
+        replies.encoded(name);
+        replies.encoded(entries);
+    }
+}
