@@ -19,9 +19,8 @@ use kvorum_resp::{Replies, Version};
 use super::{Blocking, End, Wait};
 use crate::backend::wait_queues::is_nothing;
 use crate::context::Context;
-use crate::limits::{BURST_COST_MAX, BURST_GROWTH, SHARED_TRIES_MAX, SHARED_TRY_TICKS};
+use crate::limits::{BURST_COST_MAX, BURST_GROWTH, SHARED_TRIES_MAX, SHARED_TRY_TICKS, WORD_COST};
 use crate::outcome::Outcome;
-use crate::pipeline::queue::cost_of;
 use crate::request::Call;
 use crate::router::table::{Owner, SubRequest};
 
@@ -78,12 +77,13 @@ impl SharedTries {
         let version = cx.clients[wait.asked.conn]
             .connection
             .version(wait.asked.seq);
+        let args = wait.args.as_args();
         self.waiting.push(Try {
             number: wait.number,
             route: (version, home.filter(|_| !wait.blocked().reads_all_keys())),
             offered,
             slots,
-            cost: cost_of(wait.spec, wait.args.as_args()),
+            cost: args.payload_bytes() + args.len() * WORD_COST,
         });
         self.is_due = true;
     }

@@ -192,53 +192,30 @@ impl Front {
         let is_post = args.len() > 1 && args.get(0).eq_ignore_ascii_case(b"post");
         let is_look = args.len() > 1 && args.get(0).eq_ignore_ascii_case(b"look");
         let args = args.skip((is_post || is_look).into());
-        match kvorum_kv::find(args).and_then(|spec| Ok((spec, kvorum_kv::waits_ms(spec, args)?))) {
-            Ok((spec, Some(_))) if is_post => {
-                let outcome = self.cx.router.wait_queues.post(
-                    waiter,
-                    &Call {
-                        spec,
-                        args,
-                        ..*call
-                    },
-                    groups,
-                );
-                self.cx.clients.conclude(asked, &outcome);
-            }
-            Ok((spec, Some(_))) if is_look => {
-                let call = Call {
-                    spec,
-                    args,
-                    ..*call
-                };
-                let keys = self
-                    .cx
-                    .router
-                    .wait_queues
-                    .begin_look(waiter, asked.seq, &call);
-                self.run_or_hold(&call.with(&LOOK, &keys), groups);
-            }
-            Ok((spec, Some(_))) => {
-                let mut call = Call {
-                    spec,
-                    args,
-                    ..*call
-                };
-                call.asked.stamp = self.cx.clients.statistics.stamp(spec);
-                self.cx
-                    .router
-                    .wait_queues
-                    .enter(waiter, asked.seq, spec, args);
-                self.cx.clients[asked.conn]
-                    .tries
-                    .extend(call.receipt.map(|id| (asked.seq, id)));
-                self.run_or_hold(&call, groups);
-            }
-            Ok((_, None)) => self
-                .cx
-                .clients
-                .reply_error(asked, "ERR this command does not wait"),
-            Err(refusal) => self.cx.clients.reply_error(asked, refusal.text()),
+        let waits =
+            kvorum_kv::find(args).and_then(|spec| Ok((spec, kvorum_kv::waits_ms(spec, args)?)));
+        let (clients, queues) = (&mut self.cx.clients, &mut self.cx.router.wait_queues);
+        let mut call = match waits {
+            Ok((spec, Some(_))) => Call {
+                spec,
+                args,
+                ..*call
+            },
+            Ok((_, None)) => return clients.reply_error(asked, "ERR this command does not wait"),
+            Err(refusal) => return clients.reply_error(asked, refusal.text()),
+        };
+        if is_post {
+            clients.conclude(asked, &queues.post(waiter, &call, groups));
+        } else if is_look {
+            let keys = queues.begin_look(waiter, asked.seq, &call);
+            self.run_or_hold(&call.with(&LOOK, &keys), groups);
+        } else {
+            call.asked.stamp = clients.statistics.stamp(call.spec);
+            queues.enter(waiter, asked.seq, call.spec, args);
+            clients[asked.conn]
+                .tries
+                .extend(call.receipt.map(|id| (asked.seq, id)));
+            self.run_or_hold(&call, groups);
         }
     }
 

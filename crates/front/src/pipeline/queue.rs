@@ -33,7 +33,7 @@ pub(crate) struct Member {
 }
 
 /// What a request adds to a burst, in bytes. The text of a script is sent once for all.
-pub(crate) fn cost_of(spec: &Spec, args: Args<'_>) -> usize {
+pub(super) fn cost_of(spec: &Spec, args: Args<'_>) -> usize {
     let text_bytes = if has_text(spec) { args.get(1).len() } else { 0 };
     args.payload_bytes() - text_bytes + args.len() * WORD_COST
 }
