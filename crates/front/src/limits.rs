@@ -141,6 +141,10 @@ pub const COMES_AGAIN_TICKS: u64 = 20;
 /// try. Then the next client is woken too.
 pub const OFFER_TICKS: u64 = 50;
 
+/// The further waiters that are woken for each one that did not come. So a hundred frozen workers hold a job
+/// up for four lapses, and not for a hundred.
+pub(crate) const SPARE_WAKES_PER_LAPSE: u64 = 3;
+
 /// Ticks for which tries over shards wait for a burst with the same slots. Then the next goes beside it.
 pub const SHARED_TRY_TICKS: u64 = 40;
 

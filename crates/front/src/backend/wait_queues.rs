@@ -8,7 +8,8 @@
 //! A waiter enters the queues before its first try or look, so it misses nothing, and keeps its place until
 //! it is served. Waiters are woken from the front. Each *claims* the elements of one key that it will take,
 //! so a push wakes one waiter, and two pushes wake two. A claim is no lock: a client that comes just then may
-//! be faster, as if it had come before. A waiter that does not come in time loses its place.
+//! be faster, as if it had come before. A waiter that does not come in time loses its place. Its front end
+//! may be frozen with many more, so several are then woken in its stead, until the key is empty.
 //!
 //! The end of a claim has its key looked at again (*stirred*). Otherwise an element could stay for ever:
 //!
@@ -26,7 +27,7 @@ use super::local::Groups;
 use super::look::{Finding, Look};
 use crate::env::Env;
 use crate::event::PortMode;
-use crate::limits::{COMES_AGAIN_TICKS, OFFER_TICKS};
+use crate::limits::{COMES_AGAIN_TICKS, OFFER_TICKS, SPARE_WAKES_PER_LAPSE};
 use crate::outcome::{Outcome, Rejection};
 use crate::request::{Call, Origin, ReplyTo};
 
@@ -85,6 +86,8 @@ struct Queue {
     waiters: BTreeMap<u64, (Waiter, usize)>,
     /// The sum of their claims on this key.
     claimed: u64,
+    /// How many more waiters are woken than the elements can serve, since claims have lapsed.
+    spare: u64,
 }
 
 /// Whether a reply says that there was nothing, in any version of the protocol.
@@ -256,8 +259,10 @@ impl WaitQueues {
     fn finding(&self, entry: &Entry, preview: &Preview) -> Finding {
         let supplies = || preview.supplies.iter();
         let fails = supplies().position(Option::is_none);
-        let offer = (entry.wants().zip(supplies()))
-            .position(|((key, demand), supply)| *supply > Some(self.queues[key][demand].claimed));
+        let offer = (entry.wants().zip(supplies())).position(|((key, demand), supply)| {
+            let queue = &self.queues[key][demand];
+            *supply > Some(if queue.spare > 0 { 0 } else { queue.claimed })
+        });
         match (fails, offer) {
             (Some(fails), Some(offer)) if offer < fails && !entry.blocked().reads_all_keys() => {
                 Finding::Offer(offer)
@@ -401,6 +406,11 @@ impl WaitQueues {
         let mut woken = BTreeMap::new();
         for key in std::mem::take(&mut self.stirred) {
             let mut chosen = BTreeMap::new();
+            for (demand, queue) in self.queues.get_mut(&key).into_iter().flatten() {
+                if queue.spare > 0 && supply_of(&key, demand) == Some(0) {
+                    queue.spare = 0;
+                }
+            }
             for (demand, queue) in self.queues.get(&key).into_iter().flatten() {
                 match supply_of(&key, demand) {
                     Some(supply) => chosen.extend(self.to_serve(queue, supply)),
@@ -418,7 +428,16 @@ impl WaitQueues {
 
     /// The first waiters of a queue, as many as the unclaimed elements of its key can serve.
     fn to_serve(&self, queue: &Queue, supply: u64) -> Vec<Wake> {
-        let (mut left, mut chosen) = (supply.saturating_sub(queue.claimed), Vec::new());
+        let first = queue.waiters.values().next().filter(|_| queue.spare > 0);
+        let spare = first.map_or(0, |(waiter, _)| {
+            queue
+                .spare
+                .saturating_mul(self.entries[waiter].claim_size())
+        });
+        let (mut left, mut chosen) = (
+            supply.saturating_add(spare).saturating_sub(queue.claimed),
+            Vec::new(),
+        );
         let mut waiters = queue.waiters.values();
         while left > 0
             && let Some((waiter, place)) =
@@ -456,6 +475,12 @@ impl WaitQueues {
         {
             self.woken.pop_first();
             if self.is(waiter, State::Woken(tick)) {
+                let entry = &self.entries[&waiter];
+                if let Some((key, demand)) =
+                    entry.claim.and_then(|(place, _)| entry.wants().nth(place))
+                {
+                    queue_of(&mut self.queues, key, demand).spare += SPARE_WAKES_PER_LAPSE;
+                }
                 self.leave(waiter);
             }
         }

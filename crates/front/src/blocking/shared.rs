@@ -19,7 +19,10 @@ use kvorum_resp::{Replies, Version};
 use super::{Blocking, End, Wait};
 use crate::backend::wait_queues::is_nothing;
 use crate::context::Context;
-use crate::limits::{BURST_COST_MAX, BURST_GROWTH, SHARED_TRIES_MAX, SHARED_TRY_TICKS, WORD_COST};
+use crate::limits::{
+    BURST_COST_MAX, BURST_GROWTH, SHARED_TRIES_MAX, SHARED_TRIES_REFUSED_MAX, SHARED_TRY_TICKS,
+    WORD_COST,
+};
 use crate::outcome::Outcome;
 use crate::request::Call;
 use crate::router::table::{Owner, SubRequest};
@@ -215,6 +218,12 @@ impl Blocking {
             shared.window = burst.waits.len().div_ceil(BURST_GROWTH);
         }
         shared.is_due = true;
+        // A burst of one try cannot shrink, so it gets only a second chance.
+        let refusals = if burst.waits.len() == 1 {
+            SHARED_TRIES_REFUSED_MAX / 2
+        } else {
+            1
+        };
         let answers = outcome.value().ok().and_then(Answers::parse);
         let is_unknown = answers.is_none() && !is_refused;
         let mut answers = answers.unwrap_or_default().replies.into_iter();
@@ -236,7 +245,7 @@ impl Blocking {
                 wait.found_nothing(cx.env.now_tick);
                 self.try_failed(cx, conn);
             } else {
-                wait.refusals += u32::from(is_refused || is_unknown);
+                wait.refusals += refusals * u32::from(is_refused || is_unknown);
                 self.try_failed(cx, conn);
             }
         }

@@ -7,7 +7,7 @@ use kvorum_base::name::database_of;
 use kvorum_base::{Bug, GroupId, MoveId, NodeId, Slot};
 use kvorum_front::{Admission, Order, Origin, PortMode, Reason, Rejection, ReplyTo, Request};
 use kvorum_kv::ranges::NOT_IN_RANGES;
-use kvorum_kv::{Blocked, Keys, Operation, asks_for_usage};
+use kvorum_kv::{Blocked, Keys, Operation, asks_for_usage, burst};
 
 use super::cluster_commands;
 use super::reach::{Way, must_go_alone};
@@ -189,6 +189,9 @@ impl Store {
                 return Admission::Refused(rejection);
             }
             let patience = match request.operation.is_burst() {
+                true if burst::members(args).all(|member| member.spec.waits.is_some()) => {
+                    Some(BLOCKED_TRY_TICKS.min(patience_ticks(&self.shared.config)))
+                }
                 true => Some(patience_ticks(&self.shared.config)),
                 false => request.waits.then_some(BLOCKED_TRY_TICKS),
             };

@@ -87,18 +87,18 @@ impl LockedRead {
         }
     }
 
-    /// The other members of a burst should not wait long for the key of one.
+    /// The other members of a burst should not wait long for the key of one. Nor should the requests behind a
+    /// blocked client's look on an ordered link: its front end sends it again.
     fn patience_ticks(&self, spec: &Spec, keyspace: &Keyspace, shared: &Shared) -> u64 {
-        match spec.keys {
-            Keys::Burst
-                if self
-                    .locks(keyspace)
-                    .any(|lock| !shared.hears_primary_of(lock.home)) =>
-            {
-                0
-            }
-            Keys::Burst => super::bursts::patience_ticks(&shared.config),
-            _ => shared.deadline_ticks(),
+        if spec.keys != Keys::Burst && spec.name != kvorum_kv::LOOK.name {
+            shared.deadline_ticks()
+        } else if self
+            .locks(keyspace)
+            .all(|lock| shared.hears_primary_of(lock.home))
+        {
+            super::bursts::patience_ticks(&shared.config)
+        } else {
+            0
         }
     }
 

@@ -94,3 +94,16 @@ fn a_waiter_that_does_not_come_again_loses_its_place() {
     queues.drop_absent(5 + COMES_AGAIN_TICKS);
     assert_eq!(woken(&mut queues, |_, _| 1), [1]);
 }
+
+#[test]
+fn many_frozen_waiters_hold_a_job_up_for_few_lapses() {
+    let mut queues = WaitQueues::default();
+    (0..100).for_each(|number| waits(&mut queues, number, "BLPOP a 0"));
+    for count in [1, 4, 16, 64] {
+        assert_eq!(woken(&mut queues, |_, _| 1).len(), count);
+        queues.drop_absent(5 + COMES_AGAIN_TICKS);
+    }
+    assert_eq!(woken(&mut queues, |_, _| 0), []);
+    queues.stir_all();
+    assert_eq!(woken(&mut queues, |_, _| 1), [85]);
+}
