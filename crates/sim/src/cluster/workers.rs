@@ -147,8 +147,10 @@ impl Round {
     async fn new(cluster: &Rc<Cluster>, kind: Kind) -> Self {
         let (mut prng, producer) = (cluster.world.fork_prng(), Client::new(cluster, 0));
         let count = if kind == Kind::Moves { 1 } else { QUEUES };
+        // The manager moves the slots of the clients' numbers.
+        let tags = cluster.options.clients;
         let queues: Vec<String> = (0..count)
-            .map(|_| format!("queue-{}", prng.below(u64::MAX)))
+            .map(|_| format!("{{{}}}queue-{}", prng.index(tags), prng.below(u64::MAX)))
             .collect();
         for queue in queues.iter().filter(|_| kind == Kind::Groups) {
             ask(
