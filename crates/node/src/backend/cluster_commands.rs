@@ -281,28 +281,46 @@ impl<'a> Facts<'a> {
         }
     }
 
-    /// CLUSTER SHARDS: the same by shard, with roles and health.
+    /// CLUSTER SHARDS: one entry for each primary, since clients file the entries under its address. An entry
+    /// has the slots of all shards that the node leads, and the replicas that hold all of them.
     fn shards(&self, replies: &mut Replies<'_>) {
-        replies.array(self.shards.len());
+        let mut by_primary: BTreeMap<NodeId, Vec<&ShardFacts>> = BTreeMap::new();
         for shard in self.shards {
+            by_primary
+                .entry(self.node_of(shard))
+                .or_default()
+                .push(shard);
+        }
+        let mut entries = Vec::from_iter(by_primary.into_values());
+        entries.sort_by_key(|led| led[0].group);
+        replies.array(entries.len());
+        for mut led in entries {
+            let slots = SlotSet::of_runs(led.iter().flat_map(|shard| shard.slots.runs()));
+            led.retain(|shard| slots.is_empty() || !shard.slots.is_empty());
             replies.map(2);
             replies.bulk(b"slots");
-            replies.array(2 * shard.slots.runs().count());
-            let ends = shard.slots.runs().flat_map(<[u16; 2]>::from);
+            replies.array(2 * slots.runs().count());
+            let ends = slots.runs().flat_map(<[u16; 2]>::from);
             ends.for_each(|slot| replies.integer(slot.into()));
             replies.bulk(b"nodes");
-            let endpoints = self.endpoints(shard);
+            let holds_all = |node| {
+                led.iter()
+                    .all(|shard| shard.replicas.values().any(|host| *host == node))
+            };
+            let mut endpoints = self.endpoints(led[0]);
+            endpoints.retain(|one| one.follows.is_none() || holds_all(one.node));
             replies.array(endpoints.len());
             for one in endpoints {
                 let role = one.follows.map_or("master", |_| "replica");
-                let is_known = shard.primary_known || one.follows.is_some();
+                // An election in one shard must not take the node's other slots from the clients.
+                let is_known = led.iter().any(|shard| shard.primary_known) || one.follows.is_some();
                 let is_online = is_known && !self.failed.contains(&one.node);
                 replies.map(7);
                 replies.texts(&["id", &one.name, "port"]);
                 replies.integer(one.port.into());
                 replies.texts(&["ip", one.host, "endpoint", one.host]);
                 replies.texts(&["role", role, "replication-offset"]);
-                replies.integer(shard.applied as i64);
+                replies.integer(led.iter().map(|shard| shard.applied as i64).sum());
                 replies.texts(&["health", if is_online { "online" } else { "fail" }]);
             }
         }
