@@ -73,7 +73,7 @@ impl Trial {
 
 /// Whether a pattern matches a text, where nothing can go on later: `None` if that takes more than what is
 /// left of `steps`, which all texts of a request share.
-pub(crate) fn matches_within(pattern: &[u8], text: &[u8], steps: &mut u64) -> Option<bool> {
+pub fn matches_within(pattern: &[u8], text: &[u8], steps: &mut u64) -> Option<bool> {
     Trial::default().go_on(pattern, text, steps)
 }
 
@@ -90,6 +90,30 @@ pub(crate) fn prefix_of(mut pattern: &[u8]) -> Vec<u8> {
         }
     }
     prefix
+}
+
+/// The runs of literal bytes that each matching name contains in this order. The name begins with the first
+/// run, which alone may be empty. `None` if the pattern is too long to match any name.
+#[must_use]
+pub fn literals_of(mut pattern: &[u8]) -> Option<Vec<Vec<u8>>> {
+    if pattern.len() > NAME_PATTERN_BYTES_MAX {
+        return None;
+    }
+    let (mut runs, mut run) = (Vec::new(), Vec::new());
+    loop {
+        match pattern {
+            [] | [b'*' | b'?' | b'[', ..] => {
+                if runs.is_empty() || !run.is_empty() {
+                    runs.push(std::mem::take(&mut run));
+                }
+            }
+            [b'\\', literal, ..] | [literal, ..] => run.push(*literal),
+        }
+        if pattern.is_empty() {
+            return Some(runs);
+        }
+        pattern = &pattern[one(pattern, 0).1..];
+    }
 }
 
 /// Whether the pattern's first element matches this byte, and how long it is.

@@ -18,6 +18,12 @@ const BEHIND_ALL_KEYS: WrongRule = "Adding a pattern after the * pattern (or the
 const BEHIND_ALL_CHANNELS: WrongRule = "Adding a pattern after the * pattern (or the 'allchannels' flag) is \
     not valid and does not have any effect. Try 'resetchannels' to start with an empty list of channels";
 
+/// The subcommands of SENTINEL in Redis and Valkey. They are not in the command table, but rules name them.
+const SENTINEL_SUBCOMMANDS: &str = "ckquorum config debug failover flushconfig get-master-addr-by-name \
+    get-primary-addr-by-name help info-cache is-master-down-by-addr is-primary-down-by-addr master masters \
+    monitor myid pending-scripts primaries primary remove replicas reset sentinels set \
+    simulate-failure slaves";
+
 /// Commands, and the keys and channels that they may name.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Selector {
@@ -116,8 +122,12 @@ impl Selector {
             }
         } else if let Some(spec) = table::by_full_name(name) {
             self.set(spec, allows);
-        } else if refused::reason(name).is_some() {
-            // Files of Redis name commands that kvorum refuses anyway.
+        } else if refused::reason(name).is_some()
+            || SENTINEL_SUBCOMMANDS
+                .split(' ')
+                .any(|known| names_sentinel(name, known.as_bytes()))
+        {
+            // Files of Redis name commands that kvorum refuses anyway. SENTINEL is judged by the rules' text.
             return Ok(());
         } else {
             return self.allow_first_argument(name, allows);
@@ -160,6 +170,15 @@ impl Selector {
         }
     }
 
+    /// Whether the last rule about this subcommand of SENTINEL allows it; `None` without such a rule.
+    pub(super) fn sentinel_verdict(&self, subcommand: &[u8]) -> Option<bool> {
+        let rule = self
+            .command_rules
+            .iter()
+            .rfind(|rule| names_sentinel(&rule[1..], subcommand))?;
+        Some(rule.starts_with(b"+"))
+    }
+
     /// The rules of its commands.
     #[must_use]
     pub fn command_rules(&self) -> Vec<Vec<u8>> {
@@ -199,6 +218,14 @@ impl Selector {
         rules.extend(self.command_rules());
         rules
     }
+}
+
+/// Whether the name in a rule is SENTINEL, or this subcommand of it.
+fn names_sentinel(name: &[u8], subcommand: &[u8]) -> bool {
+    name == b"sentinel"
+        || name
+            .strip_prefix(b"sentinel|")
+            .is_some_and(|named| named.eq_ignore_ascii_case(subcommand))
 }
 
 /// Rules are written with spaces between them.
