@@ -48,11 +48,6 @@ impl Change {
         }
         self
     }
-
-    /// Its reply, if it needs nothing of the catalog.
-    pub(crate) fn reply_if_idle(self) -> Option<Vec<u8>> {
-        self.rows.is_empty().then_some(self.reply)
-    }
 }
 
 /// The changes of users and settings whose clients have no reply yet.

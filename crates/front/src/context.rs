@@ -53,8 +53,8 @@ impl Context {
             if !matches!(owner, Owner::Sweep | Owner::InOrder | Owner::Survey(_)) {
                 request.version = client.connection.version(asked.seq);
             }
-            request.is_tracked =
-                client.tracker.is_some() && matches!(owner, Owner::Client | Owner::Whole);
+            request.is_tracked = client.tracker.is_some()
+                && matches!(owner, Owner::Client | Owner::Whole | Owner::Wait(_));
             let is_passed_on = matches!(owner, Owner::Client | Owner::Part(_) | Owner::Reads(..));
             request.replica = match request.class {
                 Class::Read if is_passed_on && client.is_readonly => Replica::Follower,

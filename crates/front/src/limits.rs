@@ -87,6 +87,7 @@ pub const EAR_SILENCE_TICKS: u64 = 50;
 
 /// Bytes that may wait to be sent to one who listens when another message comes. Beyond it its connection is
 /// closed, as by Redis: what is said goes on, and nobody else should wait for one who does not read.
+/// `client-output-buffer-limit` changes it.
 pub const LISTENER_BYTES_MAX: usize = 32 << 20;
 
 /// Redirects that a request follows at once. After them it waits a little before each: two nodes that send
@@ -203,9 +204,10 @@ pub const FIRST_USERS_TICKS: u64 = 10;
 /// Ticks that one such try may take. A node that is to end waits for it.
 pub const FIRST_USERS_DEADLINE_TICKS: u64 = 200;
 
-/// Ticks for which the reply to a change of `maxmemory` waits, so that the client's next write meets the new
-/// limit. Each node must hear of the change, and tell the primaries with its next heartbeat.
-pub const MAX_MEMORY_TICKS: u64 = 20;
+/// Ticks for which the reply to a change of `maxmemory` or `notify-keyspace-events` waits, so that the
+/// client's next write meets the new value. Each node must hear of the change, and tell the primaries with
+/// its next heartbeat.
+pub const SETTING_SPREAD_TICKS: u64 = 20;
 
 /// Entries of ACL LOG, unless `acllog-max-len` is set. The oldest gives way.
 pub const DENIALS_MAX: usize = 128;
@@ -289,6 +291,16 @@ pub(crate) const CENSUS_FORGET_MS: u64 = 2_500;
 /// might be copied for each of them.
 pub(crate) const SHARED_MESSAGE_BYTES_MIN: usize = 64 << 10;
 
+/// The work that a turn spends on new messages, in compared bytes of patterns: a few milliseconds. It spends
+/// as much on its backlog, and on choosing nodes. Further messages wait.
+pub(crate) const MESSAGE_STEPS_PER_TURN: u64 = 1_000_000;
+/// The work of writing a message to one subscriber, in compared bytes of patterns.
+pub(crate) const MESSAGE_STEPS_PER_RECEIVER: u64 = 20;
+/// Messages that leave for other nodes at a time. Further ones wait.
+pub(crate) const ROUTED_MESSAGES_PER_TURN: usize = 32 << 10;
+/// Bytes of other nodes' messages that wait for delivery. Further ones are dropped, with a line in the log.
+pub(crate) const MESSAGE_BACKLOG_BYTES_MAX: usize = 256 << 20;
+
 /// Bytes of names in one message about listeners. More go in further messages.
 pub(crate) const CENSUS_MESSAGE_BYTES: usize = 256 << 10;
 
@@ -315,6 +327,12 @@ pub const TRACKED_BYTES_MAX: usize = 256 << 20;
 pub const TRACKED_KEY_BYTES: usize = 200;
 /// See [`TRACKED_BYTES_MAX`].
 pub const TRACKED_READER_BYTES: usize = 16;
+
+/// Invalidations that a turn sends after a break in a feed: a few milliseconds. The others follow.
+pub(crate) const SUSPECT_READERS_PER_TURN: usize = 8192;
+/// Ticks after which an invalidation is repeated if it came directly behind the reply to its read. For as
+/// long an invalidation waits for the reply to the client's own write.
+pub(crate) const INVALIDATION_DELAY_TICKS: usize = 3;
 
 /// The prefixes of one tracking client: each new one is compared with all others.
 pub const PREFIXES_MAX: usize = 1024;

@@ -31,8 +31,13 @@ impl Monitors {
     #[inline]
     pub(crate) fn show_request(&self, cx: &mut Context, conn: ConnId, spec: &Spec, args: Args<'_>) {
         if self.has_clients() && !spec.flags.has(Flags::ADMIN) && !spec.flags.has(Flags::NO_AUTH) {
-            let profile = &cx.clients[conn].profile;
-            let line = line(cx.env.wall, profile.database, &profile.address, args.iter());
+            let client = &cx.clients[conn];
+            let line = line(
+                cx.env.wall,
+                client.database(),
+                &client.profile.address,
+                args.iter(),
+            );
             self.show(cx, Some(conn), &line);
         }
     }

@@ -87,6 +87,8 @@ pub(crate) enum Cause {
     Users,
     /// For the shards to report their changes, which ends by itself.
     Feeds,
+    /// For a turn that has time for another published message.
+    Messages,
     /// For the end of CLIENT PAUSE.
     Pause,
     /// For the replies to the earlier requests of its connection.

@@ -95,6 +95,18 @@ impl Front {
             || self.cx.router.has_work()
     }
 
+    /// Whether [`Self::flush`] has left messages or invalidations for the next turn.
+    #[must_use]
+    pub fn has_backlog(&self) -> bool {
+        self.pubsub.has_backlog() || self.cx.clients.tracked.has_suspects()
+    }
+
+    /// Whether primaries should apply nothing in this turn, since earlier events and messages still wait.
+    #[must_use]
+    pub fn is_congested(&self) -> bool {
+        self.pubsub.is_congested()
+    }
+
     /// Brings all requests as far as they get without an answer from a back end.
     pub fn advance(&mut self, groups: &mut dyn Groups) {
         while self.cx.clients.retries_held || self.has_work() {
@@ -201,6 +213,8 @@ impl Front {
         for batch in self.sources.flush(&mut self.cx) {
             self.feeds.hear(&mut self.cx, &batch);
         }
+        self.cx.clients.end_tracking_turn();
+        self.pubsub.end_turn(&mut self.cx);
         self.cx.clients.flush(&mut self.cx.env.effects);
         self.cx.router.remote.flush(&mut self.cx.env.effects);
     }
@@ -267,6 +281,7 @@ impl Front {
                 .second(&self.cx.env.counters, &self.cx.env.process);
             self.pubsub.ask_for_key_events(&self.cx);
             self.close_idle();
+            self.cx.clients.check_soft_limits();
             self.cx.router.remote.renew_links(&self.cx.env);
             self.tell_routers_of_ranges();
         }
@@ -282,13 +297,14 @@ impl Front {
     }
 
     fn opened(&mut self, profile: Profile) {
+        let is_refused = profile.mode == PortMode::Sentinel && self.is_cut_off();
         let (conn, is_one_redis) = (profile.conn, profile.mode == PortMode::Redis);
         self.cx
             .clients
             .open(profile, self.cx.env.config.client_ids_above)
             .log_out(self.acl.users().default_user());
         self.cx.router.remote.are_needed |= is_one_redis;
-        if is_one_redis && self.stopping.is_some() {
+        if is_refused || is_one_redis && self.stopping.is_some() {
             self.blocking.kill(&mut self.cx, conn);
         }
     }

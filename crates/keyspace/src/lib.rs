@@ -93,7 +93,7 @@ pub use rows::{NotRun, Once};
 pub use scripts::ScriptCall;
 pub use session::{Recorded, Token};
 pub use step::{Fixed, Limit, Pace, Reach, TakenBack, Terms};
-pub use traces::Changes;
+pub use traces::{Changed, Changes};
 pub use value::{Fresh, Text, Value, ValueRef};
 pub use view::{Item, KeyItem, MetaItem, SessionItem, SlotItem, View};
 pub use walk::{KeyBucket, KeyWalk, StoredKey};

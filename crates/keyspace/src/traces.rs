@@ -14,8 +14,19 @@ use crate::loans::Name;
 use crate::polls::Polls;
 use crate::position::{KeyHash, Located};
 
-/// The names of changed keys. A `None` is the last, and stands for all keys.
-pub type Changes = Vec<Option<Name>>;
+/// One item of [`Changes`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Changed {
+    /// The key with this name.
+    Key(Name),
+    /// More keys than the list has room for.
+    Unlisted,
+    /// A database was flushed.
+    Flushed,
+}
+
+/// The keys that have changed. No key is listed behind an item that stands for many.
+pub type Changes = Vec<Changed>;
 
 #[derive(Default, Debug)]
 pub(crate) struct Traces {
@@ -51,11 +62,10 @@ impl Keyspace {
             .map(std::mem::take)
     }
 
-    /// Has uses listed from now on, or not any more.
-    pub fn list_uses(&mut self, is_wanted: bool) {
-        if self.traces.uses.is_some() != is_wanted {
-            self.traces.uses = is_wanted.then(Uses::default);
-        }
+    /// Has uses listed from now on.
+    #[inline]
+    pub fn list_uses(&mut self) {
+        self.traces.uses.get_or_insert_default();
     }
 
     /// The keys that were read, and those that were written, since the last call.
@@ -105,19 +115,23 @@ impl Keyspace {
         if let Some(all) = &mut self.traces.changes
             && all
                 .last()
-                .is_none_or(|last| last.as_deref().is_some_and(|last| last != at.key))
+                .is_none_or(|last| matches!(last, Changed::Key(last) if **last != *at.key))
             && (!self.planted.has(Bug::BorrowedChangeUntold) || self.served.contains(at.slot()))
         {
             let fits = all.len() * (at.key.len() + KEY_OVERHEAD_BYTES as usize) < CHANGES_BYTES_MAX;
-            all.push(fits.then(|| at.key.into()));
+            all.push(if fits {
+                Changed::Key(at.key.into())
+            } else {
+                Changed::Unlisted
+            });
         }
     }
 
     pub(crate) fn trace_flush(&mut self) {
         if let Some(all) = &mut self.traces.changes
-            && all.last() != Some(&None)
+            && all.last() != Some(&Changed::Flushed)
         {
-            all.push(None);
+            all.push(Changed::Flushed);
         }
     }
 }

@@ -63,8 +63,8 @@ pub use kvorum_keyspace::catalog::{self, Catalog};
 pub use kvorum_keyspace::collection::{Collection, CollectionRef, Kind};
 pub use kvorum_keyspace::fences::Fences;
 pub use kvorum_keyspace::{
-    Aftermath, Change, Changes, Delta, Fixed, Found, Frozen, Item, KeyEvent, KeyHash, KeyItem,
-    Keyspace, LEVEL_FIRST, LEVEL_MAX, Lifetime, Limit, LoadError, Loader, MetaItem, Pace,
+    Aftermath, Change, Changed, Changes, Delta, Fixed, Found, Frozen, Item, KeyEvent, KeyHash,
+    KeyItem, Keyspace, LEVEL_FIRST, LEVEL_MAX, Lifetime, Limit, LoadError, Loader, MetaItem, Pace,
     PinnedItem, Position, Reach, Recorded, Resident, Rule, ScriptCall, SessionChange, SessionItem,
     SlotItem, TakenBack, Terms, Text, Token, Value, ValueRef, Versions, View, WARM_KEYS_MAX, loans,
     value, warm_bytes,

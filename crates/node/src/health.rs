@@ -44,6 +44,7 @@ impl Store {
         front.observe(Observation {
             health,
             silent_ms,
+            voters: heard.into_iter().chain(down).collect(),
             down_after_ms,
         });
     }

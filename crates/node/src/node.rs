@@ -215,10 +215,16 @@ impl Node {
         store.forward_published(front);
         store.seal(effects);
         let more_to_do = std::mem::take(&mut store.shared.budget.more_to_do);
-        if more_to_do || front.has_work() || front.retries_held() || !long_reads.is_empty() {
+        self.flush(effects);
+        let Clients { front, long_reads } = &self.clients;
+        if more_to_do
+            || front.has_work()
+            || front.retries_held()
+            || front.has_backlog()
+            || !long_reads.is_empty()
+        {
             effects.push(Effect::Continue);
         }
-        self.flush(effects);
         self.store.shared.outbox.take_notes(effects);
     }
 

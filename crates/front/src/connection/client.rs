@@ -7,7 +7,7 @@ use core::net::SocketAddr;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use kvorum_kv::Spec;
+use kvorum_kv::{NodeCommand, Run, Spec};
 use kvorum_resp::{Args, ArgsBuf, Connection, OutBuf};
 
 use super::backlog::Backlog;
@@ -17,11 +17,12 @@ use super::tracking::Tracker;
 use crate::backend::local::Order;
 use crate::event::PortMode;
 use crate::limits::{
-    CLIENT_REQUEST_BYTES_MAX, CLIENT_REQUESTS_MAX, CONNECTION_REQUESTS_MAX, OUTPUT_BYTES_MAX,
-    OUTPUT_BYTES_PAUSE, RATIONED_BYTES_MAX,
+    CLIENT_REQUEST_BYTES_MAX, CLIENT_REQUESTS_MAX, CONNECTION_REQUESTS_MAX, LISTENER_BYTES_MAX,
+    OUTPUT_BYTES_MAX, OUTPUT_BYTES_PAUSE, RATIONED_BYTES_MAX,
 };
 use crate::receipt::ReceiptId;
 use crate::request::{Asked, Origin};
+use crate::settings::output_limits::OutputLimits;
 use crate::statistics::Stamp;
 use crate::statistics::pending::Pending;
 use crate::users::DEFAULT;
@@ -70,6 +71,10 @@ pub(crate) struct Client {
     pub(crate) tries: BTreeMap<u32, ReceiptId>,
     /// The names of the keys that it watches, with the version that each had.
     pub(crate) watched: Vec<(Vec<u8>, i64)>,
+    /// The database of the last SELECT in its open transaction.
+    pub(crate) queued_database: Option<u8>,
+    /// The database that it gets if the EXEC that it [awaits](Self::awaits) runs.
+    pub(crate) database_after_exec: Option<u8>,
     pub(crate) order: Order,
     pub(crate) tracker: Option<Box<Tracker>>,
     /// Its requests that cannot go on yet, in their order. Later ones are not looked at.
@@ -91,8 +96,10 @@ pub(crate) struct Client {
     pub(super) pending: Pending,
     /// It is closed once all that it has sent is answered.
     pub(crate) has_ended: bool,
-    /// It listens, and does not read what it is told.
+    /// It has more unread output than `client-output-buffer-limit` allows.
     pub(super) is_deaf: bool,
+    /// How many checks in a row have found its output above the soft limit.
+    pub(super) checks_over_soft_limit: usize,
     pub(super) is_touched: bool,
     pub(super) is_paused: bool,
 }
@@ -141,6 +148,38 @@ impl Client {
     /// further reply: a hundred kilobytes of requests can ask for gigabytes.
     pub(crate) fn is_overfull(&self) -> bool {
         self.is_deaf || self.connection.output_bytes() > OUTPUT_BYTES_MAX
+    }
+
+    /// Whether `client-output-buffer-limit` applies. A low limit must not cut off nodes, routers and tools.
+    pub(super) fn has_output_limit(&self) -> bool {
+        !self.is_link() && !self.is_internal && self.link_key.is_none()
+    }
+
+    /// Whether it may be sent another message or invalidation. The limit of subscribers holds for other
+    /// connections too, if it is above its default.
+    pub(super) fn has_room_for_push(&self, limits: &OutputLimits) -> bool {
+        let bytes =
+            self.connection.output_bytes() + self.late.as_ref().map_or(0, |late| late.len());
+        let is_subscriber = || self.profile.is_listening() && self.has_output_limit();
+        bytes <= OUTPUT_BYTES_MAX
+            && (!limits.pubsub.is_over_hard(bytes)
+                || !is_subscriber() && bytes <= LISTENER_BYTES_MAX)
+    }
+
+    /// The database of its next command.
+    #[inline]
+    pub(crate) fn database(&self) -> u8 {
+        self.queued_database.unwrap_or(self.profile.database)
+    }
+
+    /// Whether a command needs no rights here. A Sentinel port carries no message of the store, and a user
+    /// that could not subscribe there would miss every failover.
+    pub(crate) fn is_exempt(&self, spec: &Spec) -> bool {
+        self.profile.mode == PortMode::Sentinel
+            && matches!(
+                spec.run,
+                Run::Node(NodeCommand::Listen(_) | NodeCommand::Ping)
+            )
     }
 
     /// Whether so many of its requests or replies wait inside that no further input should run.
@@ -211,6 +250,6 @@ impl Client {
     /// Ends MULTI and WATCH.
     pub(crate) fn discard_transaction(&mut self) {
         self.connection.take_transaction();
-        self.watched = Vec::new();
+        (self.watched, self.queued_database) = (Vec::new(), None);
     }
 }

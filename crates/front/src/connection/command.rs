@@ -23,7 +23,7 @@ pub(crate) fn reply_mode(args: Args<'_>) -> Option<ReplyMode> {
 }
 
 /// SELECT.
-pub(crate) fn select(profile: &mut Profile, args: Args<'_>, replies: &mut Replies<'_>) {
+pub(crate) fn select(selected: &mut u8, args: Args<'_>, replies: &mut Replies<'_>) {
     const LOWEST: i64 = i32::MIN as i64;
     const HIGHEST: i64 = i32::MAX as i64;
     let Some(number) = parse_integer(args.get(1)) else {
@@ -31,7 +31,7 @@ pub(crate) fn select(profile: &mut Profile, args: Args<'_>, replies: &mut Replie
     };
     let database = u8::try_from(number).ok();
     if let Some(database) = database.filter(|database| *database < DATABASES) {
-        profile.database = database;
+        *selected = database;
         return replies.ok();
     }
     match number {

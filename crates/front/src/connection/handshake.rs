@@ -78,11 +78,11 @@ pub(crate) fn welcome(mode: PortMode, (serial, version): (u64, u8), replies: &mu
 /// RESET: as it was when it was made.
 pub(crate) fn reset(client: &mut Client, seq: u32, users: &Users) {
     client.log_out(users.default_user());
-    (client.is_readonly, client.watched) = (false, Vec::new());
+    client.is_readonly = false;
+    client.discard_transaction();
     client.orders_by_key = None;
     let (connection, profile) = (&mut client.connection, &mut client.profile);
     profile.listens = [0; 3];
-    connection.take_transaction();
     profile.name.clear();
     profile.database = 0;
     profile.protocol = Version::Resp2.number();

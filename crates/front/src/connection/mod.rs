@@ -2,7 +2,7 @@
 //!
 //! - [`client`], [`profile`]: the state of one; [`handshake`], [`command`]: the commands that change it;
 //! - [`backlog`], [`held`]: input and requests that wait; [`replies`]: the way back;
-//! - [`tracking`], [`tracking_options`]: what clients have cached.
+//! - [`tracking`], [`tracked`], [`tracking_options`]: what clients have cached.
 
 mod backlog;
 pub(crate) mod client;
@@ -11,6 +11,7 @@ pub(crate) mod handshake;
 pub(crate) mod held;
 pub(crate) mod profile;
 pub(crate) mod replies;
+mod tracked;
 pub(crate) mod tracking;
 pub(crate) mod tracking_options;
 
@@ -22,8 +23,9 @@ use kvorum_kv::Spec;
 use kvorum_resp::{Args, Replies, Version};
 
 use crate::event::{Effect, PortMode};
-use crate::limits::{ALL_HELD_BYTES_MAX, LISTENER_BYTES_MAX, OUTPUT_BYTES_PAUSE};
+use crate::limits::{ALL_HELD_BYTES_MAX, OUTPUT_BYTES_PAUSE};
 use crate::request::Asked;
+use crate::settings::output_limits::OutputLimits;
 use crate::statistics::Statistics;
 use client::Client;
 use held::Pause;
@@ -55,6 +57,7 @@ pub(crate) struct Clients {
     /// The links of other front ends.
     pub(crate) links: BTreeSet<ConnId>,
     pub(crate) pause: Pause,
+    pub(crate) output_limits: OutputLimits,
     pub(crate) tracked: tracking::Tracked,
     /// Replies that the other parts have not heard of yet.
     answered: VecDeque<Answered>,
@@ -169,11 +172,11 @@ impl Clients {
     /// Tells a client something that it has not asked for. One that does not read what it was told before is
     /// closed.
     pub(crate) fn notice(&mut self, conn: ConnId, write: impl FnOnce(&mut Replies<'_>)) {
+        let limits = self.output_limits;
         let Some(client) = self.touch(conn).filter(|client| !client.is_deaf) else {
             return;
         };
-        let late_bytes = client.late.as_ref().map_or(0, |late| late.len());
-        if client.connection.output_bytes() + late_bytes > LISTENER_BYTES_MAX {
+        if !client.has_room_for_push(&limits) {
             client.is_deaf = true;
             self.deaf += 1;
         } else if let Some(late) = &mut client.late {
@@ -185,6 +188,7 @@ impl Clients {
 
     /// At the end of a turn: output for each client that has some, and whether to read it.
     pub(crate) fn flush(&mut self, effects: &mut Vec<Effect>) {
+        let normal = self.output_limits.normal;
         let mut touched = std::mem::take(&mut self.touched);
         for conn in touched.drain(..) {
             let Some(client) = self.get_mut(conn) else {
@@ -192,6 +196,9 @@ impl Clients {
             };
             client.is_touched = false;
             client.backlog.end_turn();
+            client.is_deaf |= normal.is_over_hard(client.connection.output_bytes())
+                && client.has_output_limit()
+                && !client.profile.is_listening();
             if client.has_ended && client.held.is_empty() && client.backlog.is_empty() {
                 client.connection.close_when_answered();
             }
@@ -223,6 +230,7 @@ impl Clients {
         // A shell that tells no moments must not make requests pile up.
         self.log_slow();
         self.statistics.hot.tick();
+        self.send_delayed_invalidations();
         self.retries_held |= !self.holding.is_empty();
         let slowed = std::mem::take(&mut self.slowed);
         let backlogs = slowed
@@ -239,6 +247,35 @@ impl Clients {
             }
         }
         self.resumed.extend(slowed);
+    }
+
+    /// Once a second: closes the clients whose output has been above their soft limit for too long.
+    pub(crate) fn check_soft_limits(&mut self) {
+        let (limits, mut overdue) = (self.output_limits, Vec::new());
+        for client in self
+            .table
+            .iter_mut()
+            .flatten()
+            .filter(|client| client.has_output_limit())
+        {
+            let limit = if client.profile.is_listening() {
+                limits.pubsub
+            } else {
+                limits.normal
+            };
+            client.checks_over_soft_limit =
+                match limit.is_over_soft(client.connection.output_bytes()) {
+                    true => client.checks_over_soft_limit + 1,
+                    false => 0,
+                };
+            if client.checks_over_soft_limit > limit.soft_seconds {
+                client.is_deaf = true;
+                overdue.push(client.profile.conn);
+            }
+        }
+        for conn in overdue {
+            self.touch(conn);
+        }
     }
 
     /// The links of the routers that can read pushes.

@@ -77,6 +77,9 @@ impl Clients {
         let bytes = connection.output_bytes().saturating_sub(before);
         if client.awaits == Some(seq) {
             (client.awaits, client.profile.is_blocked) = (None, false);
+            if let (Some(database), ReplyKind::Value) = (client.database_after_exec.take(), kind) {
+                client.profile.database = database;
+            }
             if let Some(late) = client.late.take().filter(|late| !late.is_empty()) {
                 connection.push(|replies| replies.encoded(&late.to_vec()));
             }
@@ -127,6 +130,9 @@ impl Clients {
     /// Refuses a request before it is run. A transaction that is being queued does not survive that.
     pub(crate) fn reject(&mut self, asked: Asked, args: Args<'_>, text: &[u8]) {
         let client = &mut self[asked.conn];
+        if client.awaits == Some(asked.seq) && client.database_after_exec.take().is_some() {
+            client.awaits = None;
+        }
         let mut text = text.to_vec();
         if args.get(0).eq_ignore_ascii_case(b"exec") {
             client.discard_transaction();

@@ -10,7 +10,14 @@
 //! A request counts as unanswered until its reply has left in the order of the connection. That may take
 //! long, and the client may have an older copy. So an invalidation that waits is soon sent ahead as well.
 //!
-//! A client's own write invalidates the keys that it names with its reply, since the feed may be later.
+//! Some libraries store a reply on one thread and invalidate on another. They lose an invalidation that comes
+//! directly behind the reply, so that one is repeated a moment later.
+//!
+//! A client's own write invalidates the keys that it names with its reply, since the feed may be later. If
+//! the feed is earlier, and the change may be that write, the invalidation waits a moment for the reply.
+//!
+//! Libraries take a null invalidation for a flush, or ignore it. So after a break in a feed clients get the
+//! names of their keys, except those with BCAST, whose keys are not known.
 //!
 //! As in Redis, a key is tracked without its database.
 
@@ -18,17 +25,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_base::name::key_of;
 use kvorum_base::{Bug, ConnId};
-use kvorum_kv::loans::{ByName, Name};
+use kvorum_kv::loans::Name;
 use kvorum_kv::{Keys, Spec, finds_keys, keys_of};
 use kvorum_resp::{Args, Replies, Version};
 
 use super::Clients;
 use super::client::Client;
+use super::tracked::TrackedKeys;
 use super::tracking_options::TrackingOptions;
 use crate::config::Config;
-use crate::limits::{
-    LISTENER_BYTES_MAX, TRACKED_BYTES_MAX, TRACKED_KEY_BYTES, TRACKED_READER_BYTES,
-};
+use crate::limits::{INVALIDATION_DELAY_TICKS, SUSPECT_READERS_PER_TURN, TRACKED_BYTES_MAX};
 use crate::request::Asked;
 
 /// Where a client of version 2 listens for invalidations.
@@ -39,11 +45,29 @@ const CHANNEL: &str = "__redis__:invalidate";
 pub(crate) struct Tracked {
     clients: BTreeSet<ConnId>,
     broadcast: BTreeSet<ConnId>,
-    /// A client that has gone stays here until its key does.
-    readers: ByName<BTreeSet<ConnId>>,
-    bytes: usize,
-    /// The place of the key that was last given up for room.
-    hand: usize,
+    table: TrackedKeys,
+    /// The keys whose reads were answered in this turn, by client.
+    just_read: BTreeMap<ConnId, BTreeSet<Name>>,
+    /// The invalidations that are due at each of the next ticks.
+    delayed: [BTreeSet<(ConnId, Name, Delay)>; INVALIDATION_DELAY_TICKS],
+}
+
+/// When a client hears of a change.
+#[derive(PartialEq, Eq)]
+enum Timing {
+    Now,
+    BehindRead,
+    /// With the reply to its own write, or never with NOLOOP. The key stays tracked until then.
+    WithOwnWrite,
+}
+
+/// Why an invalidation is sent later.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Delay {
+    /// It was sent directly behind the reply to a read.
+    Repeat,
+    /// The client's write with this number brings it along, if that is answered in time.
+    OwnWrite(u32),
 }
 
 /// The state of one tracking client.
@@ -58,6 +82,8 @@ pub(crate) struct Tracker {
     is_emptied: bool,
     /// The keys of unanswered reads, each with the number of its last one.
     reading: BTreeMap<Name, u32>,
+    /// The tracked keys of unanswered writes, each with the number of its last one.
+    writing: BTreeMap<Name, u32>,
     last_read: Option<u32>,
     /// The client may have a copy whose invalidation waits for a reply.
     may_be_overdue: bool,
@@ -70,18 +96,24 @@ struct Unanswered {
     /// The tracked keys that it writes, and the keys that others have changed meanwhile.
     written: BTreeSet<Name>,
     changed: BTreeSet<Name>,
+    writes: bool,
     flushes: bool,
     invalidates_all: bool,
     /// It may wait for ever, so no invalidation waits for it alone.
     blocks: bool,
 }
 
-/// The client of this front end that has made a change.
+/// Who has made a change.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Writer {
-    pub(crate) conn: ConnId,
-    /// Its request has named every key that it could change.
-    pub(crate) has_named: bool,
+pub(crate) enum Writer {
+    /// A client of this front end. `has_named`: its request has named every key that it could change.
+    Client {
+        conn: ConnId,
+        has_named: bool,
+    },
+    /// None of the tracking clients here.
+    Other,
+    Unknown,
 }
 
 impl Tracked {
@@ -91,51 +123,35 @@ impl Tracked {
     }
 
     pub(crate) fn keys(&self) -> usize {
-        self.readers.len()
+        self.table.len()
     }
 
-    fn has(&self, key: &[u8], conn: ConnId) -> bool {
-        self.readers
-            .get(key)
-            .is_some_and(|readers| readers.contains(&conn))
+    pub(crate) fn has_suspects(&self) -> bool {
+        self.table.has_suspects()
     }
 
-    fn insert(&mut self, key: Name, conn: ConnId) {
-        let bytes = TRACKED_KEY_BYTES + key.len();
-        let readers = self.readers.entry(key).or_default();
-        self.bytes += usize::from(readers.is_empty()) * bytes;
-        self.bytes += usize::from(readers.insert(conn)) * TRACKED_READER_BYTES;
-    }
-
-    fn remove(&mut self, key: &[u8], conn: ConnId) {
-        let Some(readers) = self.readers.get_mut(key) else {
-            return;
-        };
-        self.bytes -= usize::from(readers.remove(&conn)) * TRACKED_READER_BYTES;
-        if readers.is_empty() {
-            self.readers.swap_remove(key);
-            self.bytes -= TRACKED_KEY_BYTES + key.len();
-        }
-    }
-
-    fn readers_of(&self, key: &[u8]) -> Vec<ConnId> {
-        self.readers
-            .get(key)
-            .into_iter()
-            .flatten()
-            .copied()
-            .collect()
+    fn delay(&mut self, conn: ConnId, key: &[u8], why: Delay) {
+        self.delayed[INVALIDATION_DELAY_TICKS - 1].insert((conn, key.into(), why));
     }
 }
 
 impl Tracker {
     /// Whether it need not hear from the feed of a change that it has made itself.
-    fn skips(&self, conn: ConnId, writer: Option<Writer>) -> bool {
-        writer.is_some_and(|writer| {
-            writer.conn == conn
-                && !self.has_stray_write
-                && (self.options.has_no_loop || writer.has_named)
-        })
+    fn skips(&self, conn: ConnId, writer: Writer) -> bool {
+        let Writer::Client {
+            conn: author,
+            has_named,
+        } = writer
+        else {
+            return false;
+        };
+        author == conn && !self.has_stray_write && (self.options.has_no_loop || has_named)
+    }
+
+    /// The number of its unanswered write that may have made a change, unless a read of the key is open too.
+    fn possible_cause(&self, key: &[u8], writer: Writer) -> Option<u32> {
+        let seq = *self.writing.get(key)?;
+        (matches!(writer, Writer::Unknown) && !self.reading.contains_key(key)).then_some(seq)
     }
 
     /// Whether a change can be told now. If a read of the key is unanswered, it is told behind that.
@@ -186,15 +202,19 @@ impl Clients {
         let (options, request) = (&tracker.options, tracker.unanswered.entry(seq).or_default());
         let keys = || keys_of(spec, args).map(key_of);
         let is_compound = matches!(spec.keys, Keys::Transaction | Keys::Wrapped { .. });
+        request.writes |= spec.is_write();
         request.blocks |= spec.waits.is_some();
         request.flushes |= matches!(spec.name, "flushall" | "flushdb");
         if spec.is_write() && !options.has_no_loop {
             let tracked = keys().filter(|key| {
                 is_compound && !options.is_broadcast
                     || options.covers(key)
-                    || self.tracked.has(key, conn)
+                    || self.tracked.table.has(key, conn)
             });
-            request.written.extend(tracked.map(Name::from));
+            for key in tracked.map(Name::from) {
+                tracker.writing.insert(key.clone(), seq);
+                request.written.insert(key);
+            }
         }
         let may_read = spec.is_read() || finds_keys(spec) || is_compound;
         if may_read
@@ -206,21 +226,22 @@ impl Clients {
                     tracker.reading.insert(key.clone(), seq);
                 }
                 if !options.is_broadcast {
-                    self.tracked.insert(key.clone(), conn);
+                    self.tracked.table.insert(key.clone(), conn);
                 }
                 request.read.push(key);
             }
         }
         self[conn].tracker = Some(tracker);
-        while self.tracked.bytes
-            > config
-                .buffer_bytes
-                .unwrap_or(usize::MAX)
-                .min(TRACKED_BYTES_MAX)
-        {
-            self.tracked.hand = (self.tracked.hand + 1) % self.tracked.keys();
-            let key = self.tracked.readers.keys()[self.tracked.hand].clone();
-            self.invalidate_for_readers(&key, None);
+        if self.tracked.has_suspects() {
+            // Faster than clients add keys, so that repeated breaks do not starve the oldest ones.
+            self.invalidate_suspects(2 * keys().count());
+        }
+        let bytes_max = config
+            .buffer_bytes
+            .unwrap_or(usize::MAX)
+            .min(TRACKED_BYTES_MAX);
+        while let Some(key) = self.tracked.table.next_victim(bytes_max) {
+            self.invalidate_for_readers(&key, Writer::Other);
         }
     }
 
@@ -286,18 +307,33 @@ impl Clients {
                 tracker.reading.remove(key);
             }
         }
+        for key in &request.written {
+            if tracker.writing.get(key) == Some(&seq) {
+                tracker.writing.remove(key);
+            }
+        }
         let is_broadcast = tracker.options.is_broadcast;
         if request.invalidates_all || request.flushes && !tracker.is_emptied {
             tracker.is_emptied |= tracker.unanswered.is_empty();
             self.send_invalidation(conn, None);
         }
+        if !request.writes {
+            for key in &request.changed {
+                self.tracked.delay(conn, key, Delay::Repeat);
+            }
+            self.tracked
+                .just_read
+                .entry(conn)
+                .or_default()
+                .extend(request.read);
+        }
         for key in request.written {
             let is_read_again = self
                 .tracker(conn)
                 .is_some_and(|tracker| tracker.reading.contains_key(&key));
-            if is_broadcast || is_read_again || self.tracked.has(&key, conn) {
+            if is_broadcast || is_read_again || self.tracked.table.has(&key, conn) {
                 if !is_read_again {
-                    self.tracked.remove(&key, conn);
+                    self.tracked.table.remove(&key, conn);
                 }
                 request.changed.insert(key);
             }
@@ -309,64 +345,125 @@ impl Clients {
     }
 
     /// Tells all who track these keys that they have changed.
-    pub(crate) fn invalidate(&mut self, changes: &[(&[u8], Option<Writer>)]) {
-        for (key, writer) in changes {
+    pub(crate) fn invalidate(&mut self, mut changes: Vec<(&[u8], Writer)>) {
+        for (key, writer) in &changes {
             self.invalidate_for_readers(key, *writer);
         }
+        if self.tracked.broadcast.is_empty() {
+            return;
+        }
+        changes.sort_by_key(|(key, _)| *key);
         for conn in self.tracked.broadcast.clone() {
             let tracker = self.tracker(conn).expect("a tracking client");
-            let told = changes.iter().filter(|(key, writer)| {
-                tracker.options.covers(key)
-                    && !tracker.skips(conn, *writer)
-                    && tracker.is_ready_for(key)
-            });
-            let keys: BTreeSet<_> = told.map(|(key, _)| *key).collect();
-            self.send_invalidation(conn, Some(keys.into_iter().collect()));
+            let covered = Vec::from_iter(tracker.options.prefixes.iter().flat_map(|prefix| {
+                let first = changes.partition_point(|(key, _)| *key < &prefix[..]);
+                changes[first..]
+                    .iter()
+                    .take_while(|(key, _)| key.starts_with(prefix))
+            }));
+            let told = covered
+                .into_iter()
+                .filter(|(key, writer)| self.schedule(conn, key, *writer) == Timing::Now);
+            let mut keys = Vec::from_iter(told.map(|(key, _)| *key));
+            keys.dedup();
+            self.send_invalidation(conn, Some(keys));
         }
     }
 
-    fn invalidate_for_readers(&mut self, key: &[u8], writer: Option<Writer>) {
-        for conn in self.tracked.readers_of(key) {
-            if let Some(tracker) = self
+    /// Returns the number of the key's readers.
+    fn invalidate_for_readers(&mut self, key: &[u8], writer: Writer) -> usize {
+        let readers = self.tracked.table.readers_of(key);
+        for &conn in &readers {
+            if self
                 .tracker(conn)
-                .filter(|tracker| !tracker.options.is_broadcast)
+                .is_some_and(|tracker| !tracker.options.is_broadcast)
             {
-                if tracker.skips(conn, writer) {
-                    continue;
-                }
-                if tracker.is_ready_for(key) {
-                    self.send_invalidation(conn, Some(vec![key]));
+                match self.schedule(conn, key, writer) {
+                    Timing::Now => self.send_invalidation(conn, Some(vec![key])),
+                    Timing::BehindRead => {}
+                    Timing::WithOwnWrite => continue,
                 }
             }
-            self.tracked.remove(key, conn);
+            self.tracked.table.remove(key, conn);
+        }
+        readers.len()
+    }
+
+    /// Decides when a tracking client hears of a change, and arranges all that is not sent now.
+    fn schedule(&mut self, conn: ConnId, key: &[u8], writer: Writer) -> Timing {
+        let tracker = self.tracker(conn).expect("a tracking client");
+        if tracker.skips(conn, writer) {
+            return Timing::WithOwnWrite;
+        }
+        if let Some(seq) = tracker.possible_cause(key, writer) {
+            self.tracked.delay(conn, key, Delay::OwnWrite(seq));
+            return Timing::WithOwnWrite;
+        }
+        if !tracker.is_ready_for(key) {
+            return Timing::BehindRead;
+        }
+        if self
+            .tracked
+            .just_read
+            .get(&conn)
+            .is_some_and(|keys| keys.contains(key))
+        {
+            self.tracked.delay(conn, key, Delay::Repeat);
+        }
+        Timing::Now
+    }
+
+    /// Sends the invalidations that are due at this tick.
+    pub(super) fn send_delayed_invalidations(&mut self) {
+        let due = std::mem::take(&mut self.tracked.delayed[0]);
+        self.tracked.delayed.rotate_left(1);
+        for (conn, key, why) in due {
+            let is_needed = self.tracker(conn).is_some_and(|tracker| match why {
+                Delay::Repeat => true,
+                Delay::OwnWrite(seq) => tracker.unanswered.contains_key(&seq),
+            });
+            if is_needed {
+                self.send_invalidation(conn, Some(vec![&key]));
+            }
         }
     }
 
-    /// Tells all tracking clients to drop everything: now, and again behind their unanswered reads.
-    pub(crate) fn invalidate_all(&mut self) {
-        self.tracked.bytes = 0;
-        for (key, readers) in std::mem::take(&mut self.tracked.readers) {
-            for conn in readers {
-                // The cache of this library drops only keys that are named.
-                let needs_names = self
-                    .get(conn)
-                    .is_some_and(|client| client.profile.lib_name.starts_with(b"Lettuce"));
-                if needs_names
-                    && self
-                        .tracker(conn)
-                        .is_some_and(|tracker| tracker.is_ready_for(&key))
-                {
-                    self.send_invalidation(conn, Some(vec![&key]));
-                }
-            }
+    pub(crate) fn end_tracking_turn(&mut self) {
+        self.invalidate_suspects(SUSPECT_READERS_PER_TURN);
+        self.tracked.just_read.clear();
+    }
+
+    fn invalidate_suspects(&mut self, readers_max: usize) {
+        let mut count = 0;
+        while count < readers_max
+            && let Some(key) = self.tracked.table.next_suspect()
+        {
+            count += self.invalidate_for_readers(&key, Writer::Other);
         }
-        for conn in self.tracked.clients.clone() {
+    }
+
+    /// Any key may have changed. The invalidations begin at the end of the turn.
+    pub(crate) fn invalidate_all(&mut self) {
+        self.tracked.table.suspect_all();
+        self.send_null(self.tracked.broadcast.clone());
+    }
+
+    /// A database was flushed.
+    pub(crate) fn announce_flush(&mut self) {
+        self.tracked.table = TrackedKeys::default();
+        self.send_null(self.tracked.clients.clone());
+    }
+
+    /// Tells these clients to drop everything: now, and again behind their unanswered reads.
+    fn send_null(&mut self, clients: BTreeSet<ConnId>) {
+        for conn in clients {
             let tracker = self.tracker(conn).expect("a tracking client");
             if let Some(read) = tracker
                 .last_read
                 .and_then(|seq| tracker.unanswered.get_mut(&seq))
             {
                 read.invalidates_all = true;
+                tracker.writing.clear();
                 // Earlier reads still make copies, which are no longer in the table.
                 for request in tracker.unanswered.values_mut() {
                     request.changed.append(&mut request.written);
@@ -378,7 +475,7 @@ impl Clients {
         }
     }
 
-    /// `None` stands for all keys. It is also sent for a tracked key whose name the user may not see.
+    /// `None` stands for all keys. Only BCAST needs a check of rights: other clients have named their keys.
     fn send_invalidation(&mut self, conn: ConnId, mut keys: Option<Vec<&[u8]>>) {
         let Some(&mut TrackingOptions {
             redirect,
@@ -391,12 +488,13 @@ impl Clients {
         let (to, id) = redirect.unwrap_or((conn, 0));
         for user in [conn, to]
             .iter()
+            .filter(|_| is_broadcast)
             .filter_map(|conn| self.get(*conn)?.restricted.as_ref())
         {
             keys.iter_mut()
                 .for_each(|keys| keys.retain(|key| user.rights.may_read(key)));
         }
-        if keys.take_if(|keys| keys.is_empty()).is_some() && is_broadcast {
+        if keys.as_ref().is_some_and(Vec::is_empty) {
             return;
         }
         let takes_pushes = |client: &Client| client.profile.protocol == Version::Resp3.number();
@@ -426,10 +524,9 @@ impl Clients {
             replies.array(keys.len());
             keys.iter().for_each(|key| replies.bulk(key));
         };
+        let limits = self.output_limits;
         let is_own = |client: &&mut Client| {
-            to == conn
-                && takes_pushes(client)
-                && client.connection.output_bytes() <= LISTENER_BYTES_MAX
+            to == conn && takes_pushes(client) && client.has_room_for_push(&limits)
         };
         match self.touch(to).filter(is_own) {
             Some(client) => client.connection.push_ahead(write),

@@ -14,13 +14,16 @@ use crate::backend::remote::wire::{BURSTS, CATALOG, RANGES};
 use crate::catalog::Change;
 use crate::event::PortMode;
 use crate::front::Front;
-use crate::limits::MAX_MEMORY_TICKS;
+use crate::limits::SETTING_SPREAD_TICKS;
 use crate::outcome::Outcome;
 use crate::ranges::RangeTable;
 use crate::request::NO_CLIENT;
 use crate::request::{Asked, Call, Ran};
 use crate::router::table::SubRequest;
-use crate::settings::{MAX_MEMORY_ROW, RESTORING_ROW, Tuning, is_of_shards};
+use crate::settings::{RESTORING_ROW, Tuning, is_of_shards, must_spread};
+
+/// The number of a change that no client waits for. The requests for the first users have lower ones.
+const UNAWAITED_SEQ: u32 = u32::MAX;
 
 impl Front {
     /// Takes in a change of the libraries.
@@ -59,6 +62,20 @@ impl Front {
         self.cx.ask_manager(asked, &words, deadline_tick);
     }
 
+    /// Sends a change to the shard manager once, without waiting for the outcome.
+    pub(super) fn put_unawaited(&mut self, change: &Change) {
+        let asked = Asked {
+            conn: NO_CLIENT,
+            seq: UNAWAITED_SEQ,
+            ..Asked::default()
+        };
+        self.cx.ask_manager(
+            asked,
+            &kvorum_kv::putting(&change.rows),
+            self.cx.env.deadline_tick(),
+        );
+    }
+
     pub(crate) fn manager_answered(&mut self, sub_request: &SubRequest, outcome: &Outcome<'_>) {
         let asked = sub_request.asked;
         let mut elements = Elements::new(outcome.value().unwrap_or_default());
@@ -69,6 +86,9 @@ impl Front {
             self.hear_catalog(catalog);
         }
         let was_put = told.map(|(reply, _)| Elements::new(reply).integer() == Some(1));
+        if asked.key() == (NO_CLIENT, UNAWAITED_SEQ) {
+            return;
+        }
         if asked.conn == NO_CLIENT {
             return self
                 .acl
@@ -101,8 +121,8 @@ impl Front {
                     &change.reply,
                 );
             }
-            Some((_, change)) if change.rows.iter().any(|[row, ..]| row == MAX_MEMORY_ROW) => {
-                let tick = self.cx.env.now_tick + MAX_MEMORY_TICKS;
+            Some((_, change)) if change.rows.iter().any(must_spread) => {
+                let tick = self.cx.env.now_tick + SETTING_SPREAD_TICKS;
                 self.changes.spreading.push_back((tick, asked, change));
             }
             Some((_, change)) => self

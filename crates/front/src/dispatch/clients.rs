@@ -4,6 +4,7 @@
 //! other ports they cover this node, as in a Redis Cluster.
 
 use kvorum_base::ConnId;
+use kvorum_base::name::key_of;
 use kvorum_kv::{NodeCommand as Is, Run, Spec};
 use kvorum_resp::{Args, Replies};
 
@@ -50,7 +51,12 @@ impl Front {
                 let slow = &self.cx.clients.statistics.slow;
                 slow.tell(command, args, slow_entries_max(mode), &rows.0, replies);
             }
-            (Run::Node(Is::HotKeys), ..) => hot::tell(&rows.0, replies),
+            (Run::Node(Is::HotKeys), ..) => {
+                if let Some(user) = &self.cx.clients[asked.conn].restricted {
+                    rows.0.retain(|name, _| user.rights.may_read(key_of(name)));
+                }
+                hot::tell(&rows.0, replies);
+            }
             (Run::Node(Is::ClientList), ..) => {
                 let lines = rows
                     .0

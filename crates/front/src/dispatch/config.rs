@@ -17,14 +17,14 @@ use crate::limits::{DENIALS_MAX, INPUT_LIMITS};
 use crate::outcome::SYNTAX;
 use crate::policy::Policy;
 use crate::request::Call;
+use crate::settings::notifications::Notifications;
+use crate::settings::output_limits::OutputLimits;
 use crate::settings::{
-    DATABASE_POLICIES, OF_NODES, PIPELINE_ORDERS, POLICY, SETTINGS, Setting, Tuning, UNSET, row_of,
+    DATABASE_POLICIES, NOTIFICATIONS, OF_NODES, OUTPUT_LIMITS, PIPELINE_ORDERS, POLICY, SETTINGS,
+    Setting, Tuning, UNSET, row_of,
 };
 use crate::statistics::slow;
 use crate::users::DEFAULT;
-
-/// Keyspace notifications: a client that listens to them gets all.
-const NOTIFICATIONS: &str = "notify-keyspace-events";
 
 /// The password of `default`.
 const PASSWORD: &str = "requirepass";
@@ -88,6 +88,7 @@ impl Front {
             (DATABASE_POLICIES, String::new()),
             ("move-bandwidth", UNSET.to_owned()),
             (NOTIFICATIONS, "AKE".to_owned()),
+            (OUTPUT_LIMITS, self.cx.clients.output_limits.to_string()),
             ("pipeline-order", PIPELINE_ORDERS[0].to_owned()),
             ("port", port.to_string()),
             (
@@ -148,16 +149,28 @@ impl Front {
                 return Err(failed("duplicate parameter"));
             }
             let fixed = FIXED.iter().find(|(known, _)| *known == name);
+            let before = self.row_of_setting(&name);
+            if name == NOTIFICATIONS && self.cx.env.is_upgrading {
+                // Programs set it when they start, and an old shard manager may have no catalog.
+                continue;
+            }
             if let Some((setting, _, is_size, range)) =
                 SETTINGS.iter().find(|(_, known, ..)| *known == name)
             {
                 let after = row_of(*setting, value, *is_size, range).map_err(|why| failed(&why))?;
-                let mut rows = rows_of(self.cx.env.catalog.rows(), SETTING_ROW);
-                let before = rows
-                    .find(|(known, _)| *known == name.as_bytes())
-                    .unwrap_or_default()
-                    .1;
                 change.put(SETTING_ROW, name.as_bytes(), before, after);
+            } else if name == OUTPUT_LIMITS {
+                let after = match value.eq_ignore_ascii_case(UNSET.as_bytes()) {
+                    true => String::new(),
+                    false => self
+                        .cx
+                        .clients
+                        .output_limits
+                        .with(value)
+                        .map_err(failed)?
+                        .to_string(),
+                };
+                change.put(SETTING_ROW, name.as_bytes(), before, after.into());
             } else if let Some((_, only)) = fixed {
                 if !value.eq_ignore_ascii_case(only.as_bytes()) {
                     return Err(failed(&format!("in kvorum it is always '{only}'")));
@@ -183,21 +196,34 @@ impl Front {
                     | "proto-max-bulk-len"
             ) {
                 return Err(failed("can't set immutable config"));
-            } else if name != NOTIFICATIONS {
+            } else {
                 return Err([UNKNOWN, given, b"'"].concat());
             }
         }
         Ok(())
     }
 
-    /// CONFIG SET in a transaction, which cannot wait for the shard manager.
-    pub(super) fn config_set_queued(&self, args: Args<'_>, replies: &mut Replies<'_>) {
-        match self.change_of_settings(args).reply_if_idle() {
-            Some(reply) => kvorum_resp::replay(&reply, replies),
-            None => {
-                replies.error("ERR CONFIG SET changes the whole cluster: send it outside MULTI");
+    /// The stored value of a setting; empty if it has none.
+    fn row_of_setting(&self, name: &str) -> &[u8] {
+        let mut rows = rows_of(self.cx.env.catalog.rows(), SETTING_ROW);
+        rows.find(|(known, _)| *known == name.as_bytes())
+            .unwrap_or_default()
+            .1
+    }
+
+    /// CONFIG SET in a transaction, which cannot wait for the shard manager. Programs rely on setting
+    /// `notify-keyspace-events` there, so that one change follows the reply.
+    pub(super) fn config_set_queued(&mut self, args: Args<'_>, replies: &mut Replies<'_>) {
+        let change = self.change_of_settings(args);
+        match &change.rows[..] {
+            [] => {}
+            [[row, ..]] if row[1..] == *NOTIFICATIONS.as_bytes() => self.put_unawaited(&change),
+            _ => {
+                return replies
+                    .error("ERR CONFIG SET changes the whole cluster: send it outside MULTI");
             }
         }
+        kvorum_resp::replay(&change.reply, replies);
     }
 
     pub(super) fn follow_settings(&mut self, tuning: Tuning) {
@@ -212,6 +238,15 @@ impl Front {
             };
             self.cx.env.effects.push(Effect::Note(text));
         }
+        let limits = OutputLimits::default()
+            .with(self.row_of_setting(OUTPUT_LIMITS))
+            .unwrap_or_default();
+        if std::mem::replace(&mut self.cx.clients.output_limits, limits) != limits {
+            let text = format!("CONFIG SET has set {OUTPUT_LIMITS} to {limits}");
+            self.cx.env.effects.push(Effect::Note(text));
+        }
+        let letters = tuning.get(Setting::Notifications).unwrap_or(0);
+        self.pubsub.set_notifications(Notifications(letters as u16));
         let slow = &mut self.cx.clients.statistics.slow;
         slow.slow_us = tuning.get(Setting::SlowlogLogSlowerThan);
         slow.entries_max = tuning.get(Setting::SlowlogMaxLen).map(|most| most as usize);

@@ -154,9 +154,9 @@ impl Front {
         // A link carries names already.
         let named = match client.is_link() {
             true => Ok(None),
-            false => kvorum_kv::named(spec, args, client.profile.database),
+            false => kvorum_kv::named(spec, args, client.database()),
         };
-        if client.restricted.is_some() && !is_for_all() {
+        if client.restricted.is_some() && !is_for_all() && !client.is_exempt(spec) {
             let named = named.as_ref().ok().and_then(Option::as_ref);
             if let Err(text) = self.acl.check_rights(
                 &mut self.cx,
@@ -274,7 +274,7 @@ impl Front {
     #[cold]
     fn refusal_by_order(&self, conn: ConnId, spec: &Spec) -> Option<String> {
         let client = &self.cx.clients[conn];
-        let database = client.profile.database;
+        let database = client.database();
         let goes_by_slots = spec.is_of_shards() && (spec.keys != Keys::None || spec.name == "scan")
             || matches!(spec.run, Run::Node(NodeCommand::Watch));
         (goes_by_slots && !client.is_link() && is_among(self.cx.env.ranges.ordered(), database))
@@ -305,7 +305,7 @@ impl Front {
         let deadline_ticks = self.cx.env.config.deadline_ticks;
         if matches!(
             held.cause,
-            Cause::Pause | Cause::Earlier | Cause::Survey | Cause::Keys
+            Cause::Pause | Cause::Earlier | Cause::Survey | Cause::Keys | Cause::Messages
         ) {
             // What it has waited for so far was not its own time.
             held.deadline_tick = self.cx.env.now_tick + deadline_ticks;
@@ -347,6 +347,7 @@ impl Front {
             | Cause::Survey
             | Cause::Users
             | Cause::Feeds
+            | Cause::Messages
             | Cause::Keys => {
                 return Some(held);
             }

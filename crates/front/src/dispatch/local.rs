@@ -13,7 +13,6 @@ use crate::outcome::SYNTAX;
 use crate::pipeline::keeps_order;
 use crate::request::{Asked, Call};
 use crate::router::table::Owner;
-use crate::sentinel::Sentinel;
 use crate::settings::PIPELINE_ORDERS;
 
 impl Front {
@@ -93,7 +92,7 @@ impl Front {
         let profile = &mut client.profile;
         match command {
             Is::Ping => ping(profile.only_listens(), args, replies),
-            Is::Select => command::select(profile, args, replies),
+            Is::Select => command::select(&mut profile.database, args, replies),
             Is::Readonly | Is::Readwrite => {
                 client.is_readonly = command == Is::Readonly;
                 replies.ok();
@@ -168,7 +167,7 @@ impl Front {
     fn answer_as_one_redis(&self, command: Is, replies: &mut Replies<'_>) {
         match command {
             // A Sentinel client checks the role when it connects, and then asks for another master.
-            Is::Role if self.sentinel.as_ref().is_some_and(Sentinel::is_cut_off) => {
+            Is::Role if self.is_cut_off() => {
                 replies.array(5);
                 replies.texts(&["slave", "?"]);
                 replies.integer(0);

@@ -43,6 +43,7 @@ impl Front {
             self.pipelines.join(&mut self.cx, call, false, groups)?;
         } else {
             self.keep_message_behind(asked)?;
+            self.pubsub.admit_message(&self.cx, call)?;
             self.pubsub.send_message(&mut self.cx, call);
         }
         Ok(())

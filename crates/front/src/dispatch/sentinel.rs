@@ -3,7 +3,7 @@
 use kvorum_base::ConnId;
 use kvorum_resp::Request;
 
-use crate::event::Effect;
+use crate::event::{Effect, PortMode};
 use crate::front::Front;
 use crate::sentinel::{Observation, SWITCH_MASTER, Sentinel, SentinelConfig};
 
@@ -45,7 +45,21 @@ impl Front {
         if sentinel.is_cut_off() && !was_cut_off {
             // Most clients ask for the master only when they connect.
             self.close_redis_clients();
+            // Clients try the next Sentinel after a closed connection, but some give up at a nil or an error.
+            let clients = self
+                .cx
+                .clients
+                .seen_at(PortMode::Sentinel)
+                .filter(|client| client.mode == PortMode::Sentinel);
+            for conn in clients.map(|client| client.conn).collect::<Vec<_>>() {
+                self.blocking.kill(&mut self.cx, conn);
+            }
         }
+    }
+
+    /// Whether this node has a Sentinel port, and hears too few nodes to serve.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.sentinel.as_ref().is_some_and(Sentinel::is_cut_off)
     }
 
     #[cold]
@@ -57,6 +71,12 @@ impl Front {
             Some(client.login_needed(self.acl.users().default_user()))
         } else if client.profile.only_listens() {
             Some("ERR a subscribed connection takes only subscriptions, PING, QUIT and RESET")
+        } else if let (Some(user), Some(subcommand)) =
+            (&client.restricted, request.args.iter().nth(1))
+            && request.args.get(0).eq_ignore_ascii_case(b"sentinel")
+            && !user.rights.may_ask_sentinel(subcommand)
+        {
+            Some("NOPERM this user has no permissions to run this subcommand of 'sentinel'")
         } else {
             None
         };

@@ -7,6 +7,9 @@
 //!
 //! What a client sends behind WATCH waits for the answer, so the versions are older than all that it reads.
 //!
+//! A queued SELECT names the keys of the commands behind it. The connection gets that database only if EXEC
+//! runs, so the client's next request waits for the outcome.
+//!
 //! A cluster client's command is queued only where its slot is served, since such clients expect the
 //! redirect there. A version is a number of the slot that each change counts up. An absent key has the
 //! version of the slot's last removal, and versions move with their slot. So equal versions prove that the
@@ -22,6 +25,7 @@ use kvorum_kv::{
 use kvorum_resp::{ArgsBuf, Replies, TransactionLimits, replay};
 
 use crate::backend::local::Groups;
+use crate::connection::command::select;
 use crate::event::PortMode;
 use crate::fanout::gather::Goal;
 use crate::front::Front;
@@ -87,8 +91,9 @@ impl Front {
     /// Queues a command. Cluster clients look for the redirect here, and not at EXEC.
     pub(super) fn queue(&mut self, call: &Call<'_>, groups: &mut dyn Groups) {
         let (asked, spec, args) = (call.asked, call.spec, call.args);
+        let is_select = matches!(spec.run, Run::Node(NodeCommand::Select));
         let refusal = match slot_of_keys(keys_of(spec, args)) {
-            _ if !spec.may_be_queued() => Some(Rejection::error(NOT_ALLOWED)),
+            _ if !spec.may_be_queued() && !is_select => Some(Rejection::error(NOT_ALLOWED)),
             _ if call.mode == PortMode::Redis => None,
             _ if is_about_all(spec) => Some(Rejection::error(NOT_ALLOWED)),
             Err(CrossSlot) => Some(Rejection::CROSS_SLOT),
@@ -102,7 +107,14 @@ impl Front {
             self.scripts
                 .answer(load, args, |_| false, &mut Replies::nobody());
         }
-        let connection = &mut self.cx.clients[asked.conn].connection;
+        let client = &mut self.cx.clients[asked.conn];
+        if is_select {
+            let database = client
+                .queued_database
+                .get_or_insert(client.profile.database);
+            select(database, args, &mut Replies::nobody());
+        }
+        let connection = &mut client.connection;
         let queue = connection.transaction().expect("MULTI came before");
         let mut limits = TransactionLimits::default();
         if let Some(most) = self.cx.env.tuning.get(crate::Setting::MultiCommandsLimit) {
@@ -181,6 +193,7 @@ impl Front {
         let client = &mut self.cx.clients[call.asked.conn];
         let queue = client.connection.take_transaction();
         let queue = queue.ok_or("ERR EXEC without MULTI")?;
+        let database = client.queued_database.take();
         let mut watched = std::mem::take(&mut client.watched);
         if self
             .cx
@@ -200,8 +213,36 @@ impl Front {
                 queued.filter_map(|args| Some((Transaction::spec_of(args).ok()?, args))),
             )?;
         }
+        let answers = self.answer_queued(call, queue.queued(), groups)?;
+        let client = &mut self.cx.clients[call.asked.conn];
+        if database.is_some_and(|database| database != client.profile.database) {
+            (client.awaits, client.database_after_exec) = (Some(call.asked.seq), database);
+        }
+        let carry = |args: &ArgsBuf| {
+            self.cx.clients[call.asked.conn]
+                .with_rights(Transaction::spec_of(args.as_args()).ok()?, args.as_args())
+        };
+        let carried: Vec<_> = queue.queued().iter().map(carry).collect();
+        let parts = queue.queued().iter().zip(&carried).zip(&answers);
+        let parts = parts.map(|((args, carried), stored)| match stored.is_empty() {
+            true => Part::Command(carried.as_ref().unwrap_or(args).as_args()),
+            false => Part::Answered(stored),
+        });
+        let versions = watched.iter().map(|(key, version)| (&key[..], *version));
+        let (versions, parts) = (versions.collect(), parts.collect());
+        self.run_transaction(call, &Transaction { versions, parts }, groups);
+        Ok(())
+    }
+
+    /// The stored reply to each queued command that needs no shard, and no bytes for the others.
+    fn answer_queued(
+        &mut self,
+        call: &Call<'_>,
+        queued: &[ArgsBuf],
+        groups: &mut dyn Groups,
+    ) -> Result<Vec<Vec<u8>>, &'static str> {
         let (mut answers, mut room) = (Vec::new(), ANSWERS_BYTES_MAX);
-        for args in queue.queued() {
+        for args in queued {
             let inner = call.with(
                 Transaction::spec_of(args.as_args()).map_err(|_| ABORTED)?,
                 args,
@@ -210,6 +251,8 @@ impl Front {
             let mut replies = Replies::stored_within(&mut stored, room.max(1));
             match inner.spec.run {
                 Run::Pure(run) => run(inner.args, &mut replies),
+                // Only the reply: the connection gets its database with the outcome of EXEC.
+                Run::Node(NodeCommand::Select) => select(&mut 0, inner.args, &mut replies),
                 Run::Node(command) if !inner.spec.is_message() => {
                     self.answer_local(&inner, command, groups, &mut replies);
                 }
@@ -229,20 +272,7 @@ impl Front {
             room -= stored.len();
             answers.push(stored);
         }
-        let carry = |args: &ArgsBuf| {
-            self.cx.clients[call.asked.conn]
-                .with_rights(Transaction::spec_of(args.as_args()).ok()?, args.as_args())
-        };
-        let carried: Vec<_> = queue.queued().iter().map(carry).collect();
-        let parts = queue.queued().iter().zip(&carried).zip(&answers);
-        let parts = parts.map(|((args, carried), stored)| match stored.is_empty() {
-            true => Part::Command(carried.as_ref().unwrap_or(args).as_args()),
-            false => Part::Answered(stored),
-        });
-        let versions = watched.iter().map(|(key, version)| (&key[..], *version));
-        let (versions, parts) = (versions.collect(), parts.collect());
-        self.run_transaction(call, &Transaction { versions, parts }, groups);
-        Ok(())
+        Ok(answers)
     }
 
     /// Sends a transaction to its shard, or answers it if it needs none.

@@ -5,7 +5,7 @@ use kvorum_kv::command::spec::Flags;
 use kvorum_kv::{AclCommand, Spec};
 use kvorum_resp::Args;
 
-use crate::event::Effect;
+use crate::event::{Effect, PortMode};
 use crate::front::Front;
 use crate::outcome::Rejection;
 use crate::pubsub::listeners::Kind;
@@ -118,6 +118,7 @@ impl Front {
         let rights = &user.rights;
         let mut listened = self.pubsub.listeners().names_of(conn).into_iter();
         rights.are_all()
+            || self.cx.clients[conn].profile.mode == PortMode::Sentinel
             || !self.cx.clients.is_link(conn)
                 && listened.all(|(kind, name)| rights.may_listen(&name, kind == Kind::Pattern))
                 && (self.blocking.request_of(conn))

@@ -4,7 +4,7 @@
 //!
 //! | kind | meaning | fields |
 //! |---|---|---|
-//! | 0 | all keys may have changed | - |
+//! | 0 | all keys may have changed | none after a flush; else a 1, which 0.3.0 ignores |
 //! | 1 | a key has changed | length and bytes |
 //! | 2 | the author of the next keys is not known | - |
 //! | 3 | their author is the write with this id | whether it has named them; sender, number |
@@ -13,8 +13,10 @@
 use kvorum_base::cursor::{put_block, put_varint};
 use kvorum_base::{ConnId, GroupId, Malformed, Reader};
 
-/// The record for all keys.
-pub(super) const ALL: [u8; 1] = [0];
+/// The only record of a batch with a flush.
+pub(super) const FLUSHED: [u8; 1] = [0];
+/// The only record of a batch with too many keys to list.
+pub(super) const UNLISTED: [u8; 2] = [0, 1];
 
 /// Which batch of which feed. Within one epoch a feed has one replica, term and set of slots.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
@@ -39,8 +41,14 @@ pub(super) type Byline = (Author, bool);
 #[derive(PartialEq, Eq, Debug)]
 pub(super) struct Batch<'a> {
     pub(super) position: FeedPosition,
-    /// `None` for all keys.
-    pub(super) keys: Option<Vec<(&'a [u8], Byline)>>,
+    pub(super) content: Content<'a>,
+}
+
+#[derive(PartialEq, Eq, Debug)]
+pub(super) enum Content<'a> {
+    Keys(Vec<(&'a [u8], Byline)>),
+    Unlisted,
+    Flushed,
 }
 
 pub(super) fn put_key(records: &mut Vec<u8>, key: &[u8]) {
@@ -90,7 +98,11 @@ impl<'a> Batch<'a> {
                 0 => {
                     return Ok(Self {
                         position,
-                        keys: None,
+                        content: if reader.is_empty() {
+                            Content::Flushed
+                        } else {
+                            Content::Unlisted
+                        },
                     });
                 }
                 1 => keys.push((reader.block("key")?, byline)),
@@ -109,7 +121,7 @@ impl<'a> Batch<'a> {
         }
         Ok(Self {
             position,
-            keys: Some(keys),
+            content: Content::Keys(keys),
         })
     }
 }
@@ -150,16 +162,15 @@ mod tests {
             Batch::decode(&bytes),
             Ok(Batch {
                 position,
-                keys: Some(keys)
+                content: Content::Keys(keys)
             })
         );
-        assert_eq!(
-            Batch::decode(&Batch::encode(position, &ALL)),
-            Ok(Batch {
-                position,
-                keys: None
-            })
-        );
+        for (record, content) in [(&[0][..], Content::Flushed), (&[0, 1], Content::Unlisted)] {
+            assert_eq!(
+                Batch::decode(&Batch::encode(position, record)),
+                Ok(Batch { position, content })
+            );
+        }
         assert!(Batch::decode(&bytes[..9]).is_err());
     }
 }

@@ -4,9 +4,9 @@
 //! ([`source`]). It renews the subscription a few times a second. That request is a linearizable read, and
 //! its reply has the feed's position and the shard's slots.
 //!
-//! One rule covers all faults. Unless unbroken feeds cover all slots, the clients are told to drop
-//! everything. A feed breaks when a batch is missing, when the primary or its slots change, or when it is
-//! not renewed in time.
+//! One rule covers all faults. Unless unbroken feeds cover all slots, every tracked key is invalidated.
+//! Those of the broken feed's slots would not do: a borrowed key changes in the feed of its home. A feed
+//! breaks when a batch is missing, when the primary or its slots change, or when it is not renewed in time.
 //!
 //! So shards keep nothing for each key, and it does not matter which replica, loan or receipt has answered a
 //! read. The price is that such a front end gets the name of every changed key.
@@ -28,7 +28,7 @@ use crate::limits::{FEED_LINGER_TICKS, FEED_RENEW_TICKS, FEED_SILENCE_TICKS};
 use crate::outcome::Outcome;
 use crate::request::{Asked, Call, NO_CLIENT};
 use crate::router::table::Owner;
-use batch::{Author, Batch, FeedPosition};
+use batch::{Author, Batch, Content, FeedPosition};
 
 #[derive(Default, Debug)]
 pub(crate) struct Feeds {
@@ -150,7 +150,7 @@ impl Feeds {
 
     /// Takes in a batch. One that does not fit its feed is still true.
     pub(crate) fn hear(&mut self, cx: &mut Context, bytes: &[u8]) {
-        let Ok(Batch { position, keys }) = Batch::decode(bytes) else {
+        let Ok(Batch { position, content }) = Batch::decode(bytes) else {
             return;
         };
         if let Some(feed) = self
@@ -165,23 +165,28 @@ impl Feeds {
             }
             feed.position.number = position.number.saturating_add(1);
         }
-        let Some(keys) = keys else {
-            return cx.clients.invalidate_all();
+        let keys = match content {
+            Content::Keys(keys) => keys,
+            Content::Unlisted => return cx.clients.invalidate_all(),
+            Content::Flushed => return cx.clients.announce_flush(),
         };
         let own = cx.env.config.incarnation;
         let changes = keys.into_iter().map(|(key, (author, has_named))| {
-            let conn = match author {
-                Author::Receipt(sender, number) if sender == own => cx
-                    .router
-                    .writers
-                    .get(&(position.group, number))
-                    .map(|(conn, _)| *conn),
-                Author::Client(node, conn) if node == own => Some(conn),
-                _ => None,
+            let writer = match author {
+                Author::Receipt(sender, number) if sender == own => {
+                    match cx.router.writers.get(&(position.group, number)) {
+                        Some(&(Some(conn), _)) => Writer::Client { conn, has_named },
+                        Some((None, _)) => Writer::Unknown,
+                        None => Writer::Other,
+                    }
+                }
+                Author::Client(node, conn) if node == own => Writer::Client { conn, has_named },
+                Author::Unknown => Writer::Unknown,
+                _ => Writer::Other,
             };
-            (key, conn.map(|conn| Writer { conn, has_named }))
+            (key, writer)
         });
-        cx.clients.invalidate(&changes.collect::<Vec<_>>());
+        cx.clients.invalidate(changes.collect());
     }
 }
 

@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use kvorum_base::name::key_of;
 use kvorum_base::{ConnId, GroupId, SlotSet, Term};
-use kvorum_kv::Changes;
+use kvorum_kv::{Changed, Changes};
 
-use super::batch::{ALL, Author, Batch, FeedPosition, put_byline, put_key};
+use super::batch::{Author, Batch, FLUSHED, FeedPosition, UNLISTED, put_byline, put_key};
 use crate::backend::remote::wire;
 use crate::context::Context;
 use crate::env::Env;
@@ -84,10 +84,16 @@ impl Sources {
         let Some(Source { records, .. }) = self
             .all
             .get_mut(&group)
-            .filter(|source| source.records != ALL)
+            .filter(|source| source.records != FLUSHED)
         else {
             return;
         };
+        if changes.last() == Some(&Changed::Flushed) {
+            return *records = FLUSHED.to_vec();
+        }
+        if *records == UNLISTED {
+            return;
+        }
         let author = match (by.id, by.to) {
             (Some(id), _) => Author::Receipt(id.sender, id.number),
             (_, Some(to)) if to.origin == Origin::Client => {
@@ -96,12 +102,12 @@ impl Sources {
             _ => Author::Unknown,
         };
         put_byline(records, (author, by.names_its_keys));
-        for name in changes {
-            match name {
-                Some(name) if records.len() < FEED_BATCH_BYTES_MAX => {
+        for change in changes {
+            match change {
+                Changed::Key(name) if records.len() < FEED_BATCH_BYTES_MAX => {
                     put_key(records, key_of(name));
                 }
-                _ => return *records = ALL.to_vec(),
+                _ => return *records = UNLISTED.to_vec(),
             }
         }
     }

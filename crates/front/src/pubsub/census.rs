@@ -14,10 +14,12 @@ use std::collections::BTreeMap;
 use kvorum_base::{Bug, Malformed, NodeId};
 use kvorum_resp::Args;
 
-use super::listeners::{Message, Names, has_key_events, matching, reached_in};
+use super::listeners::Message;
+use super::names::Names;
 use super::report;
 use crate::env::Env;
 use crate::limits::{CENSUS_FORGET_MS, CENSUS_LEASE_MS};
+use crate::settings::notifications::Notifications;
 
 /// The state of the reports from one node.
 #[derive(Default, Debug)]
@@ -103,14 +105,13 @@ impl Census {
         (source.incarnation, source.number) = (header.incarnation, header.number);
         (source.heard_tick, source.heard_us) = (env.now_tick, env.now_us);
         for (kind, name, count) in counts {
-            let names = &mut self.names[kind as usize];
-            let nodes = names.entry(name.to_vec()).or_default();
+            let nodes = self.names.get_or_insert(kind, name);
             source.name_count -= usize::from(nodes.remove(&from).is_some());
             if count > 0 {
                 nodes.insert(from, count);
                 source.name_count += 1;
             } else if nodes.is_empty() {
-                names.remove(name);
+                self.names.remove(kind, name);
             }
         }
         self.sources.insert(from, source);
@@ -153,18 +154,31 @@ impl Census {
 
     /// The nodes with a subscriber for a message, each once for every name that matches.
     pub(super) fn nodes_for(&self, message: &Message) -> impl Iterator<Item = NodeId> {
-        matching(&self.names, message.is_of_shard, &message.channel)
-            .flat_map(|nodes| nodes.keys().copied())
+        self.names
+            .reached_by(message)
+            .flat_map(|(_, nodes)| nodes.keys().copied())
     }
 
     /// How many clients of other nodes a PUBLISH or SPUBLISH with these words would reach.
     pub(super) fn reached(&self, args: Args<'_>) -> u64 {
-        reached_in(&self.names, args)
+        self.names
+            .reached_by_request(args)
+            .flat_map(BTreeMap::values)
+            .sum()
     }
 
     /// Whether another node has a subscriber for keyspace events.
     pub(super) fn wants_key_events(&self) -> bool {
-        has_key_events(&self.names)
+        self.names.has_key_events()
+    }
+
+    pub(super) fn set_notifications(&mut self, notifications: Notifications) {
+        self.names.notifications = notifications;
+    }
+
+    /// The bytes that all searches for patterns have compared.
+    pub(super) fn steps(&self) -> u64 {
+        self.names.steps()
     }
 }
 
@@ -173,10 +187,8 @@ fn remove_counts(names: &mut Names<BTreeMap<NodeId, u64>>, node: NodeId, source:
     if std::mem::take(&mut source.name_count) == 0 {
         return;
     }
-    for names in names {
-        names.retain(|_, nodes| {
-            nodes.remove(&node);
-            !nodes.is_empty()
-        });
-    }
+    names.retain(|nodes| {
+        nodes.remove(&node);
+        !nodes.is_empty()
+    });
 }

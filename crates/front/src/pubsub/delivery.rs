@@ -10,7 +10,7 @@ use super::census::Census;
 use super::listeners::Message;
 use super::{INTERNAL, LARGE_REQUEST};
 use crate::env::Env;
-use crate::limits::SHARED_MESSAGE_BYTES_MIN;
+use crate::limits::{MESSAGE_STEPS_PER_TURN, SHARED_MESSAGE_BYTES_MIN};
 
 /// Another node of the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -44,17 +44,18 @@ impl Delivery {
     }
 }
 
-/// Appends the deliveries of these messages.
+/// Appends the deliveries of the first messages, as many as a turn has time for. Returns their number.
 pub(super) fn route(
     env: &Env,
     census: &Census,
     peers: &[Peer],
     messages: &[Message],
     out: &mut Vec<Delivery>,
-) {
+) -> usize {
     if messages.is_empty() {
-        return;
+        return 0;
     }
+    let (steps_max, mut count) = (census.steps() + MESSAGE_STEPS_PER_TURN, 0);
     let (filtered, unfiltered): (Vec<&Peer>, Vec<&Peer>) = peers
         .iter()
         .partition(|peer| peer.is_current && census.may_filter(env, peer.node));
@@ -63,7 +64,12 @@ pub(super) fn route(
     for run in messages.chunk_by(|one, next| is_small(one) && is_small(next)) {
         // For each node, the positions of its messages in the run.
         let mut wanted: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
-        for (at, message) in run.iter().enumerate() {
+        for (at, message) in run
+            .iter()
+            .enumerate()
+            .take_while(|_| census.steps() < steps_max)
+        {
+            count += 1;
             let mut add = |node: NodeId| {
                 let positions = wanted.entry(node).or_default();
                 positions.extend((positions.last() != Some(&at)).then_some(at));
@@ -96,4 +102,5 @@ pub(super) fn route(
             may_be_dropped: true,
         }));
     }
+    count
 }

@@ -9,7 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use kvorum_base::ConnId;
 use kvorum_resp::Args;
 
-use super::listeners::{Kind, Message, Names, matching};
+use super::listeners::{Kind, Message};
+use super::names::Names;
 use crate::limits::LISTENER_BYTES_MAX;
 
 /// A client's SUBSCRIBE that waits for the node.
@@ -49,10 +50,7 @@ impl EarlyMessages {
         self.end(conn);
         let names: Vec<_> = names.map(<[u8]>::to_vec).collect();
         for name in &names {
-            self.clients[kind as usize]
-                .entry(name.clone())
-                .or_default()
-                .insert(conn);
+            self.clients.get_or_insert(kind, name).insert(conn);
         }
         let pending = Pending {
             seq,
@@ -66,7 +64,7 @@ impl EarlyMessages {
 
     /// Keeps a message for the clients that wait for this name, up to what a subscriber may leave unread.
     pub(super) fn keep(&mut self, kind: Kind, name: &[u8], message: &Message) {
-        for conn in self.clients[kind as usize].get(name).into_iter().flatten() {
+        for conn in self.clients[kind].get(name).into_iter().flatten() {
             let pending = self.pending.get_mut(conn).expect("an indexed client");
             if pending.bytes <= LISTENER_BYTES_MAX {
                 pending.bytes +=
@@ -79,22 +77,17 @@ impl EarlyMessages {
 
     /// Whether a client waits for a name that a PUBLISH or SPUBLISH with these words would reach.
     pub(super) fn awaits(&self, args: Args<'_>) -> bool {
-        let is_of_shard = args.get(0).eq_ignore_ascii_case(b"spublish");
-        matching(&self.clients, is_of_shard, args.get(1))
-            .next()
-            .is_some()
+        self.clients.reached_by_request(args).next().is_some()
     }
 
     /// Stops keeping messages for a client, and returns those that were kept.
     pub(super) fn end(&mut self, conn: ConnId) -> Option<Pending> {
         let pending = self.pending.remove(&conn)?;
-        let index = &mut self.clients[pending.kind as usize];
         for name in &pending.names {
-            if let Some(clients) = index.get_mut(name)
-                && clients.remove(&conn)
-                && clients.is_empty()
-            {
-                index.remove(name);
+            let clients = self.clients.get_or_insert(pending.kind, name);
+            clients.remove(&conn);
+            if clients.is_empty() {
+                self.clients.remove(pending.kind, name);
             }
         }
         Some(pending)

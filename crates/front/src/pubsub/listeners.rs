@@ -11,6 +11,9 @@ use kvorum_kv::glob::matches;
 use kvorum_kv::{ListenCommand, NodeCommand, Run, Spec, wrong_subcommand};
 use kvorum_resp::{Args, Replies};
 
+use super::names::Names;
+use crate::settings::notifications::Notifications;
+
 /// Bytes of all that one client listens to, [`NAME_BYTES`] for each name included. Beyond it SUBSCRIBE is
 /// refused: it is kept for as long as the client likes.
 pub const LISTENED_BYTES_MAX: usize = 16 << 20;
@@ -56,9 +59,6 @@ impl Kind {
 /// A channel or a pattern.
 pub(super) type Name = (Kind, Vec<u8>);
 
-/// A value for each name, by its kind.
-pub(super) type Names<T> = [BTreeMap<Vec<u8>, T>; 3];
-
 /// One message.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Message {
@@ -102,19 +102,10 @@ impl Message {
     }
 }
 
-/// Channels of what becomes of keys begin so. Nobody is told of it who does not ask for it by these letters:
-/// who listens to all channels means those of messages.
-const OF_KEYS: &[u8] = b"__key";
-
 fn with_kinds<'a>(names: [impl Iterator<Item = &'a Vec<u8>>; 3]) -> Vec<(Kind, Vec<u8>)> {
     let all = Kind::ALL.into_iter().zip(names);
     let all = all.flat_map(|(kind, names)| names.map(move |name| (kind, name.clone())));
     all.collect()
-}
-
-/// Whether a listener to this pattern hears a channel.
-fn covers(pattern: &[u8], channel: &[u8]) -> bool {
-    (!channel.starts_with(OF_KEYS) || pattern.starts_with(OF_KEYS)) && matches(pattern, channel)
 }
 
 /// What a connection that listens stands for.
@@ -153,7 +144,16 @@ impl Listeners {
 
     /// Whether somebody listens to what becomes of keys.
     pub(crate) fn hears_of_keys(&self) -> bool {
-        has_key_events(&self.names)
+        self.names.has_key_events()
+    }
+
+    pub(super) fn set_notifications(&mut self, notifications: Notifications) {
+        self.names.notifications = notifications;
+    }
+
+    /// The bytes that all searches for patterns have compared.
+    pub(super) fn steps(&self) -> u64 {
+        self.names.steps()
     }
 
     /// How many names of each kind a client listens to.
@@ -166,24 +166,24 @@ impl Listeners {
 
     /// All that anybody listens to.
     pub(crate) fn all(&self) -> Vec<(Kind, Vec<u8>)> {
-        with_kinds(self.names.each_ref().map(BTreeMap::keys))
+        with_kinds(Kind::ALL.map(|kind| self.names[kind].keys()))
     }
 
     /// Who listens to this very name.
     pub fn of(&self, kind: Kind, name: &[u8]) -> impl Iterator<Item = ConnId> {
-        let listeners = self.names[kind as usize].get(name);
+        let listeners = self.names[kind].get(name);
         listeners.into_iter().flatten().map(|(conn, _)| *conn)
     }
 
     /// Whether a client listens to this very name.
     pub(super) fn has(&self, conn: ConnId, kind: Kind, name: &[u8]) -> bool {
-        let listeners = self.names[kind as usize].get(name);
+        let listeners = self.names[kind].get(name);
         listeners.is_some_and(|listeners| listeners.contains_key(&conn))
     }
 
     /// How many clients listen to this very name.
     pub(super) fn count(&self, kind: Kind, name: &[u8]) -> u64 {
-        self.names[kind as usize]
+        self.names[kind]
             .get(name)
             .map_or(0, |listeners| listeners.values().sum())
     }
@@ -201,7 +201,7 @@ impl Listeners {
                 Some((first, name)) if *first == kind => Bound::Excluded(&name[..]),
                 _ => Bound::Unbounded,
             };
-            let names = self.names[kind as usize].range::<[u8], _>((start, Bound::Unbounded));
+            let names = self.names[kind].range::<[u8], _>((start, Bound::Unbounded));
             names.map(move |(name, listeners)| (kind, &name[..], listeners.values().sum()))
         })
     }
@@ -215,7 +215,7 @@ impl Listeners {
     /// A client listens to a name from now on, or no more.
     fn set(&mut self, conn: ConnId, (kind, listens): (Kind, bool), weight: Weight, name: &[u8]) {
         let listener = self.clients.entry(conn).or_default();
-        let others = self.names[kind as usize].entry(name.to_vec()).or_default();
+        let others = self.names.get_or_insert(kind, name);
         if let Some(count) = others
             .get_mut(&conn)
             .filter(|count| weight == Weight::Counted && (listens || **count > 1))
@@ -233,7 +233,7 @@ impl Listeners {
             listener.bytes -= name.len() + NAME_BYTES;
         }
         if others.is_empty() {
-            self.names[kind as usize].remove(name);
+            self.names.remove(kind, name);
         }
         if listener.bytes == 0 {
             self.clients.remove(&conn);
@@ -286,29 +286,22 @@ impl Listeners {
     /// All who are to be told a message: each as often as it listens, by the channel's name first, then by
     /// patterns.
     pub fn each(&self, message: &Message, mut tell: impl FnMut(ConnId, Option<&[u8]>)) {
-        let channel = &message.channel[..];
-        if message.is_of_shard {
-            let listeners = self.of(Kind::Shard, channel);
-            return listeners.for_each(|conn| tell(conn, None));
-        }
-        self.of(Kind::Channel, channel)
-            .for_each(|conn| tell(conn, None));
-
-        for (pattern, listeners) in &self.names[Kind::Pattern as usize] {
-            if covers(pattern, channel) {
-                listeners.keys().for_each(|conn| tell(*conn, Some(pattern)));
-            }
+        for (pattern, listeners) in self.names.reached_by(message) {
+            listeners.keys().for_each(|conn| tell(*conn, pattern));
         }
     }
 
     /// How many clients a PUBLISH or SPUBLISH with these words would reach from here.
     pub(crate) fn reached(&self, args: Args<'_>) -> u64 {
-        reached_in(&self.names, args)
+        self.names
+            .reached_by_request(args)
+            .flat_map(BTreeMap::values)
+            .sum()
     }
 
     /// How many names of each kind are listened to.
     pub(crate) fn totals(&self) -> [u64; 3] {
-        self.names.each_ref().map(|names| names.len() as u64)
+        Kind::ALL.map(|kind| self.names[kind].len() as u64)
     }
 
     /// The names that a subcommand of PUBSUB is about, with how many clients listen to each.
@@ -322,7 +315,7 @@ impl Listeners {
             ListenCommand::Shardchannels | ListenCommand::Shardnumsub => Kind::Shard,
             _ => Kind::Channel,
         };
-        let all = self.names[kind as usize].keys().map(Vec::as_slice);
+        let all = self.names[kind].keys().map(Vec::as_slice);
         let names: Vec<_> = match (command, args.iter().nth(2)) {
             (ListenCommand::Numsub | ListenCommand::Shardnumsub, _) => {
                 args.iter().skip(2).collect()
@@ -335,35 +328,6 @@ impl Listeners {
             .map(|name| (name.to_vec(), self.count(kind, name)));
         counted.filter(|(_, count)| *count > 0).collect()
     }
-}
-
-/// Whether one of the names is for keyspace events.
-pub(super) fn has_key_events<T>(names: &Names<T>) -> bool {
-    [Kind::Channel, Kind::Pattern].into_iter().any(|kind| {
-        let from = (Bound::Included(OF_KEYS), Bound::Unbounded);
-        let first = names[kind as usize].range::<[u8], _>(from).next();
-        first.is_some_and(|(name, _)| name.starts_with(OF_KEYS))
-    })
-}
-
-/// The values of all names that a message on this channel reaches.
-pub(super) fn matching<'a, T>(
-    [channels, patterns, of_shards]: &'a Names<T>,
-    is_of_shard: bool,
-    channel: &[u8],
-) -> impl Iterator<Item = &'a T> {
-    let exact = if is_of_shard { of_shards } else { channels };
-    let patterns = patterns.iter().take_while(move |_| !is_of_shard);
-    let covering = patterns.filter(|(pattern, _)| covers(pattern, channel));
-    covering.map(|(_, value)| value).chain(exact.get(channel))
-}
-
-/// Adds up the counts of all names that a PUBLISH or SPUBLISH with these words would reach.
-pub(super) fn reached_in<K>(names: &Names<BTreeMap<K, u64>>, args: Args<'_>) -> u64 {
-    let is_of_shard = args.get(0).eq_ignore_ascii_case(b"spublish");
-    matching(names, is_of_shard, args.get(1))
-        .flat_map(BTreeMap::values)
-        .sum()
 }
 
 /// Answers PUBSUB from what [`Listeners::counts_for`] has given.

@@ -11,6 +11,8 @@
 //! A message waits until the earlier requests of its connection are answered, and one in a transaction until
 //! that is applied. Otherwise a listener that is told of a write could read the old value.
 //!
+//! An index finds the [`patterns`] that match. Messages for which a turn has no time wait in a [`backlog`].
+//!
 //! Noting what becomes of keys costs every write. So a node with a listener for that says so to all others,
 //! at once and then every second, and they note it for a while after that. Before level 4 an event
 //! may be missed in the first milliseconds. Around a failover one may be told twice.
@@ -18,18 +20,21 @@
 //! A node drops a message for another node if much waits on that link already: entries must not wait behind
 //! messages.
 
+mod backlog;
 mod census;
 mod confirmations;
 pub(crate) mod delivery;
 mod ear;
 mod early;
 pub mod listeners;
+mod names;
+mod patterns;
 mod report;
 mod reporter;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use kvorum_base::name::parts_of;
 use kvorum_base::slot::slot_of_key;
@@ -41,12 +46,17 @@ use crate::connection::client::Client;
 use crate::context::Context;
 use crate::env::Env;
 use crate::event::PortMode;
-use crate::limits::{CENSUS_HEARTBEAT_MS, KEY_EVENTS_TICKS};
+use crate::limits::{
+    CENSUS_HEARTBEAT_MS, KEY_EVENTS_TICKS, MESSAGE_STEPS_PER_RECEIVER, MESSAGE_STEPS_PER_TURN,
+    ROUTED_MESSAGES_PER_TURN,
+};
 use crate::pause::Stall;
 use crate::request::{Asked, Call, Cause, Ran};
 use crate::router::table::Owner;
 use crate::scripts::Scripts;
 use crate::sentinel::Sentinel;
+use crate::settings::notifications::Notifications;
+use backlog::Backlog;
 use census::Census;
 use confirmations::Confirmations;
 use delivery::{Delivery, Peer};
@@ -88,7 +98,21 @@ pub(crate) struct PubSub {
     confirmations: Confirmations,
     /// The messages of transactions that are on their way.
     unsent: BTreeMap<(ConnId, u32), Vec<Message>>,
+    /// Internal messages for the other nodes. They overtake `unrouted`.
     for_peers: Vec<Message>,
+    /// Published messages that have not left for the other nodes.
+    unrouted: VecDeque<Message>,
+    /// Whether the last routing ran out of time.
+    has_routing_left: bool,
+    backlog: Backlog,
+    /// The work of all writes to subscribers, in the unit of [`MESSAGE_STEPS_PER_TURN`].
+    delivery_steps: u64,
+    /// [`Self::steps`] when this turn began.
+    turn_start_steps: u64,
+    /// Whether messages of this node were left over at the end of the last turn.
+    is_congested: bool,
+    /// Whether a PUBLISH waits for the next turn that is not congested.
+    has_held_publisher: bool,
     /// Acknowledgements, and requests for full lists, that leave at the end of the turn.
     answers: Vec<Delivery>,
     published_count: u64,
@@ -97,6 +121,15 @@ pub(crate) struct PubSub {
 }
 
 impl PubSub {
+    /// Holds a PUBLISH for which this turn has no time. One that has waited goes ahead of new ones.
+    pub(crate) fn admit_message(&mut self, cx: &Context, call: &Call<'_>) -> Ran {
+        if cx.env.is_router() || !self.is_congested && (call.was_held || self.has_time()) {
+            return Ok(());
+        }
+        self.has_held_publisher = true;
+        Err(Cause::Messages)
+    }
+
     /// Sends a message whose turn has come.
     pub(crate) fn send_message(&mut self, cx: &mut Context, call: &Call<'_>) {
         if cx.env.is_router() {
@@ -222,15 +255,54 @@ impl PubSub {
 
     /// Tells a message here and at the other nodes.
     pub(crate) fn publish(&mut self, cx: &mut Context, message: Message) {
-        self.deliver(cx, &message);
+        match self.may_deliver() {
+            true => self.deliver(cx, &message),
+            false => self.backlog.push_own(&message),
+        }
         if !INTERNAL.contains(&&message.channel[..]) {
             self.published_count += 1;
-            self.for_peers.push(message);
+            self.unrouted.push_back(message);
         }
     }
 
-    fn deliver(&self, cx: &mut Context, message: &Message) {
+    /// Delivers a turn's share of the backlog, and begins the budget of the next turn.
+    pub(crate) fn end_turn(&mut self, cx: &mut Context) {
+        self.turn_start_steps = self.steps();
+        while self.has_time()
+            && let Some(message) = self.backlog.pop()
+        {
+            self.deliver(cx, &message);
+        }
+        self.turn_start_steps = self.steps();
+        self.is_congested = self.backlog.has_own() || self.has_routing_left;
+        cx.clients.retries_held |=
+            !self.is_congested && std::mem::take(&mut self.has_held_publisher);
+    }
+
+    pub(crate) fn is_congested(&self) -> bool {
+        self.is_congested
+    }
+
+    pub(crate) fn has_backlog(&self) -> bool {
+        self.is_congested || !self.backlog.is_empty()
+    }
+
+    /// All work for messages so far.
+    fn steps(&self) -> u64 {
+        self.delivery_steps + self.listeners.steps() + self.census.steps()
+    }
+
+    fn has_time(&self) -> bool {
+        self.steps() - self.turn_start_steps < MESSAGE_STEPS_PER_TURN
+    }
+
+    fn may_deliver(&self) -> bool {
+        self.backlog.is_empty() && self.has_time()
+    }
+
+    fn deliver(&mut self, cx: &mut Context, message: &Message) {
         self.listeners.each(message, |conn, pattern| {
+            self.delivery_steps += MESSAGE_STEPS_PER_RECEIVER;
             if !is_of_sentinel(cx, conn) {
                 cx.clients
                     .notice(conn, |replies| message.tell(pattern, replies));
@@ -245,9 +317,18 @@ impl PubSub {
         peers: impl Iterator<Item = Peer>,
     ) -> Vec<Delivery> {
         let mut deliveries = Vec::new();
-        if self.reporter.is_due() || !self.for_peers.is_empty() {
-            let (peers, messages) = (Vec::from_iter(peers), std::mem::take(&mut self.for_peers));
-            delivery::route(&cx.env, &self.census, &peers, &messages, &mut deliveries);
+        for message in self.for_peers.drain(..).rev() {
+            self.unrouted.push_front(message);
+        }
+        if self.reporter.is_due() || !self.unrouted.is_empty() {
+            let (peers, messages) = (Vec::from_iter(peers), self.unrouted.make_contiguous());
+            let messages = &messages[..messages.len().min(ROUTED_MESSAGES_PER_TURN)];
+            let count = delivery::route(&cx.env, &self.census, &peers, messages, &mut deliveries);
+            self.unrouted.drain(..count);
+            self.has_routing_left = !self.unrouted.is_empty();
+            if !self.has_routing_left {
+                self.unrouted = VecDeque::new();
+            }
             if self.reporter.is_due() {
                 self.reporter
                     .report(&cx.env, &self.listeners, &peers, &mut deliveries);
@@ -314,7 +395,8 @@ impl PubSub {
             BUSY => cx.env.pause.hear_node(from.node, ticks(), !from.is_current),
             LARGE_REQUEST if from.is_current => cx.env.pause.hear_node(from.node, ticks(), true),
             LEASED_CENSUS | CENSUS_ACKNOWLEDGED | WANTS_CENSUS | LARGE_REQUEST => {}
-            _ => self.deliver(cx, message),
+            _ if self.may_deliver() => self.deliver(cx, message),
+            _ => self.backlog.push_from_peer(&mut cx.env, message),
         }
     }
 
@@ -366,6 +448,11 @@ impl PubSub {
         cx.env.now_tick < self.wanted_until_tick
             || self.listeners.hears_of_keys()
             || self.census.wants_key_events()
+    }
+
+    pub(crate) fn set_notifications(&mut self, notifications: Notifications) {
+        self.listeners.set_notifications(notifications);
+        self.census.set_notifications(notifications);
     }
 
     pub(crate) fn ask_for_key_events(&mut self, cx: &Context) {

@@ -68,7 +68,8 @@ impl Router {
             // The client's timeout must not end a try that may have popped something.
             request.patient_until_tick = env.deadline_tick();
         }
-        let writer = request.is_tracked.then_some(request.asked.conn);
+        let conn = (!matches!(request.owner, Owner::Wait(_))).then_some(request.asked.conn);
+        let writer = request.is_tracked.then_some(conn);
         self.table.close_receipt(id);
         let receipt = has_id.then(|| self.table.open_receipt(id, env.config.incarnation, to))?;
         if let Some(conn) = writer {

@@ -41,8 +41,8 @@ pub(crate) struct Router {
     /// Room for the encoded id of the write that is being sent.
     id_bytes: Vec<u8>,
     /// The tracking clients of recent writes, by group and number of the receipt, and until when each is
-    /// kept.
-    pub(crate) writers: BTreeMap<(GroupId, u64), (ConnId, u64)>,
+    /// kept. `None` for the try of a blocking command, whose changes its client must hear of from the feed.
+    pub(crate) writers: BTreeMap<(GroupId, u64), (Option<ConnId>, u64)>,
     pub(crate) remote: Remote,
     pub(crate) wait_queues: WaitQueues,
 }

@@ -8,7 +8,6 @@ use crate::config::address;
 
 const UNSUPPORTED: &str = "ERR SENTINEL takes MASTERS or MYID, or a name after GET-MASTER-ADDR-BY-NAME, \
     MASTER, SENTINELS, REPLICAS or CKQUORUM. To move clients away from a node, stop or drain it";
-const NO_MASTER: &str = "NOQUORUM this node is cut off from the cluster; ask another Sentinel port";
 
 /// Whether a request runs at a Sentinel port as at any other.
 pub(crate) fn is_common(args: Args<'_>) -> bool {
@@ -46,7 +45,7 @@ impl Sentinel {
                 replies.array(1);
                 self.describe_master(replies);
             }
-            (b"get-master-addr-by-name", 3) if is_known && !self.knows_no_master() => {
+            (b"get-master-addr-by-name", 3) if is_known => {
                 replies.array(2);
                 replies.texts(&[&self.master.redis.0, &self.master.redis.1.to_string()]);
             }
@@ -54,8 +53,6 @@ impl Sentinel {
             (b"master" | b"sentinels" | b"replicas" | b"slaves" | b"ckquorum", 3) if !is_known => {
                 replies.error("ERR No such master with that name");
             }
-            // node-redis asks the next Sentinel only after an error.
-            (b"master", 3) if self.knows_no_master() => replies.error(NO_MASTER),
             (b"master", 3) => self.describe_master(replies),
             (b"sentinels", 3) => {
                 replies.array(self.others.len());
@@ -70,7 +67,6 @@ impl Sentinel {
                 }
             }
             (b"replicas" | b"slaves", 3) => replies.array(0),
-            (b"ckquorum", 3) if self.is_cut_off() => replies.error(NO_MASTER),
             (b"ckquorum", 3) => {
                 let usable = self.up.len() + 1;
                 replies.simple(&format!("OK {usable} usable Sentinels"));
@@ -80,14 +76,9 @@ impl Sentinel {
     }
 
     fn describe_master(&self, replies: &mut Replies<'_>) {
-        let flags = if self.knows_no_master() {
-            "s_down,master"
-        } else {
-            "master"
-        };
         let fields = [
             ("name", &*self.name),
-            ("flags", flags),
+            ("flags", "master"),
             ("role-reported", "master"),
             ("num-slaves", "0"),
             ("num-other-sentinels", &self.others.len().to_string()),
@@ -104,15 +95,10 @@ impl Sentinel {
         format!(
             "# Server\r\nredis_version:{REDIS_VERSION}\r\nredis_mode:sentinel\r\nrun_id:{}\r\n\
              tcp_port:{}\r\n\r\n# Sentinel\r\nsentinel_masters:1\r\nsentinel_tilt:0\r\n\
-             master0:name={},status={},address={},slaves=0,sentinels={}\r\n",
+             master0:name={},status=ok,address={},slaves=0,sentinels={}\r\n",
             self.own.id(),
             self.own.sentinel.1,
             self.name,
-            if self.knows_no_master() {
-                "sdown"
-            } else {
-                "ok"
-            },
             address_of(&self.master.redis),
             self.others.len() + 1,
         )

@@ -3,12 +3,18 @@
 //! Any healthy node is a correct answer, so there is no election. Each node tells the others since when it
 //! has been healthy, and each names the one that has been so for longest. Nodes that hear each other agree,
 //! and a node that comes back moves no client.
+//!
+//! A node names another master only if a majority has given up the old one. Otherwise:
+//!
+//! 1. A node is being cut off. It misses the master first, and the third node a moment later.
+//! 2. In between it counts as healthy, and announces itself.
+//! 3. Its subscribers leave a healthy master for a node that cannot serve.
 
 pub(crate) mod commands;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_base::NodeId;
 
@@ -48,6 +54,8 @@ pub struct Observation {
     pub health: Health,
     /// The other members, and for how many milliseconds each was not heard.
     pub silent_ms: BTreeMap<NodeId, u64>,
+    /// The nodes with data, of which a majority must agree to a switch.
+    pub voters: BTreeSet<NodeId>,
     /// After how much silence a node is down.
     pub down_after_ms: u64,
 }
@@ -57,6 +65,8 @@ pub struct Observation {
 struct Hello {
     node: NodeId,
     healthy_since_ms: Option<u64>,
+    /// The node that it would name by its own view. Programs before 0.4.0 send none.
+    vote: Option<NodeId>,
     redis: Endpoint,
     sentinel: Endpoint,
 }
@@ -74,6 +84,7 @@ impl Hello {
             healthy_since_ms: words.next()?.parse().ok(),
             redis: (words.next()?.to_owned(), words.next()?.parse().ok()?),
             sentinel: (words.next()?.to_owned(), words.next()?.parse().ok()?),
+            vote: words.next().and_then(|word| word.parse().ok()).map(NodeId),
         })
     }
 }
@@ -95,6 +106,9 @@ pub(crate) struct Sentinel {
 /// so this is much longer than the silence of a node.
 const HELLO_KEEP_MS: u64 = 10_000;
 
+/// A node counts towards a majority if it was heard within `down_after_ms` divided by this.
+const FRESH_DIVISOR: u64 = 4;
+
 impl Sentinel {
     pub(crate) fn new(config: SentinelConfig) -> Self {
         let SentinelConfig {
@@ -106,6 +120,7 @@ impl Sentinel {
         let own = Hello {
             node,
             healthy_since_ms: None,
+            vote: None,
             redis,
             sentinel,
         };
@@ -118,6 +133,7 @@ impl Sentinel {
             seen: Observation {
                 health: Health::Healthy,
                 silent_ms: BTreeMap::new(),
+                voters: BTreeSet::new(),
                 down_after_ms: 0,
             },
             seen_at_ms: 0,
@@ -128,12 +144,14 @@ impl Sentinel {
         let Hello {
             node,
             healthy_since_ms,
+            vote,
             redis,
             sentinel,
         } = &self.own;
         let since = healthy_since_ms.map_or("-".to_owned(), |ms| ms.to_string());
+        let vote = vote.map_or("-".to_owned(), |node| node.0.to_string());
         format!(
-            "{} {since} {} {}",
+            "{} {since} {} {} {vote}",
             node.0,
             words_of(redis),
             words_of(sentinel)
@@ -188,7 +206,7 @@ impl Sentinel {
         for (node, (hello, heard_ms)) in &mut self.others {
             let is_stale = now_ms.saturating_sub(*heard_ms) > HELLO_KEEP_MS;
             if is_stale || self.seen.silent_ms[node] > self.seen.down_after_ms {
-                hello.healthy_since_ms = None;
+                (hello.healthy_since_ms, hello.vote) = (None, None);
             }
         }
 
@@ -197,19 +215,27 @@ impl Sentinel {
             .chain([&self.own])
             .filter(|node| node.healthy_since_ms.is_some());
         let eldest = healthy.min_by_key(|node| (node.healthy_since_ms, node.node));
-        match eldest.or((!self.is_cut_off()).then_some(&self.own)) {
-            Some(next) => self.master = next.clone(),
-            None => self.master.healthy_since_ms = None,
+        let next = eldest.unwrap_or(&self.own).clone();
+        self.own.vote = Some(next.node);
+        // A node names itself from its start, and needs no majority to step back.
+        let is_free = [next.node, self.own.node].contains(&self.master.node);
+        if !self.is_cut_off() && (is_free || self.has_majority_against_master()) {
+            self.master = next;
         }
+    }
+
+    /// Whether most voters were heard just now, and do not vote for the present master.
+    fn has_majority_against_master(&self) -> bool {
+        let agrees = |node: &&NodeId| {
+            let silent_ms = self.seen.silent_ms.get(node).copied().unwrap_or(0);
+            let vote = self.others.get(node).and_then(|(hello, _)| hello.vote);
+            silent_ms <= self.seen.down_after_ms / FRESH_DIVISOR && vote != Some(self.master.node)
+        };
+        2 * self.seen.voters.iter().filter(agrees).count() > self.seen.voters.len()
     }
 
     pub(crate) fn is_cut_off(&self) -> bool {
         self.seen.health == Health::CutOff
-    }
-
-    /// Whether clients had better ask another node.
-    fn knows_no_master(&self) -> bool {
-        self.is_cut_off() && self.master.healthy_since_ms.is_none()
     }
 
     fn others(&self) -> impl Iterator<Item = &Hello> {

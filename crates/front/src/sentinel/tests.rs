@@ -5,7 +5,10 @@ use super::*;
 struct Three {
     nodes: [Sentinel; 3],
     now_ms: u64,
-    heard_ms: [u64; 3],
+    /// When each node has last heard each other one.
+    heard_ms: [[u64; 3]; 3],
+    /// From when the third node is cut off from the first, and from the second.
+    cut_ms: [u64; 2],
 }
 
 const HEALTHY: Option<Health> = Some(Health::Healthy);
@@ -23,7 +26,8 @@ impl Three {
         let mut three = Self {
             nodes: [1, 2, 3].map(node),
             now_ms: 5000,
-            heard_ms: [5000; 3],
+            heard_ms: [[5000; 3]; 3],
+            cut_ms: [u64::MAX; 2],
         };
         three.run([HEALTHY; 3]);
         assert_eq!(three.masters(), [1; 3]);
@@ -40,20 +44,24 @@ impl Three {
             let silent = others.map(|other| {
                 (
                     self.nodes[other].own.node,
-                    self.now_ms - self.heard_ms[other],
+                    self.now_ms - self.heard_ms[at][other],
                 )
             });
             let seen = Observation {
                 health,
                 silent_ms: silent.into(),
+                voters: [1, 2, 3].map(NodeId).into(),
                 down_after_ms: 1000,
             };
             for (channel, text) in self.nodes[at].observe(seen, self.now_ms) {
                 switches.extend((at == 2 && channel == SWITCH_MASTER).then_some(text));
             }
-            self.heard_ms[at] = self.now_ms;
             let hello = self.nodes[at].hello();
             for other in others {
+                if at.max(other) == 2 && self.now_ms >= self.cut_ms[at.min(other)] {
+                    continue;
+                }
+                self.heard_ms[other][at] = self.now_ms;
                 self.nodes[other].hear(hello.as_bytes(), self.now_ms);
             }
         }
@@ -83,11 +91,25 @@ fn the_trouble_of_another_node_moves_no_client() {
 }
 
 #[test]
-fn the_last_node_names_itself_unless_it_is_cut_off() {
+fn a_node_that_loses_its_peers_one_by_one_announces_nothing() {
+    for apart_ms in [0, 200, 900, 1500, 60_000] {
+        let mut three = Three::new();
+        three.cut_ms = [three.now_ms, three.now_ms + apart_ms];
+        for _ in 0..2 {
+            assert_eq!(three.run([HEALTHY; 3]), [""; 0], "{apart_ms} ms apart");
+        }
+        assert_eq!(three.masters(), [1; 3]);
+    }
+}
+
+#[test]
+fn a_leaving_node_names_itself_if_no_node_is_healthy() {
     let mut three = Three::new();
-    three.run([None, None, Some(Health::CutOff)]);
-    assert!(three.nodes[2].knows_no_master());
-    three.run([None, None, Some(Health::Leaving)]);
-    assert!(!three.nodes[2].knows_no_master());
+    three.run([None, Some(Health::Leaving), Some(Health::Leaving)]);
     assert_eq!(three.masters()[2], 3);
+}
+
+#[test]
+fn the_hello_of_an_older_node_has_no_vote() {
+    assert_eq!(Hello::parse(b"1 5 a 1 a 2").unwrap().vote, None);
 }

@@ -64,7 +64,7 @@ const OBJECT: &[Spec] = &[
     object(Spec::read(IDLETIME, "object|idletime", 3, idletime)).docs(
         Group::Generic,
         "2.2.3",
-        "Tells for how many seconds a key was not used, under any other policy that evicts.",
+        "Tells for how many seconds a key was not used, unless the policy is LFU.",
     ),
     object(Spec::read(REFCOUNT, "object|refcount", 3, refcount)).docs(
         Group::Generic,

@@ -235,7 +235,8 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     (
         &["cluster|slots", "cluster|nodes", "cluster|shards"],
         "A node that is silent for two election timeouts is marked `fail` in `NODES` and `SHARDS`, and \
-         `SLOTS` leaves its replicas out.",
+         `SLOTS` leaves its replicas out. `SHARDS` has one entry for each primary, with the slots of all \
+         shards that it leads.",
     ),
     (
         &["cluster|getkeysinslot"],
@@ -355,8 +356,12 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
         "Returns the encoding that Redis would choose for a value that was set as a whole.",
     ),
     (
-        &["object|idletime", "object|freq"],
-        "Needs a policy that evicts, and is refused in `MULTI` and scripts.",
+        &["object|idletime"],
+        "[An estimate](caching.md#idle-times) unless a policy evicts. Refused in `MULTI` and scripts.",
+    ),
+    (
+        &["object|freq"],
+        "Needs an LFU policy, and is refused in `MULTI` and scripts.",
     ),
     (&["object|refcount"], "Always 1."),
     (
@@ -365,7 +370,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["select"],
-        "At the nodes of a cluster, too. Not in a transaction. `SCAN` and `KEYS` of one database go over \
+        "At the nodes of a cluster, too. `SCAN` and `KEYS` of one database go over \
          the keys of all.",
     ),
     (&["swapdb"], "Refused, as in a cluster."),
@@ -379,7 +384,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
         "CONFIG SET changes a setting for the whole cluster. It outlives restarts and is stronger than \
          files and flags; the value `default` takes it back. Not inside MULTI. See \
          [the settings](../reference/settings.md#config-set). \
-         `notify-keyspace-events` is taken and changes nothing: see `SUBSCRIBE`.",
+         For `notify-keyspace-events` see [Messages](messages.md#keyspace-events).",
     ),
     (
         &[

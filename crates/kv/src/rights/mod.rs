@@ -179,6 +179,17 @@ impl Rights {
             .any(|selector| selector.allows_key(key, READ, &mut { STEPS_MAX }))
     }
 
+    /// Whether the user may send this subcommand of SENTINEL. Only a rule that names SENTINEL forbids it.
+    #[must_use]
+    pub fn may_ask_sentinel(&self, subcommand: &[u8]) -> bool {
+        let verdicts = || {
+            self.selectors
+                .iter()
+                .filter_map(|selector| selector.sentinel_verdict(subcommand))
+        };
+        verdicts().next().is_none() || verdicts().any(|allows| allows)
+    }
+
     /// Whether the user may listen to a channel, or to a pattern of channels.
     #[must_use]
     pub fn may_listen(&self, name: &[u8], is_pattern: bool) -> bool {
@@ -232,6 +243,11 @@ fn reaches_all_keys(spec: &Spec) -> bool {
     spec.group == Group::Kvorum
         && spec.keys == Keys::None
         && !matches!(spec.name, "kvorum.session" | "kvorum.routed")
+}
+
+/// Whether the front end removes the keys that the user may not read from a command's reply.
+fn is_filtered(spec: &Spec) -> bool {
+    matches!(spec.run, Run::Node(NodeCommand::HotKeys))
 }
 
 /// Whether it is one of those that only tools and front ends send. No category grants it.
@@ -293,7 +309,7 @@ impl Selector {
         (spec.flags.has(Flags::NO_AUTH)
             || self.commands.has(number)
             || self.first_arguments.iter().any(is_named))
-            && (self.keys.is_none() || !reaches_all_keys(spec))
+            && (self.keys.is_none() || !reaches_all_keys(spec) || is_filtered(spec))
     }
 
     fn allows_key(&self, key: &[u8], needed: u8, steps: &mut u64) -> bool {

@@ -158,7 +158,14 @@ fn keys_are_shown_by_the_rights_of_the_login() {
         "ACL SETUSER shop on >s ~shop:* +@read +kvorum.hotkeys",
     );
     for node in &nodes {
-        logged_in(node.redis_port(), "shop s");
+        let mut shop = logged_in(node.redis_port(), "shop s");
+        let hot = wait_for("hot keys", || {
+            say(client, "MGET shop:{a} salary:{a}");
+            let [all, own] = [&mut *client, &mut shop]
+                .map(|client| format!("{:?}", say(client, "KVORUM.HOTKEYS")));
+            (all.contains("salary") && own.contains("shop:{a}")).then_some(own)
+        });
+        assert!(!hot.contains("salary"), "{hot}");
     }
     for node in &nodes {
         let (http, secret) = (node.http(), node.secret_file());
@@ -170,7 +177,8 @@ fn keys_are_shown_by_the_rights_of_the_login() {
         assert!(
             own.contains("shop:{a}")
                 && own.contains("shop:{b}\\u{1b}[2J")
-                && !own.contains("salary"),
+                && !own.contains("salary")
+                && !own.contains("NOPERM"),
             "{own}"
         );
         let all = succeeds(&[top(&["--prefix=sal", "--secret-file"]), vec![&secret]].concat());

@@ -10,6 +10,7 @@ mod behind;
 mod bench;
 mod browser;
 mod churn;
+mod client_expectations;
 mod clients;
 mod cluster;
 mod crowd;

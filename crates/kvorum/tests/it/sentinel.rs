@@ -5,9 +5,11 @@ use std::process::Command;
 use crate::clients::{converse, node_js_alone, python_alone};
 use crate::cluster::{Up, eventually};
 use crate::nodes::{Node, cluster_of, signal};
+use crate::one_view::say;
 use crate::process::{TempDir, free_port, free_port_in, refused, succeeds, wait_for};
 use crate::relay::{Network, id, others};
 use crate::resp::{Client, Reply, ask, bulk, ok};
+use crate::tracking::shown;
 
 const WHERE: [&str; 3] = ["SENTINEL", "get-master-addr-by-name", "mymaster"];
 
@@ -123,16 +125,67 @@ fn a_master_that_freezes_dies_or_is_drained_is_replaced() {
     }
 }
 
-#[test]
-fn a_master_that_is_cut_off_sends_its_clients_away() {
-    let (dir, network) = (TempDir::new(), Network::default());
-    let relay = |port| {
+fn relayed_cluster(dir: &TempDir, network: &Network) -> (Vec<Node>, Vec<u16>) {
+    cluster(dir, |port| {
         format!(
             "--advertise-peer=127.0.0.1:{}",
             network.relay_to(port + 100)
         )
-    };
-    let (nodes, sentinels) = cluster(&dir, relay);
+    })
+}
+
+#[test]
+fn a_node_that_loses_its_peers_one_by_one_closes_its_port_without_a_switch() {
+    let (dir, network) = (TempDir::new(), Network::default());
+    let (nodes, sentinels) = relayed_cluster(&dir, &network);
+    let old = place_of_master(&nodes, &sentinels);
+    let [lonely, third] = others(old);
+    let mut listener = subscribed(sentinels[lonely]);
+    for peer in [old, third] {
+        network.cut(id(lonely), id(peer));
+        network.cut(id(peer), id(lonely));
+        std::thread::sleep(std::time::Duration::from_millis(200));
+    }
+    assert_eq!(
+        listener.reply().unwrap_err().kind(),
+        std::io::ErrorKind::UnexpectedEof
+    );
+    assert!(ask(sentinels[lonely], &WHERE).is_err());
+    network.heal();
+    assert_eq!(eventually(master(&sentinels), &["SET", "a", "1"]), ok());
+}
+
+#[test]
+fn a_user_with_few_channels_hears_of_a_failover() {
+    let dir = TempDir::new();
+    let (mut nodes, sentinels) = cluster(&dir, |_| "--sentinel".to_owned());
+    let old = place_of_master(&nodes, &sentinels);
+    let at = others(old)[0];
+    let [mut admin, mut user] =
+        [nodes[at].redis_port(), sentinels[at]].map(|port| Client::connect(port).unwrap());
+    let rules = "on >pw &shop:* +@pubsub +sentinel|get-master-addr-by-name +sentinel|sentinels \
+        -sentinel|myid";
+    assert_eq!(say(&mut admin, &format!("ACL SETUSER shop {rules}")), ok());
+    assert!(shown(say(&mut admin, "ACL SETUSER shop +sentinel|typo")).contains("Unknown command"));
+    assert_eq!(say(&mut user, "AUTH shop pw"), ok());
+    assert!(shown(user.ask(&WHERE).unwrap()).starts_with("127.0.0.1"));
+    assert!(shown(say(&mut user, "SENTINEL MYID")).starts_with("NOPERM"));
+    assert_eq!(
+        shown(say(&mut user, "SUBSCRIBE +switch-master")),
+        "subscribe +switch-master 1"
+    );
+    // The subscription outlives a change of the user, and is allowed only at a Sentinel port.
+    assert_eq!(say(&mut admin, "ACL SETUSER shop +get"), ok());
+    assert_eq!(say(&mut admin, "AUTH shop pw"), ok());
+    assert!(shown(say(&mut admin, "SUBSCRIBE +switch-master")).starts_with("NOPERM"));
+    nodes[old].kill();
+    await_switch(&mut user, nodes[old].redis_port());
+}
+
+#[test]
+fn a_master_that_is_cut_off_sends_its_clients_away() {
+    let (dir, network) = (TempDir::new(), Network::default());
+    let (nodes, sentinels) = relayed_cluster(&dir, &network);
     let old = place_of_master(&nodes, &sentinels);
     let mut client = subscribed(nodes[old].redis_port());
     let mut listener = subscribed(sentinels[others(old)[0]]);
@@ -145,11 +198,7 @@ fn a_master_that_is_cut_off_sends_its_clients_away() {
         client.reply().unwrap_err().kind(),
         std::io::ErrorKind::UnexpectedEof
     );
-    let told = format!(
-        "{:?}",
-        ask(sentinels[old], &["SENTINEL", "masters"]).unwrap()
-    );
-    assert!(told.contains("s_down,master"), "{told}");
+    assert!(ask(sentinels[old], &WHERE).is_err());
     assert!(format!("{:?}", ask(nodes[old].redis_port(), &["ROLE"])).contains("slave"));
     network.heal();
     assert_eq!(eventually(master(&sentinels), &["SET", "a", "1"]), ok());

@@ -48,17 +48,22 @@ CONFIG SET maxmemory default
 The command needs the shard manager, and works once no node runs 0.1.0. It reads sizes as Redis does: `1kb`
 is 1,024 bytes and `1k` is 1,000. The cluster places new replicas by `--max-memory`, not by `maxmemory`.
 
-Other processes follow a change within a second. The reply to a change of `maxmemory` waits 0.2 s for them.
+Other processes follow a change within a second. The reply to a change of `maxmemory` or
+`notify-keyspace-events` waits 0.2 s for them.
 
 | setting | values | without it | meaning |
 |---|---|---|---|
 ";
 
-/// Takes any value, and changes nothing.
-const NOTIFICATIONS: &str = "notify-keyspace-events";
-
 /// The settings that take words: name, values, default and meaning. A node must take the quoted values.
-const WORDED: [[&str; 4]; 3] = [
+const WORDED: [[&str; 4]; 5] = [
+    [
+        "client-output-buffer-limit",
+        "such as `pubsub 64mb 16mb 60`",
+        "32 MiB for subscribers",
+        "Unread output that closes a client: class, hard limit, soft limit, seconds. \
+         A size of 0 leaves only the fixed limit. The class `replica` has no effect",
+    ],
     [
         "maxmemory-db-policies",
         "such as `1=noeviction,2=allkeys-lfu`",
@@ -70,6 +75,12 @@ const WORDED: [[&str; 4]; 3] = [
         "`noeviction`, `allkeys-lru` and others",
         "`--maxmemory-policy`",
         "Which keys are [evicted](../use/caching.md#eviction)",
+    ],
+    [
+        "notify-keyspace-events",
+        "such as `KEA` or `Ex`",
+        "none, but shown as `AKE`",
+        "The [keyspace events](../use/messages.md#keyspace-events) for patterns that do not begin with `__key`",
     ],
     [
         "pipeline-order",
@@ -284,9 +295,7 @@ fn config_set(port: u16) -> String {
     };
     let (mut changeable, mut fixed, mut read_only) = (Vec::new(), Vec::new(), Vec::new());
     for (name, value) in config(port) {
-        if name == NOTIFICATIONS {
-            assert!(takes(&name, "KEA"));
-        } else if takes(&name, "default") {
+        if takes(&name, "default") {
             changeable.push(name);
         } else if takes(&name, &value) {
             fixed.push(format!("`{name} \"{value}\"`"));
@@ -334,7 +343,6 @@ fn config_set(port: u16) -> String {
         "\n- `requirepass` sets the only password of [the user `default`](../operate/access.md#the-user-default).\n  \
          It takes `default` as a password like any other.\n\
          - These always hold, so `CONFIG SET` accepts them and no other values: {}.\n\
-         - `{NOTIFICATIONS}` accepts any value and changes nothing: subscribers get all events.\n\
          - `CONFIG GET` also reports these, which `CONFIG SET` refuses: {}.\n",
         fixed.join(", "),
         read_only.join(", ")

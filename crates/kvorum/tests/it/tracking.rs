@@ -37,12 +37,8 @@ const SCENES: &[&str] = &[
 ];
 
 /// Scenes that go otherwise in Redis.
-const OF_KVORUM: &[&str] = &[
-    "> CLIENT SETINFO lib-name Lettuce; CLIENT TRACKING on; GET @a | OK | OK | nil
-     ! FLUSHALL | invalidate @a | invalidate nil",
-    "> AUTH few secret; CLIENT TRACKING on BCAST | OK | OK
-     ! SET @closed 1; SET @open 1 | invalidate @open",
-];
+const OF_KVORUM: &[&str] = &["> AUTH few secret; CLIENT TRACKING on BCAST | OK | OK
+     ! SET @closed 1; SET @open 1 | invalidate @open"];
 
 const OVER_SHARDS: &str = "> CLIENT TRACKING on; MGET {a}@ {c}@ | OK | nil nil
     ! MSET @ 1 {a}@ 1 | invalidate {a}@ | ! RENAME @ {c}@ | invalidate {c}@";
@@ -53,7 +49,7 @@ const OPTIONS: &str = "TRACKING on PREFIX a; TRACKING on BCAST OPTIN; TRACKING o
     CACHING no; TRACKING off; TRACKING on OPTIN; TRACKING on OPTOUT; CACHING maybe; CACHING yes;
     TRACKINGINFO; GETREDIR; TRACKING off; GETREDIR";
 
-fn shown(reply: Reply) -> String {
+pub(crate) fn shown(reply: Reply) -> String {
     match reply {
         Reply::Simple(text) | Reply::Error(text) | Reply::Bulk(Some(text)) => text,
         Reply::Integer(number) => number.to_string(),
@@ -62,7 +58,7 @@ fn shown(reply: Reply) -> String {
     }
 }
 
-/// `None` if the client was told to drop everything, or was sent elsewhere: a stalled machine causes both.
+/// `None` after another invalidation than the expected one, or a redirect: a stalled machine causes both.
 fn play(scene: &str, [port, other]: [u16; 2]) -> Option<()> {
     let (mut client, mut other) = (
         Client::connect(port).unwrap(),
@@ -86,7 +82,7 @@ fn play(scene: &str, [port, other]: [u16; 2]) -> Option<()> {
                     .reply()
                     .unwrap_or_else(|_| panic!("no {line} at {port} in {scene}")),
             );
-            if got != line && (got == "invalidate nil" || got.starts_with("MOVED")) {
+            if got != line && (got.starts_with("invalidate") || got.starts_with("MOVED")) {
                 return None;
             }
             assert_eq!(got, line, "at {port} in {scene}");
@@ -163,6 +159,71 @@ fn a_subscriber_of_version_2_gets_redirected_invalidations() {
             shown(say(&mut reader, "CLIENT TRACKINGINFO"))
                 .contains("broken_redirect")
                 .then_some(())
+        });
+    }
+}
+
+fn tracking_client(port: u16) -> Client {
+    let mut client = Client::connect(port).unwrap();
+    say(&mut client, "HELLO 3");
+    assert_eq!(say(&mut client, "CLIENT TRACKING on"), ok());
+    client
+}
+
+#[test]
+fn a_failover_and_a_move_invalidate_keys_by_name() {
+    let dir = TempDir::new();
+    let (mut nodes, _routers, ports) = cluster(&dir);
+    let victim = primary(&nodes);
+    for is_move in [true, false] {
+        let mut clients = [ports[0], nodes[(victim + 1) % 3].redis_port()].map(tracking_client);
+        for client in &mut clients {
+            assert_eq!(shown(say(client, "MGET a b c")), "nil nil nil");
+        }
+        if is_move {
+            orders(&nodes, &["shards", "move", "0-3000", "2"]);
+            wait_until_settled(&nodes);
+        } else {
+            nodes[victim].kill();
+        }
+        for client in &mut clients {
+            let mut told = [(); 3].map(|()| shown(client.reply().unwrap()));
+            told.sort();
+            assert_eq!(told, ["invalidate a", "invalidate b", "invalidate c"]);
+        }
+    }
+}
+
+#[test]
+fn a_woken_client_gets_its_reply_before_the_invalidation_of_its_own_write() {
+    let dir = TempDir::new();
+    let (_nodes, _routers, ports) = cluster(&dir);
+    let (mut other, mut numbers) = (Client::connect(ports[3]).unwrap(), 0..);
+    for (port, source) in ports
+        .iter()
+        .flat_map(|port| [(*port, "{a}from"), (*port, "{b}from")])
+    {
+        let mut is_in_order = || {
+            let (mut client, target) = (
+                tracking_client(port),
+                format!("{{a}}{}", numbers.next().unwrap()),
+            );
+            say(&mut client, &format!("LLEN {target}"));
+            client
+                .send(&["BLMOVE", source, &target, "LEFT", "LEFT", "0"])
+                .unwrap();
+            wait_for("the wait", || {
+                shown(say(&mut other, "CLIENT LIST"))
+                    .contains("flags=b")
+                    .then_some(())
+            });
+            say(&mut other, &format!("LPUSH {source} job"));
+            [(); 2].map(|()| shown(client.reply().unwrap()))
+                == ["job", &format!("invalidate {target}")]
+        };
+        // On a stalled machine the invalidation does not wait.
+        wait_for("three in a row", || {
+            (0..3).all(|_| is_in_order()).then_some(())
         });
     }
 }

@@ -129,6 +129,12 @@ impl Store {
 
     pub(super) fn hear_usage(&mut self, id: GroupId, cells: &[UsageCell]) {
         let Some(usage) = &mut self.shared.eviction.usage else {
+            let now_tick = self.shared.now_tick;
+            if let Some(group) = self.group_mut(id) {
+                for (hash, ..) in cells {
+                    group.evicting.idle_times.touch(*hash, now_tick);
+                }
+            }
             return;
         };
         for &(hash, idle_ticks, count) in cells {

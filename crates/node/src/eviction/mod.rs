@@ -5,7 +5,8 @@
 //!
 //! - [`usage`]: when and how often keys were used; [`briefing`]: how a node catches up on that;
 //! - [`holdings`], [`pressure`]: how full the nodes are, and when writes wait;
-//! - [`victims`]: which keys go; [`backlog`]: expired ones go first.
+//! - [`victims`]: which keys go; [`backlog`]: expired ones go first;
+//! - [`idle`]: rough idle times while no policy evicts.
 //!
 //! Every replica sees the writes. A replica that serves reads tells the others of them once a tick, so keys
 //! that are read at a follower stay, and a new primary does not evict blindly.
@@ -13,6 +14,7 @@
 mod backlog;
 mod briefing;
 mod holdings;
+mod idle;
 mod pressure;
 mod usage;
 mod victims;
@@ -35,7 +37,6 @@ use crate::shared::Shared;
 use crate::store::Store;
 use usage::Usage;
 
-const NO_IDLE_TIMES: &str = "ERR idle times are tracked only while a maxmemory-policy evicts keys";
 const LFU_SELECTED: &str = "ERR An LFU maxmemory policy is selected, idle time not tracked. Please note that \
     when switching between policies at runtime LRU and LFU data will take some time to adjust.";
 /// Redis gives a new key a frequency of 5.
@@ -63,6 +64,7 @@ pub(crate) struct Eviction {
 #[derive(Default, Debug)]
 pub(crate) struct Evicting {
     untold_reads: Vec<KeyHash>,
+    idle_times: idle::IdleTimes,
     briefings: briefing::Briefings,
     /// The mean size of its evictable keys, if it has others too.
     mean_bytes: Option<u64>,
@@ -106,7 +108,7 @@ impl Shared {
     /// Answers OBJECT FREQ or IDLETIME.
     pub(crate) fn tell_usage(
         &self,
-        keyspace: &Keyspace,
+        (keyspace, evicting): (&Keyspace, &Evicting),
         (to, spec, args): (ReplyTo, &Spec, Args<'_>),
         front: &mut Front,
     ) {
@@ -126,10 +128,15 @@ impl Shared {
             }
             (_, true) => replies.error(NO_LFU),
             (Some(_), false) if is_lfu => replies.error(LFU_SELECTED),
-            (Some(known), false) => {
-                replies.integer(i64::from(known.idle_ticks) * self.config.tick_ms as i64 / 1000);
+            (_, false) => {
+                let estimate = || {
+                    evicting
+                        .idle_times
+                        .idle_ticks(at.position().key_hash(), self.now_tick)
+                };
+                let ticks = known.map_or_else(estimate, |known| known.idle_ticks);
+                replies.integer(i64::from(ticks) * self.config.tick_ms as i64 / 1000);
             }
-            (None, false) => replies.error(NO_IDLE_TIMES),
         });
     }
 }
@@ -142,15 +149,25 @@ impl Group {
             eviction,
             clocks,
             config,
+            peers,
             now_tick,
             ..
         } = shared;
         let Some(state) = &mut self.state else { return };
-        state.keyspace.list_uses(eviction.is_on());
+        state.keyspace.list_uses();
+        let [reads, writes] = state.keyspace.take_uses();
         if !eviction.is_on() {
+            let times = &mut self.evicting.idle_times;
+            times.follow_slots(state.keyspace.served(), *now_tick);
+            writes.iter().for_each(|hash| times.touch(*hash, *now_tick));
+            let told = times.note_reads(if counts_reads { &reads } else { &[] }, *now_tick);
+            if !told.is_empty() {
+                for node in self.raft.membership().nodes.values() {
+                    peers.send_hint(*node, Hint::Usage(self.id, told.clone()));
+                }
+            }
             return;
         }
-        let [reads, writes] = state.keyspace.take_uses();
         // A replica that catches up applies old writes.
         let now = clocks
             .of(config.node, *now_tick)

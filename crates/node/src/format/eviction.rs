@@ -86,7 +86,7 @@ pub enum Hint {
     Holdings(Vec<Holding>),
     /// The sender does not know how the keys of this group were used.
     UsageWanted(GroupId),
-    /// A part of the answer.
+    /// A part of the answer. While no policy evicts: keys that were just read.
     Usage(GroupId, Vec<UsageCell>),
     /// The sender's replica of this group has more expired data than its entries have removed.
     ExpiryBacklog(GroupId),

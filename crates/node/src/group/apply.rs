@@ -162,6 +162,10 @@ impl Group {
         let Some(state) = &self.state else {
             return false;
         };
+        if clients.front.is_congested() && self.raft.is_leader() {
+            shared.budget.more_to_do = true;
+            return false;
+        }
         let before = state.applied;
         let (mut applied, units) = (before, shared.budget.apply_units);
         while applied < commit && shared.budget.apply_units > 0 && self.may_apply() {

@@ -6,8 +6,10 @@ mod disk_space;
 mod expiry;
 mod followers;
 mod loading;
+mod messages;
 mod parallel;
 mod scripts;
+mod tracking;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write as _;

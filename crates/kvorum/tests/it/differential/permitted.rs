@@ -12,7 +12,7 @@
 //! - BITOP of more than 32 MiB, which kvorum refuses: sent, and both servers begin anew then.
 //! - BITFIELD ... OVERFLOW SAT with a SET of less than half the smallest number: Redis computes beyond 64
 //!   bits there, and keeps the largest number instead of the smallest.
-//! - OBJECT IDLETIME of a key that is there: kvorum notes the use of keys only while a policy evicts.
+//! - OBJECT IDLETIME of a key that is there: the two clocks differ, and kvorum estimates it.
 //! - DUMP of a key that is there, except to restore it at the other server: each chooses its own encoding.
 //! - GET of a counter of PFADD: Redis keeps in it what PFCOUNT has told last.
 //! - SORT with patterns for other keys, beside a Redis Cluster: refused there before 7.4.

@@ -46,6 +46,25 @@ fn times_to_live_and_idle_times_are_read_at_the_primary() {
 }
 
 #[test]
+fn a_read_at_a_follower_ends_the_idle_time_at_the_primary() {
+    let (mut bench, primary, follower) = cluster();
+    bench.exchange("c", primary, "SET read 1; SET written 1");
+    bench.tick(310);
+    bench.exchange("redis-c", follower, "GET read; EXISTS k");
+    bench.exchange("c", primary, "INCR written");
+    for ticks in [0, 100] {
+        bench.tick(ticks);
+        for (key, seconds) in [("k", 3), ("read", 0), ("written", 0)] {
+            assert_eq!(
+                bench.exchange("c", primary, &format!("OBJECT IDLETIME {key}")),
+                format!("c: :{}\n", seconds + ticks / 100),
+                "{key}"
+            );
+        }
+    }
+}
+
+#[test]
 fn a_question_of_another_term_gets_no_answer() {
     let (mut bench, primary, follower) = cluster();
     let own = group(&bench, primary).term;
@@ -115,5 +134,5 @@ fn cached_copies_are_dropped_during_a_long_step_of_the_primary() {
     assert_eq!(bench.end_steps(), "");
     assert_eq!(bench.node(primary).counters().long_steps, 1);
     bench.tick(130);
-    assert_eq!(bench.trace, "redis-c: >2 $10 invalidate _\n");
+    assert_eq!(bench.trace, "redis-c: >2 $10 invalidate *1 $1 k\n");
 }

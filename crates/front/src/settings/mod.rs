@@ -3,6 +3,9 @@
 //! CONFIG SET makes a row of the catalog ([`crate::catalog`]), so it holds for every node and router,
 //! outlives restarts, and is stronger than files and flags. The value `default` removes the row.
 
+pub(crate) mod notifications;
+pub(crate) mod output_limits;
+
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
@@ -13,9 +16,8 @@ use kvorum_resp::number::parse_integer;
 
 use crate::limits::DENIALS_MAX;
 use crate::policy::{DatabasePolicies, Policies, Policy};
+use notifications::Notifications;
 
-/// The row of the catalog for `maxmemory`.
-pub(crate) const MAX_MEMORY_ROW: &[u8] = b"smaxmemory";
 /// The row of the catalog that is there while a backup is being restored. Its value names the backup.
 pub const RESTORING_ROW: &[u8] = b"srestoring";
 /// Only connections of this name may use keys meanwhile.
@@ -23,6 +25,8 @@ pub const RESTORER: &str = "kvorum-restore";
 pub(crate) const LOADING: &[u8] =
     b"LOADING kvorum is restoring a backup; see 'kvorum ctl restore --help'";
 
+pub(crate) const NOTIFICATIONS: &str = "notify-keyspace-events";
+pub(crate) const OUTPUT_LIMITS: &str = "client-output-buffer-limit";
 pub(crate) const POLICY: &str = "maxmemory-policy";
 pub(crate) const DATABASE_POLICIES: &str = "maxmemory-db-policies";
 /// The settings whose flags only the nodes know.
@@ -60,6 +64,8 @@ pub enum Setting {
     DatabasePolicies,
     /// Bytes a second for slots that leave a node.
     MoveBandwidth,
+    /// The letters of `notify-keyspace-events`, as bits.
+    Notifications,
     /// What keeps its order in a pipeline: 0 for the connection, 1 for each key.
     PipelineOrder,
     /// Microseconds from which on a request is slow; below 0 for never.
@@ -80,6 +86,7 @@ impl Setting {
     pub(crate) fn text(self, value: i64) -> String {
         match self {
             Self::PipelineOrder => PIPELINE_ORDERS[value as usize].to_owned(),
+            Self::Notifications => Notifications(value as u16).to_string(),
             Self::Policy => Policy(value as u8).to_string(),
             Self::DatabasePolicies => DatabasePolicies(value as u64).to_string(),
             _ => value.to_string(),
@@ -88,7 +95,7 @@ impl Setting {
 }
 
 /// Each setting with its name, whether it is a size, and its values.
-pub(crate) const SETTINGS: [(Setting, &str, bool, RangeInclusive<i64>); 18] = [
+pub(crate) const SETTINGS: [(Setting, &str, bool, RangeInclusive<i64>); 19] = [
     (
         Setting::BackgroundBandwidthMin,
         "background-bandwidth-min",
@@ -146,6 +153,12 @@ pub(crate) const SETTINGS: [(Setting, &str, bool, RangeInclusive<i64>); 18] = [
         "move-bandwidth",
         true,
         64 << 10..=i64::MAX,
+    ),
+    (
+        Setting::Notifications,
+        NOTIFICATIONS,
+        false,
+        0..=u16::MAX as i64,
     ),
     (Setting::PipelineOrder, "pipeline-order", false, 0..=1),
     (
@@ -250,6 +263,7 @@ pub(crate) fn row_of(
                 .position(|word| value.eq_ignore_ascii_case(word.as_bytes()));
             known.ok_or("argument must be 'connection' or 'key'")? as i64
         }
+        _ if setting == Setting::Notifications => Notifications::parse(value).0.into(),
         _ if setting == Setting::Policy => {
             String::from_utf8_lossy(value).parse::<Policy>()?.0.into()
         }
@@ -269,6 +283,12 @@ pub(crate) fn row_of(
             range.end()
         )),
     }
+}
+
+/// Whether the client's next write counts on all nodes having this row, so that the reply waits for them.
+pub(crate) fn must_spread([row, before, after]: &[Vec<u8>; 3]) -> bool {
+    let is_row_of = |name: &str| row.strip_prefix(&[SETTING_ROW]) == Some(name.as_bytes());
+    is_row_of("maxmemory") || is_row_of(NOTIFICATIONS) && before != after
 }
 
 /// Whether apply goes by the setting of this row, so that every shard needs a copy.

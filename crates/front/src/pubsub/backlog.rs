@@ -1,0 +1,77 @@
+//! Messages that wait for a later turn before they reach this node's subscribers.
+//!
+//! One message may have thousands of receivers, and one entry thousands of events. A node that delivered them
+//! all at once would send no heartbeat for seconds. While its own messages wait, the node slows their source:
+//! it holds PUBLISH, and its primaries apply no entry. It cannot slow other nodes, so their messages have a
+//! limit.
+
+use std::collections::VecDeque;
+
+use super::listeners::Message;
+use crate::env::Env;
+use crate::event::Effect;
+use crate::limits::MESSAGE_BACKLOG_BYTES_MAX;
+
+#[derive(Default, Debug)]
+pub(super) struct Backlog {
+    own: VecDeque<Message>,
+    from_peers: VecDeque<Message>,
+    /// The memory of `from_peers`.
+    bytes: usize,
+    /// The two queues take turns, so that a flood from other nodes does not stop the writes here.
+    is_turn_of_peers: bool,
+    /// Whether a message was dropped since `from_peers` was last empty.
+    has_dropped: bool,
+}
+
+impl Backlog {
+    pub(super) fn is_empty(&self) -> bool {
+        self.own.is_empty() && self.from_peers.is_empty()
+    }
+
+    pub(super) fn has_own(&self) -> bool {
+        !self.own.is_empty()
+    }
+
+    pub(super) fn push_own(&mut self, message: &Message) {
+        self.own.push_back(message.clone());
+    }
+
+    pub(super) fn push_from_peer(&mut self, env: &mut Env, message: &Message) {
+        if self.bytes
+            < env
+                .config
+                .buffer_bytes
+                .unwrap_or(usize::MAX)
+                .min(MESSAGE_BACKLOG_BYTES_MAX)
+        {
+            self.bytes += memory_of(message);
+            self.from_peers.push_back(message.clone());
+        } else if !std::mem::replace(&mut self.has_dropped, true) {
+            let text = "drops messages of other nodes, which come faster than it can deliver them; \
+                spread the subscribers over more nodes or routers";
+            env.effects.push(Effect::Note(text.to_owned()));
+        }
+    }
+
+    pub(super) fn pop(&mut self) -> Option<Message> {
+        self.is_turn_of_peers = !self.is_turn_of_peers || self.own.is_empty();
+        let message = match self.from_peers.pop_front_if(|_| self.is_turn_of_peers) {
+            Some(message) => {
+                self.bytes -= memory_of(&message);
+                message
+            }
+            None => self.own.pop_front()?,
+        };
+        self.has_dropped &= !self.from_peers.is_empty();
+        if self.is_empty() {
+            // Frees the capacity of the queues.
+            *self = Self::default();
+        }
+        Some(message)
+    }
+}
+
+fn memory_of(message: &Message) -> usize {
+    size_of::<Message>() + message.channel.len() + message.text.len()
+}

@@ -1,0 +1,117 @@
+//! A map from subscribed channels and patterns to values, which finds the names that a message reaches.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::ops::{Bound, Index};
+
+use kvorum_resp::Args;
+
+use super::listeners::{Kind, Message};
+use super::patterns::PatternIndex;
+use crate::settings::notifications::Notifications;
+
+/// The start of the channels of keyspace events. A pattern that starts otherwise gets only the events that
+/// `notify-keyspace-events` selects.
+const KEY_EVENT_PREFIX: &[u8] = b"__key";
+
+#[derive(Default, Debug)]
+pub(super) struct Names<T> {
+    by_kind: [BTreeMap<Vec<u8>, T>; 3],
+    /// Has exactly the names of [`Kind::Pattern`].
+    patterns: PatternIndex,
+    pub(super) notifications: Notifications,
+    steps: Cell<u64>,
+}
+
+impl<T: Default> Names<T> {
+    pub(super) fn get_or_insert(&mut self, kind: Kind, name: &[u8]) -> &mut T {
+        self.by_kind[kind as usize]
+            .entry(name.to_vec())
+            .or_insert_with(|| {
+                if kind == Kind::Pattern {
+                    self.patterns.insert(name);
+                }
+                T::default()
+            })
+    }
+
+    pub(super) fn remove(&mut self, kind: Kind, name: &[u8]) {
+        if self.by_kind[kind as usize].remove(name).is_some() && kind == Kind::Pattern {
+            self.patterns.remove(name);
+        }
+    }
+
+    pub(super) fn retain(&mut self, mut keep: impl FnMut(&mut T) -> bool) {
+        for kind in Kind::ALL {
+            for (name, _) in self.by_kind[kind as usize].extract_if(.., |_, value| !keep(value)) {
+                if kind == Kind::Pattern {
+                    self.patterns.remove(&name);
+                }
+            }
+        }
+    }
+
+    /// Whether keyspace events may reach one of the names.
+    pub(super) fn has_key_events(&self) -> bool {
+        let has_prefix = |kind: Kind| {
+            let from = (Bound::Included(KEY_EVENT_PREFIX), Bound::Unbounded);
+            let first = self[kind].range::<[u8], _>(from).next();
+            first.is_some_and(|(name, _)| name.starts_with(KEY_EVENT_PREFIX))
+        };
+        has_prefix(Kind::Channel)
+            || has_prefix(Kind::Pattern)
+            || self.notifications.is_on() && self.patterns.may_match_prefix(KEY_EVENT_PREFIX)
+    }
+
+    /// The values that a message reaches: that of its channel, then those of patterns with the pattern.
+    pub(super) fn reached_by(
+        &self,
+        message: &Message,
+    ) -> impl Iterator<Item = (Option<&[u8]>, &T)> {
+        self.matching(message.is_of_shard, &message.channel, &message.text)
+    }
+
+    /// The values that a PUBLISH or SPUBLISH with these arguments would reach.
+    pub(super) fn reached_by_request(&self, args: Args<'_>) -> impl Iterator<Item = &T> {
+        let is_of_shard = args.get(0).eq_ignore_ascii_case(b"spublish");
+        self.matching(is_of_shard, args.get(1), args.get(2))
+            .map(|(_, value)| value)
+    }
+
+    /// The bytes that all searches so far have compared.
+    pub(super) fn steps(&self) -> u64 {
+        self.steps.get()
+    }
+
+    fn matching(
+        &self,
+        is_of_shard: bool,
+        channel: &[u8],
+        text: &[u8],
+    ) -> impl Iterator<Item = (Option<&[u8]>, &T)> {
+        let mut steps = self.steps.get();
+        let (kind, mut patterns) = match is_of_shard {
+            true => (Kind::Shard, Vec::new()),
+            false => (Kind::Channel, self.patterns.matching(channel, &mut steps)),
+        };
+        self.steps.set(steps);
+        if channel.starts_with(KEY_EVENT_PREFIX) {
+            patterns.retain(|pattern| {
+                pattern.starts_with(KEY_EVENT_PREFIX) || self.notifications.selects(channel, text)
+            });
+        }
+        let exact = self[kind].get(channel).map(|value| (None, value));
+        let with_value = |pattern| (Some(pattern), &self[Kind::Pattern][pattern]);
+        exact
+            .into_iter()
+            .chain(patterns.into_iter().map(with_value))
+    }
+}
+
+impl<T> Index<Kind> for Names<T> {
+    type Output = BTreeMap<Vec<u8>, T>;
+
+    fn index(&self, kind: Kind) -> &Self::Output {
+        &self.by_kind[kind as usize]
+    }
+}

@@ -1,0 +1,83 @@
+//! The setting `notify-keyspace-events`: which keyspace events reach patterns such as `*:expired`.
+//!
+//! A subscriber of a name that begins with `__key` gets all events, whatever the setting is.
+
+use std::fmt::{self, Write};
+
+/// The letters of the setting, in the order in which Redis prints them. Stored rows have their positions as
+/// bits, so new letters go to the end.
+const LETTERS: &[u8] = b"g$lshzxetdnocKEm";
+/// The letters that `A` stands for.
+const ALL_CLASSES: u16 = (1 << 10) - 1;
+
+/// One bit for each of [`LETTERS`].
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct Notifications(pub(crate) u16);
+
+impl Notifications {
+    /// Ignores unknown letters: each release of Redis adds some.
+    pub(crate) fn parse(text: &[u8]) -> Self {
+        Self(text.iter().fold(0, |bits, letter| bits | bits_of(*letter)))
+    }
+
+    /// Whether any event is selected.
+    pub(crate) fn is_on(self) -> bool {
+        self.0 & ALL_CLASSES != 0 && (self.has(b'K') || self.has(b'E'))
+    }
+
+    /// Whether the keyspace event with this channel and text is selected.
+    pub(crate) fn selects(self, channel: &[u8], text: &[u8]) -> bool {
+        let (form, event) = match channel.starts_with(b"__keyspace@") {
+            true => (b'K', text),
+            false => (
+                b'E',
+                channel
+                    .rsplit(|byte| *byte == b':')
+                    .next()
+                    .unwrap_or_default(),
+            ),
+        };
+        self.has(form) && self.has(class_of(event))
+    }
+
+    fn has(self, letter: u8) -> bool {
+        self.0 & bits_of(letter) == bits_of(letter)
+    }
+}
+
+impl fmt::Display for Notifications {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut left = *self;
+        for &letter in b"A".iter().chain(LETTERS) {
+            if left.has(letter) {
+                left.0 &= !bits_of(letter);
+                out.write_char(letter.into())?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn bits_of(letter: u8) -> u16 {
+    match LETTERS.iter().position(|known| *known == letter) {
+        Some(at) => 1 << at,
+        None if letter == b'A' => ALL_CLASSES,
+        None => 0,
+    }
+}
+
+/// The letter that selects an event.
+fn class_of(event: &[u8]) -> u8 {
+    match event {
+        b"expired" => b'x',
+        b"evicted" => b'e',
+        b"set" | b"setrange" | b"setbit" | b"incrby" | b"incrbyfloat" | b"append" | b"pfadd" => {
+            b'$'
+        }
+        b"rpush" | b"rpop" | b"sortstore" => b'l',
+        [b'g', b'e', b'o', ..] => b'z',
+        [b'x', ..] => b't',
+        [class @ (b'l' | b's' | b'h' | b'z'), ..] => *class,
+        _ => b'g',
+    }
+}
