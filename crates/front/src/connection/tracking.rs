@@ -488,7 +488,8 @@ impl Clients {
         let (to, id) = redirect.unwrap_or((conn, 0));
         for user in [conn, to]
             .iter()
-            .filter(|_| is_broadcast)
+            // A client may hear of the keys that it has read itself, whatever its rights are by now.
+            .filter(|hearer| is_broadcast || **hearer != conn)
             .filter_map(|conn| self.get(*conn)?.restricted.as_ref())
         {
             keys.iter_mut()

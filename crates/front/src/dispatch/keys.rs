@@ -131,7 +131,12 @@ impl Front {
             Admission::Alone => {
                 self.cx.clients.go_alone(call)?;
                 let submitted = self.submit(call, groups);
-                return submitted.inspect_err(|_| self.cx.clients[to.conn].awaits = None);
+                return submitted.inspect_err(|_| {
+                    let client = &mut self.cx.clients[to.conn];
+                    client
+                        .awaits
+                        .take_if(|_| client.database_after_exec.is_none());
+                });
             }
             Admission::Spread(slots) => return self.fanout.sweep(&mut self.cx, call, *slots),
         }

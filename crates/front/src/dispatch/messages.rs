@@ -40,6 +40,7 @@ impl Front {
         {
             self.pubsub.send_message(&mut self.cx, call);
         } else if self.pipelines.has_main_queue(asked.conn) {
+            self.pubsub.admit_message(&self.cx, call)?;
             self.pipelines.join(&mut self.cx, call, false, groups)?;
         } else {
             self.keep_message_behind(asked)?;
@@ -99,6 +100,10 @@ impl Front {
         }
         if rest.answers().is_some() {
             self.keep_message_behind(call.asked)?;
+        }
+        // A write on a link is never held, and a congested primary applies none.
+        if rest.answers().is_some() || !self.cx.clients.is_link(call.asked.conn) {
+            self.pubsub.admit_message(&self.cx, call)?;
         }
         let messages = messages.into_iter().map(Message::of).collect();
         self.pubsub.defer(call.asked, messages);

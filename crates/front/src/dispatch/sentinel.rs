@@ -71,9 +71,10 @@ impl Front {
             Some(client.login_needed(self.acl.users().default_user()))
         } else if client.profile.only_listens() {
             Some("ERR a subscribed connection takes only subscriptions, PING, QUIT and RESET")
-        } else if let (Some(user), Some(subcommand)) =
-            (&client.restricted, request.args.iter().nth(1))
-            && request.args.get(0).eq_ignore_ascii_case(b"sentinel")
+        } else if let (Some(user), Some(subcommand)) = (
+            self.acl.users().get(&client.profile.user),
+            request.args.iter().nth(1),
+        ) && request.args.get(0).eq_ignore_ascii_case(b"sentinel")
             && !user.rights.may_ask_sentinel(subcommand)
         {
             Some("NOPERM this user has no permissions to run this subcommand of 'sentinel'")

@@ -58,13 +58,17 @@ pub(crate) fn shown(reply: Reply) -> String {
     }
 }
 
-/// `None` after another invalidation than the expected one, or a redirect: a stalled machine causes both.
+/// `None` if a feed has broken, or the client was sent elsewhere: a stalled machine causes both.
 fn play(scene: &str, [port, other]: [u16; 2]) -> Option<()> {
     let (mut client, mut other) = (
         Client::connect(port).unwrap(),
         Client::connect(other).unwrap(),
     );
     say(&mut client, "HELLO 3");
+    // Only a broken feed or a flush makes this client hear anything.
+    let mut witness = Client::connect(port).unwrap();
+    say(&mut witness, "HELLO 3");
+    say(&mut witness, "CLIENT TRACKING on BCAST PREFIX unused:");
     let own = format!("{{b}}{}:", shown(say(&mut other, "CLIENT ID")));
     for line in scene.replace('@', &own).split(['|', '\n']).map(str::trim) {
         if let Some(commands) = line.strip_prefix("> ") {
@@ -82,7 +86,10 @@ fn play(scene: &str, [port, other]: [u16; 2]) -> Option<()> {
                     .reply()
                     .unwrap_or_else(|_| panic!("no {line} at {port} in {scene}")),
             );
-            if got != line && (got.starts_with("invalidate") || got.starts_with("MOVED")) {
+            if got != line
+                && (got.starts_with("MOVED")
+                    || got.starts_with("invalidate") && witness.reply().is_ok())
+            {
                 return None;
             }
             assert_eq!(got, line, "at {port} in {scene}");

@@ -28,6 +28,7 @@ use kvorum_front::{Front, ReplyTo};
 use kvorum_kv::{KeyHash, Keyspace, NO_LFU, Position, Resident, Spec, WARM_KEYS_MAX};
 use kvorum_resp::Args;
 
+use crate::backend::Clients;
 use crate::format::eviction::{Hint, Holding, Victims};
 
 use crate::group::Group;
@@ -108,9 +109,10 @@ impl Shared {
     /// Answers OBJECT FREQ or IDLETIME.
     pub(crate) fn tell_usage(
         &self,
-        (keyspace, evicting): (&Keyspace, &Evicting),
+        keyspace: &Keyspace,
+        evicting: &Evicting,
         (to, spec, args): (ReplyTo, &Spec, Args<'_>),
-        front: &mut Front,
+        Clients { front, .. }: &mut Clients,
     ) {
         let name = args.get(2);
         let at = keyspace.locate(name);

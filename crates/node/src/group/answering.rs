@@ -126,11 +126,7 @@ impl Group {
             } else if is_early {
                 waits_since = Some(since_tick);
             } else if asks_for_usage(spec) {
-                shared.tell_usage(
-                    (&state.keyspace, &self.evicting),
-                    (to, spec, args),
-                    &mut clients.front,
-                );
+                shared.tell_usage(&state.keyspace, &self.evicting, (to, spec, args), clients);
             } else {
                 waits_since =
                     clients.answer_read((to, since_tick), &state.keyspace, (spec, args), time);

@@ -5,7 +5,7 @@
 //! - commands that are about the connection, or wait (HELLO, WAIT, ...), which kvorum does not queue;
 //! - commands about all keys, and WATCH of a key in another slot than the commands': only a client of one
 //!   Redis may send them, as [`super::shards`] does;
-//! - SELECT, which kvorum does not queue;
+//! - SELECT, which a Redis Cluster refuses;
 //! - a removal in the slot of a watched key that is not there: to kvorum it may have been that key's.
 
 use super::requests::{Args, KEYS, KEYS_OF_ONE_SLOT, Maker, is_for_cluster, words};

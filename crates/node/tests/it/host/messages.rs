@@ -74,3 +74,18 @@ fn writes_wait_for_the_events_of_earlier_ones() {
     bench.tick(1);
     assert_eq!(bench.trace, "d: :2\n");
 }
+
+#[test]
+fn a_transaction_of_messages_waits_for_earlier_events_too() {
+    let (mut bench, primary) = Bench::with_threads();
+    subscribe(&mut bench, primary, 1000, "__keyspace@[^0#]__:*");
+    bench.is_patient = true;
+    bench.exchange("c", primary, &format!("MSET{}", " k 1".repeat(3000)));
+    assert_eq!(
+        bench.exchange("d", primary, "MULTI; PUBLISH news 1; EXEC"),
+        "d: +OK +QUEUED\n"
+    );
+    bench.is_patient = false;
+    bench.tick(1);
+    assert_eq!(bench.trace, "d: *1 :0\n");
+}
