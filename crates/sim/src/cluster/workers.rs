@@ -7,15 +7,15 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use kvorum_base::Prng;
+use kvorum_base::{GroupId, Prng};
 use kvorum_front::PortMode;
-use kvorum_node::Node;
+use kvorum_node::{Control, Node};
 
 use super::Cluster;
 use super::client::{Answer, Client, Request};
 use super::drills::{Drill, strike};
 use super::manager::Manager;
-use super::options::GROUP;
+use super::options::{GROUP, node_id};
 use super::reply::Reply;
 use super::schedule::leads;
 use super::workload::request;
@@ -103,6 +103,7 @@ pub(super) async fn play(cluster: &Rc<Cluster>) {
     for kind in KINDS {
         Round::new(cluster, kind).await.count_costs().await;
     }
+    Round::new(cluster, Kind::Lists).await.hand_over().await;
     cluster.is_calm.set(false);
     // Without receipts the outcome of a pop is unknown.
     let drills = Drill::FAILOVERS
@@ -266,6 +267,24 @@ impl Round {
         if writes > 1 + of_try {
             self.cluster
                 .fail(COST, format!("{kind:?}: one job took {writes} writes"));
+        }
+        self.serve_all().await;
+    }
+
+    /// The workers' own node stops leading. No link breaks, so only its wait queues can send them on.
+    async fn hand_over(&mut self) {
+        self.victim = 2;
+        let cluster = Rc::clone(&self.cluster);
+        for node in 0..2 {
+            for group in (1..=cluster.options.shards).map(GroupId) {
+                if let Some(from) = cluster.hosts().iter().position(|host| leads(host, group)) {
+                    let to = Some(node_id(node));
+                    cluster.control(from, Control::Transfer { group, to });
+                }
+            }
+            cluster.world.sleep(ms(300)).await;
+            self.start_workers(0, true);
+            cluster.world.sleep(ms(100)).await;
         }
         self.serve_all().await;
     }
