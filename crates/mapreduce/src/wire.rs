@@ -22,7 +22,9 @@ use crate::input::split::Split;
 use crate::job::Job;
 
 /// Both sides must speak the same version.
-pub(crate) const VERSION: u32 = 5;
+pub(crate) const VERSION: u32 = 4;
+/// The revision of the rules for reading tables. Revision 1 adds dates, placeholders and `--skip-totals`.
+pub(crate) const TABLE_RULES: u32 = 1;
 /// A longer frame is refused: not even a job of a hundred thousand maps has one.
 const FRAME_BYTES_MAX: usize = 64 << 20;
 
@@ -32,6 +34,9 @@ const FRAME_BYTES_MAX: usize = 64 << 20;
 pub(crate) enum ToCoordinator {
     Hello {
         version: u32,
+        /// The worker's [`TABLE_RULES`]. Release 0.3.0 sends none.
+        #[serde(default)]
+        table_rules: u32,
         pid: u32,
         /// Where it serves the outputs of its maps; empty if they lie where all can read them.
         place: String,
@@ -56,7 +61,8 @@ pub(crate) enum ToCoordinator {
     Log {
         attempt: AttemptId,
         text: String,
-        warnings: Vec<String>,
+        /// New warnings, one on each line.
+        warning: Option<String>,
     },
     InputLost {
         attempt: AttemptId,
@@ -168,5 +174,19 @@ mod tests {
         assert!(receive::<ToCoordinator>(&mut &bytes[..9]).is_err());
         assert!(receive::<ToCoordinator>(&mut &[0xff; 8][..]).is_err());
         assert!(receive::<ToCoordinator>(&mut &b"\x02\0\0\0{}"[..]).is_err());
+    }
+
+    #[test]
+    fn the_hello_of_release_0_3_0_has_this_version_and_older_table_rules() {
+        let text = r#"{"hello":{"version":4,"pid":1,"place":""}}"#;
+        let hello: ToCoordinator = serde_json::from_str(text).expect("a message");
+        assert!(matches!(
+            hello,
+            ToCoordinator::Hello {
+                version: VERSION,
+                table_rules: 0,
+                ..
+            }
+        ));
     }
 }

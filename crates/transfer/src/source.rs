@@ -113,7 +113,7 @@ pub(crate) struct Source {
     /// It tells when a key ends (Redis 7); others tell what is left.
     tells_ends: bool,
     /// Its fields can have deadlines.
-    has_field_ends: bool,
+    pub(crate) has_field_ends: bool,
 }
 
 impl Source {

@@ -57,8 +57,9 @@ pub(crate) struct Door {
     pub(crate) tls: &'static Tls,
 }
 
-/// Listens. The address is returned, with the port that was taken.
-pub(crate) fn listen(door: &Door, to: Sender<Heard>) -> Result<String> {
+/// Listens. The address is returned, with the port that was taken. Workers whose
+/// [`wire::TABLE_RULES`] are below `table_rules_min` are refused.
+pub(crate) fn listen(door: &Door, table_rules_min: u32, to: Sender<Heard>) -> Result<String> {
     let (listener, address) = bind(&door.listen, door.tls)?;
     let door = door.clone();
     std::thread::spawn(move || {
@@ -71,7 +72,7 @@ pub(crate) fn listen(door: &Door, to: Sender<Heard>) -> Result<String> {
             };
             next += 1;
             let (worker, door, to) = (WorkerId(next), door.clone(), to.clone());
-            std::thread::spawn(move || serve(stream, worker, &door, &to));
+            std::thread::spawn(move || serve(stream, worker, &door, table_rules_min, &to));
         }
     });
     Ok(address)
@@ -126,7 +127,13 @@ pub(crate) fn publish(layout: &Layout, contact: &Contact) -> Result<()> {
     sync_directory(&layout.job())
 }
 
-fn serve(stream: TcpStream, worker: WorkerId, door: &Door, to: &Sender<Heard>) {
+fn serve(
+    stream: TcpStream,
+    worker: WorkerId,
+    door: &Door,
+    table_rules_min: u32,
+    to: &Sender<Heard>,
+) {
     let prepare = || -> std::io::Result<(Stream, Stream)> {
         stream.set_nodelay(true)?;
         wire::watch(&stream)?;
@@ -143,10 +150,11 @@ fn serve(stream: TcpStream, worker: WorkerId, door: &Door, to: &Sender<Heard>) {
     let (pid, place) = match wire::receive(&mut reader) {
         Ok(Some(ToCoordinator::Hello {
             version,
+            table_rules,
             pid,
             place,
         })) => {
-            if version != wire::VERSION {
+            if version != wire::VERSION || table_rules < table_rules_min {
                 let reason = "the worker is of another version than the coordinator".to_owned();
                 static TOLD: std::sync::Once = std::sync::Once::new();
                 TOLD.call_once(|| warn("a worker of another version gets no task: upgrade it"));

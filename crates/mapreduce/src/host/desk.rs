@@ -21,6 +21,7 @@ use crate::logs::{self, Logs};
 use crate::planted::Planted;
 use crate::store::jobs::{Finish, Standing};
 use crate::store::tenure::News;
+use crate::table::plan::TableJob;
 use crate::wire::{self, Input, ToCoordinator, ToWorker};
 use crate::worker::serve::Contact;
 
@@ -71,7 +72,8 @@ pub(crate) fn run(
     progress: Progress,
 ) -> Result<Option<Report>> {
     let (to, heard) = channel();
-    let address = listen(door, to.clone())?;
+    let table_rules_min = begun.job.table.as_ref().map_or(0, TableJob::rules_min);
+    let address = listen(door, table_rules_min, to.clone())?;
     let Begun {
         layout,
         mut job,
@@ -247,10 +249,10 @@ impl Desk {
                     ToCoordinator::Log {
                         attempt,
                         text,
-                        warnings,
+                        warning,
                     },
                 ..
-            } => self.keep_log(attempt, &text, warnings),
+            } => self.keep_log(attempt, &text, &warning.unwrap_or_default()),
             Heard::Said { worker, message } => {
                 if let Some(event) = self.event_of(worker, message) {
                     self.events.push(event);
@@ -262,7 +264,7 @@ impl Desk {
     }
 
     /// No result rests on a log, so the job goes on without one that cannot be written.
-    fn keep_log(&mut self, attempt: AttemptId, text: &str, warnings: Vec<String>) {
+    fn keep_log(&mut self, attempt: AttemptId, text: &str, warnings: &str) {
         let kept = match self.ledger.tenure() {
             Some(tenure) => self.logs.store(tenure.store(), attempt, text),
             None => logs::write_file(self.results.layout(), attempt, text),
@@ -270,8 +272,8 @@ impl Desk {
         let lost = kept
             .err()
             .map(|error| format!("cannot save a task's log: {error}"));
-        for warning in warnings.into_iter().chain(lost) {
-            self.logs.maybe_warn(&warning);
+        for warning in warnings.lines().chain(lost.as_deref()) {
+            self.logs.maybe_warn(warning);
         }
     }
 

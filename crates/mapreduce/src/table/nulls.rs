@@ -33,6 +33,10 @@ pub(super) struct Nulls {
 }
 
 impl Nulls {
+    pub(super) fn is_empty(&self) -> bool {
+        !self.common && self.named.is_empty()
+    }
+
     /// False for nearly every value, and cheap enough for every cell.
     #[inline(always)]
     pub(super) fn may_contain(&self, text: &[u8]) -> bool {

@@ -20,7 +20,7 @@ use crate::table::output::OutputFormat;
 use crate::table::profile::Profile;
 use crate::table::query::{Operation, Query};
 use crate::table::read::Syntax;
-use crate::table::row::Column;
+use crate::table::row::{Column, Content};
 use crate::table::sample::{Extent, Sample, Sampler};
 use crate::table::{join, names};
 
@@ -39,6 +39,18 @@ pub(crate) struct TableJob {
     /// The columns that are read of each table.
     pub(crate) tables: Vec<Vec<Column>>,
     pub(super) format: OutputFormat,
+}
+
+impl TableJob {
+    /// The oldest [revision of the rules](crate::wire::TABLE_RULES) that a worker of this job may have.
+    pub(crate) fn rules_min(&self) -> u32 {
+        let has_new_cells = self.tables.iter().flatten().any(|column| {
+            !column.nulls.is_empty() || matches!(column.content, Content::Dates | Content::Times)
+        });
+        let mut arguments = self.query.on.iter().chain(&self.query.conditions);
+        let has_quotes = arguments.any(|text| text.contains(['"', '\'']));
+        u32::from(has_new_cells || has_quotes || self.query.skip_totals)
+    }
 }
 
 /// Completes a job with its tables, splits and partitions.
@@ -119,7 +131,8 @@ impl<'a> Planner<'a> {
         for (at, column) in columns.iter_mut().enumerate() {
             let profile = profile(&samples, at);
             column.content = profile.content();
-            column.nulls.common = profile.is_mostly_digits() || grouping.parses(at, column.content);
+            column.nulls.common = !grouping.is_only_key(at)
+                && (profile.is_mostly_digits() || grouping.parses(at, column.content));
             if grouping.compares_dates(at, column.content) {
                 column.date_order = settle_order(&sampler, &mut samples, at)?;
             }
@@ -173,7 +186,6 @@ impl<'a> Planner<'a> {
                 });
                 let both = profile(&sides[0], at).plus(profile(&sides[1], at));
                 columns[position].content = both.content();
-                columns[position].nulls.common = both.is_mostly_digits();
             }
             tables.push(columns);
         }

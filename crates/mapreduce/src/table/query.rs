@@ -55,15 +55,16 @@ pub(crate) struct Query {
     pub(super) decimal: Option<Notation>,
     /// The order of day, month and year in dates like 1/2/2024 [default: found for each file]
     #[arg(long, value_name = "ORDER", ignore_case = true)]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) date_order: Option<DateOrder>,
     /// Read these texts as empty cells in every column, such as missing,-999. Among numbers, dates and
-    /// times, NA, N/A, NULL, - and the like always are
+    /// times, NA, N/A, NULL, - and the like are too, except in keys
     #[arg(long = "null", value_name = "TEXTS", allow_hyphen_values = true)]
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     nulls: Vec<String>,
     /// Leave out the rows of totals and subtotals in CSV files, and the footnotes at their ends
     #[arg(long)]
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) skip_totals: bool,
     /// Join the two inputs on these columns. Write LEFT=RIGHT where their names differ
     #[arg(long, value_name = "COLUMNS", num_args = 1..)]

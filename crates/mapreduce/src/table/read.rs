@@ -1,6 +1,7 @@
 //! The rows of a piece of a table, read by the layout that the job has recorded for its input.
 
 use std::cell::OnceCell;
+use std::collections::BTreeMap;
 
 use kvorum_base::crc::crc32c;
 use serde::{Deserialize, Serialize};
@@ -18,6 +19,9 @@ use crate::table::notation::Notation;
 use crate::table::row::{Column, Row};
 use crate::table::totals::{self, Extra, may_be_label};
 
+/// For each kind of row that does not look like data: a warning about the first, and how many there are.
+type Extras = BTreeMap<&'static str, (String, u64)>;
+
 /// How one input is written.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Layout {
@@ -29,7 +33,7 @@ pub(crate) struct Layout {
     /// The cell of each column of that table, if the input has the column.
     pub(super) positions: Vec<Option<usize>>,
     /// The order of day and month in each column, as far as it is known and needed.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) date_orders: Vec<Option<DateOrder>>,
 }
 
@@ -50,7 +54,7 @@ pub(super) struct CsvShape {
     pub(super) width: usize,
     /// The header's first name and the [`checksum`] of all. Files that `cat` has joined repeat the header.
     pub(super) header: Option<(String, u32)>,
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) skips_totals: bool,
 }
 
@@ -75,7 +79,7 @@ impl CsvShape {
 
     /// False for an empty row, a repeated header, and a row that `--skip-totals` leaves out.
     #[cold]
-    fn is_data(&self, rows: &Rows, source: &str, visitor: &mut impl Visitor) -> Result<bool> {
+    fn is_data(&self, rows: &Rows, source: &str, extras: &mut Extras) -> Result<bool> {
         let cells = rows.cells()?;
         let is_header = |(name, sum): &(String, u32)| {
             cells.get(0).text == name.as_bytes() && checksum(&cells.to_strings()) == *sum
@@ -86,12 +90,15 @@ impl CsvShape {
         let Some(extra) = totals::classify(rows, cells, self.width) else {
             return self.check_width(cells).map(|()| true);
         };
-        let what = if extra == Extra::Footnote {
-            "a footnote"
-        } else {
-            "a row of totals"
+        let what = match extra {
+            Extra::ClearTotal | Extra::LikelyTotal => "a row of totals",
+            Extra::NameOrTotal => "either data or a row of totals",
+            Extra::Footnote => "a footnote",
         };
-        let outcome = if self.skips_totals {
+        let outcome = if extra == Extra::NameOrTotal {
+            self.check_width(cells)?;
+            "counts as data: if it is a total, remove it or leave it out with --where"
+        } else if self.skips_totals {
             "is left out"
         } else if extra == Extra::ClearTotal {
             return Err(Error::bad_record(
@@ -106,11 +113,12 @@ impl CsvShape {
             })?;
             "counts like any other row: --skip-totals leaves it out"
         };
-        visitor.warn(format!(
-            "{} looks like {what}, and {outcome}",
-            rows.origin(source)
-        ));
-        Ok(!self.skips_totals)
+        let (_, count) = extras.entry(what).or_insert_with(|| {
+            let origin = rows.origin(source);
+            (format!("{origin} looks like {what}, and {outcome}"), 0)
+        });
+        *count += 1;
+        Ok(!self.skips_totals || extra == Extra::NameOrTotal)
     }
 
     fn check_width(&self, cells: Cells<'_>) -> Result<()> {
@@ -135,8 +143,6 @@ pub(crate) trait Visitor {
 
     /// A row cannot be read, or [`Visitor::row`] has failed. An error from here ends the reading.
     fn failed(&mut self, place: &RecordOrigin<'_>, error: Error) -> Result<()>;
-
-    fn warn(&mut self, _warning: String) {}
 }
 
 /// Reads pieces of one table.
@@ -145,6 +151,7 @@ pub(crate) struct TableReader<'a> {
     pub(super) fields: Fields<'a>,
     /// For each column, the first common placeholder that was read as an empty cell.
     placeholders: Vec<OnceCell<String>>,
+    extras: Extras,
     memory_bytes: usize,
 }
 
@@ -154,12 +161,25 @@ impl<'a> TableReader<'a> {
             columns,
             fields: Fields::new(columns),
             placeholders: vec![OnceCell::new(); columns.len()],
+            extras: Extras::new(),
             memory_bytes,
         }
     }
 
+    /// One warning for each kind of unusual cell or row that was read so far.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let extras = self.extras.values().map(|(first, count)| match *count {
+            1 => first.clone(),
+            _ => format!("{first} ({count} such rows in this task)"),
+        });
+        self.note_on_placeholders()
+            .into_iter()
+            .chain(extras)
+            .collect()
+    }
+
     /// A note for the user, if the rows so far had placeholders that `--null` does not name.
-    pub(crate) fn note_on_placeholders(&self) -> Option<String> {
+    fn note_on_placeholders(&self) -> Option<String> {
         let found = self
             .columns
             .iter()
@@ -194,7 +214,7 @@ impl<'a> TableReader<'a> {
                 body.read(piece, self.memory_bytes, |rows| {
                     let visited = rows.cells().and_then(|cells| {
                         if (rows.is_near_end() || !shape.is_ordinary(cells))
-                            && !shape.is_data(rows, &source, visitor)?
+                            && !shape.is_data(rows, &source, &mut self.extras)?
                         {
                             return Ok(());
                         }

@@ -39,9 +39,10 @@ pub(crate) enum Content {
 pub(crate) struct Column {
     pub(crate) name: String,
     pub(crate) content: Content,
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "Nulls::is_empty")]
     pub(super) nulls: Nulls,
     /// The order that the dates of all inputs share, in which a date of `--where` is read.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) date_order: Option<DateOrder>,
 }
 

@@ -47,6 +47,19 @@ const LABEL_WORDS: [&str; 25] = [
     "合计",
     "总计",
 ];
+/// Words that may stand beside a label word without making it a name.
+const QUALIFIERS: [&str; 8] = [
+    "grand",
+    "sub",
+    "sous",
+    "overall",
+    "general",
+    "général",
+    "geral",
+    "complessivo",
+];
+/// What stands between the words of a label.
+const SEPARATORS: [char; 5] = [' ', '-', ':', '*', '\u{a0}'];
 /// The first word of a footnote.
 const NOTE_WORDS: [&str; 20] = [
     "source",
@@ -80,6 +93,8 @@ pub(super) enum Extra {
     ClearTotal,
     /// It may as well be the row of a company named Total.
     LikelyTotal,
+    /// A label with other words, such as `Oslo Total` or `Dim Sum`. The row is never left out.
+    NameOrTotal,
     Footnote,
 }
 
@@ -114,7 +129,7 @@ pub(super) fn classify(rows: &Rows, cells: Cells<'_>, width: usize) -> Option<Ex
     }
     let only_notes_follow =
         || rows.ends_with_only(|next| filled(next).count() < 2 || is_note(next, width));
-    if is_total(cells) {
+    if is_total(cells, is_bare_label) {
         let is_clear = has_clear_label(cells)
             && filled(cells).count() < width
             && rows.ends_with_only(|next| next.is_blank() || is_note(next, width));
@@ -124,7 +139,10 @@ pub(super) fn classify(rows: &Rows, cells: Cells<'_>, width: usize) -> Option<Ex
             Extra::LikelyTotal
         });
     }
-    (rows.is_near_end() && is_note(cells, width) && only_notes_follow()).then_some(Extra::Footnote)
+    if rows.is_near_end() && is_note(cells, width) && only_notes_follow() {
+        return Some(Extra::Footnote);
+    }
+    is_total(cells, is_label).then_some(Extra::NameOrTotal)
 }
 
 fn filled(cells: Cells<'_>) -> impl Iterator<Item = &[u8]> {
@@ -136,7 +154,7 @@ fn lower_case(text: &[u8]) -> String {
 }
 
 /// A label in the first filled cell or in the second column, and only amounts behind it.
-fn is_total(cells: Cells<'_>) -> bool {
+fn is_total(cells: Cells<'_>, accepts_label: fn(&[u8]) -> bool) -> bool {
     let first = cells.texts().take_while(|text| text.is_empty()).count();
     [first, 1].into_iter().any(|at| {
         let rest = || cells.texts().skip(at + 1);
@@ -146,7 +164,7 @@ fn is_total(cells: Cells<'_>) -> bool {
                 || text.eq_ignore_ascii_case(b"all")
                 || is_label(text)
         };
-        is_label(cells.get(at).text)
+        accepts_label(cells.get(at).text)
             && rest().any(is_amount)
             && rest().all(|text| is_amount(text) || is_filler(text))
     })
@@ -155,14 +173,24 @@ fn is_total(cells: Cells<'_>) -> bool {
 fn is_label(text: &[u8]) -> bool {
     may_be_label(text) && {
         let text = lower_case(text);
-        let mut words = text
-            .split([' ', '-', ':', '*', '\u{a0}'])
-            .filter(|word| !word.is_empty());
+        let mut words = text.split(SEPARATORS).filter(|word| !word.is_empty());
         [words.next(), words.next_back()]
             .iter()
             .flatten()
             .any(|word| LABEL_WORDS.contains(word))
     }
+}
+
+/// A label without a name in it, such as `Grand Total` or `Total (all years)`.
+fn is_bare_label(text: &[u8]) -> bool {
+    if !is_label(text) {
+        return false;
+    }
+    let text = lower_case(text);
+    let end = text.find(" (").unwrap_or(text.len());
+    text[..end]
+        .split(SEPARATORS)
+        .all(|word| word.is_empty() || LABEL_WORDS.contains(&word) || QUALIFIERS.contains(&word))
 }
 
 /// Digits with at most a short unit, such as `100 %` or `EUR 5`.

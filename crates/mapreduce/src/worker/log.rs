@@ -34,7 +34,7 @@ impl Log {
         self.write(format!("warning: {warning}\n").as_bytes());
         // One beyond the limit makes the coordinator say that the logs have more.
         if self.warnings.len() <= WARNINGS_MAX {
-            self.warnings.push(warning);
+            self.warnings.push(warning.replace('\n', " "));
         }
     }
 
@@ -52,7 +52,8 @@ impl Log {
         Some(ToCoordinator::Log {
             attempt,
             text,
-            warnings: std::mem::take(&mut self.warnings),
+            warning: (!self.warnings.is_empty())
+                .then(|| std::mem::take(&mut self.warnings).join("\n")),
         })
     }
 }

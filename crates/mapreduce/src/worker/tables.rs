@@ -59,8 +59,8 @@ impl Task<'_> {
                 bytes += reader.read(piece, layout_of(piece)?, &mut mapper)?;
                 rows += mapper.rows;
             }
-            if let Some(note) = reader.note_on_placeholders() {
-                self.pulse.log().warn(note);
+            for warning in reader.warnings() {
+                self.pulse.log().warn(warning);
             }
             map.finish(out)?;
             Ok((rows, bytes))
@@ -115,9 +115,5 @@ impl<M: RowMap> Visitor for Mapper<'_, '_, M> {
         self.rows += 1;
         self.skipped.skip_or_fail(&place, error)?;
         self.pulse.advance(1)
-    }
-
-    fn warn(&mut self, warning: String) {
-        self.pulse.log().warn(warning);
     }
 }

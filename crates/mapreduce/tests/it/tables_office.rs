@@ -39,7 +39,7 @@ fn totals_and_footnotes_are_named_and_can_be_left_out() {
     );
     for text in [
         "k,v\na,1\nb,2\nTotal,3\nSource: office,\n",
-        "k,v\nTOTAL:,3\na,1\na Total,1\nb,2\nSub-total,2\n",
+        "k,v\nTOTAL:,3\na,1\nSubtotal,1\nb,2\nSub-total,2\n",
         "k,v\na,1\nb,2\n\nGrand Total,3\n,\n* estimated,\nSource: office, 2024\nPage 1",
         "k;v;share\r\na;1;33 %\r\nb;2;67 %\r\nInsgesamt;3;100 %\r\n\"1) zwei\r\nZeilen\";;\r\n",
         "year,k,v\n2024,a,1\n2024,b,2\n2024,Total,3\n,Total (all years),3\n",
@@ -188,7 +188,10 @@ fn placeholders_among_numbers_are_empty_cells() {
 
     let place = table("k,v\n1,lost\nNULL,b\nTotal,1\n");
     let join = "--app join --on k --input in in --null lost --skip-totals";
-    assert_eq!(run(&place, join, &[]).0, "1,,");
+    let output = run(&place, join, &[]).0;
+    let mut rows = Vec::from_iter(output.split(' '));
+    rows.sort_unstable();
+    assert_eq!(rows, ["1,,", "NULL,b,b"]);
 }
 
 #[test]
@@ -229,4 +232,31 @@ fn errors_warnings_and_logs_escape_control_characters() {
             "{said:?}"
         );
     }
+}
+
+#[test]
+fn placeholders_in_keys_stay_apart() {
+    let output = group("k\n1\n2\nNone\nN/A\n?\n", "--by k --count").0;
+    let mut rows = Vec::from_iter(output.split(' '));
+    rows.sort_unstable();
+    assert_eq!(rows, ["1,1", "2,1", "?,1", "N/A,1", "None,1"]);
+}
+
+#[test]
+fn names_with_a_word_for_total_stay_and_each_kind_warns_once() {
+    let rows = "17,Colgate Total,3\nDim Sum,,12\nSubtotal,,15\n".repeat(4);
+    let (sum, warnings) = group(
+        &format!("id,k,v\n{rows}"),
+        "--sum v --skip-totals --split-size 1M",
+    );
+    assert_eq!(sum, "60");
+    assert_says(&warnings, &["8 such rows", "is left out (4 such rows"]);
+    assert_eq!(warnings.matches("looks like").count(), 2);
+}
+
+#[test]
+fn a_late_date_of_the_same_file_decides_before_other_files() {
+    let place = table(&format!("d\n{}13/1/2024\n", "1/3/2024\n".repeat(3000)));
+    place.file("in/b", b"d\n2/13/2024\n");
+    assert_eq!(run(&place, "--app group --max d", &[]).0, "1/3/2024");
 }

@@ -171,6 +171,10 @@ impl Batch {
         let mut names = Vec::from_iter(kvorum_kv::keys_of(spec, args).map(name));
         names.extend(destination(&command));
         self.track(&command, &names);
+        // An expired field would ask again for the copy that cannot be made.
+        for name in names.iter().filter(|name| self.abandoned.contains(*name)) {
+            self.tracker.forget_field_deadlines(name);
+        }
         self.commands
             .push((self.transaction.add(database, &command), names, false));
         Ok(())
@@ -272,5 +276,17 @@ mod tests {
         ] {
             assert_eq!(stale_after(lines), wanted, "{lines}");
         }
+    }
+
+    #[test]
+    fn expired_fields_do_not_make_an_abandoned_hash_stale() {
+        let mut batch = Batch::default();
+        batch.abandon(&name_of(0, b"h"), "it is too large");
+        for line in ["HPEXPIREAT h 100 FIELDS 1 f", "HPEXPIREAT h 200 FIELDS 1 g"] {
+            let command = Vec::from_iter(line.split(' ').map(str::as_bytes));
+            batch.add(0, &command, false).expect(line);
+        }
+        batch.settle(Vec::new(), 5000);
+        assert!(batch.tracker.stale().is_empty());
     }
 }

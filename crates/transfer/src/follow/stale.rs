@@ -94,10 +94,14 @@ impl Tracker {
         }
     }
 
+    pub(super) fn forget_field_deadlines(&mut self, name: &[u8]) {
+        self.field_deadlines.remove(&digest_of(name));
+    }
+
     /// A command sets or deletes a key, whatever it was.
     pub(super) fn overwrite(&mut self, name: &[u8], deadline: Option<i64>) {
         self.set_deadline(name, deadline);
-        self.field_deadlines.remove(&digest_of(name));
+        self.forget_field_deadlines(name);
         self.exposed.remove(name);
         if self.stale.remove(name) {
             self.changed.insert(name.to_vec());

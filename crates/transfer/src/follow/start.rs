@@ -59,7 +59,13 @@ pub(super) fn resume(
     notice("resuming at the position that the cluster has stored");
     cluster.target.select(0);
     let stale = texts(&cluster.ask(Request::new(STALE_KEY, &[b"SMEMBERS", STALE_KEY]))?);
-    Ok((feeds, Tracker::resume(stale, !stored.no_field_deadlines)))
+    // A server that does not answer may support deadlines of fields.
+    let may_have_field_deadlines = !stored.no_field_deadlines
+        && upstreams.iter().any(|upstream| {
+            let source = cluster.runtime.block_on(upstream.source());
+            source.ok().is_none_or(|source| source.has_field_ends)
+        });
+    Ok((feeds, Tracker::resume(stale, may_have_field_deadlines)))
 }
 
 pub(super) fn load(

@@ -23,7 +23,7 @@ pub(in crate::table) fn settle_order(
     sampler.progress.reset();
     for sample in samples.iter_mut() {
         // A sorted file may have many rows before its first 13th of a month.
-        if given.is_none() && all.is_open() && evidence(sample).is_open() {
+        if given.is_none() && evidence(sample).is_open() {
             sampler.read(sample, Extent::DateOrder(column))?;
             all = all.plus(evidence(sample));
         }

@@ -157,6 +157,12 @@ impl Grouping {
             || self.compares_dates(column, content)
     }
 
+    /// Whether no aggregate and no condition reads a column.
+    pub(super) fn is_only_key(&self, column: usize) -> bool {
+        let reads = |one: &Aggregate| one.column == column && one.function != Function::Rows;
+        !self.aggregates.iter().any(reads) && self.conditions_on(column).next().is_none()
+    }
+
     fn has_extreme(&self, column: usize) -> bool {
         self.aggregates_by(column, [Function::Min, Function::Max])
     }
