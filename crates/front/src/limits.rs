@@ -238,7 +238,7 @@ pub const BURST_GROWTH: usize = 4;
 /// take three round trips. A stretch takes two, unless its shard is led here.
 pub const STRETCHES_MAX: usize = 2;
 
-/// Shared bursts are in flight for about so many ticks under overload: less than a home takes to repeat an ask.
+/// Shared bursts are in flight for about so many ticks under overload: less than a home takes to ask again.
 pub(crate) const BURST_WINDOW_TICKS: usize = 15;
 
 /// Ticks for which clients wait for a shared burst that is under way. Then theirs goes beside it.

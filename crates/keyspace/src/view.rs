@@ -221,21 +221,21 @@ impl Keyspace {
             keys,
             rows,
             slots,
-            served,
+            served: _,
             databases: _,
             hidden_keys: _,
             deadlines: _,
             row_ends: _,
-            clock,
+            clock: _,
             since_clock: _,
             aftermath: _,
-            level,
-            next_session,
-            open_sessions,
+            level: _,
+            next_session: _,
+            open_sessions: _,
             pinned: _,
-            fences,
+            fences: _,
             catalog,
-            loans,
+            loans: _,
             ranges,
             served_ranges: _,
             sorted: _,
@@ -260,16 +260,7 @@ impl Keyspace {
                 local_clock: _,
         } = self;
         View {
-            meta: MetaItem {
-                clock: *clock,
-                level: *level,
-                next_session: *next_session,
-                open_sessions: open_sessions.iter().map(|(&end, &n)| (end, n)).collect(),
-                served: Arc::clone(served),
-                pinned: self.pinned().cloned().collect(),
-                fences: Arc::clone(fences),
-                loans: loans.encode(),
-            },
+            meta: self.meta_item(),
             meta_is_due: true,
             catalog: Arc::clone(catalog),
             catalog_is_due: catalog.version() > 0,
@@ -284,6 +275,23 @@ impl Keyspace {
             rows: Passage::new(rows.walk()),
             keys: Passage::new(keys.walk()),
             planted: *planted,
+        }
+    }
+
+    fn meta_item(&self) -> MetaItem {
+        MetaItem {
+            clock: self.clock,
+            level: self.level,
+            next_session: self.next_session,
+            open_sessions: self
+                .open_sessions
+                .iter()
+                .map(|(&end, &n)| (end, n))
+                .collect(),
+            served: Arc::clone(&self.served),
+            pinned: self.pinned().cloned().collect(),
+            fences: Arc::clone(&self.fences),
+            loans: self.loans.encode(),
         }
     }
 }

@@ -500,7 +500,7 @@ impl Primary<'_> {
                         .is_some_and(|loan| !loan.holds_up(&request.wants))
             }) {
                 Some(id) if !request.rounds.has(name) || self.work.home.brings_large(id) => {
-                    loans.push(id)
+                    loans.push(id);
                 }
                 _ if request.rounds.has(name) => remote.push(name),
                 _ if let Some(Some(trial)) = request.large.get(name) => {
@@ -542,20 +542,31 @@ impl Primary<'_> {
                 questions: questions.clone(),
                 ..Wants::default()
             };
-            let is_too_large = wants.bytes() > self.step_bytes_max();
-            let knows_sizes = request
-                .large
-                .keys()
-                .any(|name| wants.keys.contains_key(name));
-            let id = self.new_loan(lender, wants, (age, knows_sizes));
-            if is_too_large {
-                self.work.home.refused(id, Stage::TooLarge);
-            }
-            loans.push(id);
+            loans.push(self.loan_of_values(request, age, lender, wants));
         }
         loans.sort_unstable();
         loans.dedup();
         Ok(loans)
+    }
+
+    /// Makes a loan without a trial, which other requests may share.
+    fn loan_of_values(
+        &mut self,
+        request: &Request,
+        age: Age,
+        lender: GroupId,
+        wants: Wants,
+    ) -> LoanId {
+        let is_too_large = wants.bytes() > self.step_bytes_max();
+        let knows_sizes = request
+            .large
+            .keys()
+            .any(|name| wants.keys.contains_key(name));
+        let id = self.new_loan(lender, wants, (age, knows_sizes));
+        if is_too_large {
+            self.work.home.refused(id, Stage::TooLarge);
+        }
+        id
     }
 
     /// Puts a request into the open batch; but if a trial has failed, it asks for the values.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use kvorum_base::{GroupId, NodeId, Planted, Prng};
 use kvorum_cluster::{Address, Addresses};
 use kvorum_front::{LinkKeys, PortMode};
-use kvorum_node::limits::{LARGE_STATE_BYTES, MEETING_TICKS, MEETINGS_MIN};
+use kvorum_node::limits::{LARGE_STATE_BYTES, MEETING_TICKS, MEETINGS_MIN, ROUND_BYTES};
 use kvorum_node::log::LogOptions;
 use kvorum_node::{Config, Member, RangeLimits};
 
@@ -523,11 +523,7 @@ impl Options {
             deadline_ticks: self.deadline_ms / self.tick_ms,
             checkpoint_ticks: 1000 / self.tick_ms,
             patience_units: self.patience_units(node),
-            round_bytes: if self.has_remote_keys {
-                4
-            } else {
-                kvorum_node::limits::ROUND_BYTES
-            },
+            round_bytes: if self.has_remote_keys { 4 } else { ROUND_BYTES },
             parallel_units_min: self.parallel_units_min(node),
             turn_units: match node {
                 // One is slow: it applies an entry over many turns.

@@ -29,8 +29,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// Between two acknowledgements, and between two tries to connect.
 const PAUSE: Duration = Duration::from_millis(100);
 /// Keeps the connection open and confirms no write. The source counts a replica for WAIT, and makes it
-/// the primary in a FAILOVER, once the replica has acknowledged its offset. A new source has the offset 0, and
-/// every command is longer than one byte, so no source has the offset 1.
+/// the primary in a FAILOVER, once the replica has acknowledged its offset. A new source has the offset 0,
+/// and every command is longer than one byte, so no source has the offset 1.
 const KEEP_ALIVE: &str = "REPLCONF ACK 1";
 /// After a read of fewer bytes, the thread sleeps briefly instead of waking for every command.
 const SHORT_READ_BYTES: usize = 4096;
