@@ -316,14 +316,14 @@ impl Command<'_> {
             let keys = keys_of_applied(spec, args);
             match split_of(spec, args) {
                 Some(Split::Whole) if !uses_clock(spec, args) => {
-                    keys.take(1).for_each(|name| add(name, encoded(spec, args)))
+                    keys.take(1).for_each(|name| add(name, encoded(spec, args)));
                 }
                 Some(Split::Sum | Split::FirstFound | Split::Streams(None)) => {
                     by_key(spec, args)
                         .for_each(|(name, part)| add(name, encoded(spec, part.as_args())));
                 }
                 Some(Split::Streams(Some(group))) => {
-                    keys.for_each(|name| add(name, group_check(name, group)))
+                    keys.for_each(|name| add(name, group_check(name, group)));
                 }
                 Some(Split::ListMove) => parts_at_source(args)
                     .into_iter()

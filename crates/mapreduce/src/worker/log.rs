@@ -30,7 +30,7 @@ impl Log {
         self.changed |= !text.is_empty();
     }
 
-    pub(crate) fn warn(&mut self, warning: String) {
+    pub(crate) fn warn(&mut self, warning: &str) {
         self.write(format!("warning: {warning}\n").as_bytes());
         // One beyond the limit makes the coordinator say that the logs have more.
         if self.warnings.len() <= WARNINGS_MAX {

@@ -161,7 +161,7 @@ impl Task<'_> {
     fn is_text(&self, place: &RecordOrigin<'_>) -> bool {
         let is_text = str::from_utf8(place.text).is_ok() && !place.text.contains(&0);
         if !is_text {
-            self.pulse.log().warn(format!(
+            self.pulse.log().warn(&format!(
                 "{place} is not UTF-8 text, and is read as it is: name its encoding, such as \
                  --encoding windows-1252, or say --encoding bytes"
             ));

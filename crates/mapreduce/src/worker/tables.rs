@@ -60,7 +60,7 @@ impl Task<'_> {
                 rows += mapper.rows;
             }
             for warning in reader.warnings() {
-                self.pulse.log().warn(warning);
+                self.pulse.log().warn(&warning);
             }
             map.finish(out)?;
             Ok((rows, bytes))

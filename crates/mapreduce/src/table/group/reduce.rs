@@ -124,7 +124,7 @@ impl<'a> GroupReduce<'a> {
                 .replace('\u{2013}', "-");
             let first = *spellings.entry((column, folded)).or_insert(cell);
             if first != cell {
-                return self.pulse.log().warn(format!(
+                return self.pulse.log().warn(&format!(
                     "{} and {} differ only in case, spaces or punctuation, and are separate groups",
                     excerpt(first),
                     excerpt(cell)
