@@ -185,7 +185,8 @@ fn a_request_that_was_refused_for_its_large_values_runs_once_its_slots_are_toget
     // A session keeps the request in the shard of its first key.
     let (token, keys) = (say(&mut client, "KVORUM.SESSION"), keys.join(" "));
     let mut run = |number: u32| {
-        let script = "EVAL return(redis.call('STRLEN',KEYS[6])) 6 a";
+        // This command needs all values in one shard.
+        let script = "EVAL return(redis.call('BITOP','OR',unpack(KEYS))) 6 a";
         say(
             &mut client,
             &format!("KVORUM.ONCE {token} {number} {script} {keys}"),
