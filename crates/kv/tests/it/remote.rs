@@ -76,7 +76,7 @@ impl Request {
             );
             let parcel = lender.pack_lent(&lender.loans().locks()[&id], |_| Vec::new());
             cluster.carry(&parcel, 0, |home, piece| {
-                home.borrow(id, (GroupId(at as u64), SINCE), piece)
+                home.borrow(id, (GroupId(at as u64), SINCE), piece);
             });
         }
         pass(cluster, delay_ms);
@@ -114,7 +114,7 @@ impl Request {
             let home = &cluster.shards[0];
             let parcel = home.pack_returned(home.loans().borrowed().get(&id));
             cluster.carry(&parcel, at, |lender, piece| {
-                lender.take_back(id, SINCE, piece, run_trial)
+                lender.take_back(id, SINCE, piece, run_trial);
             });
             cluster.shards[0].forget_loan(id);
         }

@@ -152,7 +152,7 @@ fn large_values_that_travel_again_and_again_come_together_at_the_larger() {
         let set = client.ask(&["SET", key, &"x".repeat(bytes)]);
         assert!(matches!(set, Ok(Reply::Simple(_))), "{set:?}");
     }
-    let script = "EVAL return(redis.call('STRLEN',KEYS[1])+redis.call('STRLEN',KEYS[2])) 2 a b";
+    let script = "EVAL return(#table.concat(redis.call('MGET',unpack(KEYS)))) 2 a b";
     wait_for("one shard", || {
         assert_eq!(say(&mut client, script), (5 << 20).to_string());
         // Too seldom to be often, and the loan is not kept for so long.
