@@ -5,9 +5,9 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use kvorum_base::{SlotSet, Term};
+use kvorum_base::{SlotSet, Term, UnixMillis};
 use kvorum_kv::loans::{
-    ByName, LoanId, LockedAt, Name, ParcelPiece, Wants, shrink, trial_of_burst,
+    ByName, LoanId, LockedAt, Name, ParcelPiece, RemoteTrial, Wants, shrink, trial_of_burst,
 };
 use kvorum_kv::{Keyspace, Rule};
 
@@ -26,6 +26,8 @@ struct Ask {
     heard_tick: u64,
     /// The locks in its way when its keys were last looked at, if it reserved them then.
     met: Option<BTreeSet<LoanId>>,
+    /// It has let this shard's requests go first.
+    has_yielded: bool,
 }
 
 #[derive(Debug, Default)]
@@ -77,13 +79,14 @@ impl Primary<'_> {
                 wants,
                 heard_tick,
                 met: None,
+                has_yielded: false,
             });
             (ask.age, ask.heard_tick) = (ask.age.min(age), heard_tick);
         }
     }
 
     /// It is an ask's turn in the queue.
-    pub(super) fn serve_ask(&mut self, id: LoanId, reserved: &mut Reserved) {
+    pub(super) fn serve_ask(&mut self, id: LoanId, reserved: &mut Reserved, reads_wait: bool) {
         let Some(mut ask) = self.work.lender.asks.remove(&id) else {
             return;
         };
@@ -110,7 +113,10 @@ impl Primary<'_> {
             .any(|(slots, _)| self.keyspace.wants_any_of(&ask.wants, slots));
         if is_sealing {
             self.work.lender.asks.insert(id, ask);
-        } else if !locks.is_empty() || reserved.meets(&ask.wants) {
+        } else if !locks.is_empty()
+            || reserved.meets(&ask.wants)
+            || self.yields(&mut ask, reads_wait)
+        {
             self.keep_waiting((id, ask), locks, reserved);
         } else if bytes > LOAN_BYTES_MAX || ask.wants.bytes() > self.step_bytes_max() {
             self.tell(id.home, id, LoanNote::TooLarge);
@@ -126,6 +132,21 @@ impl Primary<'_> {
                 .extend(ask.wants.keys.keys().map(|name| (Arc::clone(name), id)));
             lender.lending.insert(id, ask.wants);
         }
+    }
+
+    /// Whether an ask whose keys are free lets this shard's younger requests go first. The first round on
+    /// remote keys does, or a plain command would wait for all rounds of all older scripts.
+    ///
+    /// Writes need one more pass over the queue, and reads need the proposed return to be applied. Neither
+    /// depends on another request, so yielding cannot deadlock.
+    fn yields(&mut self, ask: &mut Ask, reads_wait: bool) -> bool {
+        if RemoteTrial::of(&ask.wants).is_none_or(|trial| trial.fixed.clock != UnixMillis::ZERO) {
+            return false;
+        }
+        let is_first_pass = !std::mem::replace(&mut ask.has_yielded, true);
+        self.work.is_stirred |= is_first_pass;
+        let is_returning = |name: &Name| self.keyspace.loans().lock_on(name).is_some();
+        is_first_pass || reads_wait && ask.wants.keys.keys().any(is_returning)
     }
 
     /// Puts an ask back into the queue, behind these locks or older requests.

@@ -91,7 +91,7 @@ impl Primary<'_> {
                 Waiter::Request => self.serve_request(&mut requests, age),
                 Waiter::Read(read) => self.serve_read(read),
                 Waiter::Ask(id) => {
-                    self.serve_ask(id, &mut reserved);
+                    self.serve_ask(id, &mut reserved, reads.iter().next().is_some());
                     None
                 }
             };

@@ -26,6 +26,8 @@ use crate::limits::{ASKING_RIVALS_MAX, LOAN_BYTES_MAX, ROUNDS_MAX, TRIAL_BYTES};
 pub(super) struct Rounds {
     /// The next round's trial, for all lenders together.
     trial: RemoteTrial,
+    /// The bytes that `trial` takes in a log. Each pass over the queue needs them.
+    trial_bytes: usize,
     /// The logical bytes of each key of `trial`.
     sizes: BTreeMap<Name, u64>,
     /// Until its first run: the number of older requests here with the same largest remote key.
@@ -118,10 +120,7 @@ impl Primary<'_> {
             + rounds.parcel_bytes / 4;
         let bytes: u64 = rounds.sizes.values().sum();
         let is_cheaper = bytes <= LOAN_BYTES_MAX && (bytes < cost || rounds.runs >= ROUNDS_MAX);
-        if is_cheaper
-            || request.wants.is_all()
-            || rounds.trial.wants().bytes() > self.step_bytes_max()
-        {
+        if is_cheaper || request.wants.is_all() || rounds.trial_bytes > self.step_bytes_max() {
             self.let_travel(request, |_| true);
         }
     }
@@ -146,6 +145,7 @@ impl Primary<'_> {
             request.travelling_bytes += bytes;
             request.large.insert(name, None);
         }
+        request.rounds.trial_bytes = trial.wants().bytes();
     }
 
     /// The loans for the next round on these remote keys, one at each lender.

@@ -1,5 +1,7 @@
 //! The cost of a request over shards follows what it touches, and not the sizes of its keys.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::thread;
 
 use super::{connect, flat, say};
@@ -11,6 +13,8 @@ use crate::resp::Client;
 use crate::upgrade::assert_equal_replicas;
 
 const ADD: &str = "for _,key in ipairs(KEYS) do redis.call('ZADD',key,0,ARGV[1]) end return 1";
+
+const RAISE: &str = "for _,key in ipairs(KEYS) do redis.call('ZINCRBY',key,1,'1') end return 1";
 
 /// Each command but the first of a key depends on a reply.
 const COUNT: &str = "for _,key in ipairs(KEYS) do \
@@ -118,4 +122,40 @@ fn scripts_with_different_homes_lose_no_update_of_the_same_large_keys() {
         assert_eq!(say(&mut client, &format!("ZSCORE {key} 1")), "61");
     }
     assert_equal_replicas(&nodes);
+}
+
+/// The score counts the scripts, so two replies show how many of them one command has waited for.
+#[test]
+fn a_plain_command_does_not_wait_for_all_queued_scripts() {
+    const SCRIPT_CLIENTS: u64 = 12;
+    let dir = TempDir::new();
+    let (nodes, mut client) = start(&dir);
+    let keys = boards(&mut client, 5_000);
+    let commands = [
+        format!("ZINCRBY {} 0 1", keys[1]),
+        format!("ZSCORE {} 1", keys[1]),
+    ];
+    thread::scope(|scope| {
+        let measuring = Arc::new(());
+        for _ in 0..SCRIPT_CLIENTS {
+            let (mut client, keys, running) = (
+                connect(nodes[0].redis_port()),
+                &keys,
+                Arc::downgrade(&measuring),
+            );
+            scope.spawn(move || {
+                while running.strong_count() > 0 {
+                    eval(&mut client, RAISE, keys, "");
+                }
+            });
+        }
+        for command in commands {
+            let mut scores = BTreeSet::<u64>::new();
+            while scores.len() < 10 {
+                scores.insert(say(&mut client, &command).parse().unwrap());
+            }
+            let scripts = scores.last().unwrap() - scores.first().unwrap();
+            assert!(scripts < 9 * SCRIPT_CLIENTS / 2, "{command}: {scores:?}");
+        }
+    });
 }
