@@ -6,7 +6,7 @@
 //!
 //! The sources are React and TypeScript. `npm run dev` shows a cluster that `kvorum up` has started. The
 //! server's tests make the samples in `docs/api`, and the dashboard's tests read them.
-//! `crates/kvorum/tests/it/dashboard.rs` looks at every page with a real browser.
+//! `crates/kvorum/tests/it/operations/dashboard.rs` looks at every page with a real browser.
 
 use std::sync::Arc;
 

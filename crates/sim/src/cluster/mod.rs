@@ -29,7 +29,7 @@
 //! - Half of the seeds have routers, which are killed, paused and stopped too. Clients also use the nodes'
 //!   one-Redis ports. A whole scan must show every key, even while slots move.
 //! - Half of the seeds begin with nodes that know only level 1, and upgrade them among the faults.
-//!   `crates/kvorum/tests/it/upgrade.rs` does that with the released program.
+//!   `crates/kvorum/tests/it/releases/upgrade.rs` does that with the released program.
 //! - Clients of [`spans`] append numbers, transfer money, rename and watch. A checker looks for one order of
 //!   their transactions that respects real time, and another checks the locks and loans of every state. With
 //!   `--loans` a seed does little else. In a third of the seeds with a group 0, a few requests are enough to

@@ -1,7 +1,7 @@
 //! What becomes of keys, as it is told to whoever listens: the same words for the same requests.
 
 use super::servers::{Came, Link, Servers, Value, encoded};
-use crate::process::PATIENCE;
+use crate::support::process::PATIENCE;
 
 /// The channel that says that a request is over.
 const END: &str = "end";
@@ -153,7 +153,7 @@ impl Side {
         listening.ask(&["PSUBSCRIBE", "__keyevent@0__:*"]);
         let mut side = Self { asking, listening };
         // Who listens is known a little later.
-        crate::process::wait_for("events", || {
+        crate::support::process::wait_for("events", || {
             let events = side.events(&["SET", "first", "1"]);
             (!events.is_empty()).then_some(())
         });

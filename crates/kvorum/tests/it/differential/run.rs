@@ -11,7 +11,7 @@ use super::newer;
 use super::permitted::Agree;
 use super::requests::{KEYS, Maker, Request, SUM_KEYS};
 use super::servers::{Came, Link, Servers, Value, encoded};
-use crate::process::{PATIENCE, wait_for};
+use crate::support::process::{PATIENCE, wait_for};
 
 /// Differences of one kind are told once; more kinds than this are not told.
 const KINDS_MAX: usize = 60;

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::process::{PATIENCE, Running, TempDir, free_port, kvorum, succeeds, wait_for};
+use crate::support::process::{PATIENCE, Running, TempDir, free_port, kvorum, succeeds, wait_for};
 
 /// Where kvorum is asked.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -130,7 +130,8 @@ pub(crate) fn start_server(dir: &TempDir, program: &str, port: u16, more: &[&str
         REDIS_8 => " v=8.",
         _ => " v=9.",
     };
-    let version = crate::clients::run(Command::new(program).arg("--version")).expect(program);
+    let version =
+        crate::clients::libraries::run(Command::new(program).arg("--version")).expect(program);
     assert!(
         version.contains(wanted),
         "{program} must have{wanted}: {version}"

@@ -2,9 +2,9 @@
 
 use super::backups::{back_up, is_refused, name, one_node, restore};
 use super::files::text;
-use crate::moves::orders;
-use crate::nodes::cluster_of;
-use crate::process::{TempDir, wait_for};
+use crate::support::nodes::cluster_of;
+use crate::support::process::{TempDir, wait_for};
+use crate::topology::moves::orders;
 use crate::transactions::{connect, say};
 
 #[test]

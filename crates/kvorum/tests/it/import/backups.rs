@@ -12,10 +12,10 @@ use serde_json::Value;
 use super::files::{ask, everything, load_library, text};
 use super::{assert_same, connect, fill};
 use crate::differential::{REDIS_8, start_server};
-use crate::moves::{ctl, orders, wait_until_settled};
-use crate::nodes::{Node, cluster_of};
-use crate::process::{TempDir, free_port, refused, succeeds, wait_for};
-use crate::resp::Client;
+use crate::support::nodes::{Node, cluster_of};
+use crate::support::process::{TempDir, free_port, refused, succeeds, wait_for};
+use crate::support::resp::Client;
+use crate::topology::moves::{ctl, orders, wait_until_settled};
 use crate::transactions::{connect as plain, say};
 
 /// Elements of each large collection: several pages of a view.

@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 use super::backups::{back_up, fill_pages, is_refused, one_node, restore};
 use super::files::{everything, text};
 use super::{assert_same, connect, fill};
-use crate::moves::{ctl, orders};
-use crate::nodes::{Node, cluster_of};
-use crate::process::{Running, TempDir, kvorum, succeeds, wait_for};
+use crate::support::nodes::{Node, cluster_of};
+use crate::support::process::{Running, TempDir, kvorum, succeeds, wait_for};
+use crate::topology::moves::{ctl, orders};
 use crate::transactions::{connect as plain, say};
 
 /// At so many points a backup and a restore are killed, spread over the time that a whole one takes.

@@ -5,11 +5,11 @@ use std::fs;
 use super::backups::{back_up, fill_pages, json, name, one_node, restore};
 use super::files::{everything, text};
 use super::{assert_same, connect, fill};
-use crate::metrics::{figure, page};
-use crate::moves::{ctl, orders};
-use crate::nodes::{Node, cluster_of};
-use crate::process::{TempDir, kvorum, succeeds, wait_for};
+use crate::operations::metrics::{figure, page};
 use crate::s3::Server;
+use crate::support::nodes::{Node, cluster_of};
+use crate::support::process::{TempDir, kvorum, succeeds, wait_for};
+use crate::topology::moves::{ctl, orders};
 use crate::transactions::{connect as plain, say};
 
 fn schedule(place: &str) -> Vec<String> {

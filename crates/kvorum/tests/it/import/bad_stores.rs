@@ -14,10 +14,10 @@ use serde_json::Value;
 
 use super::backups::{json, name, one_node};
 use super::files::text;
-use crate::clients::run;
-use crate::nodes::Node;
-use crate::process::{TempDir, kvorum};
+use crate::clients::libraries::run;
 use crate::s3::Server;
+use crate::support::nodes::Node;
+use crate::support::process::{TempDir, kvorum};
 use crate::transactions::{connect, say};
 
 /// Gets the head of a request in lower case. Gives the status that answers it in the server's place, if any.

@@ -10,8 +10,8 @@ use serde_json::json;
 
 use super::{Contents, Stage, assert_same, connect, contents};
 use crate::differential::{REDIS_8, VALKEY_9, start_redis, start_server};
-use crate::process::{TempDir, free_port, kvorum, refused, succeeds};
-use crate::resp::request;
+use crate::support::process::{TempDir, free_port, kvorum, refused, succeeds};
+use crate::support::resp::request;
 
 const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../rdb/tests/files");
 

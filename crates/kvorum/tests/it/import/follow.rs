@@ -13,8 +13,8 @@ use super::files::{ask, everything, load_library};
 use super::sources::script;
 use super::{assert_same, connect, fill};
 use crate::differential::{REDIS_8, VALKEY_9, start_redis, start_server};
-use crate::nodes::{Node, cluster_of, primary, signal};
-use crate::process::{Running, TempDir, free_port, kvorum, refused, succeeds, wait_for};
+use crate::support::nodes::{Node, cluster_of, primary, signal};
+use crate::support::process::{Running, TempDir, free_port, kvorum, refused, succeeds, wait_for};
 use crate::transactions::{connect as plain, say};
 
 const SOURCE_FLAGS: [&str; 4] = [

@@ -7,8 +7,8 @@ use redis::{Connection, cmd, pipe};
 
 use super::{Stage, assert_same, connect, contents, fill, fill_large};
 use crate::differential::start_redis;
-use crate::nodes::{cluster_of, cluster_with};
-use crate::process::{TempDir, free_port, kvorum, refused, succeeds, wait_for};
+use crate::support::nodes::{cluster_of, cluster_with};
+use crate::support::process::{TempDir, free_port, kvorum, refused, succeeds, wait_for};
 
 /// Writes until it is told to stop: keys come, go and change their types, large ones too.
 fn write_on(port: u16, stop: &AtomicBool) {

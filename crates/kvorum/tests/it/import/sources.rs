@@ -7,10 +7,10 @@ use serde_json::json;
 use super::backups::one_node;
 use super::files::{ask, everything, text};
 use super::{Stage, assert_same, connect, fill};
-use crate::clients::run;
+use crate::clients::libraries::run;
 use crate::differential::{VALKEY_9, start_redis, start_server};
-use crate::nodes::cluster_of;
-use crate::process::{TempDir, free_port, refused, succeeds, wait_for};
+use crate::support::nodes::cluster_of;
+use crate::support::process::{TempDir, free_port, refused, succeeds, wait_for};
 
 /// Runs commands, with semicolons between them, on one connection.
 pub(super) fn script(port: u16, lines: &str) {

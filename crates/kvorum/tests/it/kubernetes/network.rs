@@ -6,8 +6,8 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::clients::run;
-use crate::process::{Running, TempDir};
+use crate::clients::libraries::run;
+use crate::support::process::{Running, TempDir};
 
 /// Set for the copy of the test's process that runs in the namespaces.
 const INSIDE: &str = "KVORUM_TEST_IN_NAMESPACES";

@@ -12,8 +12,8 @@ use std::time::Duration;
 use yaml_rust2::{Yaml, YamlLoader};
 
 use super::network::{Network, Sandbox};
-use crate::clients::run;
-use crate::process::{PATIENCE, Running, wait_for};
+use crate::clients::libraries::run;
+use crate::support::process::{PATIENCE, Running, wait_for};
 
 const NAMESPACE: &str = "shop";
 pub(super) const PASSWORD: &str = "of-the-test";

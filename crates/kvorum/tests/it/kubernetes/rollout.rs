@@ -7,8 +7,8 @@ use std::process::Command;
 
 use super::network::in_namespaces;
 use super::pods::Pods;
-use crate::clients::run;
-use crate::process::{BUILT, Running, wait_for};
+use crate::clients::libraries::run;
+use crate::support::process::{BUILT, Running, wait_for};
 
 /// Stands in for `kubectl`. A file in `pods` has a pod's process id, and one in `old` marks it as outdated.
 const KUBECTL: &str = r#"#!/bin/sh

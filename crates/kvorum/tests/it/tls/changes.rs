@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 
 use super::*;
-use crate::nodes::{Node, cluster_of, signal};
+use crate::support::nodes::{Node, cluster_of, signal};
 
 /// Keys of all shards.
 const KEYS: [&str; 3] = ["a", "b", "c"];

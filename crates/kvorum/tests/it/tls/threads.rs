@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use super::*;
-use crate::nodes::signal;
-use crate::resp::request;
+use crate::support::nodes::signal;
+use crate::support::resp::request;
 
 /// Costly enough for a parallel step.
 const COUNT_UP: &str = "for i = 1, 10000 do end return redis.call('INCR', KEYS[1])";

@@ -4,7 +4,7 @@ use std::process::Stdio;
 
 use super::*;
 use crate::differential::start_redis;
-use crate::process::{Running, kvorum};
+use crate::support::process::{Running, kvorum};
 
 #[test]
 #[ignore = "needs Redis"]

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::thread;
 
 use super::{connect, flat, say};
-use crate::metrics::{figure, page};
-use crate::moves::orders;
-use crate::nodes::{Node, cluster_of, wait_for_newest_level};
-use crate::process::TempDir;
-use crate::resp::Client;
-use crate::upgrade::assert_equal_replicas;
+use crate::operations::metrics::{figure, page};
+use crate::releases::upgrade::assert_equal_replicas;
+use crate::support::nodes::{Node, cluster_of, wait_for_newest_level};
+use crate::support::process::TempDir;
+use crate::support::resp::Client;
+use crate::topology::moves::orders;
 
 const ADD: &str = "for _,key in ipairs(KEYS) do redis.call('ZADD',key,0,ARGV[1]) end return 1";
 

@@ -13,8 +13,8 @@ use kvorum_base::Prng;
 
 use super::appends::{self, Append, Failure};
 use super::{connect, flat, say, words};
-use crate::process::{PATIENCE, wait_for};
-use crate::resp::{Client, Reply};
+use crate::support::process::{PATIENCE, wait_for};
+use crate::support::resp::{Client, Reply};
 
 /// Keys of each kind.
 const KEYS: usize = 6;

@@ -1,0 +1,263 @@
+//! Kills, freezes and partitions under load: the clients of a router and of a surviving node only wait.
+
+use std::path::Path;
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use crate::clients::libraries::{converse, node_js_with};
+use crate::operations::node_states::wait_for_ctl;
+use crate::packages::python_with;
+use crate::requests::routers::Router;
+use crate::support::nodes::{Node, cluster_of, wait_for_newest_level};
+use crate::support::process::{TempDir, wait_for};
+use crate::support::relay::{Network, id, others};
+use crate::support::resp::{Client, Reply, bulk, request};
+
+/// Three nodes, of which the first survives all faults, and a router.
+struct Stage {
+    nodes: Vec<Node>,
+    network: Network,
+    router: Router,
+    _dir: TempDir,
+}
+
+impl Stage {
+    fn new() -> Self {
+        let (dir, network) = (TempDir::new(), Network::default());
+        let relay = |port| {
+            vec![format!(
+                "--advertise-peer=127.0.0.1:{}",
+                network.relay_to(port + 100)
+            )]
+        };
+        let nodes = cluster_of(&dir, 3, 3, relay, &[]);
+        wait_for_newest_level(&nodes);
+        Self {
+            router: Router::start(&dir, &nodes, &[]),
+            nodes,
+            network,
+            _dir: dir,
+        }
+    }
+
+    fn ports(&self) -> [u16; 2] {
+        [self.router.port, self.nodes[0].redis_port()]
+    }
+
+    /// Kills, freezes or cuts off a node that leads a shard.
+    fn strike(&mut self, round: usize) {
+        let (victim, shard) = (1 + round % 2, 1 + round / 2 % 3);
+        wait_for("the victim to lead", || {
+            let groups = self.nodes[victim].status()?.status?.groups;
+            if groups[shard - 1].role == "leader" {
+                return Some(());
+            }
+            wait_for_ctl(
+                &self.nodes[0].http(),
+                &[
+                    "primary",
+                    "transfer",
+                    &shard.to_string(),
+                    &id(victim).to_string(),
+                ],
+                &[],
+            );
+            None
+        });
+        match round % 3 {
+            0 => self.nodes[victim].kill(),
+            1 => self.nodes[victim].signal("-STOP"),
+            _ => self.cut_off(victim),
+        }
+    }
+
+    fn cut_off(&self, node: usize) {
+        for other in others(node) {
+            self.network.cut(id(node), id(other));
+            self.network.cut(id(other), id(node));
+        }
+    }
+
+    fn mend(&mut self, round: usize) {
+        let victim = &mut self.nodes[1 + round % 2];
+        match round % 3 {
+            0 => victim.restart(),
+            1 => victim.signal("-CONT"),
+            _ => self.network.heal(),
+        }
+        self.nodes.iter().for_each(Node::wait_until_ready);
+    }
+}
+
+/// Counts a key of each shard up, in all ways, until it is to stop. Gives its longest wait.
+fn count(port: u16, own: usize, rounds: &AtomicU64, is_over: &AtomicBool) -> Duration {
+    let (mut client, mut longest) = (Client::connect(port).unwrap(), Duration::ZERO);
+    let mut ask = |lines: &[String]| {
+        let (begin, words) = (
+            Instant::now(),
+            lines.iter().map(|line| line.split(' ').collect::<Vec<_>>()),
+        );
+        client
+            .send_bytes(&words.flat_map(|words| request(&words)).collect::<Vec<_>>())
+            .unwrap();
+        let replies: Vec<_> = lines.iter().map(|_| client.reply().unwrap()).collect();
+        longest = longest.max(begin.elapsed());
+        replies
+    };
+    let keys = ["b", "c", "a"].map(|tag| format!("{{{tag}}}{own}"));
+    let incrs = keys.clone().map(|key| format!("INCR {key}"));
+    let all = |count| vec![Reply::Integer(count); 3];
+    for done in (0..).step_by(4).take_while(|_| !is_over.load(Relaxed)) {
+        assert_eq!(
+            incrs.chunks(1).flat_map(&mut ask).collect::<Vec<_>>(),
+            all(done + 1)
+        );
+        assert_eq!(
+            ask(&[&incrs[..], &incrs].concat()),
+            [all(done + 2), all(done + 3)].concat()
+        );
+        assert_eq!(
+            ask(&[&["MULTI".into()], &incrs[..], &["EXEC".into()]].concat())[4],
+            Reply::List(all(done + 4))
+        );
+        let list = format!("{}:jobs", keys[done as usize % 3]);
+        let popped = Reply::List(vec![bulk(&list), bulk(&done.to_string())]);
+        assert_eq!(
+            ask(&[
+                format!("RPUSH {list} {done}"),
+                format!("BLPOP none {list} 0.1")
+            ]),
+            [Reply::Integer(1), popped]
+        );
+        assert_eq!(ask(&[format!("PUBLISH {list} x")]), [Reply::Integer(0)]);
+        rounds.fetch_add(1, Relaxed);
+    }
+    longest
+}
+
+fn clients_count_through(faults: usize) {
+    let mut stage = Stage::new();
+    let shared = std::sync::Arc::new((<[AtomicU64; 8]>::default(), AtomicBool::new(false)));
+    let clients = std::array::from_fn::<_, 8, _>(|own| {
+        let (port, shared) = (stage.ports()[own % 2], shared.clone());
+        thread::spawn(move || count(port, own, &shared.0[own], &shared.1))
+    });
+    let await_progress = || {
+        for (rounds, client) in shared.0.iter().zip(&clients) {
+            let before = rounds.load(Relaxed);
+            wait_for("a client to count", || {
+                assert!(!client.is_finished(), "a client has failed");
+                (rounds.load(Relaxed) > before + 1).then_some(())
+            });
+        }
+    };
+    for round in 0..faults {
+        await_progress();
+        stage.strike(round);
+        await_progress();
+        stage.mend(round);
+    }
+    shared.1.store(true, Relaxed);
+    println!(
+        "longest waits: {:?}",
+        clients.map(|client| client.join().unwrap())
+    );
+}
+
+#[test]
+fn every_write_counts_once_through_kills_freezes_and_partitions() {
+    clients_count_through(6);
+}
+
+#[test]
+fn a_routers_subscribers_hear_on_whichever_node_is_cut_off() {
+    let stage = Stage::new();
+    let mut listener = Client::connect(stage.router.port).unwrap();
+    listener.ask(&["SUBSCRIBE", "news"]).unwrap();
+    for victim in 0..3 {
+        stage.cut_off(victim);
+        let (mut publisher, text) = (
+            Client::connect(stage.nodes[others(victim)[0]].redis_port()).unwrap(),
+            victim.to_string(),
+        );
+        wait_for("a message", || {
+            publisher.ask(&["PUBLISH", "news", &text]).unwrap();
+            listener.send(&["PING", ""]).unwrap();
+            let replies = std::iter::repeat_with(|| listener.reply().unwrap());
+            let heard: Vec<_> = replies
+                .take_while(|reply| *reply != Reply::List(vec![bulk("pong"), bulk("")]))
+                .collect();
+            heard
+                .contains(&Reply::List(vec![
+                    bulk("message"),
+                    bulk("news"),
+                    bulk(&text),
+                ]))
+                .then_some(())
+        });
+        stage.network.heal();
+    }
+}
+
+#[test]
+#[ignore = "takes a minute"]
+fn soak_of_twenty_one_failovers() {
+    clients_count_through(21);
+}
+
+/// Runs a script that keeps a worker busy at each port, and says "progress" whenever jobs were done.
+fn workers_live_through(faults: usize, script: &str, mut program: Command) {
+    let mut stage = Stage::new();
+    program.arg(
+        Path::new(env!("CARGO_MANIFEST_DIR"))
+            .join("tests/programs")
+            .join(script),
+    );
+    let mut steps = 0..2 * faults;
+    converse(
+        program.args(stage.ports().map(|port| port.to_string())),
+        |line| {
+            (line == "progress").then(|| {
+                match steps.next() {
+                    None => return "enough",
+                    Some(step) if step % 2 == 0 => stage.strike(step / 2),
+                    Some(step) => stage.mend(step / 2),
+                }
+                "again"
+            })
+        },
+    );
+}
+
+fn all_workers_live_through(faults: usize) {
+    let celery = [
+        "celery[redis]==5.7.0",
+        "celery-redbeat==2.4.2",
+        "packaging==26.3",
+    ];
+    workers_live_through(faults, "celery_busy.py", python_with(&celery));
+    workers_live_through(
+        faults,
+        "rq_busy.py",
+        python_with(&["rq==3.1.0", "redis==5.3.1"]),
+    );
+    workers_live_through(
+        faults,
+        "bullmq_busy.js",
+        node_js_with(&["bullmq@6.7.12", "ioredis@6.0.0"]),
+    );
+}
+
+#[test]
+#[ignore = "needs Python and Node.js"]
+fn busy_celery_rq_and_bullmq_workers_lose_no_job() {
+    all_workers_live_through(3);
+}
+
+#[test]
+#[ignore = "needs Python and Node.js"]
+fn soak_of_busy_workers() {
+    all_workers_live_through(21);
+}

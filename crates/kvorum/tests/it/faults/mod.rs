@@ -1,0 +1,11 @@
+//! Processes, disks and networks that fail.
+
+mod behind;
+mod damage;
+mod disks;
+pub(crate) mod failovers;
+mod kills;
+mod partitions;
+mod pauses;
+mod recovery;
+mod shutdown;

@@ -1,0 +1,225 @@
+//! `group` and `join` with the store's hashes and JSON strings as input, and with hashes as output.
+
+use std::sync::mpsc::{TryRecvError, channel};
+
+use kvorum_base::Prng;
+
+use crate::support::nodes::{cluster_of, signal};
+use crate::support::process::{Running, TempDir, kvorum, succeeds, wait_for};
+use crate::support::resp::{Client, Reply, bulk, ok};
+
+/// Runs a job. Returns its first output file, if it writes to `out`, or its error.
+fn run(dir: &TempDir, flags: &str) -> Result<String, String> {
+    let out = dir.path().join("out");
+    let _ = std::fs::remove_dir_all(&out);
+    let mut job = kvorum(&["mr", "run", "--quiet", "--workers", "1"]);
+    let said = job
+        .args(flags.split(' '))
+        .current_dir(dir.path())
+        .output()
+        .expect("it runs");
+    if !said.status.success() {
+        return Err(String::from_utf8_lossy(&said.stderr).into_owned());
+    }
+    Ok(std::fs::read_to_string(out.join("part-00000")).unwrap_or_default())
+}
+
+fn ask(client: &mut Client, request: &str) -> Reply {
+    let reply = client
+        .ask(&request.split(' ').collect::<Vec<_>>())
+        .expect("a reply");
+    assert!(!matches!(reply, Reply::Error(_)), "{request}: {reply:?}");
+    reply
+}
+
+#[test]
+fn control_characters_of_keys_and_paths_do_not_reach_the_terminal() {
+    let dir = TempDir::new();
+    let nodes = cluster_of(&dir, 1, 1, |_| Vec::new(), &[]);
+    let port = nodes[0].redis_port();
+    ask(
+        &mut Client::connect(port).expect("a node"),
+        "SET a\x1b[2J\nb text",
+    );
+    for app in ["group --count", "sum"] {
+        let flags = format!("--app {app} --input kv://127.0.0.1:{port} --output out");
+        let error = run(&dir, &flags).expect_err("no row and no number");
+        assert!(
+            error.contains("[2J\\nb") && !error.contains('\x1b'),
+            "{error:?}"
+        );
+    }
+    let file = format!("{}/a\x1b[2J.rdb", dir.path().display());
+    let said = succeeds(&[
+        "ctl",
+        "--cluster",
+        &nodes[0].http(),
+        "export",
+        "--to",
+        &file,
+    ]);
+    assert!(said.contains("a\\u001b[2J.rdb"), "{said:?}");
+}
+
+#[test]
+fn hashes_and_json_strings_of_any_database_are_rows() {
+    let dir = TempDir::new();
+    let nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
+    let store = format!("kv://127.0.0.1:{}", nodes[0].redis_port());
+    let client = &mut Client::connect(nodes[0].redis_port()).expect("a node");
+    for request in [
+        "HSET user:1 city Elsewhere credit 100",
+        "SELECT 3",
+        "HSET user:1 city Oslo credit 0.1",
+        r#"SET user:2 {"city":"Oslo","credit":0.2}"#,
+        "HSET user:3 city Rome",
+        "SET users 3",
+        "SELECT 5",
+        "HSET city:Rome stale 1",
+    ] {
+        ask(client, request);
+    }
+    let group = format!("--app group --by city --count --sum credit --input {store}/3?match=user");
+    let output = run(&dir, &format!("{group}:* --output out"));
+    assert_eq!(
+        output.as_deref(),
+        Ok("city,count,sum_credit\nOslo,2,0.3\nRome,1,\n")
+    );
+    let error = run(&dir, &format!("{group}* --output out")).expect_err("a counter is no row");
+    assert!(
+        error.contains("users") && error.contains("neither a hash nor a JSON object"),
+        "{error}"
+    );
+
+    run(
+        &dir,
+        &format!("{group}:* --output {store}/?prefix=city:&db=5"),
+    )
+    .expect("hashes");
+    assert_eq!(ask(client, "HGET city:Oslo sum_credit"), bulk("0.3"));
+    assert_eq!(ask(client, "HLEN city:Rome"), Reply::Integer(2));
+    assert_eq!(ask(client, "HGET city:Rome count"), bulk("1"));
+
+    std::fs::write(
+        dir.path().join("orders"),
+        "user,item\n2,pen\n2,ink\n4,cup\n",
+    )
+    .expect("a file");
+    let join = format!("--app join --on user=_id --left --input orders {store}/?match=user:*&db=3");
+    assert_eq!(
+        run(&dir, &format!("{join} --output out")).as_deref(),
+        Ok("user,item,_key,city,credit\n2,pen,user:2,Oslo,0.2\n2,ink,user:2,Oslo,0.2\n4,cup,,,\n")
+    );
+    run(&dir, &format!("{join} --output {store}/5?prefix=order:")).expect("hashes");
+    assert_eq!(ask(client, "HGET order:2:2 item"), bulk("ink"));
+
+    let sum = "--app sum --format json --param key=city --param value=credit";
+    run(&dir, &format!("{sum} --input {store} --output {store}/5")).expect("strings");
+    assert_eq!(ask(client, "GET Elsewhere"), bulk("100"));
+    assert_eq!(ask(client, "DBSIZE"), Reply::Integer(6));
+}
+
+#[test]
+fn a_report_sees_no_half_of_a_transfer() {
+    let dir = TempDir::new();
+    let nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
+    let port = nodes[0].redis_port();
+    let connect = || Client::connect(port).expect("a node");
+    let client = &mut connect();
+    for account in 0..200 {
+        ask(client, &format!("HSET account:{account} balance 10 sent 0"));
+    }
+    let report =
+        format!("--app group --sum balance,sent --input kv://127.0.0.1:{port} --output out");
+    let mut outputs: Vec<String> = std::thread::scope(|scope| {
+        // The writers stop when these senders are dropped, also by a panic.
+        let _writers = [1, 2, 3].map(|seed| {
+            let (running, stopped) = channel::<()>();
+            scope.spawn(move || {
+                let (client, mut prng) = (&mut connect(), Prng::new(seed));
+                while stopped.try_recv() == Err(TryRecvError::Empty) {
+                    let (from, to) = (prng.below(200), prng.below(200));
+                    assert_eq!(ask(client, "MULTI"), ok());
+                    ask(client, &format!("HINCRBY account:{from} balance -1"));
+                    ask(client, &format!("HINCRBY account:{from} sent 1"));
+                    ask(client, &format!("HINCRBY account:{to} balance 1"));
+                    client.ask(&["EXEC"]).expect("a reply");
+                }
+            });
+            running
+        });
+        // More jobs than a shard has room for views.
+        (0..20)
+            .map(|_| run(&dir, &report).expect("a report"))
+            .collect()
+    });
+    for output in &outputs {
+        assert!(
+            output.starts_with("sum_balance,sum_sent\n2000,"),
+            "{output}"
+        );
+    }
+    outputs.dedup();
+    assert!(outputs.len() > 1, "no transfer happened meanwhile");
+}
+
+#[test]
+fn a_replaced_writer_of_hashes_changes_nothing() {
+    let dir = TempDir::new();
+    let nodes = cluster_of(&dir, 1, 1, |_| Vec::new(), &[]);
+    let node = format!("127.0.0.1:{}", nodes[0].port);
+    let client = &mut Client::connect(nodes[0].port).expect("a node");
+    let rows: String = (0..20_000).map(|id| format!("{id}\n")).collect();
+    std::fs::write(dir.path().join("in"), format!("id\n{rows}")).expect("an input");
+    std::fs::write(dir.path().join("secret"), "5e".repeat(32)).expect("a secret");
+    let start = |flags: &str| {
+        let mut command = kvorum(&["mr"]);
+        command
+            .args(flags.split(' '))
+            .args(["--cluster", &node, "--secret-file", "secret"]);
+        Running {
+            child: command.current_dir(dir.path()).spawn().expect("started"),
+        }
+    };
+    let _worker = start("worker --dir worker-1");
+    let mut job = start(&format!(
+        "run --quiet --lease 2 --app group --by id --input in --output kv://{node}"
+    ));
+    wait_for("results", || {
+        (ask(client, "EXISTS 0") == Reply::Integer(1)).then_some(())
+    });
+    signal("-STOP", job.child.id());
+    assert_eq!(
+        ask(client, "EXISTS 19999"),
+        Reply::Integer(0),
+        "it was too fast to be stopped"
+    );
+
+    let _successor = start("worker --dir worker-2");
+    wait_for("the end of the job", || {
+        succeeds(&["mr", "list", "--cluster", &node])
+            .contains("succeeded")
+            .then_some(())
+    });
+    assert_eq!(ask(client, "HGET 19999 id"), bulk("19999"));
+    // The sleeping writer has a batch of 2,000 keys in hand, and would bring some of these back.
+    let deleted = || (0..20_000).step_by(100);
+    for id in deleted() {
+        assert_eq!(ask(client, &format!("DEL {id}")), Reply::Integer(1));
+    }
+    signal("-CONT", job.child.id());
+    assert!(
+        wait_for("the end of the writer", || job
+            .child
+            .try_wait()
+            .expect("a status"))
+        .success()
+    );
+    for id in deleted() {
+        assert_eq!(
+            ask(client, &format!("EXISTS {id}")),
+            Reply::Integer(0),
+            "{id}"
+        );
+    }
+}

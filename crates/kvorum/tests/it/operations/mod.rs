@@ -1,0 +1,14 @@
+//! What operators type and see: tools, settings, status and the manual's examples.
+
+mod bench;
+mod dashboard;
+pub(crate) mod health;
+mod insight;
+mod manual;
+pub(crate) mod metrics;
+pub(crate) mod node_states;
+mod ports;
+mod refusals;
+mod settings;
+mod settings_page;
+mod tour;

@@ -1,0 +1,4 @@
+//! Clusters, data and backups of earlier releases.
+
+pub(crate) mod data;
+pub(crate) mod upgrade;

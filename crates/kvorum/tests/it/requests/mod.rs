@@ -1,0 +1,14 @@
+//! Kinds of request at nodes and routers.
+
+mod blocking;
+mod large;
+mod one_redis;
+pub(crate) mod one_view;
+mod oversize;
+mod pipelines;
+mod pubsub;
+mod ranges;
+mod replies;
+pub(crate) mod routers;
+mod scripting;
+mod workers;

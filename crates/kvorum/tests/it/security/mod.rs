@@ -1,0 +1,7 @@
+//! Passwords, users, secrets, and bytes from strangers.
+
+mod links;
+mod protection;
+mod secrets;
+mod strangers;
+pub(crate) mod users;

@@ -1,0 +1,8 @@
+//! Processes, clients and networks that the tests share.
+
+pub(crate) mod browser;
+pub(crate) mod load;
+pub(crate) mod nodes;
+pub(crate) mod process;
+pub(crate) mod relay;
+pub(crate) mod resp;

@@ -1,0 +1,12 @@
+//! Clusters that begin, grow, shrink and move.
+
+mod addresses;
+mod bandwidth;
+mod bundles;
+mod churn;
+pub(crate) mod cluster;
+mod init;
+pub(crate) mod membership;
+pub(crate) mod moves;
+mod readdress;
+mod zones;
