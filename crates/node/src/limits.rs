@@ -388,6 +388,10 @@ pub const RANGE_BALANCE_TICKS: u64 = 300;
 /// A step that takes more units leaves the event loop. What it has done by then is done again.
 pub const PATIENCE_UNITS: u64 = 20_000_000;
 
+/// A parallel step that takes longer pauses deadlines, as a long step does. On a machine that is short of
+/// processor time its thread can take seconds, while the idle event loop counts every tick.
+pub const PARALLEL_STEP_TICKS: u64 = 20;
+
 /// What a step of a loan may take for each of its bytes, in units.
 pub(crate) const LOAN_UNITS_PER_BYTE: u64 = 40;
 

@@ -204,7 +204,7 @@ impl Store {
 
     /// Whether requests may be waiting for a long step here, or for a large value on its way.
     pub(crate) fn is_busy(&self) -> bool {
-        self.groups.iter().any(Group::is_away_long)
+        (self.groups.iter()).any(|group| group.pauses_deadlines(self.shared.now_tick))
             || self
                 .shared
                 .hauling_tick

@@ -10,7 +10,7 @@
 //!
 //! A *long* step may take seconds, so deadlines pause ([`kvorum_front::Front::note_busy`]). A *parallel* step
 //! takes milliseconds, and only serves to use another core. A busy shard is away nearly all the time, so
-//! such a step pauses nothing, and its stand-in mostly hides the keys.
+//! such a step pauses nothing unless it is late, and its stand-in mostly hides the keys.
 
 use std::sync::Arc;
 
@@ -24,6 +24,7 @@ use kvorum_resp::ArgsBuf;
 use super::offload::{Applied, ApplyJob, Costs, Extent};
 use crate::effect::{Discarded, Effect};
 use crate::group::Group;
+use crate::limits::PARALLEL_STEP_TICKS;
 use crate::shared::Shared;
 use crate::transactions::apply::{Ran, look};
 use crate::transactions::pack;
@@ -46,6 +47,7 @@ struct Away {
     /// Tells it from all other steps of this node.
     ticket: u64,
     is_parallel: bool,
+    began_tick: u64,
     /// The read that it runs.
     read: Option<RequestKey>,
     /// The stand-in finds no keys.
@@ -175,6 +177,13 @@ impl Group {
         self.away().is_some_and(|away| !away.is_parallel)
     }
 
+    /// Whether the step that has the state pauses deadlines.
+    pub(crate) fn pauses_deadlines(&self, now_tick: u64) -> bool {
+        self.away().is_some_and(|away| {
+            !away.is_parallel || now_tick >= away.began_tick + PARALLEL_STEP_TICKS
+        })
+    }
+
     pub(crate) fn hides_keys(&self) -> bool {
         self.away().is_some_and(|away| away.hides_keys)
     }
@@ -204,6 +213,7 @@ impl Group {
         let away = Away {
             ticket: shared.counters.parallel_steps + shared.counters.long_steps,
             is_parallel,
+            began_tick: shared.now_tick,
             read: read.as_ref().map(|job| job.request),
             hides_keys: is_parallel && !shared.needs_keys_of(&state.keyspace),
         };

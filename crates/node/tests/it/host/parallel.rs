@@ -75,6 +75,15 @@ fn a_pipeline_shares_one_entry_and_one_step_while_the_state_is_away() {
 }
 
 #[test]
+fn clients_wait_for_a_step_whose_thread_gets_no_processor() {
+    let (mut bench, primary) = Bench::with_threads();
+    bench.held_steps = Some(Vec::new());
+    bench.exchange("redis-e", primary, "INCR k");
+    bench.tick(1000);
+    assert_eq!(bench.end_steps(), "redis-e: :2\n");
+}
+
+#[test]
 fn keys_are_listed_although_the_state_is_always_away() {
     let (mut bench, primary) = Bench::with_threads();
     bench.held_steps = Some(Vec::new());
@@ -135,11 +144,14 @@ fn a_waiting_client_is_served_although_the_state_is_always_away() {
 }
 
 #[test]
-fn parallel_steps_do_not_pause_deadlines_and_elections() {
+fn short_parallel_steps_do_not_pause_deadlines_and_elections() {
     let (mut bench, primary) = Bench::with_threads();
     bench.held_steps = Some(Vec::new());
-    bench.exchange("c", primary, "INCR k");
-    bench.tick(50);
+    for _ in 0..5 {
+        bench.end_steps();
+        bench.exchange("c", primary, "INCR k");
+        bench.tick(10);
+    }
     let host = bench.hosts.get_mut(&primary).expect("a host");
     assert_eq!(
         host.node.as_mut().expect("it runs").front().paused_ticks(),
