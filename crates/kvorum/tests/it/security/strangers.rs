@@ -56,9 +56,8 @@ fn garbage(prng: &mut Prng) -> Vec<u8> {
 
 /// Sends it, in one piece or in several, and reads to the end what comes back.
 fn send(prng: &mut Prng, port: u16) {
-    let Ok(mut stream) = TcpStream::connect(("127.0.0.1", port)) else {
-        return;
-    };
+    let mut stream = TcpStream::connect(("127.0.0.1", port))
+        .unwrap_or_else(|error| panic!("port {port}: {error}"));
     stream
         .set_read_timeout(Some(Duration::from_millis(500)))
         .expect("set");
@@ -82,7 +81,8 @@ fn garbage_ends_no_node() {
     let pids: Vec<u32> = nodes.iter().map(Node::pid).collect();
     for seed in 0..ROUNDS {
         let mut prng = Prng::new(seed);
-        for offset in [0, 100, 200] {
+        // Cluster clients, readers of replicas, peers, one-Redis clients, HTTP.
+        for offset in [0, 50, 100, 150, 200] {
             send(&mut prng, nodes[leading].port + offset);
         }
     }
